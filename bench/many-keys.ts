@@ -139,8 +139,10 @@ async function drain(node: NodeProcess, count: (tasks: number) => void): Promise
   while (distinct < tasks && node.exitError === null && performance.now() - lastMs < stallMs)
     await sleep(100);
   await worker.stop();
-  const { ready, delayed, leased, dead } = JSON.parse(await node.get(`/v1/queues/${queue}/stats`));
-  const left = ready + delayed + leased + dead;
+  const { ready, delayed, leased, failed } = JSON.parse(
+    await node.get(`/v1/queues/${queue}/stats`),
+  );
+  const left = ready + delayed + leased + failed;
   if (distinct === tasks && repeated + left === 0) return;
   throw new Error(`${tasks - distinct} tasks never ran, ${repeated} ran again, ${left} are left`);
 }

@@ -50,7 +50,7 @@ const layouts = {
 } as const;
 const lists = [
   "queues",
-  "tasks?state=dead",
+  "tasks?state=failed",
   "errors",
   "workers",
   "schedules",
@@ -83,7 +83,7 @@ const demoProcess = spawn(process.execPath, ["--import", "tsx", demo, http], {
 try {
   await sleep(seconds * 1_000);
   const headers = { authorization: `Bearer ${token}` };
-  const response = await fetch(`${http}/v1/tasks?queue=webhooks&state=dead&limit=1`, { headers });
+  const response = await fetch(`${http}/v1/tasks?queue=webhooks&state=failed&limit=1`, { headers });
   const { tasks } = (await response.json()) as { tasks: { id: string }[] };
   const browser = await openBrowser();
   const task = `tasks/${tasks[0]?.id}`;

@@ -29,7 +29,7 @@ export async function verify(
 ): Promise<string[]> {
   const problems = ledgerProblems(outcome);
   const metrics = await node.get("/metrics");
-  for (const state of ["ready", "leased", "delayed", "dead"]) {
+  for (const state of ["ready", "leased", "delayed", "failed"]) {
     const left = metricSum(metrics, "quorumq_queue_tasks", { state });
     if (left > 0) problems.push(`${left} tasks are ${state} after the drain`);
   }

@@ -21,7 +21,7 @@ tests:
       - { series: 'quorumq_disk_reserve_bytes{instance="n1"}', values: "5000000000x120" }
       - series: 'quorumq_queue_oldest_ready_seconds{instance="n1",shard="0",tenant="acme",queue="mail"}'
         values: "600x120"
-      - series: 'quorumq_queue_tasks{instance="n1",shard="0",tenant="acme",queue="mail",state="dead"}'
+      - series: 'quorumq_queue_tasks{instance="n1",shard="0",tenant="acme",queue="mail",state="failed"}'
         values: "7x60 3x60"
       - { series: 'quorumq_http_requests_total{instance="n1",class="5xx"}', values: "0+10x120" }
       - { series: 'quorumq_event_loop_delay_seconds{instance="n1",stat="p99"}', values: "0.02x120" }
@@ -35,7 +35,7 @@ tests:
       - { eval_time: 55m, alertname: QuorumQDiskReserve }
       - { eval_time: 55m, alertname: QuorumQSlowDisk }
       - { eval_time: 55m, alertname: QuorumQOldestTask }
-      - { eval_time: 35m, alertname: QuorumQDeadTasks }
+      - { eval_time: 35m, alertname: QuorumQFailedTasks }
       - { eval_time: 55m, alertname: QuorumQServerErrors }
       - { eval_time: 55m, alertname: QuorumQEventLoop }
 
@@ -237,38 +237,38 @@ tests:
           - exp_labels: { severity: warning, about: acme/mail }
             exp_annotations: { summary: "acme/mail: the queue names a limit that does not exist" }
 
-  - name: tasks that use all their attempts
+  - name: tasks that fail
     interval: 1m
     input_series:
-      - series: 'quorumq_queue_tasks{instance="n1",shard="0",tenant="acme",queue="mail",state="dead"}'
+      - series: 'quorumq_queue_tasks{instance="n1",shard="0",tenant="acme",queue="mail",state="failed"}'
         values: "0x5 1+1x20"
       - series: 'quorumq_queue_tasks{instance="n1",shard="0",tenant="acme",queue="mail",state="ready"}'
         values: "0+9x25"
     alert_rule_test:
-      - { eval_time: 4m, alertname: QuorumQDeadTasks }
+      - { eval_time: 4m, alertname: QuorumQFailedTasks }
       - eval_time: 10m
-        alertname: QuorumQDeadTasks
+        alertname: QuorumQFailedTasks
         exp_alerts:
           - exp_labels: { severity: warning, tenant: acme, queue: mail }
-            exp_annotations: { summary: "acme/mail: tasks ran out of attempts" }
+            exp_annotations: { summary: "acme/mail: tasks have failed" }
 
-  - name: a queue whose tasks are dead when it is first seen
+  - name: a queue whose tasks have failed when it is first seen
     interval: 1m
     input_series:
-      - series: 'quorumq_queue_tasks{instance="n1",shard="0",tenant="acme",queue="payouts",state="dead"}'
+      - series: 'quorumq_queue_tasks{instance="n1",shard="0",tenant="acme",queue="payouts",state="failed"}'
         values: "_x5 5x40"
     alert_rule_test:
       - eval_time: 8m
-        alertname: QuorumQDeadTasks
+        alertname: QuorumQFailedTasks
         exp_alerts:
           - exp_labels: { severity: warning, tenant: acme, queue: payouts }
-            exp_annotations: { summary: "acme/payouts: tasks ran out of attempts" }
-      - { eval_time: 30m, alertname: QuorumQDeadTasks }
+            exp_annotations: { summary: "acme/payouts: tasks have failed" }
+      - { eval_time: 30m, alertname: QuorumQFailedTasks }
 
   - name: queues whose attempts mostly fail, and one with failures among successes
     interval: 1m
     input_series:
-      - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="invoices",event="failed"}'
+      - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="invoices",event="lease_expired"}'
         values: "_x15 300x30"
       - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="invoices",event="completed"}'
         values: "_x15 0x30"
@@ -281,15 +281,15 @@ tests:
       - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="mail",event="completed"}'
         values: "0+100x45"
     alert_rule_test:
-      - { eval_time: 14m, alertname: QuorumQTasksFail }
+      - { eval_time: 14m, alertname: QuorumQAttemptsFail }
       - eval_time: 21m
-        alertname: QuorumQTasksFail
+        alertname: QuorumQAttemptsFail
         exp_alerts:
           - exp_labels: { severity: warning, tenant: acme, queue: invoices }
             exp_annotations: { summary: "acme/invoices: most attempts fail" }
           - exp_labels: { severity: warning, tenant: acme, queue: sync }
             exp_annotations: { summary: "acme/sync: most attempts fail" }
-      - { eval_time: 40m, alertname: QuorumQTasksFail }
+      - { eval_time: 40m, alertname: QuorumQAttemptsFail }
 
   - name: server errors and client errors
     interval: 1m

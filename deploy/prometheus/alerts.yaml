@@ -123,24 +123,24 @@ groups:
         annotations:
           summary: "{{ $labels.about }}: the queue names a limit that does not exist"
 
-      - alert: QuorumQDeadTasks
-        # The second part is for new queues: delta is 0 if the first sample already has dead tasks.
+      - alert: QuorumQFailedTasks
+        # The second part is for new queues: delta is 0 if the first sample already has failed tasks.
         expr: >-
-          sum by (tenant, queue) (delta(quorumq_queue_tasks{state="dead"}[15m])) > 0
-          or (sum by (tenant, queue) (quorumq_queue_tasks{state="dead"}) > 0)
-          unless sum by (tenant, queue) (quorumq_queue_tasks{state="dead"} offset 15m)
+          sum by (tenant, queue) (delta(quorumq_queue_tasks{state="failed"}[15m])) > 0
+          or (sum by (tenant, queue) (quorumq_queue_tasks{state="failed"}) > 0)
+          unless sum by (tenant, queue) (quorumq_queue_tasks{state="failed"} offset 15m)
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.tenant }}/{{ $labels.queue }}: tasks ran out of attempts"
+          summary: "{{ $labels.tenant }}/{{ $labels.queue }}: tasks have failed"
 
-      - alert: QuorumQTasksFail
+      - alert: QuorumQAttemptsFail
         # Every replica counts each event, hence the max. A series that is under ten minutes old
         # counts in full, because its first sample may already include the failures.
         expr: >-
           sum by (tenant, queue) (max by (shard, tenant, queue, event) (
-            quorumq_queue_events_total{event=~"failed|nacked|lease_expired"}
+            quorumq_queue_events_total{event=~"nacked|lease_expired"}
               unless quorumq_queue_events_total offset 10m
-            or increase(quorumq_queue_events_total{event=~"failed|nacked|lease_expired"}[10m])
+            or increase(quorumq_queue_events_total{event=~"nacked|lease_expired"}[10m])
           )) >= 5
           > 4 * sum by (tenant, queue) (max by (shard, tenant, queue) (
             quorumq_queue_events_total{event="completed"} unless quorumq_queue_events_total offset 10m

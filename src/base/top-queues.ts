@@ -1,13 +1,13 @@
 /**
  * Selects the queues to report when there are more than can be shown. A single sort order would
- * hide problems: the dead tasks of a quiet queue would rank below a hundred deep queues, and so
+ * hide problems: the failed tasks of a quiet queue would rank below a hundred deep queues, and so
  * would the first tasks of a queue that has no worker. The selection therefore goes round robin
- * over four rankings: most dead tasks, oldest ready task, oldest lease, and most tasks.
+ * over four rankings: most failed tasks, oldest ready task, oldest lease, and most tasks.
  */
 
 /** The values by which a queue is ranked. */
 export interface QueueScores {
-  readonly dead: number;
+  readonly failed: number;
   /** Age of the oldest ready task; 0 if none is ready, Infinity if unknown. */
   readonly readyAgeMs: number;
   /** Age of the oldest lease; absent or 0 if there is none or the age is unknown. */
@@ -18,7 +18,7 @@ export interface QueueScores {
 
 export class TopQueues<T> {
   private readonly max: number;
-  private readonly mostDead: TopList<T>;
+  private readonly mostFailed: TopList<T>;
   private readonly oldestReady: TopList<T>;
   private readonly oldestLease: TopList<T>;
   private readonly deepest: TopList<T>;
@@ -29,7 +29,7 @@ export class TopQueues<T> {
   /** @param max - maximum number of queues to select */
   constructor(max: number) {
     this.max = max;
-    this.mostDead = new TopList(max);
+    this.mostFailed = new TopList(max);
     this.oldestReady = new TopList(max);
     this.oldestLease = new TopList(max);
     this.deepest = new TopList(max);
@@ -40,30 +40,30 @@ export class TopQueues<T> {
    * it.
    * @returns true if the queue was counted and skipped, false if the caller must `offer` it
    */
-  trySkip({ dead, readyAgeMs, leaseAgeMs = 0, tasks }: QueueScores): boolean {
+  trySkip({ failed, readyAgeMs, leaseAgeMs = 0, tasks }: QueueScores): boolean {
     const qualifies =
-      this.mostDead.accepts(dead) ||
+      this.mostFailed.accepts(failed) ||
       this.oldestReady.accepts(readyAgeMs) ||
       this.oldestLease.accepts(leaseAgeMs) ||
       this.deepest.accepts(tasks) ||
-      (tasks === 0 && dead === 0 && this.empty.length < this.max);
+      (tasks === 0 && failed === 0 && this.empty.length < this.max);
     if (!qualifies) this.count++;
     return !qualifies;
   }
 
-  offer(queue: T, { dead, readyAgeMs, leaseAgeMs = 0, tasks }: QueueScores): void {
+  offer(queue: T, { failed, readyAgeMs, leaseAgeMs = 0, tasks }: QueueScores): void {
     this.count++;
-    if (dead > 0) this.mostDead.offer(queue, dead);
+    if (failed > 0) this.mostFailed.offer(queue, failed);
     if (readyAgeMs > 0) this.oldestReady.offer(queue, readyAgeMs);
     if (leaseAgeMs > 0) this.oldestLease.offer(queue, leaseAgeMs);
     if (tasks > 0) this.deepest.offer(queue, tasks);
-    else if (dead === 0 && this.empty.length < this.max) this.empty.push(queue);
+    else if (failed === 0 && this.empty.length < this.max) this.empty.push(queue);
   }
 
   /** Returns the selected queues, highest rank first, and the number of omitted ones. */
   choose(): { readonly chosen: readonly T[]; readonly omitted: number } {
-    const { mostDead, oldestReady, oldestLease, deepest } = this;
-    const lists = [mostDead, oldestReady, oldestLease, deepest].map((list) => list.sorted());
+    const { mostFailed, oldestReady, oldestLease, deepest } = this;
+    const lists = [mostFailed, oldestReady, oldestLease, deepest].map((list) => list.sorted());
     const chosen = new Set<T>();
     const longest = Math.max(...lists.map((list) => list.length));
     for (let i = 0; i < longest && chosen.size < this.max; i++) {

@@ -11,7 +11,7 @@ export const webhookQueue = "$webhook";
 /**
  * The final task states, as used in a queue's `webhookStates` and after "task." in an event's `type`.
  */
-export const finalStates = ["completed", "failed", "dead", "canceled", "expired"] as const;
+export const finalStates = ["completed", "failed", "canceled", "expired"] as const;
 export type FinalState = (typeof finalStates)[number];
 
 /**

@@ -3,7 +3,7 @@
 import { type ErrorCode, errorCodes, type LeaderHint } from "../base/errors.ts";
 import { type Duration, durationRule, parseDuration } from "../base/task/duration.ts";
 import type { TaskException } from "../base/task/exception.ts";
-import type { TaskState } from "../base/task/state.ts";
+import type { FailureReason, TaskState } from "../base/task/state.ts";
 import { suggestionFor } from "./suggestions.ts";
 
 /**
@@ -88,6 +88,7 @@ export interface FailedTask {
   readonly id: string;
   readonly queue: string;
   readonly state: TaskState;
+  readonly failureReason?: FailureReason | undefined;
   readonly error: string | undefined;
   readonly exception?: TaskException;
 }
@@ -98,19 +99,22 @@ export class TaskFailedError extends SharedError {
   override readonly name = "TaskFailedError";
   readonly taskId: string;
   readonly queue: string;
-  /** `dead` means that no attempts are left, and `failed` that the handler ruled out a retry. */
-  readonly state: "failed" | "dead" | "canceled" | "expired";
+  readonly state: "failed" | "canceled" | "expired";
+  /** Why the task is `failed`. Undefined in the other states, and for the child task of a step. */
+  readonly failureReason: FailureReason | undefined;
   /** The class, message, stack and causes of the last attempt's error, if the worker sent them. */
   readonly exception: TaskException | undefined;
   /** The result that the handler passed to `FailTask`, if any. */
   readonly result: unknown;
 
-  constructor({ id, queue, state, error, exception }: FailedTask, result?: unknown) {
-    const outcome = state === "dead" ? "is dead" : state === "canceled" ? "was canceled" : state;
+  constructor(task: FailedTask, result?: unknown) {
+    const { id, queue, state, error, exception } = task;
+    const outcome = state === "canceled" ? "was canceled" : state;
     super(`the task ${id} of the queue ${queue} ${outcome}${error ? `: ${error}` : ""}`);
     this.taskId = id;
     this.queue = queue;
     this.state = state as TaskFailedError["state"];
+    this.failureReason = task.failureReason;
     this.exception = exception;
     this.result = result;
   }
@@ -164,7 +168,7 @@ export class FailTask extends SharedError {
 
 /**
  * Thrown by a handler to fail this attempt and choose the retry delay. If this was the last
- * attempt, the task becomes a dead letter. To defer a task without using an attempt, see
+ * attempt, the task fails. To defer a task without using an attempt, see
  * `PostponeTask`.
  *
  * @example throw new RetryTask("the page was cut off", { delaySeconds: 5 });

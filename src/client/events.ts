@@ -49,8 +49,9 @@ export interface WorkerEvents extends ConnectionEvents {
     /** The value that the handler returned. */
     readonly result: unknown;
   };
-  /** Emitted when a task has failed permanently, through `FailTask`. */
+  /** Emitted when a task has failed, through `FailTask` or because its last attempt has failed. */
   failed: EndEvent & {
+    readonly failureReason: "permanent" | "out_of_attempts";
     /** The value that the handler threw. */
     readonly error: unknown;
   };
@@ -76,8 +77,6 @@ export interface WorkerEvents extends ConnectionEvents {
    * reports the task's outcome.
    */
   timedOut: TaskEvent & { readonly timeLimitSeconds: number };
-  /** Emitted when the last attempt has failed and the task has become a dead letter. */
-  dead: EndEvent & { readonly error: unknown };
   /** Emitted when `stop` has returned a task to its queue. The attempt does not count. */
   abandoned: TaskEvent;
   /**
@@ -107,7 +106,6 @@ export const workerEventNames = namesOf<WorkerEvents>()([
   "postponed",
   "suspended",
   "timedOut",
-  "dead",
   "abandoned",
   "lost",
   "canceled",

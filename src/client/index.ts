@@ -21,6 +21,7 @@ export type { Duration } from "../base/task/duration.ts";
 export type { ExceptionCause, TaskException } from "../base/task/exception.ts";
 export type { TaskFieldValues as TaskFields } from "../base/task/fields.ts";
 export type { QueueSettings } from "../base/task/queue-settings.ts";
+export type { FailureReason } from "../base/task/state.ts";
 export type { UniqueFields, UniqueOutcome } from "../base/task/unique.ts";
 export * from "./client.ts";
 export type {

@@ -49,7 +49,7 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     ready: ["connected"],
     reason: ["error"],
     removeOnComplete: ["doneRetentionSeconds"],
-    removeOnFail: ["deadRetentionSeconds"],
+    removeOnFail: ["failedRetentionSeconds"],
     retries: ["maxAttempts"],
     retry: ["maxAttempts"],
     run: ["handler"],

@@ -378,7 +378,7 @@ export const configKeys = {
   "tenants.tasks": key(
     integer(0, 1_000_000_000),
     0,
-    "maximum unfinished tasks per tenant, including dead letters and webhook calls; excess creates fail with rate_limited, and schedules wait; 0: unlimited",
+    "maximum unfinished and failed tasks per tenant, including webhook calls; excess creates fail with rate_limited, and schedules wait; 0: unlimited",
   ),
   "tenants.requestsPerSecond": key(
     integer(0, 10_000_000),
@@ -403,9 +403,9 @@ export const configKeys = {
   "retention.doneSeconds": key(
     wholeSeconds(1, tenYears),
     day,
-    "retention of completed, failed and canceled tasks",
+    "retention of completed, canceled and expired tasks",
   ),
-  "retention.deadSeconds": key(wholeSeconds(1, tenYears), 14 * day, "retention of dead tasks"),
+  "retention.failedSeconds": key(wholeSeconds(1, tenYears), 14 * day, "retention of failed tasks"),
   "defaults.leaseSeconds": key(
     wholeSeconds(constants.leaseSecondsMin, constants.leaseSecondsMax),
     300,
@@ -414,7 +414,7 @@ export const configKeys = {
   "defaults.maxAttempts": key(
     integer(1, constants.maxAttemptsMax),
     5,
-    "default number of attempts before a task is dead",
+    "default number of attempts before a task fails",
     { aliases: ["MAX_ATTEMPTS_DEFAULT"] },
   ),
   "defaults.backoffPolicy": key(

@@ -10,7 +10,7 @@ export type Match = Readonly<Record<string, string | undefined>> & {
   readonly state: TaskStateJson;
 };
 
-type Change = "redrive" | "cancel" | "run-now" | "delete";
+type Change = "retry" | "cancel" | "run-now" | "delete";
 
 interface Labels {
   readonly button: string;
@@ -21,9 +21,9 @@ interface Labels {
 }
 
 export const changes: Readonly<Record<Change, Labels>> = {
-  redrive: {
-    button: "Run all again",
-    title: ["Run", " again?"],
+  retry: {
+    button: "Retry all",
+    title: ["Retry", "?"],
     text: "They become ready, and their attempts are reset.",
     done: "ready again",
   },
@@ -51,7 +51,7 @@ export const changes: Readonly<Record<Change, Labels>> = {
 export function changesFor(state: TaskStateJson): readonly Change[] {
   if (state === "delayed") return ["run-now", "cancel"];
   if (state === "ready" || state === "leased") return ["cancel"];
-  return state === "completed" ? ["delete"] : ["redrive", "delete"];
+  return state === "completed" ? ["delete"] : ["retry", "delete"];
 }
 
 /** Repeats a change until no task is left. @returns how many tasks were changed */

@@ -8,7 +8,7 @@ export interface ActionOutcome {
   readonly more?: boolean;
 }
 
-/** Tasks per redrive or purge request; small enough to show progress. */
+/** Tasks per retry or purge request; small enough to show progress. */
 export const stepTasks = 10_000;
 
 /** Repeats an action until nothing is left. @returns the number of affected tasks */
@@ -60,15 +60,15 @@ export function resumeQueue(queue: string): Promise<void> {
   });
 }
 
-export function redriveQueue(queue: string, dead: number): void {
+export function retryQueue(queue: string, failed: number): void {
   openDialog({
-    title: `Run ${plural(dead, "dead task")} of ${queue} again?`,
+    title: `Retry ${plural(failed, "failed task")} of ${queue}?`,
     text: "They become ready, and their attempts are reset.",
-    action: "Run again",
+    action: "Retry",
     run: async (_, report) => {
-      const path = `queues/${pathOf(queue)}/redrive`;
-      const step = () => send<{ redriven: number } & ActionOutcome>(path, { limit: stepTasks });
-      const all = await repeatAction(step, ({ redriven }) => redriven, report);
+      const path = `queues/${pathOf(queue)}/retry`;
+      const step = () => send<{ retried: number } & ActionOutcome>(path, { limit: stepTasks });
+      const all = await repeatAction(step, ({ retried }) => retried, report);
       refreshSummary();
       return `${plural(all, "task")} of ${queue} ready again`;
     },

@@ -16,7 +16,12 @@ const editable: readonly FormField[] = [
   { name: "webhookStates", label: "States that call the webhook", kind: "list" },
   { name: "deadLetterQueue", label: "Dead-letter queue", kind: "text" },
   { name: "ordered", label: "Strict order per fairness key", kind: "boolean" },
-  { name: "onDead", label: "When an ordered task dies", kind: "text", choices: ["block", "skip"] },
+  {
+    name: "onFailure",
+    label: "When an ordered task fails",
+    kind: "text",
+    choices: ["block", "skip"],
+  },
   { name: "maxCompleted", label: "Completed tasks to keep", kind: "number" },
   { name: "maxFailed", label: "Other finished tasks to keep", kind: "number" },
   { name: "eventLogSize", label: "Events to keep in the log", kind: "number" },

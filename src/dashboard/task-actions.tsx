@@ -49,7 +49,7 @@ export function createTask({ rank, ...draft }: Draft = {}): void {
   const { queue, priority, payload } = newTaskFormFields;
   const isCopy = draft.payload !== undefined;
   openDialog({
-    title: isCopy ? "Run again as a copy" : "New task",
+    title: isCopy ? "Create a copy" : "New task",
     text: isCopy
       ? `The original task is not changed.${rank ? " The copy does not keep its rank." : ""}`
       : undefined,
@@ -88,29 +88,29 @@ export interface TaskName {
   readonly queue: string;
 }
 
-export type Bulk = "redrive" | "cancel" | "purge";
+export type Bulk = "retry" | "cancel" | "purge";
 
 const words = {
-  redrive: ["Run", "again", "They become ready, and their attempts are reset."],
-  cancel: ["Cancel", "", "Running tasks are canceled too, and their workers are notified."],
-  purge: ["Delete", "", "The tasks and their results are deleted permanently."],
+  retry: ["Retry", "They become ready, and their attempts are reset."],
+  cancel: ["Cancel", "Running tasks are canceled too, and their workers are notified."],
+  purge: ["Delete", "The tasks and their results are deleted permanently."],
 } as const;
-const doneWords = { redrive: "ready again", cancel: "canceled", purge: "deleted" } as const;
+const doneWords = { retry: "ready again", cancel: "canceled", purge: "deleted" } as const;
 
 /** Asks for confirmation, then applies the action to the tasks. */
 export function actOnTasks(kind: Bulk, tasks: readonly TaskName[], onDone: () => void): void {
-  const [verb, rest, text] = words[kind];
+  const [verb, text] = words[kind];
   openDialog({
-    title: [verb, plural(tasks.length, "task"), rest].filter(Boolean).join(" ").concat("?"),
+    title: `${verb} ${plural(tasks.length, "task")}?`,
     text: tasks.length === 1 && kind !== "purge" ? undefined : text,
-    action: kind === "redrive" ? "Run again" : kind === "cancel" ? "Cancel tasks" : "Delete",
-    isDangerous: kind !== "redrive",
+    action: kind === "retry" ? "Retry" : kind === "cancel" ? "Cancel tasks" : "Delete",
+    isDangerous: kind !== "retry",
     run: async (_, report) => {
       const done = await doAll(kind, tasks, (number) => report(`${number} of ${tasks.length}`));
       refreshSummary();
       onDone();
       const left = tasks.length - done;
-      const why = kind === "redrive" ? " or cannot run in their workflow" : "";
+      const why = kind === "retry" ? " or cannot run in their workflow" : "";
       const others = left === 0 ? "" : `; ${plural(left, "task")} had another state${why}`;
       return `${plural(done, "task")} ${doneWords[kind]}${others}`;
     },
@@ -134,14 +134,13 @@ async function doAll(
     }
     return done;
   }
-  const states =
-    kind === "redrive" ? { states: ["dead", "failed", "canceled", "expired"] } : undefined;
+  const states = kind === "retry" ? { states: ["failed", "canceled", "expired"] } : undefined;
   for (const [queue, ids] of byQueue(tasks)) {
     for (let i = 0; i < ids.length; i += idsAtOnce) {
       const body = { ids: ids.slice(i, i + idsAtOnce), ...states };
       const path = `queues/${pathOf(queue)}/${kind}`;
-      const response = await send<{ redriven?: number; purged?: number }>(path, body);
-      done += response.redriven ?? response.purged ?? 0;
+      const response = await send<{ retried?: number; purged?: number }>(path, body);
+      done += response.retried ?? response.purged ?? 0;
       report(done);
     }
   }

@@ -164,7 +164,7 @@ export function findLostLeases(tenant: string, queue: string, recent: number): H
 
 /** Reports an ordered queue that has blocked keys. */
 export function blockedKeysWarning(tenant: string, queue: string): HealthWarning {
-  const text = `queue ${queue}: dead or failed tasks block their keys: quorumq queue blocked ${queue} lists them; redrive, skip or purge them`;
+  const text = `queue ${queue}: failed tasks block their keys: quorumq queue blocked ${queue} lists them; retry, skip or purge them`;
   return { kind: "blocked_keys", about: `${tenant}/${queue}`, text };
 }
 

@@ -29,8 +29,8 @@ const queuesMax = 1_000;
 /** Label for the queues without their own series. It is not a valid queue or tenant name. */
 const others = "(others)";
 
-const storedStates = ["ready", "delayed", "leased", "dead"] as const;
-const retainedStates = ["completed", "failed"] as const;
+const storedStates = ["ready", "delayed", "leased", "failed"] as const;
+const retainedStates = ["completed"] as const;
 const states = [...storedStates, ...retainedStates];
 type Counts = Record<(typeof states)[number], number>;
 
@@ -61,7 +61,7 @@ export function startQueueMetrics(effects: NodeEffects, shards: () => readonly S
   );
   metrics.gaugeFrom(
     "quorumq_queue_retained_tasks",
-    "Completed and failed tasks whose retention has not ended, by queue and state",
+    "Completed tasks whose retention has not ended, by queue",
     () => sampler.tasks(retainedStates),
   );
   metrics.gaugeFrom(
@@ -176,25 +176,24 @@ class QueueSampler {
     const byTenant = new Map<string, TopQueues<ShardQueue>>();
     const rest = new Map<Shard, Counts>();
     // Reused for all queues: with 60,000 queues, allocating one each took half of the time.
-    const scores = { dead: 0, readyAgeMs: 0, leaseAgeMs: 0, tasks: 0 };
+    const scores = { failed: 0, readyAgeMs: 0, leaseAgeMs: 0, tasks: 0 };
     let scanned = 0;
     for (const shard of this.shards()) {
-      const total = { ready: 0, delayed: 0, leased: 0, dead: 0, completed: 0, failed: 0 };
+      const total = { ready: 0, delayed: 0, leased: 0, completed: 0, failed: 0 };
       rest.set(shard, total);
       const now = shard.now();
       const { activities } = shard.stats();
       for (const queue of shard.queues()) {
-        const { readyTotal: ready, delayed, leased, dead, completed, failed } = queue;
+        const { readyTotal: ready, delayed, leased, completed, failed } = queue;
         total.ready += ready;
         total.delayed += delayed;
         total.leased += leased;
-        total.dead += dead;
         total.completed += completed;
         total.failed += failed;
         const since =
           ready === 0 ? now : (oldestReadyInMemory(queue) ?? this.readySince.get(queue));
         const leasedSince = leased === 0 ? now : activities.oldestLeaseMs(queue, now);
-        scores.dead = dead;
+        scores.failed = failed;
         scores.readyAgeMs = since === undefined ? Number.POSITIVE_INFINITY : now - since;
         scores.leaseAgeMs = Math.max(0, now - leasedSince);
         scores.tasks = ready + delayed + leased;
@@ -207,7 +206,7 @@ class QueueSampler {
           entry ??= {
             shard,
             queue,
-            counts: { ready, delayed, leased, dead, completed, failed },
+            counts: { ready, delayed, leased, completed, failed },
             leaseAgeMs: scores.leaseAgeMs,
           };
           ranking.offer(entry, scores);

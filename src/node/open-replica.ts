@@ -147,6 +147,6 @@ function settingsOf({ defaults, retention }: Config): Settings {
     backoffBaseMs: Math.round(defaults.backoffSeconds * 1000),
     backoffMaxMs: Math.round(defaults.backoffMaxSeconds * 1000),
     doneRetentionMs: retention.doneSeconds * 1000,
-    deadRetentionMs: retention.deadSeconds * 1000,
+    failedRetentionMs: retention.failedSeconds * 1000,
   };
 }

@@ -110,24 +110,32 @@ export interface ExpireCommand {
   readonly limit: number;
 }
 
-/** Makes dead tasks ready again: those in `ids`, or the queue's first `limit`. */
-export interface RedriveCommand {
-  readonly kind: "redrive";
+/** Selects those of the given tasks of a queue that match a filter. */
+export interface TaskFilter {
   readonly tenant: string;
   readonly queue: string;
-  /** 16 bytes per id; empty = any dead tasks of the queue. */
-  readonly ids: Buffer;
-  readonly limit: number;
-}
-
-/** Removes the given tasks if they are in one of the given states. */
-export interface PurgeCommand {
-  readonly kind: "purge";
-  readonly tenant: string;
-  readonly queue: string;
+  /** 16 bytes per id. */
   readonly ids: Buffer;
   /** A bit mask: bit s selects `taskState` value s. */
   readonly states: number;
+  /** A `failureReason` value, which only failed tasks can match; 0 = any task. */
+  readonly failureReason: number;
+}
+
+/** Reruns the selected tasks that finished within a time range. */
+export interface RetryCommand extends TaskFilter {
+  readonly kind: "retry";
+  /** Unix times in ms. Both bounds are inclusive. */
+  readonly fromMs: number;
+  readonly toMs: number;
+}
+
+/** The range of a retry that selects tasks regardless of when they finished. */
+export const anyFinishTime = { fromMs: 0, toMs: 2 ** 48 - 1 } as const;
+
+/** Removes the selected tasks. */
+export interface PurgeCommand extends TaskFilter {
+  readonly kind: "purge";
 }
 
 export interface PauseCommand {
@@ -145,7 +153,7 @@ export interface Settings {
   readonly backoffBaseMs: number;
   readonly backoffMaxMs: number;
   readonly doneRetentionMs: number;
-  readonly deadRetentionMs: number;
+  readonly failedRetentionMs: number;
 }
 
 export interface ConfigureCommand {
@@ -196,8 +204,8 @@ export interface SettleResult {
    * time.
    */
   readonly times: Float64Array;
-  /** 1 if the task is now dead. */
-  readonly dead: Uint8Array;
+  /** For a nack, 1 if the task had no attempts left and has failed. */
+  readonly exhausted: Uint8Array;
 }
 
 export interface CancelResult {
@@ -214,11 +222,25 @@ export interface ExpireResult {
   readonly more: boolean;
 }
 
-export interface RedriveResult {
-  readonly kind: "redriven";
+export interface RetryResult {
+  readonly kind: "retried";
   readonly count: number;
-  /** The number of selected tasks that a guard refused (guard.ts); absent if there are none. */
-  readonly refused?: number;
+  readonly skipped: readonly SkippedTask[];
+}
+
+/** An id of a retry whose task does not run again. */
+export interface SkippedTask {
+  /** The position of the id in the command. */
+  readonly index: number;
+  /** The task's `taskState`; `removed` if the queue has no such task. */
+  readonly state: number;
+  /** Whether the task was selected, but a guard refused it (guard.ts). */
+  readonly isRefused: boolean;
+}
+
+export interface ChangeResult {
+  readonly kind: "changed";
+  readonly count: number;
 }
 
 export interface PurgeResult {
@@ -231,6 +253,3 @@ export interface PauseResult {
   readonly paused: boolean;
   readonly code: number;
 }
-
-/** Marks a task that a guard refused, among the states in the result of `redriveEnded`. */
-export const refusedFlag = 0x80;

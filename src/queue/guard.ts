@@ -1,5 +1,5 @@
 /**
- * A guard lets a feature veto or defer the redrive of its tasks. `redriveTasks` (transition.ts)
+ * A guard lets a feature veto or defer the retry of its tasks. `retryTasks` (transition.ts)
  * consults it, so it applies to every command that reruns tasks. A module provides one as
  * `QueueModule.guard`. Guards apply from feature level `rules`.
  */
@@ -22,7 +22,7 @@ export interface TaskGroup {
 export type Veto = (block: TaskBlock, offset: number) => boolean;
 
 /** `S` is `State`, which cannot be imported here because it holds the guards. */
-export interface RedriveGuard<S> {
+export interface RetryGuard<S> {
   /** Returns what `veto` needs in memory for tasks of these blocks; see `CommandType.prefetch`. */
   prefetch(state: S, blocks: readonly TaskBlock[]): Prefetch[] | null;
   /**
@@ -35,6 +35,6 @@ export interface RedriveGuard<S> {
    * tasks that will be refused. If it is absent, all tasks need quota.
    */
   predict?(store: StoreReader, groups: readonly TaskGroup[]): Veto;
-  /** Returns whether the block's redriven tasks wait (`isWaiting`) until the feature resumes them. */
+  /** Returns whether the block's retried tasks wait (`isWaiting`) until the feature resumes them. */
   defers(block: TaskBlock): boolean;
 }

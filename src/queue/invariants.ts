@@ -36,7 +36,7 @@ const ownPrefixes: ReadonlySet<string> = new Set([
   prefixes.due,
   prefixes.retention,
   prefixes.result,
-  prefixes.dead,
+  prefixes.failed,
   prefixes.history,
   prefixes.failure,
   prefixes.index,
@@ -130,14 +130,14 @@ export function checkInvariants(state: State, rows: Rows, registry: ModuleRegist
   for (const module of registry.modules) module.check?.(state, rows);
 }
 
-const diagnosticCounts = ["completed", "failed", "unindexed"] as const;
+const diagnosticCounts = ["completed", "unindexed"] as const;
 
 /** A queue's tasks by state, counted from its blocks. */
 class Counts {
   readonly ready = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
   delayed = 0;
   leased = 0;
-  dead = 0;
+  deadLetters = 0;
   ended = 0;
   completed = 0;
   failed = 0;
@@ -152,7 +152,8 @@ class Counts {
     }
     this.delayed += block.countState(taskState.delayed);
     this.leased += block.countState(taskState.leased);
-    this.dead += block.countState(taskState.dead);
+    this.failed += block.countState(taskState.failed);
+    this.deadLetters += block.countDeadLetters();
     for (const ended of doneStates) {
       this.ended += block.countState(ended);
     }
@@ -169,6 +170,12 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
       continue;
     }
     checkTask(block, i, current);
+    const hasReason = block.getOptional(col.FAILURE_REASON, i) > 0;
+    assert(
+      hasReason === (current === taskState.failed),
+      "only a failed task has a reason",
+      current,
+    );
     const due = u48String(block.get(col.DUE, i)) + block.key;
     if (current === taskState.ready) {
       const priority = block.priorityOf(i);
@@ -181,8 +188,8 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
     if (block.waitsForStart(i)) {
       wanted.add(prefixes.due + u48String(block.getOptional(col.START_BY, i)) + block.key);
     }
-    if (current === taskState.dead)
-      wanted.add(prefixes.dead + u32String(block.queue.id) + block.key);
+    if (current === taskState.failed)
+      wanted.add(prefixes.failed + u32String(block.queue.id) + block.key);
     for (const key of [...historyKeys(block, i), ...failureKeys(block, i)]) wanted.add(key);
     const isIndexed = block.getOptional(col.INDEX_POSITION, i) > 0;
     assert(!isIndexed || block.queue.index !== null, "an indexed task's queue has an index", i);
@@ -230,7 +237,9 @@ function checkQueue(queue: Queue, counts: Counts): void {
   }
   assert(queue.delayed === counts.delayed, "delayed", queue.name, queue.delayed, counts.delayed);
   assert(queue.leased === counts.leased, "leased", queue.name, queue.leased, counts.leased);
-  assert(queue.dead === counts.dead, "dead", queue.name, queue.dead, counts.dead);
+  for (const name of ["failed", "deadLetters"] as const) {
+    assert(queue[name] === counts[name], name, queue.name, queue[name], counts[name]);
+  }
   assert(queue.ended === counts.ended, "ended", queue.name, queue.ended, counts.ended);
   for (const name of diagnosticCounts) {
     assert(queue[name] === counts[name], name, queue.name, queue[name], counts[name]);

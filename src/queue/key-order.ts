@@ -16,9 +16,9 @@ export interface KeyOrder {
    * @returns whether an earlier task of its key holds it back
    */
   beforeMove(block: TaskBlock, offset: number, to: number): boolean;
-  /** Applies `ordered` and `onDead` to the tasks that already have positions. */
+  /** Applies `ordered` and `onFailure` to the tasks that already have positions. */
   settingsChanged(queue: Queue): void;
-  /** Returns the queue's keys that a dead or failed task blocks; of thousands, only some. */
+  /** Returns the queue's keys that a failed task blocks; of thousands, only some. */
   blockedKeys(queue: Queue): readonly string[];
   /**
    * Records that a key of an ordered queue begins (1) or ceases (-1) to be in use in this shard. Its

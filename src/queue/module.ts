@@ -13,7 +13,7 @@ import type { ByteReader, ByteWriter } from "../base/bytes.ts";
 import type { Calendar } from "../base/calendar.ts";
 import { structCodec } from "../base/codec.ts";
 import type { Footprint, JobAdmission } from "./footprint.ts";
-import type { RedriveGuard } from "./guard.ts";
+import type { RetryGuard } from "./guard.ts";
 import type { KeyOrder } from "./key-order.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
 import type { TaskObserver } from "./observer.ts";
@@ -165,7 +165,7 @@ export interface LeaderJob<C extends Kinded = Kinded> {
 }
 
 /**
- * Reacts to tasks that finished, were redriven or were removed (`State.pendingFollowUps`). It runs
+ * Reacts to tasks that finished, were retried or were removed (`State.pendingFollowUps`). It runs
  * as part of the command that caused this, before the next one.
  */
 export interface FollowUp {
@@ -200,7 +200,7 @@ export interface QueueModule {
   readonly leaderJob?: LeaderJob;
   readonly followUp?: FollowUp;
   readonly wallPositions?: WallPositions;
-  readonly guard?: RedriveGuard<State>;
+  readonly guard?: RetryGuard<State>;
   /** Creates the limiters of a shard (limiters.ts). Exactly one module provides this. */
   readonly createLimiters?: (host: LimiterHost) => Limiters;
   /** Creates the ordered keys of a shard (key-order.ts). At most one module provides this. */

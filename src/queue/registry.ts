@@ -22,8 +22,8 @@ import { createdCodec } from "./commands/create.ts";
 import { deadLetterModule } from "./commands/dead-letters.ts";
 import { dropIdleQueuesModule } from "./commands/drop-idle-queues.ts";
 import { queueSettingsModule } from "./commands/queue-settings.ts";
-import { redriveModule } from "./commands/redrive.ts";
 import { rescheduleModule } from "./commands/reschedule.ts";
+import { retryModule } from "./commands/retry.ts";
 import { settingsModule } from "./commands/settings.ts";
 import { createSettingsLogModule } from "./commands/settings-log.ts";
 import { settledCodec } from "./commands/settle.ts";
@@ -45,7 +45,7 @@ const coreModules = [
   closedQueuesModule,
   deadLetterModule,
   queueSettingsModule,
-  redriveModule,
+  retryModule,
   settingsModule,
   rescheduleModule,
   updateModule,

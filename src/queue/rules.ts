@@ -33,13 +33,13 @@ export function effectiveSettings(
   const minMaxMs = backoffSeconds === undefined ? 0 : backoffBaseMs;
   const maxSeconds = tasks?.backoffMaxSeconds ?? queues?.backoffMaxSeconds;
   const doneSeconds = tasks?.doneRetentionSeconds ?? queues?.doneRetentionSeconds;
-  const deadSeconds = tasks?.deadRetentionSeconds ?? queues?.deadRetentionSeconds;
+  const failedSeconds = tasks?.failedRetentionSeconds ?? queues?.failedRetentionSeconds;
   return {
     backoffPolicy: tasks?.backoffPolicy ?? queues?.backoffPolicy ?? settings.backoffPolicy,
     backoffBaseMs,
     backoffMaxMs: ms(maxSeconds, Math.max(settings.backoffMaxMs, minMaxMs)),
     doneRetentionMs: ms(doneSeconds, settings.doneRetentionMs),
-    deadRetentionMs: ms(deadSeconds, settings.deadRetentionMs),
+    failedRetentionMs: ms(failedSeconds, settings.failedRetentionMs),
   };
 }
 

@@ -1,7 +1,7 @@
 /**
  * A task that kills its worker expires the leases of all that worker's tasks, and the queue cannot
- * tell which one it was. So that only the culprit dies, a task becomes a suspect when it has
- * crashed and one more crash would make it dead. A suspect is the only task of its claim, and a
+ * tell which one it was. So that only the culprit fails, a task becomes a suspect when it has
+ * crashed and one more crash would fail it. A suspect is the only task of its claim, and a
  * worker stream runs nothing beside it (edge/grpc/suspect-isolation.ts).
  */
 import { constants } from "../base/constants/index.ts";

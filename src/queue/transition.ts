@@ -15,7 +15,8 @@ import type { QueueEvent } from "./state/activity.ts";
 import {
   col,
   columnCount,
-  isFailedOrDead,
+  failureReason,
+  isDeadLetter,
   isFinished,
   isPending,
   isQueued,
@@ -44,6 +45,8 @@ export interface Operation {
   readonly attempts: "keep" | "count" | "refund" | "reset";
   /** `restart`: the deadline counts from when the task next becomes ready, if it never started. */
   readonly startDeadline: "keep" | "restart" | "clear";
+  /** The `failureReason` of a task that it moves to `failed`. */
+  readonly failureReason: number;
   /** What circuit breakers learn if a lease ends. */
   readonly outcome: LeaseOutcome;
   /** The event that the queue's metrics count; null = none. */
@@ -69,10 +72,10 @@ export interface MoveOptions {
   readonly retentionMs?: number | undefined;
 }
 
-const { removed, delayed, ready, leased, completed, failed, dead, canceled, expired } = taskState;
+const { removed, delayed, ready, leased, completed, failed, canceled, expired } = taskState;
 const queued = [delayed, ready];
 const unfinished = [...queued, leased];
-const finished = [completed, failed, dead, canceled, expired];
+const finished = [completed, failed, canceled, expired];
 
 function operation(from: number[], to: number[], effects: Partial<Operation> = {}): Operation {
   const mask = (states: number[]) => states.reduce((bits, state) => bits | (1 << state), 0);
@@ -82,6 +85,7 @@ function operation(from: number[], to: number[], effects: Partial<Operation> = {
     to: mask(to),
     attempts: "keep",
     startDeadline: "keep",
+    failureReason: failureReason.permanent,
     outcome: "none",
     event: null,
     revokesLease: false,
@@ -118,7 +122,8 @@ export const operations = withLogNames({
     event: "completed",
   }),
   fail: operation([leased], [failed], { ...reported, outcome: "failure", event: "failed" }),
-  nack: operation([leased], [...queued, dead], {
+  nack: operation([leased], [...queued, failed], {
+    failureReason: failureReason.out_of_attempts,
     ...reported,
     outcome: "failure",
     event: "nacked",
@@ -130,7 +135,15 @@ export const operations = withLogNames({
 
   // Time
   delayEnd: operation([delayed], [ready]),
-  leaseExpiry: operation([leased], [...queued, dead], {
+  leaseExpiry: operation([leased], [...queued, failed], {
+    failureReason: failureReason.out_of_attempts,
+    outcome: "failure",
+    event: "lease_expired",
+  }),
+  /** The expiry of a lease that reaches the task's `maxCrashes`. */
+  crash: operation([leased], [failed], {
+    logName: "leaseExpiry",
+    failureReason: failureReason.crashed,
     outcome: "failure",
     event: "lease_expired",
   }),
@@ -152,8 +165,8 @@ export const operations = withLogNames({
     revokesLease: true,
     countsAsFinish: true,
   }),
-  /** A redrive or a replay. Commands use `redriveTasks`, which asks the guards first. */
-  redrive: operation(finished, queued, { attempts: "reset", startDeadline: "restart" }),
+  /** Commands use `retryTasks`, which asks the guards first. */
+  retry: operation(finished, queued, { attempts: "reset", startDeadline: "restart" }),
   reschedule: operation(queued, queued, { startDeadline: "restart" }),
   /** A running task begins to wait for other tasks, or for its steps, which may have finished. */
   suspend: operation([leased], queued, handedBack),
@@ -181,7 +194,7 @@ export class Transition {
   private readyCount = 0;
   /** In a queue with an index: the tasks that become ready, each in a row of its own. */
   private placed: number[] | null = null;
-  private deadChange = 0;
+  private failedChange = 0;
   private hasFinished = false;
   private isChanged = false;
   /** The current series: consecutive, equal moves of tasks that entered their state together. */
@@ -222,7 +235,7 @@ export class Transition {
     if (((operation.from >> from) & (operation.to >> to) & 1) === 0) {
       assert(false, "a valid move", from, to);
     }
-    // A retry or hand-back would run an old payload after the newer one.
+    // A nack or hand-back would run an old payload after the newer one.
     if (from === leased && isQueued(to) && block.isSuperseded(offset)) {
       this.move({ ...operation, to: 1 << canceled }, offset, canceled);
       return;
@@ -289,7 +302,7 @@ export class Transition {
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
     const hasOptions = block.rules !== null || block.hasOptionalColumns;
     if (hasOptions && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
-    if (isFailedOrDead(from)) unindexFailure(state, block, offset);
+    if (from === failed) this.leaveFailed(offset);
     const { queue } = block;
     const { settings } = queue;
     const index = queue.index?.isEnabled ? state.index : null;
@@ -314,10 +327,24 @@ export class Transition {
       }
       this.indexStartDeadline(offset, 1);
     }
-    if (isFailedOrDead(to)) indexFailure(state, block, offset);
+    if (to === failed) this.enterFailed(operation, offset);
     if (!isFinished(to) || (block.rules === null && settings === null)) return;
     if (!operation.isImport) onTaskFinished(state, block, offset);
     for (const observer of state.observersOf(queue)) observer.taskFinished?.(block, offset);
+  }
+
+  private enterFailed(operation: Operation, offset: number): void {
+    const { block, state } = this;
+    state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
+    if (isDeadLetter(block, offset)) block.queue.deadLetters++;
+    indexFailure(state, block, offset);
+  }
+
+  private leaveFailed(offset: number): void {
+    const { block, state } = this;
+    unindexFailure(state, block, offset);
+    if (isDeadLetter(block, offset)) block.queue.deadLetters--;
+    state.setOptional(block, col.FAILURE_REASON, offset, 0);
   }
 
   /** Returns the sequence number of the ready row that a task enters. */
@@ -379,7 +406,7 @@ export class Transition {
       for (const offset of this.placed)
         state.enterReady(block, block.priorityOf(offset), block.get(col.SEQ, offset), 1);
     }
-    if (this.deadChange !== 0) state.deadChanged(block, this.deadChange);
+    if (this.failedChange !== 0) state.failedChanged(block, this.failedChange);
     if (this.hasFinished) state.events.finished(block);
     if (block.live === 0) state.dropBlock(block);
     else state.touch(block);
@@ -520,7 +547,7 @@ export class Transition {
     this.addToCount(to, count);
     this.addToCount(from, -count);
     if (from === ready) state.leaveReady(block, this.priority, this.seq, count);
-    if (isFinished(to) && !isFailedOrDead(to))
+    if (isFinished(to) && to !== failed)
       state.recentFinishes.add(block, state.counters.timeMs);
     const isFinish = isFinished(to) || operation.countsAsFinish;
     if (isFinish) this.hasFinished = true;
@@ -534,10 +561,9 @@ export class Transition {
     const { queue } = block;
     if (of === delayed) queue.delayed += count;
     else if (of === leased) state.addLeased(block, count);
-    else if (of === dead) this.deadChange += count;
+    else if (of === failed) this.failedChange += count;
     else if (isFinished(of)) queue.ended += count;
     if (of === completed) queue.completed += count;
-    else if (of === failed) queue.failed += count;
   }
 
   private recordMetrics(count: number): void {
@@ -551,7 +577,8 @@ export class Transition {
     if (event === null && from !== leased && to !== leased) return;
     const activity = state.activities.of(block.queue, timeMs);
     if (event !== null) activity.add(event, count);
-    if (to === dead) activity.add("dead", count);
+    if (to === failed && event !== "failed") activity.add("failed", count);
+    if (event !== null && from === leased) activity.addAttempts(event === "completed", count);
     if (to === leased) {
       activity.addWaiting(count, timeMs - sinceMs);
       activity.leases.begun(count, timeMs);
@@ -597,7 +624,7 @@ export function enqueueTasks(
   transition.commit();
 }
 
-/** Returns what `redriveTasks` needs in memory for these tasks; null = nothing. */
+/** Returns what `retryTasks` needs in memory for these tasks; null = nothing. */
 export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Prefetch[] | null {
   const blocks = groups.map(({ block }) => block);
   const missing = state.guards.flatMap((guard) => guard.prefetch(state, blocks) ?? []);
@@ -609,7 +636,7 @@ export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Pref
  * together, unless a guard defers them. No task may be given twice.
  * @returns for each group, the number of its tasks that were refused
  */
-export function redriveTasks(
+export function retryTasks(
   state: State,
   groups: readonly TaskGroup[],
   options: MoveOptions | null = null,
@@ -624,7 +651,7 @@ export function redriveTasks(
   }
   return allowed.map(({ block, offsets }, i) => {
     const isDeferred = guards.some((guard) => guard.defers(block));
-    enqueueTasks(state, operations.redrive, block, offsets, isDeferred ? never : 0, options);
+    enqueueTasks(state, operations.retry, block, offsets, isDeferred ? never : 0, options);
     return (groups[i] as TaskGroup).offsets.length - offsets.length;
   });
 }

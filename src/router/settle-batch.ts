@@ -308,13 +308,13 @@ class StepCallback implements CommandCallback {
   done(result: CommandResult): void {
     assert(result.kind === "settled", "result of a settle", result.kind);
     const { items } = this;
-    const { codes, times, dead } = this.results;
+    const { codes, times, exhausted } = this.results;
     for (let i = 0; i < items.length; i++) {
       const item = items[i] as number;
       codes[item] = result.codes[i] as number;
       if (result.codes[i] === 0) this.results.accepted++;
       times[item] = result.times[i] as number;
-      dead[item] = result.dead[i] as number;
+      exhausted[item] = result.exhausted[i] as number;
     }
     this.wait.completeOne();
   }
@@ -343,7 +343,7 @@ class SettleResultColumns implements SettleResults {
   readonly count: number;
   readonly codes: Uint8Array;
   readonly times: Float64Array;
-  readonly dead: Uint8Array;
+  readonly exhausted: Uint8Array;
   /** The number of items with code 0. */
   accepted = 0;
   private errors: ItemErrors | null = null;
@@ -352,7 +352,7 @@ class SettleResultColumns implements SettleResults {
     this.count = count;
     this.codes = new Uint8Array(count);
     this.times = new Float64Array(count);
-    this.dead = new Uint8Array(count);
+    this.exhausted = new Uint8Array(count);
     rejected?.forEach((from, to, error) => {
       this.fail(from, to, error);
     });

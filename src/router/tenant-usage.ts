@@ -52,7 +52,7 @@ interface ReportedShard {
 
 const noReports: readonly ReportedShard[] = [];
 
-/** Returns the tenant's unfinished tasks and dead letters in a shard, including its webhook calls. */
+/** Returns the tenant's unfinished and failed tasks in a shard, including its webhook calls. */
 export function tasksIn({ state }: Shard, tenant: string): number {
   const calls = state.findQueue(systemTenant, tenant)?.storedTasks ?? 0;
   return (state.tenants.get(tenant)?.tasks ?? 0) + calls;
@@ -86,7 +86,7 @@ export class TenantUsage {
     this.shards = shards;
   }
 
-  /** Returns the tenant's unfinished tasks and dead letters, including its webhook calls. */
+  /** Returns the tenant's unfinished and failed tasks, including its webhook calls. */
   tasks(tenant: string): number {
     const reserved = this.reserved.get(tenant);
     let tasks = (reserved?.tasks ?? 0) + (reserved?.forwardedTasks ?? 0);

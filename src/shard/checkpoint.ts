@@ -125,7 +125,8 @@ export function encodeQueue(queue: Queue, withDiagnosticCounts: boolean): Buffer
   for (const count of queue.ready) out.varint(count);
   out.varint(queue.delayed);
   out.varint(queue.leased);
-  out.varint(queue.dead);
+  out.varint(queue.failed);
+  out.varint(queue.deadLetters);
   out.varint(queue.ended);
   // Optional fields: a field number (u8) and a sized value.
   if (queue.settings !== null) {
@@ -134,7 +135,7 @@ export function encodeQueue(queue: Queue, withDiagnosticCounts: boolean): Buffer
   }
   if (withDiagnosticCounts) {
     const counts = new ByteWriter(24);
-    for (const count of [queue.completed, queue.failed, queue.unindexed, queue.unindexedUntilMs])
+    for (const count of [queue.completed, queue.unindexed, queue.unindexedUntilMs])
       counts.varint(count);
     out.u8(queueRowFields.diagnosticCounts);
     out.sized(counts.finish());
@@ -226,7 +227,8 @@ export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: S
   for (let p = 0; p < 10; p++) queue.setReady(p, input.varint());
   queue.delayed = input.varint();
   queue.leased = input.varint();
-  queue.dead = input.varint();
+  queue.failed = input.varint();
+  queue.deadLetters = input.varint();
   queue.ended = input.varint();
   let isCounted = false;
   while (input.left > 0) {
@@ -237,7 +239,6 @@ export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: S
     else if (field === queueRowFields.diagnosticCounts) {
       const counts = new ByteReader(value);
       queue.completed = counts.varint();
-      queue.failed = counts.varint();
       queue.addUnindexed(counts.varint(), counts.varint());
       isCounted = true;
     } else throw new UnsupportedFormatError(`queue with field ${field}`);

@@ -526,8 +526,8 @@ function tasksOf(command: Command): number {
     case "settle":
       return command.count;
     case "expire":
-    case "redrive":
       return command.limit;
+    case "retry":
     case "purge":
       return command.ids.length / taskIdBytes;
     default:

@@ -79,7 +79,7 @@ describe("tasks", () => {
       seen.add(task.payload);
     }
     assert.equal(seen.size, 25);
-    for await (const task of http.tasks.list({ queue: "listed", state: "dead" }))
+    for await (const task of http.tasks.list({ queue: "listed", state: "failed" }))
       assert.fail(task.id);
   });
 
@@ -114,7 +114,7 @@ describe("work", () => {
     assert.equal(await http.workers.claim({ queues: ["work"], waitSeconds: 1 }), null);
   });
 
-  test("is released, retried, and dead after its last attempt", async () => {
+  test("is released, retried, and failed after its last attempt", async () => {
     await http.tasks.enqueue("back", 1, { maxAttempts: 2 });
     const first = await claimed("back");
     await http.workers.abandon(first.id, { leaseToken: first.leaseToken });
@@ -128,10 +128,10 @@ describe("work", () => {
     assert.deepEqual(retried, { state: "ready", delaySeconds: 0 });
     const third = await claimed("back");
     assert.equal((await http.tasks.get(third.id)).attempts, 2);
-    const dead = await http.workers.nack(third.id, { leaseToken: third.leaseToken, error: "over" });
-    assert.equal(dead.state, "dead");
-    assert.equal((await http.tasks.get(third.id)).state, "dead");
-    assert.deepEqual(await http.queues.redrive("back"), { count: 1, more: false });
+    const failed = await http.workers.nack(third.id, { leaseToken: third.leaseToken, error: "over" });
+    assert.equal(failed.state, "failed");
+    assert.equal((await http.tasks.get(third.id)).state, "failed");
+    assert.deepEqual(await http.queues.retry("back"), { count: 1, more: false });
     assert.equal((await http.tasks.get(third.id)).state, "ready");
   });
 

@@ -119,15 +119,15 @@ describe("one node", () => {
     const http = httpClient(server.url);
     await until("it is given up", () => warnings.length >= 5);
     assert.equal((warnings[0] as { err: Error }).err.message, "broken");
-    let dead = (await http.elections.listNotifications(String(lock), { dead: true })).items;
-    while (dead.length === 0)
-      dead = (await http.elections.listNotifications(String(lock), { dead: true })).items;
+    let failed = (await http.elections.listNotifications(String(lock), { failed: true })).items;
+    while (failed.length === 0)
+      failed = (await http.elections.listNotifications(String(lock), { failed: true })).items;
     assert.deepEqual(
-      dead.map(({ payload, error }) => [payload, error]),
+      failed.map(({ payload, error }) => [payload, error]),
       [[1, "broken"]],
     );
     isBroken = false;
-    assert.equal(await http.elections.redriveNotifications(String(lock)), 1);
+    assert.equal(await http.elections.retryNotifications(String(lock)), 1);
     await until("it is handled after all", () => got.length === 2);
   });
 

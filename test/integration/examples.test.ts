@@ -115,12 +115,12 @@ describe("src/client/examples", () => {
     ]);
   });
 
-  test("dead tasks are listed and made ready again", async () => {
-    assert.deepEqual((await linesOf("dead-letters", "", ["their-queue"])).sort(), [
+  test("failed tasks are listed and made ready again", async () => {
+    assert.deepEqual((await linesOf("failed-tasks", "", ["their-queue"])).sort(), [
       'a: no printer for "a"',
       'b: no printer for "b"',
       'c: no printer for "c"',
-      "ready 0, dead 0",
+      "ready 0, failed 0",
       "ready again: 3",
     ]);
   });

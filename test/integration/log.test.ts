@@ -183,7 +183,7 @@ interface Operation {
 }
 
 const adminAction =
-  /^\/(admin|tenant)\/|^\/(queues|groups)\/[^/]+\/|^\/tasks\/(cleanup|change)$|^\/elections\/.*(depose|redrive)$/u;
+  /^\/(admin|tenant)\/|^\/(queues|groups)\/[^/]+\/|^\/tasks\/(cleanup|change)$|^\/elections\/.*(depose|retry)$/u;
 
 test("every admin action is logged with its caller, successful or not", async () => {
   const { paths } = JSON.parse((await sendRequest("GET", "/openapi.json")).body) as {

@@ -105,7 +105,7 @@ test("a node is backed up, the newest backups are retained, and one is verified 
   const last = saved[2] ?? "";
   const checked = await runQuorumq(["backup", "verify", last], { ...env, QUORUMQ_DEV: "true" });
   assert.equal(checked.code, 0, checked.stderr);
-  assert.match(checked.stdout, /mail: 1 waiting, 0 dead\n.*\nthe backup is intact/u);
+  assert.match(checked.stdout, /mail: 1 waiting, 0 failed\n.*\nthe backup is intact/u);
   server.signal("SIGTERM");
   await server.ended;
   const path = join(directory.path, "restored");
@@ -187,7 +187,7 @@ test("each restored task keeps its own payload and fields", async () => {
       backoffSeconds: n,
       backoffMaxSeconds: 100 + n,
       doneRetentionSeconds: 200 + n,
-      deadRetentionSeconds: 300 + n,
+      failedRetentionSeconds: 300 + n,
       startWithinSeconds: 4_000 + n,
     }),
   });

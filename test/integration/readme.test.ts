@@ -99,8 +99,8 @@ describe("README.md", () => {
   test("the examples leave no problem, unfinished task or schedule", async () => {
     const read = async (path: string) =>
       (await (await fetch(`${server.url}/v1${path}`)).json()) as Record<string, unknown>;
-    const { problems, ready, delayed, leased, failed, dead } = await read("/admin/overview");
-    assert.deepEqual([ready, delayed, leased, failed, dead], [0, 0, 0, 0, 0]);
+    const { problems, ready, delayed, leased, failed } = await read("/admin/overview");
+    assert.deepEqual([ready, delayed, leased, failed], [0, 0, 0, 0]);
     // Problems of the machine, such as a slow disk, are not the examples' doing.
     assert.doesNotMatch(JSON.stringify(problems), /queue/);
     assert.deepEqual((await read("/schedules"))["schedules"], []);

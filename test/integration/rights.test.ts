@@ -314,14 +314,14 @@ async function makeClosed(): Promise<Closed> {
       const schedule = await send("GET", "/v1/schedules/shut", "owner");
       const { queues } = JSON.parse((await send("GET", "/v1/queues", "owner")).text);
       const queue = (queues as { queue: string }[]).find((one) => one.queue === "shut");
-      const { ready, leased: held, dead, paused } = queue as unknown as Record<string, unknown>;
+      const { ready, leased: held, failed, paused } = queue as unknown as Record<string, unknown>;
       return JSON.stringify([
         seen.map(({ text }) => text),
         schedule.text,
         (await send("GET", "/v1/workflows/shut", "owner")).text,
         ready,
         held,
-        dead,
+        failed,
         paused,
       ]);
     },
@@ -353,10 +353,10 @@ describe("tasks of a queue that a token may not access", () => {
       }
       assert.deepEqual(bodies, []);
       // Try to reach them through a permitted queue.
-      for (const action of ["purge", "redrive"]) {
+      for (const action of ["purge", "retry"]) {
         const path = `/v1/queues/open/${action}`;
         const { text } = await send("POST", path, who, { ids: closed.ids });
-        assert.match(text, /"(?:purged|redriven)":0/u);
+        assert.match(text, /"(?:purged|retried)":0/u);
         assert.doesNotMatch(text, /"state":"/u);
       }
       assert.equal(await closed.snapshot(), seen);
@@ -540,7 +540,7 @@ describe("each field that names something", () => {
         batchMember: { value: "hidden", expected: absent },
         subscription: { value: subscriptionId, expected: absent },
         leasedTask: { value: id, expected: absent },
-        selectedTask: { value: id, expected: /"(purged|redriven|changed)":0/u },
+        selectedTask: { value: id, expected: /"(purged|retried|changed)":0/u },
         workflowTask: { value: step, expected: denied },
         newId: { value: "hidden", expected: /"idempotency_conflict"/u },
       };

@@ -127,7 +127,7 @@ describe("secrets", () => {
     }
     assert.equal(await sendRequest("GET", "/v1/raft/status", admin), 200);
     assert.equal(await sendRequest("GET", "/v1/queues", admin), 200);
-    assert.equal(await sendRequest("POST", "/v1/queues/q/redrive", admin), 200);
+    assert.equal(await sendRequest("POST", "/v1/queues/q/retry", admin), 200);
     const metrics = await fetch(`http://127.0.0.1:${server.ports.metrics}/metrics`);
     responseTexts.push(await metrics.text());
     assert.doesNotMatch(responseTexts.slice(from).join("\n"), new RegExp(canary, "u"));

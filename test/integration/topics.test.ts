@@ -1,4 +1,4 @@
-/** A codeQ topic on a real node: its policy applies to creates, claims and dead tasks. */
+/** A codeQ topic on a real node: its policy applies to creates, claims and failed tasks. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { makeDirectory, startServer } from "./process.ts";
@@ -40,7 +40,14 @@ test("the policy of a topic is enforced", async () => {
   assert.equal(letter.status, 200);
   assert.deepEqual(JSON.parse(letter.body.payload), { priority: 3 });
   assert.deepEqual(letter.body.tags, [made.body.id]);
-  assert.equal((await claim("payments", 5)).status, 200);
+  const second = await claim("payments", 5);
+  const result = await send("POST", `/tasks/${second.body.id}/result`, {
+    status: "FAILED",
+    error: "no",
+  });
+  assert.equal(result.status, 200);
+  const stats = await send("GET", "/admin/queues/payments");
+  assert.equal(stats.body.dlq, 1, "a permanent failure is not in codeQ's dead-letter queue");
   server.signal("SIGTERM");
   await server.ended;
   directory.remove();

@@ -107,10 +107,10 @@ const ways: Record<string, (queue: string) => Promise<(() => Promise<unknown>) |
     const running = await claim(queue);
     return () => finish(running);
   },
-  async redrive(queue) {
+  async retry(queue) {
     await create(queue);
     await finish(await claim(queue), "failed");
-    return () => send(`POST /queues/${queue}/redrive`, { states: ["failed"] });
+    return () => send(`POST /queues/${queue}/retry`, { states: ["failed"] });
   },
 };
 

@@ -94,15 +94,15 @@ test("a failure cancels dependents, is ignored, or fails the workflow, as each e
   const some = await ended("some");
   const all = await ended("all");
   await worker.stop();
-  assert.deepEqual(statesOf(some), { bad: "dead", cut: "canceled", runs: "completed" });
+  assert.deepEqual(statesOf(some), { bad: "failed", cut: "canceled", runs: "completed" });
   assert.equal(some.state, "failed");
   const canceled = { cut: "canceled", runs: "canceled", last: "canceled", beside: "canceled" };
-  assert.deepEqual(statesOf(all), { bad: "dead", ...canceled });
-  const bad = { taskId: some.tasks[0]?.taskId, state: "dead", result: undefined, error: "broken" };
+  assert.deepEqual(statesOf(all), { bad: "failed", ...canceled });
+  const bad = { taskId: some.tasks[0]?.taskId, state: "failed", result: undefined, error: "broken" };
   assert.deepEqual(seen, [{ ...bad, omitted: false }]);
   const cut = await http.tasks.get(some.tasks[1]?.taskId ?? "");
   assert.equal(cut.error, "PREDECESSOR_FAILED");
-  assert.deepEqual(statesOf(await http.workflows.redrive("some")), {
+  assert.deepEqual(statesOf(await http.workflows.retry("some")), {
     bad: "ready",
     cut: "waiting",
     runs: "completed",
@@ -150,7 +150,7 @@ test("a purged result differs from no result, over HTTP and gRPC", async () => {
   await worker.stop();
 });
 
-test("a redrive passes over the dead tasks of a canceled workflow, and reports them", async () => {
+test("a retry passes over the failed tasks of a canceled workflow, and reports them", async () => {
   const made = await create([item("charge", "pay"), item("mail", "unused")]);
   const { id } = await http.tasks.enqueue("pay", {}, { maxAttempts: 1 });
   for (let task = await http.workers.claim({ queues: ["pay"] }); task; ) {
@@ -158,22 +158,22 @@ test("a redrive passes over the dead tasks of a canceled workflow, and reports t
     task = await http.workers.claim({ queues: ["pay"] });
   }
   await http.workflows.cancel(made.id);
-  assert.deepEqual(await http.queues.redrive("pay", { limit: 1 }), {
+  assert.deepEqual(await http.queues.retry("pay", { limit: 1 }), {
     count: 1,
     rejected: 1,
     more: false,
   });
   assert.equal((await http.tasks.get(id)).state, "ready");
   const charge = made.tasks["charge"]?.id ?? "";
-  const response = await fetch(`${server.url}/v1/queues/pay/redrive`, {
+  const response = await fetch(`${server.url}/v1/queues/pay/retry`, {
     method: "POST",
     headers: { "content-type": "application/json" },
     body: JSON.stringify({ ids: [charge] }),
   });
-  const notRedriven = [{ id: charge, state: "dead", rejected: true }];
-  assert.deepEqual(await response.json(), { redriven: 0, rejected: 1, notRedriven });
-  const { stdout } = await runQuorumq(["queue", "redrive", "pay"], { QUORUMQ_URL: server.url });
-  assert.match(stdout, /^0 redriven: 1 (refused|rejected) because the workflow was canceled/);
+  const notRetried = [{ id: charge, state: "failed", rejected: true }];
+  assert.deepEqual(await response.json(), { retried: 0, rejected: 1, notRetried });
+  const { stdout } = await runQuorumq(["queue", "retry", "pay"], { QUORUMQ_URL: server.url });
+  assert.match(stdout, /^0 retried: 1 (refused|rejected) because the workflow was canceled/);
   assert.equal((await http.workflows.get(made.id)).state, "canceled");
 });
 
@@ -224,9 +224,9 @@ test("tasks are rerun by the time at which they finished", async () => {
   await http.workers.complete(id, { leaseToken: task?.leaseToken ?? "" });
   const now = Date.now();
   const past = { from: now - 60_000, to: now - 30_000 };
-  assert.equal((await http.queues.replay("again", past)).count, 0);
+  assert.equal((await http.queues.retry("again", { ...past, states: ["completed"] })).count, 0);
   const range = { from: now - 30_000, to: now + 30_000 };
-  assert.equal((await http.queues.replay("again", { ...range, states: ["completed"] })).count, 1);
+  assert.equal((await http.queues.retry("again", { ...range, states: ["completed"] })).count, 1);
   assert.equal((await http.workers.claim({ queues: ["again"] }))?.id, id);
 });
 

@@ -27,7 +27,7 @@ export const longRunningBugs: readonly Planted[] = [
   {
     world: "spec",
     id: "ST4",
-    what: "a redrive keeps the failed steps",
+    what: "a retry keeps the failed steps",
     file: "src/features/steps/directory.ts",
     find: "this.update(isFailedAt, () => false);",
     put: "this.update(isFailedAt, () => true);",
@@ -50,7 +50,7 @@ export const longRunningBugs: readonly Planted[] = [
   },
   {
     id: "BA2",
-    what: "onFinish is created again after a redrive",
+    what: "onFinish is created again after a retry",
     file: "src/features/batches/commands.ts",
     find: 'if (task === null || row[name] !== "") continue;',
     put: "if (task === null) continue;",

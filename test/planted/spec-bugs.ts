@@ -7,14 +7,14 @@ import type { Planted } from "./planted.ts";
 const bugs: readonly Planted[] = [
   {
     id: "X1",
-    what: "a step stays ready while its predecessor is replayed",
+    what: "a step stays ready while its predecessor is retried",
     file: "src/features/workflows/advance.ts",
     find: "      enqueueTasks(state, operations.recall, block, [offset], never);\n",
     put: "      enqueueTasks(state, operations.recall, block, [], never);\n",
   },
   {
     id: "X2",
-    what: "redriving a queue revives a canceled workflow",
+    what: "retrying a queue revives a canceled workflow",
     file: "src/features/workflows/guard.ts",
     find: 'if (!flow || flow.state === "canceled" || flow.state === "expired")',
     put: 'if (!flow || flow.state === "expired")',

@@ -32,9 +32,9 @@ export const webhookBugs: readonly Planted[] = [
   {
     test: deadLetterTest,
     id: "H4",
-    what: "a redriven task is still forwarded as a dead letter",
+    what: "a retried task is still forwarded as a dead letter",
     file: "src/queue/commands/dead-letters.ts",
-    find: "block?.get(col.STATE, offset) === taskState.dead",
+    find: "block?.get(col.STATE, offset) === taskState.failed",
     put: "block?.get(col.STATE, offset) !== taskState.removed",
   },
   {

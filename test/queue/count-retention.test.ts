@@ -134,15 +134,15 @@ describe("retention by count", () => {
   });
 
   for (const maxFailed of [0, 1]) {
-    test(`with maxFailed ${maxFailed}, a dead task stays until it is copied`, async () => {
+    test(`with maxFailed ${maxFailed}, a failed task stays until it is copied`, async () => {
       const shard = await Shard.open({ singleShard, maxFailed, deadLetterQueue: "letters" });
       const keys = [await shard.add(), await shard.add()];
       await shard.work("nack");
       await shard.work("nack");
       await shard.restart();
-      deepEqual(shard.statesOf(...keys), ["dead", "dead"]);
+      deepEqual(shard.statesOf(...keys), ["failed", "failed"]);
       await shard.run({ kind: "copyDeadLetters", keys });
-      deepEqual(shard.statesOf(...keys), ["removed", maxFailed === 0 ? "removed" : "dead"]);
+      deepEqual(shard.statesOf(...keys), ["removed", maxFailed === 0 ? "removed" : "failed"]);
       equal((await shard.claim("letters", 9)).length, 2);
     });
   }
@@ -239,10 +239,10 @@ describe("requeueExpiredLeases", () => {
     }
   });
 
-  test("maxCrashes still makes a task dead", async () => {
+  test("maxCrashes still fails a task", async () => {
     const shard = await Shard.open({ singleShard, requeueExpiredLeases: true, maxCrashes: 2 });
     const key = await shard.add();
-    for (const state of ["ready", "dead"]) {
+    for (const state of ["ready", "failed"]) {
       await shard.claim(queue);
       await shard.advance(10_000);
       equal(shard.stateOf(key), state);

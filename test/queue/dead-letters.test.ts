@@ -1,5 +1,5 @@
 /**
- * Dead-letter queues under random results, expired leases, redrives, purges, checkpoints and
+ * Dead-letter queues under random results, expired leases, retries, purges, checkpoints and
  * crashes: each task that dies gets exactly one copy with its payload. Also tests queue settings.
  */
 
@@ -25,8 +25,8 @@ const tenant = "acme";
 
 class Scenario extends RandomScenario {
   private readonly tasks: (TaskName & { readonly payload: string })[] = [];
-  /** Tasks that have died since the copies were last claimed. */
-  private readonly died = new Set<TaskName & { readonly payload: string }>();
+  /** Tasks that have failures since the copies were last claimed. */
+  private readonly failures = new Set<TaskName & { readonly payload: string }>();
   copies = 0;
 
   async runScenario(): Promise<void> {
@@ -36,20 +36,20 @@ class Scenario extends RandomScenario {
     for (let i = 0; i < 40; i++) {
       const before = this.tasks.map((task) => this.stateOf(task));
       await this.step(i);
-      const { dead } = taskState;
-      const died = this.tasks.filter(
-        (task, n) => this.stateOf(task) === dead && before[n] !== dead,
+      const { failed } = taskState;
+      const failures = this.tasks.filter(
+        (task, n) => this.stateOf(task) === failed && before[n] !== failed,
       );
       const event = this.below(10);
       if (event === 0) this.engine.checkpoint();
       if (event === 1) this.engine.beginCheckpoint();
       if (event === 2 || event === 3) await this.engine.crash(event === 3);
-      for (const task of died) this.died.add(task);
+      for (const task of failures) this.failures.add(task);
       ok(pendingDeadLetters(this.engine.state).window.size <= constants.deadLetterWindow);
       if (this.below(3) === 0) continue;
-      // A task that was redriven meanwhile gets no copy.
-      const left = [...this.died].filter((task) => this.stateOf(task) === dead);
-      this.died.clear();
+      // A task that was retried meanwhile gets no copy.
+      const left = [...this.failures].filter((task) => this.stateOf(task) === failed);
+      this.failures.clear();
       const expected = left.map((task) => `${formatTaskId(taskIdOf(task))} ${task.payload}`);
       deepEqual((await this.takeCopies()).sort(), expected.sort());
       this.copies += left.length;
@@ -68,11 +68,11 @@ class Scenario extends RandomScenario {
       this.now += 30_000;
       await this.run({ kind: "expire", limit: 100 });
     } else if (chance === 3) {
-      const ids = this.tasks.filter((task) => this.stateOf(task) === taskState.dead).slice(0, 3);
+      const ids = this.tasks.filter((task) => this.stateOf(task) === taskState.failed).slice(0, 3);
       const states = 0xff;
       if (this.below(3) === 0)
         await this.run({ kind: "purge", tenant, queue: "mail", ids, states });
-      else await this.run({ kind: "redrive", tenant, queue: "mail", ids, limit: 3 });
+      else await this.run({ kind: "retry", tenant, queue: "mail", ids });
     } else await this.work();
   }
 
@@ -113,7 +113,7 @@ class Scenario extends RandomScenario {
 
   /**
    * Applies the commands that a leader would log, then claims and completes all copies.
-   * @returns the dead task's id and the payload of each copy
+   * @returns the failed task's id and the payload of each copy
    */
   private async takeCopies(): Promise<string[]> {
     const { wait, command } = deadLetterModule.leaderJob;

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { errorCodes } from "../../src/base/errors.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { UniqueRule } from "../../src/base/task/unique.ts";
+import { taskState } from "../../src/queue/state/block.ts";
 import { Driver, tenant } from "./driver.ts";
 import { recordsOf } from "./ops.ts";
 
@@ -97,7 +98,7 @@ for (const end of ["nack", "abandon", "postpone", "release", "expiry"] as const)
 }
 
 for (const end of ["nack", "expiry", "nack before the request"] as const) {
-  test(`a superseded task that is dead after ${end} gets no dead-letter copy`, async () => {
+  test(`a superseded task that has failed after ${end} gets no dead-letter copy`, async () => {
     const shard = new Driver();
     await shard.run({ kind: "setQueue", tenant, queue, settings: { deadLetterQueue: "letters" } });
     const old = await create(shard, { max: 1 });
@@ -107,7 +108,7 @@ for (const end of ["nack", "expiry", "nack before the request"] as const) {
     await shard.restart();
     if (end === "expiry") await shard.advance(10_000);
     else if (end === "nack") await shard.settle(grant, "nack");
-    equal(shard.stateOf(old), "dead");
+    equal(shard.stateOf(old), "failed");
     await shard.run({ kind: "copyDeadLetters", keys: [old] });
     deepEqual(await shard.claim("letters"), []);
     await shard.settle((await shard.claim(queue))[0], "nack");
@@ -140,18 +141,21 @@ test("a new request cancels the task that awaits its retry", async () => {
   deepEqual(await claimAll(shard), [newest]);
 });
 
-test("redrive and replay rerun the newest task of a key, but no superseded one", async () => {
+test("a retry reruns the newest task of a key, but no superseded one", async () => {
   const shard = new Driver();
   const ids = [];
   for (const end of ["complete", "nack", "nack"] as const) {
     ids.push({ key: await create(shard, { max: 1 }), offset: 0 });
     await shard.settle((await shard.claim(queue))[0], end);
   }
-  const redriven = await shard.run({ kind: "redrive", tenant, queue, ids: [], limit: 9 });
-  deepEqual(redriven, { kind: "redriven", count: 1, refused: 1 });
-  const range = { states: 0x1ff, fromMs: 0, toMs: shard.now };
-  const replayed = await shard.run({ kind: "replay", tenant, queue, ids, ...range });
-  deepEqual(replayed, { kind: "redriven", count: 0, refused: 2 });
+  const retried = await shard.run({ kind: "retry", tenant, queue, ids });
+  const completed = { index: 0, state: taskState.completed, isRefused: false };
+  const superseded = { index: 1, state: taskState.failed, isRefused: true };
+  deepEqual(retried, { kind: "retried", count: 1, skipped: [completed, superseded] });
+  const again = await shard.run({ kind: "retry", tenant, queue, ids, states: 0xff });
+  const ready = { index: 2, state: taskState.ready, isRefused: false };
+  const skipped = [{ ...completed, isRefused: true }, superseded, ready];
+  deepEqual(again, { kind: "retried", count: 0, skipped });
   deepEqual(await claimAll(shard), [ids[2]?.key]);
 });
 
@@ -174,7 +178,7 @@ test("a retry finds its task after a restart, although the task's retention is s
     priority: 0,
     delayMs: 0,
     record: recordsOf([{ payload: "1", max: 1, delayMs: 0, runAtMs: 0 }]),
-    rules: encodeMetadata({ doneRetentionSeconds: 1, deadRetentionSeconds: 1 }),
+    rules: encodeMetadata({ doneRetentionSeconds: 1, failedRetentionSeconds: 1 }),
     rule: { ...debounce, key: "doc" },
     key: Buffer.from("01890a5dac96774bbcceb3020998", "hex").toString("latin1"),
   } as const;

@@ -6,7 +6,6 @@ import assert from "node:assert/strict";
 import { it } from "node:test";
 import { InvariantError } from "../../src/base/assert.ts";
 import { constants } from "../../src/base/constants/index.ts";
-import { taskState } from "../../src/queue/state/block.ts";
 import { payloadPrefixes, prefixes } from "../../src/queue/state/keys.ts";
 import { Engine } from "./engine.ts";
 import { blockKeyOf, type Op, type Outcome, type TaskName } from "./ops.ts";
@@ -39,51 +38,6 @@ function grantsOf(outcomes: readonly Outcome[]): readonly TaskName[] {
   assert.ok(outcome?.kind === "claimed");
   return outcome.grants;
 }
-
-/** Creates blocks of one dead task each, and saves them to the store. */
-async function withDead(blocks: number): Promise<Engine> {
-  const engine = new Engine(tiny);
-  await createBlocks(engine, blocks, 1, 0);
-  for (let left = blocks; left > 0; left -= 1000) await engine.run(start, [claimOp(1000)]);
-  for (let left = blocks; left > 0; left -= 1000) {
-    await engine.run(start + 1000, [{ kind: "expire", limit: 1000 }]);
-  }
-  assert.deepEqual(engine.counts("acme", "mail")["dead"], blocks);
-  engine.checkpoint();
-  return engine;
-}
-
-it("a redrive finds dead tasks after more removed rows than its limit", async () => {
-  const blocks = 600;
-  const engine = await withDead(blocks);
-  const gone: TaskName[] = [];
-  for (let n = 0; n < blocks; n++) gone.push({ key: blockKeyOf(n, false), offset: 0 });
-  gone.sort((a, b) => (a.key < b.key ? -1 : 1));
-  const last = gone.splice(blocks - 3);
-  const states = 1 << taskState.dead;
-  await engine.run(start + 2000, [{ kind: "purge", ...mail, ids: gone, states }]);
-  const outcomes = await engine.run(start + 2000, [
-    { kind: "redrive", ...mail, ids: [], limit: 2 },
-  ]);
-  assert.deepEqual(outcomes, [{ kind: "redriven", count: 2 }]);
-  const keys = grantsOf(await engine.run(start + 2000, [claimOp(9)])).map(({ key }) => key);
-  assert.deepEqual(keys, [last[0]?.key, last[1]?.key]);
-  engine.check();
-});
-
-it("redrives in steps until no task is dead", async () => {
-  const engine = await withDead(50);
-  const counts: number[] = [];
-  for (let step = 0; step < 4; step++) {
-    const ops: Op[] = [{ kind: "redrive", ...mail, ids: [], limit: 20 }];
-    const [outcome] = await engine.run(start + 2000, ops);
-    assert.ok(outcome?.kind === "redriven");
-    counts.push(outcome.count);
-    if (step === 1) engine.checkpoint();
-  }
-  assert.deepEqual(counts, [20, 20, 10, 0]);
-  engine.check();
-});
 
 it("a backlog deeper than the window is claimed in order, across a restart", async () => {
   const engine = new Engine(tiny);
@@ -125,7 +79,7 @@ it("one expire step touches at most its limit, however deep the backlog is", asy
     ready: blocks * 7,
     delayed: 0,
     leased: 0,
-    dead: 0,
+    failed: 0,
     ended: 0,
   });
 });
@@ -162,7 +116,7 @@ it("the checks find a missing row, an additional row and a wrong count", async (
     }
     assert.throws(() => engine.check(), /a required row exists/, prefix);
   }
-  for (const prefix of [...payloadPrefixes, prefixes.result, prefixes.retention, prefixes.dead]) {
+  for (const prefix of [...payloadPrefixes, prefixes.result, prefixes.retention, prefixes.failed]) {
     const engine = await make();
     engine.kv.rows.put(`${prefix}${"z".repeat(20)}`, Buffer.alloc(0));
     assert.throws(() => engine.check(), /a row without a task/, prefix);

@@ -63,7 +63,7 @@ function toOp({ action, a, b, c }: Step, model: ElectionModel): ElectionOp {
     const token = (held?.token ?? 0) + (c % 5 === 0 ? 1 : 0);
     return { kind: "settleNotices", tenant, election, token, items };
   }
-  return { kind: "redriveNotices", tenant, election };
+  return { kind: "retryNotices", tenant, election };
 }
 
 async function runScenario(steps: readonly Step[]): Promise<void> {

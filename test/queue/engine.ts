@@ -233,8 +233,8 @@ export class Engine {
   counts(tenant: string, name: string): Record<string, number> {
     const queue = this.state.findQueue(tenant, name);
     if (!queue) return {};
-    const { delayed, leased, dead, ended } = queue;
-    return { ready: queue.readyTotal, delayed, leased, dead, ended };
+    const { delayed, leased, failed, ended } = queue;
+    return { ready: queue.readyTotal, delayed, leased, failed, ended };
   }
 }
 

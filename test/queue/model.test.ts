@@ -120,11 +120,12 @@ class Pair {
         engine.state.wall.queueTimeOfDue(block.getOptional(col.START_BY, offset)),
         block.getOptional(col.CRASHES, offset),
         block.priorityOf(offset),
+        block.getOptional(col.FAILURE_REASON, offset),
       ];
       const { state, attempts, max, due, token, worker, leaseMs, updated, abandons } = task;
       const { startBy, crashes, priority } = task;
       const want = [state, attempts, max, due, token, worker, leaseMs, updated, abandons];
-      want.push(startBy, crashes, priority);
+      want.push(startBy, crashes, priority, task.reason);
       assert.deepEqual(got, want, `task ${offset}`);
       if (task.spec.size === undefined) {
         const cursor = new RecordCursor(storedRecords(engine.state, block));
@@ -144,11 +145,11 @@ class Pair {
     }
     for (const queue of model.queues) {
       const row = counts.get(queue) ?? [];
-      const [, delayed = 0, ready = 0, leased = 0, completed = 0, failed = 0, dead = 0] = row;
+      const [, delayed = 0, ready = 0, leased = 0, completed = 0, failed = 0] = row;
       const [canceled = 0, expired = 0] = row.slice(taskState.canceled);
-      const ended = completed + failed + canceled + expired;
+      const ended = completed + canceled + expired;
       const got = engine.counts(queue.tenant, queue.name);
-      assert.deepEqual(got, { ready, delayed, leased, dead, ended }, queue.name);
+      assert.deepEqual(got, { ready, delayed, leased, failed, ended }, queue.name);
     }
     for (const [tenant, cursor] of model.cursors) {
       assert.equal(engine.state.tenants.get(tenant)?.cursor, cursor, "the turn of the queues");
@@ -197,7 +198,7 @@ it("agrees with the model when keys are parked on disk", async (t) => {
   await fc.assert(any, { numRuns, includeErrorInReport: true });
 });
 
-it("counts a schedule's task as running again after a redrive", async () => {
+it("counts a schedule's task as running again after a retry", async () => {
   const step = { a: 0, b: 0, c: 0, d: 0, dt: 0, event: "none", joined: false } as const;
   await new Pair(plenty).runScenario([
     { ...step, action: 36, b: 5, c: 183 },
@@ -209,17 +210,17 @@ it("counts a schedule's task as running again after a redrive", async () => {
   ]);
 });
 
-it("counts a redriven task that its schedule has already seen finish", async () => {
+it("counts a retried task that its schedule has already seen finish", async () => {
   const step = { a: 0, b: 0, c: 0, d: 0, dt: 0, event: "none", joined: false } as const;
   const setWithOverlapCancel = { ...step, action: 36, b: 5, c: 183 };
   const runTwice = { ...step, action: 38, c: 126 };
   const runOnce = { ...step, action: 38, c: 29 };
-  const redriveFirst = { ...step, action: 32, a: 33, b: 138 };
+  const retryFirst = { ...step, action: 32, a: 33, b: 138 };
   await new Pair(plenty).runScenario([
     setWithOverlapCancel,
     runTwice,
     runOnce,
-    redriveFirst,
+    retryFirst,
     runOnce,
   ]);
 });

@@ -54,11 +54,18 @@ import type {
   ExtendWorkflowCommand,
   WorkflowResult,
 } from "../../src/features/workflows/commands.ts";
-import type { OptionalSettleColumns, Settings } from "../../src/queue/command.ts";
+import {
+  anyFinishTime,
+  type ChangeResult,
+  type OptionalSettleColumns,
+  type RetryResult,
+  type Settings,
+} from "../../src/queue/command.ts";
 import type { CopyDeadLettersCommand } from "../../src/queue/commands/dead-letters.ts";
 import type { SettingsLogResult } from "../../src/queue/commands/settings-log.ts";
 import { SettleGroupWriter } from "../../src/queue/commands/settle-groups.ts";
 import type { Command, CommandResult } from "../../src/queue/registry.ts";
+import { taskState } from "../../src/queue/state/block.ts";
 import { encodeTaskRecord } from "../../src/queue/state/task-record.ts";
 
 /** Commands that are already plain data. */
@@ -127,7 +134,7 @@ export type ElectionOp = Extract<
       | "endTerms"
       | "notify"
       | "settleNotices"
-      | "redriveNotices";
+      | "retryNotices";
   }
 >;
 
@@ -166,6 +173,15 @@ export type SettingsLogOp = Extract<
   Command,
   { readonly kind: "publishChange" | "adoptChanges" | "trimChanges" }
 >;
+
+/** The tasks of a retry or a purge. By default they are the failed ones, for any reason. */
+export interface SelectedTasks {
+  readonly tenant: string;
+  readonly queue: string;
+  readonly ids: readonly TaskName[];
+  readonly states?: number;
+  readonly failureReason?: number;
+}
 
 export type Op =
   | Extract<Command, { readonly kind: "setWallClock" | "repairClock" | "setSlots" }>
@@ -211,27 +227,8 @@ export type Op =
   | ({ readonly kind: "settle" } & SettleItems)
   | ({ readonly kind: "cancel"; readonly tenant: string } & TaskName)
   | { readonly kind: "expire"; readonly limit: number }
-  | {
-      readonly kind: "redrive";
-      readonly tenant: string;
-      readonly queue: string;
-      readonly ids: readonly TaskName[];
-      readonly limit: number;
-    }
-  | {
-      readonly kind: "redriveEnded";
-      readonly tenant: string;
-      readonly queue: string;
-      readonly ids: readonly TaskName[];
-      readonly states: number;
-    }
-  | {
-      readonly kind: "purge";
-      readonly tenant: string;
-      readonly queue: string;
-      readonly ids: readonly TaskName[];
-      readonly states: number;
-    }
+  | ({ readonly kind: "retry"; readonly fromMs?: number; readonly toMs?: number } & SelectedTasks)
+  | ({ readonly kind: "purge" } & SelectedTasks)
   | {
       readonly kind: "pause";
       readonly tenant: string;
@@ -259,15 +256,6 @@ export type Op =
       readonly queue: string;
       readonly ids: readonly TaskName[];
       readonly priority: number;
-    }
-  | {
-      readonly kind: "replay";
-      readonly tenant: string;
-      readonly queue: string;
-      readonly ids: readonly TaskName[];
-      readonly states: number;
-      readonly fromMs: number;
-      readonly toMs: number;
     }
   | {
       readonly kind: "setQueue";
@@ -328,7 +316,7 @@ export type Outcome =
   | { readonly kind: "claimed"; readonly grants: readonly Grant[] }
   | {
       readonly kind: "settled";
-      readonly items: readonly { code: number; time: number; dead: number }[];
+      readonly items: readonly { code: number; time: number; exhausted: number }[];
     }
   | {
       readonly kind: "canceled";
@@ -337,8 +325,8 @@ export type Outcome =
       readonly worker: string;
     }
   | { readonly kind: "expired"; readonly count: number; readonly more: boolean }
-  | { readonly kind: "redriven"; readonly count: number }
-  | { readonly kind: "redrivenEnded"; readonly count: number; readonly states: readonly number[] }
+  | RetryResult
+  | ChangeResult
   | { readonly kind: "purged"; readonly count: number }
   | { readonly kind: "paused"; readonly paused: boolean; readonly code: number }
   | SettingsLogResult
@@ -402,17 +390,19 @@ export function toCommand(op: Op): Command {
         key: Buffer.from(op.key, "latin1"),
         offset: op.offset,
       };
-    case "redrive":
-    case "redriveEnded":
-    case "replay":
+    case "retry":
+      return { ...anyFailure, ...anyFinishTime, ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
+    case "purge":
+      return { ...anyFailure, ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
     case "reschedule":
     case "setPriority":
-    case "purge":
       return { ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
     default:
       return op;
   }
 }
+
+const anyFailure = { states: 1 << taskState.failed, failureReason: 0 };
 
 function groupsOf(items: readonly SettleItem[]): Buffer {
   const out = new SettleGroupWriter();
@@ -446,11 +436,11 @@ export function toOutcome(result: CommandResult): Outcome {
       return { kind: "claimed", grants };
     }
     case "settled": {
-      const { codes, times, dead } = result;
+      const { codes, times, exhausted } = result;
       const items = [...codes].map((code, i) => ({
         code,
         time: times[i] as number,
-        dead: dead[i] as number,
+        exhausted: exhausted[i] as number,
       }));
       return { kind: "settled", items };
     }
@@ -461,8 +451,6 @@ export function toOutcome(result: CommandResult): Outcome {
         token: result.leaseToken,
         worker: result.workerId,
       };
-    case "redrivenEnded":
-      return { ...result, states: [...result.states] };
     default:
       return result;
   }

@@ -115,9 +115,8 @@ class Ledger extends RandomScenario {
     return this.apply({ kind: "purge", ...this.ref(names), states: anyState });
   }
 
-  replay(name: string) {
-    const range = { fromMs: 0, toMs: this.now };
-    return this.apply({ kind: "replay", ...this.ref(name), states: anyState, ...range });
+  retry(name: string) {
+    return this.apply({ kind: "retry", ...this.ref(name), states: anyState });
   }
 
   skip(key: string) {
@@ -162,9 +161,9 @@ class Ledger extends RandomScenario {
   }
 }
 
-/** Returns a queue in which `a1` is dead, and `a2` and `a3` follow it. */
-async function withDeadHead(settings: QueueSettings = {}): Promise<Ledger> {
-  const ledger = await Ledger.open({ ordered: true, deadRetentionSeconds: 60, ...settings });
+/** Returns a queue in which `a1` is failed, and `a2` and `a3` follow it. */
+async function withFailedHead(settings: QueueSettings = {}): Promise<Ledger> {
+  const ledger = await Ledger.open({ ordered: true, failedRetentionSeconds: 60, ...settings });
   await ledger.create("a1 a2", { max: 1 });
   await ledger.create("a3");
   await ledger.claim();
@@ -261,12 +260,12 @@ describe("an ordered queue", () => {
     equal(await ledger.drain(), names.at(-1));
   });
 
-  test("puts a replayed older task last", async () => {
+  test("puts a retried older task last", async () => {
     const ledger = await Ledger.open();
     await ledger.create("a1 a2 a3");
     await ledger.claim();
     await ledger.settle("a1", "complete");
-    await ledger.replay("a1");
+    await ledger.retry("a1");
     equal(await ledger.drain(), "a2, a3, a1");
   });
 
@@ -285,40 +284,40 @@ describe("an ordered queue", () => {
   });
 });
 
-describe("a dead head", () => {
-  test("blocks its key beyond its retention, and runs first when it is redriven", async () => {
-    const ledger = await withDeadHead();
+describe("a failed head", () => {
+  test("blocks its key beyond its retention, and runs first when it is retried", async () => {
+    const ledger = await withFailedHead();
     await ledger.wait(3_600_000);
     deepEqual([ledger.blocked, await ledger.claim()], ["a", ""]);
-    await ledger.apply({ kind: "redrive", ...at, ids: [], limit: 10 });
+    await ledger.retry("a1");
     deepEqual([ledger.blocked, await ledger.drain()], ["", "a1, a2, a3"]);
   });
 
-  test("stays dead when it is skipped, until its retention ends", async () => {
-    const ledger = await withDeadHead();
+  test("stays failed when it is skipped, until its retention ends", async () => {
+    const ledger = await withFailedHead();
     await ledger.skip("a");
-    deepEqual([await ledger.drain(), ledger.stateOf("a1")], ["a2, a3", taskState.dead]);
+    deepEqual([await ledger.drain(), ledger.stateOf("a1")], ["a2, a3", taskState.failed]);
     await ledger.wait(61_000);
     equal(ledger.stateOf("a1"), taskState.removed);
     const again = await ledger.skip("a");
     equal(again?.kind === "headSkipped" && again.code, errorCodes.not_found.number);
   });
 
-  test("does not block with onDead skip", async () => {
-    equal(await (await withDeadHead({ onDead: "skip" })).drain(), "a2, a3");
+  test("does not block with onFailure skip", async () => {
+    equal(await (await withFailedHead({ onFailure: "skip" })).drain(), "a2, a3");
   });
 
   const unblockings = {
     "a purge": [(ledger: Ledger) => ledger.purge("a1"), "a2, a3"],
     "a change to skip": [
-      (ledger: Ledger) => ledger.set({ ordered: true, onDead: "skip" }),
+      (ledger: Ledger) => ledger.set({ ordered: true, onFailure: "skip" }),
       "a2, a3",
     ],
     "turning order off": [(ledger: Ledger) => ledger.set(null), "a2 a3"],
   } as const;
   for (const [name, [unblock, order]] of Object.entries(unblockings)) {
     test(`stops blocking after ${name}`, async () => {
-      const ledger = await withDeadHead();
+      const ledger = await withFailedHead();
       await unblock(ledger);
       deepEqual([ledger.blocked, await ledger.drain()], ["", order]);
     });
@@ -346,28 +345,21 @@ describe("a task outside its key's home shard", () => {
     return ledger;
   }
 
-  const reruns = {
-    redrive: (ledger: Ledger) => ledger.apply({ kind: "redrive", ...at, ids: [], limit: 10 }),
-    "redrive by id": (ledger: Ledger) =>
-      ledger.apply({ kind: "redrive", ...ledger.ref("a1"), limit: 10 }),
-    replay: (ledger: Ledger) => ledger.replay("a1"),
-  };
-  for (const [name, rerun] of Object.entries(reruns)) {
-    test(`is refused by a ${name}, but only there and while the queue is ordered`, async () => {
-      for (const shard of [home, home + 1]) {
-        const ledger = await openShard(shard);
-        await ledger.create("a1", { max: 1 });
-        await ledger.claim();
-        await ledger.settle("a1", "nack");
-        await ledger.set({ ordered: true });
-        if (shard !== home) {
-          deepEqual(await rerun(ledger), { kind: "redriven", count: 0, refused: 1 });
-          await ledger.set(null);
-        }
-        deepEqual(await rerun(ledger), { kind: "redriven", count: 1 });
+  test("is refused by a retry, but only there and while the queue is ordered", async () => {
+    for (const shard of [home, home + 1]) {
+      const ledger = await openShard(shard);
+      await ledger.create("a1", { max: 1 });
+      await ledger.claim();
+      await ledger.settle("a1", "nack");
+      await ledger.set({ ordered: true });
+      if (shard !== home) {
+        const skipped = [{ index: 0, state: taskState.failed, isRefused: true }];
+        deepEqual(await ledger.retry("a1"), { kind: "retried", count: 0, skipped });
+        await ledger.set(null);
       }
-    });
-  }
+      deepEqual(await ledger.retry("a1"), { kind: "retried", count: 1, skipped: [] });
+    }
+  });
 
   test("is reported without a position, through restarts and edits, until it finishes", async () => {
     const ledger = await openShard(home + 1);
@@ -380,7 +372,7 @@ describe("a task outside its key's home shard", () => {
       () => ledger.restart(),
       () => ledger.set(null),
       () => ledger.set({ ordered: true }),
-      () => ledger.set({ ordered: true, onDead: "skip" }),
+      () => ledger.set({ ordered: true, onFailure: "skip" }),
       () => ledger.settle("a1", "complete"),
     ]) {
       await step();
@@ -425,7 +417,7 @@ class RandomLedger extends Ledger {
       if (event === 1) this.engine.beginCheckpoint();
       if (event === 2 || event === 3) await this.engine.crash(event === 3);
     }
-    await this.set({ ordered: true, onDead: "skip" });
+    await this.set({ ordered: true, onFailure: "skip" });
     for (let i = 0; i < 3; i++) await this.wait(1_000_000);
     await this.drain();
     equal(this.state.order.keyCount, 0, "every task has run");
@@ -440,7 +432,7 @@ class RandomLedger extends Ledger {
     for (const [key, line] of this.lines) {
       const keeps = (name: string) => {
         const state = this.stateOf(name);
-        if (state === taskState.dead || state === taskState.failed) return this.blocks;
+        if (state === taskState.failed) return this.blocks;
         return state !== taskState.removed && !isFinished(state);
       };
       this.lines.set(key, line.filter(keeps));
@@ -467,7 +459,7 @@ class RandomLedger extends Ledger {
       await this.skip(key);
     } else {
       this.blocks = !this.blocks;
-      await this.set({ ordered: true, onDead: this.blocks ? "block" : "skip" });
+      await this.set({ ordered: true, onFailure: this.blocks ? "block" : "skip" });
     }
   }
 
@@ -483,7 +475,7 @@ class RandomLedger extends Ledger {
       await this.apply({ kind: "reschedule", ...this.ref(name), atMs });
     } else {
       if (isFinished(this.stateOf(name)) && !line.includes(name)) line.push(name);
-      await this.replay(name);
+      await this.retry(name);
     }
   }
 

@@ -253,13 +253,13 @@ describe("with more keys than stay in memory", () => {
     );
     for (const key of ["k100", "k219"]) await mailing.run({ kind: "skipHead", tenant, queue, key });
     deepEqual(await mailing.work(), ["k100", "k219"]);
-    await mailing.setQueue(queue, { ordered: true, onDead: "skip" });
+    await mailing.setQueue(queue, { ordered: true, onFailure: "skip" });
     await mailing.wait(0);
     equal((await mailing.work()).length, many.length - 2);
     mailing.assertNoRowsLeft();
   });
 
-  test("thousands of blocked keys are redriven or purged", async (t) => {
+  test("thousands of blocked keys are retried or purged", async (t) => {
     const many = keysOf(iterations(5_000));
     const mailing = new Mailing();
     const { engine } = mailing;
@@ -268,8 +268,8 @@ describe("with more keys than stay in memory", () => {
     await mailing.setQueue(queue, { ordered: true });
     const heads = await mailing.create(many, { max: 1 });
     await mailing.create(many);
-    let dead = 0;
-    while (dead < many.length) dead += (await mailing.work(500, "nack")).length;
+    let failed = 0;
+    while (failed < many.length) failed += (await mailing.work(500, "nack")).length;
     await mailing.restart();
     equal(engine.state.order.residentCount, 100);
     const ids = heads.filter((_, i) => i % 2 === 0).map((key) => ({ key, offset: 0 }));
@@ -277,8 +277,10 @@ describe("with more keys than stay in memory", () => {
     for (let from = 0; from < ids.length; from += 250) {
       await engine.run(mailing.now, [{ ...purge, ids: ids.slice(from, from + 250) }]);
     }
-    while (engine.counts(tenant, queue)["dead"] !== 0) {
-      await engine.run(mailing.now, [{ kind: "redrive", tenant, queue, ids: [], limit: 250 }]);
+    const rest = heads.filter((_, i) => i % 2 === 1).map((key) => ({ key, offset: 0 }));
+    for (let from = 0; from < rest.length; from += 250) {
+      const some = rest.slice(from, from + 250);
+      await engine.run(mailing.now, [{ kind: "retry", tenant, queue, ids: some }]);
     }
     await mailing.wait(0);
     deepEqual([...engine.state.order.blockedQueues()], []);

@@ -55,9 +55,9 @@ function stateHash(engine: Engine): string {
   }
   for (const id of [...state.queues.keys()].sort((a, b) => a - b)) {
     const queue = state.queues.get(id);
-    const { name, paused, ready, delayed, leased, dead, ended } = queue ?? {};
+    const { name, paused, ready, delayed, leased, failed, ended } = queue ?? {};
     const tenant = queue?.tenant;
-    const row = { id, name, paused, ready, delayed, leased, dead, ended };
+    const row = { id, name, paused, ready, delayed, leased, failed, ended };
     hash.update(JSON.stringify({ ...row, tenant: tenant?.name, cursor: tenant?.cursor }));
   }
   return hash.update(JSON.stringify([state.counters, state.settings])).digest("hex");

@@ -11,14 +11,14 @@ import { Engine } from "./engine.ts";
 import { blockKeyOf, type Op } from "./ops.ts";
 
 const start = 1_700_000_000_000;
-const afterRetention = start + defaultSettings.deadRetentionMs + 120_000;
+const afterRetention = start + defaultSettings.failedRetentionMs + 120_000;
 const mail = { tenant: "acme", queue: "mail" } as const;
 const count = 200;
 const taskOf = (n: number) => ({ key: blockKeyOf(n, true), offset: 0 });
 const expire: Op = { kind: "expire", limit: 1000 };
 
-/** Returns an engine whose store has dead tasks with random ids, and whose memory has none. */
-async function withDead(): Promise<Engine> {
+/** Returns an engine whose store has failed tasks with random ids, and whose memory has none. */
+async function withFailed(): Promise<Engine> {
   const engine = new Engine({ readAhead: { readyRows: 64, dueRows: 64 }, evictBytes: 1e9 });
   const tasks = [{ payload: "{}", max: 1, delayMs: 0, runAtMs: 0 }];
   const create = (n: number): Op => {
@@ -41,7 +41,7 @@ function copiesIn({ kv: { rows } }: Engine): number {
 }
 
 it("expiry reads no block row of a task with a random id", async () => {
-  const engine = await withDead();
+  const engine = await withFailed();
   const before = engine.kv.reads;
   deepEqual(await engine.run(afterRetention, [expire]), [{ kind: "expired", count, more: false }]);
   ok(engine.kv.reads - before < 10, `${engine.kv.reads - before} reads`);
@@ -51,11 +51,11 @@ it("expiry reads no block row of a task with a random id", async () => {
 });
 
 for (const checkpoint of ["none", "in flight", "completing during the read"] as const) {
-  it(`a copy does not undo a purge or a redrive (checkpoint: ${checkpoint})`, async () => {
-    const engine = await withDead();
+  it(`a copy does not undo a purge or a retry (checkpoint: ${checkpoint})`, async () => {
+    const engine = await withFailed();
     await engine.run(start + 2000, [
-      { kind: "purge", ...mail, ids: [taskOf(0)], states: 1 << taskState.dead },
-      { kind: "redrive", ...mail, ids: [taskOf(1)], limit: 1 },
+      { kind: "purge", ...mail, ids: [taskOf(0)], states: 1 << taskState.failed },
+      { kind: "retry", ...mail, ids: [taskOf(1)] },
     ]);
     if (checkpoint !== "none") engine.beginCheckpoint();
     engine.landDuringRead = checkpoint === "completing during the read";
@@ -69,7 +69,7 @@ for (const checkpoint of ["none", "in flight", "completing during the read"] as 
 
 for (const isPurged of [false, true]) {
   it(`a background read loads copies unless they are stale (purged: ${isPurged})`, async () => {
-    const engine = await withDead();
+    const engine = await withFailed();
     await engine.run(afterRetention, [{ kind: "expire", limit: 1 }]);
     const { state, kv } = engine;
     const host = { state, kv, records: new RecordReader(state, kv, 0), leads: false };
@@ -87,7 +87,7 @@ for (const isPurged of [false, true]) {
     new BacklogReader({ ...host, fail: ifError }, limits).readExpiring();
     const ids = Array.from({ length: isPurged ? count : 0 }, (_, n) => taskOf(n));
     if (isPurged) {
-      const states = 1 << taskState.dead;
+      const states = 1 << taskState.failed;
       await engine.run(afterRetention, [{ kind: "purge", ...mail, ids, states }]);
       engine.checkpoint();
     }

@@ -120,16 +120,26 @@ export function toOp(
     }
     if (c % 4 === 1 && ids.length > 0) {
       const [fromMs, toMs] = [model.now - pick([0, 300, 9000], d), model.now - pick([0, 300], b)];
-      return { kind: "replay", tenant, queue, ids, states: pick([0x1ff, 0x10], a), fromMs, toMs };
+      return { kind: "retry", tenant, queue, ids, states: pick([0x1ff, 0x10], a), fromMs, toMs };
     }
     if (c % 2 === 0 && ids.length > 0) {
-      return { kind: "redriveEnded", tenant, queue, ids, states: pick([0xff, 0xe0, 1 << 5], d) };
+      return { kind: "retry", tenant, queue, ids, states: pick([0xff, 0xe0, 1 << 5], d) };
     }
-    return { kind: "redrive", tenant, queue, ids, limit: pick([1, 2, 5, 1000], d) };
+    const failed = model.tasks().filter((task) => task.state === taskState.failed);
+    const names = failed.map(({ block, offset }) => ({ key: block.key, offset }));
+    const some = [...ids, ...names.slice(0, pick([1, 2, 5, 1000], d))];
+    return { kind: "retry", tenant, queue, ids: some, failureReason: pick([0, 0, 1, 2, 3], b) };
   }
   if (action < 34) {
     const ids = [nameOf(step, model), nameOf({ ...step, b: c }, model)];
-    return { kind: "purge", tenant, queue, ids, states: pick([0xff, 0xf0, 0x06, 1 << 6], d) };
+    return {
+      kind: "purge",
+      tenant,
+      queue,
+      ids,
+      states: pick([0xff, 0xf0, 0x06, 1 << 5], d),
+      failureReason: pick([0, 0, 0, 1, 2], a),
+    };
   }
   if (action < 35 && d % 3 === 0) return { kind: "endPauses" };
   if (action < 35 && d % 3 === 1 && b % 2 === 0) {
@@ -278,7 +288,7 @@ function rulesOf(n: number): QueueSettings | null {
       { startWithinSeconds: 2.5, maxCrashes: 1 },
       { maxCrashes: 2, backoffSeconds: 0.1, backoffPolicy: "fixed" },
       { leaseSeconds: 1, backoffMaxSeconds: 0.5 },
-      { doneRetentionSeconds: 1, deadRetentionSeconds: 2 },
+      { doneRetentionSeconds: 1, failedRetentionSeconds: 2 },
       null,
       null,
     ],
@@ -364,6 +374,6 @@ function settingsOf(step: Step): Settings {
     backoffBaseMs: pick([0, 1, 100, 1000], step.b),
     backoffMaxMs: 2000,
     doneRetentionMs: pick([0, 1000, 5000, 3_600_000], step.c),
-    deadRetentionMs: pick([1000, 5000, 20_000], step.c),
+    failedRetentionMs: pick([1000, 5000, 20_000], step.c),
   };
 }

@@ -251,7 +251,7 @@ class Scenario extends RandomScenario {
       task.section = "removed";
     } else if (section === "completed" || section === "failed") {
       await this.both({
-        kind: section === "failed" ? "redriveEnded" : "replay",
+        kind: "retry",
         ...named,
         states: 0xff,
         fromMs: 0,

@@ -15,8 +15,9 @@ import { type ErrorCode, errorCodes } from "../../src/base/errors.ts";
 import type { LimitSettings } from "../../src/base/limit-rules.ts";
 import { type BackoffPolicy, backoffPolicies } from "../../src/base/task/backoff-policies.ts";
 import { type QueueSettings, queueSettingFields } from "../../src/base/task/queue-settings.ts";
+import { failureReasons } from "../../src/base/task/state.ts";
 import type { Settings } from "../../src/queue/command.ts";
-import { col, taskState } from "../../src/queue/state/block.ts";
+import { col, failureReasonOf, taskState } from "../../src/queue/state/block.ts";
 import { defaultSettings } from "../../src/queue/state/state.ts";
 import { Engine, type EngineOptions, stateNames } from "./engine.ts";
 import { Model } from "./model/model.ts";
@@ -172,12 +173,12 @@ export class TableRunner {
         return { kind: "cancel", tenant, ...(ids[0] as TaskName) };
       case "expire":
         return { kind: "expire", limit: number("limit", 1000) };
-      case "redriveEnded":
-        return { kind: verb, tenant, queue, ids, states: statesOf(options.get("states")) };
-      case "redrive":
-        return { kind: "redrive", tenant, queue, ids, limit: number("limit", 1000) };
-      case "purge":
-        return { kind: "purge", tenant, queue, ids, states: statesOf(options.get("states")) };
+      case "retry":
+      case "purge": {
+        const states = statesOf(options.get("states") ?? (verb === "retry" ? "failed" : undefined));
+        const failureReason = ["", ...failureReasons].indexOf(options.get("reason") ?? "");
+        return { kind: verb, tenant, queue, ids, states, failureReason };
+      }
       case "pause":
       case "resume":
         return { kind: "pause", tenant, queue, paused: verb === "pause" };
@@ -257,7 +258,7 @@ export class TableRunner {
       }
       case "settled":
         return outcome.items
-          .map(({ code, time, dead }) => settled(row.verb, code, time, dead))
+          .map(({ code, time, exhausted }) => settled(row.verb, code, time, exhausted))
           .join(", ");
       case "canceled": {
         if (outcome.code !== 0) return codeName(outcome.code);
@@ -265,9 +266,11 @@ export class TableRunner {
       }
       case "expired":
         return outcome.more ? `${outcome.count} and more` : `${outcome.count}`;
-      case "redrivenEnded":
-        return `${outcome.count} of ${outcome.states.map((state) => stateNames[state]).join(" ")}`;
-      case "redriven":
+      case "retried": {
+        const skipped = outcome.skipped.map(({ state }) => stateNames[state]).join(" ");
+        return skipped === "" ? `${outcome.count}` : `${outcome.count}, not ${skipped}`;
+      }
+      case "changed":
       case "purged":
         return `${outcome.count}`;
       case "limitSet":
@@ -286,6 +289,8 @@ export class TableRunner {
     const state = block?.get(col.STATE, name.offset) ?? taskState.removed;
     if (!block || state === taskState.removed) return "gone";
     const words = [stateNames[state], `attempts=${block.get(col.ATTEMPTS, name.offset)}`];
+    const reason = failureReasonOf(block, name.offset);
+    if (reason !== null) words.splice(1, 0, reason);
     const due = this.engine.state.wall.queueTimeOfDue(block.get(col.DUE, name.offset));
     if (due > 0) words.push(`due=${due - epochMs}`);
     if (block.workerOf(name.offset) !== "") words.push(`worker=${block.workerOf(name.offset)}`);
@@ -315,9 +320,9 @@ function limitOf(options: ReadonlyMap<string, string>): LimitSettings {
   };
 }
 
-function settled(op: string, code: number, time: number, dead: number): string {
+function settled(op: string, code: number, time: number, exhausted: number): string {
   if (code !== 0) return codeName(code);
-  if (dead === 1) return "dead";
+  if (exhausted === 1) return "failed";
   if (op === "nack" || op === "postpone" || (op === "abandon" && time > 0)) return `delay ${time}`;
   if (op === "heartbeat") return `until ${time - epochMs}`;
   return time === 0 ? "ok" : `ok ${time - epochMs}`;
@@ -328,7 +333,7 @@ function codeName(code: number): string {
   return codes.find((name) => errorCodes[name].number === code) ?? `code ${code}`;
 }
 
-function statesOf(text = "delayed,ready,leased,completed,failed,dead,canceled,expired"): number {
+function statesOf(text = "delayed,ready,leased,completed,failed,canceled,expired"): number {
   return text.split(",").reduce((bits, name) => bits | (1 << stateNames.indexOf(name)), 0);
 }
 
@@ -340,6 +345,6 @@ function settingsOf(options: ReadonlyMap<string, string>): Settings {
     backoffBaseMs: number("base", defaultSettings.backoffBaseMs),
     backoffMaxMs: number("cap", defaultSettings.backoffMaxMs),
     doneRetentionMs: number("done", defaultSettings.doneRetentionMs),
-    deadRetentionMs: number("dead", defaultSettings.deadRetentionMs),
+    failedRetentionMs: number("failed", defaultSettings.failedRetentionMs),
   };
 }

@@ -64,7 +64,7 @@ class Scenario {
 
   async runScenario(): Promise<void> {
     const { settings } = this.engine.state;
-    const kept = { ...settings, doneRetentionMs: 3_000, deadRetentionMs: 3_000 };
+    const kept = { ...settings, doneRetentionMs: 3_000, failedRetentionMs: 3_000 };
     await this.run({ kind: "configure", settings: kept });
     for (let i = 0; i < 50; i++) {
       await this.step();
@@ -173,8 +173,8 @@ class Scenario {
     const item = { key: task.blockKey, offset: 0, op, token: task.token, ms: 0 };
     const items = [{ ...item, result: null, error: op === "complete" ? "" : "no" }];
     const outcome = await this.run({ kind: "settle", tenant, worker: "w", items });
-    const isDead = outcome.kind === "settled" && outcome.items[0]?.dead === 1;
-    task.state = op === "nack" && !isDead && !task.isSuperseded ? "retry" : "ended";
+    const isExhausted = outcome.kind === "settled" && outcome.items[0]?.exhausted === 1;
+    task.state = op === "nack" && !isExhausted && !task.isSuperseded ? "retry" : "ended";
     task.isCompleted = op === "complete";
   }
 

@@ -1,5 +1,5 @@
 /**
- * Webhooks under random results, cancels, lease expiry, redrives, checkpoints and crashes. Each
+ * Webhooks under random results, cancels, lease expiry, retries, checkpoints and crashes. Each
  * time a task with a webhook finishes there is one call with its outcome, and there are no other
  * calls.
  */
@@ -22,7 +22,7 @@ const queueUrl = "http://other.example/";
  * own: the tasks have a webhook. shared: the queue has one for some outcomes. quiet: no webhook.
  */
 const queues = ["own", "shared", "quiet"] as const;
-const reportedStates: readonly FinalState[] = ["failed", "dead"];
+const reportedStates: readonly FinalState[] = ["failed"];
 
 interface Sent {
   readonly url: string;
@@ -80,8 +80,8 @@ class Scenario extends RandomScenario {
       this.now += 30_000;
       await this.run({ kind: "expire", limit: 100 });
     } else if (chance === 3) {
-      const ids = this.tasks.filter((task) => this.stateOf(task) === taskState.dead);
-      await this.run({ kind: "redrive", tenant, queue: "own", ids: ids.slice(0, 3), limit: 3 });
+      const ids = this.tasks.filter((task) => this.stateOf(task) === taskState.failed);
+      await this.run({ kind: "retry", tenant, queue: "own", ids: ids.slice(0, 3) });
     } else if (chance === 4 && this.tasks.length > 0) {
       const cancels = [1, 2].map(() => this.tasks[this.below(this.tasks.length)] as TaskName);
       await this.run(
@@ -161,7 +161,9 @@ class Scenario extends RandomScenario {
   }
 }
 
-function checkBody({ type, status, result, resultBase64, error, ...rest }: Sent["body"]): void {
+function checkBody(body: Sent["body"]): void {
+  const { type, status, result, resultBase64, error, failureReason, ...rest } = body;
+  equal(failureReason !== undefined, type === "task.failed");
   equal(status, type === "task.completed" ? "COMPLETED" : "FAILED");
   deepEqual(Object.keys(rest), [
     "timestamp",
@@ -177,8 +179,7 @@ function checkBody({ type, status, result, resultBase64, error, ...rest }: Sent[
   else if (result !== null) deepEqual(result, { a: [1, 2] });
   const errors: Readonly<Record<string, readonly unknown[]>> = {
     "task.completed": [undefined],
-    "task.failed": ["why"],
-    "task.dead": ["why", "LEASE_EXPIRED"],
+    "task.failed": ["why", "LEASE_EXPIRED"],
     "task.canceled": ["CANCELED"],
   };
   ok(errors[String(type)]?.includes(error), `${type} with ${error}`);

@@ -111,15 +111,17 @@ class Driver {
     return { tenant, queue: name, ids: [this.task(name)], states: 0x1ff };
   }
 
-  replay(name: string) {
-    return this.run({ kind: "replay", ...this.refs(name), fromMs: 0, toMs: this.now });
+  /** Returns, for the task unless it runs again, whether it was refused. */
+  async retry(name: string) {
+    const outcome = await this.run({ kind: "retry", ...this.refs(name) });
+    return outcome.kind === "retried" ? outcome.skipped.map(({ isRefused }) => isRefused) : null;
   }
 
   cancel(name: string) {
     return this.run({ kind: "cancel", tenant, ...this.task(name) });
   }
 
-  change(action: "cancel" | "redrive" | "expire") {
+  change(action: "cancel" | "retry" | "expire") {
     return this.run({ kind: "changeWorkflow", tenant, key, action });
   }
 }
@@ -132,15 +134,15 @@ async function start(tasks: NewWorkflowTask[]) {
 }
 
 const order = () => [step("charge"), step("ship", ["charge"])];
-const refused = { kind: "redriven", count: 0, refused: 1 };
+const refused = [true];
 
-describe("redrive and replay", () => {
-  test("a step is refused while its predecessor is dead", async () => {
+describe("retry", () => {
+  test("a step is refused while its predecessor has failed", async () => {
     const flow = await start(order());
     await flow.work("charge", "nack");
-    deepEqual(await flow.replay("ship"), refused);
-    equal(flow.states, "failed: dead canceled");
-    await flow.replay("charge");
+    deepEqual(await flow.retry("ship"), refused);
+    equal(flow.states, "failed: failed canceled");
+    await flow.retry("charge");
     equal(flow.states, "active: ready waiting");
   });
 
@@ -148,7 +150,7 @@ describe("redrive and replay", () => {
     const flow = await start([...order(), step("mail", ["charge"])]);
     await flow.work("charge");
     await flow.claim("mail");
-    await flow.replay("charge");
+    await flow.retry("charge");
     equal(flow.states, "active: ready waiting leased");
     await flow.settle("mail", "abandon");
     await flow.run({ kind: "reschedule", ...flow.refs("ship"), atMs: 0 });
@@ -157,55 +159,54 @@ describe("redrive and replay", () => {
     equal(flow.states, "active: completed ready ready");
   });
 
-  test("a workflow has failed if a replayed predecessor of a completed step dies", async () => {
+  test("a workflow has failed if a retried predecessor of a completed step fails", async () => {
     const flow = await start(order());
     await flow.work("charge");
     await flow.work("ship");
-    await flow.replay("charge");
+    await flow.retry("charge");
     await flow.work("charge", "nack");
-    equal(flow.states, "failed: dead completed");
+    equal(flow.states, "failed: failed completed");
   });
 
   for (const action of ["cancel", "expire"] as const) {
-    test(`after ${action}, only a redrive of the workflow revives it`, async () => {
+    test(`after ${action}, only a retry of the workflow revives it`, async () => {
       const flow = await start([step("charge"), step("mail")]);
       await flow.work("charge", "nack");
       flow.now += 86_400_000;
       await flow.change(action);
       const { states } = flow;
-      const dead = { kind: "redrive", tenant, queue: "charge", ids: [], limit: 10 } as const;
-      deepEqual(await flow.run(dead), refused);
-      deepEqual(await flow.replay("mail"), refused);
+      deepEqual(await flow.retry("charge"), refused);
+      deepEqual(await flow.retry("mail"), refused);
       equal(flow.states, states);
-      await flow.change("redrive");
+      await flow.change("retry");
       equal(flow.states, "active: ready ready");
     });
   }
 
-  test("a replay after the cancel of a failed workflow changes nothing", async () => {
+  test("a retry after the cancel of a failed workflow changes nothing", async () => {
     const flow = await start(order());
     await flow.work("charge", "nack");
     const { endedMs } = flow.flow;
     flow.now += 1000;
     await flow.change("cancel");
     equal(flow.flow.endedMs, endedMs);
-    await flow.replay("charge");
-    equal(flow.states, "canceled: dead canceled");
+    await flow.retry("charge");
+    equal(flow.states, "canceled: failed canceled");
   });
 
   test("nothing runs again while a failure that fails the workflow remains", async () => {
     const flow = await start([step("charge"), step("ship", ["charge=fail"]), step("mail")]);
     await flow.work("charge", "nack");
-    deepEqual(await flow.replay("mail"), refused);
-    await flow.replay("charge");
+    deepEqual(await flow.retry("mail"), refused);
+    await flow.retry("charge");
     equal(flow.states, "active: ready waiting ready");
   });
 
-  test("a step that a client canceled stays canceled when its predecessor is redriven", async () => {
+  test("a step that a client canceled stays canceled when its predecessor is retried", async () => {
     const flow = await start(order());
     await flow.work("charge", "nack");
     await flow.cancel("ship");
-    await flow.replay("charge");
+    await flow.retry("charge");
     equal(flow.states, "active: ready canceled");
   });
 });
@@ -238,19 +239,19 @@ describe("start conditions", () => {
     });
   }
 
-  test("a redrive restarts the deadline, but repeats the delay only after a wait", async () => {
+  test("a retry restarts the deadline, but repeats the delay only after a wait", async () => {
     const options = { delayMs: 5_000, startWithinSeconds: 1 };
     const flow = await start([step("charge"), step("ship", ["charge"], options)]);
     await flow.work("charge");
     await flow.pass(5_000);
     await flow.work("ship", "abandon");
     await flow.work("ship", "nack");
-    await flow.replay("ship");
+    await flow.retry("ship");
     equal(flow.states, "active: completed ready");
     await flow.pass(1_000);
     equal(flow.states, "failed: completed expired");
-    await flow.replay("charge");
-    await flow.replay("ship");
+    await flow.retry("charge");
+    await flow.retry("ship");
     await flow.work("charge");
     equal(flow.states, "active: completed delayed");
   });

@@ -1,5 +1,5 @@
 /**
- * Workflows under random results, cancels, purges, redrives, replays, added tasks, lease expiry, checkpoints
+ * Workflows under random results, cancels, purges, retries, added tasks, lease expiry, checkpoints
  * and crashes. After each step every task's state matches the naive model, and at the end no rows
  * are left.
  */
@@ -112,7 +112,7 @@ class Scenario {
     else if (action < 12 && leased) await this.settle(leased);
     else if (action === 12) await this.cancel(any);
     else if (action === 13) await this.purge(any);
-    else if (action === 14) await this.redriveQueue(this.pick(queues) ?? "cut");
+    else if (action === 14) await this.retryQueue(this.pick(queues) ?? "cut");
     else if (action === 15) await this.extend();
     else if (action === 16) await this.change();
     else if (action === 17) await this.endLeases();
@@ -141,7 +141,12 @@ class Scenario {
     const error = op === "fail" || op === "nack" ? "broken" : "";
     const item = { ...this.offsetOf(task), op, token: task.token, ms: 0, result, error };
     await this.run({ kind: "settle", tenant, worker: "w", items: [item] });
-    const ends = { complete: "completed", fail: "failed", nack: "dead", release: "ready" } as const;
+    const ends = {
+      complete: "completed",
+      fail: "failed",
+      nack: "failed",
+      release: "ready",
+    } as const;
     this.flow.set([task], ends[op]);
   }
 
@@ -161,35 +166,36 @@ class Scenario {
     if (task.state !== "removed") this.flow.set([task], "removed");
   }
 
-  private async redriveQueue(queue: string): Promise<void> {
-    const outcome = await this.run({ kind: "redrive", tenant, queue, ids: [], limit: 1_000 });
-    const dead = this.flow.tasks.filter((task) => task.queue === queue && task.state === "dead");
-    equal("count" in outcome && outcome.count, this.flow.redriveTasks(dead));
+  private async retryQueue(queue: string): Promise<void> {
+    const failed = this.flow.tasks.filter(
+      (task) => task.queue === queue && task.state === "failed",
+    );
+    const ids = failed.map((task) => this.offsetOf(task));
+    const outcome = await this.run({ kind: "retry", tenant, queue, ids });
+    equal("count" in outcome && outcome.count, this.flow.retryTasks(failed));
   }
 
-  /** Redrives or replays about half of a queue's tasks. */
-  private async rerun(queue: string, isReplay: boolean): Promise<void> {
+  /** Retries about half of a queue's tasks. */
+  private async rerun(queue: string, withCompleted: boolean): Promise<void> {
     const { flow } = this;
     const named = flow.tasks.filter((task) => task.queue === queue && this.below(2) === 0);
-    const what = { tenant, queue, ids: named.map((task) => this.offsetOf(task)), states: 0x1ff };
-    const outcome = await this.run(
-      isReplay
-        ? { kind: "replay", ...what, fromMs: 0, toMs: this.now }
-        : { kind: "redriveEnded", ...what },
-    );
+    const what = { tenant, queue, ids: named.map((task) => this.offsetOf(task)) };
+    const outcome = await this.run({ kind: "retry", ...what, states: withCompleted ? 0xff : 0xe0 });
     const selected = named.filter(
       (task) =>
-        !flow.isOpen(task) && task.state !== "removed" && (isReplay || task.state !== "completed"),
+        !flow.isOpen(task) &&
+        task.state !== "removed" &&
+        (withCompleted || task.state !== "completed"),
     );
-    equal("count" in outcome && outcome.count, flow.redriveTasks(selected));
+    equal("count" in outcome && outcome.count, flow.retryTasks(selected));
   }
 
   private async change(): Promise<void> {
     const { flow } = this;
-    const action = this.pick(["cancel", "redrive", "expire"] as const) ?? "cancel";
+    const action = this.pick(["cancel", "retry", "expire"] as const) ?? "cancel";
     await this.run({ kind: "changeWorkflow", tenant, key, action });
     const isOver = this.withinMs > 0 && this.deadlineMs <= this.now;
-    if (action === "redrive") flow.redrive();
+    if (action === "retry") flow.retry();
     else if (action === "cancel" && flow.state === "failed") flow.end("canceled");
     else if (flow.state !== "active") return;
     else if (action === "cancel") flow.end("canceled");
@@ -210,7 +216,7 @@ class Scenario {
     this.now += 2_000;
     await this.expire();
     const leased = this.flow.tasks.filter(({ state }) => state === "leased");
-    this.flow.set(leased, "dead");
+    this.flow.set(leased, "failed");
   }
 
   private async expire(): Promise<void> {

@@ -46,7 +46,7 @@ const settings = {
   backoffBaseMs: 1000,
   backoffMaxMs: 10_000,
   doneRetentionMs: 3_600_000,
-  deadRetentionMs: 3_600_000,
+  failedRetentionMs: 3_600_000,
 } as const;
 
 export class LabNode {

@@ -28,7 +28,7 @@ export interface ClientScenario {
   readonly blockTasks: number;
   /** Client request timeout, in virtual ms. */
   readonly timeoutMs: number;
-  /** Whether operators redrive, purge and pause. */
+  /** Whether operators retry, purge and pause. */
   readonly actions: boolean;
   /** Whether an acknowledged operation survives every crash. */
   readonly isDurable: boolean;

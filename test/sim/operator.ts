@@ -1,5 +1,5 @@
 /**
- * The admin client: cancels, reads, redrives and purges tasks, and pauses and resumes queues. In
+ * The admin client: cancels, reads, retries and purges tasks, and pauses and resumes queues. In
  * the drain phase it cancels tasks with long delays and resumes paused queues.
  */
 
@@ -76,7 +76,7 @@ export class Operator {
     if (!task) return;
     if (act < 2) this.cancel(service, oracle, task);
     else if (act < 10) this.read(service, oracle, task, act < 4);
-    else if (act === 10) this.redrive(service, oracle, task);
+    else if (act === 10) this.retry(service, oracle, task);
     else this.purge(service, oracle, task);
   }
 
@@ -171,14 +171,14 @@ export class Operator {
     );
   }
 
-  private redrive(service: Service, oracle: ShardOracle, task: ModelTask): void {
+  private retry(service: Service, oracle: ShardOracle, task: ModelTask): void {
     const { tenant, name } = task.block.queue;
     const limit = this.random.pick([1, 1_000]);
-    const states = this.random.pick([["dead"], ["dead", "failed"], ["canceled"]] as const);
+    const states = this.random.pick([["failed"], ["failed", "expired"], ["canceled"]] as const);
     const ids = this.random.chance(0.3) ? [oracle.idOf(nameOf(task))] : null;
     const choice = { ids, states, limit, signal: neverAborted };
-    this.send("redrive", service, service.admin.redrive(tenant, name, choice), ({ count }) => {
-      must(count <= limit, "a redrive respects its limit", count, limit);
+    this.send("retry", service, service.admin.retry(tenant, name, choice), ({ count }) => {
+      must(count <= limit, "a retry respects its limit", count, limit);
     });
   }
 

@@ -78,8 +78,8 @@ export class Producer {
    * exists.
    */
   private get retainsTasks(): boolean {
-    const { doneRetentionMs, deadRetentionMs } = this.env.scenario.settings;
-    return Math.min(doneRetentionMs, deadRetentionMs) > 365 * dayMs;
+    const { doneRetentionMs, failedRetentionMs } = this.env.scenario.settings;
+    return Math.min(doneRetentionMs, failedRetentionMs) > 365 * dayMs;
   }
 
   private plain(service: Service): SentTask {

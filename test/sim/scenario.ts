@@ -87,7 +87,7 @@ function settingsOf(random: Stream): Settings {
     backoffBaseMs: random.pick([0, 20, 500]),
     backoffMaxMs: 2_000,
     doneRetentionMs: random.chance(0.2) ? random.pick([1_000, 4_000]) : tenYearsMs,
-    deadRetentionMs: random.chance(0.1) ? 3_000 : tenYearsMs,
+    failedRetentionMs: random.chance(0.1) ? 3_000 : tenYearsMs,
   };
 }
 

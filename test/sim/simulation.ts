@@ -222,8 +222,8 @@ class Simulation implements NodeListener {
 
   private checkEnd(): void {
     const { oracle, history, env } = this;
-    const { doneRetentionMs, deadRetentionMs } = this.scenario.settings;
-    const kept = Math.min(doneRetentionMs, deadRetentionMs) > 1_000_000_000;
+    const { doneRetentionMs, failedRetentionMs } = this.scenario.settings;
+    const kept = Math.min(doneRetentionMs, failedRetentionMs) > 1_000_000_000;
     for (const task of history.tasks.values()) {
       if (!task.created || !kept) continue;
       const name = nameOf(Buffer.from(task.id.replaceAll("-", ""), "hex"), 0);

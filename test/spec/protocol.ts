@@ -36,6 +36,7 @@ export interface ListedTask {
   readonly payload: string;
   readonly state: string;
   readonly priority: number;
+  readonly failureReason: string | null;
   readonly attempts: number;
   readonly maxAttempts: number;
   /** `runAt` or `leaseUntil`; null if the task has neither. */

@@ -1,6 +1,6 @@
 /** The steps, task fields and settings that the generator draws for each feature. */
 import type { Generator, Topic } from "./generator.ts";
-import { isRedrivable } from "./model/admin.ts";
+import { isRetriable } from "./model/admin.ts";
 import { isFinished, isQueued, isUnfinished, type Task } from "./model/task.ts";
 import { stepsOf } from "./model/task-steps.ts";
 import { type ApiRequest, timeText } from "./protocol.ts";
@@ -43,9 +43,14 @@ function change(g: Generator, action: string, fits: (task: Task) => boolean, mor
 function act(g: Generator, action: string, fits: (task: Task) => boolean, more = {}) {
   const task = g.task(fits);
   if (!task || !fits(task) || task.state === "deleted") return null;
-  const ids = action === "replay" ? undefined : g.maybe(0.6, [task.name]);
+  const ids = g.maybe(0.6, [task.name]);
+  const failureReason = g.maybe(0.2, "out_of_attempts", "permanent", "crashed");
   const route = `POST /queues/:queue/${action}`;
-  return request(route, { queue: task.queue }, { states: [task.state], ids, ...more });
+  return request(
+    route,
+    { queue: task.queue },
+    { states: [task.state], failureReason, ids, ...more },
+  );
 }
 
 const basics: Topic = {
@@ -98,13 +103,13 @@ const admin: Topic = {
     [1, (g) => change(g, "cancel", isUnfinished)],
     [1.5, (g) => act(g, "purge", () => true)],
     [1, (g) => change(g, "delete", ({ state }) => state !== "deleted")],
-    [3, (g) => act(g, "redrive", isRedrivable)],
-    [1.5, (g) => change(g, "redrive", isFinished)],
+    [3, (g) => act(g, "retry", isRetriable)],
+    [1.5, (g) => change(g, "retry", isFinished)],
     [
       2,
       (g) => {
         const [from, to] = [g.model.now - g.pick(20, 500, 1e6), g.model.now].map(timeText);
-        return act(g, "replay", isFinished, { from, to });
+        return act(g, "retry", isFinished, { from, to });
       },
     ],
     [1, (g) => change(g, "run-now", ({ state }) => state === "delayed")],
@@ -153,7 +158,7 @@ const draining: Topic = {
 
 const retentionFields = (g: Generator, probability: number) => ({
   doneRetentionSeconds: g.maybe(probability, 1, 3),
-  deadRetentionSeconds: g.maybe(probability / 2, 1, 3),
+  failedRetentionSeconds: g.maybe(probability / 2, 1, 3),
 });
 
 const otherQueue = (g: Generator, queue: string) =>
@@ -284,7 +289,7 @@ const workflows: Topic = {
     ],
     [4, extendWorkflow],
     [1, (g) => request("POST /workflows/:id/cancel", workflowKey(g))],
-    [2, (g) => request("POST /workflows/:id/redrive", workflowKey(g))],
+    [2, (g) => request("POST /workflows/:id/retry", workflowKey(g))],
     [2, (g) => request("GET /workflows/:id", workflowKey(g))],
   ],
 };
@@ -298,7 +303,7 @@ const ordering: Topic = {
   taskFields: (g) => ({ fairnessKey: g.maybe(0.8, "x", "x", "y") }),
   settings(g) {
     const ordered = g.maybe(0.8, true);
-    return { ordered, onDead: ordered && g.maybe(0.5, "block", "skip") };
+    return { ordered, onFailure: ordered && g.maybe(0.5, "block", "skip") };
   },
 };
 
@@ -353,7 +358,7 @@ const schedules: Topic = {
 
 const stepNames = {
   save: ["p", "q"],
-  cursor: ["c"],
+  variable: ["c"],
   sleep: ["s", "z"],
   wait: ["v", "w"],
   invoke: ["i", "j"],
@@ -369,7 +374,7 @@ function stepItem(g: Generator, op: keyof typeof stepNames) {
         { result: "same" },
         { error: g.name("e"), errorName: g.maybe(0.5, "TypeError") },
       ),
-    cursor: () => ({ result: g.name("r") }),
+    variable: () => ({ result: g.name("r") }),
     sleep: () =>
       g.maybe(0.3, { until: timeText(g.model.now + g.pick(-5, 300, 2000)) }) ?? {
         durationSeconds: g.pick(0, 0.1, 0.5, 2, 60),
@@ -493,7 +498,7 @@ const batches: Topic = {
     [3, (g) => addToBatch(g, batchId(g))],
     [3, (g) => onBatch(g, "POST /batches/:id/close")],
     [1, (g) => onBatch(g, "POST /batches/:id/cancel")],
-    [2, (g) => onBatch(g, "POST /batches/:id/redrive")],
+    [2, (g) => onBatch(g, "POST /batches/:id/retry")],
     [1.5, (g) => onBatch(g, "DELETE /batches/:id")],
     [1.5, (g) => onBatch(g, "GET /batches/:id/results")],
   ],

@@ -187,8 +187,8 @@ export class Trial {
 function isAtomic({ route, body }: ApiRequest, shards: number): boolean {
   // A scheduled run that was held may cancel the new task just after a worker has received it.
   if (/^POST \/schedules\/.*(run|backfill)$/.test(route)) return false;
-  if (/^POST \/batches\/.*(cancel|redrive)$/.test(route)) return false;
-  if (/(change|purge|redrive|replay)$/.test(route) && !route.includes("/workflows/")) {
+  if (/^POST \/batches\/.*(cancel|retry)$/.test(route)) return false;
+  if (/(change|purge|retry)$/.test(route) && !route.includes("/workflows/")) {
     return (body as References).ids?.length === 1 || (shards === 1 && !route.endsWith("change"));
   }
   return true;
@@ -219,7 +219,14 @@ function compareTasks(model: Model): void {
   for (const task of model.tasks) {
     const shown = model.shown(task);
     if (!shown) throw new Difference("lost task", `${task.name} should be ${task.state}`);
-    for (const field of ["state", "due", "attempts", "maxAttempts", "priority"] as const) {
+    for (const field of [
+      "state",
+      "failureReason",
+      "due",
+      "attempts",
+      "maxAttempts",
+      "priority",
+    ] as const) {
       if (shown[field] === task[field]) continue;
       const detail = `${task.name} should have ${task[field]} at ${model.now} ms, not ${shown[field]}`;
       throw new Difference(field, detail);

@@ -37,8 +37,8 @@ export interface SettleColumns {
   readonly codes: Uint8Array;
   /** For a nack, the delay in ms until the task is ready; for a heartbeat, the new lease expiry. */
   readonly times: Float64Array;
-  /** For a nack, 1 if the task became a dead letter. */
-  readonly dead: Uint8Array;
+  /** For a nack, 1 if the task had no attempts left and has failed. */
+  readonly exhausted: Uint8Array;
   error(i: number): QueueError | undefined;
 }
 
@@ -254,7 +254,7 @@ function putSettleAck(
   if (frame.kind === "heartbeat") putNumberField(writer, 22, time);
   if (frame.kind !== "nack") return;
   putNumberField(writer, 4, Math.ceil(time / 1000));
-  putNumberField(writer, 5, columns.dead[at] as number);
+  putNumberField(writer, 5, columns.exhausted[at] as number);
   putNumberField(writer, 22, time);
 }
 

@@ -17,7 +17,7 @@ const duplicateTag = varintTag(22);
 const outcomeTag = sizedTag(23);
 /** Tags of NackAck; the last one is also that of HeartbeatAck.lease_until_ms. */
 const delaySecondsTag = varintTag(4);
-const deadTag = varintTag(5);
+const dlqTag = varintTag(5);
 const timeMsTag = varintTag(22);
 /** Tag shared by all settle acks. */
 const leaseTokenTag = varintTag(23);
@@ -68,8 +68,8 @@ export interface SettleAcks {
    * expiry as Unix time in ms. Otherwise 0.
    */
   readonly timeMs: number;
-  /** For `nack_ack`, whether the task became a dead letter. */
-  readonly isDead: boolean;
+  /** For `nack_ack`, whether the task had no attempts left and has failed. */
+  readonly isFailed: boolean;
 }
 
 /** @throws DecodeError if the event is malformed */
@@ -104,12 +104,12 @@ export function decodeSettleAcks(buffer: Buffer, arm: Arm): SettleAcks {
   const failures: (AckFailure | undefined)[] = [];
   let timeMs = 0;
   let seconds = 0;
-  let isDead = false;
+  let isFailed = false;
   forEachItem(buffer, arm, { isBatch: kind === "result_ack_batch", idField: 1 }, (item) => {
     let leaseToken = 0;
     readAck(item, (tag) => {
       if (kind === "nack_ack" && tag === delaySecondsTag) seconds = item.reader.int32();
-      else if (kind === "nack_ack" && tag === deadTag) isDead = item.reader.bool();
+      else if (kind === "nack_ack" && tag === dlqTag) isFailed = item.reader.bool();
       else if (tag === timeMsTag) timeMs = item.reader.varint();
       else if (tag === leaseTokenTag) leaseToken = item.reader.varint();
       else item.reader.skip(tag);
@@ -119,7 +119,7 @@ export function decodeSettleAcks(buffer: Buffer, arm: Arm): SettleAcks {
     failures.push(failureOf(item));
   });
   if (timeMs === 0) timeMs = seconds * 1000;
-  return { kind, count: taskIds.length, taskIds, leaseTokens, failures, timeMs, isDead };
+  return { kind, count: taskIds.length, taskIds, leaseTokens, failures, timeMs, isFailed };
 }
 
 /** The fields that all acks share. One object is reused for all items of a frame. */

@@ -7,11 +7,11 @@ import {
   copyToPattern,
   keyWeightPattern,
   maxAttemptsRule,
-  onDeadRules,
+  onFailureRules,
   type QueueSettings,
   queueSettingFields,
 } from "../../base/task/queue-settings.ts";
-import { type TaskState, taskStates } from "../../base/task/state.ts";
+import { failureReasons, type TaskState, taskStates } from "../../base/task/state.ts";
 import { finalStates } from "../../base/webhooks.ts";
 import {
   apiField,
@@ -25,7 +25,7 @@ import {
 import { type OptionalFieldSchemas, schemasOfTaskFields, taskIdField } from "./tasks.ts";
 
 const settings = {
-  maxAttempts: apiField.integer("Attempts before a task becomes a dead letter", maxAttemptsRule),
+  maxAttempts: apiField.integer("Attempts before a task fails", maxAttemptsRule),
   limits: Type.Array(naming("limit", apiField.name("Name of a limit")), {
     maxItems: constants.queueLimits,
     description: "The limits that apply to the queue",
@@ -70,13 +70,13 @@ const settings = {
     constants.priorityMax + 2,
     "Priorities that new tasks may have; others are rejected. Default: all",
   ),
-  deadLetterQueue: apiField.queue("Queue that receives a copy of each dead letter"),
+  deadLetterQueue: apiField.queue("Queue that receives a copy of each failed task"),
   ordered: apiField.boolean(
     "Run the tasks of each fairness key one at a time, in order of creation",
   ),
-  onDead: apiField.oneOf(
-    onDeadRules,
-    "Whether a dead or failed task blocks its key in an ordered queue (default) or is skipped",
+  onFailure: apiField.oneOf(
+    onFailureRules,
+    "Whether a failed task blocks its key in an ordered queue (default) or is skipped",
   ),
   singleShard: apiField.boolean(
     "Store all tasks in one shard, for a total order, transactions and an event log",
@@ -125,9 +125,8 @@ export const taskCountFields = {
   ready: apiField.count("Number of tasks that can be claimed now"),
   delayed: apiField.count("Number of tasks that become ready later"),
   leased: apiField.count("Number of tasks that workers hold"),
-  dead: apiField.count("Number of tasks that exhausted their attempts"),
   completed: apiField.count("Number of completed tasks that are still retained"),
-  failed: apiField.count("Number of permanently failed tasks that are still retained"),
+  failed: apiField.count("Number of failed tasks that are still retained"),
   createdPerSecond: apiField.number("Tasks created per second, averaged over the last few seconds"),
   settledPerSecond: apiField.number("Tasks settled per second, averaged over the last few seconds"),
   completedPerSecond: apiField.number("Tasks completed per second, averaged in the same way"),
@@ -143,7 +142,7 @@ export const queueStatsSchema = Type.Object({
   pausedUntil: Optional(apiField.time("When the queue resumes automatically")),
   breakerOpenUntil: Optional(apiField.time("When the open circuit breaker admits a probe task")),
   openKeyBreakers: apiField.list(Type.String(), "Fairness keys whose circuit breaker is open"),
-  blockedKeys: apiField.list(Type.String(), "Up to 100 keys that a dead or failed task blocks"),
+  blockedKeys: apiField.list(Type.String(), "Up to 100 keys that a failed task blocks"),
 });
 
 const exampleQueue = {
@@ -151,7 +150,6 @@ const exampleQueue = {
   ready: 12,
   delayed: 0,
   leased: 3,
-  dead: 1,
   completed: 5120,
   failed: 2,
   paused: false,
@@ -187,9 +185,6 @@ export const queuePageSchema = namedObject(
   { queues: [exampleQueue] },
 );
 
-/** A completed task has a result, so it can be replayed but not redriven. */
-export const redrivableStates = ["dead", "failed", "canceled", "expired"] as const;
-
 function statesField(states: readonly TaskState[], description: string) {
   return Optional(
     apiField.batch(apiField.oneOf(states, "A task state"), states.length, description),
@@ -206,8 +201,15 @@ const ids = Optional(
 const limit = Optional(apiField.clamped(1, constants.actionTasks, "Maximum number of tasks"));
 const more = apiField.boolean("True if the action stopped early; call again to continue");
 
-export const redriveBody = strictObject({
-  states: statesField(redrivableStates, "Only tasks in these states"),
+const failureReason = Optional(
+  apiField.oneOf(failureReasons, "Only failed tasks with this failure reason"),
+);
+
+export const retryBody = strictObject({
+  states: statesField(finalStates, "Only tasks in these states; default: failed"),
+  failureReason,
+  from: Optional(apiField.timeInput("Only tasks that finished at or after this time")),
+  to: Optional(apiField.timeInput("Only tasks that finished at or before this time")),
   ids,
   limit,
 });
@@ -218,12 +220,12 @@ const rejected = Optional(
   ),
 );
 
-export const redrivenSchema = namedObject(
-  "Redriven",
+export const retriedSchema = namedObject(
+  "Retried",
   {
-    redriven: apiField.count("Number of tasks that run again"),
+    retried: apiField.count("Number of tasks that run again"),
     rejected,
-    notRedriven: Optional(
+    notRetried: Optional(
       apiField.list(
         Type.Object({
           id: taskIdField,
@@ -236,16 +238,20 @@ export const redrivenSchema = namedObject(
             ),
           ),
         }),
-        "The tasks from `ids` that are not in one of `states`, or were rejected",
+        "The tasks from `ids` that do not match the filter, or were rejected",
       ),
     ),
     more,
   },
-  { redriven: 17, more: false },
+  { retried: 17, more: false },
 );
 
 export const purgeBody = strictObject({
-  states: statesField(taskStates, "Only tasks in these states; required without ids"),
+  states: statesField(
+    taskStates,
+    "Only tasks in these states; required without ids or failureReason",
+  ),
+  failureReason,
   ids,
   limit,
 });
@@ -254,19 +260,6 @@ export const purgedSchema = namedObject(
   "Purged",
   { purged: apiField.count("Number of deleted tasks"), more },
   { purged: 1000, more: false },
-);
-
-export const replayBody = strictObject({
-  from: apiField.timeInput("Start of the period in which the tasks finished"),
-  to: apiField.timeInput("End of the period in which the tasks finished"),
-  states: statesField(["completed", ...redrivableStates], "Only tasks in these states"),
-  limit,
-});
-
-export const replayedSchema = namedObject(
-  "Replayed",
-  { replayed: apiField.count("Number of tasks that run again"), rejected, more },
-  { replayed: 7, more: false },
 );
 
 export const pauseBody = strictObject({
@@ -305,6 +298,7 @@ export const cleanedUpSchema = namedObject(
 export const taskFilterBody = strictObject({
   queue: Optional(apiField.managedQueue("Only tasks of this queue")),
   state: Optional(apiField.oneOf(taskStates, "Only tasks in this state")),
+  failureReason,
   tag: Optional(plain(apiField.nonEmpty(constants.listTextChars, "Only tasks with this tag"))),
   text: Optional(
     plain(
@@ -318,8 +312,7 @@ export const taskFilterBody = strictObject({
     plain(
       Type.String({
         pattern: "^[0-9a-f]{16}$",
-        description:
-          "Only tasks in this group of GET /tasks/errors; without a state, dead and failed ones",
+        description: "Only tasks in this group of GET /tasks/errors; without a state, failed ones",
       }),
     ),
   ),
@@ -338,7 +331,7 @@ export const taskCountSchema = namedObject(
 
 export const changeTasksBody = strictObject({
   action: apiField.oneOf(
-    ["redrive", "cancel", "run-now", "run-at", "priority", "delete"],
+    ["retry", "cancel", "run-now", "run-at", "priority", "delete"],
     "The action to apply to each matching task",
   ),
   runAt: Optional(apiField.timeInput("The new run time, for the action run-at")),

@@ -10,7 +10,7 @@ import {
   taskFieldList,
   taskFields,
 } from "../../base/task/fields.ts";
-import { taskStates } from "../../base/task/state.ts";
+import { failureReasons, taskStates } from "../../base/task/state.ts";
 import { duplicateRules, uniqueScopes } from "../../base/task/unique.ts";
 import { finalStates } from "../../base/webhooks.ts";
 import {
@@ -65,7 +65,7 @@ export const newTaskFields = {
     apiField.clamped(0, constants.priorityMax, "Higher priorities are claimed first; default 0"),
   ),
   maxAttempts: Optional(
-    apiField.clamped(1, constants.maxAttemptsMax, "Attempts before the task becomes a dead letter"),
+    apiField.clamped(1, constants.maxAttemptsMax, "Attempts before the task fails"),
   ),
   delaySeconds: Optional(apiField.delay("Seconds until the task can be claimed; default 0")),
 };
@@ -144,6 +144,11 @@ export const linkTaskBody = strictObject({
 
 export const taskIdField = apiField.uuid("Task ID: UUID version 7, or 8 with an idempotency key");
 
+export const failureReasonField = apiField.oneOf(
+  failureReasons,
+  "Why the task has failed. out_of_attempts: its last attempt was nacked or its lease expired; permanent: its handler failed it; crashed: its lease expired maxCrashes times in a row",
+);
+
 export const exampleTask = {
   id: "01890a5d-ac96-774b-bcce-b30209900000",
   queue: "mail",
@@ -214,6 +219,7 @@ export const taskSchema = namedObject(
     payloadBytes: Optional(apiField.count("Size in bytes of a payload that a list omits")),
     priority: apiField.integer("Higher priorities are claimed first", { minimum: 0, maximum: 9 }),
     state: apiField.oneOf(taskStates, "Lifecycle state"),
+    failureReason: Optional(failureReasonField),
     attempts: apiField.count("Number of attempts so far"),
     maxAttempts: Type.Integer({ minimum: 1, description: "Maximum number of attempts" }),
     workerId: Optional(apiField.string("The worker that last claimed the task")),
@@ -233,7 +239,7 @@ export const taskSchema = namedObject(
     ),
     startedAt: Optional(apiField.time("In a single-shard queue: when the task was last claimed")),
     expiredLeases: Optional(
-      apiField.count("In a single-shard queue: the leases that expired since the last redrive"),
+      apiField.count("In a single-shard queue: the leases that expired since the last retry"),
     ),
     tenant: apiField.string("The tenant that owns the task"),
     createdAt: apiField.time("When the task was created"),
@@ -245,7 +251,7 @@ export const taskSchema = namedObject(
     tags: Optional(
       apiField.list(
         Type.String(),
-        "Labels for finding tasks; a dead letter's copy also has its ID",
+        "Labels for finding tasks; a copy in a dead-letter queue also has the failed task's ID",
       ),
     ),
     duplicate: Optional(

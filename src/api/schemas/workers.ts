@@ -154,7 +154,7 @@ export const abandonedSchema = namedObject(
 export const nackedSchema = namedObject(
   "Nacked",
   {
-    state: apiField.oneOf(["ready", "delayed", "dead"], "dead: no attempts are left"),
+    state: apiField.oneOf(["ready", "delayed", "failed"], "failed: no attempts are left"),
     delaySeconds: apiField.number("Seconds until the task is ready again"),
   },
   { state: "delayed", delaySeconds: 4.25 },

@@ -12,7 +12,7 @@ export const batchConstants = {
   batchResultWindows: 16,
   /** A larger result is omitted from the list of a batch's results. */
   batchResultBytes: 256 * KiB,
-  /** The longest time that a cancel, redrive or delete waits for its sweep before it responds. */
+  /** The longest time that a cancel, retry or delete waits for its sweep before it responds. */
   batchActionMs: 5_000,
   /** Batches that the coordinator reconciles at once. */
   batchesPerRound: 100,

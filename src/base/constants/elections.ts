@@ -26,7 +26,7 @@ export const electionConstants = {
   electionNotifications: 1_000,
   notificationBytes: 64 * KiB,
   /** Notifications per election whose handlers failed. The oldest is dropped first. */
-  deadNotifications: 100,
+  failedNotifications: 100,
   /** Notifications and bytes per response. A single notification may exceed the byte limit. */
   notificationsPerResponse: 100,
   notificationResponseBytes: 1 * MiB,

@@ -98,7 +98,7 @@ export const constants = {
   settingsBacklogBytes: 1 * MiB,
   /** The changes that one command delivers to a shard: a few hundred small ones. */
   settingsBatchBytes: 65_536,
-  /** Highest task limit that a redrive, purge or cleanup request may specify. */
+  /** Highest task limit that a retry, purge or cleanup request may specify. */
   actionTasks: 1_000_000_000,
   /**
    * Time after which such an action returns its partial result, before the connection times out.

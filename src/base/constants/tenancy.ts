@@ -125,7 +125,7 @@ export interface TenantQuotas {
   readonly queues: number;
   /** Concurrent list requests. */
   readonly concurrentLists: number;
-  /** Unfinished tasks, including dead letters; absent or 0 means unlimited. */
+  /** Unfinished and failed tasks; absent or 0 means unlimited. */
   readonly tasks?: number;
   /** Bytes in all memory pools together; absent or 0 means only the tenant's share. */
   readonly poolBytes?: number;

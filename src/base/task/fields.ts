@@ -43,14 +43,14 @@ export interface TaskFields {
   readonly backoffSeconds?: number;
   /** Maximum delay between attempts in seconds, 0.001..604,800. */
   readonly backoffMaxSeconds?: number;
-  /** Retention of a completed, failed, canceled or expired task in seconds, 1..315,360,000. */
+  /** Retention of a completed, canceled or expired task in seconds, 1..315,360,000. */
   readonly doneRetentionSeconds?: number;
-  /** Retention of a dead letter in seconds, 1..315,360,000. */
-  readonly deadRetentionSeconds?: number;
+  /** Retention of a failed task in seconds, 1..315,360,000. */
+  readonly failedRetentionSeconds?: number;
   /** The task expires if no worker starts it within this many seconds of its becoming ready. */
   readonly startWithinSeconds?: number;
   /**
-   * Consecutive lease expirations after which the task is dead regardless of remaining attempts,
+   * Consecutive lease expirations after which the task fails regardless of remaining attempts,
    * 1..1000.
    */
   readonly maxCrashes?: number;
@@ -320,13 +320,13 @@ export const taskFields: {
     ...secondsOf(1, tenYearsSeconds),
     create: 44,
     task: 44,
-    doc: "Retention of a finished task, in seconds",
+    doc: "Retention of a completed, canceled or expired task, in seconds",
   },
-  deadRetentionSeconds: {
+  failedRetentionSeconds: {
     ...secondsOf(1, tenYearsSeconds),
     create: 45,
     task: 45,
-    doc: "Retention of a dead letter, in seconds",
+    doc: "Retention of a failed task, in seconds",
   },
   startWithinSeconds: {
     ...secondsOf(0.001, tenYearsSeconds),
@@ -343,7 +343,7 @@ export const taskFields: {
     rule: "queue",
     create: 47,
     task: 47,
-    doc: "Consecutive lease expirations after which the task is dead",
+    doc: "Consecutive lease expirations after which the task fails",
   },
   fairnessKey: {
     form: "text",

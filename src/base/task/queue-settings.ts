@@ -17,11 +17,11 @@ export interface QueueSettings
     | "backoffSeconds"
     | "backoffMaxSeconds"
     | "doneRetentionSeconds"
-    | "deadRetentionSeconds"
+    | "failedRetentionSeconds"
     | "startWithinSeconds"
     | "maxCrashes"
   > {
-  /** Attempts before a task becomes a dead letter, 1..1000. */
+  /** Attempts before a task fails, 1..1000. */
   readonly maxAttempts?: number;
   /** Names of up to 8 limits that apply to the queue. */
   readonly limits?: readonly string[];
@@ -47,15 +47,15 @@ export interface QueueSettings
   readonly webhookStates?: readonly FinalState[];
   /** Priorities allowed for new tasks, 0..9; codeQ's 10 counts as 9. Default: all. */
   readonly priorities?: readonly number[];
-  /** Queue that receives a copy of each dead task. */
+  /** Queue that receives a copy of each failed task. */
   readonly deadLetterQueue?: string;
   /** Whether the tasks of each key run one at a time, in the order of their creation. */
   readonly ordered?: boolean;
   /**
-   * What a dead or failed task does to its key in an ordered queue: `block` holds back the later
+   * What a failed task does to its key in an ordered queue: `block` holds back the later
    * tasks until an operator intervenes, and `skip` lets them run. Default: `block`.
    */
-  readonly onDead?: (typeof onDeadRules)[number];
+  readonly onFailure?: (typeof onFailureRules)[number];
   /**
    * Whether all tasks of the queue are stored in one shard. Such a queue has a total order, and
    * supports transactions, ranks, values and ordered lists.
@@ -77,7 +77,7 @@ export interface QueueSettings
   readonly requeueExpiredLeases?: boolean;
 }
 
-export const onDeadRules = ["block", "skip"] as const;
+export const onFailureRules = ["block", "skip"] as const;
 
 /**
  * Returns whether a queue is ordered, or passes its tasks to an ordered queue as copies or dead
@@ -150,7 +150,7 @@ const jsonSettingNames = [
   "priorities",
   "deadLetterQueue",
   "ordered",
-  "onDead",
+  "onFailure",
   "singleShard",
   "eventLogSize",
   "maxCompleted",

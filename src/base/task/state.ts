@@ -8,15 +8,21 @@ export const taskStates = [
   "leased",
   "completed",
   "failed",
-  "dead",
   "canceled",
   "expired",
 ] as const;
 
 export type TaskState = (typeof taskStates)[number];
 
-/** The states that a group of errors covers by default. */
-export const errorGroupStates: readonly TaskState[] = ["dead", "failed"];
+/**
+ * Why a task has failed. The order matches the values of the FAILURE_REASON column (from 1).
+ * - `out_of_attempts`: its last attempt was nacked, or its lease expired.
+ * - `permanent`: its handler failed it, regardless of the attempts left.
+ * - `crashed`: its lease expired `maxCrashes` times in a row.
+ */
+export const failureReasons = ["out_of_attempts", "permanent", "crashed"] as const;
+
+export type FailureReason = (typeof failureReasons)[number];
 
 /** The `waitsFor` of a task that an ordered queue holds back. No limit can have this name. */
 export const waitsForEarlierTask = "earlier task";

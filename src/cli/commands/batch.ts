@@ -59,7 +59,7 @@ export async function runBatchList(session: CliSession, _: unknown, flags: Batch
 /** @returns with `--wait`, 1 unless the batch has completed, or 75 if it has not finished */
 export async function runBatch(
   session: CliSession,
-  verb: "get" | "close" | "cancel" | "redrive",
+  verb: "get" | "close" | "cancel" | "retry",
   id: string,
   flags: BatchFlags,
 ): Promise<number> {
@@ -120,8 +120,16 @@ const resultColumns = ["ID", "QUEUE", "STATE", "RESULT", "ERROR"];
 
 function row({ id, state, total, counts, createdAt, finishedAt }: BatchRecord): readonly Cell[] {
   const unfinished = counts.delayed + counts.ready + counts.leased;
-  const failed = counts.failed + counts.dead;
-  return [id, state, total, unfinished, counts.completed, failed, createdAt, finishedAt ?? "-"];
+  return [
+    id,
+    state,
+    total,
+    unfinished,
+    counts.completed,
+    counts.failed,
+    createdAt,
+    finishedAt ?? "-",
+  ];
 }
 
 function resultRow(task: BatchResultRecord): readonly Cell[] {

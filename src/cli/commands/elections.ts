@@ -1,4 +1,4 @@
-/** `quorumq election`: lists elections, deposes holders and redrives notifications. */
+/** `quorumq election`: lists elections, deposes holders and retries notifications. */
 
 import type { ElectionRecord } from "../../client/http/types/elections.ts";
 import { cliExitCodes } from "../exit-codes.ts";
@@ -14,7 +14,7 @@ const columns = [
   "VALUE",
   "CANDIDATES",
   "NOTIFICATIONS",
-  "DEAD",
+  "FAILED",
 ];
 
 function rowOf(one: ElectionRecord): readonly Cell[] {
@@ -25,7 +25,7 @@ function rowOf(one: ElectionRecord): readonly Cell[] {
     value,
     candidates,
     notifications,
-    deadNotifications,
+    failedNotifications,
   } = one;
   const shown = one.isDeposed ? `${holder} (deposed)` : holder;
   const token = one.token === 0 ? "" : String(one.token);
@@ -37,7 +37,7 @@ function rowOf(one: ElectionRecord): readonly Cell[] {
     value,
     candidates.length,
     notifications,
-    deadNotifications,
+    failedNotifications,
   ];
 }
 
@@ -48,7 +48,7 @@ export async function runElections(session: CliSession): Promise<number> {
 
 export async function runElection(
   session: CliSession,
-  verb: "get" | "depose" | "redrive",
+  verb: "get" | "depose" | "retry",
   name: string,
 ): Promise<number> {
   const election = parseQueue(name);
@@ -64,8 +64,8 @@ export async function runElection(
     await client.elections.depose(election);
     output.print({ election, deposed: true }, () => [`the term of ${election} ends`]);
   } else {
-    const redriven = await client.elections.redriveNotifications(election);
-    output.print({ election, redriven }, () => [`${redriven} notifications redriven`]);
+    const retried = await client.elections.retryNotifications(election);
+    output.print({ election, retried }, () => [`${retried} notifications retried`]);
   }
   return cliExitCodes.ok;
 }

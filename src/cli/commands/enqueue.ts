@@ -21,7 +21,7 @@ import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
 import { taskFieldsOf } from "../task-options.ts";
 import { LineSender, type LinesJob } from "./enqueue-lines.ts";
-import { describeDuplicate } from "./redrive-hint.ts";
+import { describeDuplicate } from "./retry-hint.ts";
 import { waitForResult } from "./wait.ts";
 
 export interface EnqueueFlags {

@@ -58,7 +58,7 @@ export async function runQueueClose(
 }
 
 /**
- * Waits until no task is unfinished or the time is up. Returns the queues with tasks left or dead.
+ * Waits until no task is unfinished or the time is up. Returns the queues with tasks left or failed.
  */
 async function waitUntilEmpty(
   session: CliSession,
@@ -77,7 +77,7 @@ async function waitUntilEmpty(
       const tasks = left.reduce((sum, one) => sum + unfinished(one), 0);
       progress.update(0, { tasks });
       if (tasks === 0 || clock.monotonicMs() >= endMs) {
-        return left.filter((one) => unfinished(one) + one.dead > 0);
+        return left.filter((one) => unfinished(one) + one.failed > 0);
       }
       await new Promise<void>((resolve) => timers.after(pollMs, resolve));
     }

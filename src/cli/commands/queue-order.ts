@@ -9,15 +9,15 @@ export async function runQueueBlocked(
 ): Promise<number> {
   const queue = parseQueue(args[0] ?? "");
   const keys = (await session.client()).queues.listBlockedKeys(queue);
-  const columns = ["FAIRNESS KEY", "TASK", "STATE", "SINCE", "WAITING"];
+  const columns = ["FAIRNESS KEY", "TASK", "REASON", "SINCE", "WAITING"];
   return session.output.list(
     "keys",
     keys,
     columns,
-    ({ fairnessKey, taskId, state, since, waiting }) => [
+    ({ fairnessKey, taskId, failureReason, since, waiting }) => [
       fairnessKey,
       taskId,
-      state,
+      failureReason,
       since,
       waiting,
     ],

@@ -23,7 +23,7 @@ export interface QueueSetFlags {
   readonly priorities?: readonly string[];
   readonly deadLetterQueue?: string;
   readonly ordered?: boolean;
-  readonly onDead?: QueueSettings["onDead"];
+  readonly onFailure?: QueueSettings["onFailure"];
   readonly singleShard?: boolean;
   readonly eventLogSize?: string;
   readonly maxCompleted?: string;
@@ -63,7 +63,7 @@ function priorityOf(text: string): number {
 }
 
 function settingsOf(flags: QueueSetFlags): QueueSettings {
-  const { limits, keyWeights, copyTo, webhook, webhookStates, ordered, onDead } = flags;
+  const { limits, keyWeights, copyTo, webhook, webhookStates, ordered, onFailure } = flags;
   const { breakerFailures, breakerSeconds } = breakerRanges;
   const failures = { min: breakerFailures.minimum, max: breakerFailures.maximum };
   const duration = { min: breakerSeconds.minimum, max: breakerSeconds.maximum };
@@ -78,7 +78,7 @@ function settingsOf(flags: QueueSetFlags): QueueSettings {
     webhook,
     webhookStates,
     ordered,
-    onDead,
+    onFailure,
     singleShard: flags.singleShard,
     eventLogSize: parseCount("--event-log-size", flags.eventLogSize, events),
     maxCompleted: parseCount("--max-completed", flags.maxCompleted, retained),

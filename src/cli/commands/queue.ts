@@ -1,20 +1,21 @@
 /** `quorumq queue`: inspects and manages queues. */
 import { formatAge } from "../../base/age.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { QueueRecord, RerunResult } from "../../client/http/types/queues.ts";
+import { failureReasons } from "../../base/task/state.ts";
+import type { QueueRecord, RetryResult } from "../../client/http/types/queues.ts";
 import type { QueueLogEvent } from "../../client/http/types/transactions.ts";
 import type { QueueCalls } from "../../client/namespaces/queues.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { parseCount, parseQueue, parseSeconds } from "../flags.ts";
+import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
 import { type Cell, valueCell } from "../output.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
-import { explainEmptyRedrive, explainRejected } from "./redrive-hint.ts";
+import { explainEmptyRetry, explainRejected } from "./retry-hint.ts";
 import { parseState } from "./task.ts";
 import { resolveTaskId } from "./task-id.ts";
 
-export type QueueVerb = "get" | "pause" | "resume" | "redrive" | "purge";
+export type QueueVerb = "get" | "pause" | "resume" | "retry" | "purge";
 
 export interface QueueFlags {
   readonly id?: readonly string[];
@@ -22,6 +23,9 @@ export interface QueueFlags {
   readonly limit?: string;
   readonly yes?: boolean;
   readonly duration?: string;
+  readonly failureReason?: string;
+  readonly from?: string;
+  readonly to?: string;
   readonly errorFingerprint?: string;
 }
 
@@ -55,9 +59,9 @@ export async function runQueue(
       output.print({ queue, paused }, () => [`${queue} is ${paused ? "paused" : "not paused"}`]);
       return cliExitCodes.ok;
     }
-    case "redrive":
+    case "retry":
     case "purge":
-      if (flags.errorFingerprint !== undefined) return redriveErrorGroup(session, queue, flags);
+      if (flags.errorFingerprint !== undefined) return retryErrorGroup(session, queue, flags);
       return runBulkAction(session, verb, queue, flags);
   }
 }
@@ -65,20 +69,28 @@ export async function runQueue(
 /** Maximum tasks per request. */
 const stepTasks = 100_000;
 
-/** Repeats a redrive or purge until no matching task is left, with a progress bar. */
+/** Repeats a retry or purge until no matching task is left, with a progress bar. */
 async function runBulkAction(
   session: CliSession,
-  verb: "redrive" | "purge",
+  verb: "retry" | "purge",
   queue: string,
   flags: QueueFlags,
 ): Promise<number> {
   const states = (flags.state ?? []).map(parseState);
+  const failureReason = parseChoice("--failure-reason", flags.failureReason, failureReasons);
+  const period = {
+    ...(flags.from !== undefined && { from: parseTimeFlag("--from", flags.from) }),
+    ...(flags.to !== undefined && { to: parseTimeFlag("--to", flags.to) }),
+  };
   const limit =
     parseCount("--limit", flags.limit, { min: 1, max: 1e12 }) ?? Number.POSITIVE_INFINITY;
   if (verb === "purge") {
-    if (states.length === 0 && flags.id === undefined)
-      throw usageError("purge: select tasks with --state or --id");
+    if (states.length === 0 && (flags.id ?? failureReason) === undefined)
+      throw usageError("purge: select tasks with --state, --failure-reason or --id");
     if (flags.yes !== true) throw usageError("purge removes tasks permanently; confirm with --yes");
+  } else if (states.includes("completed") && (flags.id ?? flags.to) === undefined) {
+    // Later requests would otherwise select the tasks that have completed again.
+    throw usageError("--state completed: requires --to or --id");
   }
   const client = await session.client();
   const ids: string[] = [];
@@ -92,9 +104,11 @@ async function runBulkAction(
       const filter = {
         ...(ids.length > 0 && { ids }),
         ...(states.length > 0 && { states }),
+        ...period,
+        failureReason,
         limit: step,
       };
-      const done: RerunResult = await client.queues[verb](queue, filter);
+      const done: RetryResult = await client.queues[verb](queue, filter);
       // Rejected tasks are selected again by each step.
       rejected = done.rejected;
       count += done.count;
@@ -104,11 +118,11 @@ async function runBulkAction(
   } finally {
     progress.stop();
   }
-  const name = verb === "purge" ? "purged" : "redriven";
+  const name = verb === "purge" ? "purged" : "retried";
   const reason =
     explainRejected(rejected) ??
-    (verb === "redrive" && count === 0
-      ? await explainEmptyRedrive(client, queue, { ids, states })
+    (verb === "retry" && count === 0
+      ? await explainEmptyRetry(client, queue, { ids, states })
       : undefined);
   session.output.print({ queue, [name]: count, rejected, reason }, () => [
     `${count} ${name}${reason === undefined ? "" : `: ${reason}`}`,
@@ -116,28 +130,29 @@ async function runBulkAction(
   return cliExitCodes.ok;
 }
 
-/** Redrives the tasks of one group of `task errors`. */
-async function redriveErrorGroup(
+/** Retries the tasks of one group of `task errors`. */
+async function retryErrorGroup(
   session: CliSession,
   queue: string,
   flags: QueueFlags,
 ): Promise<number> {
-  if (flags.id !== undefined || flags.limit !== undefined) {
-    throw usageError("--id, --limit: cannot be used with --error-fingerprint");
+  if ((flags.id ?? flags.limit ?? flags.from ?? flags.to) !== undefined) {
+    throw usageError("--id, --limit, --from, --to: cannot be used with --error-fingerprint");
   }
-  const { errorFingerprint } = flags;
-  const states = flags.state?.map(parseState) ?? (["dead", "failed"] as const);
+  const failureReason = parseChoice("--failure-reason", flags.failureReason, failureReasons);
+  const filter = { queue, failureReason, errorFingerprint: flags.errorFingerprint };
+  const states = flags.state?.map(parseState) ?? (["failed"] as const);
   const { tasks } = await session.client();
-  let redriven = 0;
+  let retried = 0;
   for (const state of states) {
-    redriven += (await tasks.change({ action: "redrive", queue, state, errorFingerprint })).changed;
+    retried += (await tasks.change({ action: "retry", ...filter, state })).changed;
   }
   const reason =
-    redriven === 0
+    retried === 0
       ? `${queue} has no such tasks that can run again; see quorumq task errors`
       : undefined;
-  session.output.print({ queue, redriven, reason }, () => [
-    `${redriven} redriven${reason === undefined ? "" : `: ${reason}`}`,
+  session.output.print({ queue, retried, reason }, () => [
+    `${retried} retried${reason === undefined ? "" : `: ${reason}`}`,
   ]);
   return cliExitCodes.ok;
 }
@@ -149,7 +164,6 @@ export const queueColumns = [
   "LEASED",
   "COMPLETED",
   "FAILED",
-  "DEAD",
   "OLDEST",
   "CREATED/S",
   "COMPLETED/S",
@@ -165,7 +179,6 @@ export function queueRow(queue: QueueRecord): readonly Cell[] {
     queue.leased,
     queue.completed,
     queue.failed,
-    queue.dead,
     formatAge(queue.oldestReadyAgeMs),
     rate(queue.createdPerSecond),
     rate(queue.completedPerSecond),

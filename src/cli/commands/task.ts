@@ -2,7 +2,7 @@
 
 import { pickTaskFields, taskFieldList } from "../../base/task/fields.ts";
 import { shortTaskId } from "../../base/task/id.ts";
-import { type TaskState, taskStates } from "../../base/task/state.ts";
+import { failureReasons, type TaskState, taskStates } from "../../base/task/state.ts";
 import type { Client } from "../../client/client.ts";
 import { compactJson } from "../../client/http/json-source.ts";
 import type { TaskRecord, TaskWorker } from "../../client/http/types/records.ts";
@@ -15,13 +15,14 @@ import type { CliSession } from "../session.ts";
 import { taskFieldsOf } from "../task-options.ts";
 import { printable } from "../terminal.ts";
 import { exceptionLines } from "./exception-view.ts";
-import { redriveCommand } from "./redrive-hint.ts";
+import { retryCommand } from "./retry-hint.ts";
 import { findTaskId, resolveTaskId } from "./task-id.ts";
 import { stepLines } from "./task-steps.ts";
 import { waitForResult } from "./wait.ts";
 
 export interface TaskFlags {
   readonly idempotencyKey?: string;
+  readonly failureReason?: string;
   readonly errorFingerprint?: string;
   readonly order?: string;
   readonly queue?: string;
@@ -140,6 +141,7 @@ export async function runTaskList(session: CliSession, flags: TaskFlags): Promis
     state: parseChoice("--state", flags.state, taskStates),
     tag: flags.tag,
     text: flags.text,
+    failureReason: parseChoice("--failure-reason", flags.failureReason, failureReasons),
     errorFingerprint: flags.errorFingerprint,
     order: parseChoice("--order", flags.order ?? "newest", ["newest", "oldest"]),
     // Request one extra task to detect truncation.
@@ -185,9 +187,9 @@ export async function runTaskErrors(session: CliSession, flags: TaskFlags): Prom
   if (output.isJson) return cliExitCodes.ok;
   if (rows.length === 0) {
     const hint = state === undefined ? "; --state delayed shows tasks that will be retried" : "";
-    terminal.note(`no errors in ${state ?? "dead or failed"} tasks${hint}`);
+    terminal.note(`no errors in ${state ?? "failed"} tasks${hint}`);
   } else if (state === undefined) {
-    terminal.note("to run a group again: quorumq queue redrive <queue> --error-fingerprint <text>");
+    terminal.note("to retry a group: quorumq queue retry <queue> --error-fingerprint <text>");
   }
   if (!isExact) terminal.note("not all tasks were read, so the counts are lower bounds");
   return cliExitCodes.ok;
@@ -221,6 +223,7 @@ function taskFields(
     ["id", task.id],
     ["queue", task.queue],
     ["state", task.state],
+    ["failure reason", task.failureReason],
     [task.payloadBase64 === undefined ? "payload" : "payload, base64", payload],
     ["priority", task.priority],
     ["rank", task.rank],
@@ -234,7 +237,7 @@ function taskFields(
     ["run at", task.runAt],
     ["progress", progressOf(task)],
     ["error", task.error],
-    ["to run it again", redriveCommand(task)],
+    ["to retry it", retryCommand(task)],
     ...taskFieldList.map(({ name }) => [wordsOf(name), cellOf(fields[name])] as const),
     ["tenant", task.tenant],
     ["created", task.createdAt],

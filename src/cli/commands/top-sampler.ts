@@ -33,7 +33,7 @@ export interface NodeLoad {
 export interface TopSample {
   readonly at: string;
   readonly nodes: readonly NodeLoad[];
-  /** Ordered by importance: dead tasks, age, then depth (base/top-queues.ts). */
+  /** Ordered by importance: failed tasks, age, then depth (base/top-queues.ts). */
   readonly queues: readonly QueueRecord[];
   /** Explains missing or stale data, if any. */
   readonly note: string | undefined;
@@ -98,8 +98,8 @@ export class TopSampler {
     }
     const notable = new TopQueues<QueueRecord>(shownMax);
     for (const queue of this.known.values()) {
-      const { ready, delayed, leased, dead, oldestReadyAgeMs: readyAgeMs } = queue;
-      notable.offer(queue, { dead, readyAgeMs, tasks: ready + delayed + leased });
+      const { ready, delayed, leased, failed, oldestReadyAgeMs: readyAgeMs } = queue;
+      notable.offer(queue, { failed, readyAgeMs, tasks: ready + delayed + leased });
     }
     const { chosen, omitted } = notable.choose();
     const samples = Math.ceil(this.known.size / queuesPerSample);

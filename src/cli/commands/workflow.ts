@@ -76,7 +76,7 @@ export async function runWorkflowList(
 
 export async function runWorkflow(
   session: CliSession,
-  verb: "get" | "cancel" | "redrive",
+  verb: "get" | "cancel" | "retry",
   id: string,
 ): Promise<number> {
   const { workflows } = await session.client();

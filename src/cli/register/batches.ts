@@ -33,7 +33,7 @@ export function registerBatches({ program, act }: Registry): void {
     ["get", "print a batch with its counts by state"],
     ["close", "declare that all tasks have been added"],
     ["cancel", "close the batch and cancel its unfinished tasks"],
-    ["redrive", "run all tasks again that did not complete"],
+    ["retry", "retry all tasks that did not complete"],
   ] as const) {
     batch
       .command(`${verb} <id>`)
@@ -61,4 +61,4 @@ Examples:
   quorumq batch create --id import-7 --on-success '{"queue": "report", "payload": {"import": 7}}'
   quorumq enqueue rows --lines --file rows.jsonl --batch-id import-7
   quorumq batch close import-7 --wait 1h
-  quorumq batch results import-7 --state dead`;
+  quorumq batch results import-7 --state failed`;

@@ -32,7 +32,7 @@ export function registerElections({ program, act }: Registry): void {
   for (const [verb, description] of [
     ["get", "print one election"],
     ["depose", "end the holder's term; another candidate is elected (admin)"],
-    ["redrive", "deliver failed notifications to the holder again (admin)"],
+    ["retry", "deliver failed notifications to the holder again (admin)"],
   ] as const) {
     elections
       .command(`${verb} <name>`)

@@ -11,7 +11,6 @@ import {
 } from "../commands/queue.ts";
 import { type CloseFlags, runQueueClose, runQueueOpen } from "../commands/queue-close.ts";
 import { runQueueBlocked, runQueueSkip } from "../commands/queue-order.ts";
-import { type ReplayFlags, runQueueReplay } from "../commands/queue-replay.ts";
 import { type QueueSetFlags, runQueueSet, runQueueSettings } from "../commands/queue-settings.ts";
 import type { Registry } from "../registry.ts";
 import { addTaskOptions } from "../task-options.ts";
@@ -52,21 +51,20 @@ export function registerQueues({ program, act }: Registry): void {
       .command(`${verb} <name>`)
       .description(description)
       .option("--id <id...>", "only these tasks, by id or short id")
+      .option(
+        "--failure-reason <reason>",
+        "only failed tasks: out_of_attempts, permanent or crashed",
+      )
       .option("-n, --limit <n>", "maximum number of tasks")
       .action(act<QueueFlags>((session, args, flags) => runQueue(session, verb, args, flags)));
-  withFilter("redrive", "make dead tasks ready again, and reset their attempts")
+  withFilter("retry", "make finished tasks ready again, and reset their attempts")
     .option(
       "-s, --state <state...>",
-      "only tasks in these states: dead (default), failed, canceled",
+      "only tasks in these states: failed (default), canceled, expired, completed",
     )
-    .option("--error-fingerprint <text>", "the dead and failed tasks of a group of task errors");
-  queue
-    .command("replay <name>")
-    .description("run tasks again that finished in a time range, including completed ones")
-    .requiredOption("--from <time>", "start of the range, RFC 3339")
-    .requiredOption("--to <time>", "end of the range, RFC 3339")
-    .option("-s, --state <state...>", "only tasks in these states")
-    .action(act<ReplayFlags>(runQueueReplay));
+    .option("--from <time>", "only tasks that finished at or after this time, RFC 3339")
+    .option("--to <time>", "only tasks that finished at or before this time, RFC 3339")
+    .option("--error-fingerprint <text>", "only tasks in this group of task errors");
   withFilter("purge", "remove tasks and their results")
     .option("-s, --state <state...>", "only tasks in these states")
     .option("-y, --yes", "confirm the permanent removal");
@@ -90,11 +88,11 @@ function registerClosing(queue: Command, act: Registry["act"]): void {
 function registerOrdering(queue: Command, act: Registry["act"]): void {
   queue
     .command("blocked <name>")
-    .description("print the fairness keys of an ordered queue that a dead or failed task blocks")
+    .description("print the fairness keys of an ordered queue that a failed task blocks")
     .action(act((session, args) => runQueueBlocked(session, args)));
   queue
     .command("skip <name> <fairness-key>")
-    .description("let a blocked key continue without its dead or failed task")
+    .description("let a blocked key continue without its failed task")
     .action(act((session, args) => runQueueSkip(session, args)));
 }
 
@@ -112,7 +110,7 @@ function registerSettings(queue: Command, act: Registry["act"]): void {
   const set = queue
     .command("set <name>")
     .description("change a queue's settings; omitted settings are kept")
-    .option("--max-attempts <n>", "Maximum attempts before a task becomes a dead letter")
+    .option("--max-attempts <n>", "Maximum attempts before a task fails")
     .option("--limits <name...>", "Limits that apply to the queue")
     .option(
       "--key-weights <key=n...>",
@@ -130,17 +128,20 @@ function registerSettings(queue: Command, act: Registry["act"]): void {
     .option("--webhook <url>", "Default URL to call when a task finishes")
     .option(
       "--webhook-states <state...>",
-      "Final states that trigger the webhook: completed, failed, dead …",
+      "Final states that trigger the webhook: completed, failed, canceled, expired",
     )
     .option("--priorities <n...>", "Priorities allowed for new tasks")
-    .option("--dead-letter-queue <queue>", "Queue that receives a copy of each dead task")
+    .option("--dead-letter-queue <queue>", "Queue that receives a copy of each failed task")
     .option(
       "--copy-to <queue...>",
       "Queues that receive a copy of each new task; queue=tag filters by tag",
     )
     .option("--ordered", "Run the tasks of each fairness key one at a time, in order of creation")
     .option("--no-ordered", "Stop ordering the tasks of each fairness key")
-    .option("--on-dead <rule>", "What a dead task does to its ordered key: block (default) or skip")
+    .option(
+      "--on-failure <rule>",
+      "What a failed task does to its ordered key: block (default) or skip",
+    )
     .option("--single-shard", "Store all tasks in one shard; the queue must have none")
     .option("--no-single-shard", "Spread tasks over the shards, and delete the queue's values")
     .option("--event-log-size <n>", "Events that the log keeps; requires --single-shard")
@@ -169,6 +170,7 @@ const examples = `
 Examples:
   quorumq queue list
   quorumq queue set mail --max-attempts 8 --backoff-policy fixed --backoff-seconds 30
-  quorumq queue redrive mail --limit 100
-  quorumq queue redrive mail --state failed
-  quorumq queue purge mail --state dead failed --yes`;
+  quorumq queue retry mail --limit 100
+  quorumq queue retry mail --failure-reason crashed
+  quorumq queue retry mail --state completed --from 2026-12-01T00:00:00Z --to 2026-12-01T06:00:00Z
+  quorumq queue purge mail --state failed canceled --yes`;

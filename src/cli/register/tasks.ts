@@ -45,7 +45,7 @@ function registerEnqueue({ program, act }: Registry): void {
     .option("-p, --priority <0..9>", "higher priorities are delivered first (default: 0)")
     .option("-d, --delay <duration>", "delay until the task is ready")
     .option("--run-at <time>", "time at which the task is ready, RFC 3339; overrides --delay")
-    .option("--max-attempts <n>", "attempts before the task becomes a dead letter, 1..1000")
+    .option("--max-attempts <n>", "attempts before the task fails, 1..1000")
     .option("--idempotency-key <text>", "a repeated create with this key returns the same task")
     .option("--unique-key <text>", "create no task while another one in the queue holds this key")
     .option("--unique-for <choice>", "hold the unique key while: waiting, unfinished (default)")
@@ -164,12 +164,13 @@ function registerTask(registry: Registry): void {
     .command("list")
     .description("print tasks, newest first")
     .option("-q, --queue <name>", "only tasks of this queue")
-    .option("-s, --state <state>", "delayed, ready, leased, completed, failed, dead or canceled")
+    .option("-s, --state <state>", "delayed, ready, leased, completed, failed, canceled or expired")
     .option("-t, --tag <text>", "only tasks with this tag")
     .option(
       "--text <text>",
       "only tasks with this text in the id, queue, payload, fields or last error",
     )
+    .option("--failure-reason <reason>", "only failed tasks: out_of_attempts, permanent or crashed")
     .option("--error-fingerprint <text>", "only tasks in this group of task errors")
     .option("--order <order>", "newest (default) or oldest; by finish time for a finished --state")
     .option("-n, --limit <n>", "maximum number of tasks (default: 100)")
@@ -179,7 +180,7 @@ function registerTask(registry: Registry): void {
     .command("errors")
     .description("print groups of tasks with the same error, newest first")
     .option("-q, --queue <name>", "only tasks of this queue")
-    .option("-s, --state <state>", "only tasks in this state (default: dead and failed)")
+    .option("-s, --state <state>", "only tasks in this state (default: failed)")
     .action(act<TaskFlags>((session, _args, flags) => runTaskErrors(session, flags)));
   task
     .command("cleanup")
@@ -221,7 +222,7 @@ const taskExamples = `
 A task id can be abbreviated to the short id that the dashboard shows: its last 8 to 12 characters.
 
 Examples:
-  quorumq task list --queue mail --state dead
+  quorumq task list --queue mail --state failed
   quorumq task errors --queue mail
   quorumq task get 7b2e5c1f09ab
   quorumq task signal --idempotency-key order-7 approved '{"by": "ada"}'

@@ -31,7 +31,7 @@ export function registerWorkflows({ program, act }: Registry): void {
   for (const [verb, description] of [
     ["get", "print one workflow with the duration and error of each task"],
     ["cancel", "cancel all unfinished tasks"],
-    ["redrive", "run all tasks again that did not complete"],
+    ["retry", "retry all tasks that did not complete"],
   ] as const) {
     workflow
       .command(`${verb} <id>`)

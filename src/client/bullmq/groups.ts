@@ -27,11 +27,11 @@ export async function applyGroupRules(connection: Connection, rules: GroupRules)
   const name = queueNameOf(connection.queue, "groups");
   const hasLimit = concurrency !== undefined || limit !== undefined;
   if (hasLimit) await setGroupLimit(connection, name, rules);
-  await changeSettings(connection, ({ limits = [], onDead = "skip", ordered: wasOrdered }) => ({
+  await changeSettings(connection, ({ limits = [], onFailure = "skip", ordered: wasOrdered }) => ({
     ...(hasLimit && !limits.includes(name) && { limits: [...limits, name] }),
     // As everywhere in BullMQ, a job that has failed for good does not hold back others.
-    ...(ordered && { ordered, onDead }),
-    ...(ordered === false && wasOrdered && { ordered, onDead: undefined as never }),
+    ...(ordered && { ordered, onFailure }),
+    ...(ordered === false && wasOrdered && { ordered, onFailure: undefined as never }),
   }));
 }
 

@@ -111,8 +111,8 @@ export async function promoteAll(connection: Connection): Promise<void> {
   }
 }
 
-/** A redrive resets the task's counters, so the attributes take them over. */
-function redrive(task: QueueTask, options: RetryOptions, front: boolean): Transaction {
+/** A retry resets the task's counters, so the attributes take them over. */
+function retry(task: QueueTask, options: RetryOptions, front: boolean): Transaction {
   const { priorAttempts = 0, priorStarts = 0, priorStalls = 0 } = attributesOf(task);
   const { id, attempts, expiredLeases = 0 } = task;
   const attributes = {
@@ -128,7 +128,7 @@ function redrive(task: QueueTask, options: RetryOptions, front: boolean): Transa
   return {
     conditions: [inSameState(jobIdOf(task), task)],
     operations: [
-      { op: "redrive", id, front },
+      { op: "retry", id, front },
       { op: "update", id, attributes },
     ],
   };
@@ -144,7 +144,7 @@ export async function retryFinished(
     const task = await connection.readTask(job.id);
     if (task === null) throw jobErrors.missing(job.id, "reprocessJob");
     if (jobStateOf(task) !== state) throw jobErrors.notInState(job.id, "reprocessJob", state);
-    if (await connection.attempt(redrive(task, options, job.lifo && !task.rank))) return;
+    if (await connection.attempt(retry(task, options, job.lifo && !task.rank))) return;
   }
 }
 
@@ -159,6 +159,6 @@ export async function retryAllFinished(
     const { clockOffsetMs } = connection;
     const old = page.filter((task) => finishedOnOf(task, clockOffsetMs) <= timestamp);
     if (old.length === 0) return;
-    await Promise.all(old.map((task) => connection.attempt(redrive(task, {}, false))));
+    await Promise.all(old.map((task) => connection.attempt(retry(task, {}, false))));
   }
 }

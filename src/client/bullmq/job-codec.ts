@@ -20,7 +20,7 @@ export const queueDeclaration = {
   eventLogSize: 10_000,
   requeueExpiredLeases: true,
   doneRetentionSeconds: constants.delaySecondsMax,
-  deadRetentionSeconds: constants.delaySecondsMax,
+  failedRetentionSeconds: constants.delaySecondsMax,
 } as const satisfies QueueDeclaration;
 
 const queueNameChars = 128;

@@ -286,7 +286,7 @@ function requeue(
   };
   return [
     { op: "update", ...reference, attributes },
-    described ? { op: "retry", ...common, ...described.fields } : { op: "release", ...common },
+    described ? { op: "nack", ...common, ...described.fields } : { op: "release", ...common },
   ];
 }
 

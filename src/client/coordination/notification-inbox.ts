@@ -1,7 +1,6 @@
 /**
  * Delivers notifications to the leader's handlers: sequentially within a channel, and independently
- * across channels. A handler that throws is retried, and then the notification becomes a dead
- * letter.
+ * across channels. A handler that throws is retried, and then the notification has failed.
  */
 
 import { constants } from "../../base/constants/index.ts";

@@ -13,7 +13,7 @@ const client = createClient();
 const { id } = await client.tasks.enqueue(sendMail, { to: "ada@example.org", subject: "hello" });
 console.log(`created ${id}`);
 
-// Claimed before all others in its queue; becomes a dead letter after three attempts.
+// Claimed before all others in its queue; fails after three attempts.
 await client.tasks.enqueue(
   sendMail,
   { to: "ops@example.org", subject: "disk is full" },

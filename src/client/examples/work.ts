@@ -13,7 +13,6 @@ worker.on("completed", ({ task, result }) => {
 });
 worker.on("failed", ({ task, error }) => console.log(`${task.queue} ${task.id} failed: ${error}`));
 worker.on("retried", ({ task, delayMs }) => console.log(`${task.id} again in ${delayMs} ms`));
-worker.on("dead", ({ task, error }) => console.log(`${task.id} is dead: ${error}`));
 worker.on("error", ({ error }) => console.log(`worker error: ${error.code} ${error.message}`));
 
 async function stop(): Promise<void> {

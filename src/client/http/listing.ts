@@ -13,8 +13,8 @@ export interface Page<Item> {
  * as they are needed. Nothing is requested before either happens.
  *
  * @example
- * const { items, cursor } = await client.tasks.list({ state: "dead", limit: 20 });
- * for await (const task of client.tasks.list({ state: "dead" })) console.log(task.id);
+ * const { items, cursor } = await client.tasks.list({ state: "failed", limit: 20 });
+ * for await (const task of client.tasks.list({ state: "failed" })) console.log(task.id);
  * @typeParam Extra - additional properties of a page
  */
 export interface Listing<Item, Extra = unknown>

@@ -28,7 +28,7 @@ export interface BatchConfig {
   readonly onFinish?: BoundTask | UntypedTask | undefined;
   /**
    * How long the batch and its tasks are retained after it has finished. Defaults to the server's
-   * retention of finished tasks, or of dead ones if a task did not complete.
+   * retention of finished tasks, or of failed ones if a task did not complete.
    */
   readonly retentionSeconds?: Duration | undefined;
   /** The batch is canceled if it is still open after this time. Defaults to 7 days. */
@@ -72,8 +72,8 @@ export interface BatchHandle {
   close(options?: CallOptions): Promise<BatchRecord>;
   /** See `BatchCalls.cancel`. */
   cancel(options?: CallOptions): Promise<BatchRecord>;
-  /** See `BatchCalls.redrive`. */
-  redrive(options?: CallOptions): Promise<BatchRecord>;
+  /** See `BatchCalls.retry`. */
+  retry(options?: CallOptions): Promise<BatchRecord>;
   /** See `BatchCalls.delete`. */
   delete(options?: CallOptions): Promise<void>;
   /** See `BatchCalls.results`. */
@@ -103,8 +103,8 @@ export interface BatchCalls {
   close(id: string, options?: CallOptions): Promise<BatchRecord>;
   /** Closes the batch and cancels its unfinished tasks. @throws QuorumQError already_settled */
   cancel(id: string, options?: CallOptions): Promise<BatchRecord>;
-  /** Reruns the finished tasks that did not complete. It continues while `pending` is set. */
-  redrive(id: string, options?: CallOptions): Promise<BatchRecord>;
+  /** Retries the finished tasks that did not complete. It continues while `pending` is set. */
+  retry(id: string, options?: CallOptions): Promise<BatchRecord>;
   /** Deletes a finished batch with its tasks. @throws QuorumQError precondition_failed */
   delete(id: string, options?: CallOptions): Promise<void>;
   /** Lists the batch's tasks with their results, 100 per page by default, in no useful order. */
@@ -131,7 +131,7 @@ export function createBatchCalls(api: Api, deps: EnqueueDeps): BatchCalls {
     get: (options) => calls.get(id, options),
     close: (options) => calls.close(id, options),
     cancel: (options) => calls.cancel(id, options),
-    redrive: (options) => calls.redrive(id, options),
+    retry: (options) => calls.retry(id, options),
     delete: (options) => calls.delete(id, options),
     results: (options) => calls.results(id, options),
   });
@@ -160,8 +160,8 @@ export function createBatchCalls(api: Api, deps: EnqueueDeps): BatchCalls {
       ]),
     close: async (id, options) => api.post("batch", `${pathOf(id)}/close`, callOf(options)),
     cancel: async (id, options) => api.post("batch", `${pathOf(id)}/cancel`, callOf(options)),
-    redrive: async (id, options) =>
-      api.post("batch", `${pathOf(id)}/redrive`, callOf(options), { isRepeatable: false }),
+    retry: async (id, options) =>
+      api.post("batch", `${pathOf(id)}/retry`, callOf(options), { isRepeatable: false }),
     delete: async (id, options) => api.delete("none", pathOf(id), callOf(options)),
     results: (id, options) =>
       api.list("batchResultPage", "results", () => [

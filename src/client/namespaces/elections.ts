@@ -29,14 +29,14 @@ export interface ElectionAdmin {
   ): Promise<boolean>;
   /**
    * Lists the pending notifications, oldest first, 100 per page by default.
-   * @param options.dead - lists the last 100 whose handler failed instead
+   * @param options.failed - lists the last 100 whose handler failed instead
    */
   listNotifications(
     election: string,
-    options?: { readonly dead?: boolean | undefined } & PageOptions,
+    options?: { readonly failed?: boolean | undefined } & PageOptions,
   ): Listing<Elections.NotificationRecord>;
   /** Redelivers the failed notifications and returns their number. Requires the role `admin`. */
-  redriveNotifications(election: string, options?: CallOptions): Promise<number>;
+  retryNotifications(election: string, options?: CallOptions): Promise<number>;
   /** Reports the notifications handled in the token's term. For holders without an elector. */
   settleNotifications(
     election: string,
@@ -74,16 +74,16 @@ export function createElectionAdmin(api: Api): ElectionAdmin {
     },
     listNotifications: (name, options) =>
       createListing(async (next) => {
-        const { fields, call } = inputOf(options, ["dead", "limit", "cursor"]);
-        const { dead, cursor, limit = notificationsPerPage } = fields;
-        const input = { fields: { dead, limit, after: next ?? cursor }, call };
+        const { fields, call } = inputOf(options, ["failed", "limit", "cursor"]);
+        const { failed, cursor, limit = notificationsPerPage } = fields;
+        const input = { fields: { failed, limit, after: next ?? cursor }, call };
         const page = await api.get("notificationList", `${pathOf(name)}/notifications`, input);
         const items = page.notifications;
         return { items, cursor: items.length < limit ? undefined : String(items.at(-1)?.number) };
       }),
-    async redriveNotifications(name, options) {
-      const path = `${pathOf(name)}/redrive`;
-      return (await api.post("redrivenNotifications", path, callOf(options), once)).redriven;
+    async retryNotifications(name, options) {
+      const path = `${pathOf(name)}/retry`;
+      return (await api.post("retriedNotifications", path, callOf(options), once)).retried;
     },
     async settleNotifications(name, token, handled, options) {
       checkList("notifications", handled);

@@ -9,7 +9,7 @@ import { decodeResponse } from "../http/decode.ts";
 import { encodePath } from "../http/encode.ts";
 import { followEvents } from "../http/event-stream.ts";
 import type { Listing } from "../http/listing.ts";
-import type { CallOptions, PageOptions, TimeRangeInput } from "../http/types/common.ts";
+import type { CallOptions, PageOptions } from "../http/types/common.ts";
 import type { HistoryRecord } from "../http/types/monitoring.ts";
 import type * as Queues from "../http/types/queues.ts";
 import type { ReadOptions } from "../http/types/tasks.ts";
@@ -28,7 +28,7 @@ export interface QueueScope extends CallOptions {
 
 /**
  * `client.queues`. The calls require the role `admin`. Those that are not safe to repeat fail with
- * `unknown_outcome` if they may have taken effect: `redrive`, `replay`, `skip`, and `purge` with a
+ * `unknown_outcome` if they may have taken effect: `retry`, `skip`, and `purge` with a
  * `limit`.
  */
 export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCalls {
@@ -89,27 +89,19 @@ export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCall
   /** Reverses `closeAll`. A queue that was closed by name stays closed. */
   openAll(options?: CallOptions): Promise<{ readonly closed: boolean }>;
   /**
-   * Makes finished tasks ready again and resets their attempts. Without `ids`, it applies to all
-   * tasks in the given states.
-   * @param options.states - any of dead, failed and canceled; defaults to dead
+   * Makes the finished tasks that match all options ready again, resets their attempts and discards
+   * their results.
+   * @param options.states - any of failed, canceled, expired and completed; defaults to failed
+   * @param options.from - with `to`, the period in which the tasks finished, inclusive
    */
-  redrive(queue: string, options?: Queues.ActionOptions): Promise<Queues.RerunResult>;
-  /**
-   * Runs the tasks that finished between `from` and `to`, inclusive, again and discards their
-   * results. Use it to repeat work that went wrong unnoticed.
-   * @param options.states - defaults to all final states, including `completed`
-   */
-  replay(
-    queue: string,
-    options: TimeRangeInput & Omit<Queues.ActionOptions, "ids">,
-  ): Promise<Queues.RerunResult>;
-  /** Deletes tasks and their records. Either `states` or `ids` is required. */
+  retry(queue: string, options?: Queues.RetryOptions): Promise<Queues.RetryResult>;
+  /** Deletes tasks and their records. One of `states`, `failureReason` and `ids` is required. */
   purge(queue: string, options: Queues.ActionOptions): Promise<Queues.ActionResult>;
-  /** Lists the fairness keys of an ordered queue that a dead or failed task blocks. */
+  /** Lists the fairness keys of an ordered queue that a failed task blocks. */
   listBlockedKeys(queue: string, options?: PageOptions): Listing<Queues.BlockedKeyRecord>;
   /**
-   * Lets a blocked key continue. The task that blocked it stays dead or failed. To run that task
-   * first instead, redrive it.
+   * Lets a blocked key continue. The task that blocked it stays failed. To run that task
+   * first instead, retry it.
    * @throws QuorumQError not_found if the key is not blocked
    */
   skip(
@@ -127,7 +119,7 @@ const settingNames = namesOf<Queues.QueueSettingsRecord>()([
   "backoffSeconds",
   "backoffMaxSeconds",
   "doneRetentionSeconds",
-  "deadRetentionSeconds",
+  "failedRetentionSeconds",
   "startWithinSeconds",
   "maxCrashes",
   "limits",
@@ -141,7 +133,7 @@ const settingNames = namesOf<Queues.QueueSettingsRecord>()([
   "priorities",
   "deadLetterQueue",
   "ordered",
-  "onDead",
+  "onFailure",
   "singleShard",
   "eventLogSize",
   "maxCompleted",
@@ -170,16 +162,12 @@ export function createQueueCalls(api: Api): QueueCalls {
     open: async (queue, options) => api.post("closed", `${pathOf(queue)}/open`, callOf(options)),
     closeAll: async (options) => api.post("closed", "/v1/tenant/close", callOf(options)),
     openAll: async (options) => api.post("closed", "/v1/tenant/open", callOf(options)),
-    async redrive(queue, options) {
-      const input = inputOf(options, ["ids", "limit", "states"]);
-      return api.post("redriven", `${pathOf(queue)}/redrive`, input, rerun);
-    },
-    async replay(queue, options) {
-      const input = inputOf(options, ["from", "to", "limit", "states"]);
-      return api.post("replayed", `${pathOf(queue)}/replay`, input, rerun);
+    async retry(queue, options) {
+      const input = inputOf(options, ["ids", "limit", "states", "failureReason", "from", "to"]);
+      return api.post("retried", `${pathOf(queue)}/retry`, input, rerun);
     },
     async purge(queue, options) {
-      const input = inputOf(options, ["ids", "limit", "states"]);
+      const input = inputOf(options, ["ids", "limit", "states", "failureReason"]);
       // A repeated removal could exceed its limit.
       const isRepeatable = input.fields.limit === undefined;
       return api.post("purged", `${pathOf(queue)}/purge`, input, { serverMs, isRepeatable });

@@ -71,7 +71,7 @@ export interface TaskAccess {
   getStep(id: string, name: string, options?: ReadOptions): Promise<StepRecord>;
   /**
    * Discards a step and all that were created later, and runs the task again. Requires the rights for
-   * a redrive.
+   * `queues.retry`.
    * @param options.discardSignals - also deletes the signals that these steps have consumed, which
    *   they otherwise receive again
    * @throws QuorumQError precondition_failed if the task is leased; not_found; unknown_outcome

@@ -24,7 +24,7 @@ export interface TaskListOptions extends TaskFilter, PageOptions, ReadOptions {
 
 export interface TaskChangeOptions extends TaskFilter, CallOptions {
   /** What to do with each matching task. */
-  readonly action: "redrive" | "cancel" | "run-now" | "run-at" | "priority" | "delete";
+  readonly action: "retry" | "cancel" | "run-now" | "run-at" | "priority" | "delete";
   /** The new run time, for the action `run-at`. */
   readonly runAt?: TimeInput | undefined;
   /** The new priority, for the action `priority`. */
@@ -44,7 +44,7 @@ export interface TaskSearch {
   /**
    * Lists the distinct errors of tasks, newest first. A page's `isExact` is false if the search
    * stopped at its time limit.
-   * @param options.state - defaults to dead and failed tasks
+   * @param options.state - defaults to failed tasks
    */
   listErrors(
     options?: Pick<TaskFilter, "queue" | "state"> & CallOptions,
@@ -78,7 +78,16 @@ export interface TaskSearch {
 /** `client.tasks` */
 export interface TaskCalls extends TaskCreation, TaskAccess, TaskSearch {}
 
-const filterNames = ["state", "queue", "tag", "text", "from", "to", "errorFingerprint"] as const;
+const filterNames = [
+  "state",
+  "queue",
+  "tag",
+  "text",
+  "from",
+  "to",
+  "failureReason",
+  "errorFingerprint",
+] as const;
 const listNames = ["limit", "cursor", "consistency", "order", "shortId", "payloadBytes"] as const;
 
 export function createTaskSearch(api: Api): TaskSearch {
@@ -100,8 +109,8 @@ export function createTaskSearch(api: Api): TaskSearch {
     },
     async change(options) {
       const input = inputOf(options, [...filterNames, "action", "runAt", "priority", "ids"]);
-      // A repeated redrive could run a task twice.
-      const isRepeatable = input.fields.action !== "redrive";
+      // A repeated retry could run a task twice.
+      const isRepeatable = input.fields.action !== "retry";
       let changed = 0;
       let cursor: string | undefined;
       for (;;) {

@@ -38,7 +38,7 @@ const declaredNames = [
   "eventLogSize",
   "requeueExpiredLeases",
   "doneRetentionSeconds",
-  "deadRetentionSeconds",
+  "failedRetentionSeconds",
 ] as const;
 
 export function createTransactionCalls(api: Api): TransactionCalls {

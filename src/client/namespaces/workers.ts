@@ -52,7 +52,7 @@ export interface LeaseCalls {
       Work.AttemptFailure & { readonly error: string },
   ): Promise<ResultRecord>;
   /**
-   * Reports a failed attempt. The task is retried later, or is dead if this was its last attempt.
+   * Reports a failed attempt. The task is retried later, or fails if this was its last attempt.
    * @param options.delaySeconds - 0 retries immediately; defaults to the backoff policy
    * @param options.postpone - defers the task without counting the attempt; requires a delay
    * @returns the task's new state, and the delay in seconds until it is ready again

@@ -107,8 +107,8 @@ export interface WorkflowCalls {
   addTasks(id: string, tasks: WorkflowTasks, options?: CallOptions): Promise<void>;
   /** Cancels all unfinished tasks. @throws QuorumQError not_found or already_settled */
   cancel(id: string, options?: CallOptions): Promise<WorkflowRecord>;
-  /** Reruns all tasks that did not complete. @throws QuorumQError not_found */
-  redrive(id: string, options?: CallOptions): Promise<WorkflowRecord>;
+  /** Retries all tasks that did not complete. @throws QuorumQError not_found */
+  retry(id: string, options?: CallOptions): Promise<WorkflowRecord>;
 }
 
 const configNames = namesOf<WorkflowConfig>()([
@@ -157,8 +157,8 @@ export function createWorkflowCalls(api: Api, owner: HandleOwner): WorkflowCalls
         await api.http.post("none", `${pathOf(id)}/tasks`, call, { body });
       }),
     cancel: async (id, options) => api.post("workflow", `${pathOf(id)}/cancel`, callOf(options)),
-    redrive: async (id, options) =>
-      api.post("workflow", `${pathOf(id)}/redrive`, callOf(options), { isRepeatable: false }),
+    retry: async (id, options) =>
+      api.post("workflow", `${pathOf(id)}/retry`, callOf(options), { isRepeatable: false }),
   };
   return calls;
 }

@@ -27,7 +27,7 @@ import { rejectDataLoss, toJson } from "../json-loss.ts";
 export interface TaskOptions extends TaskFieldsInput, UniqueFields {
   /** The priority, 0..9. Higher priorities are claimed first. Defaults to 0. */
   readonly priority?: number | undefined;
-  /** The number of attempts before the task becomes a dead letter, 1..1000. */
+  /** The number of attempts before the task fails, 1..1000. */
   readonly maxAttempts?: number | undefined;
   /**
    * The delay in seconds until the task is ready. Whole seconds are timed by the server's clock,

@@ -223,9 +223,9 @@ export class HttpTransport implements WorkerTransport {
         if (isCanceled) return () => this.events.canceled(claim.id, claim.leaseToken);
       }
       const timeMs = Math.round(Number(jsonField(response, "delaySeconds") ?? 0) * 1000);
-      const isDead = jsonField(response, "state") === "dead";
+      const isFailed = jsonField(response, "state") === "failed";
       const acks = acksOf(`${action}_ack`, [claim], [failure]);
-      return () => this.events.ack({ ...acks, timeMs, isDead });
+      return () => this.events.ack({ ...acks, timeMs, isFailed });
     });
   }
 
@@ -329,5 +329,5 @@ function acksOf(
 ): SettleAcks {
   const taskIds = claims.map(({ id }) => id);
   const leaseTokens = claims.map(({ leaseToken }) => leaseToken);
-  return { kind, count: claims.length, taskIds, leaseTokens, failures, timeMs: 0, isDead: false };
+  return { kind, count: claims.length, taskIds, leaseTokens, failures, timeMs: 0, isFailed: false };
 }

@@ -82,7 +82,7 @@ export interface WorkerOptions {
  *
  * @example
  * worker.on("completed", ({ task, durationMs }) => histogram.observe(durationMs));
- * worker.on("dead", ({ task, error }) => alert(task.queue, error));
+ * worker.on("failed", ({ task, error }) => alert(task.queue, error));
  * worker.once("drained", () => worker.stop());
  */
 export interface Worker extends Emits<WorkerEvents> {

@@ -24,7 +24,7 @@ export interface SettlementResult {
   /** For a nack, the delay in ms until the task is ready again. */
   readonly delayMs: number;
   /** For a nack, whether it was the last attempt. */
-  readonly isDead: boolean;
+  readonly isFailed: boolean;
 }
 
 export interface SettlerEvents {
@@ -100,7 +100,7 @@ export class Settler {
       held.outcome = error;
     }
     if (error !== null || this.stream.protocol === "grpc") this.enqueue(held);
-    else this.finish(held, { error: null, delayMs: 0, isDead: false });
+    else this.finish(held, { error: null, delayMs: 0, isFailed: false });
   }
 
   /**
@@ -114,7 +114,7 @@ export class Settler {
     if (held === undefined) return false;
     const { kind } = held.settlement ?? { kind: "abandon" };
     if (kind !== "complete" && kind !== "fail") {
-      this.finish(held, { error: null, delayMs: 0, isDead: false });
+      this.finish(held, { error: null, delayMs: 0, isFailed: false });
       return false;
     }
     held.adoptClaim(claim, lease);
@@ -141,8 +141,8 @@ export class Settler {
       const held = this.settling.get(acks.taskIds[i] ?? "");
       if (!held?.isSent || !held.matchesToken(acks.leaseTokens[i])) continue;
       const failure = acks.failures[i];
-      const { timeMs: delayMs, isDead } = acks;
-      if (failure === undefined) this.finish(held, { error: null, delayMs, isDead });
+      const { timeMs: delayMs, isFailed } = acks;
+      if (failure === undefined) this.finish(held, { error: null, delayMs, isFailed });
       else this.onRejected(held, failure);
     }
   }
@@ -172,7 +172,7 @@ export class Settler {
   }
 
   private fail(held: LeasedTask, error: QuorumQError): void {
-    this.finish(held, { error, delayMs: 0, isDead: false });
+    this.finish(held, { error, delayMs: 0, isFailed: false });
   }
 
   private finish(held: LeasedTask, finish: SettlementResult): void {

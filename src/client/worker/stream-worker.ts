@@ -351,7 +351,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   /**
    * Decodes a task, or fails its attempt and returns null. A task that no worker can read thus
-   * becomes a dead letter, and the others in its frame still run.
+   * runs out of attempts, and the others in its frame still run.
    */
   private decode(tasks: DeliveredTasks, i: number): ReceivedTask | null {
     try {
@@ -626,7 +626,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   }
 
   /** Emits the event for a task's outcome. */
-  private emitOutcome(held: LeasedTask, { delayMs, isDead }: SettlementResult): void {
+  private emitOutcome(held: LeasedTask, { delayMs, isFailed }: SettlementResult): void {
     const kind = isSuspended(held.settlement) ? "suspend" : held.settlement?.kind;
     const hasRun = kind !== "abandon" && held.startedMs > 0;
     const durationMs = hasRun ? this.effects.clock.monotonicMs() - held.startedMs : 0;
@@ -637,7 +637,12 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
         this.emit("completed", { task: held.workerTask, result: outcome, durationMs });
         return;
       case "fail":
-        this.emit("failed", { task: held.workerTask, error: outcome, durationMs });
+        this.emit("failed", {
+          task: held.workerTask,
+          error: outcome,
+          durationMs,
+          failureReason: "permanent",
+        });
         return;
       case "suspend":
         if (this.has("suspended")) this.emit("suspended", { task: held.workerTask, durationMs });
@@ -646,7 +651,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
         const end = { task: held.workerTask, error: outcome, durationMs };
         const isPostponed = held.settlement?.kind === "nack" && held.settlement.postpone;
         if (isPostponed) this.emit("postponed", { ...end, delayMs });
-        else if (isDead) this.emit("dead", end);
+        else if (isFailed) this.emit("failed", { ...end, failureReason: "out_of_attempts" });
         else this.emit("retried", { ...end, delayMs });
         return;
       }

@@ -29,7 +29,7 @@ import {
   batchActions,
   batchCompletion,
   type OfferedBatchAction,
-  redrivableTasks,
+  retriableTasks,
 } from "../pure/batches.ts";
 import { writeExact } from "../pure/exact-json.ts";
 import { count, plural } from "../pure/format.ts";
@@ -137,7 +137,7 @@ export function BatchDetailPage({ name }: { readonly name: string }) {
           batchActions(batch).map((action) => (
             <Button
               key={action}
-              variant={action === "redrive" ? "main" : undefined}
+              variant={action === "retry" ? "main" : undefined}
               onClick={() => confirmAction(batch, action, reload)}
             >
               {actionLabels[action]}
@@ -215,7 +215,7 @@ const actionLabels: Readonly<Record<OfferedBatchAction, string>> = {
   delete: "Delete",
   cancel: "Cancel batch",
   close: "Close batch",
-  redrive: "Run the rest again",
+  retry: "Retry",
 };
 
 function confirmAction(batch: BatchJson, action: OfferedBatchAction, reload: () => void): void {
@@ -236,19 +236,19 @@ function confirmAction(batch: BatchJson, action: OfferedBatchAction, reload: () 
       "Producers can no longer add tasks to it. This cannot be undone.",
       "closed",
     ],
-    redrive: [
-      `Run ${plural(redrivableTasks(batch), "task")} of ${id} again?`,
+    retry: [
+      `Retry ${plural(retriableTasks(batch), "task")} of ${id}?`,
       batch.state === "canceled"
         ? "The batch can then complete and create its follow-up task. If it was canceled while open, check that it has all its tasks."
         : "Tasks that did not complete run again; existing results are kept.",
-      "redriven",
+      "retried",
     ],
   }[action] as [string, string, string];
   openDialog({
     title,
     text,
-    action: action === "redrive" ? "Run again" : actionLabels[action],
-    isDangerous: action !== "redrive",
+    action: actionLabels[action],
+    isDangerous: action !== "retry",
     run: async () => {
       if (action === "delete") {
         await send(`batches/${pathOf(id)}`, {}, "DELETE");

@@ -24,12 +24,12 @@ function depose(election: string, reload: () => void): void {
   });
 }
 
-function redrive(election: string, reload: () => void): Promise<void> {
+function retry(election: string, reload: () => void): Promise<void> {
   return run(async () => {
-    const path = `elections/${pathOf(election)}/redrive`;
-    const { redriven } = await send<{ redriven: number }>(path);
+    const path = `elections/${pathOf(election)}/retry`;
+    const { retried } = await send<{ retried: number }>(path);
     reload();
-    return `${plural(redriven, "notification")} redriven`;
+    return `${plural(retried, "notification")} retried`;
   });
 }
 
@@ -73,12 +73,12 @@ function columnsFor(reload: () => void): readonly Column<ElectionJson>[] {
     {
       id: "actions",
       title: "",
-      cell: ({ election, holder, deadNotifications }) =>
+      cell: ({ election, holder, failedNotifications }) =>
         hasRole("admin") && (
           <span class="row-actions">
-            {deadNotifications > 0 && (
-              <Button variant="link" onClick={() => redrive(election, reload)}>
-                {`Redrive ${plural(deadNotifications, "notification")}`}
+            {failedNotifications > 0 && (
+              <Button variant="link" onClick={() => retry(election, reload)}>
+                {`Retry ${plural(failedNotifications, "notification")}`}
               </Button>
             )}
             {holder && (

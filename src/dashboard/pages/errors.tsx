@@ -3,7 +3,7 @@ import { CircleCheck } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { TaskException } from "../../base/task/exception.ts";
 import { call, hasRole, pathOf } from "../api.ts";
-import { changeAll } from "../match-actions.ts";
+import { changeMatches, changes } from "../match-actions.ts";
 import { filterBy, route } from "../navigation.ts";
 import {
   Button,
@@ -17,7 +17,6 @@ import {
   Words,
 } from "../parts/basic.tsx";
 import { Choice } from "../parts/choice.tsx";
-import { openDialog } from "../parts/dialog.tsx";
 import { Exception } from "../parts/exception.tsx";
 import { errorTitle, useErrorGroups } from "../parts/latest-errors.tsx";
 import { QueueFilter } from "../parts/queue-filter.tsx";
@@ -32,7 +31,6 @@ import { count, localTime, plural } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import { shownException } from "../pure/stack.ts";
 import type { TaskJson } from "../pure/types.ts";
-import { refreshSummary } from "../summary.ts";
 
 const exampleMs = 5_000;
 
@@ -40,7 +38,6 @@ const stateOptions = [
   ["", "All"],
   ["delayed", "Retrying"],
   ["failed", "Failed"],
-  ["dead", "Dead"],
 ] as const;
 
 export function ErrorsPage() {
@@ -75,7 +72,7 @@ export function ErrorsPage() {
       ))}
       {data !== null && groups.length === 0 && (
         <EmptyState icon={CircleCheck} title="No errors">
-          <p>Tasks that are dead, have failed or wait for a retry appear here, grouped by error.</p>
+          <p>Tasks that have failed or wait for another attempt appear here, grouped by error.</p>
         </EmptyState>
       )}
     </>
@@ -101,6 +98,15 @@ function Group(props: {
       {`${count(number)} ${errorStateWords[state]}`}
     </a>
   ));
+  const actions = group.counts.map(([state]) => {
+    const change = state === "delayed" ? "run-now" : "retry";
+    const match = { queue, state, errorFingerprint: error };
+    return (
+      <Button key={state} onClick={() => void changeMatches(change, match, onChange)}>
+        {changes[change].button}
+      </Button>
+    );
+  });
   return (
     <article class="panel error-group" ref={element}>
       <header>
@@ -112,9 +118,7 @@ function Group(props: {
             </code>
           )}
         </div>
-        {hasRole("admin") && (
-          <Button onClick={() => retryAll(group, onChange)}>Retry all of these</Button>
-        )}
+        {hasRole("admin") && <div class="with-marks">{actions}</div>}
       </header>
       <Facts
         of={[
@@ -166,33 +170,4 @@ function Example({ taskId }: { readonly taskId: string }) {
       </p>
     </>
   );
-}
-
-function retryAll(group: MergedErrorGroup, onDone: () => void): void {
-  const { queue, fingerprint: errorFingerprint, counts } = group;
-  const effects = counts.map(([state]) =>
-    state === "delayed"
-      ? "Tasks that wait for a retry run now."
-      : "Dead and failed tasks become ready, and their attempts are reset.",
-  );
-  openDialog({
-    title: `Retry ${plural(group.count, "task")} of ${queue}?`,
-    text: `This applies to every task with this error. ${[...new Set(effects)].join(" ")}`,
-    action: "Retry all",
-    run: async (_, report) => {
-      let done = 0;
-      for (const [state] of counts) {
-        const body = {
-          queue,
-          state,
-          errorFingerprint,
-          action: state === "delayed" ? "run-now" : "redrive",
-        };
-        done += await changeAll(body, (number) => report(`${plural(done + number, "task")} …`));
-      }
-      refreshSummary();
-      onDone();
-      return `${plural(done, "task")} ready again`;
-    },
-  });
 }

@@ -130,7 +130,6 @@ const tiles = [
     href: tasksOf("completed"),
   },
   { title: "Failed", value: "failed", color: "--failed", write: count, href: tasksOf("failed") },
-  { title: "Dead", value: "dead", color: "--dead", write: count, href: tasksOf("dead") },
 ] as const;
 
 function Numbers({ current }: { readonly current: Summary }) {

@@ -20,13 +20,7 @@ import type { FieldValues, FormField } from "../pure/form.ts";
 import { count, rate, span } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import { countedTaskStates, type QueueJson as QueueData } from "../pure/types.ts";
-import {
-  closeQueue,
-  pauseQueue,
-  purgeQueue,
-  redriveQueue,
-  resumeQueue,
-} from "../queue-actions.tsx";
+import { closeQueue, pauseQueue, purgeQueue, resumeQueue, retryQueue } from "../queue-actions.tsx";
 import { editSettings, settingText, shownSettings } from "../queue-settings.tsx";
 import { listedQueue, loadPast, samples } from "../summary.ts";
 import { createTask } from "../task-actions.tsx";
@@ -98,10 +92,10 @@ function Counts({ queue }: { readonly queue: QueueData }) {
             <b>{count(queue[state])}</b>
             {state === "ready" && ageMs > 0 && <small>{`oldest ${span(ageMs)}`}</small>}
           </a>
-          {state === "dead" && queue[state] > 0 && (
+          {state === "failed" && queue[state] > 0 && (
             <p>
-              <Button variant="link" onClick={() => redriveQueue(name, queue[state])}>
-                Run again
+              <Button variant="link" onClick={() => retryQueue(name, queue[state])}>
+                Retry
               </Button>
               <Button variant="link" onClick={() => purgeQueue(name, state, queue[state])}>
                 Delete
@@ -118,7 +112,7 @@ function Counts({ queue }: { readonly queue: QueueData }) {
         </div>
       ))}
       {queue.breakerOpenUntil && (
-        <div class="tile" data-state="dead">
+        <div class="tile" data-state="failed">
           <span>Breaker open until</span>
           <b>
             <RelativeTime at={queue.breakerOpenUntil} />

@@ -10,7 +10,7 @@ import { type Column, Table } from "../parts/table.tsx";
 import { count, plural, rate, span } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import { countedTaskStates, type QueueJson } from "../pure/types.ts";
-import { pauseQueue, redriveQueue, resumeQueue } from "../queue-actions.tsx";
+import { pauseQueue, resumeQueue, retryQueue } from "../queue-actions.tsx";
 import { pollError, summary } from "../summary.ts";
 
 function TasksLink(props: { readonly queue: string; readonly state: string; readonly n: number }) {
@@ -80,19 +80,19 @@ const columns: readonly Column<QueueJson>[] = [
 ];
 
 function QueueActions({ queue }: { readonly queue: QueueJson }) {
-  const { queue: name, paused, dead } = queue;
+  const { queue: name, paused, failed } = queue;
   const [label, Icon, send] = paused
     ? ([`Resume ${name}`, Play, resumeQueue] as const)
     : ([`Pause ${name}`, Pause, pauseQueue] as const);
   return (
     <span class="row-actions">
-      {dead > 0 && (
+      {failed > 0 && (
         <button
           type="button"
           class="icon-button"
-          aria-label={`Run dead tasks of ${name} again`}
-          title="Run dead tasks again"
-          onClick={() => redriveQueue(name, dead)}
+          aria-label={`Retry the failed tasks of ${name}`}
+          title="Retry failed tasks"
+          onClick={() => retryQueue(name, failed)}
         >
           <RotateCcw size={15} aria-hidden="true" />
         </button>

@@ -8,6 +8,7 @@ import { changeOrder } from "../order-actions.tsx";
 import {
   Button,
   Facts,
+  failureReasonWords,
   Loading,
   LoadingPage,
   Meter,
@@ -154,6 +155,7 @@ function Summary({ task, steps }: TaskProps) {
   return (
     <span class="with-marks">
       <StateBadge of={task.state} />
+      {task.failureReason && <span>{failureReasonWords[task.failureReason]}</span>}
       <span>
         <QueueLink name={task.queue} />
       </span>
@@ -176,7 +178,7 @@ function Summary({ task, steps }: TaskProps) {
 function Actions({ task, steps, reload }: TaskProps & { readonly reload: () => void }) {
   const signals = awaitedSignals(steps);
   const isFinished = isFinishedState(task.state);
-  const canRedrive = hasRole("admin") && isFinished && task.state !== "completed";
+  const canRetry = hasRole("admin") && isFinished && task.state !== "completed";
   const { queue, payload, priority, maxAttempts, tags, fairnessKey, attributes, rank } = task;
   const copy = () =>
     createTask({ queue, payload, priority, maxAttempts, tags, fairnessKey, attributes, rank });
@@ -203,9 +205,9 @@ function Actions({ task, steps, reload }: TaskProps & { readonly reload: () => v
           Send signal
         </Button>
       )}
-      {canRedrive && (
-        <Button variant="main" onClick={() => actOnTasks("redrive", [task], reload)}>
-          Run again
+      {canRetry && (
+        <Button variant="main" onClick={() => actOnTasks("retry", [task], reload)}>
+          Retry
         </Button>
       )}
     </>

@@ -10,6 +10,7 @@ import { changeOrder } from "../order-actions.tsx";
 import {
   Button,
   EmptyState,
+  failureReasonWords,
   Loading,
   PageHead,
   QueueLink,
@@ -170,9 +171,15 @@ function columnsFor(queue?: string, state?: string): readonly Column<TaskJson>[]
     !state && { id: "state", title: "State", cell: (task) => <StateBadge of={task.state} /> },
     {
       id: "about",
-      title: state === "dead" || state === "failed" ? "Error" : "Payload or error",
+      title: state === "failed" ? "Error" : "Payload or error",
       isWide: true,
       cell: (task) => <Preview task={task} />,
+    },
+    state === "failed" && {
+      id: "reason",
+      title: "Reason",
+      isExtra: true,
+      cell: ({ failureReason }) => failureReason && failureReasonWords[failureReason],
     },
     state === "leased" && {
       id: "worker",
@@ -210,10 +217,11 @@ export function TasksPage() {
     tag,
     text,
     made,
+    reason: failureReason,
     error: errorFingerprint,
     order = "newest",
   } = route.value.query;
-  const filter: Filter = { queue, state, tag, text, made, errorFingerprint };
+  const filter: Filter = { queue, state, tag, text, made, failureReason, errorFingerprint };
   const about = JSON.stringify([filter, order]);
   const { data, error, reload } = usePolling(
     (signal) => search(filter, order, signal),
@@ -292,6 +300,7 @@ const stateOptions = ["", ...displayedTaskStates].map(
 
 function Filters({ children }: { readonly children: ComponentChildren }) {
   const { state = "", tag = "", text = "", made = "", order = "", error } = route.value.query;
+  const { reason = "" } = route.value.query;
   return (
     <div class="filters">
       <QueueFilter />
@@ -327,8 +336,23 @@ function Filters({ children }: { readonly children: ComponentChildren }) {
         label="State"
         options={stateOptions}
         value={state}
-        onChange={(one) => filterBy({ state: one })}
+        onChange={(one) => filterBy({ state: one, reason: undefined })}
       />
+      {state === "failed" && (
+        <select
+          class="button choose"
+          aria-label="Reason"
+          value={reason}
+          onChange={(event) => filterBy({ reason: event.currentTarget.value })}
+        >
+          <option value="">Any reason</option>
+          {Object.entries(failureReasonWords).map(([name, title]) => (
+            <option key={name} value={name}>
+              {title}
+            </option>
+          ))}
+        </select>
+      )}
       {error && (
         <Button onClick={() => filterBy({ error: undefined })}>Only one error: show all</Button>
       )}
@@ -371,7 +395,7 @@ function BulkBar(props: { readonly tasks: readonly TaskJson[]; readonly onDone: 
   const ended = tasks.filter(({ state }) => isFinishedState(state) && state !== "completed");
   const unfinished = tasks.filter(({ state }) => !isFinishedState(state));
   const all: readonly (readonly [Bulk, string, readonly TaskJson[], boolean])[] = [
-    ["redrive", "Run again", ended, hasRole("admin")],
+    ["retry", "Retry", ended, hasRole("admin")],
     ["cancel", "Cancel", unfinished, hasRole("producer")],
     ["purge", "Delete", tasks, hasRole("admin")],
   ];

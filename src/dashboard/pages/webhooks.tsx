@@ -1,4 +1,4 @@
-/** The webhooks page: pending, dead and delivered calls. */
+/** The webhooks page: pending, failed and delivered calls. */
 import { Webhook } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { call, pathOf, send } from "../api.ts";
@@ -44,10 +44,10 @@ const words: Readonly<Record<string, string>> = {
   ready: "Due",
   leased: "Calling",
   delayed: "Retrying",
-  dead: "Given up",
+  failed: "Failed",
   completed: "Delivered",
 };
-const choices = ["", "dead", "delayed", "completed"].map(
+const choices = ["", "failed", "delayed", "completed"].map(
   (one) => [one, words[one] ?? "All"] as const,
 );
 
@@ -63,7 +63,7 @@ async function load(signal: AbortSignal): Promise<Deliveries> {
   // A call is tagged with its task's full id.
   const tag = task && ((await findById(task, signal))[0]?.id ?? task);
   // Without a state filter, undelivered calls come first.
-  const wanted = state ? [state] : ["dead", "delayed", undefined];
+  const wanted = state ? [state] : ["failed", "delayed", undefined];
   const pages = wanted.map((one) => {
     const query = { queue: calls, state: one, tag, order: "newest", text, limit: pageCalls };
     return call<{ tasks: readonly TaskJson[] }>("tasks", { query, signal });
@@ -79,22 +79,22 @@ async function load(signal: AbortSignal): Promise<Deliveries> {
 
 function retry(task: TaskJson, reload: () => void): Promise<void> {
   return run(async () => {
-    const action = task.state === "delayed" ? "run-now" : "redrive";
+    const action = task.state === "delayed" ? "run-now" : "retry";
     await changeAll({ queue: calls, action, ids: [task.id] }, () => undefined);
     reload();
     return "The call will be retried";
   });
 }
 
-function redriveAll(dead: number, reload: () => void): void {
+function retryAll(failed: number, reload: () => void): void {
   openDialog({
-    title: `Retry ${plural(dead, "call")}?`,
+    title: `Retry ${plural(failed, "call")}?`,
     text: "The attempts of each call are reset.",
-    action: "Call again",
+    action: "Retry",
     run: async (_, report) => {
-      const path = `queues/${pathOf(calls)}/redrive`;
-      const step = () => send<{ redriven: number } & ActionOutcome>(path, { limit: stepTasks });
-      const all = await repeatAction(step, ({ redriven }) => redriven, report);
+      const path = `queues/${pathOf(calls)}/retry`;
+      const step = () => send<{ retried: number } & ActionOutcome>(path, { limit: stepTasks });
+      const all = await repeatAction(step, ({ retried }) => retried, report);
       reload();
       return `${plural(all, "call")} queued for retry`;
     },
@@ -175,10 +175,10 @@ function columnsFor(reload: () => void): readonly Column<TaskJson>[] {
       id: "actions",
       title: "",
       cell: (task) =>
-        (task.state === "dead" || task.state === "delayed") && (
+        (task.state === "failed" || task.state === "delayed") && (
           <span class="row-actions">
             <Button variant="link" onClick={() => retry(task, reload)}>
-              {task.state === "dead" ? "Call again" : "Call now"}
+              {task.state === "failed" ? "Retry" : "Call now"}
             </Button>
           </span>
         ),
@@ -192,13 +192,13 @@ export function WebhooksPage() {
   const columns = useMemo(() => columnsFor(reload), [reload]);
   const totals = data?.totals;
   const waiting = totals ? totals.ready + totals.leased + totals.delayed : 0;
-  const about = totals && `${count(waiting)} pending, ${count(totals.dead)} given up`;
+  const about = totals && `${count(waiting)} pending, ${count(totals.failed)} failed`;
   const isFiltered = state + queue + task !== "";
   return (
     <>
       <PageHead title="Webhooks" about={about}>
-        {totals && totals.dead > 0 && (
-          <Button onClick={() => redriveAll(totals.dead, reload)}>Repeat all calls given up</Button>
+        {totals && totals.failed > 0 && (
+          <Button onClick={() => retryAll(totals.failed, reload)}>Retry all failed calls</Button>
         )}
       </PageHead>
       {(isFiltered || (data?.tasks.length ?? 0) > 0) && <Filters />}

@@ -138,8 +138,8 @@ export function WorkflowDetailPage({ name }: { readonly name: string }) {
           <Button onClick={() => change(name, "cancel", reload)}>Cancel workflow</Button>
         )}
         {hasRole("producer") && ["failed", "canceled", "expired"].includes(data.state) && (
-          <Button variant="main" onClick={() => change(name, "redrive", reload)}>
-            Run the rest again
+          <Button variant="main" onClick={() => change(name, "retry", reload)}>
+            Retry
           </Button>
         )}
       </PageHead>
@@ -153,19 +153,19 @@ export function WorkflowDetailPage({ name }: { readonly name: string }) {
   );
 }
 
-function change(name: string, action: "cancel" | "redrive", reload: () => void): void {
+function change(name: string, action: "cancel" | "retry", reload: () => void): void {
   const isCancel = action === "cancel";
   openDialog({
-    title: isCancel ? `Cancel ${name}?` : `Run ${name} again?`,
+    title: isCancel ? `Cancel ${name}?` : `Retry ${name}?`,
     text: isCancel
-      ? "Its unfinished tasks are canceled, and redriving a queue no longer revives it."
+      ? "Its unfinished tasks are canceled, and retrying a queue no longer revives it."
       : "Tasks that did not complete run again; existing results are kept.",
-    action: isCancel ? "Cancel workflow" : "Run again",
+    action: isCancel ? "Cancel workflow" : "Retry",
     isDangerous: isCancel,
     run: async () => {
       await send(`workflows/${pathOf(name)}/${action}`);
       reload();
-      return isCancel ? `${name} canceled` : `${name} redriven`;
+      return isCancel ? `${name} canceled` : `${name} retried`;
     },
   });
 }

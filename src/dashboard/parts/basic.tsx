@@ -3,6 +3,7 @@ import { type LucideIcon, SearchX } from "lucide-preact";
 import { type ComponentChildren, Fragment } from "preact";
 import { useEffect } from "preact/hooks";
 import { shortTaskId } from "../../base/task/id.ts";
+import type { FailureReason } from "../../base/task/state.ts";
 import { hasRole } from "../api.ts";
 import type { ApiError } from "../api-error.ts";
 import { exactTime, localTime, nameParts, plannedTime, relative } from "../pure/format.ts";
@@ -16,7 +17,6 @@ const stateWords: Readonly<Record<string, string>> = {
   leased: "Running",
   completed: "Completed",
   failed: "Failed",
-  dead: "Dead",
   canceled: "Canceled",
   expired: "Expired",
   waiting: "Waiting",
@@ -28,6 +28,12 @@ const stateWords: Readonly<Record<string, string>> = {
   open: "Open",
   closed: "Closed",
   purged: "Deleted",
+};
+
+export const failureReasonWords: Readonly<Record<FailureReason, string>> = {
+  out_of_attempts: "Out of attempts",
+  permanent: "Permanent error",
+  crashed: "Worker crashed",
 };
 
 export function stateWord(state: string): string {

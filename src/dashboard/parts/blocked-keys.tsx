@@ -1,14 +1,15 @@
-/** The fairness keys of an ordered queue that a dead or failed task blocks, with the ways to unblock them. */
+/** The fairness keys of an ordered queue that a failed task blocks, with the ways to unblock them. */
+import type { FailureReason } from "../../base/task/state.ts";
 import { call, pathOf, send } from "../api.ts";
 import { usePolling } from "../polling.ts";
 import { count } from "../pure/format.ts";
-import { Button, Panel, RelativeTime, TaskIdLink } from "./basic.tsx";
+import { Button, failureReasonWords, Panel, RelativeTime, TaskIdLink } from "./basic.tsx";
 import { openDialog } from "./dialog.tsx";
 
 interface BlockedKey {
   readonly fairnessKey: string;
   readonly taskId: string;
-  readonly state: "dead" | "failed";
+  readonly failureReason: FailureReason;
   readonly since: string;
   readonly waiting: number;
 }
@@ -36,19 +37,12 @@ export function BlockedKeys({ queue }: { readonly queue: string }) {
         return `${key} continues`;
       },
     });
-  const redrive = ({ fairnessKey, taskId, state }: BlockedKey) =>
-    unblock(
-      fairnessKey,
-      "Run again",
-      "The task runs again, before the tasks behind it.",
-      "redrive",
-      {
-        ids: [taskId],
-        states: [state],
-      },
-    );
-  const skip = ({ fairnessKey, state }: BlockedKey) =>
-    unblock(fairnessKey, "Skip", `The task stays ${state}, and the tasks behind it run.`, "skip", {
+  const retry = ({ fairnessKey, taskId }: BlockedKey) =>
+    unblock(fairnessKey, "Retry", "The task runs again, before the tasks behind it.", "retry", {
+      ids: [taskId],
+    });
+  const skip = ({ fairnessKey }: BlockedKey) =>
+    unblock(fairnessKey, "Skip", "The task stays failed, and the tasks behind it run.", "skip", {
       fairnessKey,
     });
   return (
@@ -58,13 +52,13 @@ export function BlockedKeys({ queue }: { readonly queue: string }) {
           <li key={blocked.taskId}>
             <TaskIdLink id={blocked.taskId} />
             <span class="preview">
-              {`${blocked.fairnessKey}: ${blocked.state}, ${count(blocked.waiting)} waiting`}
+              {`${blocked.fairnessKey}: ${failureReasonWords[blocked.failureReason]}, ${count(blocked.waiting)} waiting`}
             </span>
             <span class="soft number">
               <RelativeTime at={blocked.since} />
             </span>
-            <Button variant="link" onClick={() => redrive(blocked)}>
-              Run again
+            <Button variant="link" onClick={() => retry(blocked)}>
+              Retry
             </Button>
             <Button variant="link" onClick={() => skip(blocked)}>
               Skip

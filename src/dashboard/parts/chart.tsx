@@ -9,7 +9,7 @@ import { theme } from "./theme.tsx";
 export const throughput: readonly Line[] = [
   { label: "Coming in", color: "--ready", value: sampleIndex("createdPerSecond") },
   { label: "Completed", color: "--completed", value: sampleIndex("completedPerSecond") },
-  { label: "Errors", color: "--dead", value: sampleIndex("failedPerSecond") },
+  { label: "Errors", color: "--failed", value: sampleIndex("failedPerSecond") },
 ];
 export const backlog: readonly Line[] = [
   { label: "Ready", color: "--ready", value: sampleIndex("ready") },

@@ -16,7 +16,7 @@ export function Completion(props: {
     <span class="use">
       <span class="state-bar" role="img" aria-label={label}>
         {completed > 0 && <span data-state="completed" style={{ flexGrow: completed }} />}
-        {failed > 0 && <span data-state="dead" style={{ flexGrow: failed }} />}
+        {failed > 0 && <span data-state="failed" style={{ flexGrow: failed }} />}
         {tasks > completed + failed && (
           <span data-state="rest" style={{ flexGrow: tasks - completed - failed }} />
         )}

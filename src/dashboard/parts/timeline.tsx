@@ -23,7 +23,7 @@ const outcomes: Readonly<Record<string, string>> = {
 /** Returns the task state whose color represents the attempt's outcome. */
 function stateOf({ finishedAt, outcome }: AttemptJson): string {
   if (finishedAt === undefined) return "leased";
-  return outcome === "completed" || outcome === "canceled" ? outcome : "dead";
+  return outcome === "completed" || outcome === "canceled" ? outcome : "failed";
 }
 
 export function Timeline({ task }: { readonly task: TaskJson }) {

@@ -2,10 +2,10 @@
 import type { ErrorGroupJson } from "./types.ts";
 
 /** The states of tasks whose last attempt failed. A delayed one waits for its next attempt. */
-export const errorStates = ["delayed", "failed", "dead"] as const;
+export const errorStates = ["delayed", "failed"] as const;
 export type ErrorState = (typeof errorStates)[number];
 
-export const errorStateWords = { delayed: "retrying", failed: "failed", dead: "dead" } as const;
+export const errorStateWords = { delayed: "retrying", failed: "failed" } as const;
 
 export interface MergedErrorGroup extends ErrorGroupJson {
   /** The number of tasks in each state that has any. */

@@ -76,7 +76,7 @@ function unservedIssue({ queue, ready, ageMs }: UnservedQueueJson): HealthIssue 
 }
 
 function queueIssues(stats: QueueJson, isUnserved: boolean): HealthIssue[] {
-  const { queue, ready, dead, oldestReadyAgeMs } = stats;
+  const { queue, ready, failed, oldestReadyAgeMs } = stats;
   const next = queueLink(queue);
   const found: HealthIssue[] = [];
   if (stats.breakerOpenUntil !== undefined) {
@@ -95,9 +95,9 @@ function queueIssues(stats: QueueJson, isUnserved: boolean): HealthIssue[] {
     const why = `The oldest task has waited for ${span(oldestReadyAgeMs)}. More workers would help.`;
     found.push({ kind: "notice", title: `${queue} is behind`, why, next });
   }
-  if (dead > 0) {
-    const title = `${plural(dead, "dead task")} in ${queue}`;
-    const why = "They used up their attempts. Fix the cause, then run them again.";
+  if (failed > 0) {
+    const title = `${plural(failed, "failed task")} in ${queue}`;
+    const why = "Fix the cause, then retry them.";
     found.push({ kind: "notice", title, why, next: errorsLink(queue) });
   }
   return found;

@@ -1,5 +1,5 @@
 /**
- * The dashboard's routes, such as `#/tasks?queue=mail&state=dead`. They are in the URL fragment, so
+ * The dashboard's routes, such as `#/tasks?queue=mail&state=failed`. They are in the URL fragment, so
  * that the pages work under any proxy prefix and no server logs which page is open.
  */
 

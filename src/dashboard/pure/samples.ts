@@ -11,12 +11,11 @@ export const sampledNumbers = [
   "settledPerSecond",
   "ready",
   "leased",
-  "dead",
+  "failed",
   "oldestReadyAgeMs",
   "completedPerSecond",
   "failedPerSecond",
   "completed",
-  "failed",
 ] as const;
 export type SampledNumber = (typeof sampledNumbers)[number];
 

@@ -82,7 +82,7 @@ export function delayReason(waitsFor: string, steps: readonly StepJson[]): strin
   return `waits for the signal ${name}${others.length > 0 ? ` and ${others.length} more` : ""}`;
 }
 
-/** A dead or failed task keeps signals, because it can be redriven. */
+/** A failed task keeps signals, because it can be retried. */
 export function acceptsSignals({ state }: TaskJson): boolean {
-  return !isFinishedState(state) || state === "dead" || state === "failed";
+  return !isFinishedState(state) || state === "failed";
 }

@@ -27,8 +27,8 @@ export const inheritedOptionFields: readonly FormField[] = [
   },
   { name: "backoffSeconds", label: "First delay", kind: "duration" },
   { name: "backoffMaxSeconds", label: "Longest delay", kind: "duration" },
-  { name: "doneRetentionSeconds", label: "Keep finished tasks for", kind: "duration" },
-  { name: "deadRetentionSeconds", label: "Keep dead tasks for", kind: "duration" },
+  { name: "failedRetentionSeconds", label: "Keep failed tasks for", kind: "duration" },
+  { name: "doneRetentionSeconds", label: "Keep other finished tasks for", kind: "duration" },
   { name: "startWithinSeconds", label: "Expire if not started within", kind: "duration" },
   { name: "maxCrashes", label: "Maximum worker crashes", kind: "number" },
 ];

@@ -9,7 +9,7 @@ export interface Phase {
   readonly attempt?: AttemptJson;
 }
 
-const ended: readonly TaskStateJson[] = ["completed", "failed", "dead", "canceled", "expired"];
+const ended: readonly TaskStateJson[] = ["completed", "failed", "canceled", "expired"];
 
 export function isFinishedState(state: TaskStateJson): boolean {
   return ended.includes(state);

@@ -42,17 +42,9 @@ export const displayedTaskStates = [
   "leased",
   "completed",
   "failed",
-  "dead",
   "canceled",
   "expired",
 ] as const satisfies readonly TaskStateJson[];
 
 /** The states whose tasks a queue counts, in display order. */
-export const countedTaskStates = [
-  "ready",
-  "leased",
-  "delayed",
-  "completed",
-  "failed",
-  "dead",
-] as const;
+export const countedTaskStates = ["ready", "leased", "delayed", "completed", "failed"] as const;

@@ -58,7 +58,7 @@ export interface SettleQueueDeps {
 const noResults = {
   codes: new Uint8Array(0),
   times: new Float64Array(0),
-  dead: new Uint8Array(0),
+  exhausted: new Uint8Array(0),
   error: () => undefined,
 };
 

@@ -81,6 +81,7 @@ export class TaskSerializer {
     const [queue, tenant] = isDelivery ? [webhookQueue, task.queue] : [task.queue, task.tenant];
     let json = `{"id":"${task.id}","queue":"${queue}"${payload && ","}${payload}`;
     json += `,"priority":${task.priority},"state":"${task.state}"`;
+    if (task.failureReason !== null) json += `,"failureReason":"${task.failureReason}"`;
     json += `,"attempts":${task.attempts},"maxAttempts":${task.maxAttempts}`;
     if (task.workerId !== "") json += `,"workerId":${JSON.stringify(task.workerId)}`;
     if (task.leaseUntilMs !== 0) json += `,"leaseUntil":"${formatTime(task.leaseUntilMs)}"`;
@@ -105,6 +106,7 @@ export class TaskSerializer {
       queue: grant.queue,
       priority: grant.priority,
       state: "leased",
+      failureReason: null,
       attempts: grant.attempts[i] ?? 0,
       maxAttempts: grant.maxAttempts[i] ?? 0,
       payload: grant.payloads.subarray(grant.payloadFrom[i], grant.payloadTo[i]),
@@ -168,7 +170,7 @@ export class TaskSerializer {
   }
 }
 
-/** Like the task's `error`, the exception disappears when the task completes or is redriven. */
+/** Like the task's `error`, the exception disappears when the task completes or is retried. */
 function exceptionMember(task: TaskView, { attempts }: TaskHistoryView): string {
   const last = attempts.findLast(({ outcome }) => outcome !== "canceled");
   const pastAttempts = task.attempts - (task.state === "leased" ? 1 : 0);

@@ -69,7 +69,7 @@ export interface CreateBatchCommand extends BatchName, FollowUps {
   readonly closeWithinMs: number;
 }
 
-const batchActions = ["close", "cancel", "redrive", "delete"] as const;
+const batchActions = ["close", "cancel", "retry", "delete"] as const;
 export type BatchAction = (typeof batchActions)[number];
 
 export interface ChangeBatchCommand extends BatchName {
@@ -103,7 +103,7 @@ export interface RaiseBatchRevisionCommand {
   readonly to: number;
 }
 
-/** Lets a part count as complete although it may lack tasks. It precedes a redrive. */
+/** Lets a part count as complete although it may lack tasks. It precedes a retry. */
 interface AcceptBatchLossCommand extends BatchName {
   readonly kind: "acceptBatchLoss";
 }
@@ -231,8 +231,8 @@ const changeBatch = confinedToQueues<ChangeBatchCommand, BatchChangeResult>(
     }),
     number: 231,
     result,
-    // The sweep of a redrive is admitted in chunks.
-    admission: (_, { action }) => (action === "redrive" ? footprintOfBytes(1) : noFootprint),
+    // The sweep of a retry is admitted in chunks.
+    admission: (_, { action }) => (action === "retry" ? footprintOfBytes(1) : noFootprint),
     apply(state, command) {
       const record = recordIn(state, command);
       if (!record || record.row.state === "deleted") return rejected("not_found");
@@ -313,9 +313,9 @@ function finish(
   const outcome = row.state === "canceled" ? "canceled" : observed;
   const code = createFollowUps(state, record, outcome === "completed");
   if (code !== 0) return { ...unchanged, code };
-  const { doneRetentionMs, deadRetentionMs } = state.settings;
-  // The dead tasks of a batch must not disappear sooner than others would.
-  const serverMs = Math.max(doneRetentionMs, observed === "failed" ? deadRetentionMs : 0);
+  const { doneRetentionMs, failedRetentionMs } = state.settings;
+  // The failed tasks of a batch must not disappear sooner than others would.
+  const serverMs = Math.max(doneRetentionMs, observed === "failed" ? failedRetentionMs : 0);
   const finishedMs = state.counters.timeMs;
   const expiresMs = finishedMs + (row.retentionMs || serverMs);
   Object.assign(row, { state: outcome, finishedMs, expiresMs, reruns });

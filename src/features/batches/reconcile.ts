@@ -9,7 +9,7 @@
  * - The parts are not read at one instant. One that was idle may rerun a task before the last one is
  *   read. So a finish needs two reads with the same `reruns`: between them, all parts were idle.
  * - A home that has lost history is behind the fences of the parts. Raising its revision is always safe.
- * - A part that has lost history may lack tasks. It keeps the batch from completing until a redrive.
+ * - A part that has lost history may lack tasks. It keeps the batch from completing until a retry.
  */
 import { QueueError } from "../../base/errors.ts";
 import { taskStates } from "../../base/task/state.ts";

@@ -132,7 +132,7 @@ export const batchRoutes = [
   }),
   actionRoute("close", "Close a batch, so that it accepts no more tasks and can finish"),
   actionRoute("cancel", "Close a batch, and cancel all its unfinished tasks"),
-  actionRoute("redrive", "Rerun all finished tasks of a batch that did not complete"),
+  actionRoute("retry", "Rerun all finished tasks of a batch that did not complete"),
   route({
     id: "deleteBatch",
     endpoint: "DELETE /batches/:id",

@@ -39,7 +39,7 @@ const batchFields = {
     "State of the batch; closed: it has unfinished tasks; failed: a task did not complete",
   ),
   pending: Optional(
-    oneOf(["cancel", "redrive"] as const, "The action that has not yet reached all tasks"),
+    oneOf(["cancel", "retry"] as const, "The action that has not yet reached all tasks"),
   ),
   total: count("Number of tasks that have been added"),
   counts: Type.Object({
@@ -48,7 +48,6 @@ const batchFields = {
     leased: count("Number of running tasks"),
     completed: count("Number of completed tasks"),
     failed: count("Number of failed tasks"),
-    dead: count("Number of dead tasks"),
     canceled: count("Number of canceled tasks"),
     expired: count("Number of expired tasks"),
     purged: count("Number of tasks that were purged before they completed"),
@@ -70,7 +69,6 @@ const exampleBatch = {
     leased: 1,
     completed: 1,
     failed: 0,
-    dead: 0,
     canceled: 0,
     expired: 0,
     purged: 0,

@@ -41,7 +41,7 @@ export interface BatchCaller {
 export interface BatchView extends BatchRecordView {
   readonly state: Exclude<BatchRecordState, "deleted">;
   /** The action that has not yet reached all tasks. */
-  readonly pending: "cancel" | "redrive" | null;
+  readonly pending: "cancel" | "retry" | null;
   readonly total: number;
   readonly counts: Readonly<Record<TaskState | "purged", number>>;
 }
@@ -107,18 +107,18 @@ export class BatchService {
     wait: WaitOptions,
   ): Promise<BatchView | null> {
     const { tenant } = caller;
-    // The record must reflect a task that has just finished, or has just been redriven. And all
+    // The record must reflect a task that has just finished, or has just been retried. And all
     // parts must exist before a close, because one that is missing afterwards counts as lost.
     const before = await this.reconcile(caller, id);
     if (action !== "cancel") visible(complete(before));
-    if (action === "redrive") await this.acceptLosses(tenant, id, before);
+    if (action === "retry") await this.acceptLosses(tenant, id, before);
     const command = { kind: "changeBatch", tenant, id, action } as const;
     await this.shards.submit(this.shards.shardOf(tenant, id), command, { errors, hasEffect });
     const read = async () => complete(await this.reconcile(caller, id));
     const isDone = (snapshot: BatchSnapshot) =>
       action === "close" ||
-      // The rest of a redrive waits for tasks to finish, which may take hours.
-      (action === "redrive" && this.router.admission.freeTasks(tenant) <= 0) ||
+      // The rest of a retry waits for tasks to finish, which may take hours.
+      (action === "retry" && this.router.admission.freeTasks(tenant) <= 0) ||
       partsOf(snapshot).every(({ sweep }) => sweep === "none");
     const after = await this.until(caller, id, wait, read, isDone);
     return action === "delete" ? null : visible(after);
@@ -218,13 +218,13 @@ function viewOf(snapshot: BatchSnapshot): BatchView | null {
     total,
     counts,
   };
-  // The record learns of a redrive a moment later.
+  // The record learns of a retry a moment later.
   if (!isRerun(snapshot)) return view;
   return { ...view, state: view.state === "canceled" ? "canceled" : "closed", finishedMs: 0 };
 }
 
 function pendingOf(snapshot: BatchSnapshot, { action, actionId }: BatchRecordView) {
-  if (action !== "cancel" && action !== "redrive") return null;
+  if (action !== "cancel" && action !== "retry") return null;
   const parts = partsOf(snapshot);
   return parts.some((part) => part.sweep === action || part.actionId < actionId) ? action : null;
 }

@@ -8,7 +8,7 @@
  *     │               │  └──────── a task runs again ──────┤                           │
  *     └──── cancel ───┴──────────► canceled ───────────────┴───────────────────────────┘
  *
- * A canceled batch becomes `closed` only by its own redrive, because it may never have got all tasks.
+ * A canceled batch becomes `closed` only by its own retry, because it may never have got all tasks.
  *
  * Records and parts are in memory. Everything that grows with the tasks stays on disk.
  */
@@ -51,7 +51,7 @@ export const batchTopicPrefix = "#";
 /** The following lists are append-only, because their indexes are stored. */
 const recordStates = ["open", "closed", "completed", "failed", "canceled", "deleted"] as const;
 const phases = ["open", "closed", "deleted"] as const;
-const sweeps = ["none", "cancel", "redrive", "delete", "detach"] as const;
+const sweeps = ["none", "cancel", "retry", "delete", "detach"] as const;
 
 export type BatchRecordState = (typeof recordStates)[number];
 /** An action that a part applies to all its tasks, in bounded commands (sweep.ts). */
@@ -137,9 +137,9 @@ export interface BatchPartRow {
   /** The last block key that the sweep has reached, and where it continues in it; 0 = after it. */
   cursor: string;
   cursorOffset: number;
-  /** How far a redrive that waits for quota has rerun the dead tasks after `cursor`. */
-  deadCursor: string;
-  hasSweptDead: boolean;
+  /** How far a retry that waits for quota has rerun the failed tasks after `cursor`. */
+  failedCursor: string;
+  hasSweptFailed: boolean;
   /** The queue time at which the sweep began. */
   sweepMs: number;
   /** The tasks that have ever joined, and those that were removed after they had completed. */
@@ -158,8 +158,8 @@ export const batchPartCodec = recordOf<BatchPartRow>({
   sweep: enumOf(sweeps),
   cursor: field.latin1,
   cursorOffset: field.varint,
-  deadCursor: field.latin1,
-  hasSweptDead: field.bool,
+  failedCursor: field.latin1,
+  hasSweptFailed: field.bool,
   sweepMs: field.varint,
   total: field.varint,
   removedCompleted: field.varint,
@@ -214,8 +214,8 @@ export class BatchPart {
     sweep: "none",
     cursor: "",
     cursorOffset: 0,
-    deadCursor: "",
-    hasSweptDead: false,
+    failedCursor: "",
+    hasSweptFailed: false,
     sweepMs: 0,
     total: 0,
     removedCompleted: 0,
@@ -245,7 +245,7 @@ export class BatchPart {
     );
   }
 
-  /** Whether only a redrive can give it anything to do. */
+  /** Whether only a retry can give it anything to do. */
   get isIdle(): boolean {
     const { phase, sweep } = this.row;
     return phase !== "open" && sweep === "none" && this.countOf(sweptStates.cancel) === 0;
@@ -253,13 +253,13 @@ export class BatchPart {
 }
 
 const bits = (...states: number[]) => states.reduce((mask, state) => mask | (1 << state), 0);
-const unsuccessful = bits(taskState.failed, taskState.dead, taskState.canceled, taskState.expired);
+const unsuccessful = bits(taskState.failed, taskState.canceled, taskState.expired);
 
 /** The states of the tasks that each sweep changes, as bit masks. */
 export const sweptStates: Readonly<Record<BatchSweep, number>> = {
   none: 0,
   cancel: bits(taskState.delayed, taskState.ready, taskState.leased),
-  redrive: unsuccessful,
+  retry: unsuccessful,
   delete: unsuccessful | bits(taskState.completed),
   detach: unsuccessful | bits(taskState.completed),
 };
@@ -410,7 +410,7 @@ export class ShardBatches implements Owners {
 
   private startSweep({ row }: BatchPart, sweep: BatchSweep): void {
     Object.assign(row, { sweep, cursor: "", cursorOffset: 0, sweepMs: this.state.counters.timeMs });
-    Object.assign(row, { deadCursor: "", hasSweptDead: false });
+    Object.assign(row, { failedCursor: "", hasSweptFailed: false });
   }
 
   /** Writes a changed part, or drops it if it is deleted and empty. */

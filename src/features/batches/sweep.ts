@@ -1,5 +1,5 @@
 /**
- * Cancels, redrives, removes or detaches the tasks of a part. The leader logs one bounded command after
+ * Cancels, retries, removes or detaches the tasks of a part. The leader logs one bounded command after
  * another, and the part's cursor records how far they have come, so a new leader continues there.
  */
 
@@ -22,7 +22,7 @@ import type { Prefetch } from "../../queue/prefetch.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { rangeAfter, rowKeysIn } from "../../queue/state/row-range.ts";
 import type { State } from "../../queue/state/state.ts";
-import { operations, prefetchGuards, redriveTasks, Transition } from "../../queue/transition.ts";
+import { operations, prefetchGuards, retryTasks, Transition } from "../../queue/transition.ts";
 import { type BatchPart, batchBlocksPrefix, batchesOf, batchKeyOf, sweptStates } from "./state.ts";
 
 export interface SweepBatchCommand {
@@ -35,10 +35,10 @@ export interface SweepBatchCommand {
 }
 
 /**
- * The `limit` of a command that reruns only dead tasks, ahead of the cursor. They need no quota, and
+ * The `limit` of a command that reruns only failed tasks, ahead of the cursor. They need no quota, and
  * may hold all that the task at the cursor waits for.
  */
-const deadOnly = 0;
+const failedOnly = 0;
 
 /** The blocks that are loaded at once. The shard reads so few synchronously. */
 const loadedBlocksMax = 32;
@@ -55,10 +55,10 @@ interface SweepPlan {
 
 function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
   const { row } = part;
-  const isDeadOnly = given === deadOnly;
-  const limit = isDeadOnly ? constants.stepTasks : given;
-  const isAhead = isDeadOnly && row.deadCursor >= row.cursor;
-  const [cursor, cursorOffset] = isAhead ? [row.deadCursor, 0] : [row.cursor, row.cursorOffset];
+  const isFailedOnly = given === failedOnly;
+  const limit = isFailedOnly ? constants.stepTasks : given;
+  const isAhead = isFailedOnly && row.failedCursor >= row.cursor;
+  const [cursor, cursorOffset] = isAhead ? [row.failedCursor, 0] : [row.cursor, row.cursorOffset];
   const prefix = batchBlocksPrefix(part.key);
   const range = rangeAfter(state.overlay, prefix, cursor, constants.batchWindowBlocks);
   const stored = state.loadedRanges.get(range.gte);
@@ -73,8 +73,10 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
   for (const [i, key] of keys.entries()) {
     missing = prefetchBlock(state, key, missing);
     const block = state.block(key);
-    const offsets = block ? select(part, block, key === cursor ? cursorOffset : 0, isDeadOnly) : [];
-    const [next] = isDeadOnly ? [] : offsets.splice(limit - selected);
+    const offsets = block
+      ? select(part, block, key === cursor ? cursorOffset : 0, isFailedOnly)
+      : [];
+    const [next] = isFailedOnly ? [] : offsets.splice(limit - selected);
     if (block && offsets.length > 0) groups.push({ block, offsets });
     if (next !== undefined) return { missing, groups, cursor: key, cursorOffset: next };
     selected += offsets.length;
@@ -92,15 +94,15 @@ function select(
   { key, row }: BatchPart,
   block: TaskBlock,
   from: number,
-  isDeadOnly: boolean,
+  isFailedOnly: boolean,
 ): number[] {
   // The block at the cursor may have been purged, and its key used again.
   if (batchKeyOf(block) !== key) return [];
   // An open batch may grow faster than it is swept.
-  if (row.sweep === "redrive" && block.createdAt > row.sweepMs) return [];
-  if (isDeadOnly && block.queue.settings?.deadLetterQueue) return [];
-  const states = isDeadOnly ? 1 << taskState.dead : sweptStates[row.sweep];
-  const mayHaveRerun = row.hasSweptDead || row.deadCursor !== "";
+  if (row.sweep === "retry" && block.createdAt > row.sweepMs) return [];
+  if (isFailedOnly && block.queue.settings?.deadLetterQueue) return [];
+  const states = isFailedOnly ? 1 << taskState.failed : sweptStates[row.sweep];
+  const mayHaveRerun = row.hasSweptFailed || row.failedCursor !== "";
   const offsets: number[] = [];
   for (let i = from; i < block.count; i++) {
     if (((states >> block.get(col.STATE, i)) & 1) === 0) continue;
@@ -158,18 +160,18 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
     const part = sweptPart(state, command);
     if (!part) return null;
     const { missing, groups } = planSweep(state, part, command.limit);
-    return missing ?? (part.row.sweep === "redrive" ? prefetchGuards(state, groups) : null);
+    return missing ?? (part.row.sweep === "retry" ? prefetchGuards(state, groups) : null);
   },
   apply(state, command) {
     const part = sweptPart(state, command);
     if (!part) return doneResult;
     const { row, topic, followUpKey } = part;
     const { groups, cursor, cursorOffset = 0 } = planSweep(state, part, command.limit);
-    if (row.sweep === "redrive") redriveTasks(state, groups);
+    if (row.sweep === "retry") retryTasks(state, groups);
     else if (row.sweep !== "none") for (const group of groups) groupSweeps[row.sweep](state, group);
-    if (command.limit === deadOnly) {
-      row.deadCursor = cursor ?? "";
-      row.hasSweptDead = cursor === null;
+    if (command.limit === failedOnly) {
+      row.failedCursor = cursor ?? "";
+      row.hasSweptFailed = cursor === null;
     } else {
       if (cursor === null) row.sweep = "none";
       row.cursor = cursor ?? "";
@@ -185,29 +187,29 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
   },
 };
 
-/** Returns whether a redrive has no free quota, but dead tasks that it can rerun meanwhile. */
-function sweepsDeadOnly(part: BatchPart, admission?: JobAdmission): boolean {
-  const { sweep, hasSweptDead } = part.row;
-  const dead = part.countOf(1 << taskState.dead);
-  if (sweep !== "redrive" || hasSweptDead || dead === 0 || !admission) return false;
+/** Returns whether a retry has no free quota, but failed tasks that it can rerun meanwhile. */
+function sweepsFailedOnly(part: BatchPart, admission?: JobAdmission): boolean {
+  const { sweep, hasSweptFailed } = part.row;
+  const failed = part.countOf(1 << taskState.failed);
+  if (sweep !== "retry" || hasSweptFailed || failed === 0 || !admission) return false;
   return admission.freeTasks(parseNamedKey(part.key).tenant) <= 0;
 }
 
 /**
- * Returns what the next command of a sweep adds. As in a queue's redrive, dead tasks already count
- * against the quota, unless each death adds a copy to a dead-letter queue.
+ * Returns what the next command of a sweep adds. As in a queue's retry, failed tasks already count
+ * against the quota, unless each failure adds a copy to a dead-letter queue.
  */
 function footprintOfSweep(state: State, part: BatchPart, admission?: JobAdmission): Footprint {
-  if (part.row.sweep !== "redrive") return noFootprint;
+  if (part.row.sweep !== "retry") return noFootprint;
   const { tenant } = parseNamedKey(part.key);
   const free = admission?.freeTasks(tenant) ?? Number.POSITIVE_INFINITY;
   const hasCopies = (queue: string) => state.findQueue(tenant, queue)?.settings?.deadLetterQueue;
   const isCounted =
     free < Number.POSITIVE_INFINITY &&
-    !sweepsDeadOnly(part, admission) &&
-    (part.countOf(sweptStates.redrive & ~(1 << taskState.dead)) > 0 ||
+    !sweepsFailedOnly(part, admission) &&
+    (part.countOf(sweptStates.retry & ~(1 << taskState.failed)) > 0 ||
       batchesOf(state).queuesOf(part.key).some(hasCopies));
-  const tasks = Math.min(part.countOf(sweptStates.redrive), constants.stepTasks, free);
+  const tasks = Math.min(part.countOf(sweptStates.retry), constants.stepTasks, free);
   return { tasks: isCounted ? Math.max(tasks, 1) : 0, queues: [], bytes: 1 };
 }
 
@@ -240,8 +242,8 @@ export const sweepJob: LeaderJob<SweepBatchCommand> = {
     // `wait` has left an admissible part in front.
     const part = batchesOf(state).sweeping.values().next().value as BatchPart;
     const footprint = footprintOfSweep(state, part, admission);
-    const limit = sweepsDeadOnly(part, admission)
-      ? deadOnly
+    const limit = sweepsFailedOnly(part, admission)
+      ? failedOnly
       : footprint.tasks || constants.stepTasks;
     admission?.admit(parseNamedKey(part.key).tenant, footprint);
     return { kind: "sweepBatch", key: part.key, actionId: part.row.actionId, limit };

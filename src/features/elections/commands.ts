@@ -8,7 +8,7 @@ import type { State } from "../../queue/state/state.ts";
 import {
   addNotification,
   notifyType,
-  redriveNotificationsType,
+  retryNotificationsType,
   settleNotificationType,
 } from "./notifications.ts";
 import {
@@ -60,7 +60,7 @@ export const electionModule = {
     endTermsType,
     notifyType,
     settleNotificationType,
-    redriveNotificationsType,
+    retryNotificationsType,
   ],
   rows: [
     {

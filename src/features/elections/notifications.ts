@@ -1,7 +1,7 @@
 /**
  * Notifications are messages for the holder of an election. Each is stored until a holder
  * acknowledges it, even if the holder changes. The holder handles each channel in order. A
- * notification whose handler fails too often is dead-lettered and can be redriven.
+ * notification whose handler fails too often is kept as failed and can be retried.
  *
  * The `kind` strings say "notice", as does the HTTP API.
  */
@@ -44,7 +44,7 @@ export interface NotificationsResult {
   readonly kind: "noticed";
   /** 0, or an error code number. */
   readonly code: number;
-  /** The number of notifications stored, settled or redriven. */
+  /** The number of notifications stored, settled or retried. */
   readonly count: number;
 }
 
@@ -58,8 +58,8 @@ export interface SettleNotificationsCommand {
   readonly items: readonly { readonly number: number; readonly error: string }[];
 }
 
-export interface RedriveNotificationsCommand {
-  readonly kind: "redriveNotices";
+export interface RetryNotificationsCommand {
+  readonly kind: "retryNotices";
   readonly tenant: string;
   readonly election: string;
 }
@@ -142,8 +142,8 @@ function settle(state: State, command: SettleNotificationsCommand): Notification
   return resultOf(0, count);
 }
 
-/** Returns the dead notifications sorted by number, since map order changes after a restart. */
-function deadOf({ notifications }: Election): StoredNotification[] {
+/** Returns the failed notifications sorted by number, since map order changes after a restart. */
+function failedOf({ notifications }: Election): StoredNotification[] {
   return [...notifications.values()]
     .filter(({ error }) => error !== "")
     .sort((a, b) => a.number - b.number);
@@ -156,23 +156,23 @@ function deadLetter(
   error: string,
 ): void {
   remove(state, election, item);
-  const dead = deadOf(election);
-  if (dead.length >= constants.deadNotifications)
-    remove(state, election, dead[0] as StoredNotification);
+  const earlier = failedOf(election);
+  if (earlier.length >= constants.failedNotifications)
+    remove(state, election, earlier[0] as StoredNotification);
   const failed = { ...item, error, onlyToken: 0 };
   addNotification(state, election, failed);
   putNotification(state, election, failed);
 }
 
-function redrive(state: State, command: RedriveNotificationsCommand): NotificationsResult {
+function retry(state: State, command: RetryNotificationsCommand): NotificationsResult {
   const election = findElection(state, command.tenant, command.election);
-  const dead = election ? deadOf(election) : [];
-  for (const item of dead) {
+  const failed = election ? failedOf(election) : [];
+  for (const item of failed) {
     remove(state, election as Election, item);
     const { id, channel, payload } = item;
     append(state, election as Election, { id, channel, payload, error: "", onlyToken: 0 });
   }
-  return resultOf(0, dead.length);
+  return resultOf(0, failed.length);
 }
 
 const resultCodec: ResultCodec<NotificationsResult> = {
@@ -228,16 +228,13 @@ export const settleNotificationType: CommandType<SettleNotificationsCommand, Not
     apply: settle,
   };
 
-export const redriveNotificationsType: CommandType<
-  RedriveNotificationsCommand,
-  NotificationsResult
-> = {
-  ...structCodec<RedriveNotificationsCommand>("redriveNotices", {
+export const retryNotificationsType: CommandType<RetryNotificationsCommand, NotificationsResult> = {
+  ...structCodec<RetryNotificationsCommand>("retryNotices", {
     tenant: field.latin1,
     election: field.latin1,
   }),
   number: 47,
   admission: "settle",
   result: resultCodec,
-  apply: redrive,
+  apply: retry,
 };

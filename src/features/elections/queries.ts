@@ -17,9 +17,9 @@ export interface ElectionView {
   readonly version: number;
   /** Ordered by name. */
   readonly candidates: readonly { readonly candidate: string; readonly value: string }[];
-  /** The number of pending notifications and, in `deadNotices`, of those whose handler failed. */
+  /** The number of pending notifications and, in `failedNotices`, of those whose handler failed. */
   readonly notices: number;
-  readonly deadNotices: number;
+  readonly failedNotices: number;
   /** The number of the last pending notification, or 0. */
   readonly lastNotice: number;
 }
@@ -39,7 +39,7 @@ export interface NotificationsArgs {
   readonly election: string;
   /** Only notifications with a higher number are returned. */
   readonly after: number;
-  readonly isDead: boolean;
+  readonly isFailed: boolean;
   readonly limit: number;
   /** The maximum total size of the payloads. The first is always returned. */
   readonly bytes: number;
@@ -89,7 +89,7 @@ function viewOf({ wall }: State, election: Election): ElectionView {
     version,
     candidates,
     notices,
-    deadNotices: election.notifications.size - notices,
+    failedNotices: election.notifications.size - notices,
     lastNotice,
   };
 }
@@ -98,12 +98,12 @@ export type NotificationView = Pick<StoredNotification, "number" | "channel" | "
 
 /** Returns notifications in the order in which they were sent. */
 export function viewNotifications(state: State, args: NotificationsArgs): NotificationView[] {
-  const { tenant, election, after, isDead, limit } = args;
+  const { tenant, election, after, isFailed, limit } = args;
   const found: NotificationView[] = [];
   let bytes = 0;
   for (const notification of findElection(state, tenant, election)?.notifications.values() ?? []) {
     const { number, channel, payload, error } = notification;
-    if (number <= after || (error !== "") !== isDead) continue;
+    if (number <= after || (error !== "") !== isFailed) continue;
     bytes += payload.length;
     if (found.length === limit || (found.length > 0 && bytes > args.bytes)) break;
     found.push({ number, channel, payload, error });

@@ -37,9 +37,9 @@ import {
   notificationListSchema,
   notifiedSchema,
   notifyBody,
-  redrivenNotificationsSchema,
   resignBody,
   resignedSchema,
+  retriedNotificationsSchema,
   settledNotificationsSchema,
   settleNotificationsBody,
   watchElectionsBody,
@@ -207,16 +207,16 @@ export const electionRoutes = [
     role: "any",
     anyOf: notificationReaders,
     query: {
-      dead: apiField.boolean("List the notifications whose handler failed"),
+      failed: apiField.boolean("List the notifications whose handler failed"),
       after: apiField.count("Only notifications with a higher number than this"),
       limit: limitParameter(constants.notificationsPerResponse, constants.notificationsPerResponse),
     },
     response: [200, notificationListSchema, "The oldest matching notifications"],
     async handle(call) {
       const election = requestedElection(call);
-      const { after, dead } = call.query;
+      const { after, failed } = call.query;
       const limit = limitOf(call);
-      const options = { after: parseCount("after", after), isDead: dead === "true", limit };
+      const options = { after: parseCount("after", after), isFailed: failed === "true", limit };
       const notifications = await call.service.notices(call.tenant, election, options);
       return new JsonText(`{"notifications":[${notifications.map(notificationJson)}]}`);
     },
@@ -252,17 +252,17 @@ export const electionRoutes = [
     },
   }),
   route({
-    id: "redriveNotifications",
-    endpoint: "POST /elections/:election/redrive",
+    id: "retryNotifications",
+    endpoint: "POST /elections/:election/retry",
     summary: "Redeliver the notifications whose handler failed",
     ...adminWrite,
     body: emptyBody,
-    response: [200, redrivenNotificationsSchema, "The number of redriven notifications"],
+    response: [200, retriedNotificationsSchema, "The number of retried notifications"],
     handle(call) {
       const { service, tenant } = call;
       const election = requestedElection(call);
-      const redrive = async () => ({ redriven: await service.redriveNotices(tenant, election) });
-      return audited(call, "redrive notifications", { election }, redrive, (result) => result);
+      const retry = async () => ({ retried: await service.retryNotices(tenant, election) });
+      return audited(call, "retry notifications", { election }, retry, (result) => result);
     },
   }),
 ];
@@ -310,7 +310,7 @@ function campaignResult(
 
 function electionResponse(view: ElectionView): ResponseOf<typeof electionSchema> {
   const { election, holder, token, value, sinceMs, isDeposed, version } = view;
-  const { candidates, notices, deadNotices } = view;
+  const { candidates, notices, failedNotices } = view;
   return {
     election,
     ...(holder !== "" && { holder, since: formatTime(sinceMs) }),
@@ -320,7 +320,7 @@ function electionResponse(view: ElectionView): ResponseOf<typeof electionSchema>
     version,
     candidates,
     notifications: notices,
-    deadNotifications: deadNotices,
+    failedNotifications: failedNotices,
   };
 }
 

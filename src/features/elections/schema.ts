@@ -106,7 +106,7 @@ const exampleElection = {
   since: exampleTime,
   candidates: [{ candidate: "app-2:17~0b7d11c9a2f0", value: "app-2:8000" }],
   notifications: 0,
-  deadNotifications: 0,
+  failedNotifications: 0,
 };
 
 const notificationSchema = namedObject("Notification", {
@@ -156,7 +156,7 @@ export const electionSchema = namedObject(
       "The waiting candidates",
     ),
     notifications: count("Number of notifications that await a handler"),
-    deadNotifications: count("Number of notifications whose handler failed"),
+    failedNotifications: count("Number of notifications whose handler failed"),
   },
   exampleElection,
 );
@@ -207,8 +207,8 @@ export const deposedSchema = namedObject(
   { deposed: true },
 );
 
-export const redrivenNotificationsSchema = namedObject(
-  "RedrivenNotifications",
-  { redriven: count("Number of notifications that await a handler again") },
-  { redriven: 2 },
+export const retriedNotificationsSchema = namedObject(
+  "RetriedNotifications",
+  { retried: count("Number of notifications that await a handler again") },
+  { retried: 2 },
 );

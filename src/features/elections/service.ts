@@ -139,9 +139,9 @@ export class ElectionService {
     return this.submit(command, { bytes: items.length * bidBytes });
   }
 
-  /** Makes dead notifications pending again, and returns their number. */
-  redriveNotices(tenant: string, election: string): Promise<number> {
-    const command = { kind: "redriveNotices", tenant, election } as const;
+  /** Makes failed notifications pending again, and returns their number. */
+  retryNotices(tenant: string, election: string): Promise<number> {
+    const command = { kind: "retryNotices", tenant, election } as const;
     return this.submit(command);
   }
 
@@ -175,7 +175,7 @@ export class ElectionService {
   async notices(
     tenant: string,
     election: string,
-    filter: { readonly after: number; readonly isDead: boolean; readonly limit: number },
+    filter: { readonly after: number; readonly isFailed: boolean; readonly limit: number },
   ): Promise<readonly NotificationView[]> {
     const { shards } = this.deps;
     const args = { tenant, election, ...filter, bytes: constants.notificationResponseBytes };
@@ -235,7 +235,7 @@ export class ElectionService {
               tenant,
               election,
               after: noticesAfter,
-              isDead: false,
+              isFailed: false,
               limit: constants.notificationsPerResponse,
               bytes: constants.notificationResponseBytes,
             })
@@ -260,7 +260,7 @@ function emptyView(election: string): ElectionView {
     version: 0,
     candidates: [],
     notices: 0,
-    deadNotices: 0,
+    failedNotices: 0,
     lastNotice: 0,
   };
 }

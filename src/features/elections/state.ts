@@ -52,7 +52,7 @@ export interface StoredNotification {
   readonly payload: string;
   /** The token of the term with which it expires; 0 to keep it until it is acknowledged. */
   readonly onlyToken: number;
-  /** The handler's error if the notification is dead; "" while it is pending. */
+  /** The handler's error if the notification has failed; "" while it is pending. */
   readonly error: string;
 }
 

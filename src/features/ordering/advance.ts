@@ -12,7 +12,7 @@ import { col, isFinished, isHeld, type TaskBlock, taskState } from "../../queue/
 import type { State } from "../../queue/state/state.ts";
 import { moveTask, operations, Transition } from "../../queue/transition.ts";
 import {
-  blocksOnDead,
+  blocksOnFailure,
   firstAt,
   keyOrderOf,
   type OrderedKey,
@@ -54,7 +54,7 @@ function findHead(state: State, ordered: OrderedKey, block: TaskBlock): number {
   const { queue } = block;
   for (let i = firstAt(block, ordered.first); i >= 0; i = firstAt(block, ordered.first)) {
     const hasFinished = isFinished(block.get(col.STATE, i));
-    if (hasFinished ? blocksOnDead(queue) : queue.settings?.ordered === true) return i;
+    if (hasFinished ? blocksOnFailure(queue) : queue.settings?.ordered === true) return i;
     releaseTask(state, ordered, block, i);
     ordered.steps++;
   }

@@ -3,7 +3,7 @@
 import { field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import type { RedriveGuard } from "../../queue/guard.ts";
+import type { RetryGuard } from "../../queue/guard.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -28,7 +28,7 @@ import {
   ShardKeyOrder,
 } from "./state.ts";
 
-/** Lets a blocked key continue without its dead or failed head. */
+/** Lets a blocked key continue without its failed head. */
 export interface SkipHeadCommand {
   readonly kind: "skipHead";
   readonly tenant: string;
@@ -175,7 +175,7 @@ const leaderJob: LeaderJob<AdvanceKeysCommand | LoadKeysCommand> = {
 };
 
 /** A task cannot change its shard, so outside its key's home shard it would run out of order. */
-const guard: RedriveGuard<State> = {
+const guard: RetryGuard<State> = {
   prefetch: () => null,
   veto: (state) => (block) => {
     const { ordered = false, singleShard } = block.queue.settings ?? {};

@@ -7,7 +7,7 @@ const maxQueues = 100;
 export function registerOrderingMetrics(context: FeatureContext): void {
   const help = "Keys of ordered queues that have unfinished or blocking tasks";
   shardGauge(context, "quorumq_ordered_keys", help, ({ order }) => order.keyCount);
-  shardGauge(context, "quorumq_blocked_keys", "Keys that a dead or failed task blocks", (state) => {
+  shardGauge(context, "quorumq_blocked_keys", "Keys that a failed task blocks", (state) => {
     const queues = [...state.order.blockedQueues()];
     // A metric without series would be absent from alert rules and dashboards.
     if (queues.length === 0) return 0;

@@ -1,6 +1,7 @@
 import { firstByName, mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTaskId } from "../../base/task/id.ts";
-import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import type { FailureReason } from "../../base/task/state.ts";
+import { col, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { keyBytes, readU64, u32String } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import { rangeAfter, rowKeysIn } from "../../queue/state/row-range.ts";
@@ -14,9 +15,9 @@ import { firstAt, keyOrderOf, type OrderedKey, orderPrefixes, positionRowKey } f
 /** A blocked key in one shard. The property names are wire names. */
 export interface BlockedKeyView {
   readonly key: string;
-  /** The task that blocks the key, its state, and the wall time at which it finished. */
+  /** The task that blocks the key, why it failed, and the wall time at which it finished. */
   readonly taskId: string;
-  readonly state: "dead" | "failed";
+  readonly failureReason: FailureReason;
   readonly sinceMs: number;
   /** The number of tasks behind it. */
   readonly waiting: number;
@@ -65,12 +66,12 @@ function viewOf(shard: ShardData, { id, key, first, tasks }: OrderedKey): Blocke
   const block = blockAt(shard, positionRowKey(id, first));
   const offset = block ? firstAt(block, first) : -1;
   if (!block || offset < 0) return null;
-  const current = block.get(col.STATE, offset);
-  if (current !== taskState.dead && current !== taskState.failed) return null;
+  const failureReason = failureReasonOf(block, offset);
+  if (failureReason === null) return null;
   return {
     key,
     taskId: formatTaskId(taskIdOf(shard, block.key, offset)),
-    state: current === taskState.dead ? "dead" : "failed",
+    failureReason,
     sinceMs: shard.state.wall.of(block.get(col.UPDATED, offset)),
     waiting: tasks - 1,
   };

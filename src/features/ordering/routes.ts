@@ -12,7 +12,7 @@ export const orderingRoutes = [
   route({
     id: "listBlockedKeys",
     endpoint: "GET /queues/:queue/blocked-keys",
-    summary: "List the keys of an ordered queue that a dead or failed task blocks",
+    summary: "List the keys of an ordered queue that a failed task blocks",
     role: "admin",
     query: pageQuery(100),
     response: [200, blockedKeyPageSchema, "A page of blocked keys"],
@@ -32,12 +32,12 @@ export const orderingRoutes = [
   route({
     id: "skipBlockingTask",
     endpoint: "POST /queues/:queue/skip",
-    summary: "Let a blocked key continue without its dead or failed task",
+    summary: "Let a blocked key continue without its failed task",
     ...adminWrite,
     body: skipBody,
     example: { fairnessKey: "customer-7" },
     requiresBody: true,
-    response: [200, skippedSchema, "The task that was skipped; it stays dead or failed"],
+    response: [200, skippedSchema, "The task that was skipped; it stays failed"],
     async handle(call) {
       const [queue, { fairnessKey: key }] = [requestedQueue(call), call.body];
       const skip = () => call.service.skip(call.tenant, queue, key);

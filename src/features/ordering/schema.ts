@@ -7,7 +7,7 @@ import {
   plain,
   strictObject,
 } from "../../api/schemas/common.ts";
-import { taskIdField } from "../../api/schemas/tasks.ts";
+import { failureReasonField, taskIdField } from "../../api/schemas/tasks.ts";
 import { taskFields } from "../../base/task/fields.ts";
 
 const fairnessKey = plain(
@@ -21,7 +21,7 @@ const fairnessKey = plain(
 const blockedKey = namedObject("BlockedKey", {
   fairnessKey,
   taskId: taskIdField,
-  state: apiField.oneOf(["dead", "failed"], "The state of the task that blocks the key"),
+  failureReason: failureReasonField,
   since: apiField.time("When that task finished"),
   waiting: apiField.count("Number of tasks behind it"),
 });

@@ -51,7 +51,7 @@ export class OrderingService {
       writeTaskId(Buffer.from(blockKey, "latin1"), offset, shard, ids.length, id);
       return formatTaskId(id);
     }
-    throw new QueueError("not_found", "no dead or failed task blocks this key", {
+    throw new QueueError("not_found", "no failed task blocks this key", {
       field: "fairnessKey",
     });
   }

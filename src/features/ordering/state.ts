@@ -53,7 +53,7 @@ export interface OrderedKeyRow {
   next: number;
   /** The number of tasks that have a position. */
   tasks: number;
-  /** Whether the head is dead or failed. */
+  /** Whether the head is failed. */
   isBlocked: boolean;
   /** Whether the search for the head was interrupted, and the leader job must continue it. */
   isBehind: boolean;
@@ -110,9 +110,9 @@ export function firstAt(block: TaskBlock, position: number): number {
   return -1;
 }
 
-/** Returns whether a dead or failed head keeps its position. */
-export function blocksOnDead(queue: Queue | undefined): boolean {
-  return queue?.settings?.ordered === true && queue.settings.onDead !== "skip";
+/** Returns whether a failed head keeps its position. */
+export function blocksOnFailure(queue: Queue | undefined): boolean {
+  return queue?.settings?.ordered === true && queue.settings.onFailure !== "skip";
 }
 
 /** Returns whether a task key has its home in another shard. "" has no home. */
@@ -222,8 +222,8 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
     const position = block.getOptional(col.POSITION, offset);
     if (position === ordered.first && (isLeaving || isFinished(from))) this.advanceLater(ordered);
     if (!isLeaving) return position !== ordered.first || firstAt(block, position) !== offset;
-    const isFailure = to === taskState.dead || to === taskState.failed;
-    if (!isFailure || !blocksOnDead(block.queue)) this.clearPosition(ordered, block, offset);
+    const isFailure = to === taskState.failed;
+    if (!isFailure || !blocksOnFailure(block.queue)) this.clearPosition(ordered, block, offset);
     return false;
   }
 
@@ -292,7 +292,7 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
 
   private indexQueue(queueId: number, { stored, blocked }: QueueKeys): void {
     const queue = this.state.queues.get(queueId);
-    const wantsBlocked = !blocksOnDead(queue) || blocked.size < residentBlockedMin;
+    const wantsBlocked = !blocksOnFailure(queue) || blocked.size < residentBlockedMin;
     const wanted = queue?.settings?.ordered === true ? wantsBlocked && stored.blocked : stored.all;
     if (wanted) this.toLoad.add(queueId);
     else this.toLoad.delete(queueId);
@@ -302,7 +302,7 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
   /** Returns whether the key's head, or the lack of one, disagrees with the queue's settings. */
   needsJob({ queueId, isBehind, isBlocked }: OrderedKey): boolean {
     const queue = this.state.queues.get(queueId);
-    return isBehind || queue?.settings?.ordered !== true || (isBlocked && !blocksOnDead(queue));
+    return isBehind || queue?.settings?.ordered !== true || (isBlocked && !blocksOnFailure(queue));
   }
 
   /** Returns the queue's blocked keys that are resident. */

@@ -164,7 +164,7 @@ export function unfinishedRuns(state: State, { runs }: Schedule): ScheduleRun[] 
   return runs.filter((run) => isUnfinished(state, run));
 }
 
-/** Marks a run whose task is completed or removed. Other finished tasks can still be redriven. */
+/** Marks a run whose task is completed or removed. Other finished tasks can still be retried. */
 function markIfDone(state: State, run: ScheduleRun): void {
   const current = state.block(run.key)?.get(col.STATE, run.offset) ?? taskState.removed;
   if (current === taskState.removed || current === taskState.completed) run.isDone = true;

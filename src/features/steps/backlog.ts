@@ -136,14 +136,14 @@ export function createStepHooks(state: State): StepHooks {
         setStepsColumn(state, block, offset, 0);
         return;
       }
-      if (isFinished(from) && isQueued(to)) flags |= stepFlags.isRedriven;
+      if (isFinished(from) && isQueued(to)) flags |= stepFlags.isRetried;
       setStepsColumn(state, block, offset, number * stepNumberUnit + flags);
     },
     endSleep: (block, offset) => add(state, itemOf("wake", block, offset)),
   };
 }
 
-/** The item carries the outcome, because the child may be redriven or removed before its turn. */
+/** The item carries the outcome, because the child may be retried or removed before its turn. */
 function reportToParent(state: State, block: TaskBlock, offset: number, to: number): void {
   if (block.get(col.RESULT, offset) === parentCanceledResult) return;
   const outcome =
@@ -183,7 +183,7 @@ function processItem(state: State, item: BacklogItem): number {
   if (kind === "report") recordReport(state, steps, item);
   else if (kind === "wake") endFirstSleep(state, steps, item);
   else if (kind === "repair") repair(state, steps);
-  // A task that was redriven in the meantime keeps its children.
+  // A task that was retried in the meantime keeps its children.
   const isCanceled = task.block.get(col.STATE, task.offset) === taskState.canceled;
   if (isCanceled && kind !== "report") cancelChildren(state, steps);
   steps.commit();

@@ -23,17 +23,10 @@ import {
 } from "../../queue/module.ts";
 import { fixedSize } from "../../queue/pools.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
-import {
-  col,
-  isFailedOrDead,
-  isFinished,
-  isWaiting,
-  type TaskBlock,
-  taskState,
-} from "../../queue/state/block.ts";
+import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import type { State } from "../../queue/state/state.ts";
 import { stepRowsPrefix } from "../../queue/state/task-steps.ts";
-import { enqueueTasks, operations, prefetchGuards, redriveTasks } from "../../queue/transition.ts";
+import { enqueueTasks, operations, prefetchGuards, retryTasks } from "../../queue/transition.ts";
 import {
   createStepHooks,
   createStepsRebuilder,
@@ -293,7 +286,7 @@ const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
 
 function checkSignal(steps: TaskSteps, { payload }: SignalTaskCommand): QueueError | null {
   const current = steps.block.get(col.STATE, steps.offset);
-  if (isFinished(current) && !isFailedOrDead(current)) {
+  if (isFinished(current) && current !== taskState.failed) {
     return new QueueError("already_settled", "the task has finished, and takes no more signals");
   }
   if (steps.isFullOfSignals) {
@@ -331,9 +324,9 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
     refine(store) {
       const block = store.block(blockKey);
       if (!hasTask(block, offset) || !isFinished(block.get(col.STATE, offset))) return noFootprint;
-      // A dead task already counts, as in a redrive.
+      // A failed task already counts against the quota.
       const isCounted =
-        block.get(col.STATE, offset) === taskState.dead && !block.queue.settings?.deadLetterQueue;
+        block.get(col.STATE, offset) === taskState.failed && !block.queue.settings?.deadLetterQueue;
       return { tasks: isCounted ? 0 : 1, queues: [], bytes: 1 };
     },
   }),
@@ -357,7 +350,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   }
   const first = new TaskSteps(state, block, offset).step(name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
-  if (isFinished(current) && !redriveKeepingSteps(state, block, offset)) {
+  if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {
     const message = "the task's workflow, unique key or ordered key does not allow it to run again";
     return new QueueError("precondition_failed", message);
   }
@@ -382,11 +375,11 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   return null;
 }
 
-/** Hides the steps from the redrive, which would drop the failed ones, or all of a completed task. */
-function redriveKeepingSteps(state: State, block: TaskBlock, offset: number): boolean {
+/** Hides the steps from `retryTasks`, which would drop the failed ones, or all of a completed task. */
+function retryKeepingSteps(state: State, block: TaskBlock, offset: number): boolean {
   const column = block.get(col.STEPS, offset);
   setStepsColumn(state, block, offset, 0);
-  const [refused] = redriveTasks(state, [{ block, offsets: [offset] }]);
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
   setStepsColumn(state, block, offset, column);
   return refused === 0;
 }

@@ -89,11 +89,11 @@ export class StepDirectory {
     this.catchUp();
   }
 
-  /** A redrive and the passing of time change steps without rewriting the row. This catches up. */
+  /** A retry and the passing of time change steps without rewriting the row. This catches up. */
   private catchUp(): void {
     const { state } = this;
-    if (this.flags & stepFlags.isRedriven) {
-      this.flags &= ~stepFlags.isRedriven;
+    if (this.flags & stepFlags.isRetried) {
+      this.flags &= ~stepFlags.isRetried;
       this.update(isFailedAt, () => false);
     }
     const isOverdue: EntryTest = (row, at) => {

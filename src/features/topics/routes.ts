@@ -160,7 +160,10 @@ async function setTopic(
     priorities: policy.priorityTiers,
     maxAttempts: policy.maxAttempts,
     deadLetterQueue: policy.deadLetterTopicRef,
-    ...(seconds !== undefined && { doneRetentionSeconds: seconds, deadRetentionSeconds: seconds }),
+    ...(seconds !== undefined && {
+      doneRetentionSeconds: seconds,
+      failedRetentionSeconds: seconds,
+    }),
     ...(limits.length > 0 && { limits }),
     topic: [version + 1, createdMs, now],
   };
@@ -208,7 +211,7 @@ async function policyOf(call: TopicCall, name: string, settings: TopicSettings):
 /** Returns a queue's settings without those that a policy controls. */
 function withoutPolicy(settings: TopicSettings, name: string): TopicSettings {
   const { topic, priorities, maxAttempts, deadLetterQueue, ...rest } = settings;
-  const { doneRetentionSeconds, deadRetentionSeconds, limits: names = [], ...others } = rest;
+  const { doneRetentionSeconds, failedRetentionSeconds, limits: names = [], ...others } = rest;
   const limits = names.filter((one) => one !== limitName(name));
   return { ...others, ...(limits.length > 0 && { limits }) };
 }

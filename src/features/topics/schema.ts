@@ -9,9 +9,9 @@ export const topicPolicyBody = strictObject({
   priorityTiers: Optional(
     apiField.list(Type.Integer(), "1 to 10 priorities, each 0 to 10, that new tasks may have"),
   ),
-  maxAttempts: Optional(integer("Attempts before a task becomes a dead letter, 1 to 100")),
+  maxAttempts: Optional(integer("Attempts before a task fails, 1 to 100")),
   deadLetterTopicRef: Optional(
-    naming("queue", string("Queue that receives a copy of each dead letter")),
+    naming("queue", string("Queue that receives a copy of each failed task")),
   ),
   retentionSeconds: Optional(integer("Seconds to retain finished tasks; 0: the server's setting")),
   maxConsumers: Optional(integer("Maximum number of leased tasks, up to 10,000; 0: no limit")),

@@ -90,7 +90,7 @@ const movedTwice = rejection(
   "precondition_failed",
   "a task with a webhook, an ordered key, a unique key, steps, a workflow or a batch changes its state only once in a transaction",
 );
-const redriveRejected = rejection(
+const retryRejected = rejection(
   "precondition_failed",
   "the task's workflow or key does not let it run again",
 );
@@ -272,7 +272,7 @@ export class TransactionCheck {
         const waits = block && (isWaiting(block, offset) || suspensionOf(block, offset) !== null);
         return isQueued(state) && !waits ? this.move(task, offset, taskState.ready) : wrongState;
       }
-      case "redrive":
+      case "retry":
         if (!isFinished(state)) return wrongState;
         return this.checkGuards(task, offset) ?? this.move(task, offset, taskState.ready);
       case "remove":
@@ -344,11 +344,11 @@ export class TransactionCheck {
   /** A workflow's guard judges by the other tasks' states, which must therefore be current. */
   private checkGuards({ block }: PlannedTask, offset: number): Rejection | null {
     if (block === null) return null;
-    if (ownerIdOf(block, "workflow") && this.hasMovedWorkflowTask) return redriveRejected;
+    if (ownerIdOf(block, "workflow") && this.hasMovedWorkflowTask) return retryRejected;
     const groups = [{ block, offsets: [offset] }];
     const { state } = this;
     const isVetoed = state.guards.some((guard) => guard.veto(state, groups)(block, offset));
-    return isVetoed ? redriveRejected : null;
+    return isVetoed ? retryRejected : null;
   }
 
   private checkUpdate(operation: LoggedUpdate, block: TaskBlock | null): Rejection | null {

@@ -246,15 +246,14 @@ const transactCommand: CommandType<TransactCommand, RequestResult> = {
   /** Blocks are read without a prefetch, because most of them are in memory or do not exist. */
   prefetch(state, command) {
     const queue = findSingleShardQueue(state, command);
-    const redriven: TaskGroup[] = [];
+    const retried: TaskGroup[] = [];
     for (const { operations } of command.transactions) {
       for (const operation of operations) {
-        const block =
-          operation.kind === "redrive" && queue && findQueueTask(state, queue, operation);
-        if (block) redriven.push({ block, offsets: [operation.offset] });
+        const block = operation.kind === "retry" && queue && findQueueTask(state, queue, operation);
+        if (block) retried.push({ block, offsets: [operation.offset] });
       }
     }
-    return redriven.length === 0 ? null : prefetchGuards(state, redriven);
+    return retried.length === 0 ? null : prefetchGuards(state, retried);
   },
   apply: transact,
 };

@@ -10,7 +10,7 @@ import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import type { State } from "../../queue/state/state.ts";
 import { appendLog } from "../../queue/state/task-history.ts";
-import { enqueueTasks, moveTask, operations, redriveTasks } from "../../queue/transition.ts";
+import { enqueueTasks, moveTask, operations, retryTasks } from "../../queue/transition.ts";
 import { finalStateOf, integerOf } from "./check.ts";
 import { logEvent, trimEvents } from "./event-log.ts";
 import type {
@@ -110,8 +110,8 @@ export class TransactionExecutor {
         setRank(state, block, offset, operation.rank, operation.front);
         this.logUpdate(block, offset, eventData);
         break;
-      case "redrive":
-        redriveTasks(state, [{ block, offsets: [offset] }], { front: operation.front, eventData });
+      case "retry":
+        retryTasks(state, [{ block, offsets: [offset] }], { front: operation.front, eventData });
         break;
       case "remove":
         moveTask(state, operations.purge, block, offset, taskState.removed, { eventData });

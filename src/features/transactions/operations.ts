@@ -79,7 +79,7 @@ export type TaskOperation =
   | LoggedUpdate
   | (TaskChange & LoggedPlacement & { readonly kind: "reschedule" })
   | (TaskChange & { readonly kind: "rank"; readonly rank: number; readonly front: boolean })
-  | (TaskChange & { readonly kind: "redrive"; readonly front: boolean })
+  | (TaskChange & { readonly kind: "retry"; readonly front: boolean })
   | (TaskChange & { readonly kind: "remove" })
   | (TaskAddress & { readonly kind: "log"; readonly report: Buffer; readonly keep: number });
 
@@ -192,7 +192,7 @@ const operationCodec = unionOf<LoggedOperation>({
   },
   reschedule: { ...change, ...placement },
   rank: { ...change, rank: varint, front: bool },
-  redrive: { ...change, front: bool },
+  retry: { ...change, front: bool },
   remove: change,
   update: {
     ...change,

@@ -90,12 +90,12 @@ const rules: Readonly<Record<OperationBody["op"], OperationRule>> = {
   ),
   complete: rule("codeq:result", [], onLease, retained, ["result"]),
   fail: rule("codeq:result", ["error"], onLease, retained, ["exception"]),
-  retry: rule("codeq:nack", ["error"], onLease, placed, ["exception"]),
+  nack: rule("codeq:nack", ["error"], onLease, placed, ["exception"]),
   release: rule("codeq:abandon", [], onLease, placed),
   extend: rule("codeq:heartbeat", ["leaseSeconds"], onLease),
   reschedule: rule("producer", [], onTask, placed),
   rank: rule("producer", ["rank"], onTask, ["front"]),
-  redrive: rule("producer", [], onTask, ["front"]),
+  retry: rule("producer", [], onTask, ["front"]),
   remove: rule("producer", [], onTask),
   update: rule(null, [], onTask, ["payload", "attributes", "progress", "progressText"]),
   log: rule(null, [], ["id", "externalId", "lines", "keep"]),
@@ -284,8 +284,8 @@ export class RequestConverter {
         };
       case "rank":
         return { kind: "rank", blockKey, offset, eventData, rank: body.rank ?? 0, front };
-      case "redrive":
-        return { kind: "redrive", blockKey, offset, eventData, front };
+      case "retry":
+        return { kind: "retry", blockKey, offset, eventData, front };
       case "remove":
         return { kind: "remove", blockKey, offset, eventData };
       case "update": {
@@ -383,7 +383,7 @@ export class RequestConverter {
     const id = idWithOffset(task.offset);
     if (body.op === "complete") writer.complete(id, 0, 0, this.bytes(body.result, path, "result"));
     else if (body.op === "fail") writer.fail(id, 0, 0, errorOf(body, path), null);
-    else if (body.op === "retry") writer.nack(id, 0, 0, 0, errorOf(body, path));
+    else if (body.op === "nack") writer.nack(id, 0, 0, 0, errorOf(body, path));
     else if (body.op === "release") writer.postpone(id, 0, 0, 0, noBytes);
     else writer.heartbeat(id, 0, 0, delayMsOf(body.leaseSeconds ?? 0));
     const group = writer.finish();

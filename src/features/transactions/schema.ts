@@ -25,12 +25,12 @@ export const operationNames = [
   "create",
   "complete",
   "fail",
-  "retry",
+  "nack",
   "release",
   "extend",
   "reschedule",
   "rank",
-  "redrive",
+  "retry",
   "remove",
   "update",
   "log",
@@ -130,7 +130,7 @@ export const operationBody = strictObject({
   leaseToken,
   workerId,
   result: Optional(apiField.raw("complete: the task's output")),
-  error: Optional(text("fail, retry: why the attempt failed")),
+  error: Optional(text("fail, nack: why the attempt failed")),
   exception: Optional(exceptionBody),
   keepCount: count("complete, fail: the finished tasks of this kind to retain"),
   retentionSeconds: Optional(
@@ -262,12 +262,12 @@ export const queueReadSchema = namedObject("QueueRead", {
   ),
 });
 
-const { eventLogSize, requeueExpiredLeases, doneRetentionSeconds, deadRetentionSeconds } =
+const { eventLogSize, requeueExpiredLeases, doneRetentionSeconds, failedRetentionSeconds } =
   queueSettingsBody.properties;
 
 export const declareQueueBody = strictObject({
   eventLogSize,
   requeueExpiredLeases,
   doneRetentionSeconds,
-  deadRetentionSeconds,
+  failedRetentionSeconds,
 });

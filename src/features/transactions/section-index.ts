@@ -162,8 +162,8 @@ export interface SectionCounts {
 }
 
 export function sectionCounts(queue: Queue): SectionCounts {
-  const { readyTotal: ready, delayed, leased, completed, ended, dead } = queue;
+  const { readyTotal: ready, delayed, leased, completed, ended } = queue;
   const sections = queueSectionsOf(queue);
-  const failed = ended - completed + dead;
+  const failed = ended - completed + queue.failed;
   return { ready, delayed, leased, completed, failed, ranked: sections?.ranked ?? 0 };
 }

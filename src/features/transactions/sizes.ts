@@ -44,7 +44,7 @@ function sizeOf(bytes: Buffer | null): number {
 }
 
 export interface TransactionSize {
-  /** The tasks that it creates, and those that it makes unfinished. */
+  /** The tasks that it creates, and those that it adds to the quota. */
   readonly created: number;
   readonly unfinished: number;
   readonly storedBytes: number;
@@ -77,13 +77,14 @@ export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSi
     storedBytes += storedBytesOf(operation);
     if (operation.kind === "create") {
       created++;
-      if (operation.outcome === null) unfinished++;
+      // A task that is created as failed counts against the quota too.
+      if (operation.outcome?.[0] !== settleOps.complete) unfinished++;
     } else if (operation.kind === "settle") {
       frees ||= operation.op !== settleOps.heartbeat;
       otherBytes += operation.workerId.length;
     } else if (operation.kind === "delete") otherBytes += 3 * operation.key.length;
     else if (operation.kind === "remove") frees = true;
-    else if (operation.kind === "redrive") unfinished++;
+    else if (operation.kind === "retry") unfinished++;
   }
   const grows = created + unfinished > 0 || (storedBytes > 0 && !frees);
   return { created, unfinished, storedBytes, loggedBytes: storedBytes + otherBytes, frees, grows };

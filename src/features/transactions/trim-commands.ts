@@ -53,8 +53,8 @@ export function keepAtMost(state: State, block: TaskBlock, offset: number, count
 function isExempt(state: State, block: TaskBlock, offset: number): boolean {
   if (state.ownersOf(block)?.needsFinishedTasks) return true;
   if (block.get(col.DUE, offset) === never) return true;
-  const isDead = block.get(col.STATE, offset) === taskState.dead;
-  return isDead && pendingOffsets(state, block.key)?.includes(offset) === true;
+  const hasFailed = block.get(col.STATE, offset) === taskState.failed;
+  return hasFailed && pendingOffsets(state, block.key)?.includes(offset) === true;
 }
 
 function removeUnlessExempt(state: State, block: TaskBlock, offset: number): void {

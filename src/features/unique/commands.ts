@@ -21,7 +21,7 @@ import {
 import { create, createBlock } from "../../queue/commands/create.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import { type Footprint, noFootprint } from "../../queue/footprint.ts";
-import type { RedriveGuard } from "../../queue/guard.ts";
+import type { RetryGuard } from "../../queue/guard.ts";
 import {
   type CommandType,
   type FollowUp,
@@ -339,16 +339,16 @@ function withRetention(
   const seconds = Math.ceil(Math.max(rule.windowMs, key ? constants.uniqueRetainedMs : 0) / 1000);
   const settings = state.findQueue(tenant, queue)?.settings;
   const own = rules && decodeMetadata(rules);
-  const { doneRetentionMs, deadRetentionMs } = state.settings;
+  const { doneRetentionMs, failedRetentionMs } = state.settings;
   const doneRetentionSeconds =
     own?.doneRetentionSeconds ?? settings?.doneRetentionSeconds ?? doneRetentionMs / 1000;
-  const deadRetentionSeconds =
-    own?.deadRetentionSeconds ?? settings?.deadRetentionSeconds ?? deadRetentionMs / 1000;
-  if (Math.min(doneRetentionSeconds, deadRetentionSeconds) >= seconds) return rules;
+  const failedRetentionSeconds =
+    own?.failedRetentionSeconds ?? settings?.failedRetentionSeconds ?? failedRetentionMs / 1000;
+  if (Math.min(doneRetentionSeconds, failedRetentionSeconds) >= seconds) return rules;
   let extended = rules;
   for (const [retention, taskField] of [
     [doneRetentionSeconds, taskFields.doneRetentionSeconds],
-    [deadRetentionSeconds, taskFields.deadRetentionSeconds],
+    [failedRetentionSeconds, taskFields.failedRetentionSeconds],
   ] as const) {
     if (retention >= seconds) continue;
     const value = new ByteWriter(8);
@@ -375,7 +375,7 @@ const followUp: FollowUp = {
 };
 
 /** A superseded task would run after the newer one. */
-const guard: RedriveGuard<State> = {
+const guard: RetryGuard<State> = {
   prefetch: () => null,
   veto: () => (block, offset) => block.isSuperseded(offset),
   predict: () => (block, offset) => block.isSuperseded(offset),

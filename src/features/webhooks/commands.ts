@@ -23,6 +23,7 @@ import {
   cancelReasonOf,
   col,
   type FinishedTask,
+  failureReasonOf,
   leaseExpiredResult,
   type TaskBlock,
   taskState,
@@ -57,7 +58,7 @@ const followUp: FollowUp = {
   },
 };
 
-/** Returns the task's final state, or null if a follow-up has already redriven it. */
+/** Returns the task's final state, or null if a follow-up has already retried it. */
 function finalStateOf({ block, offset }: FinishedTask): FinalState | null {
   const current = block.get(col.STATE, offset);
   return finalStates[current - taskState.completed] ?? null;
@@ -158,6 +159,8 @@ function bodyOf(state: State, task: FinishedTask, taskId: string, end: FinalStat
   let json = `{"type":"task.${end}","timestamp":"${time}","taskId":"${taskId}"`;
   json += `,"queue":"${block.queue.name}","state":"${end}","finishedAt":"${time}"`;
   json += `,"eventType":"${block.queue.name}","status":"${status}",${resultOf(result)}`;
+  const reason = failureReasonOf(block, task.offset);
+  if (reason !== null) json += `,"failureReason":"${reason}"`;
   if (error !== "") json += `,"error":${JSON.stringify(error)}`;
   return Buffer.from(`${json},"completedAt":"${time}"}`);
 }

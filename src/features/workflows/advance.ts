@@ -1,6 +1,6 @@
 /**
  * Advances a workflow after its tasks change. Everything is derived from the tasks' current states,
- * so it does not matter whether a settle, expiry, cancel, purge or redrive changed them.
+ * so it does not matter whether a settle, expiry, cancel, purge or retry changed them.
  */
 
 import { asBuffer } from "../../base/bytes.ts";
@@ -43,8 +43,8 @@ export class WorkflowAdvancer {
   /** The workflow's final state if it is forced rather than derived from its tasks. */
   private forcedState: WorkflowState | null = null;
   private hasChanged = false;
-  /** The members that were redriven in this step, with their previous outcomes. */
-  private readonly redriven = new Map<WorkflowMember, number>();
+  /** The members that were retried in this step, with their previous outcomes. */
+  private readonly retried = new Map<WorkflowMember, number>();
 
   constructor(state: State, flow: Workflow) {
     this.state = state;
@@ -57,7 +57,7 @@ export class WorkflowAdvancer {
     const { flow } = this;
     if (all === "all") this.hasChanged = true;
     this.scanOutcomes();
-    if (this.redriven.size > 0 || all === "all") {
+    if (this.retried.size > 0 || all === "all") {
       this.reviveAll();
       for (const i of flow.members.keys()) this.pending.push(i);
     }
@@ -73,8 +73,8 @@ export class WorkflowAdvancer {
     this.advance();
   }
 
-  /** Redrives every finished task that did not complete, unless a purged task blocks it. */
-  redrive(): void {
+  /** Retries every finished task that did not complete, unless a purged task blocks it. */
+  retry(): void {
     const { flow, state } = this;
     const isSelected = (member: WorkflowMember) =>
       isFailure(member.outcome) && isFinished(this.stateOf(member));
@@ -89,7 +89,7 @@ export class WorkflowAdvancer {
 
   private rerun(member: WorkflowMember): void {
     const block = this.blockOf(member);
-    if (block) enqueueTasks(this.state, operations.redrive, block, [member.offset], never);
+    if (block) enqueueTasks(this.state, operations.retry, block, [member.offset], never);
   }
 
   /** Revives the tasks that the workflow canceled, if the cause is gone. */
@@ -132,13 +132,13 @@ export class WorkflowAdvancer {
     }
   }
 
-  /** Records that a task has finished or was redriven, and queues the tasks that this affects. */
+  /** Records that a task has finished or was retried, and queues the tasks that this affects. */
   private updateOutcome(i: number): void {
     const member = this.flow.members[i] as WorkflowMember;
     const block = this.blockOf(member);
     const outcome = outcomeOf(this.stateOf(member), member.outcome);
     if (outcome === member.outcome) return;
-    if (outcome === 0) this.redriven.set(member, member.outcome);
+    if (outcome === 0) this.retried.set(member, member.outcome);
     this.flow.setOutcome(i, outcome, block ? this.resultBytes(block, member.offset) : 0);
     this.hasChanged = true;
     if (isFailure(outcome) && this.flow.failsWith(i)) this.forcedState ??= "failed";
@@ -152,8 +152,7 @@ export class WorkflowAdvancer {
    */
   private resultBytes(block: TaskBlock, offset: number): number {
     const current = block.get(col.STATE, offset);
-    const hasResult =
-      current === taskState.completed || current === taskState.failed || current === taskState.dead;
+    const hasResult = current === taskState.completed || current === taskState.failed;
     const reference = block.get(col.RESULT, offset);
     if (!hasResult || reference < 256) return 0;
     const row = this.state.overlay.get(resultKey(Math.floor(reference / 256)));
@@ -219,11 +218,11 @@ export class WorkflowAdvancer {
     return Math.min(block.get(col.SIZE, offset), block.recordBytes);
   }
 
-  /** The delay precedes a task's first start. A redrive repeats it only if the task must wait. */
+  /** The delay precedes a task's first start. A retry repeats it only if the task must wait. */
   private hasServedDelay(member: WorkflowMember, block: TaskBlock): boolean {
     if (block.hasStarted(member.offset)) return true;
     // A canceled task may not have reached the end of its delay.
-    return (this.redriven.get(member) ?? taskState.canceled) !== taskState.canceled;
+    return (this.retried.get(member) ?? taskState.canceled) !== taskState.canceled;
   }
 
   /** Returns the size of the predecessors' results that are delivered with a task. */
@@ -263,7 +262,7 @@ export class WorkflowAdvancer {
 
   private close(): void {
     const { flow, state } = this;
-    const { doneRetentionMs, deadRetentionMs } = state.settings;
+    const { doneRetentionMs, failedRetentionMs } = state.settings;
     const isLast = (i: number) => (flow.next[i] ?? []).length === 0;
     // A task may have completed before its predecessor was rerun and failed.
     const isCompleted = flow.members.every((member, i) =>
@@ -272,7 +271,7 @@ export class WorkflowAdvancer {
     flow.state = this.forcedState ?? (isCompleted ? "completed" : "failed");
     flow.endedMs = state.counters.timeMs;
     state.tally(`workflow ${flow.state}`);
-    const keepMs = flow.options.keepMs || (isCompleted ? doneRetentionMs : deadRetentionMs);
+    const keepMs = flow.options.keepMs || (isCompleted ? doneRetentionMs : failedRetentionMs);
     const step = keepMs >= 3_600_000 ? 60_000 : 1_000;
     this.retainUntil(Math.ceil((flow.endedMs + keepMs) / step) * step);
     setDeadline(state, flow, 0);

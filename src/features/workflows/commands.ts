@@ -22,7 +22,7 @@ import type { State } from "../../queue/state/state.ts";
 import { accessCodec, findDenial, type WorkflowAccess } from "./access.ts";
 import { setDeadline, WorkflowAdvancer } from "./advance.ts";
 import { createWorkflowTasks } from "./create-tasks.ts";
-import { footprintOfCreation, footprintOfExtension, footprintOfRedrive } from "./footprints.ts";
+import { footprintOfCreation, footprintOfExtension, footprintOfRetry } from "./footprints.ts";
 import { workflowGuard } from "./guard.ts";
 import { checkWorkflows } from "./invariants.ts";
 import { type NewWorkflowTask, newTasksCodec, resolveGraph } from "./new-tasks.ts";
@@ -62,7 +62,7 @@ export interface ExtendWorkflowCommand {
 }
 
 /** The leader logs `expire` when the deadline has passed. */
-export const workflowActions = ["cancel", "redrive", "expire"] as const;
+export const workflowActions = ["cancel", "retry", "expire"] as const;
 
 export interface ChangeWorkflowCommand {
   readonly kind: "changeWorkflow";
@@ -220,16 +220,16 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
   }),
   number: 62,
   admission: (_, { tenant, key, action }) =>
-    action === "redrive" ? footprintOfRedrive(workflowId(tenant, key)) : noFootprint,
+    action === "retry" ? footprintOfRetry(workflowId(tenant, key)) : noFootprint,
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflow(state, workflowId(tenant, key)),
   apply(state, { tenant, key, action }) {
     const flow = loadWorkflow(state, workflowId(tenant, key));
     if (!flow) return notFound;
     const isActive = flow.state === "active";
-    if (action === "redrive") new WorkflowAdvancer(state, flow).redrive();
+    if (action === "retry") new WorkflowAdvancer(state, flow).retry();
     else if (action === "cancel" && flow.state === "failed") {
-      // Its tasks have all finished. From now on, the guard refuses to redrive them.
+      // Its tasks have all finished. From now on, the guard refuses to retry them.
       flow.state = "canceled";
       state.overlay.replace(progressPrefix + flow.id, encodeProgress(flow));
     } else if (action === "cancel" && isActive) new WorkflowAdvancer(state, flow).end("canceled");

@@ -27,15 +27,15 @@ export function footprintOfExtension(id: string, tasks: readonly NewWorkflowTask
   };
 }
 
-/** A redrive reruns the tasks that did not complete. The dead ones already count. */
-export function footprintOfRedrive(id: string): Footprint {
+/** A retry reruns the tasks that did not complete. The failed ones already count. */
+export function footprintOfRetry(id: string): Footprint {
   return {
     tasks: Number.POSITIVE_INFINITY,
     queues: [],
     bytes: 1,
     refine(store) {
       const failed = readWorkflow(store, id)?.members.filter(({ outcome }) => isFailure(outcome));
-      const tasks = failed?.filter(({ outcome }) => outcome !== taskState.dead).length ?? 0;
+      const tasks = failed?.filter(({ outcome }) => outcome !== taskState.failed).length ?? 0;
       return { tasks, queues: [], bytes: failed?.length ?? 0 };
     },
   };

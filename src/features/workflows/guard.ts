@@ -1,15 +1,15 @@
 /**
  * Decides which tasks of a workflow may run again. A task is refused if its workflow was canceled or
- * has expired, or if it would be canceled again at once. Any other redriven task waits, and the
+ * has expired, or if it would be canceled again at once. Any other retried task waits, and the
  * workflow's follow-up (advance.ts) releases it when its dependencies are met.
  */
-import type { RedriveGuard, TaskGroup, Veto } from "../../queue/guard.ts";
+import type { RetryGuard, TaskGroup, Veto } from "../../queue/guard.ts";
 import { cancelReasonOf, col, type TaskBlock } from "../../queue/state/block.ts";
 import type { State } from "../../queue/state/state.ts";
 import { isFailure, type Workflow, type WorkflowMember, workflowIdOf } from "./state.ts";
 import { loadWorkflow, missingWorkflowRows, prefetchWorkflow, readWorkflow } from "./store.ts";
 
-export const workflowGuard: RedriveGuard<State> = {
+export const workflowGuard: RetryGuard<State> = {
   prefetch(state, blocks) {
     const ids = [...new Set(blocks.flatMap((block) => workflowIdOf(block) ?? []))];
     // Cached workflows need their rows too, because loading the others may evict them.
@@ -47,7 +47,7 @@ function vetoOf(
 
 const taskName = (blockKey: string, offset: number): string => `${offset} ${blockKey}`;
 
-/** Returns the names of a workflow's tasks that may not run if `selected` are redriven together. */
+/** Returns the names of a workflow's tasks that may not run if `selected` are retried together. */
 function findRefused(
   blocks: Blocks,
   flow: Workflow | null,

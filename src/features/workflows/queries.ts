@@ -19,7 +19,6 @@ import { ownerIdOf } from "../../queue/owners.ts";
 import {
   cancelReasonOf,
   col,
-  isFailedOrDead,
   isFinished,
   never,
   type TaskBlock,
@@ -67,7 +66,7 @@ export interface WorkflowView {
   readonly completed: number;
   /** The number of tasks that finished without completing. */
   readonly failed: number;
-  /** The name and error of the first of its tasks that is failed or dead. */
+  /** The name and error of the first of its tasks that has failed. */
   readonly error?: string;
   readonly list?: readonly WorkflowTask[];
 }
@@ -167,7 +166,7 @@ function errorOf(failure: TaskFailure | null): string {
 }
 
 function firstError(shard: ShardData, { members, blocks }: Workflow): Pick<WorkflowView, "error"> {
-  const member = members.find(({ outcome }) => isFailedOrDead(outcome));
+  const member = members.find(({ outcome }) => outcome === taskState.failed);
   const block = member && findBlock(shard, blocks[member.blockIndex]?.key ?? "");
   const error = block ? errorOf(new FailureReader(shard).read(block, member.offset)) : "";
   return error === "" ? {} : { error: `${member?.name}: ${error}` };

@@ -145,7 +145,7 @@ export const workflowRoutes = [
     },
   }),
   actionRoute("cancel", "Cancel an active or failed workflow, and all its unfinished tasks"),
-  actionRoute("redrive", "Rerun all tasks of a workflow that did not complete"),
+  actionRoute("retry", "Rerun all tasks of a workflow that did not complete"),
 ];
 
 async function listWorkflows(call: HttpCall<WorkflowService, unknown, keyof typeof listQuery>) {
@@ -175,7 +175,7 @@ async function listWorkflows(call: HttpCall<WorkflowService, unknown, keyof type
   };
 }
 
-function actionRoute(action: "cancel" | "redrive", summary: string) {
+function actionRoute(action: "cancel" | "retry", summary: string) {
   return route({
     id: `${action}Workflow`,
     endpoint: `POST /workflows/:id/${action}` as const,

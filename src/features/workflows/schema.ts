@@ -62,7 +62,7 @@ export const workflowSummarySchema = namedObject("WorkflowSummary", {
   createdAt: time("When the workflow was created"),
   finishedAt: Optional(time("When its last task finished")),
   deadline: Optional(time("When unfinished tasks are canceled")),
-  error: Optional(string("The name and error of its first task that is failed or dead")),
+  error: Optional(string("The name and error of its first task that has failed")),
   counts: Type.Object({
     tasks: count("Number of tasks"),
     completed: count("Number of completed tasks"),

@@ -127,7 +127,7 @@ export class WorkflowService {
     };
   }
 
-  async change(tenant: string, key: string, action: "cancel" | "redrive"): Promise<void> {
+  async change(tenant: string, key: string, action: "cancel" | "retry"): Promise<void> {
     await this.submit(tenant, key, { kind: "changeWorkflow", tenant, key, action }, 0);
   }
 

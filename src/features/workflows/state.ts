@@ -5,7 +5,7 @@
  *
  *   active → completed | failed | canceled | expired   (once all tasks have finished)
  *
- * A redrive makes a workflow active again (guard.ts). It is deleted with its last task.
+ * A retry makes a workflow active again (guard.ts). It is deleted with its last task.
  */
 
 import { asBuffer, ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
@@ -67,7 +67,7 @@ export interface BlockMembers {
 
 /** The options of a workflow. */
 export interface WorkflowSettings {
-  /** The time from creation or redrive to the deadline; 0 for no deadline. */
+  /** The time from creation or retry to the deadline; 0 for no deadline. */
   readonly withinMs: number;
   /** The retention after it finishes; 0 for the server's task retention. */
   readonly keepMs: number;
@@ -175,7 +175,7 @@ export class Workflow {
     (this.byBlock[blockIndex] as BlockMembers).seen[offset] = outcome;
   }
 
-  /** Records a member's outcome; 0 means that it was redriven. */
+  /** Records a member's outcome; 0 means that it was retried. */
   setOutcome(i: number, outcome: number, resultBytes: number): void {
     const member = this.members[i] as WorkflowMember;
     this.countOutcome(i, -1);

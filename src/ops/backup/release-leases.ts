@@ -20,7 +20,7 @@ export interface RestoredQueue {
   readonly name: string;
   /** Number of ready, delayed and leased tasks. */
   readonly waiting: number;
-  readonly dead: number;
+  readonly failed: number;
 }
 
 export interface RestoredShard {
@@ -80,7 +80,7 @@ async function releaseAll(shard: Shard): Promise<RestoredShard> {
     tenant: queue.tenant.name,
     name: queue.name,
     waiting: queue.readyTotal + queue.delayed + queue.leased,
-    dead: queue.dead,
+    failed: queue.failed,
     leased: queue.leased,
   }));
   let leases = 0;

@@ -274,15 +274,15 @@ function describeCounts({ restored, known, skipped }: RestoreCounts): readonly s
 function describe(restored: RestoreResult, root: string, isCheck: boolean): readonly string[] {
   const { damages, shards, shardCount, timeMs } = restored;
   if (damages.length > 0) return [...damages, "the backup is damaged: nothing was restored"];
-  const queues = new Map<string, { waiting: number; dead: number }>();
-  for (const { tenant, name, waiting, dead } of shards.flatMap((shard) => shard.queues)) {
+  const queues = new Map<string, { waiting: number; failed: number }>();
+  for (const { tenant, name, waiting, failed } of shards.flatMap((shard) => shard.queues)) {
     if (tenant === systemTenant) continue;
     const label = tenant === "" ? name : `${tenant} ${name}`;
-    const sum = queues.get(label) ?? { waiting: 0, dead: 0 };
-    queues.set(label, { waiting: sum.waiting + waiting, dead: sum.dead + dead });
+    const sum = queues.get(label) ?? { waiting: 0, failed: 0 };
+    queues.set(label, { waiting: sum.waiting + waiting, failed: sum.failed + failed });
   }
   const lines = [...queues].map(
-    ([label, { waiting, dead }]) => `${label}: ${waiting} waiting, ${dead} dead`,
+    ([label, { waiting, failed }]) => `${label}: ${waiting} waiting, ${failed} failed`,
   );
   const leases = shards.reduce((sum, shard) => sum + shard.leases, 0);
   const when = timeMs > 0 ? formatTime(timeMs) : "before the first task";

@@ -143,10 +143,10 @@ export class QueuesRestorer {
     const page = { tenant: this.target.tenant, queue, limit: pageTasks };
     for (let after: string | undefined = ""; after !== undefined; ) {
       const keys: BlockedKeyView[] = await reads.query(blockedKeysQuery, { ...page, after });
-      for (const { key, taskId, state, waiting } of keys) {
+      for (const { key, taskId, waiting } of keys) {
         if (waiting === 0 || (await this.hasTask(taskId))) continue;
         this.warn(
-          `key ${key} of ${queue} was blocked by the ${state} task ${taskId}, which is not restored: the tasks behind it will run`,
+          `key ${key} of ${queue} was blocked by the failed task ${taskId}, which is not restored: the tasks behind it will run`,
         );
       }
       after = keys.at(-1)?.key;

@@ -24,7 +24,7 @@ import { revokedLeasePool, revokedLeasePrefix } from "../state/revoked-leases.ts
 import type { State } from "../state/state.ts";
 import { recordAttempt } from "../state/task-history.ts";
 import { moveTask, operations } from "../transition.ts";
-import { findTasks, prefetchBlock, prefetchTasks } from "./task-refs.ts";
+import { findTasks, matchesFilter, prefetchBlock, prefetchTasks } from "./task-refs.ts";
 import { setQueuePaused } from "./timed-pause.ts";
 
 /** Cancels a task whose block is in memory. */
@@ -76,7 +76,7 @@ function purge(state: State, command: PurgeCommand): PurgeResult {
   let count = 0;
   for (const [block, offset] of findTasks(state, command)) {
     const was = block.get(col.STATE, offset);
-    if (was === taskState.removed || (command.states & (1 << was)) === 0) continue;
+    if (was === taskState.removed || !matchesFilter(command, block, offset)) continue;
     moveTask(state, operations.purge, block, offset, taskState.removed);
     count++;
   }
@@ -108,6 +108,7 @@ const purgeCommand: CommandType<PurgeCommand, PurgeResult> = {
     tenant: field.latin1,
     queue: field.latin1,
     states: field.u16,
+    failureReason: field.u8,
     ids: field.rest,
   }),
   number: 7,

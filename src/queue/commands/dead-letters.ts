@@ -1,9 +1,9 @@
 /**
- * Copies dead tasks to their queue's dead-letter queue. Thousands of tasks with large payloads can
- * die in one command, so the leader copies them afterwards, in separate commands. The dead tasks
+ * Copies failed tasks to their queue's dead-letter queue. Thousands of tasks with large payloads can
+ * fail in one command, so the leader copies them afterwards, in separate commands. The failed tasks
  * stay in their own queue until their retention ends.
  *
- * Copies wait while the node is short of disk space or memory, but not for a quota: the dead tasks
+ * Copies wait while the node is short of disk space or memory, but not for a quota: the failed tasks
  * count against it too, so a tenant whose quota they fill would never get their copies.
  * Any number of them can wait, because only a window of their rows is in memory.
  */
@@ -38,7 +38,7 @@ import { prefetchBlock } from "./task-refs.ts";
 
 export interface CopyDeadLettersCommand {
   readonly kind: "copyDeadLetters";
-  /** The keys of up to 255 blocks whose dead tasks are copied. Without any, it refills the window. */
+  /** The keys of up to 255 blocks whose failed tasks are copied. Without any, it refills the window. */
   readonly keys: readonly string[];
 }
 
@@ -75,14 +75,14 @@ const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
       pending.count--;
       state.overlay.remove(deadLetterPrefix + key);
       const block = state.block(key);
-      // A dead task may have been redriven or removed since.
-      const dead = [...offsets].filter(
-        (offset) => block?.get(col.STATE, offset) === taskState.dead,
+      // A failed task may have been retried or removed since.
+      const failed = [...offsets].filter(
+        (offset) => block?.get(col.STATE, offset) === taskState.failed,
       );
       // The copy of a superseded task would run after the newer payload.
-      const copied = dead.filter((offset) => !block?.isSuperseded(offset));
+      const copied = failed.filter((offset) => !block?.isSuperseded(offset));
       if (block && copied.length > 0) copyToDeadLetterQueue(state, block, copied);
-      if (block) for (const offset of dead) state.releaseTask(block, offset);
+      if (block) for (const offset of failed) state.releaseTask(block, offset);
     }
     return doneResult;
   },
@@ -119,7 +119,7 @@ function recordsOf(state: State, { payloadKey: row, inlineRecords }: TaskBlock):
   return found ? asBuffer(found) : Buffer.alloc(0);
 }
 
-function copyToDeadLetterQueue(state: State, block: TaskBlock, dead: readonly number[]): void {
+function copyToDeadLetterQueue(state: State, block: TaskBlock, failed: readonly number[]): void {
   const { tenant } = block.queue;
   const queue = block.queue.settings?.deadLetterQueue;
   if (queue === undefined) return;
@@ -127,7 +127,7 @@ function copyToDeadLetterQueue(state: State, block: TaskBlock, dead: readonly nu
   const cursor = new RecordCursor(recordsOf(state, block));
   for (let offset = 0; offset < block.count && cursor.at < cursor.records.length; offset++) {
     cursor.next();
-    if (!dead.includes(offset)) continue;
+    if (!failed.includes(offset)) continue;
     const metadata = copiedMetadata(cursor.metadata(), idOf(state, block, offset));
     const record = {
       maxAttempts: cursor.maxAttempts,
@@ -143,7 +143,7 @@ function copyToDeadLetterQueue(state: State, block: TaskBlock, dead: readonly nu
     tenant: tenant.name,
     queue,
     priority,
-    count: dead.length,
+    count: failed.length,
     records: out.finish(),
     rules: rules && encodeMetadata(copiedFields(rules.fields)),
   };
@@ -158,7 +158,7 @@ function copiedFields(fields: TaskFields): TaskFields {
   return kept;
 }
 
-/** Returns the copy's metadata. The dead task's id is added as a tag, beyond the usual maximum. */
+/** Returns the copy's metadata. The failed task's id is added as a tag, beyond the usual maximum. */
 function copiedMetadata(metadata: Buffer | null, id: string): Buffer | null {
   const fields = copiedFields(metadata ? decodeMetadata(metadata) : {});
   const { itemsMax } = taskFields.tags;

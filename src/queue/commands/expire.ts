@@ -269,15 +269,16 @@ function expireLease(
   recordAttempt(state, block, offset, "lease_expired", noError);
   block.set(col.ABANDONS, offset, 0);
   const attempts = block.get(col.ATTEMPTS, offset);
-  if (
-    countCrash(state, block, offset, isExcused) ||
-    (!requeues(block) && attempts >= block.get(col.MAX_ATTEMPTS, offset))
-  ) {
-    transition.move(operations.leaseExpiry, offset, taskState.dead);
+  if (countCrash(state, block, offset, isExcused)) {
+    transition.move(operations.crash, offset, taskState.failed);
     return;
   }
   if (requeues(block)) {
     transition.move(operations.leaseRequeue, offset, taskState.ready);
+    return;
+  }
+  if (attempts >= block.get(col.MAX_ATTEMPTS, offset)) {
+    transition.move(operations.leaseExpiry, offset, taskState.failed);
     return;
   }
   const settings = effectiveSettings(state.settings, block);

@@ -1,15 +1,20 @@
 /** Operator commands that give tasks another start time or priority. */
 
 import { field, structCodec } from "../../base/codec.ts";
-import type { RedriveResult } from "../command.ts";
+import type { ChangeResult } from "../command.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
 import type { State } from "../state/state.ts";
 import { stepFlags, stepFlagsOf, suspendedFlags } from "../state/task-steps.ts";
 import { enqueueTasks, operations } from "../transition.ts";
-import { redrivenCodec } from "./redrive.ts";
 import type { TaskRefs } from "./task-refs.ts";
 import { findTasks, prefetchTasks } from "./task-refs.ts";
+
+/** The number of tasks that a command changed. */
+const changedCodec = {
+  ...structCodec<ChangeResult>("changed", { count: field.varint }),
+  number: 3,
+};
 
 export interface RescheduleCommand extends TaskRefs {
   readonly kind: "reschedule";
@@ -17,7 +22,7 @@ export interface RescheduleCommand extends TaskRefs {
   readonly atMs: number;
 }
 
-const reschedule: CommandType<RescheduleCommand, RedriveResult> = {
+const reschedule: CommandType<RescheduleCommand, ChangeResult> = {
   ...structCodec<RescheduleCommand>("reschedule", {
     tenant: field.latin1,
     queue: field.latin1,
@@ -43,9 +48,9 @@ const reschedule: CommandType<RescheduleCommand, RedriveResult> = {
       enqueueTasks(state, operations.reschedule, block, [offset], atMs);
       count++;
     }
-    return { kind: "redriven", count };
+    return { kind: "changed", count };
   },
-  result: redrivenCodec,
+  result: changedCodec,
 };
 
 /**
@@ -64,7 +69,7 @@ export interface SetPriorityCommand extends TaskRefs {
   readonly priority: number;
 }
 
-const setPriority: CommandType<SetPriorityCommand, RedriveResult> = {
+const setPriority: CommandType<SetPriorityCommand, ChangeResult> = {
   ...structCodec<SetPriorityCommand>("setPriority", {
     tenant: field.latin1,
     queue: field.latin1,
@@ -84,9 +89,9 @@ const setPriority: CommandType<SetPriorityCommand, RedriveResult> = {
       changePriority(state, block, offset, priority);
       count++;
     }
-    return { kind: "redriven", count };
+    return { kind: "changed", count };
   },
-  result: redrivenCodec,
+  result: changedCodec,
 };
 
 /**

@@ -24,7 +24,7 @@ export function equalSettings(a: Settings, b: Settings): boolean {
     a.backoffBaseMs === b.backoffBaseMs &&
     a.backoffMaxMs === b.backoffMaxMs &&
     a.doneRetentionMs === b.doneRetentionMs &&
-    a.deadRetentionMs === b.deadRetentionMs
+    a.failedRetentionMs === b.failedRetentionMs
   );
 }
 
@@ -33,7 +33,7 @@ export function encodeSettings(out: ByteWriter, settings: Settings): void {
   out.u48(settings.backoffBaseMs);
   out.u48(settings.backoffMaxMs);
   out.u48(settings.doneRetentionMs);
-  out.u48(settings.deadRetentionMs);
+  out.u48(settings.failedRetentionMs);
 }
 
 /** @throws DecodeError */
@@ -45,7 +45,7 @@ export function decodeSettings(input: ByteReader): Settings {
     backoffBaseMs: input.u48(),
     backoffMaxMs: input.u48(),
     doneRetentionMs: input.u48(),
-    deadRetentionMs: input.u48(),
+    failedRetentionMs: input.u48(),
   };
 }
 

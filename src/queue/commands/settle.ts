@@ -14,7 +14,7 @@ import { type SettleCommand, type SettleResult, settleOps } from "../command.ts"
 import type { ResultCodec } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { effectiveSettings } from "../rules.ts";
-import { col, type TaskBlock, taskState } from "../state/block.ts";
+import { col, failureReason, type TaskBlock, taskState } from "../state/block.ts";
 import { resultKey, type State } from "../state/state.ts";
 import { hasAttempts, logKey, recordAttempt } from "../state/task-history.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
@@ -93,8 +93,10 @@ function prefetchStoredResults(
 function isRepeat(block: TaskBlock, reader: SettleGroupReader): boolean {
   const { offset } = reader;
   if (offset >= block.count || reader.token === 0) return false;
-  const wanted = reader.op === settleOps.complete ? taskState.completed : taskState.failed;
-  return block.get(col.STATE, offset) === wanted && block.get(col.TOKEN, offset) === reader.token;
+  if (block.get(col.TOKEN, offset) !== reader.token) return false;
+  return reader.op === settleOps.complete
+    ? block.get(col.STATE, offset) === taskState.completed
+    : block.getOptional(col.FAILURE_REASON, offset) === failureReason.permanent;
 }
 
 /** @param blocks - from the last call of `prefetchSettle` */
@@ -124,7 +126,7 @@ function settleResultOf(count: number): SettleResult {
     kind: "settled",
     codes: new Uint8Array(count),
     times: new Float64Array(count),
-    dead: new Uint8Array(count),
+    exhausted: new Uint8Array(count),
   };
 }
 
@@ -154,7 +156,7 @@ export function checkLease(
 
 /** What a transaction adds to a settle. */
 export interface SettleOptions extends MoveOptions {
-  /** When the task is due after a nack or a postpone. Such a nack never makes it dead. */
+  /** When the task is due after a nack or a postpone. Such a nack never fails the task. */
   readonly dueMs: number;
   readonly exception: Buffer | undefined;
 }
@@ -335,8 +337,8 @@ class GroupSettler {
       return;
     }
     if (attempts >= block.get(col.MAX_ATTEMPTS, offset)) {
-      transition.move(operations.nack, offset, taskState.dead);
-      result.dead[item] = 1;
+      transition.move(operations.nack, offset, taskState.failed);
+      result.exhausted[item] = 1;
       return;
     }
     const delayMs =
@@ -404,18 +406,18 @@ function storeReports(state: State, command: SettleCommand, blocks: GroupBlocks)
 export const settledCodec: ResultCodec<SettleResult> = {
   kind: "settled",
   number: 1,
-  encode(out, { codes, dead, times }) {
+  encode(out, { codes, exhausted, times }) {
     out.varint(codes.length);
     out.bytes(codes);
-    out.bytes(dead);
+    out.bytes(exhausted);
     for (const time of times) out.u64(time);
   },
   decode(input) {
     const count = input.varint();
     if (count * 10 > input.left) throw new DecodeError(`${count} settles`);
     const codes = Uint8Array.from(input.bytes(count));
-    const dead = Uint8Array.from(input.bytes(count));
+    const exhausted = Uint8Array.from(input.bytes(count));
     const times = Float64Array.from({ length: count }, () => input.u64());
-    return { kind: "settled", codes, dead, times };
+    return { kind: "settled", codes, exhausted, times };
   },
 };

@@ -1,7 +1,8 @@
 /** Looks up the tasks that a command refers to by id. */
 import { blockKeyLength, taskIdBytes, taskIdVersion } from "../../base/task/id.ts";
+import type { TaskFilter } from "../command.ts";
 import type { Prefetch } from "../prefetch.ts";
-import type { TaskBlock } from "../state/block.ts";
+import { col, type TaskBlock } from "../state/block.ts";
 import type { State } from "../state/state.ts";
 
 export interface TaskRefs {
@@ -39,6 +40,13 @@ export function* findTasks(
     const offset = taskIdVersion(ids, at) === 8 ? 0 : (ids[at + 14] as number);
     if (block && block.queue === queue && offset < block.count) yield [block, offset];
   }
+}
+
+/** Returns whether a task has one of the filter's states, and its failure reason. */
+export function matchesFilter(filter: TaskFilter, block: TaskBlock, offset: number): boolean {
+  const { states, failureReason } = filter;
+  if ((states & (1 << block.get(col.STATE, offset))) === 0) return false;
+  return failureReason === 0 || block.getOptional(col.FAILURE_REASON, offset) === failureReason;
 }
 
 export function prefetchTasks(state: State, { ids }: TaskRefs): Prefetch[] | null {

@@ -7,15 +7,8 @@ import { interleaveTenants, type Pool, type PoolLedger, TenantSlots } from "../p
 import { LeaseAges, type LeaseReport } from "./lease-ages.ts";
 import type { Queue } from "./queue.ts";
 
-/** The counted events, in the order of their counters. */
-export const queueEvents = [
-  "created",
-  "completed",
-  "failed",
-  "dead",
-  "nacked",
-  "lease_expired",
-] as const;
+/** The counted events, in the order of their counters. `failed` counts tasks, for any reason. */
+export const queueEvents = ["created", "completed", "failed", "nacked", "lease_expired"] as const;
 export type QueueEvent = (typeof queueEvents)[number];
 
 /** The upper bounds of the duration histograms' buckets, in ms. */
@@ -46,6 +39,8 @@ export class QueueActivity {
   readonly leases = new LeaseAges();
   /** The queue time of the last update, in ms. */
   usedMs = 0;
+  /** The number of attempts that were failed or nacked, or whose lease expired. */
+  failedAttempts = 0;
   private readonly counters = new Float64Array(workingFrom + histogramSize);
   /** The exponentially decaying counts of failed and successful attempts, as of `decayedMs`. */
   private failures = 0;
@@ -58,14 +53,18 @@ export class QueueActivity {
 
   add(event: QueueEvent, count: number): void {
     (this.counters[queueEvents.indexOf(event)] as number) += count;
-    if (event === "created" || event === "dead") return;
+  }
+
+  /** Counts attempts that have ended, for the recent rates. */
+  addAttempts(hasSucceeded: boolean, count: number): void {
+    if (!hasSucceeded) this.failedAttempts += count;
     if (this.usedMs > this.decayedMs) {
       const weight = this.weightAt(this.usedMs);
       this.failures *= weight;
       this.successes *= weight;
       this.decayedMs = this.usedMs;
     }
-    if (event === "completed") this.successes += count;
+    if (hasSucceeded) this.successes += count;
     else this.failures += count;
   }
 

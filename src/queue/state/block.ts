@@ -10,6 +10,7 @@
  * - A finished task belongs to the retention row (DUE, block).
  * - A task with a start deadline also belongs to the due row (START_BY, block) until it starts.
  */
+import { type FailureReason, failureReasons } from "../../base/task/state.ts";
 import { prefixes, u48String } from "./keys.ts";
 import type { Queue } from "./queue.ts";
 import type { TaskRules } from "./task-rules.ts";
@@ -22,11 +23,17 @@ export const taskState = {
   leased: 3,
   completed: 4,
   failed: 5,
-  dead: 6,
-  canceled: 7,
+  canceled: 6,
   /** No worker started the task before its start deadline. */
-  expired: 8,
+  expired: 7,
 } as const;
+
+/** Values of the FAILURE_REASON column. Append-only: they are stored. */
+export const failureReason = {
+  out_of_attempts: 1,
+  permanent: 2,
+  crashed: 3,
+} as const satisfies Record<FailureReason, number>;
 
 /** The columns, with one number per task. Append-only: they are stored in this order. */
 export const col = {
@@ -69,12 +76,14 @@ export const col = {
   STEPS: 19,
   /** For an indexed task: the task's rank within its priority, smallest first. */
   RANK: 20,
-  /** For an indexed task: the queue time of the last claim; 0 = none since the last redrive. */
+  /** For an indexed task: the queue time of the last claim; 0 = none since the last retry. */
   STARTED_AT: 21,
-  /** For an indexed task: the leases that have expired since the last redrive. */
+  /** For an indexed task: the leases that have expired since the last retry. */
   EXPIRED_LEASES: 22,
   /** The task's position in the index of its queue (task-index.ts); 0 = none. */
   INDEX_POSITION: 23,
+  /** Why a failed task has failed (`failureReason`); 0 in every other state. */
+  FAILURE_REASON: 24,
 } as const;
 
 /** A task that finished in the current command (`State.finishedTasks`). */
@@ -85,7 +94,7 @@ export interface FinishedTask {
 
 /** The number of columns that every block has. The optional ones are added on first use. */
 export const columnCount = 12;
-export const columnCountMax = 24;
+export const columnCountMax = 25;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;
@@ -209,7 +218,7 @@ export class TaskBlock {
     return own === 0 ? this.priority : own - 1;
   }
 
-  /** Returns whether a worker has started the task since it was created or redriven. */
+  /** Returns whether a worker has started the task since it was created or retried. */
   hasStarted(offset: number): boolean {
     return this.get(col.ATTEMPTS, offset) > 0 || this.getOptional(col.STARTED, offset) > 0;
   }
@@ -316,6 +325,13 @@ export class TaskBlock {
     return found;
   }
 
+  /** Counts the tasks that belong to `Queue.deadLetters`. */
+  countDeadLetters(): number {
+    let found = 0;
+    for (let i = 0; i < this.count; i++) if (isDeadLetter(this, i)) found++;
+    return found;
+  }
+
   /** Returns the first offset ≥ `from` of a task in the ready row `seq`; -1 if there is none. */
   findReady(seq: number, from: number): number {
     const { columns, count } = this;
@@ -370,13 +386,20 @@ export interface BlockFields {
   readonly recordBytes: number;
 }
 
-/** The finished states other than dead. */
-export const doneStates = [
-  taskState.completed,
-  taskState.failed,
-  taskState.canceled,
-  taskState.expired,
-] as const;
+/** The finished states other than failed. */
+export const doneStates = [taskState.completed, taskState.canceled, taskState.expired] as const;
+
+/** Returns why a task has failed; null in every other state. */
+export function failureReasonOf(block: TaskBlock, offset: number): FailureReason | null {
+  const reason = block.getOptional(col.FAILURE_REASON, offset);
+  return reason === 0 ? null : (failureReasons[reason - 1] as FailureReason);
+}
+
+/** Returns whether the task is in codeQ's dead-letter queue: it has failed, but not by a result. */
+export function isDeadLetter(block: TaskBlock, offset: number): boolean {
+  const reason = block.getOptional(col.FAILURE_REASON, offset);
+  return reason === failureReason.out_of_attempts || reason === failureReason.crashed;
+}
 
 /**
  * Returns whether the task waits for other tasks. It is delayed indefinitely, and can be canceled
@@ -401,12 +424,7 @@ export function isPending(state: number): boolean {
   return state === taskState.delayed || state === taskState.leased;
 }
 
-/** Returns whether the state is failed or dead. */
-export function isFailedOrDead(state: number): boolean {
-  return state === taskState.failed || state === taskState.dead;
-}
-
-/** Returns whether the state is completed, failed, dead, canceled or expired. */
+/** Returns whether the state is completed, failed, canceled or expired. */
 export function isFinished(state: number): boolean {
   return state >= taskState.completed;
 }

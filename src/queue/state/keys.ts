@@ -15,7 +15,7 @@
  * | D      | due u48 ms, block key                       | empty: leases or delays end          |
  * | E      | due u48 ms, block key                       | retention ends; may copy the block   |
  * | X      | sequence u64                                | results and errors of a settle group |
- * | B      | queue id u32, block key                     | empty: the block has dead tasks      |
+ * | B      | queue id u32, block key                     | empty: the block has failed tasks    |
  * | j      | block key, offset u8, slot u8               | task history (task-history.ts)       |
  * | f      | tenant, 0, queue id u32, state u8, time u48… | empty: failures (time-indexes.ts)   |
  * | !      | queue id u32, section u8, sort key          | see task-index.ts                    |
@@ -41,7 +41,7 @@ export const prefixes = {
   due: "D",
   retention: "E",
   result: "X",
-  dead: "B",
+  failed: "B",
   history: "j",
   failure: "f",
   index: "!",

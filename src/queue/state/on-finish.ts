@@ -14,14 +14,14 @@ export function webhookOf({ rules, queue }: TaskBlock): string | undefined {
 
 /** Call it once for each task that finishes, after its columns are updated. */
 export function onTaskFinished(state: State, block: TaskBlock, offset: number): void {
-  if (block.get(col.STATE, offset) === taskState.dead) recordDeadLetter(state, block, offset);
+  if (block.get(col.STATE, offset) === taskState.failed) recordDeadLetter(state, block, offset);
   if (webhookOf(block) === undefined) return;
   state.finishedTasks.push({ block, offset });
   state.pendingFollowUps.add(followUpPrefixes.webhook);
 }
 
 /**
- * The rows of dead tasks that are not yet copied to a dead-letter queue (commands/dead-letters.ts).
+ * The rows of failed tasks that are not yet copied to a dead-letter queue (commands/dead-letters.ts).
  */
 export const deadLetterPrefix = "y";
 
@@ -54,7 +54,7 @@ export function pendingDeadLetters(state: State): PendingDeadLetters {
   return state.moduleState(pendingCopies);
 }
 
-/** Returns the offsets of a block's dead tasks that are not yet copied; undefined if it has none. */
+/** Returns the offsets of a block's failed tasks that are not yet copied; undefined if it has none. */
 export function pendingOffsets(state: State, key: string): Uint8Array | undefined {
   const { isComplete, window } = pendingDeadLetters(state);
   return isComplete && !window.has(key) ? undefined : state.readRow(deadLetterPrefix + key);

@@ -93,14 +93,15 @@ export class Queue {
   ready: readonly number[] = noReady;
   private delayedCount = 0;
   private leasedCount = 0;
-  private deadCount = 0;
+  private failedCount = 0;
+  /** The failed tasks that make up codeQ's dead-letter queue (`isDeadLetter`). */
+  deadLetters = 0;
   /** The number of revoked leases whose handlers may still be running (revoked-leases.ts). */
   revoked = 0;
-  /** The number of retained tasks that are completed, failed, canceled or expired. */
+  /** The number of retained tasks that are completed, canceled or expired. */
   ended = 0;
-  /** Those of them that are completed, and those that are failed. */
+  /** Those of them that are completed. */
   completed = 0;
-  failed = 0;
   /** The number of its blocks and failures that the indexes by time lack (time-indexes.ts). */
   unindexed = 0;
   /** None of them is from after this queue time. */
@@ -143,18 +144,18 @@ export class Queue {
     this.leasedCount = count;
   }
 
-  get dead(): number {
-    return this.deadCount;
+  get failed(): number {
+    return this.failedCount;
   }
 
-  set dead(count: number) {
-    this.tenant.tasks += count - this.deadCount;
-    this.deadCount = count;
+  set failed(count: number) {
+    this.tenant.tasks += count - this.failedCount;
+    this.failedCount = count;
   }
 
-  /** The tasks that count against `tenants.tasks`: the unfinished and the dead ones. */
+  /** The tasks that count against `tenants.tasks`: the unfinished and the failed ones. */
   get storedTasks(): number {
-    return this.readyTotal + this.delayed + this.leased + this.dead;
+    return this.readyTotal + this.delayed + this.leased + this.failed;
   }
 
   /** The queue's settings, including its default task options; null = the server's defaults. */
@@ -171,9 +172,9 @@ export class Queue {
 
   /** Whether the queue can be dropped without losing anything. */
   get isEmpty(): boolean {
-    const { ready, delayed, occupied, dead, ended } = this;
+    const { ready, delayed, occupied, failed, ended } = this;
     const isPlain = !this.paused && this.settings === null && this.limiter === null;
-    return ready === noReady && isPlain && delayed + occupied + dead + ended === 0;
+    return ready === noReady && isPlain && delayed + occupied + failed + ended === 0;
   }
 
   /** The number of concurrency permits that its tasks hold: current and revoked leases. */

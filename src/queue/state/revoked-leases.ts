@@ -3,7 +3,7 @@
  * be running, so such a lease keeps its concurrency permits until the worker settles the task with
  * it, or until `constants.revocationGraceMs` has passed.
  *
- * A revoked lease has a row of its own, because its task may be removed or redriven meanwhile.
+ * A revoked lease has a row of its own, because its task may be removed or retried meanwhile.
  *
  *   key    block key, offset u8, lease token u64
  *   value  queue id u32, priority u8, end of the grace period u48, task key, worker id

@@ -5,10 +5,9 @@
  *
  *   create ──► delayed ──► ready ──claim──► leased ──► completed, failed
  *                 ▲          ▲                │
- *                 └──────────┴────────────────┤ nack, abandon, lease expiry
- *                                             └──────► dead (no attempts left)
+ *                 └──────────┴────────────────┘ nack, abandon, lease expiry
  *
- * Finished tasks (completed, failed, dead, canceled, expired) are removed when their retention
+ * Finished tasks (completed, failed, canceled, expired) are removed when their retention
  * ends.
  */
 
@@ -21,7 +20,7 @@ import type { OwnerKind } from "../../base/task/owner.ts";
 import { needsTaskIndex } from "../../base/task/queue-settings.ts";
 import type { ActiveState } from "../active-state.ts";
 import type { Settings } from "../command.ts";
-import type { RedriveGuard } from "../guard.ts";
+import type { RetryGuard } from "../guard.ts";
 import { type KeyOrder, noKeyOrder } from "../key-order.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
 import type { TaskObserver } from "../observer.ts";
@@ -116,7 +115,7 @@ export const defaultSettings: Settings = {
   backoffBaseMs: 5_000,
   backoffMaxMs: 900_000,
   doneRetentionMs: 86_400_000,
-  deadRetentionMs: 14 * 86_400_000,
+  failedRetentionMs: 14 * 86_400_000,
 };
 
 export class State {
@@ -164,7 +163,7 @@ export class State {
   readonly limiters: Limiters;
   readonly revoked: RevokedLeases = new RevokedLeases(this);
   /** The modules' guards, which transition.ts consults. */
-  guards: readonly RedriveGuard<State>[] = [];
+  guards: readonly RetryGuard<State>[] = [];
   /** The modules' `settingsChanged`. Set once, by the registry. */
   settingsHooks: readonly ((state: State, queue: Queue) => void)[] = [];
   /** The hooks for queues with `Queue.index`. Set once, by the registry. */
@@ -585,11 +584,11 @@ export class State {
     block.columns[at] = value;
   }
 
-  /** Records that tasks became dead (change > 0) or stopped being dead. Their STATE is set. */
-  deadChanged(block: TaskBlock, change: number): void {
-    block.queue.dead += change;
-    if (block.countState(taskState.dead) !== Math.max(change, 0)) return;
-    const key = prefixes.dead + u32String(block.queue.id) + block.key;
+  /** Records that tasks have failed (change > 0) or left that state. Their STATE is set. */
+  failedChanged(block: TaskBlock, change: number): void {
+    block.queue.failed += change;
+    if (block.countState(taskState.failed) !== Math.max(change, 0)) return;
+    const key = prefixes.failed + u32String(block.queue.id) + block.key;
     if (change > 0) this.overlay.put(key, noValue);
     else this.overlay.remove(key);
   }
@@ -617,8 +616,8 @@ export class State {
   retentionEnd(block: TaskBlock, state: number, retentionMs?: number): number {
     assert(isFinished(state), "retention of a finished task", state);
     if (this.ownersOf(block)?.retains?.(block)) return never;
-    const { deadRetentionMs, doneRetentionMs } = effectiveSettings(this.settings, block);
-    const length = retentionMs ?? (state === taskState.dead ? deadRetentionMs : doneRetentionMs);
+    const { failedRetentionMs, doneRetentionMs } = effectiveSettings(this.settings, block);
+    const length = retentionMs ?? (state === taskState.failed ? failedRetentionMs : doneRetentionMs);
     const step = length >= 3_600_000 ? 60_000 : 1_000;
     return Math.ceil((this.counters.timeMs + length) / step) * step;
   }

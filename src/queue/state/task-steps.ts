@@ -17,8 +17,8 @@ export const stepFlags = {
   hasChildren: 8,
   /** It has stored a value in a row of its own. */
   hasValueRows: 16,
-  /** It was redriven, and its directory still has the failed steps, which no longer count. */
-  isRedriven: 32,
+  /** It was retried, and its directory still has the failed steps, which no longer count. */
+  isRetried: 32,
 } as const;
 
 export const suspendedFlags =

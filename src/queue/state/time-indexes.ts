@@ -1,5 +1,5 @@
 import { taskIdBytes } from "../../base/task/id.ts";
-import { col, isFailedOrDead, type TaskBlock, taskState } from "./block.ts";
+import { col, type TaskBlock, taskState } from "./block.ts";
 import { prefixes, readU48, u32String, u48String } from "./keys.ts";
 import type { State } from "./state.ts";
 import { isInFailureIndex, markInFailureIndex } from "./task-history.ts";
@@ -18,8 +18,8 @@ export function isIndexedByCreation(block: TaskBlock): boolean {
  * Returns the start of the keys of failures. The finish time u48, block key and offset u8 follow.
  * @param queueId - 0 for the rows of all queues
  */
-export function failurePrefix(tenant: string, queueId: number, state: number): string {
-  return `${prefixes.failure}${tenant}\0${u32String(queueId)}${String.fromCharCode(state)}`;
+export function failurePrefix(tenant: string, queueId: number): string {
+  return `${prefixes.failure}${tenant}\0${u32String(queueId)}`;
 }
 
 /** Returns the keys of a task's rows in the index of failures. */
@@ -27,17 +27,16 @@ export function failureKeys(block: TaskBlock, offset: number): string[] {
   if (!isInFailureIndex(block, offset)) return [];
   const { tenant, id } = block.queue;
   const task = u48String(block.get(col.UPDATED, offset)) + block.key + String.fromCharCode(offset);
-  const state = block.get(col.STATE, offset);
-  return [0, id].map((queueId) => failurePrefix(tenant.name, queueId, state) + task);
+  return [0, id].map((queueId) => failurePrefix(tenant.name, queueId) + task);
 }
 
-/** Call it when a task has become failed or dead, after its columns are updated. */
+/** Call it when a task has failed, after its columns are updated. */
 export function indexFailure(state: State, block: TaskBlock, offset: number): void {
   markInFailureIndex(state, block, offset, true);
   for (const key of failureKeys(block, offset)) state.overlay.put(key, noValue);
 }
 
-/** Call it when a task stops being failed or dead, before its columns change. */
+/** Call it when a task stops being failed, before its columns change. */
 export function unindexFailure(state: State, block: TaskBlock, offset: number): void {
   if (!isInFailureIndex(block, offset)) block.queue.addUnindexed(-1);
   for (const key of failureKeys(block, offset)) state.overlay.remove(key);
@@ -49,22 +48,17 @@ export function diagnosticCountsOf(block: TaskBlock) {
   let unindexed = isIndexedByCreation(block) ? 0 : 1;
   let untilMs = unindexed > 0 ? block.createdAt : 0;
   for (let i = 0; i < block.count; i++) {
-    if (!isFailedOrDead(block.get(col.STATE, i)) || isInFailureIndex(block, i)) continue;
+    if (block.get(col.STATE, i) !== taskState.failed || isInFailureIndex(block, i)) continue;
     unindexed++;
     untilMs = Math.max(untilMs, block.get(col.UPDATED, i));
   }
-  const [completed, failed] = [
-    block.countState(taskState.completed),
-    block.countState(taskState.failed),
-  ];
-  return { completed, failed, unindexed, untilMs };
+  return { completed: block.countState(taskState.completed), unindexed, untilMs };
 }
 
 /** Adds a block that was read from the store to the diagnostic counts of its queue. */
 export function addDiagnosticCounts(block: TaskBlock): void {
   const { queue } = block;
-  const { completed, failed, unindexed, untilMs } = diagnosticCountsOf(block);
+  const { completed, unindexed, untilMs } = diagnosticCountsOf(block);
   queue.completed += completed;
-  queue.failed += failed;
   queue.addUnindexed(unindexed, untilMs);
 }

@@ -17,9 +17,11 @@ import {
   pickQueueSettings,
   type QueueSettings,
 } from "../../base/task/queue-settings.ts";
-import { errorGroupStates, taskStates } from "../../base/task/state.ts";
-import { refusedFlag } from "../../queue/command.ts";
+import { taskStates } from "../../base/task/state.ts";
+import { finalStates } from "../../base/webhooks.ts";
+import { anyFinishTime } from "../../queue/command.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
+import { failureReason } from "../../queue/state/block.ts";
 import {
   compactionQuery,
   queueCountsQuery,
@@ -55,7 +57,7 @@ import type { Retained } from "../../shard/queries/retained.ts";
 import { maskOf, type TaskRead } from "../../shard/queries/task-reads.ts";
 import type { Shard } from "../../shard/shard-port.ts";
 import type { PeerState } from "../../transport/transport.ts";
-import type { ReadConsistency, TaskState, TaskView } from "../router.ts";
+import type { ReadConsistency, TaskView } from "../router.ts";
 import { TenantSemaphore } from "../scheduled-work.ts";
 import {
   changeAllShards,
@@ -70,7 +72,6 @@ import type {
   ClusterNodesView,
   ErrorGroupQuery,
   ListQuery,
-  PurgeSelection,
   QueueFacts,
   QueuePageQuery,
   QueueSettingsCheck,
@@ -78,10 +79,8 @@ import type {
   QueueViewPage,
   RaftGroupView,
   RaftStatusView,
-  RedriveOutcome,
-  RedriveSelection,
-  ReplaySelection,
-  RerunCounts,
+  RetryOutcome,
+  RetrySelection,
   TaskSelection,
   TaskViewPage,
 } from "./admin.ts";
@@ -109,22 +108,22 @@ export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
 }
 
 const tooManyQueues = { overloaded: "too many queues" };
-const onlyDead: readonly TaskState[] = ["dead"];
-const finishedStates: readonly TaskState[] = ["completed", "failed", "dead", "canceled", "expired"];
 
-/** An action on the tasks of a queue that are in the selected states. */
+/** Receives the result of a command, and the ids that it was given. */
+type ResultListener = (ids: readonly Buffer[], result: CommandResult) => void;
+
+/** An action on the selected tasks of a queue. */
 interface Sweep {
   readonly tenant: string;
   readonly queue: string;
-  readonly selection: PurgeSelection;
+  readonly selection: TaskSelection;
   readonly command: (ids: Buffer) => Command;
+  readonly onResult?: ResultListener;
 }
 
-/** Returns the number of tasks that a step selected but was not allowed to rerun. */
-function refusedOf(result: CommandResult): number {
-  if (result.kind === "redriven") return result.refused ?? 0;
-  if (result.kind !== "redrivenEnded") return 0;
-  return result.states.filter((state) => state & refusedFlag).length;
+/** Returns the fields of a command that check the selection again when it is applied. */
+function filterOf({ states, failureReason: reason }: TaskSelection) {
+  return { states: maskOf(states), failureReason: reason ? failureReason[reason] : 0 };
 }
 
 export class AdminRouter implements Admin {
@@ -180,7 +179,7 @@ export class AdminRouter implements Admin {
     return this.lists.run(tenant, async () => {
       const readers = await this.readersAt(query.consistency);
       const { queue, state, allowed, limit } = query;
-      const states = maskOf(state === null ? errorGroupStates : [state]);
+      const states = maskOf([state ?? "failed"]);
       const filter = { tenant, queue, states, tag: null, allowed: allowed ? [...allowed] : null };
       const args = { ...filter, rows: rowsPerShard(readers.length) };
       const merged = new Map<string, ErrorGroupView>();
@@ -277,7 +276,14 @@ export class AdminRouter implements Admin {
   }
 
   private viewOf(tenant: string, name: string, all: readonly (QueueSummary | null)[]): QueueView {
-    const view = { ready: 0, delayed: 0, leased: 0, dead: 0, paused: false, oldestReadyAgeMs: 0 };
+    const view = {
+      ready: 0,
+      delayed: 0,
+      leased: 0,
+      deadLetters: 0,
+      paused: false,
+      oldestReadyAgeMs: 0,
+    };
     let createdPerSecond = 0;
     let settledPerSecond = 0;
     for (const counts of all) {
@@ -285,7 +291,7 @@ export class AdminRouter implements Admin {
       view.ready += counts.ready;
       view.delayed += counts.delayed;
       view.leased += counts.leased;
-      view.dead += counts.dead;
+      view.deadLetters += counts.deadLetters;
       view.paused ||= counts.paused;
       createdPerSecond += counts.createdPerSecond;
       settledPerSecond += counts.settledPerSecond;
@@ -326,119 +332,62 @@ export class AdminRouter implements Admin {
 
   // Actions
 
-  async redrive(
-    tenant: string,
-    queue: string,
-    selection: RedriveSelection,
-  ): Promise<RedriveOutcome> {
-    const states = selection.states ?? onlyDead;
-    const command = (ids: Buffer): Command => {
-      return { kind: "redriveEnded", tenant, queue, ids, states: maskOf(states) };
+  async retry(tenant: string, queue: string, selection: RetrySelection): Promise<RetryOutcome> {
+    const { fromMs, toMs } = { ...anyFinishTime, ...selection };
+    const filter = { tenant, queue, ...filterOf(selection), fromMs, toMs };
+    const command = (ids: Buffer): Command => ({ kind: "retry", ...filter, ids });
+    const others: RetryOutcome["others"][number][] = [];
+    let refused = 0;
+    const onResult: ResultListener = (ids, result) => {
+      for (const { index, state, isRefused } of result.kind === "retried" ? result.skipped : []) {
+        if (isRefused) refused++;
+        if (selection.ids === null) continue;
+        const task = { id: ids[index] as Buffer, state: taskStates[state - 1] ?? null };
+        others.push({ ...task, ...(isRefused && { refused: true }) });
+      }
     };
-    const isDeadOnly = states.every((state) => state === "dead");
-    if (selection.ids) {
-      const others: RedriveOutcome["others"][number][] = [];
-      let refused = 0;
-      const onResult = (ids: readonly Buffer[], result: CommandResult) => {
-        if (result.kind !== "redrivenEnded") return;
-        refused += refusedOf(result);
-        for (const [i, id] of ids.entries()) {
-          const was = result.states[i] as number;
-          const state = taskStates[(was & ~refusedFlag) - 1] ?? null;
-          if (was & refusedFlag) others.push({ id, state, refused: true });
-          else if (state === null || !states.includes(state)) others.push({ id, state });
-        }
-      };
-      try {
-        const count = await this.actOn(selection.ids, selection, command, onResult);
-        return { count, refused, others };
-      } catch (error) {
-        // Older members only support the command that redrives dead tasks.
-        if (!isDeadOnly || !(error instanceof QueueError && error.code === "upgrading"))
-          throw error;
-        const limit = constants.stepTasks;
-        const older = (ids: Buffer): Command => ({ kind: "redrive", tenant, queue, ids, limit });
-        return { count: await this.actOn(selection.ids, selection, older), refused, others };
-      }
-    }
-    const sweep = { tenant, queue, selection: { ...selection, states }, command };
-    return { ...(await (isDeadOnly ? this.redriveDead(sweep) : this.sweep(sweep))), others: [] };
+    const count = await this.sweep({ tenant, queue, selection, command, onResult });
+    return { count, refused, others };
   }
 
-  /** Uses the index of dead tasks, which is much faster than a sweep. */
-  private async redriveDead(sweep: Sweep): Promise<RerunCounts> {
-    const { tenant, queue, selection } = sweep;
-    const total = { count: 0, refused: 0 };
+  purge(tenant: string, queue: string, selection: TaskSelection): Promise<number> {
+    const filter = { tenant, queue, ...filterOf(selection) };
+    const command = (ids: Buffer): Command => ({ kind: "purge", ...filter, ids });
+    return this.sweep({ tenant, queue, selection, command });
+  }
+
+  /** Applies an action to the selected tasks, and returns the number that it changed. */
+  private async sweep(sweep: Sweep): Promise<number> {
+    const { ids, limit } = sweep.selection;
+    if (ids) return this.actOn(ids, sweep);
+    let count = 0;
     for (const source of await this.linearizableReaders()) {
-      // Stop at the initial count, so that tasks that die meanwhile cannot keep the loop running.
-      const dead = (await source.query(queueCountsQuery, { tenant, queue }))?.dead ?? 0;
-      let left = Math.min(selection.limit - total.count, dead);
-      while (left > 0 && !selection.signal.aborted) {
-        const limit = Math.min(left, constants.stepTasks);
-        const command = { kind: "redrive", tenant, queue, ids: Buffer.alloc(0), limit } as const;
-        const result = await submitStep(this.deps.shards, source.id, command);
-        const [done, refused] = [countOf(result), refusedOf(result)];
-        total.count += done;
-        // Refused tasks stay at the front of the index, so only a sweep gets past them.
-        if (refused > 0 && done + refused < dead) await this.sweepShard(sweep, source, total);
-        else total.refused += refused;
-        left = done < limit ? 0 : left - done;
-      }
+      count += await this.sweepShard(sweep, source, limit - count);
     }
-    return total;
+    return count;
   }
 
-  replay(tenant: string, queue: string, selection: ReplaySelection): Promise<RerunCounts> {
-    const { fromMs, toMs } = selection;
-    const states = maskOf(selection.states);
-    const what = { kind: "replay", tenant, queue, states, fromMs, toMs } as const;
-    const command = (ids: Buffer): Command => ({ ...what, ids });
-    return this.sweep({ tenant, queue, selection: { ...selection, ids: null }, command });
-  }
-
-  async purge(tenant: string, queue: string, selection: PurgeSelection): Promise<number> {
-    const states = maskOf(selection.states);
-    const command = (ids: Buffer): Command => ({ kind: "purge", tenant, queue, ids, states });
-    if (selection.ids) return this.actOn(selection.ids, selection, command);
-    return (await this.sweep({ tenant, queue, selection, command })).count;
-  }
-
-  /** Applies an action to all tasks of a queue that are in the given states. */
-  private async sweep(sweep: Sweep): Promise<RerunCounts> {
-    const total = { count: 0, refused: 0 };
-    for (const source of await this.linearizableReaders()) {
-      await this.sweepShard(sweep, source, total);
-    }
-    return total;
-  }
-
-  /** Sweeps one shard, and adds the outcome to `total`. */
-  private async sweepShard(
-    { tenant, queue, selection, command }: Sweep,
-    source: ShardReads,
-    total: { count: number; refused: number },
-  ): Promise<void> {
-    const filter = { tenant, queue, states: maskOf(selection.states), tag: null };
-    let after: string | null = "";
+  private async sweepShard(sweep: Sweep, source: ShardReads, limit: number): Promise<number> {
+    const { tenant, queue, selection, command, onResult } = sweep;
+    const { states, failureReason: reason, signal } = selection;
+    const more = reason ? { failureReason: reason } : {};
+    const filter = { tenant, queue, states: maskOf(states), tag: null, more };
     // Stop at the initial count. Tasks created meanwhile may or may not be affected.
     const tasks = (await source.query(queueCountsQuery, { tenant, queue }))?.tasks ?? 0;
-    let left = Math.min(selection.limit - total.count, tasks);
-    const onResult = (_: unknown, result: CommandResult) => {
-      total.refused += refusedOf(result);
-    };
-    while (after !== null && left > 0 && !selection.signal.aborted) {
+    const max = Math.min(limit, tasks);
+    let count = 0;
+    for (let after: string | null = ""; after !== null && count < max && !signal.aborted; ) {
       const bounds = {
         after,
-        limit: Math.min(left, constants.stepTasks),
+        limit: Math.min(max - count, constants.stepTasks),
         rows: constants.listRowsExamined,
       };
       const scan: Scan = await source.query(scanQuery, { filter, bounds });
       const ids = scan.refs.map((ref) => Buffer.from(ref.id, "latin1"));
-      const done = ids.length === 0 ? 0 : await this.step(source.id, ids, command, onResult);
-      total.count += done;
-      left -= done;
+      if (ids.length > 0) count += await this.step(source.id, ids, command, onResult);
       after = scan.end;
     }
+    return count;
   }
 
   async pause(tenant: string, queue: string, paused: boolean, forMs = 0): Promise<boolean> {
@@ -521,7 +470,7 @@ export class AdminRouter implements Admin {
   }
 
   async cleanup(tenant: string, selection: CleanupSelection): Promise<number> {
-    const states = maskOf(finishedStates);
+    const states = maskOf(finalStates);
     let count = 0;
     for (const source of await this.linearizableReaders()) {
       let from: string | null = "";
@@ -531,7 +480,7 @@ export class AdminRouter implements Admin {
         const found: Retained = await source.query(retainedQuery, { tenant, from, ...bounds });
         for (const [queue, ids] of found.byQueue) {
           const command = (some: Buffer): Command => {
-            return { kind: "purge", tenant, queue, ids: some, states };
+            return { kind: "purge", tenant, queue, ids: some, states, failureReason: 0 };
           };
           if (selection.allowed?.has(queue) === false) continue;
           if (ids.length > 0) count += await this.step(source.id, ids, command);
@@ -546,9 +495,7 @@ export class AdminRouter implements Admin {
   /** Applies an action to tasks given by id, with one command per shard. */
   private async actOn(
     ids: readonly Buffer[],
-    selection: TaskSelection,
-    command: (ids: Buffer) => Command,
-    onResult?: (ids: readonly Buffer[], result: CommandResult) => void,
+    { selection, command, onResult }: Sweep,
   ): Promise<number> {
     const { shardCount } = this.routes;
     const byShard = new Map<number, Buffer[]>();
@@ -571,7 +518,7 @@ export class AdminRouter implements Admin {
     shard: number,
     ids: readonly Buffer[],
     command: (ids: Buffer) => Command,
-    onResult?: (ids: readonly Buffer[], result: CommandResult) => void,
+    onResult?: ResultListener,
   ): Promise<number> {
     const result = await submitStep(this.deps.shards, shard, command(Buffer.concat(ids)));
     onResult?.(ids, result);
@@ -619,6 +566,7 @@ function matchesQuery(
 ): boolean {
   return (
     (state === null || read.state === state) &&
+    (more.failureReason === undefined || read.failureReason === more.failureReason) &&
     (tag === null || hasTag(read.metadata, tag)) &&
     (more.text === undefined || hasText(id, read, more.text)) &&
     isCreatedWithin(read.createdAtMs, more) &&

@@ -5,6 +5,7 @@
 
 import type { Precondition } from "../../base/settings-etag.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
+import type { FailureReason } from "../../base/task/state.ts";
 import type { StoreCompaction } from "../../shard/queries/core-queries.ts";
 import type { ErrorGroups } from "../../shard/queries/error-groups.ts";
 import type { SearchFilter } from "../../shard/queries/listing.ts";
@@ -40,7 +41,7 @@ export interface TaskViewPage {
 
 export interface ErrorGroupQuery
   extends Pick<ListQuery, "queue" | "allowed" | "limit" | "consistency"> {
-  /** Null means failed and dead. */
+  /** Null means failed. */
   readonly state: TaskState | null;
 }
 
@@ -50,7 +51,8 @@ export interface QueueView extends Omit<QueueOutcomes, "failures" | "successes">
   readonly ready: number;
   readonly delayed: number;
   readonly leased: number;
-  readonly dead: number;
+  /** The failed tasks that make up codeQ's dead-letter queue. */
+  readonly deadLetters: number;
   readonly paused: boolean;
   /** Whether the queue rejects new tasks. */
   readonly closed: boolean;
@@ -78,44 +80,31 @@ export interface QueueViewPage {
 export interface TaskSelection {
   /** Task ids of 16 bytes each, or null for the whole queue. */
   readonly ids: readonly Buffer[] | null;
+  /** Null means every state. */
+  readonly states: readonly TaskState[] | null;
+  /** If present, only failed tasks with this reason are selected. */
+  readonly failureReason?: FailureReason | undefined;
   readonly limit: number;
   /** Stops the action between two steps, for example when the caller disconnects. */
   readonly signal: AbortSignal;
 }
 
-export interface RedriveSelection extends TaskSelection {
-  /** Any of dead, failed and canceled. Defaults to dead. */
-  readonly states?: readonly TaskState[];
+export interface RetrySelection extends TaskSelection {
+  /** The range of finish times, inclusive, in ms since the epoch. Absent bounds are open. */
+  readonly fromMs?: number;
+  readonly toMs?: number;
 }
 
-export interface ReplaySelection extends Omit<TaskSelection, "ids"> {
-  readonly states: readonly TaskState[];
-  /** The range of finish times, inclusive, in ms since the epoch. */
-  readonly fromMs: number;
-  readonly toMs: number;
-}
-
-export interface RerunCounts {
+export interface RetryOutcome {
   readonly count: number;
   /** The number of selected tasks that a guard refused (queue/guard.ts). */
   readonly refused: number;
-}
-
-export interface RedriveOutcome extends RerunCounts {
-  /**
-   * The requested tasks that were not redriven, with their state, or null if the queue has no such
-   * task. Empty while the cluster is being upgraded.
-   */
+  /** The tasks of `ids` that were not retried. The state is null if the queue has no such task. */
   readonly others: readonly {
     readonly id: Buffer;
     readonly state: TaskState | null;
     readonly refused?: true;
   }[];
-}
-
-export interface PurgeSelection extends TaskSelection {
-  /** Null means every state. */
-  readonly states: readonly TaskState[] | null;
 }
 
 export interface CleanupSelection {
@@ -197,15 +186,10 @@ export interface Admin {
   queues(tenant: string, page: QueuePageQuery): Promise<QueueViewPage>;
   /** Returns a queue's counts, which are zero if it is unused. */
   queue(tenant: string, queue: string, consistency?: ReadConsistency): Promise<QueueView>;
-  /**
-   * Makes finished tasks ready again, as if they were new.
-   * @throws QueueError upgrading for states other than dead, until all members support them
-   */
-  redrive(tenant: string, queue: string, selection: RedriveSelection): Promise<RedriveOutcome>;
-  /** Runs the tasks again that finished in a time range, including completed ones. */
-  replay(tenant: string, queue: string, selection: ReplaySelection): Promise<RerunCounts>;
+  /** Makes finished tasks ready again, as if they were new. */
+  retry(tenant: string, queue: string, selection: RetrySelection): Promise<RetryOutcome>;
   /** Removes tasks with their records, and returns their number. */
-  purge(tenant: string, queue: string, selection: PurgeSelection): Promise<number>;
+  purge(tenant: string, queue: string, selection: TaskSelection): Promise<number>;
   /**
    * Pauses or resumes a queue, and returns whether it is now paused.
    * @param forMs - the duration of the pause; 0 or absent means indefinite

@@ -7,7 +7,9 @@ import { constants } from "../../base/constants/index.ts";
 import type { Effects } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { TaskState } from "../../base/task/state.ts";
+import { anyFinishTime } from "../../queue/command.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
+import { failureReason } from "../../queue/state/block.ts";
 import { scanQuery, tasksQuery } from "../../shard/queries/core-queries.ts";
 import type { Scan, SearchFilter, TaskRef } from "../../shard/queries/listing.ts";
 import type { ShardReads } from "../../shard/queries/query.ts";
@@ -30,7 +32,7 @@ export interface BulkFilter {
 }
 
 export type BulkAction =
-  | { readonly kind: "redrive" | "cancel" | "delete" }
+  | { readonly kind: "retry" | "cancel" | "delete" }
   /** A time in the past makes the tasks ready immediately. */
   | { readonly kind: "move"; readonly atMs: number }
   /** The priority is from 0 to 9. */
@@ -122,7 +124,7 @@ export class BulkRouter {
       for (const [queue, some] of byQueue) {
         const { allowed, queue: only } = filter;
         if (allowed?.has(queue) === false || (only !== null && only !== queue)) continue;
-        changed += await this.act(tenant, action, { shard, queue, refs: some });
+        changed += await this.act(tenant, action, filter, { shard, queue, refs: some });
       }
     }
     return changed;
@@ -196,16 +198,24 @@ export class BulkRouter {
   private async act(
     tenant: string,
     action: BulkAction,
+    { states, more }: BulkFilter,
     { shard, queue, refs }: Omit<Selection, "next"> & { readonly queue: string },
   ): Promise<number> {
     const { shards } = this.deps;
     const run = async (command: Command) => countOf(await submitStep(shards, shard, command));
     const tasks = { tenant, queue, ids: Buffer.from(refs.map(({ id }) => id).join(""), "latin1") };
+    const reason = more.failureReason ? failureReason[more.failureReason] : 0;
     switch (action.kind) {
-      case "redrive":
-        return run({ kind: "redriveEnded", ...tasks, states: maskOf(null) });
+      case "retry":
+        return run({
+          kind: "retry",
+          ...tasks,
+          states: maskOf(states),
+          failureReason: reason,
+          ...anyFinishTime,
+        });
       case "delete":
-        return run({ kind: "purge", ...tasks, states: maskOf(null) });
+        return run({ kind: "purge", ...tasks, states: maskOf(null), failureReason: reason });
       case "move":
         return run({ kind: "reschedule", ...tasks, atMs: action.atMs });
       case "priority":

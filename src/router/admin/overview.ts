@@ -17,7 +17,7 @@ import type { Timers } from "../../base/effects.ts";
 import { scanInSteps } from "../../base/fair-scheduler.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
 import { queueCountsQuery, totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
-import { failureKind, recentDeadQuery } from "../../shard/queries/failing-queues.ts";
+import { failureKind, recentFailuresQuery } from "../../shard/queries/failing-queues.ts";
 import { type QueueOutcomes, sumOutcomes } from "../../shard/queries/queue-counts.ts";
 import {
   longestHeld,
@@ -117,13 +117,12 @@ export class OverviewRouter {
       // Nothing is left to fix if the tasks that failed have since completed, or were deleted.
       if (all.reduce((sum, counts) => sum + (counts?.tasks ?? 0), 0) === outcomes.completed)
         continue;
-      const dead = all.map((counts) => counts?.dead ?? 0);
-      const holders = this.readers().filter((_, shard) => dead[shard] !== 0);
-      const recentDead =
-        failureKind(outcomes, sumOf(dead)) === "tasks"
-          ? await Promise.all(holders.map((one) => one.query(recentDeadQuery, { tenant, queue })))
+      const holders = this.readers().filter((_, shard) => all[shard]?.outcomes.failed);
+      const recent =
+        failureKind(outcomes) === "tasks"
+          ? await Promise.all(holders.map((one) => one.query(recentFailuresQuery, { tenant, queue })))
           : [];
-      const text = failingText(queue, outcomes, sumOf(recentDead));
+      const text = failingText(queue, { ...outcomes, failed: sumOf(recent) });
       if (text !== null && problems.push(text) === maxListedQueues) break;
     }
     return problems;
@@ -234,11 +233,10 @@ function sumOf(counts: readonly number[]): number {
   return counts.reduce((sum, count) => sum + count, 0);
 }
 
-function failingText(queue: string, outcomes: QueueOutcomes, dead: number): string | null {
-  const kind = failureKind(outcomes, dead);
+function failingText(queue: string, outcomes: QueueOutcomes): string | null {
+  const kind = failureKind(outcomes);
   if (kind === null) return null;
-  const { completed, failures, successes } = outcomes;
-  const failed = outcomes.failed + dead;
+  const { completed, failed, failures, successes } = outcomes;
   const fact =
     kind === "tasks"
       ? `${failed} of ${failed + completed} finished tasks have failed`
@@ -273,7 +271,6 @@ function joinTotals(all: readonly TenantTotals[], queues: number): TenantTotals 
     ready: sum(({ ready }) => ready),
     delayed: sum(({ delayed }) => delayed),
     leased: sum(({ leased }) => leased),
-    dead: sum(({ dead }) => dead),
     createdPerSecond: sum(({ createdPerSecond }) => createdPerSecond),
     settledPerSecond: sum(({ settledPerSecond }) => settledPerSecond),
     oldest,

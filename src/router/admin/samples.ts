@@ -13,13 +13,13 @@ import type { ShardRoutes } from "../shard-routes.ts";
 import type { TenantTotals } from "./overview.ts";
 import { readRemoteLoads } from "./queue-feed.ts";
 
-/** The values of a sample, in order. For a single queue, `dead` and the age are always 0. */
+/** The values of a sample, in order. For a single queue, `failed` and the age are always 0. */
 export const historyNumbers = [
   "createdPerSecond",
   "settledPerSecond",
   "ready",
   "leased",
-  "dead",
+  "failed",
   "oldestReadyAgeMs",
   "completedPerSecond",
   "failedPerSecond",
@@ -191,8 +191,7 @@ export class LoadSampler {
         const created = activity.count("created");
         const completed = activity.count("completed");
         const settled = completed + activity.count("failed");
-        const failed =
-          activity.count("failed") + activity.count("nacked") + activity.count("lease_expired");
+        const failed = activity.failedAttempts;
         const before = this.counted.get(activity) ?? {
           created: 0,
           settled: 0,
@@ -286,14 +285,14 @@ function dropIdle(all: Map<string, Series>, step: number): boolean {
 }
 
 function numbersOf(totals: TenantTotals): readonly number[] {
-  const { createdPerSecond, settledPerSecond, ready, leased, dead, oldest } = totals;
-  const { completedPerSecond = 0, failedPerSecond = 0 } = totals;
+  const { createdPerSecond, settledPerSecond, ready, leased, oldest } = totals;
+  const { failed = 0, completedPerSecond = 0, failedPerSecond = 0 } = totals;
   return [
     createdPerSecond,
     settledPerSecond,
     ready,
     leased,
-    dead,
+    failed,
     oldest?.ageMs ?? 0,
     completedPerSecond,
     failedPerSecond,

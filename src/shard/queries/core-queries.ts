@@ -5,11 +5,11 @@ import { constants } from "../../base/constants/index.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { contentBytesOf } from "../../base/task/grant.ts";
 import type { TaskOwner } from "../../base/task/owner.ts";
-import { taskStates } from "../../base/task/state.ts";
+import { failureReasons, taskStates } from "../../base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import { findHidden } from "../../queue/owners.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
-import { recentDeadQuery } from "./failing-queues.ts";
+import { recentFailuresQuery } from "./failing-queues.ts";
 import {
   readTasks,
   type Scan,
@@ -73,6 +73,7 @@ export const taskReadCodec = recordOf<TaskRead>({
   queue: latin1,
   priority: field.u8,
   state: enumOf(taskStates),
+  failureReason: nullable(enumOf(failureReasons)),
   attempts: varint,
   maxAttempts: varint,
   leaseToken: varint,
@@ -257,7 +258,7 @@ export const coreQueries: readonly Query[] = [
   hiddenOwnersQuery,
   newestQuery,
   errorGroupsQuery,
-  recentDeadQuery,
+  recentFailuresQuery,
   compactionQuery,
   queueLoadsQuery,
 ];

@@ -34,7 +34,7 @@ export class FailureReader {
     this.shard = shard;
   }
 
-  /** Returns the task's last failure, or null if it has completed or has not failed since a redrive. */
+  /** Returns the task's last failure, or null if it has completed or has not failed since a retry. */
   read(block: TaskBlock, offset: number): TaskFailure | null {
     const state = block.get(col.STATE, offset);
     const reference = block.get(col.RESULT, offset);
@@ -54,7 +54,7 @@ export class FailureReader {
     return this.failure(block, error, endedMs, exception);
   }
 
-  /** Returns the task's last recorded attempt, which may precede a redrive. */
+  /** Returns the task's last recorded attempt, which may precede a retry. */
   lastAttempt(block: TaskBlock, offset: number): StoredAttempt | null {
     const row = this.row(attemptKeys(block, offset).at(-1) ?? null);
     return row && readAttempt(row);

@@ -11,10 +11,10 @@ import { QueueError } from "../../base/errors.ts";
 import { oneStep, type Steps } from "../../base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { hasTag } from "../../base/task/metadata.ts";
-import { errorGroupStates } from "../../base/task/state.ts";
-import { col, type TaskBlock } from "../../queue/state/block.ts";
+import type { FailureReason } from "../../base/task/state.ts";
+import { col, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { decodeBlock, statesInRow } from "../../queue/state/block-codec.ts";
-import { endOfPrefix, keyBytes, prefixes } from "../../queue/state/keys.ts";
+import { endOfPrefix, keyBytes, prefixes, u32String } from "../../queue/state/keys.ts";
 import type { Queue, Tenant } from "../../queue/state/queue.ts";
 import type { State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
@@ -40,6 +40,7 @@ const shortIdWindow = { rows: 2048, rowCost: 0.01 };
 const outcomeBytes = 4096;
 /** A window is reread if a checkpoint became durable meanwhile, which rarely happens twice. */
 const windowAttempts = 20;
+const failedOnly = 1 << taskState.failed;
 
 export interface ScanFilter {
   readonly tenant: string;
@@ -66,10 +67,12 @@ export interface SearchFilter {
   /** The last 8 to 12 digits of the id, in lower case (`shortTaskId`). */
   readonly shortId?: string;
   /**
-   * The fingerprint of the task's error (failures.ts). Unless states are selected, only failed and
-   * dead tasks match.
+   * The fingerprint of the task's error (failures.ts). Unless states are selected, only failed
+   * tasks match.
    */
   readonly errorFingerprint?: string;
+  /** Only failed tasks with this reason match. */
+  readonly failureReason?: FailureReason;
 }
 
 /** The location of a task in its shard. */
@@ -107,18 +110,22 @@ export async function scanTasks(
   const refs: TaskRef[] = [];
   const matcher = TaskMatcher.of(shard, filter);
   const { shortId } = filter.more ?? {};
+  // A queue's failed tasks have an index, which is much smaller than all blocks.
+  const { queue, states } = wanted;
+  const index = queue && states === failedOnly ? prefixes.failed + u32String(queue.id) : null;
+  const prefix = index ?? prefixes.block;
   let after = bounds.after;
   let rows = bounds.rows;
   while (rows > 0) {
     const window = shortId
-      ? await readWindow(shard, after, shortIdWindow.rows, true)
-      : await readWindow(shard, after, Math.min(rows, windowRows), false);
+      ? await readWindow(shard, prefix, after, shortIdWindow.rows, true)
+      : await readWindow(shard, prefix, after, Math.min(rows, windowRows), false);
     // The blocks are opened at once, because a checkpoint may make the window's rows stale.
-    const blocks = shortId
-      ? keysWithShortId(window.keys, shortId).flatMap((key) => readBlock(shard, key, wanted) ?? [])
-      : window.keys.flatMap(
-          (key) => openBlock(shard.state, key, window.rows.get(key), wanted) ?? [],
-        );
+    const keys = shortId ? keysWithShortId(window.keys, shortId) : window.keys;
+    const blocks =
+      shortId || index !== null
+        ? keys.flatMap((key) => readBlock(shard, key, wanted) ?? [])
+        : keys.flatMap((key) => openBlock(shard.state, key, window.rows.get(key), wanted) ?? []);
     for (const block of blocks) {
       const candidates = () => refsOf(shard, block, wanted.states, after);
       for (const ref of matcher ? await matcher.select(block, candidates) : candidates()) {
@@ -176,7 +183,8 @@ export class TaskMatcher {
 
   /** Returns null if the filter has no such part. */
   static of(shard: ShardData, { tag, more = {} }: ScanFilter): TaskMatcher | null {
-    const isPlain = (tag ?? more.text ?? more.shortId ?? more.errorFingerprint) === undefined;
+    const { text, shortId, errorFingerprint, failureReason } = more;
+    const isPlain = (tag ?? text ?? shortId ?? errorFingerprint ?? failureReason) === undefined;
     return isPlain ? null : new TaskMatcher(shard, tag, more);
   }
 
@@ -201,8 +209,12 @@ export class TaskMatcher {
   }
 
   private *matchIdAndError(block: TaskBlock, candidates: () => TaskRef[]): Steps<TaskRef[]> {
-    const { shortId, errorFingerprint } = this.more;
-    const refs = candidates().filter((ref) => !shortId || formatRef(ref).endsWith(shortId));
+    const { shortId, errorFingerprint, failureReason } = this.more;
+    const refs = candidates().filter(
+      (ref) =>
+        (!shortId || formatRef(ref).endsWith(shortId)) &&
+        (!failureReason || failureReasonOf(block, ref.offset) === failureReason),
+    );
     if (errorFingerprint === undefined) return refs;
     const matches: TaskRef[] = [];
     for (const ref of refs) {
@@ -263,20 +275,22 @@ interface Window {
   readonly end: string | null;
 }
 
+/** @param prefix - what precedes the block key in the keys of the rows */
 async function readWindow(
   shard: ShardData,
+  prefix: string,
   after: string,
   limit: number,
   keysOnly: boolean,
 ): Promise<Window> {
   const from = firstKey(after);
   const range = {
-    gte: keyBytes(prefixes.block + from),
-    lt: keyBytes(endOfPrefix(prefixes.block)),
+    gte: keyBytes(prefix + from),
+    lt: keyBytes(endOfPrefix(prefix)),
     limit,
     keysOnly,
   };
-  return readRange(shard, range, (found) => mergeWindow(shard.state, from, found, limit));
+  return readRange(shard, range, (found) => mergeWindow(shard.state, prefix, from, found, limit));
 }
 
 /** Reads a range of the store, and calls `merge` while the unsaved changes still complement it. */
@@ -300,12 +314,13 @@ export async function readRange<T>(
 
 function mergeWindow(
   state: State,
+  prefix: string,
   from: string,
   found: readonly { readonly key: Buffer; readonly value: Buffer }[],
   limit: number,
 ): Window {
   const rows = new Map<string, Buffer>();
-  for (const { key, value } of found) rows.set(key.toString("latin1", 1), value);
+  for (const { key, value } of found) rows.set(key.toString("latin1", prefix.length), value);
   let isAll = found.length < limit;
   const last = isAll ? null : ([...rows.keys()].at(-1) as string);
   // One extra key reveals whether another window follows.
@@ -371,10 +386,11 @@ export function blockFilterOf(state: State, filter: ScanFilter): BlockFilter | n
   const queue = filter.queue === null ? null : tenant?.queues.get(filter.queue);
   if (!tenant || queue === undefined) return null;
   const { allowed = null, more = {} } = filter;
-  const isFailuresOnly = more.errorFingerprint !== undefined && filter.states === maskOf(null);
+  const isErrorGroup = more.errorFingerprint !== undefined && filter.states === maskOf(null);
+  const isFailuresOnly = isErrorGroup || more.failureReason !== undefined;
   const mayHold = (owner: Queue) =>
     owner.tenant === tenant && (queue ?? owner) === owner && allowed?.has(owner.name) !== false;
-  const states = isFailuresOnly ? maskOf(errorGroupStates) : filter.states;
+  const states = isFailuresOnly ? filter.states & failedOnly : filter.states;
   return { tenant, queue, states, more, mayHold };
 }
 

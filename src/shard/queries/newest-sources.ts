@@ -61,26 +61,15 @@ export function creationSources(shard: ShardData, wanted: BlockFilter, before: s
   return [...sources, { floor, candidates: all, isUnordered: true }];
 }
 
-/** Returns the sources of a list of failed or dead tasks by finish time. */
+/** Returns the sources of a list of failed tasks by finish time. */
 export function failureSources(shard: ShardData, wanted: BlockFilter, before: string): Source[] {
-  const { tenant, queue, states } = wanted;
-  const sources = [taskState.failed, taskState.dead]
-    .filter((state) => (states >> state) & 1)
-    .map((state): Source => {
-      const candidates = candidatesOf(
-        shard,
-        failurePrefix(tenant.name, queue?.id ?? 0, state),
-        before,
-        (key) => {
-          return {
-            blockKey: key.slice(timeChars, -1),
-            offset: key.charCodeAt(key.length - 1),
-            floor: key,
-          };
-        },
-      );
-      return { floor: before, candidates };
-    });
+  const prefix = failurePrefix(wanted.tenant.name, wanted.queue?.id ?? 0);
+  const candidates = candidatesOf(shard, prefix, before, (key) => ({
+    blockKey: key.slice(timeChars, -1),
+    offset: key.charCodeAt(key.length - 1),
+    floor: key,
+  }));
+  const sources: Source[] = [{ floor: before, candidates }];
   const floor = unindexedFloor(wanted);
   return floor === endOfList ? sources : [...sources, retainedSource(shard, wanted, before, floor)];
 }
@@ -121,7 +110,7 @@ function retainedSource(
   const { queue, states } = wanted;
   const usual = queue ? effectiveSettings(settings, { rules: null, queue }) : settings;
   const retentionMs =
-    (states >> taskState.dead) & 1 ? usual.deadRetentionMs : usual.doneRetentionMs;
+    (states >> taskState.failed) & 1 ? usual.failedRetentionMs : usual.doneRetentionMs;
   const finishedMs = Math.min(readU48(before, 0), counters.timeMs);
   const middle = prefixes.retention + u48String(finishedMs + retentionMs + retentionStepMs + 1);
   async function* candidates(): AsyncIterator<ListCandidate> {

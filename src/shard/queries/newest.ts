@@ -35,7 +35,7 @@ const roundCandidates = 32;
 /** The tasks that are kept of an unordered source if a filter may reject most of them. */
 const filteredTasks = 4096;
 /** The states that the index of failures covers. */
-const failureStates = (1 << taskState.failed) | (1 << taskState.dead);
+const failureStates = 1 << taskState.failed;
 const unfinishedStates = (1 << taskState.completed) - 1;
 
 /** A `ScanFilter` as JSON. The property names are wire names. */
@@ -228,9 +228,9 @@ function creationMs(block: TaskBlock): number {
 
 /** Returns false if the queue's counts show that it has no task in any of the states. */
 function mayHaveTasks(queue: Queue, states: number): boolean {
-  const { delayed, readyTotal, leased, completed, failed, dead, ended } = queue;
-  const others = ended - completed - failed;
+  const { delayed, readyTotal, leased, completed, failed, ended } = queue;
+  const others = ended - completed;
   // In the order of `taskState`.
-  const counts = [0, delayed, readyTotal, leased, completed, failed, dead, others, others];
+  const counts = [0, delayed, readyTotal, leased, completed, failed, others, others];
   return counts.some((count, state) => count > 0 && ((states >> state) & 1) === 1);
 }

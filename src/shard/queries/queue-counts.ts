@@ -29,7 +29,6 @@ export interface QueueState {
   readonly isLimited: boolean;
   readonly delayed: number;
   readonly leased: number;
-  readonly dead: number;
   readonly completed: number;
   readonly failed: number;
   /**
@@ -54,7 +53,8 @@ export interface ShardQueueCounts {
   readonly ready: number;
   readonly delayed: number;
   readonly leased: number;
-  readonly dead: number;
+  /** See `Queue.deadLetters`. */
+  readonly deadLetters: number;
   readonly paused: boolean;
   /** When the oldest ready task became ready, in ms since the epoch; 0 if there is none. */
   readonly oldestReadyMs: number;
@@ -74,7 +74,7 @@ export interface QueueSuspension {
   readonly restingKeys: readonly string[];
   /** The number of ready tasks that breakers hold back. */
   readonly restingTasks: number;
-  /** The first 100 keys that a dead or failed task blocks, sorted. Absent if there are none. */
+  /** The first 100 keys that a failed task blocks, sorted. Absent if there are none. */
   readonly blockedKeys?: readonly string[];
 }
 
@@ -115,7 +115,7 @@ export async function countsOf(shard: ShardData, queue: Queue): Promise<ShardQue
     ready: queue.readyTotal,
     delayed: queue.delayed,
     leased: queue.leased,
-    dead: queue.dead,
+    deadLetters: queue.deadLetters,
     paused: queue.paused,
     createdPerSecond,
     settledPerSecond,
@@ -223,6 +223,6 @@ export async function summarizeQueue(
   if (!queue) return null;
   const { oldestReadyMs, ...counts } = await countsOf(shard, queue);
   const oldestReadyAgeMs = oldestReadyMs === 0 ? 0 : Math.max(0, shard.now() - oldestReadyMs);
-  const tasks = queue.readyTotal + queue.delayed + queue.leased + queue.dead + queue.ended;
+  const tasks = queue.readyTotal + queue.delayed + queue.leased + queue.failed + queue.ended;
   return { ...counts, oldestReadyAgeMs, tasks, outcomes: outcomesOf(shard, queue, shard.now()) };
 }

@@ -1,10 +1,16 @@
 /** Reads of single tasks from the applied state of a shard. */
-import { type TaskState, taskStates, waitsForEarlierTask } from "../../base/task/state.ts";
+import {
+  type FailureReason,
+  type TaskState,
+  taskStates,
+  waitsForEarlierTask,
+} from "../../base/task/state.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
 import {
   cancelReasonOf,
   col,
+  failureReasonOf,
   isHeld,
   leaseExpiredResult,
   type TaskBlock,
@@ -32,6 +38,8 @@ export interface TaskRead {
   readonly queue: string;
   readonly priority: number;
   readonly state: TaskState;
+  /** Null unless the task has failed. */
+  readonly failureReason: FailureReason | null;
   readonly attempts: number;
   readonly maxAttempts: number;
   readonly payload: Buffer;
@@ -132,6 +140,7 @@ export function headOf(wall: WallTime, block: TaskBlock, offset: number): Head |
     queue: block.queue.name,
     priority: block.priorityOf(offset),
     state,
+    failureReason: failureReasonOf(block, offset),
     attempts: block.get(col.ATTEMPTS, offset),
     maxAttempts: block.get(col.MAX_ATTEMPTS, offset),
     workerId: block.workerOf(offset),

@@ -40,7 +40,6 @@ export interface TenantTotals {
   readonly ready: number;
   readonly delayed: number;
   readonly leased: number;
-  readonly dead: number;
   readonly createdPerSecond: number;
   readonly settledPerSecond: number;
   /** As in `QueueOutcomes`. Older nodes omit these four. */
@@ -118,7 +117,7 @@ function* queuesOf(
 class Sums {
   private readonly shard: ShardData;
   private readonly nowMs: number;
-  private readonly sums = { queues: 0, paused: 0, ready: 0, delayed: 0, leased: 0, dead: 0 };
+  private readonly sums = { queues: 0, paused: 0, ready: 0, delayed: 0, leased: 0 };
   private readonly outcomes = {
     completed: 0,
     failed: 0,
@@ -145,7 +144,6 @@ class Sums {
     sums.ready += queue.readyTotal;
     sums.delayed += queue.delayed;
     sums.leased += queue.leased;
-    sums.dead += queue.dead;
     const { createdPerSecond, settledPerSecond } = rates.of(queue.id, nowMs);
     this.created += createdPerSecond;
     this.settled += settledPerSecond;
@@ -155,7 +153,8 @@ class Sums {
       if (this.failing.length > 4 * maxListedQueues) this.failing = mostFailing(this.failing);
     }
     if (queue.readyTotal > 0) this.addWaiting(queue, settledPerSecond);
-    if (queue.ended + queue.dead > 0 || failed > 0 || settledPerSecond > 0) this.addOutcomes(queue);
+    if (queue.ended + queue.failed > 0 || failed > 0 || settledPerSecond > 0)
+      this.addOutcomes(queue);
   }
 
   private addOutcomes(queue: Queue): void {
@@ -165,7 +164,7 @@ class Sums {
     outcomes.failed += own.failed;
     outcomes.completedPerSecond += own.completedPerSecond;
     outcomes.failedPerSecond += own.failedPerSecond;
-    const rank = failingRank(own, queue.dead);
+    const rank = failingRank(own);
     if (rank <= 0) return;
     if (this.mostlyFailing.push([queue.name, rank]) > 4 * maxListedQueues) this.keepWorst();
   }

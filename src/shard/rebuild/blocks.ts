@@ -80,7 +80,7 @@ const indexPrefixes = [
   prefixes.ready,
   prefixes.due,
   prefixes.retention,
-  prefixes.dead,
+  prefixes.failed,
   prefixes.failure,
   prefixes.index,
 ] as const;
@@ -275,7 +275,8 @@ class BlocksRebuild {
       if (block.waitsForStart(i)) {
         keys.add(prefixes.due + u48String(block.getOptional(col.START_BY, i)) + block.key);
       }
-      if (state === taskState.dead) keys.add(prefixes.dead + u32String(block.queue.id) + block.key);
+      if (state === taskState.failed)
+        keys.add(prefixes.failed + u32String(block.queue.id) + block.key);
       for (const key of failureKeys(block, i)) keys.add(key);
       await this.putInTaskIndex(block, i);
     }
@@ -322,7 +323,8 @@ class BlocksRebuild {
     }
     queue.delayed += block.countState(taskState.delayed);
     queue.leased += block.countState(taskState.leased);
-    queue.dead += block.countState(taskState.dead);
+    queue.failed += block.countState(taskState.failed);
+    queue.deadLetters += block.countDeadLetters();
     for (const ended of doneStates) {
       queue.ended += block.countState(ended);
     }
@@ -383,7 +385,7 @@ function resetCounts({ index }: State, queue: Queue): Queue {
   for (let p = 0; p < 10; p++) queue.setReady(p, 0);
   queue.delayed = 0;
   queue.leased = 0;
-  queue.dead = 0;
+  queue.deadLetters = 0;
   queue.ended = 0;
   queue.completed = 0;
   queue.failed = 0;

@@ -240,7 +240,7 @@ const workflows: Load = {
         tasks: denseGraph(scaled(batchItems)),
       });
       await tenant.send(`POST /workflows/graph-${n}/cancel`);
-      await tenant.send(`POST /workflows/graph-${n}/redrive`);
+      await tenant.send(`POST /workflows/graph-${n}/retry`);
       await tenant.send(`GET /workflows/graph-${n}`);
     },
     async join({ tenant, scaled }) {
@@ -305,7 +305,7 @@ const batches: Load = {
       await tenant.create(scaled(batchItems), (i) => {
         return { queue: `member-${i % 20}`, batchId: id, idempotencyKey: `${id}-${i}` };
       });
-      for (const action of ["cancel", "redrive", "cancel"])
+      for (const action of ["cancel", "retry", "cancel"])
         await tenant.send(`POST /batches/${id}/${action}`);
       await tenant.send(`GET /batches/${id}/results?limit=1000`);
     },
@@ -375,7 +375,7 @@ const topics: Load = {
       await tenant.send(`PUT /codeq/admin/topics/topic-${n}`, topicPolicy(n));
       await tenant.send(`DELETE /codeq/admin/topics/topic-${n}?deletionPolicy=Delete`);
     },
-    // The leases expire, so every task becomes a dead letter and is copied.
+    // The leases expire, so every task fails and is copied.
     async expire({ tenant }) {
       await tenant.create(batchItems, (i) => ({ queue: "topic", priority: i % 10 }));
       await tenant.claim(["topic"], 1);
@@ -487,7 +487,7 @@ export const coreLoads: Readonly<Record<string, Load>> = {
   lists: {
     setUp: (attacker) => sendFrame(attacker, newQueues("listed", attacker.scaled(20_000))),
     actions: {
-      empty: ({ tenant }) => tenant.send("GET /tasks?state=dead&limit=1000"),
+      empty: ({ tenant }) => tenant.send("GET /tasks?state=failed&limit=1000"),
       newest: ({ tenant }) => tenant.send("GET /tasks?state=delayed&order=newest&limit=1000"),
     },
   },

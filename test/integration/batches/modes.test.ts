@@ -33,7 +33,7 @@ async function fill(client: Client) {
   return batch;
 }
 
-/** Works on the batch until it has failed, redrives it, and checks its results and follow-ups. */
+/** Works on the batch until it has failed, retries it, and checks its results and follow-ups. */
 async function finish(client: Client): Promise<void> {
   const batch = client.batches.handle("b");
   let isBroken = true;
@@ -49,7 +49,7 @@ async function finish(client: Client): Promise<void> {
   const failed = await batch.wait();
   assert.deepEqual([failed.state, failed.counts.failed], ["failed", size / 2]);
   isBroken = false;
-  await batch.redrive();
+  await batch.retry();
   assert.equal((await batch.wait()).state, "completed");
   await worker.stop();
   const results = new Set<unknown>();

@@ -128,7 +128,7 @@ test("5.5-10 without a terminal: no colours, prompts or progress bar", async () 
     assert.equal(code, 0, stderr);
     assert.ok(!`${stdout}${stderr}`.includes("\u001b"), args.join(" "));
   }
-  const asked = await run(["queue", "purge", "q", "--state", "dead"]);
+  const asked = await run(["queue", "purge", "q", "--state", "failed"]);
   assert.equal(asked.code, 64);
 });
 
@@ -144,7 +144,7 @@ test("5.5-11 --json is always JSON, for errors too", async () => {
     ["task", "list", "-q", "nobody-used-it"],
     ["queue", "list"],
     ["queue", "get", "json"],
-    ["queue", "redrive", "json"],
+    ["queue", "retry", "json"],
     ["queue", "pause", "json"],
     ["queue", "resume", "json"],
     ["queue", "purge", "json"],

@@ -55,7 +55,7 @@ interface Limit {
 interface Queue {
   readonly ready: number;
   readonly delayed: number;
-  readonly dead: number;
+  readonly failed: number;
   readonly paused: boolean;
 }
 
@@ -181,17 +181,17 @@ test("task get, result, cancel and list", async () => {
   assert.equal(typeof cleaned.deleted, "number");
 });
 
-test("queue list, get, pause, resume, redrive and purge", async () => {
+test("queue list, get, pause, resume, retry and purge", async () => {
   await runJson(["enqueue", "ops", "1", "--max-attempts", "1"]);
   await runJson(["enqueue", "ops", "2"]);
   assert.equal((await runJson<Queue>(["queue", "pause", "ops"])).paused, true);
   assert.equal((await runJson<Queue>(["queue", "get", "ops"])).paused, true);
   assert.equal((await runJson<Queue>(["queue", "resume", "ops"])).paused, false);
   await run(["work", "ops", "-n", "1", "--exec", "exit 3"]);
-  assert.equal((await runJson<Queue>(["queue", "get", "ops"])).dead, 1);
-  assert.equal((await runJson<{ redriven: number }>(["queue", "redrive", "ops"])).redriven, 1);
+  assert.equal((await runJson<Queue>(["queue", "get", "ops"])).failed, 1);
+  assert.equal((await runJson<{ retried: number }>(["queue", "retry", "ops"])).retried, 1);
   assert.equal((await runJson<Queue>(["queue", "get", "ops"])).ready, 2);
-  const purge = ["queue", "purge", "ops", "--state", "ready", "dead", "--yes"];
+  const purge = ["queue", "purge", "ops", "--state", "ready", "failed", "--yes"];
   assert.equal((await runJson<{ purged: number }>(purge)).purged, 2);
   const listed = await run(["queue", "list"]);
   assert.match(listed.stdout, /^QUEUE +READY/);

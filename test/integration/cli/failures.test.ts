@@ -70,7 +70,7 @@ test("task get shows the class, message, stack and causes of each attempt", asyn
   assertHas(await runJson(`task get ${id}`), { exception: typeError });
 });
 
-test("task errors groups the tasks, and a redrive selects one group", async () => {
+test("task errors groups the tasks, and a retry selects one group", async () => {
   for (const exception of [typeError, typeError, typeError, rangeError]) {
     await run("enqueue grouped 1 --max-attempts 1");
     await nack("grouped", exception);
@@ -81,9 +81,9 @@ test("task errors groups the tasks, and a redrive selects one group", async () =
   assert.ok(fingerprint, table);
   const group = `--error-fingerprint ${fingerprint}`;
   assert.equal((await runJson<{ tasks: [] }>(`task list ${group}`)).tasks.length, 3);
-  assert.equal(await run(`queue redrive grouped ${group}`), "3 redriven");
-  assert.match(await run(`queue redrive grouped ${group}`), /^0 redriven: .*task errors/u);
-  assertHas(await runJson("queue get grouped"), { ready: 3, dead: 1 });
+  assert.equal(await run(`queue retry grouped ${group}`), "3 retried");
+  assert.match(await run(`queue retry grouped ${group}`), /^0 retried: .*task errors/u);
+  assertHas(await runJson("queue get grouped"), { ready: 3, failed: 1 });
 });
 
 test("task list starts with the newest, and short ids select tasks", async () => {
@@ -99,7 +99,7 @@ test("task list starts with the newest, and short ids select tasks", async () =>
   const short = id.slice(-12);
   assertHas(await runJson(`task get ${short}`), { id });
   assert.equal(await run(`task cancel ${short}`), `${id} canceled`);
-  assert.equal(await run(`queue redrive listed --state canceled --id ${short}`), "1 redriven");
+  assert.equal(await run(`queue retry listed --state canceled --id ${short}`), "1 retried");
   const missing = await runInProcess("task log ffffffffffff", { env: reaching(server) });
   assert.equal(missing.code, 4);
 });
@@ -120,11 +120,11 @@ test("work --exec reports the exit code and standard error, which the counts and
     message: "exit 3: last",
     stack: "first\nlast\n[exit code 3]",
   };
-  assertHas(await runJson(`task get ${id}`), { exception });
+  assertHas(await runJson(`task get ${id}`), { exception, failureReason: "out_of_attempts" });
   assert.match(await run("task errors -q exec -s failed"), /CommandError: last/u);
-  assert.match(await run("queue get exec"), /COMPLETED +FAILED +DEAD.*\nexec +0 +0 +0 +1 +1 +1 /u);
+  assert.match(await run("queue get exec"), /COMPLETED +FAILED +OLDEST.*\nexec +0 +0 +0 +1 +2 /u);
   const status = await runInProcess("status", { env: reaching(server) });
-  assert.match(status.stdout, /^tasks: .* 1 completed, 1 failed, \d+ dead$/mu);
+  assert.match(status.stdout, /^tasks: .* 1 completed, \d+ failed$/mu);
   assert.match(await run("workflow get video-7"), /^cut +exec +failed .* \d+( m?s)? +last$/mu);
   assert.match(await run("workflow list --state failed --text video"), /^video-7 +failed/mu);
   assert.equal(await run("workflow list --state completed"), "");

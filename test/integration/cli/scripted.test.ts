@@ -43,17 +43,17 @@ test("purge continues while the server has more tasks, and adds up the counts", 
     { purged: 40, more: true },
     { purged: 7 },
   ]);
-  const args = ["--json", "--url", url, "queue", "purge", "q", "--state", "dead", "--yes"];
+  const args = ["--json", "--url", url, "queue", "purge", "q", "--state", "failed", "--yes"];
   const { code, stdout } = await runCli(args);
   assert.deepEqual([code, JSON.parse(stdout)], [0, { queue: "q", purged: 100_047 }]);
   assert.equal(seen.length, 3);
 });
 
-test("redrive stops at its limit, and each request covers only the remainder", async () => {
-  const { url, seen } = await script([{ redriven: 100_000 }, { redriven: 20_000 }]);
-  const args = ["--json", "--url", url, "queue", "redrive", "q", "--limit", "120000"];
+test("retry stops at its limit, and each request covers only the remainder", async () => {
+  const { url, seen } = await script([{ retried: 100_000 }, { retried: 20_000 }]);
+  const args = ["--json", "--url", url, "queue", "retry", "q", "--limit", "120000"];
   const { code, stdout } = await runCli(args);
-  assert.deepEqual([code, JSON.parse(stdout)], [0, { queue: "q", redriven: 120_000 }]);
+  assert.deepEqual([code, JSON.parse(stdout)], [0, { queue: "q", retried: 120_000 }]);
   assert.deepEqual(
     seen.map(({ body }) => body.limit),
     [100_000, 20_000],

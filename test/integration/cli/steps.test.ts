@@ -73,7 +73,7 @@ test("an operator sees what a task waits for, signals it, and retries it from a 
   assert.doesNotMatch(await run(`task steps ${id}`), /ada/u);
 });
 
-test("a batch is filled, fails, is redriven and is deleted", async () => {
+test("a batch is filled, fails, is retried and is deleted", async () => {
   const create = 'batch create --id import-7 --on-success {"queue":"report","payload":7}';
   assert.equal(await run(create), "import-7\n");
   assertHas(await json(create), { id: "import-7", duplicate: true });
@@ -93,7 +93,7 @@ test("a batch is filled, fails, is redriven and is deleted", async () => {
   assert.match(await run("batch list --state failed"), /^import-7 +failed +3 +0 +2 +1 /mu);
   assert.match(await run("batch results import-7 --state failed"), /^ID.*\n.* failed +bad row\n$/u);
   broken = null;
-  const { onSuccessTaskId } = await json("batch redrive import-7 --wait 1m");
+  const { onSuccessTaskId } = await json("batch retry import-7 --wait 1m");
   assert.match(await run(`task get ${onSuccessTaskId}`), /^follows batch +import-7$/mu);
   assert.match(await run("batch results import-7"), / completed +\{"row":2\}$/mu);
   assert.equal((await json("batch results import-7")).results.length, 3);

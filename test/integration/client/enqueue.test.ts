@@ -163,10 +163,13 @@ for (const transport of ["grpc", "http"] as const) {
           await client.workers.nack(id, { leaseToken, error: "no user", exception });
         seen.push(state === "leased" ? `${state} ${progress}` : state);
       }
-      assert.deepEqual([seen[0], seen.at(-1)], ["leased 0.5", "dead"]);
+      assert.deepEqual([seen[0], seen.at(-1)], ["leased 0.5", "failed"]);
       const error = await handle.result().catch((thrown: unknown) => thrown);
       assert.ok(error instanceof TaskFailedError);
-      assert.deepEqual([error.state, error.exception], ["dead", exception]);
+      assert.deepEqual(
+        [error.state, error.failureReason, error.exception],
+        ["failed", "out_of_attempts", exception],
+      );
     });
 
     test("close waits for the calls in flight, and ends the waits", async () => {

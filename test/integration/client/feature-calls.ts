@@ -73,7 +73,7 @@ async function callBatches({ batches }: Client): Promise<void> {
   await batches.cancel("b");
   assert.equal((await batch.wait()).counts.canceled, 1);
   assert.equal((await firstOf(batch.results()))?.state, "canceled");
-  await batches.redrive("b");
+  await batches.retry("b");
   await batches.cancel("b");
   await batch.wait();
   await batches.delete("b");
@@ -98,8 +98,8 @@ async function callQueues({ queues, limits, webhooks }: Client): Promise<void> {
   await queues.pause("q", { seconds: "1m" });
   for (const call of [queues.resume, queues.close, queues.open]) await call("q");
   for (const call of [queues.closeAll, queues.openAll]) await call();
-  assert.equal((await queues.redrive("a", { states: ["failed"] })).count, 1);
-  await queues.replay("a", { from: 0, to: new Date() });
+  assert.equal((await queues.retry("a", { states: ["failed"] })).count, 1);
+  await queues.retry("a", { states: ["completed"], from: 0, to: new Date() });
   await queues.purge("a", { states: ["ready"] });
   assert.deepEqual((await queues.listBlockedKeys("q")).items, []);
   await queues.set("line", { singleShard: true });
@@ -146,7 +146,7 @@ async function callSchedulesAndWorkflows({ schedules, workflows }: Client): Prom
   assert.equal((await workflows.get(id)).tasks.length, 2);
   assert.equal((await firstOf(workflows.list({ state: "active", order: "newest" })))?.id, id);
   await workflows.cancel(id);
-  await rejected(workflows.redrive(id), "already_settled");
+  await rejected(workflows.retry(id), "already_settled");
 }
 
 async function callCoordination({ elections, groups }: Client, seen: string[]): Promise<void> {
@@ -165,7 +165,7 @@ async function callCoordination({ elections, groups }: Client, seen: string[]): 
     token,
     numbers.map((number) => ({ number, error: "no" })),
   );
-  assert.equal(await elections.redriveNotifications("e"), 3);
+  assert.equal(await elections.retryNotifications("e"), 3);
   assert.equal((await firstOf(elections.list()))?.election, "e");
   const owner = groups.createOwner({ group: "g", resources: ["a"], onAcquire: () => undefined });
   await owner.start();

@@ -70,7 +70,7 @@ test("only the task that kills its worker dies, whichever shards the others are 
   );
   t.after(() => stream.close());
   stream.connect();
-  assert.deepEqual(await finalStates(ids), ["dead", ...Array(7).fill("completed")]);
+  assert.deepEqual(await finalStates(ids), ["failed", ...Array(7).fill("completed")]);
   assert.equal(crashes, 2);
 });
 

@@ -104,6 +104,6 @@ test("a task that no worker starts in time expires, and waiting callers are noti
   assert.equal(result?.state, "expired");
   assert.equal(result?.error, "EXPIRED");
   assert.equal(await http.workers.claim({ queues: ["late"] }), null);
-  const { count } = await http.queues.redrive("late", { states: ["expired"] });
+  const { count } = await http.queues.retry("late", { states: ["expired"] });
   assert.equal(count, 1);
 });

@@ -117,7 +117,7 @@ test(
     await enqueue("mail", { maxAttempts: 5, backoffPolicy: "fixed", backoffSeconds: 3600 });
     await failNext("mail", exceptionAt(12));
     const { page } = await open(t, "");
-    await page.getByRole("link", { name: /^Failed 1/u }).waitFor();
+    await page.getByRole("link", { name: /^Failed 4/u }).waitFor();
     await see(page, "mail.ts:12");
     await page.getByRole("link", { name: "TypeError: no address" }).click();
     const group = page.getByRole("article").filter({ hasText: "no address" });
@@ -125,15 +125,17 @@ test(
     assert.equal(await group.locator("[data-frame=library]").count(), 2);
     assert.match(
       await textOf(group),
-      /1 retrying\s+1 failed\s+2 dead.*UTC.*Caused by RangeError: the cause/su,
+      /1 retrying\s+3 failed.*UTC.*Caused by RangeError: the cause/su,
     );
     assert.deepEqual(await findViolations(page), []);
-    await group.getByRole("button", { name: "Retry all of these" }).click();
+    await group.getByRole("button", { name: "Retry all" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Retry all" }).click();
-    await see(page, "4 tasks ready again");
+    await see(page, "3 tasks ready again");
+    await group.getByRole("button", { name: "Run all now" }).click();
+    await page.getByRole("dialog").getByRole("button", { name: "Run all now" }).click();
     await group.waitFor({ state: "detached" });
-    const { ready, dead } = await api("GET", "queues/mail/stats");
-    assert.deepEqual([ready, dead], [4, 1]);
+    const { ready, failed } = await api("GET", "queues/mail/stats");
+    assert.deepEqual([ready, failed], [4, 1]);
   },
 );
 
@@ -325,8 +327,8 @@ test(
       "": ".latest-errors",
       queues: "table",
       errors: "article",
-      [`queues/${names[0]}`]: "[data-state=dead]",
-      [`queues/${names[1]}`]: "[data-state=dead]",
+      [`queues/${names[0]}`]: "[data-state=failed]",
+      [`queues/${names[1]}`]: "[data-state=failed]",
     };
     for (const [path, selector] of Object.entries(pages)) {
       await goTo(page, `#/${path}`);

@@ -171,7 +171,7 @@ test("shows a batch's progress and results, and acts on it", needsBrowser, async
   await page.getByRole("link", { name: shortTaskId(failed.id) }).click();
   await page.getByRole("link", { name: "import-7" }).click();
 
-  await press(page, "Run the rest again", "Run again");
+  await press(page, "Retry", "Retry");
   await page.getByRole("link", { name: "Ready 119" }).waitFor();
   await press(page, "Close batch", "Close batch");
   await see(page, "It finishes with its last task.");

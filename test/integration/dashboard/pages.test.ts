@@ -48,7 +48,7 @@ interface TaskAnswer {
 
 interface QueueAnswer {
   readonly ready: number;
-  readonly dead: number;
+  readonly failed: number;
   readonly paused: boolean;
 }
 
@@ -62,7 +62,7 @@ interface Claimed {
 }
 
 /** Creates a task that has exhausted its attempts. */
-async function createDead(queue: string, reason: string): Promise<string> {
+async function createFailed(queue: string, reason: string): Promise<string> {
   await create(queue, "{}", ',"maxAttempts":1');
   return failNext(queue, reason);
 }
@@ -137,8 +137,8 @@ describe("dashboard", () => {
     },
   );
 
-  test("pauses, resumes, redrives and purges queues", needsBrowser, async () => {
-    for (let i = 0; i < 3; i++) await createDead("broken", `no ${i}`);
+  test("pauses, resumes, retries and purges queues", needsBrowser, async () => {
+    for (let i = 0; i < 3; i++) await createFailed("broken", `no ${i}`);
     await create("broken");
     const { page } = await openPage(browser, `${server.url}/#/queues/broken`);
     await press(page, "Pause", "Pause");
@@ -146,9 +146,9 @@ describe("dashboard", () => {
     assert.equal((await statsOf("broken")).paused, true);
     await press(page, "Resume");
     await page.getByRole("button", { name: "Pause" }).waitFor();
-    await press(page, "Run again", "Run again");
+    await press(page, "Retry", "Retry");
     await see(page, "3 tasks of broken ready again");
-    assert.deepEqual(await statsOf("broken").then(({ ready, dead }) => [ready, dead]), [4, 0]);
+    assert.deepEqual(await statsOf("broken").then(({ ready, failed }) => [ready, failed]), [4, 0]);
     await press(page, "Delete all", "Delete");
     await see(page, "4 tasks of broken deleted");
     assert.equal((await statsOf("broken")).ready, 0);
@@ -175,8 +175,8 @@ describe("dashboard", () => {
     const { page, errors } = await openPage(browser, `${server.url}/#/tasks/${id}`);
     await see(page, "9007199254740993");
     await see(page, markup);
-    await createDead("foreign2", markup);
-    await goTo(page, "#/tasks?state=dead");
+    await createFailed("foreign2", markup);
+    await goTo(page, "#/tasks?state=failed");
     await see(page, markup);
     assert.match(await page.title(), /QuorumQ/u);
     assert.deepEqual(errors, []);
@@ -231,17 +231,21 @@ describe("dashboard", () => {
   });
 
   test("counts the tasks that match a filter, then acts on all of them", needsBrowser, async () => {
-    for (let i = 0; i < 3; i++) await createDead("all", `broken ${i % 2}`);
-    const { page } = await openPage(browser, `${server.url}/#/tasks?queue=all&state=dead`);
+    for (let i = 0; i < 3; i++) await createFailed("all", `broken ${i % 2}`);
+    const { page } = await openPage(browser, `${server.url}/#/tasks?queue=all&state=failed`);
+    await page.getByLabel("Reason").selectOption("permanent");
+    await see(page, "No such task");
+    await page.getByLabel("Reason").selectOption("out_of_attempts");
+    await page.getByRole("cell", { name: "Out of attempts" }).first().waitFor();
     await page.getByLabel("text in payload or error").fill("broken 0");
     await page.getByLabel("Created").selectOption("hour");
     await page.waitForURL(/text=broken.*made=hour|made=hour.*text=broken/u);
-    await press(page, "Run all again");
-    await see(page, "Run 2 tasks again?");
-    await page.getByRole("dialog").getByRole("button", { name: "Run all again" }).click();
+    await press(page, "Retry all");
+    await see(page, "Retry 2 tasks?");
+    await page.getByRole("dialog").getByRole("button", { name: "Retry all" }).click();
     await see(page, "2 tasks ready again");
-    const { ready, dead } = await statsOf("all");
-    assert.deepEqual([ready, dead], [2, 1]);
+    const { ready, failed } = await statsOf("all");
+    assert.deepEqual([ready, failed], [2, 1]);
   });
 
   test(
@@ -296,17 +300,17 @@ describe("dashboard", () => {
     "navigates from a count to the latest failure reason by keyboard alone",
     needsBrowser,
     async () => {
-      const id = await createDead("stuck", "the first reason");
+      const id = await createFailed("stuck", "the first reason");
       const { page } = await openPage(browser, server.url);
       const open = async (role: "link" | "button", name: string | RegExp) => {
         await page.getByRole(role, { name }).first().focus();
         await page.keyboard.press("Enter");
       };
-      await open("link", /^Dead \d/u);
-      await page.waitForURL(/state=dead/u);
+      await open("link", /^Failed \d/u);
+      await page.waitForURL(/state=failed/u);
       await open("link", shortTaskId(id));
       await see(page, "the first reason");
-      await open("button", "Run again");
+      await open("button", "Retry");
       await page.getByRole("dialog").waitFor();
       await page.keyboard.press("Enter");
       await see(page, "1 task ready again");
@@ -359,7 +363,7 @@ describe("dashboard", () => {
     ...needsBrowser,
     timeout: 240_000,
   }, async () => {
-    const dead = await createDead("axe", "why");
+    const failed = await createFailed("axe", "why");
     await create("axe");
     await api("PUT", "limits/axe", '{"concurrency":3,"rate":5}');
     await api("PUT", "schedules/axe", '{"queue":"axe","payload":1,"cron":"0 6 * * *"}');
@@ -370,7 +374,7 @@ describe("dashboard", () => {
     await api("POST", "workflows", JSON.stringify({ id: "axe", tasks: steps }));
     const elections = [{ election: "axe", candidate: "c1", ttlSeconds: 60 }];
     await api("POST", "elections/campaign", JSON.stringify({ elections }));
-    const few = ["", "queues/axe", `tasks/${dead}`];
+    const few = ["", "queues/axe", `tasks/${failed}`];
     const others = ["queues", "tasks", "workers", "schedules", "schedules/axe", "workflows"];
     others.push("workflows/axe", "batches", "errors", "limits", "elections", "cluster");
     // a page takes a second or two

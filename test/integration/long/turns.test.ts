@@ -58,7 +58,7 @@ async function scrape(): Promise<void> {
 }
 
 /** Work that includes one queue of the maximum size. A queue is applied in one iteration. */
-const largeCommands = /^(workflow.*, (create|extend|cancel|redrive)|batch of)/u;
+const largeCommands = /^(workflow.*, (create|extend|cancel|retry)|batch of)/u;
 
 /** Records the better of two attempts, because the first also compiles the code. */
 async function measure(name: string, work: (attempt: number) => Promise<unknown>): Promise<void> {
@@ -123,7 +123,7 @@ async function workflows(): Promise<void> {
   await measure("workflow, extend", (i) => send(`POST /workflows/w${i}/tasks`, { tasks: more }));
   await measureAtOnce("workflow, read", "GET /workflows/w0");
   await measure("workflow, cancel", (i) => send(`POST /workflows/w${i}/cancel`, {}));
-  await measure("workflow, redrive", (i) => send(`POST /workflows/w${i}/redrive`, {}));
+  await measure("workflow, retry", (i) => send(`POST /workflows/w${i}/retry`, {}));
   await measure("workflow, claim and complete", async () => {
     for (const queue of ["parts", "parts", "parts", "joins"]) {
       const claim = { queues: [queue], count: 1000, leaseSeconds: 600 };
@@ -141,9 +141,7 @@ async function workflows(): Promise<void> {
   await measure("workflow with 1,000 keys, cancel", (i) =>
     send(`POST /workflows/d${i}/cancel`, {}),
   );
-  await measure("workflow with 1,000 keys, redrive", (i) =>
-    send(`POST /workflows/d${i}/redrive`, {}),
-  );
+  await measure("workflow with 1,000 keys, retry", (i) => send(`POST /workflows/d${i}/retry`, {}));
   await measureAtOnce("list of workflows", "GET /workflows?limit=1000");
 }
 
@@ -163,7 +161,7 @@ async function batches(): Promise<void> {
   }
   await measure("batches, cancel", (i) => send(`POST /batches/b${i}/cancel`, {}));
   await measureAtOnce("batches, results", "GET /batches/b0/results?limit=1000");
-  await measure("batches, redrive", (i) => send(`POST /batches/b${i}/redrive`, {}));
+  await measure("batches, retry", (i) => send(`POST /batches/b${i}/retry`, {}));
 }
 
 async function steps(): Promise<void> {

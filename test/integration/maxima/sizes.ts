@@ -88,7 +88,7 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
     await schedule(scheduled);
   },
 
-  async "the largest task is copied, dies, is replayed, and is reported with the largest error"(
+  async "the largest task is copied, fails, is retried, and is reported with the largest error"(
     target,
     bytes,
   ) {
@@ -105,7 +105,7 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
         (await http.workers.claim({ queues: ["origin"], waitSeconds: 30 })) ?? assert.fail();
       await http.workers.nack(id, { leaseToken: (await claim()).leaseToken });
       for (const queue of ["copy", "dead"]) await expectTask(target, queue, bytes);
-      await http.queues.replay("origin", { from: new Date(0), to: new Date(Date.now() + 60_000) });
+      await http.queues.retry("origin");
       // Every character of this error is escaped.
       const outcome = { error: "\u0001".repeat(MiB), result: json(bytes) };
       await http.workers.fail(id, { leaseToken: (await claim()).leaseToken, ...outcome });

@@ -72,7 +72,7 @@ const taskFields: readonly (readonly [string, number, (size: number) => unknown]
   ["backoffSeconds", 604_800, same],
   ["backoffMaxSeconds", 604_800, same],
   ["doneRetentionSeconds", tenYears, same],
-  ["deadRetentionSeconds", tenYears, same],
+  ["failedRetentionSeconds", tenYears, same],
   ["startWithinSeconds", tenYears, same],
   ["maxCrashes", 1000, same],
   ["fairnessKey", 128, text],
@@ -342,7 +342,7 @@ const requests: readonly Request[] = [
   {
     field: "ids",
     max: 1000,
-    endpoint: "POST /queues/$/redrive",
+    endpoint: "POST /queues/$/retry",
     body: (n) => ({
       ids: range(n).map((i) => `01890a5d-ac96-774b-bcce-${String(i).padStart(8, "0")}0000`),
     }),
@@ -427,20 +427,20 @@ const featureRows: Row[] = [
     },
   },
   {
-    name: "the copy of the largest dead letter has all its tags and its id",
+    name: "the copy of the largest failed task has all its tags and its id",
     async run(target, id) {
       const { http } = target;
       const tags = names("tag", 16, 64);
       await http.queues.set(id, { deadLetterQueue: `${id}.dead` });
       for (const work of Object.values(workers)) {
-        const dead = await http.tasks.enqueue(id, json(MiB), { tags, maxAttempts: 1 });
+        const failed = await http.tasks.enqueue(id, json(MiB), { tags, maxAttempts: 1 });
         const { leaseToken } = (await http.workers.claim({ queues: [id], waitSeconds: 5 })) ?? {};
         const nack = (bytes: number) =>
-          http.workers.nack(dead.id, { leaseToken, error: text(bytes) });
+          http.workers.nack(failed.id, { leaseToken, error: text(bytes) });
         await assertRejected(nack(4 * KiB + 1), "error", 4 * KiB);
         await nack(4 * KiB);
         const [copy] = await work(target, { queues: [`${id}.dead`], count: 1 });
-        assert.deepEqual(copy?.["tags"], [...tags, dead.id]);
+        assert.deepEqual(copy?.["tags"], [...tags, failed.id]);
       }
     },
   },

@@ -14,7 +14,7 @@ class BatchTest(Case):
     def members(self, count):
         return ({"queue": self.queue, "payload": i} for i in range(count))
 
-    def test_a_batch_fails_is_redriven_and_creates_each_follow_up_once(self):
+    def test_a_batch_fails_is_retried_and_creates_each_follow_up_once(self):
         broken = {3}
 
         def handler(payload):
@@ -43,7 +43,7 @@ class BatchTest(Case):
             self.assertEqual((failed.state, failed.on_success_task_id), ("failed", None))
             self.assertEqual([one.error for one in batch.results("failed")], ["broken"])
             broken.clear()
-            batch.redrive()
+            batch.retry()
             completed = batch.wait(DEADLINE)
         self.assertEqual((completed.state, completed.counts["completed"]), ("completed", 7))
         self.assertEqual(completed.on_finish_task_id, failed.on_finish_task_id)

@@ -81,7 +81,8 @@ class OutcomeTest(WorkerCase):
             error = self.failure_of(self.enqueue(max_attempts=2, backoff_seconds="1ms"))
         self.assertEqual([one.levelname for one in logs.records], ["WARNING", "ERROR"])
         self.assertIs(logs.records[0].exc_info[0], subprocess.SubprocessError)
-        self.assertEqual((error.state, error.task.error), ("dead", "SubprocessError: no mail"))
+        self.assertEqual((error.state, error.failure_reason), ("failed", "out_of_attempts"))
+        self.assertEqual(error.task.error, "SubprocessError: no mail")
         self.assertEqual(error.exception.type, "subprocess.SubprocessError")
         self.assertEqual([one.type for one in error.exception.causes], ["ValueError", "KeyError"])
         self.assertRegex(error.exception.stack, r'^Traceback.*\n  File ".*test_worker.py", line')
@@ -130,7 +131,7 @@ class OutcomeTest(WorkerCase):
         self.work(handler)
         with mock.patch("quorumq._settlement._shorten", lambda text, size: text + "b" * 5000):
             error = self.failure_of(self.enqueue(max_attempts=1))
-        self.assertEqual(error.state, "dead")
+        self.assertEqual(error.failure_reason, "out_of_attempts")
         self.assertIn("a?b", str(error))
 
     def test_progress_log_and_workflow_results(self):
@@ -327,7 +328,7 @@ class AsyncTest(WorkerCase):
                 running = asyncio.create_task(worker.run())
                 for kind in ("KeyboardInterrupt", "SystemExit"):
                     handle = await client.tasks.enqueue(self.queue, kind, max_attempts=1)
-                    with self.assertRaisesRegex(TaskFailedError, f"dead: {kind}"):
+                    with self.assertRaisesRegex(TaskFailedError, f"failed: {kind}"):
                         await handle.result(DEADLINE)
                 await worker.stop()
                 await running

@@ -106,7 +106,7 @@ export class Tasks {
         results.push({ ...common, state: "failed", error: `failed ${acknowledged.n}` });
         acknowledged.state = "failed";
       } else if (i % 6 === 2) {
-        const { state } = await this.call<{ state: "dead" | "ready" }>(
+        const { state } = await this.call<{ state: "failed" | "ready" }>(
           server,
           `/tasks/${task.id}/nack`,
           {
@@ -181,7 +181,7 @@ export class Tasks {
     for (const queue of queues) {
       const response = await fetch(`${server.url}/v1/queues/${queue}/stats`);
       const stats = (await response.json()) as Record<string, number>;
-      const states = { ready: 0, delayed: 0, leased: 0, dead: 0 };
+      const states = { ready: 0, delayed: 0, leased: 0, failed: 0 };
       for (const state of Object.keys(states) as (keyof typeof states)[]) {
         states[state] = await this.listed(server, queue, state);
         assert.equal(stats[state], states[state], `${queue}: ${state}`);

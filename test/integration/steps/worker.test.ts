@@ -50,7 +50,7 @@ for (const transport of ["grpc", "http"] as const) {
     });
     const worker = own.createWorker({ tasks: [job], concurrency: 3 });
     const faults: unknown[] = [];
-    for (const name of ["lost", "abandoned", "retried", "dead"] as const)
+    for (const name of ["lost", "abandoned", "retried", "failed"] as const)
       worker.on(name, () => void faults.push(name));
     await worker.start();
     const handles = await Promise.all([1, 2, 3, 4, 5].map(() => own.tasks.enqueue(job, {})));

@@ -95,12 +95,12 @@ for (const transport of ["grpc", "http"] as const) {
       assert.equal(lines.map(({ text }) => text).join(), "3 left,2 left,1 left");
     });
 
-    test("stores the stack of a dead task", async () => {
+    test("stores the stack of a failed task", async () => {
       const renderGreeting = () => Promise.reject(new RangeError("no name"));
-      const worker = await work({ queues: [named("dead")], handler: renderGreeting });
-      const dead = next(worker, "dead");
-      const handle = await client.tasks.enqueue(named("dead"), 1, { maxAttempts: 1 });
-      await dead;
+      const worker = await work({ queues: [named("failed")], handler: renderGreeting });
+      const failed = next(worker, "failed");
+      const handle = await client.tasks.enqueue(named("failed"), 1, { maxAttempts: 1 });
+      await failed;
       assert.match((await handle.get()).exception?.stack ?? "", /renderGreeting/u);
     });
 

@@ -73,8 +73,8 @@ export class ElectionModel {
         return this.notify(op);
       case "settleNotices":
         return this.settle(op);
-      case "redriveNotices":
-        return this.redrive(this.elections.get(`${op.tenant} ${op.election}`));
+      case "retryNotices":
+        return this.retry(this.elections.get(`${op.tenant} ${op.election}`));
     }
   }
 
@@ -236,15 +236,15 @@ export class ElectionModel {
     return { kind: "noticed", code: 0, count };
   }
 
-  private redrive(election: ModelElection | undefined): ElectionOutcome {
-    const dead = election?.notices.filter(({ error }) => error !== "") ?? [];
-    dead.sort((a, b) => a.number - b.number);
-    for (const notice of dead) {
+  private retry(election: ModelElection | undefined): ElectionOutcome {
+    const failed = election?.notices.filter(({ error }) => error !== "") ?? [];
+    failed.sort((a, b) => a.number - b.number);
+    for (const notice of failed) {
       const { notices } = election as ModelElection;
       notices.splice(notices.indexOf(notice), 1);
       const number = ++(election as ModelElection).sent;
       notices.push({ ...notice, number, error: "" });
     }
-    return { kind: "noticed", code: 0, count: dead.length };
+    return { kind: "noticed", code: 0, count: failed.length };
   }
 }

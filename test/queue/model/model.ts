@@ -7,15 +7,15 @@ import { errorCodes } from "../../../src/base/errors.ts";
 import { derivedBlockKey } from "../../../src/base/task/id.ts";
 import type { ScheduleDefinition } from "../../../src/features/schedules/state.ts";
 import type { Settings } from "../../../src/queue/command.ts";
-import { taskState } from "../../../src/queue/state/block.ts";
+import { failureReason, taskState } from "../../../src/queue/state/block.ts";
 import { defaultSettings } from "../../../src/queue/state/state.ts";
 import type { Op, Outcome, SettleItem, SettleItems, TaskName } from "../ops.ts";
 import { isOutsideModel } from "../outside-model.ts";
+import { moveTasks, purge, retry, setPriority } from "./admin.ts";
 import { attemptOf } from "./breakers.ts";
 import { ClosedQueues } from "./closed.ts";
 import { ElectionModel } from "./election.ts";
 import { ModelLimits, type ModelWalk } from "./limits.ts";
-import { moveTasks, purge, redrive, redriveEnded, replay, setPriority } from "./redrive.ts";
 import { ModelSchedules, specOf } from "./schedules.ts";
 import {
   abandonWait,
@@ -44,7 +44,7 @@ import { ModelWebhooks } from "./webhooks.ts";
 
 export type { ModelTask } from "./task.ts";
 
-const { delayed, ready, leased, completed, failed, dead, canceled, expired, removed } = taskState;
+const { delayed, ready, leased, completed, failed, canceled, expired, removed } = taskState;
 const [notFound, leaseLost] = [errorCodes.not_found.number, errorCodes.lease_lost.number];
 
 type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
@@ -114,12 +114,8 @@ export class Model {
         return update(this.task({ key: op.blockKey, offset: op.offset }), op);
       case "expire":
         return this.expire(op.limit);
-      case "redrive":
-        return redrive(this, op);
-      case "redriveEnded":
-        return redriveEnded(this, op);
-      case "replay":
-        return replay(this, op);
+      case "retry":
+        return retry(this, op);
       case "reschedule":
         return moveTasks(this, op);
       case "setPriority":
@@ -404,11 +400,16 @@ export class Model {
 
   private settleOne(op: SettleItems, item: SettleItem, order: number) {
     const task = this.task(item);
-    if (!task || task.block.queue.tenant !== op.tenant) return { code: notFound, time: 0, dead: 0 };
+    if (!task || task.block.queue.tenant !== op.tenant)
+      return { code: notFound, time: 0, exhausted: 0 };
     const holds = item.token === 0 ? task.worker === op.worker : task.token === item.token;
     if (task.state !== leased || !holds) {
       const again = repeatsResult(task, item);
-      return { code: again ? 0 : leaseLost, time: again ? this.wall(task.updated) : 0, dead: 0 };
+      return {
+        code: again ? 0 : leaseLost,
+        time: again ? this.wall(task.updated) : 0,
+        exhausted: 0,
+      };
     }
     return { code: 0, ...this.settleHeld(task, item, order) };
   }
@@ -425,25 +426,26 @@ export class Model {
       case "complete":
       case "fail":
         task.trace = op === "complete" && result === null ? null : { op, result, error };
-        this.end(task, op === "complete" ? completed : failed);
-        return { time: this.wall(this.now), dead: 0 };
+        if (op === "complete") this.end(task, completed);
+        else this.end(task, failed, failureReason.permanent);
+        return { time: this.wall(this.now), exhausted: 0 };
       case "nack": {
         task.trace = error === "" ? null : { op, result: null, error };
         if (task.attempts >= task.max) {
-          this.end(task, dead);
-          return { time: 0, dead: 1 };
+          this.end(task, failed, failureReason.out_of_attempts);
+          return { time: 0, exhausted: 1 };
         }
         task.abandons = 0;
         const wait = item.ms < 0 ? backoffOf(this.settings, task) : item.ms;
         this.comeBack(task, wait, order);
-        return { time: wait, dead: 0 };
+        return { time: wait, exhausted: 0 };
       }
       case "postpone":
         if (error !== "") task.trace = { op, result: null, error };
         task.attempts--;
         task.abandons = 0;
         this.comeBack(task, item.ms, order);
-        return { time: item.ms, dead: 0 };
+        return { time: item.ms, exhausted: 0 };
       case "abandon":
       case "release": {
         if (op === "release") this.limits.corrected(task, 0);
@@ -451,16 +453,17 @@ export class Model {
         if (op === "abandon") task.abandons++;
         const wait = op === "release" ? 0 : abandonWait(task.abandons);
         this.comeBack(task, wait, order);
-        return { time: wait, dead: 0 };
+        return { time: wait, exhausted: 0 };
       }
       case "heartbeat":
         task.due = this.now + (item.ms || task.leaseMs);
-        return { time: this.wall(task.due), dead: 0 };
+        return { time: this.wall(task.due), exhausted: 0 };
     }
   }
 
-  private end(task: ModelTask, state: number): void {
+  private end(task: ModelTask, state: number, reason = 0): void {
     task.state = state;
+    task.reason = reason;
     task.due = retentionEnd(this.settings, task, state, this.now);
     task.order = 0;
     task.updated = this.now;
@@ -554,7 +557,8 @@ export class Model {
       task.abandons = 0;
       const most = ruleFor(task.block, "maxCrashes") ?? Number.POSITIVE_INFINITY;
       if (!isExcused || most === 1) task.crashes++;
-      if (task.attempts >= task.max || task.crashes >= most) this.end(task, dead);
+      if (task.crashes >= most) this.end(task, failed, failureReason.crashed);
+      else if (task.attempts >= task.max) this.end(task, failed, failureReason.out_of_attempts);
       else this.comeBack(task, backoffOf(this.settings, task), order);
     }
   }

@@ -45,7 +45,7 @@ const answer = (code: number): ScheduleOutcome => ({ kind: "scheduled", code });
 
 export class ModelSchedules {
   readonly all = new Map<string, ModelSchedule>();
-  /** Tasks that their schedule has seen complete. They do not count again after a replay. */
+  /** Tasks that their schedule has seen complete. They do not count again after a retry. */
   private readonly done = new WeakSet<TaskName>();
   private readonly manual = new WeakSet<TaskName>();
   private readonly host: ScheduleHost;

@@ -5,7 +5,7 @@ import type { QueueSettings } from "../../../src/base/task/queue-settings.ts";
 import { resolveMaxAttempts } from "../../../src/base/task/queue-settings.ts";
 import { retryBackoffMs } from "../../../src/queue/backoff.ts";
 import type { Settings } from "../../../src/queue/command.ts";
-import { taskState } from "../../../src/queue/state/block.ts";
+import { failureReason, taskState } from "../../../src/queue/state/block.ts";
 import { type Grant, type Op, recordsOf, type SettleItem, type TaskSpec } from "../ops.ts";
 
 /** What a task's last settle left: a result, an error, or the mark of an expired lease. */
@@ -23,6 +23,8 @@ export interface ModelTask {
   /** What its record holds. */
   spec: TaskSpec;
   state: number;
+  /** Its `failureReason`; 0 unless it has failed. */
+  reason: number;
   attempts: number;
   /** Position in its queue: tasks that become ready together get the same number. */
   order: number;
@@ -37,7 +39,7 @@ export interface ModelTask {
   startBy: number;
   /** Which of the two times are wall times, and so move when the wall clock is set. */
   follows: { due: boolean; startBy: boolean };
-  /** Whether a worker has had it since it was created or redriven, even if no attempt counted. */
+  /** Whether a worker has had it since it was created or retried, even if no attempt counted. */
   isStarted: boolean;
   /** Consecutive expired leases, if they are counted. */
   crashes: number;
@@ -71,7 +73,7 @@ export function repeatsResult(task: ModelTask, item: SettleItem): boolean {
   if (item.op === "complete") {
     return task.state === taskState.completed && (task.trace?.result ?? null) === item.result;
   }
-  if (item.op !== "fail" || task.state !== taskState.failed) return false;
+  if (item.op !== "fail" || task.reason !== failureReason.permanent) return false;
   return task.trace?.result === item.result && task.trace.error === item.error;
 }
 
@@ -117,8 +119,8 @@ export function retentionEnd(
   state: number,
   now: number,
 ): number {
-  const { doneRetentionMs, deadRetentionMs } = settingsFor(settings, task.block);
-  const length = state === taskState.dead ? deadRetentionMs : doneRetentionMs;
+  const { doneRetentionMs, failedRetentionMs } = settingsFor(settings, task.block);
+  const length = state === taskState.failed ? failedRetentionMs : doneRetentionMs;
   const step = length >= 3_600_000 ? 60_000 : 1_000;
   return Math.ceil((now + length) / step) * step;
 }
@@ -137,14 +139,14 @@ export function ruleFor<Name extends keyof QueueSettings & keyof TaskFields>(
   return own ?? queue.settings?.[name];
 }
 
-/** Returns whether one more crash would make the task dead. */
+/** Returns whether one more crash would fail the task. */
 export function isAtRisk({ block, attempts, max }: ModelTask, crashes: number): boolean {
   const most = ruleFor(block, "maxCrashes") ?? Number.POSITIVE_INFINITY;
   return attempts + 1 >= max || crashes + 1 >= most;
 }
 
 export function settingsFor(settings: Settings, block: ModelBlock): Settings {
-  const ms = (name: "backoffSeconds" | "doneRetentionSeconds" | "deadRetentionSeconds") => {
+  const ms = (name: "backoffSeconds" | "doneRetentionSeconds" | "failedRetentionSeconds") => {
     const seconds = ruleFor(block, name);
     return seconds === undefined ? undefined : Math.ceil(seconds * 1000);
   };
@@ -156,7 +158,7 @@ export function settingsFor(settings: Settings, block: ModelBlock): Settings {
     backoffMaxMs:
       most === undefined ? Math.max(settings.backoffMaxMs, ownBase ?? 0) : Math.ceil(most * 1000),
     doneRetentionMs: ms("doneRetentionSeconds") ?? settings.doneRetentionMs,
-    deadRetentionMs: ms("deadRetentionSeconds") ?? settings.deadRetentionMs,
+    failedRetentionMs: ms("failedRetentionSeconds") ?? settings.failedRetentionMs,
   };
 }
 
@@ -213,6 +215,7 @@ export function newTask(
     follows: { due: follows, startBy: follows },
     isStarted: false,
     crashes: 0,
+    reason: 0,
     priority: block.priority,
   };
 }

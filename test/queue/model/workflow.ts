@@ -10,7 +10,6 @@ export type ModelState =
   | "leased"
   | "completed"
   | "failed"
-  | "dead"
   | "canceled"
   | "removed";
 
@@ -85,12 +84,12 @@ export class ModelWorkflow {
     }
   }
 
-  redrive(): void {
+  retry(): void {
     this.rerun(this.tasks.filter((task) => this.isBad(task) && task.state !== "removed"));
   }
 
-  /** Redrives or replays finished tasks. Returns how many of them run again. */
-  redriveTasks(selected: readonly ModelMember[]): number {
+  /** Retries finished tasks. Returns how many of them run again. */
+  retryTasks(selected: readonly ModelMember[]): number {
     return this.state === "canceled" || this.state === "expired" ? 0 : this.rerun(selected);
   }
 

@@ -38,8 +38,8 @@ export interface ObservedGrant {
 }
 
 export class History {
-  /** Whether a redrive may requeue dead tasks and reset their attempts. */
-  private readonly mayRedrive: boolean;
+  /** Whether a retry may requeue failed tasks and reset their attempts. */
+  private readonly mayRetry: boolean;
   readonly tasks = new Map<string, TaskHistory>();
   /** Id of each payload that was sent; "" = not yet known. */
   private readonly sent = new Map<string, string>();
@@ -52,8 +52,8 @@ export class History {
   /** Tasks for which an abandon was sent: an abandon reduces the attempts by one. */
   private readonly abandoned = new Set<string>();
 
-  constructor(mayRedrive: boolean) {
-    this.mayRedrive = mayRedrive;
+  constructor(mayRetry: boolean) {
+    this.mayRetry = mayRetry;
   }
 
   willCreate(payload: string): void {
@@ -120,7 +120,7 @@ export class History {
   }
 
   private checkConsecutive(task: TaskHistory, before: Granted, after: Granted): void {
-    const increases = after.attempt > before.attempt || this.mayRedrive;
+    const increases = after.attempt > before.attempt || this.mayRetry;
     const kept = this.abandoned.has(task.id) && after.attempt === before.attempt;
     must(
       increases || kept,
@@ -147,11 +147,11 @@ export class History {
 
   /**
    * Records that an acknowledged settle finished the task.
-   * @param isDone - whether the task completed; otherwise a redrive may follow
+   * @param isDone - whether the task completed; otherwise a retry may follow
    */
   finished(id: string, token: number, isDone: boolean): void {
     const task = this.tasks.get(id);
-    if (!task || (!isDone && this.mayRedrive)) return;
+    if (!task || (!isDone && this.mayRetry)) return;
     must(
       task.finishedBy === null || task.finishedBy === token,
       "a task finishes once",
@@ -170,6 +170,6 @@ export class History {
 
   canceled(id: string): void {
     const task = this.tasks.get(id);
-    if (task && !this.mayRedrive) task.finishedBy ??= Number.MAX_SAFE_INTEGER;
+    if (task && !this.mayRetry) task.finishedBy ??= Number.MAX_SAFE_INTEGER;
   }
 }

@@ -31,9 +31,7 @@ export function toOp(command: Command): Op {
       const { kind, tenant, key, offset } = command;
       return { kind, tenant, key: key.toString("latin1"), offset };
     }
-    case "redrive":
-    case "redriveEnded":
-    case "replay":
+    case "retry":
     case "reschedule":
     case "setPriority":
     case "purge":

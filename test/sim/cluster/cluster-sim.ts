@@ -33,7 +33,7 @@ import { runOrderedScript } from "./ordered-workload.ts";
 import { OwnershipWorkload } from "./ownership-workload.ts";
 import { Prober } from "./prober.ts";
 import { RaftChecker } from "./raft-checker.ts";
-import { runReplayScript } from "./replay-workload.ts";
+import { runRetryScript } from "./retry-workload.ts";
 import { RoleChecker } from "./role-checker.ts";
 import type { ClusterScenario } from "./scenario.ts";
 import { ScheduleWorkload } from "./schedule-workload.ts";
@@ -74,7 +74,7 @@ export type ClusterReport = Figures & { readonly hash: string };
 const featureScripts = {
   uniques: runUniqueScript,
   copies: runFanOutScript,
-  replays: runReplayScript,
+  retries: runRetryScript,
   ledgers: runOrderedScript,
   steps: runStepsScript,
   batches: runBatchScript,

@@ -1,14 +1,16 @@
 /**
  * Ordered-queue workload: every delivery must be the first task of its key that has not completed.
  * Tasks are created with idempotency keys or run ids, at several priorities, and are nacked,
- * abandoned, failed and redriven, or left to expire. A claim that timed out leaves a lease that
+ * abandoned, failed and retried, or left to expire. A claim that timed out leaves a lease that
  * expires too.
  */
+
 import { codeOfNumber, QueueError } from "../../../src/base/errors.ts";
 import type { Grant } from "../../../src/base/task/grant.ts";
 import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
+import { anyFinishTime } from "../../../src/queue/command.ts";
 import type { CreateResults, SettleBatch } from "../../../src/router/router.ts";
 import { maskOf } from "../../../src/shard/queries/task-reads.ts";
 import { must } from "../violation.ts";
@@ -112,10 +114,11 @@ async function work(client: ScriptClient, id: Buffer, token: number): Promise<bo
   });
   const { state } = await client.read(id);
   if (state === "failed") {
-    const redrive = { tenant, queue, ids: id, states: maskOf(["failed"]) };
+    const retry = { tenant, queue, ids: id, states: maskOf(["failed"]), failureReason: 0 };
     await client.submit(shardOfTask(id, 0, sim.shardIds.length), {
-      kind: "redriveEnded",
-      ...redrive,
+      kind: "retry",
+      ...retry,
+      ...anyFinishTime,
     });
   }
   return state === "completed";

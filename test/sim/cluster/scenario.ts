@@ -46,7 +46,7 @@ export interface ClusterScenario {
   /** Durations of partitions; each partition picks one at random. */
   readonly holdsMs: readonly number[];
   /**
-   * Whether the unique-task, fan-out, replay, ordered, steps and batch workloads run; true for every
+   * Whether the unique-task, fan-out, retry, ordered, steps and batch workloads run; true for every
    * fourth seed. Extra clients change every event of a run, so each environment uses a remainder that
    * none of its earlier regression seeds has.
    */
@@ -168,7 +168,7 @@ export function clusterScenario(seed: number): ClusterScenario {
       backoffMaxMs: 2_000,
       // Longer than any jump of a wall clock.
       doneRetentionMs: longMs,
-      deadRetentionMs: longMs,
+      failedRetentionMs: longMs,
     },
   };
 }

@@ -33,6 +33,7 @@ async function holdUntilFinished(client: ScriptClient, key: string): Promise<voi
   const shard = shardOfTask(first, 0, sim.shardIds.length);
   await client.submit(shard, {
     kind: "purge",
+    failureReason: 0,
     tenant,
     queue,
     ids: first,

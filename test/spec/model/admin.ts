@@ -1,8 +1,8 @@
-/** The operator's actions on tasks: cancel, purge, redrive, replay, reschedule and priority. */
+/** The operator's actions on tasks: cancel, purge, retry, reschedule and priority. */
 import { timeOf } from "../protocol.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import {
-  finalStates,
+  type FailureReason,
   isFinished,
   isQueued,
   isUnfinished,
@@ -15,10 +15,17 @@ import {
 interface Selection {
   readonly ids?: readonly string[];
   readonly states?: readonly State[];
+  readonly failureReason?: FailureReason;
+}
+
+/** When the tasks finished. */
+interface Period {
+  readonly from?: string;
+  readonly to?: string;
 }
 
 interface Change {
-  readonly action: "redrive" | "cancel" | "run-now" | "run-at" | "priority" | "delete";
+  readonly action: "retry" | "cancel" | "run-now" | "run-at" | "priority" | "delete";
   readonly ids?: readonly string[];
   readonly queue?: string;
   readonly state?: State;
@@ -40,7 +47,7 @@ export function startOver(model: Model, task: Task, due: number | null): void {
   task.attempts = 0;
   task.hasStarted = false;
   task.result = undefined;
-  model.enqueue(task, "redrive", due);
+  model.enqueue(task, "retry", due);
 }
 
 /** Reruns finished tasks, which the rules judge together. Returns how many they allow. */
@@ -54,7 +61,7 @@ export function rerun(model: Model, tasks: readonly Task[]): number {
   }).length;
 }
 
-export const isRedrivable = (task: Task): boolean => isFinished(task) && task.state !== "completed";
+export const isRetriable = (task: Task): boolean => isFinished(task) && task.state !== "completed";
 
 function reschedule(model: Model, task: Task, due: number, isNow: boolean): boolean {
   if (!isQueued(task)) return false;
@@ -73,12 +80,13 @@ function setPriority(model: Model, task: Task, priority: number): boolean {
 
 export const admin: Feature = (model) => {
   /** Returns the selected tasks, ordered by id. */
-  function select(queue: string | undefined, { ids, states }: Selection): Task[] {
+  function select(queue: string | undefined, { ids, states, failureReason }: Selection): Task[] {
     return model.tasks
       .filter((task) => (queue ?? task.queue) === task.queue)
       .filter(
         (task) => (ids?.includes(task.name) ?? true) && (states?.includes(task.state) ?? true),
       )
+      .filter((task) => failureReason === undefined || task.failureReason === failureReason)
       .sort((a, b) => (a.id < b.id ? -1 : 1));
   }
 
@@ -87,10 +95,11 @@ export const admin: Feature = (model) => {
     cancel(model, task);
   }
 
-  function change(tasks: Task[], { action, runAt, priority = 0 }: Change): Expected {
+  function change(tasks: Task[], { action, state, runAt, priority = 0 }: Change): Expected {
     const count = (act: (task: Task) => boolean) => ({ changed: tasks.filter(act).length });
     const due = runAt === undefined ? model.now : timeOf(runAt);
-    if (action === "redrive") return { changed: rerun(model, tasks.filter(isRedrivable)) };
+    if (action === "retry")
+      return { changed: rerun(model, tasks.filter(state ? isFinished : isRetriable)) };
     if (action === "delete") return { changed: purge(model, tasks) };
     if (action === "priority") return count((task) => setPriority(model, task, priority));
     if (action !== "cancel")
@@ -99,7 +108,7 @@ export const admin: Feature = (model) => {
     // A child that was canceled with its parent, and removed at once, is not counted.
     const mayBeGone = ({ origin, queue }: Task) =>
       origin === "child" && model.settings(queue).maxFailed === 0;
-    return tasks.some(mayBeGone) ? {} : count(({ state }) => state === "canceled");
+    return tasks.some(mayBeGone) ? {} : count((task) => task.state === "canceled");
   }
 
   return {
@@ -113,14 +122,12 @@ export const admin: Feature = (model) => {
       "POST /queues/:queue/purge": ({ params, body }: Call<Selection>) => ({
         purged: purge(model, select(params.queue, body)),
       }),
-      "POST /queues/:queue/redrive": ({ params, body }: Call<Selection>) => ({
-        redriven: rerun(model, select(params.queue, { states: ["dead"], ...body })),
-      }),
-      "POST /queues/:queue/replay"(call: Call<Selection & { from: string; to: string }>) {
-        const { from, to, states = finalStates } = call.body;
-        const isInPeriod = ({ since }: Task) => since >= timeOf(from) && since <= timeOf(to);
-        const selected = select(call.params.queue, { states }).filter(isInPeriod);
-        return { replayed: rerun(model, selected) };
+      "POST /queues/:queue/retry"({ params, body }: Call<Selection & Period>) {
+        const { from, to } = body;
+        const selected = select(params.queue, { states: ["failed"], ...body })
+          .filter(({ since }) => from === undefined || since >= timeOf(from))
+          .filter(({ since }) => to === undefined || since <= timeOf(to));
+        return { retried: rerun(model, selected) };
       },
       "POST /tasks/change"({ body }: Call<Change>) {
         const { queue, ids, state } = body;

@@ -1,6 +1,6 @@
 /** batches.md: a set of tasks of any size, with counts and follow-up tasks. */
 import { matches } from "../protocol.ts";
-import { cancel, isRedrivable, rerun } from "./admin.ts";
+import { cancel, isRetriable, rerun } from "./admin.ts";
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
 import { finalStates, isUnfinished, type State, type Task, type TaskFields, toMs } from "./task.ts";
 
@@ -144,9 +144,9 @@ const routesOfBatch: Readonly<Record<string, Route>> = {
     if (batch.state !== "canceled" || batch.finishedAt === null) batch.become("canceled");
     return { state: "canceled" };
   },
-  "POST /batches/:id/redrive"(batch, model) {
+  "POST /batches/:id/retry"(batch, model) {
     if (batch.state !== "completed" && batch.state !== "open") batch.become("closed");
-    rerun(model, batch.tasks.filter(isRedrivable));
+    rerun(model, batch.tasks.filter(isRetriable));
     return undefined;
   },
   "DELETE /batches/:id"(batch) {
@@ -204,7 +204,7 @@ export const batches: Feature = (model) => {
     moved(task, from, cause) {
       const batch = task.origin === "client" ? find(task.fields.batchId) : undefined;
       if (from !== "completed" || task.state !== "deleted") batch?.members.set(task, task.state);
-      if (cause !== "redrive" || !batch || batch.finishedAt === null) return;
+      if (cause !== "retry" || !batch || batch.finishedAt === null) return;
       if (batch.state === "canceled") batch.finishedAt = null;
       else batch.become("closed");
     },

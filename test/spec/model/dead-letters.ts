@@ -1,11 +1,11 @@
-/** queues.md, "Dead-letter queues": each task that becomes dead is copied to another queue. */
+/** queues.md, "Dead-letter queues": each task that fails is copied to another queue. */
 import { fieldsOfCopy } from "./copies.ts";
 import type { Feature } from "./model.ts";
 
 export const deadLetters: Feature = (model) => ({
   moved(task) {
     const queue = model.settings(task.queue).deadLetterQueue;
-    if (task.state !== "dead" || queue === undefined || task.isSuperseded) return;
+    if (task.state !== "failed" || queue === undefined || task.isSuperseded) return;
     const { startWithinSeconds, tags = [], ...kept } = task.fields;
     model.create({
       name: `${task.name}!${queue}`,

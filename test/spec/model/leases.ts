@@ -1,7 +1,7 @@
 /** tasks.md: what a worker can do with its lease, and retries after a nack or a lease expiry. */
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
 import { fatalCrashes } from "./poison-tasks.ts";
-import { type Cause, type Lease, type Task, toMs } from "./task.ts";
+import { type Cause, type FailureReason, type Lease, type Task, toMs } from "./task.ts";
 
 /** A sequence does not know the tokens, so it names a lease by its position. */
 export interface Holder {
@@ -38,10 +38,15 @@ function backoffRange(model: Model, { fields, attempts }: Task): [number, number
   return [shortest ?? longest, longest];
 }
 
+function fail(model: Model, task: Task, cause: Cause, reason: FailureReason): void {
+  task.failureReason = reason;
+  model.move(task, cause, "failed");
+}
+
 /** Ends a failed attempt. Within the range of its jitter, the backoff is the product's choice. */
-function retry(model: Model, task: Task, cause: Cause, delaySeconds?: number): void {
+function endAttempt(model: Model, task: Task, cause: Cause, delaySeconds?: number): void {
   if (task.attempts >= task.maxAttempts) {
-    model.move(task, cause, "dead");
+    fail(model, task, cause, "out_of_attempts");
     return;
   }
   const [min, max] =
@@ -97,14 +102,14 @@ export const leases: Feature = (model) => {
         if (cost !== undefined) for (const rules of model.rules) rules.costReported?.(task, cost);
         task.result = result;
         if (state === "completed") model.move(task, "complete", "completed");
-        else model.move(task, "fail", "failed");
+        else fail(model, task, "fail", "permanent");
         return { state };
       }),
       "POST /tasks/:id/nack": forHolder<Nack>(model, (task, { delaySeconds, postpone }) => {
         if (postpone) return handBack(task, toMs(delaySeconds));
-        retry(model, task, "nack", delaySeconds);
+        endAttempt(model, task, "nack", delaySeconds);
         // unique-tasks.md: the response names the retry that a superseded task does not get.
-        return task.isSuperseded && task.state !== "dead" ? {} : { state: task.state };
+        return task.isSuperseded && task.state !== "failed" ? {} : { state: task.state };
       }),
       "POST /tasks/:id/abandon": forHolder(model, (task) => {
         const count = (abandons.get(task) ?? 0) + 1;
@@ -123,15 +128,16 @@ export const leases: Feature = (model) => {
     },
 
     moved(task, from, cause) {
-      if (from === "leased" || cause === "redrive") abandons.delete(task);
+      if (from === "leased" || cause === "retry") abandons.delete(task);
     },
 
     update() {
       for (const task of model.tasks) {
         if (task.state !== "leased" || !model.isDue(task.due as number)) continue;
-        if (++task.crashes >= fatalCrashes(model, task)) model.move(task, "leaseExpiry", "dead");
+        if (++task.crashes >= fatalCrashes(model, task))
+          fail(model, task, "leaseExpiry", "crashed");
         else if (model.settings(task.queue).requeueExpiredLeases) requeue(model, task);
-        else retry(model, task, "leaseExpiry");
+        else endAttempt(model, task, "leaseExpiry");
       }
     },
   };

@@ -77,9 +77,9 @@ interface Rules {
   updated?(task: Task): void;
   /** Called after every change of a task's state. A new task comes from `deleted`. */
   moved?(task: Task, from: State, cause: Cause): void;
-  /** Returns whether a redrive or replay leaves a task out, before it judges the others. */
+  /** Returns whether a retry leaves a task out, before it judges the others. */
   excludes?(task: Task): boolean;
-  /** Returns how a redrive or replay treats a task, unless it simply makes the task ready. */
+  /** Returns how a retry treats a task, unless it simply makes the task ready. */
   reruns?(task: Task, selected: readonly Task[]): "never" | "afterOtherTasks" | undefined;
   /** Returns whether `run-now` or `run-at` changes a queued task, if the feature decides that. */
   reschedules?(task: Task, isNow: boolean): boolean | undefined;
@@ -119,7 +119,7 @@ const defaults = {
   backoffSeconds: 5,
   backoffMaxSeconds: 900,
   doneRetentionSeconds: 86_400,
-  deadRetentionSeconds: 14 * 86_400,
+  failedRetentionSeconds: 14 * 86_400,
   startWithinSeconds: Number.POSITIVE_INFINITY,
   maxCrashes: Number.POSITIVE_INFINITY,
 } satisfies Required<TaskOptions>;
@@ -254,6 +254,7 @@ export class Model {
       contents: { payload: fields.payload, attributes: fields.attributes },
       priority: fields.priority ?? 0,
       attempts: 0,
+      failureReason: null,
       crashes: 0,
       hasStarted: false,
       state: "deleted",
@@ -279,6 +280,7 @@ export class Model {
   move(task: Task, cause: Cause, to: State, due: number | null = null): void {
     const from = task.state;
     task.state = to;
+    if (to !== "failed") task.failureReason = null;
     task.cause = cause;
     task.due = due;
     task.since = this.now;

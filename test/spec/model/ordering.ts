@@ -47,8 +47,8 @@ export const ordering: Feature = (model) => {
   }
 
   function blocks(task: Task): boolean {
-    const hasFailed = task.state === "dead" || task.state === "failed";
-    return hasFailed && positions.has(task) && model.settings(task.queue).onDead !== "skip";
+    const hasFailed = task.state === "failed";
+    return hasFailed && positions.has(task) && model.settings(task.queue).onFailure !== "skip";
   }
 
   const blockersIn = (queue: string) =>
@@ -84,7 +84,7 @@ export const ordering: Feature = (model) => {
     },
 
     moved(task, _from, cause) {
-      const isNew = cause === "create" || cause === "redrive";
+      const isNew = cause === "create" || cause === "retry";
       if (isNew && isOrdered(task) && task.origin !== "workflow" && !positions.has(task)) {
         positions.add(task);
         const isListed = cause === "create" && task.origin === "client";

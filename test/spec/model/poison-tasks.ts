@@ -1,14 +1,14 @@
-/** tasks.md, "Poison tasks": a task that one more crash would make dead runs alone. */
+/** tasks.md, "Poison tasks": a task that one more crash would fail runs alone. */
 import { Difference, type Feature, type Model } from "./model.ts";
 import type { Task } from "./task.ts";
 
-/** Returns the number of crashes in a row that makes a task dead. */
+/** Returns the number of crashes in a row that fails a task. */
 export const fatalCrashes = (model: Model, { fields }: Task): number =>
   model.option(fields, "maxCrashes");
 
 export const poisonTasks: Feature = (model) => ({
   moved(task, from, cause) {
-    if (cause === "redrive" || (from === "leased" && cause !== "leaseExpiry")) task.crashes = 0;
+    if (cause === "retry" || (from === "leased" && cause !== "leaseExpiry")) task.crashes = 0;
   },
 
   checkDelivery(task, _delivery, { tasks }) {

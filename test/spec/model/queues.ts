@@ -31,7 +31,7 @@ export const queues: Feature = (model) => {
         ready: count(queue, "ready"),
         delayed: count(queue, "delayed"),
         leased: count(queue, "leased"),
-        dead: count(queue, "dead"),
+        failed: count(queue, "failed"),
         closed: closed.has(queue),
       }),
       "POST /queues/:queue/close"({ params }: Call) {

@@ -22,7 +22,7 @@ export const retention: Feature = (model) => {
     update() {
       for (const task of model.tasks) {
         if (!isFinished(task) || model.rules.some((rules) => rules.keeps?.(task))) continue;
-        const option = task.state === "dead" ? "deadRetentionSeconds" : "doneRetentionSeconds";
+        const option = task.state === "failed" ? "failedRetentionSeconds" : "doneRetentionSeconds";
         const end = ends.get(task) ?? model.now + toMs(model.option(task.fields, option));
         ends.set(task, end);
         deleteAfter(model, task, end);

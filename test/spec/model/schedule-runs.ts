@@ -54,7 +54,7 @@ export class Schedule {
   onTimeUntil = 0;
   /** The time up to which `due` was filled. */
   private position: number;
-  /** The last ten tasks and older unfinished ones. Those in `done` do not count if replayed. */
+  /** The last ten tasks and older unfinished ones. Those in `done` do not count if retried. */
   private tasks: Task[] = [];
   private readonly done = new Set<Task>();
   /** Since when nothing keeps the next waiting run from starting. */

@@ -8,7 +8,7 @@ import { type Cause, isQueued, isUnfinished, type Task, toMs } from "./task.ts";
 /** The causes that give a task a new time at which it becomes ready. */
 const restarts: readonly Cause[] = [
   "create",
-  "redrive",
+  "retry",
   "reschedule",
   "predecessorRerun",
   "predecessorsFinished",

@@ -157,7 +157,7 @@ function send(model: Model, task: Task | undefined, signal: Signal): Expected {
   if (!task || task.state === "deleted") return { code: "not_found" };
   const { signalId } = signal;
   const duplicate = !!signalId && stepsOf(task).signals.some((one) => one.signalId === signalId);
-  const isOver = isFinished(task) && task.state !== "dead" && task.state !== "failed";
+  const isOver = isFinished(task) && task.state !== "failed";
   if (isOver && !duplicate) return { code: "already_settled" };
   if (!duplicate) stepsOf(task).receive(model, { ...signal });
   return { taskId: task.id, duplicate };
@@ -179,7 +179,7 @@ function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): E
   if (task.state === "deleted" || !step) return { code: "not_found" };
   const { steps, signals } = own;
   if (isFinished(task)) {
-    // Unlike a redrive or a replay, a retry keeps all earlier steps.
+    // Unlike a plain retry, one from a step keeps all earlier steps.
     Object.assign(own, { steps: [], signals: [] });
     const isAllowed = rerun(model, [task]) > 0;
     Object.assign(own, { steps, signals });
@@ -230,8 +230,8 @@ export const steps: Feature = (model) => ({
 
   moved(task, from, cause) {
     const own = stepsOf(task);
-    if (cause === "redrive" && from === "completed") Object.assign(own, { steps: [], signals: [] });
-    if (cause === "redrive") own.drop(own.steps.filter((one) => one.state === "failed"));
+    if (cause === "retry" && from === "completed") Object.assign(own, { steps: [], signals: [] });
+    if (cause === "retry") own.drop(own.steps.filter((one) => one.state === "failed"));
     if (isUnfinished(task)) return;
     const hasRun = from !== "delayed" && from !== "ready" && from !== "leased";
     if (hasRun) return;

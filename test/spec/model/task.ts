@@ -1,6 +1,8 @@
 /** A task and its options, in the terms of the reference. Times are ms since the sequence began. */
 
-export const finalStates = ["completed", "failed", "dead", "canceled", "expired"] as const;
+export type FailureReason = "out_of_attempts" | "permanent" | "crashed";
+
+export const finalStates = ["completed", "failed", "canceled", "expired"] as const;
 
 /** `deleted` is not a state of the API: the task no longer exists. */
 export type State = "delayed" | "ready" | "leased" | (typeof finalStates)[number] | "deleted";
@@ -19,7 +21,7 @@ export type Cause =
   | "retentionEnd"
   | "cancel"
   | "purge"
-  | "redrive"
+  | "retry"
   | "reschedule"
   | "predecessorRerun"
   | "predecessorsFinished"
@@ -38,7 +40,7 @@ export interface TaskOptions {
   readonly backoffSeconds?: number;
   readonly backoffMaxSeconds?: number;
   readonly doneRetentionSeconds?: number;
-  readonly deadRetentionSeconds?: number;
+  readonly failedRetentionSeconds?: number;
   readonly startWithinSeconds?: number;
   readonly maxCrashes?: number;
 }
@@ -53,7 +55,7 @@ export interface QueueSettings extends TaskOptions {
   readonly priorities?: readonly number[];
   readonly deadLetterQueue?: string;
   readonly ordered?: boolean;
-  readonly onDead?: "block" | "skip";
+  readonly onFailure?: "block" | "skip";
   readonly singleShard?: boolean;
   readonly eventLogSize?: number;
   readonly maxCompleted?: number;
@@ -114,11 +116,13 @@ export interface Task {
   attempts: number;
   /** The number of its leases in a row that have expired. */
   crashes: number;
-  /** Whether a worker has received the task since it was created or redriven. */
+  /** Whether a worker has received the task since it was created or retried. */
   hasStarted: boolean;
   /** Whether a newer unique task keeps its payload from running again. */
   isSuperseded?: boolean;
   state: State;
+  /** Null unless the task has failed. */
+  failureReason: FailureReason | null;
   /** Why the task entered its state. */
   cause: Cause;
   /** When the task entered its state. */

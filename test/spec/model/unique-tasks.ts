@@ -41,7 +41,7 @@ export const uniqueTasks: Feature = (model) => {
   /** A retention that is shorter than `uniqueSeconds` is extended to it. */
   function retained(fields: UniqueFields): TaskFields {
     const { uniqueSeconds = 0 } = fields;
-    const names = ["doneRetentionSeconds", "deadRetentionSeconds"] as const;
+    const names = ["doneRetentionSeconds", "failedRetentionSeconds"] as const;
     const short = names.filter((name) => model.option(fields, name) < uniqueSeconds);
     return { ...fields, ...Object.fromEntries(short.map((name) => [name, uniqueSeconds])) };
   }

@@ -25,8 +25,8 @@ export interface Member {
   outcome: State | null;
   /** Whether the workflow itself canceled the task, and so may revive it. */
   isRevivable: boolean;
-  /** The step in which the task was redriven from a state other than `canceled`. */
-  redrivenIn: number;
+  /** The step in which the task was retried from a state other than `canceled`. */
+  retriedIn: number;
 }
 
 export interface WorkflowTimes {
@@ -124,12 +124,12 @@ export class Workflow {
     return isDue;
   }
 
-  private holdOrRelease({ task, after, redrivenIn }: Member): void {
+  private holdOrRelease({ task, after, retriedIn }: Member): void {
     const { model } = this;
     const isMet = after.every(({ from }) => from.outcome !== null);
     if (!isMet && isQueued(task) && !isWaiting(task)) model.enqueue(task, "predecessorRerun", null);
     if (!isMet || !isWaiting(task)) return;
-    const hasWaited = task.hasStarted || redrivenIn === model.step;
+    const hasWaited = task.hasStarted || retriedIn === model.step;
     model.enqueue(
       task,
       "predecessorsFinished",

@@ -1,6 +1,6 @@
 /** workflows.md: the requests about workflows, and the results that their tasks receive. */
 import { matches } from "../protocol.ts";
-import { isRedrivable, startOver } from "./admin.ts";
+import { isRetriable, startOver } from "./admin.ts";
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
 import { isFinished, isUnfinished, isWaiting, type Task, type TaskFields } from "./task.ts";
 import { type Member, Workflow, type WorkflowTimes } from "./workflow-graph.ts";
@@ -45,7 +45,7 @@ function addTasks(
       after: edges,
       outcome: null,
       isRevivable: false,
-      redrivenIn: -1,
+      retriedIn: -1,
     });
   }
 }
@@ -58,8 +58,8 @@ function extend(model: Model, workflow: Workflow, key: string, { tasks }: Extens
   return {};
 }
 
-function redrive(model: Model, workflow: Workflow): void {
-  const selected = workflow.members.map(({ task }) => task).filter(isRedrivable);
+function retry(model: Model, workflow: Workflow): void {
+  const selected = workflow.members.map(({ task }) => task).filter(isRetriable);
   const refused = workflow.refused(selected);
   for (const member of workflow.members) {
     if (selected.includes(member.task) && !refused.has(member)) startOver(model, member.task, null);
@@ -128,9 +128,9 @@ export const workflows: Feature = (model) => {
         if (workflow?.state === "failed") workflow.state = "canceled";
         return workflow && workflow.state !== "canceled" ? { code: "already_settled" } : show(key);
       },
-      "POST /workflows/:id/redrive"({ params: { id: key } }: Call) {
+      "POST /workflows/:id/retry"({ params: { id: key } }: Call) {
         const workflow = all.get(key);
-        if (workflow) redrive(model, workflow);
+        if (workflow) retry(model, workflow);
         return show(key);
       },
     },
@@ -141,8 +141,8 @@ export const workflows: Feature = (model) => {
       member.isRevivable = false;
       if (isUnfinished(task)) member.outcome = null;
       else member.outcome = isFinished(task) ? task.state : (member.outcome ?? "canceled");
-      if (cause === "redrive") workflow.become("active");
-      if (cause === "redrive" && from !== "canceled") member.redrivenIn = model.step;
+      if (cause === "retry") workflow.become("active");
+      if (cause === "retry" && from !== "canceled") member.retriedIn = model.step;
     },
 
     canceledAgain(task) {

@@ -37,7 +37,7 @@ export class TaskLister {
         block && headOf(shard.state.wall, block, ref.offset),
         "a listed task exists",
       );
-      const { queue, state, priority, attempts, maxAttempts, createdAtMs } = head;
+      const { queue, state, failureReason, priority, attempts, maxAttempts, createdAtMs } = head;
       let known = this.contents.get(ref.id);
       // An idempotency key yields the same id again after its first task was deleted.
       if (known?.createdAtMs !== createdAtMs) {
@@ -54,6 +54,7 @@ export class TaskLister {
         payload,
         state,
         priority,
+        failureReason,
         attempts,
         maxAttempts,
         due,

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { TopQueues } from "../../../src/base/top-queues.ts";
 
-const none = { dead: 0, readyAgeMs: 0, leaseAgeMs: 0, tasks: 0 };
+const none = { failed: 0, readyAgeMs: 0, leaseAgeMs: 0, tasks: 0 };
 
 function chooseOf(max: number, queues: Readonly<Record<string, Partial<typeof none>>>) {
   const top = new TopQueues<string>(max);
@@ -22,16 +22,16 @@ function deepQueues(count: number): Record<string, Partial<typeof none>> {
   return Object.fromEntries(names.map((name, i) => [name, { readyAgeMs: 5, tasks: 1000 + i }]));
 }
 
-test("a quiet queue with dead tasks is listed despite many deep queues", () => {
-  const { chosen, omitted: leftOut } = chooseOf(10, { ...deepQueues(500), payouts: { dead: 5 } });
+test("a quiet queue with failed tasks is listed despite many deep queues", () => {
+  const { chosen, omitted: leftOut } = chooseOf(10, { ...deepQueues(500), payouts: { failed: 5 } });
   assert.equal(chosen[0], "payouts");
   assert.deepEqual([chosen.length, leftOut], [10, 491]);
 });
 
-test("one old task weighs as much as many new ones, and many dead tasks hide neither", () => {
-  const dead = Object.fromEntries(Array.from({ length: 50 }, (_, i) => [`d${i}`, { dead: 9 }]));
+test("one old task weighs as much as many new ones, and many failed tasks hide neither", () => {
+  const failed = Object.fromEntries(Array.from({ length: 50 }, (_, i) => [`d${i}`, { failed: 9 }]));
   const old = { readyAgeMs: 3_600_000, tasks: 1 };
-  const { chosen } = chooseOf(6, { ...dead, ...deepQueues(500), old });
+  const { chosen } = chooseOf(6, { ...failed, ...deepQueues(500), old });
   assert.ok(chosen.includes("old"));
   assert.ok(chosen.includes("tenant-499"));
   assert.equal(chosen.filter((name) => name.startsWith("d")).length, 2);

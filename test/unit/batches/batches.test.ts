@@ -27,8 +27,8 @@ test("a batch finishes only once it is closed, and creates each follow-up task o
   deepEqual([failed.state, nonZero(failed)], ["failed", { completed: 6, failed: 6 }]);
   deepEqual(await node.followUpCounts(), [0, 1]);
 
-  const redriven = await node.ok("POST /batches/:id/redrive");
-  deepEqual([redriven.state, nonZero(redriven)], ["closed", { ready: 6, completed: 6 }]);
+  const retried = await node.ok("POST /batches/:id/retry");
+  deepEqual([retried.state, nonZero(retried)], ["closed", { ready: 6, completed: 6 }]);
   equal(await node.work(), 6);
   deepEqual(await node.followUpCounts(), [1, 1]);
   const { state, onSuccessTaskId } = await node.get();
@@ -36,7 +36,7 @@ test("a batch finishes only once it is closed, and creates each follow-up task o
   deepEqual([state, followUp?.id, followUp?.["followsBatch"]], ["completed", onSuccessTaskId, "b"]);
   equal((await node.call("POST /batches/:id/cancel")).code, "already_settled");
 
-  await node.ok("POST /queues/:queue/replay", {
+  await node.ok("POST /queues/:queue/retry", {
     params: { queue: "q" },
     body: { from: "2020-01-01T00:00:00Z", to: "2030-01-01T00:00:00Z", states: ["completed"] },
   });
@@ -76,7 +76,7 @@ test("an empty batch completes, and one that is never closed is canceled", async
   );
 });
 
-test("cancel, redrive, results and delete cover more tasks than one command", async () => {
+test("cancel, retry, results and delete cover more tasks than one command", async () => {
   const node = await BatchNode.start(1);
   await node.open();
   await node.spread(300);
@@ -86,7 +86,7 @@ test("cancel, redrive, results and delete cover more tasks than one command", as
   const canceled = await node.ok("POST /batches/:id/cancel");
   deepEqual([nonZero(canceled), "finishedAt" in canceled], [{ canceled: 1700 }, true]);
   await node.restart();
-  deepEqual(nonZero(await node.ok("POST /batches/:id/redrive")), { ready: 1700 });
+  deepEqual(nonZero(await node.ok("POST /batches/:id/retry")), { ready: 1700 });
   const ids = (await allResults(node, { limit: "333" })).map(({ taskId }) => taskId);
   deepEqual([ids.length, new Set(ids).size], [1700, 1700]);
   await node.ok("POST /batches/:id/cancel");
@@ -157,7 +157,7 @@ test("copies and dead letters are not part of the batch", async () => {
   await node.add(1);
   const [{ id, leaseToken }] = (await node.claim()) as [Reply];
   await node.ok("POST /tasks/:id/nack", { params: { id }, body: { leaseToken } });
-  deepEqual(nonZero(await node.ok("POST /batches/:id/close")), { dead: 1 });
+  deepEqual(nonZero(await node.ok("POST /batches/:id/close")), { failed: 1 });
   const copies = [...(await node.claim("copies")), ...(await node.claim("letters"))];
   deepEqual(
     copies.map(({ batchId }) => batchId),
@@ -198,7 +198,7 @@ test("a restricted token can use a batch only if it allows the queues in all sha
       "GET /batches/:id/results",
       "POST /batches/:id/close",
       "POST /batches/:id/cancel",
-      "POST /batches/:id/redrive",
+      "POST /batches/:id/retry",
       "DELETE /batches/:id",
     ]) {
       equal((await node.call(route, { params: { id } }, guest)).code, "not_found", route);

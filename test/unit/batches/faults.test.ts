@@ -23,19 +23,19 @@ async function outcomeOf(node: BatchNode) {
 
 for (const cause of ["cancel", "closeWithinSeconds"]) {
   for (const state of ["completed", "canceled"]) {
-    test(`a batch stays canceled by ${cause} when its ${state} tasks are replayed`, async () => {
+    test(`a batch stays canceled by ${cause} when its ${state} tasks are retried`, async () => {
       const node = await BatchNode.start();
       await node.open({ closeWithinSeconds: 2 });
       await node.spread(4);
       if (state === "completed") await node.work();
       await (cause === "cancel" ? node.ok("POST /batches/:id/cancel") : node.pass(2_100));
       const body = { from: "2020-01-01T00:00:00Z", to: "2031-01-01T00:00:00Z", states: [state] };
-      await node.ok("POST /queues/:queue/replay", { params: queueParams, body });
+      await node.ok("POST /queues/:queue/retry", { params: queueParams, body });
       const running = await node.get();
       deepEqual([running.state, running["finishedAt"]], ["canceled", undefined]);
       equal(await node.work(), 4);
       deepEqual(await outcomeOf(node), ["canceled", [0, 1]]);
-      await node.ok("POST /batches/:id/redrive");
+      await node.ok("POST /batches/:id/retry");
       deepEqual(await outcomeOf(node), ["completed", [1, 1]]);
     });
   }
@@ -66,12 +66,12 @@ describe("after a loss of history", () => {
   }
 
   for (const [name, lose] of Object.entries(losses)) {
-    test(`a batch fails until it is redriven if a shard ${name}`, async () => {
+    test(`a batch fails until it is retried if a shard ${name}`, async () => {
       const { node, shard } = await closedBatch();
       lose(shard);
       await node.work();
       deepEqual(await outcomeOf(node), ["failed", [0, 1]]);
-      await node.ok("POST /batches/:id/redrive");
+      await node.ok("POST /batches/:id/retry");
       deepEqual(await outcomeOf(node), ["completed", [1, 1]]);
     });
   }
@@ -83,13 +83,13 @@ describe("after a loss of history", () => {
     deepEqual(await outcomeOf(node), ["completed", [1, 1]]);
   });
 
-  for (const isRedriven of [false, true]) {
-    test(`an open batch ${isRedriven ? "completes after" : "fails without"} a redrive`, async () => {
+  for (const isRetried of [false, true]) {
+    test(`an open batch ${isRetried ? "completes after" : "fails without"} a retry`, async () => {
       const node = await BatchNode.start();
       await node.open();
       for (const { state } of node.shards) batchModule.historyLost(state);
-      if (isRedriven) await node.ok("POST /batches/:id/redrive");
-      equal((await node.ok("POST /batches/:id/close")).state, isRedriven ? "completed" : "failed");
+      if (isRetried) await node.ok("POST /batches/:id/retry");
+      equal((await node.ok("POST /batches/:id/close")).state, isRetried ? "completed" : "failed");
       await node.check();
     });
   }
@@ -97,7 +97,7 @@ describe("after a loss of history", () => {
   test("tasks whose batch has no record get their ordinary retention", async () => {
     const node = await BatchNode.start();
     await node.open(noFollowUps);
-    await node.add(8, (i) => ({ idempotencyKey: `${i}`, doneRetentionSeconds: 5 }));
+    await node.add(8, (i) => ({ idempotencyKey: `${i}`, doneRetentionSeconds: 5, failedRetentionSeconds: 5 }));
     await node.work((payload) => (payload === 0 ? "failed" : "completed"));
     await node.add(1, () => ({ doneRetentionSeconds: 5 }));
     const home = shardOf(node, 0);
@@ -179,13 +179,13 @@ test("on a full disk, the retention of a batch still ends", async () => {
 });
 
 for (const cause of ["cancel", "closeWithinSeconds"]) {
-  test(`a batch that was canceled by ${cause} cannot be closed until it is redriven`, async () => {
+  test(`a batch that was canceled by ${cause} cannot be closed until it is retried`, async () => {
     const node = await BatchNode.start();
     await node.open({ closeWithinSeconds: 2 });
     await node.spread(4);
     await (cause === "cancel" ? node.ok("POST /batches/:id/cancel") : node.pass(2_100));
     equal((await node.call("POST /batches/:id/close")).code, "batch_closed");
-    await node.ok("POST /batches/:id/redrive");
+    await node.ok("POST /batches/:id/retry");
     equal((await node.ok("POST /batches/:id/close")).state, "closed");
   });
 }

@@ -106,7 +106,7 @@ test("a batch does not finish on parts that were idle at different times", async
   await node.open();
   await node.spread(8);
   await node.ok("POST /batches/:id/close");
-  // The parts as they would be read before a redrive in one shard, and after the last task in another.
+  // The parts as they would be read before a retry in one shard, and after the last task in another.
   const client: ShardClient = Object.create(node.client);
   let reads = 0;
   client.query = async (shard, query, args) => {
@@ -164,7 +164,7 @@ describe("a late command", () => {
     await node.ok("POST /batches/:id/cancel");
     const { version } = batchesOf(node.shards[shard]?.state as never).records.byKey.get(key)
       ?.row ?? { version: 0 };
-    await node.ok("POST /batches/:id/redrive");
+    await node.ok("POST /batches/:id/retry");
     const observed = { version, observed: "completed", reruns: 0 } as const;
     await node.loop.finish(
       node.client.submit(shard, { kind: "observeBatch", tenant, id: "b", ...observed }),

@@ -6,7 +6,7 @@ import type { Client } from "../../../src/client/client.ts";
 
 function clientWith(count: number): Client {
   async function* list() {
-    for (let i = 0; i < count; i++) yield { id: `id-${i}`, queue: "mail", state: "dead" };
+    for (let i = 0; i < count; i++) yield { id: `id-${i}`, queue: "mail", state: "failed" };
   }
   return { tasks: { list } } as unknown as Client;
 }
@@ -20,10 +20,10 @@ test("a short id is resolved, and any other text is left to the server", async (
 test("an ambiguous short id is an error that lists a bounded number of candidates", async () => {
   await assert.rejects(resolveTaskId(clientWith(2), "0a1b2c3d"), {
     exitCode: 65,
-    message: /ambiguous; use one of id-0 \(mail, dead\), id-1 \(mail, dead\)$/u,
+    message: /ambiguous; use one of id-0 \(mail, failed\), id-1 \(mail, failed\)$/u,
   });
   await assert.rejects(
     resolveTaskId(clientWith(500), "0a1b2c3d"),
-    /id-9 \(mail, dead\), and more$/u,
+    /id-9 \(mail, failed\), and more$/u,
   );
 });

@@ -129,17 +129,15 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
 
 describe("after an unknown outcome", () => {
   const unknown = errorResponse(504, "unknown_outcome");
-  const range = { from: 0, to: 1 };
   type Calls = Record<string, (client: Client) => Promise<unknown>>;
 
   const unsafe: Calls = {
     "a unique task": (http) => http.tasks.enqueue("q", 1, { uniqueKey: "k" }),
     "a unique task with a short window": (http) =>
       http.tasks.enqueue("q", 1, { uniqueKey: "k", uniqueSeconds: 5 }),
-    "a redrive": (http) => http.queues.redrive("q"),
-    "a replay": (http) => http.queues.replay("q", range),
+    "a retry": (http) => http.queues.retry("q"),
     "a purge with a limit": (http) => http.queues.purge("q", { states: ["ready"], limit: 5 }),
-    "a workflow's redrive": (http) => http.workflows.redrive("w"),
+    "a workflow's retry": (http) => http.workflows.retry("w"),
     "a deposal": (http) => http.elections.depose("e"),
   };
   for (const [what, call] of Object.entries(unsafe)) {

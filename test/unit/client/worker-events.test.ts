@@ -19,7 +19,6 @@ const taskEvents = [
   "completed",
   "failed",
   "retried",
-  "dead",
   "abandoned",
   "lost",
   "canceled",
@@ -68,9 +67,8 @@ test("each outcome has its event, with the error that the handler threw", async 
   );
   const reported = listenTo(worker);
   const ends: unknown[] = [];
-  worker.on("failed", ({ error }) => ends.push(String(error)));
+  worker.on("failed", ({ error, failureReason }) => ends.push(String(error), failureReason));
   worker.on("retried", ({ error, delayMs }) => ends.push(String(error), delayMs));
-  worker.on("dead", ({ error }) => ends.push(String(error)));
   server.addTask("mail", "1");
   await until(() => reported.some(([name]) => name === "failed"));
   server.nackAck = { applied_delay_ms: 2500 };
@@ -78,8 +76,15 @@ test("each outcome has its event, with the error that the handler threw", async 
   await until(() => reported.some(([name]) => name === "retried"));
   server.nackAck = { dlq: true };
   server.addTask("mail", "3");
-  await until(() => reported.some(([name]) => name === "dead"));
-  assert.deepEqual(ends, ["FailTask: for good", "Error: for now", 2500, "Error: for now"]);
+  await until(() => reported.filter(([name]) => name === "failed").length === 2);
+  assert.deepEqual(ends, [
+    "FailTask: for good",
+    "permanent",
+    "Error: for now",
+    2500,
+    "Error: for now",
+    "out_of_attempts",
+  ]);
 });
 
 test("a lost, canceled or returned task has only that event", async () => {

@@ -59,7 +59,7 @@ describe("task timeline", () => {
       { number: 1, startedAt: at(8), finishedAt: at(6) },
       { number: 2, startedAt: at(7), finishedAt: at(99) },
     ];
-    const finished = { state: "dead", updatedAt: at(10), attemptHistory } as const;
+    const finished = { state: "failed", updatedAt: at(10), attemptHistory } as const;
     assert.deepEqual(phases(finished, 10), ["waiting 0-8", "running 8-8", "running 8-10"]);
   });
 });

@@ -108,15 +108,15 @@ test("equal errors in different states are one group, and the newest group is fi
   assert.deepEqual(
     mergeErrorGroups([
       ["delayed", [group("a", 2, 4, 5)]],
-      ["dead", [group("b", 1, 6, 6), group("a", 3, 1, 2)]],
+      ["failed", [group("b", 1, 6, 6), group("a", 3, 1, 2)]],
     ]),
     [
-      { ...group("b", 1, 6, 6), counts: [["dead", 1]] },
+      { ...group("b", 1, 6, 6), counts: [["failed", 1]] },
       {
         ...group("a", 5, 1, 5),
         counts: [
           ["delayed", 2],
-          ["dead", 3],
+          ["failed", 3],
         ],
       },
     ],

@@ -8,7 +8,6 @@ const queue: QueueJson = {
   ready: 0,
   delayed: 0,
   leased: 0,
-  dead: 0,
   paused: false,
   closed: false,
   oldestReadyAgeMs: 0,
@@ -48,17 +47,17 @@ describe("health issues", () => {
     assert.deepEqual(titles({ queues: [waits] }), ["notice: mail is behind"]);
   });
 
-  test("an open circuit breaker is one problem, and dead tasks are a notice", () => {
+  test("an open circuit breaker is one problem, and failed tasks are a notice", () => {
     const open = {
       ...queue,
       ready: 9,
-      dead: 1,
+      failed: 1,
       oldestReadyAgeMs: 90_000,
       breakerOpenUntil: "2026-01-01",
     };
     assert.deepEqual(titles({ queues: [open] }), [
       "problem: The circuit breaker of mail is open",
-      "notice: 1 dead task in mail",
+      "notice: 1 failed task in mail",
     ]);
   });
 
@@ -68,7 +67,7 @@ describe("health issues", () => {
       "node n1: slow: look at it",
       "odd",
     ];
-    const found = findHealthIssues({ problems, unserved: [], queues: [{ ...queue, dead: 2 }] });
+    const found = findHealthIssues({ problems, unserved: [], queues: [{ ...queue, failed: 2 }] });
     assert.deepEqual(
       found.map(({ title, why }) => [title, why]),
       [
@@ -76,8 +75,8 @@ describe("health issues", () => {
         ["Node n1: slow", "Look at it"],
         ["Odd", ""],
         [
-          "2 dead tasks in mail",
-          "They used up their attempts. Fix the cause, then run them again.",
+          "2 failed tasks in mail",
+          "Fix the cause, then retry them.",
         ],
       ],
     );
@@ -89,7 +88,7 @@ describe("health issues", () => {
       "queue c: a lease is old: check it",
     ];
     const unserved = [{ queue: "a:b", ready: 1, ageMs: 70_000 }];
-    const found = findHealthIssues({ problems, unserved, queues: [{ ...queue, dead: 1 }] });
+    const found = findHealthIssues({ problems, unserved, queues: [{ ...queue, failed: 1 }] });
     assert.deepEqual(
       found.map(({ next }) => next?.href),
       ["#/errors?queue=a%3Ab", "#/queues/c", "#/queues/a%3Ab", "#/errors?queue=mail"],
@@ -100,7 +99,7 @@ describe("health issues", () => {
     const queues = Array.from({ length: 5_000 }, (_, i) => ({
       ...queue,
       queue: `q${i}`,
-      dead: 1,
+      failed: 1,
     }));
     const found = titles({ queues });
     assert.equal(found.length, 4);

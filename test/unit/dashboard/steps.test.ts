@@ -82,7 +82,7 @@ describe("timeline with steps", () => {
 describe("batch page", () => {
   function batch(state: BatchJson["state"], given: Partial<BatchJson["counts"]>): BatchJson {
     const unfinished = { delayed: 0, ready: 0, leased: 0 };
-    const finished = { completed: 0, failed: 0, dead: 0, canceled: 0, expired: 0, purged: 0 };
+    const finished = { completed: 0, failed: 0, canceled: 0, expired: 0, purged: 0 };
     const counts = { ...unfinished, ...finished, ...given };
     const total = Object.values(counts).reduce((sum, one) => sum + one, 0);
     const end = state === "open" || state === "closed" ? {} : { finishedAt: at(1) };
@@ -93,8 +93,7 @@ describe("batch page", () => {
     const counts = {
       ready: 1,
       completed: 2,
-      failed: 1,
-      dead: 1,
+      failed: 2,
       canceled: 1,
       expired: 1,
       purged: 1,
@@ -108,8 +107,8 @@ describe("batch page", () => {
 
   test("offers only the actions that would change the batch", () => {
     assert.deepEqual(batchActions(batch("open", {})), ["cancel", "close"]);
-    assert.deepEqual(batchActions(batch("closed", { ready: 1, dead: 1 })), ["cancel", "redrive"]);
-    assert.deepEqual(batchActions(batch("canceled", { canceled: 1 })), ["delete", "redrive"]);
+    assert.deepEqual(batchActions(batch("closed", { ready: 1, failed: 1 })), ["cancel", "retry"]);
+    assert.deepEqual(batchActions(batch("canceled", { canceled: 1 })), ["delete", "retry"]);
     assert.deepEqual(batchActions(batch("failed", { purged: 1 })), ["delete"]);
   });
 });

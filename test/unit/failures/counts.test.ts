@@ -22,15 +22,15 @@ async function problemsOf({ product }: Api, allowed: string[] | null = null) {
   return (await product.loop.finish(reading)).problems.filter((text) => text.includes("failed"));
 }
 
-test("the counts are right after a restart, a redrive, a purge and the end of retention", async () => {
+test("the counts are right after a restart, a retry, a purge and the end of retention", async () => {
   const api = await Api.start(4);
-  await api.createMany("q", 20, (i) => ({ idempotencyKey: `k${i}`, doneRetentionSeconds: 60 }));
+  await api.createMany("q", 20, (i) => ({ idempotencyKey: `k${i}`, doneRetentionSeconds: 60, failedRetentionSeconds: 120 }));
   await api.settleMany("q", 12, completed);
   await api.settleMany("q", 8, failed);
   await api.restart("clean");
   assert.deepEqual(await api.counts("q"), [12, 8]);
   const params = { queue: "q" };
-  await api.call("POST /queues/:queue/redrive", { params, body: { states: ["failed"], limit: 3 } });
+  await api.call("POST /queues/:queue/retry", { params, body: { states: ["failed"], limit: 3 } });
   await api.call("POST /queues/:queue/purge", {
     params,
     body: { states: ["completed"], limit: 2 },
@@ -38,10 +38,12 @@ test("the counts are right after a restart, a redrive, a purge and the end of re
   await api.restart("crash");
   assert.deepEqual(await api.counts("q"), [10, 5]);
   await api.advance(62_000);
+  assert.deepEqual(await api.counts("q"), [0, 5]);
+  await api.advance(60_000);
   assert.deepEqual(await api.counts("q"), [0, 0]);
 });
 
-test("a queue whose tasks have failed stays a problem until they are redriven", async () => {
+test("a queue whose tasks have failed stays a problem until they are retried", async () => {
   const api = await Api.start(4);
   await api.createMany("invoices", 30, (i) => ({ idempotencyKey: `k${i}` }));
   await api.settleMany("invoices", 30, failed);
@@ -51,7 +53,7 @@ test("a queue whose tasks have failed stays a problem until they are redriven", 
     /^queue invoices: 30 of 30 finished tasks have failed/u,
   );
   assert.deepEqual(await problemsOf(api, ["mail"]), []);
-  await api.call("POST /tasks/change", { body: { action: "redrive" } });
+  await api.call("POST /tasks/change", { body: { action: "retry" } });
   assert.deepEqual(await problemsOf(api), []);
 });
 
@@ -82,7 +84,7 @@ test("failures among more successes are no problem, even if one shard has only f
   assert.deepEqual([stats["completedPerSecond"], stats["failedPerSecond"]], [1.2, 0.6]);
 });
 
-test("dead tasks count as failed for as long as completed ones are retained", async () => {
+test("failed tasks make a queue a problem for as long as completed ones are retained", async () => {
   const api = await Api.start(4);
   await api.call("PUT /queues/:queue", {
     params: { queue: "q" },

@@ -8,7 +8,7 @@ import { summarizeError } from "../../../src/shard/queries/fingerprint.ts";
 import { specIdentity, specTenant } from "../../spec/product/http-api.ts";
 import { Api, type Task, thrownAt } from "./api.ts";
 
-test("equal errors of all shards form a group, and its fingerprint redrives exactly them", async () => {
+test("equal errors of all shards form a group, and its fingerprint retries exactly them", async () => {
   const api = await Api.start(4);
   await api.createMany("mail", 9, (i) => ({
     idempotencyKey: `k${i}`,
@@ -56,10 +56,10 @@ test("equal errors of all shards form a group, and its fingerprint redrives exac
     count: 4,
     isExact: true,
   });
-  assert.deepEqual(
-    await api.call("POST /tasks/change", { body: { action: "redrive", ...filter } }),
-    { changed: 4, more: false },
-  );
+  assert.deepEqual(await api.call("POST /tasks/change", { body: { action: "retry", ...filter } }), {
+    changed: 4,
+    more: false,
+  });
   for (const id of group) assert.equal((await api.get(id)).state, "ready");
   assert.equal((await api.errors()).groups.length, 2);
 });

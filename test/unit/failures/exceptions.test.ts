@@ -27,7 +27,7 @@ test("each attempt keeps its exception, through a crash and a checkpoint", async
     assert.deepEqual((await api.get(id)).exception, exception);
   }
   const { state, attemptHistory } = await api.get(id);
-  assert.deepEqual([state, attemptHistory?.map(({ exception }) => exception)], ["dead", thrown]);
+  assert.deepEqual([state, attemptHistory?.map(({ exception }) => exception)], ["failed", thrown]);
 });
 
 test("a permanent failure keeps its exception, and the result shows it", async () => {
@@ -38,11 +38,11 @@ test("a permanent failure keeps its exception, and the result shows it", async (
   assert.deepEqual(task.exception, withCauses);
 });
 
-test("after a redrive or a success, only the history has the exception", async () => {
+test("after a retry or a success, only the history has the exception", async () => {
   const api = await Api.start();
   const id = await api.create("mail");
   await api.fail("mail", withCauses);
-  await api.call("POST /tasks/change", { body: { action: "redrive", ids: [id] } });
+  await api.call("POST /tasks/change", { body: { action: "retry", ids: [id] } });
   assert.equal((await api.get(id)).exception, undefined);
   await api.complete("mail");
   const { exception, attemptHistory } = await api.get(id);

@@ -40,10 +40,10 @@ async function assertOrdered(api: Api): Promise<void> {
     { state: "ready" },
     { state: "completed" },
     { state: "failed" },
-    { state: "dead", queue: "a" },
+    { state: "failed", queue: "a" },
   ];
   for (const filter of filters as Record<string, string>[]) {
-    const isFinished = ["completed", "failed", "dead"].includes(filter["state"] ?? "");
+    const isFinished = ["completed", "failed"].includes(filter["state"] ?? "");
     const timeOf = (task: Task) => (isFinished ? task.updatedAt : task.createdAt);
     const all = await api.list(filter);
     const newest = await api.list({ ...filter, order: "newest", limit: "4" });
@@ -66,11 +66,11 @@ test("four shards list every task once and in order, before and after a restart"
   await assertOrdered(api);
 });
 
-test("the order holds for tasks in the store and in memory, and after a redrive", async () => {
+test("the order holds for tasks in the store and in memory, and after a retry", async () => {
   const api = await Api.start();
   await addTasks(api, "saved");
   await api.restart("clean");
-  await api.call("POST /tasks/change", { body: { action: "redrive", limit: 2 } });
+  await api.call("POST /tasks/change", { body: { action: "retry", limit: 2 } });
   await addTasks(api, "unsaved");
   await assertOrdered(api);
   const visible = await api.list({ order: "newest" }, { queues: ["b"] });

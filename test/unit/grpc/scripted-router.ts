@@ -273,7 +273,7 @@ export class ScriptedRouter implements Router {
       count: errors.length,
       codes: codesOf(errors),
       times: new Float64Array(errors.length).fill(1500),
-      dead: new Uint8Array(errors.length),
+      exhausted: new Uint8Array(errors.length),
       error: (i) => errors[i],
     };
   }

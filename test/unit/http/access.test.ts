@@ -254,8 +254,8 @@ const table: readonly {
   ...[
     { method: "GET", path: "/queues" },
     { method: "GET", path: "/queues/q/stats" },
-    { method: "POST", path: "/queues/q/redrive" },
-    { method: "POST", path: "/queues/q/purge", body: { states: ["dead"] } },
+    { method: "POST", path: "/queues/q/retry" },
+    { method: "POST", path: "/queues/q/purge", body: { states: ["failed"] } },
     { method: "POST", path: "/queues/q/pause" },
     { method: "POST", path: "/queues/q/resume" },
     { method: "POST", path: "/tasks/cleanup" },

@@ -117,7 +117,6 @@ describe("GET /queues", () => {
       ready: 1,
       delayed: 2,
       leased: 3,
-      dead: 4,
       completed: 6,
       failed: 7,
       paused: false,
@@ -157,21 +156,21 @@ describe("GET /queues", () => {
 });
 
 describe("admin actions", () => {
-  test("redrive accepts states, and lists the tasks that it skips; the log has only their number", async () => {
+  test("retry accepts states, and lists the tasks that it skips; the log has only their number", async () => {
     http.admin.stubOthers = [
       { id: Buffer.from(idText(1).replaceAll("-", ""), "hex"), state: "failed" },
     ];
-    const { body } = await http.post(`/v1/queues/mail/redrive`, { ids: [idText(1)] });
+    const { body } = await http.post(`/v1/queues/mail/retry`, { ids: [idText(1)] });
     assert.deepEqual(body, {
-      redriven: 3,
-      notRedriven: [{ id: idText(1), state: "failed" }],
+      retried: 3,
+      notRetried: [{ id: idText(1), state: "failed" }],
       more: false,
     });
     http.admin.stubOthers = [];
-    await http.post(`/v1/queues/mail/redrive`, { states: ["failed"] });
+    await http.post(`/v1/queues/mail/retry`, { states: ["failed"] });
     const sent = http.admin.calls.at(-1)?.at(-1) as { readonly states: unknown };
     assert.deepEqual(sent.states, ["failed"]);
-    const rejected = await http.post(`/v1/queues/mail/redrive`, { states: ["completed"] });
+    const rejected = await http.post(`/v1/queues/mail/retry`, { states: ["ready"] });
     assertRejected(rejected, 400, "invalid_argument", "states[0]");
   });
 
@@ -194,12 +193,12 @@ describe("admin actions", () => {
     assert.equal(audited().length, 4);
   });
 
-  test("redrive, purge, pause, resume and cleanup return counts, and are audited", async () => {
+  test("retry, purge, pause, resume and cleanup return counts, and are audited", async () => {
     const queue = "/v1/queues/mail";
     const responses = [
-      await http.post(`${queue}/redrive`),
-      await http.post(`${queue}/redrive`, { ids: [idText(1)], limit: 5 }),
-      await http.post(`${queue}/purge`, { states: ["ready", "dead"] }),
+      await http.post(`${queue}/retry`),
+      await http.post(`${queue}/retry`, { ids: [idText(1)], limit: 5 }),
+      await http.post(`${queue}/purge`, { states: ["ready", "failed"] }),
       await http.post(`${queue}/purge`, { ids: [idText(2).toUpperCase()] }),
       await http.post(`${queue}/pause`),
       await http.post(`${queue}/resume`, {}),
@@ -208,8 +207,8 @@ describe("admin actions", () => {
     assert.deepEqual(
       responses.map(({ status, body }) => [status, body]),
       [
-        [200, { redriven: 3, more: false }],
-        [200, { redriven: 3, more: false }],
+        [200, { retried: 3, more: false }],
+        [200, { retried: 3, more: false }],
         [200, { purged: 3, more: false }],
         [200, { purged: 3, more: false }],
         [200, { paused: true }],
@@ -220,9 +219,9 @@ describe("admin actions", () => {
     const one = idBytes(1).toString("hex");
     const two = idBytes(2).toString("hex");
     assert.deepEqual(http.admin.calls, [
-      ["redrive", "default", "mail", { ids: null, limit: 1e9 }],
-      ["redrive", "default", "mail", { ids: [one], limit: 5 }],
-      ["purge", "default", "mail", { ids: null, limit: 1e9, states: ["ready", "dead"] }],
+      ["retry", "default", "mail", { ids: null, limit: 1e9, states: ["failed"] }],
+      ["retry", "default", "mail", { ids: [one], limit: 5, states: ["failed"] }],
+      ["purge", "default", "mail", { ids: null, limit: 1e9, states: ["ready", "failed"] }],
       ["purge", "default", "mail", { ids: [two], limit: 1e9, states: null }],
       ["pause", "default", "mail", true],
       ["pause", "default", "mail", false],
@@ -230,8 +229,8 @@ describe("admin actions", () => {
     ]);
     const who = { subject: "anonymous", tenant: "default" };
     assert.deepEqual(audited(), [
-      { ...who, action: "redrive", queue: "mail", redriven: 3 },
-      { ...who, action: "redrive", queue: "mail", redriven: 3 },
+      { ...who, action: "retry", queue: "mail", retried: 3 },
+      { ...who, action: "retry", queue: "mail", retried: 3 },
       { ...who, action: "purge", queue: "mail", purged: 3 },
       { ...who, action: "purge", queue: "mail", purged: 3 },
       { ...who, action: "pause", queue: "mail", paused: true },
@@ -269,10 +268,10 @@ describe("admin actions", () => {
 
   test("a failed action is audited with its code", async () => {
     http.admin.stubAction = () => Promise.reject(new QueueError("overloaded", "too much"));
-    assertRejected(await http.post("/v1/queues/mail/redrive"), 503, "overloaded");
+    assertRejected(await http.post("/v1/queues/mail/retry"), 503, "overloaded");
     http.admin.stubAction = () => Promise.resolve(3);
     const who = { subject: "anonymous", tenant: "default" };
-    assert.deepEqual(audited(), [{ ...who, action: "redrive", queue: "mail", code: "overloaded" }]);
+    assert.deepEqual(audited(), [{ ...who, action: "retry", queue: "mail", code: "overloaded" }]);
   });
 
   test("an action whose caller has disconnected is stopped", async () => {
@@ -287,23 +286,23 @@ describe("admin actions", () => {
         });
     });
     const socket = await http.connect();
-    socket.write("POST /v1/queues/q/redrive HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n");
+    socket.write("POST /v1/queues/q/retry HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n");
     await stopped;
     http.admin.stubAction = () => Promise.resolve(3);
   });
 
   const id = idText(1);
   const bad: readonly [name: string, path: string, body: object, field: string][] = [
-    ["an unknown field", "queues/q/redrive", { state: "dead" }, "state"],
+    ["an unknown field", "queues/q/retry", { state: "failed" }, "state"],
     ["no states and no ids", "queues/q/purge", {}, "states"],
     ["a state that is none", "queues/q/purge", { states: ["done"] }, "states[0]"],
     ["no states in the list", "queues/q/purge", { states: [] }, "states"],
-    ["an id that is none", "queues/q/redrive", { ids: [id, "x"] }, "ids[1]"],
+    ["an id that is none", "queues/q/retry", { ids: [id, "x"] }, "ids[1]"],
     ["SQL for an id", "queues/q/purge", { ids: ["'; drop table tasks; --"] }, "ids[0]"],
-    ["no ids in the list", "queues/q/redrive", { ids: [] }, "ids"],
-    ["1,001 ids", "queues/q/redrive", { ids: Array(1001).fill(id) }, "ids"],
-    ["limit 0", "queues/q/redrive", { limit: 0 }, "limit"],
-    ["limit -1", "queues/q/purge", { states: ["dead"], limit: -1 }, "limit"],
+    ["no ids in the list", "queues/q/retry", { ids: [] }, "ids"],
+    ["1,001 ids", "queues/q/retry", { ids: Array(1001).fill(id) }, "ids"],
+    ["limit 0", "queues/q/retry", { limit: 0 }, "limit"],
+    ["limit -1", "queues/q/purge", { states: ["failed"], limit: -1 }, "limit"],
     ["limit 1e12", "tasks/cleanup", { limit: 1e12 }, "limit"],
     ["a text for a limit", "tasks/cleanup", { limit: "5" }, "limit"],
     ["a time that is none", "tasks/cleanup", { before: "yesterday" }, "before"],
@@ -318,8 +317,8 @@ describe("admin actions", () => {
   }
 
   test("5.1-15 rejects invalid names", async () => {
-    for (const action of ["redrive", "purge", "pause", "resume"]) {
-      const body = action === "purge" ? { states: ["dead"] } : {};
+    for (const action of ["retry", "purge", "pause", "resume"]) {
+      const body = action === "purge" ? { states: ["failed"] } : {};
       const response = await http.post(`/v1/queues/a%2Fb/${action}`, body);
       assertRejected(response, 400, "invalid_argument", "queue");
     }

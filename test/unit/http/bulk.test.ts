@@ -15,7 +15,7 @@ const change = (body: object) => http.post("/v1/tasks/change", body);
 test("tasks are counted with the filters of a list", async () => {
   const filter = {
     queue: "mail",
-    state: "dead",
+    state: "failed",
     tag: "a",
     text: "b",
     from: "2026-01-01T00:00:00Z",
@@ -25,7 +25,7 @@ test("tasks are counted with the filters of a list", async () => {
   assert.deepEqual(http.bulk.filters, [
     {
       queue: "mail",
-      states: ["dead"],
+      states: ["failed"],
       tag: "a",
       more: { text: "b", fromMs: Date.UTC(2026, 0, 1) },
       allowed: null,

@@ -93,7 +93,7 @@ for (const shards of [1, 4]) {
       assert.equal((await node.ok(owner, "GET /tasks/:id", String(taskId)))["state"], "ready");
     });
 
-    for (const action of ["cancel", "redrive"]) {
+    for (const action of ["cancel", "retry"]) {
       test(`cannot ${action} a workflow while it gains a task in another queue`, async () => {
         await node.ok(guest, "POST /workflows", "", { id: action, tasks: [step("own")] });
         const [, attempt] = await node.race(

@@ -22,7 +22,6 @@ test("the overview reports problems, the backlog and the most failing queues", a
     ready: 3,
     delayed: 4,
     leased: 5,
-    dead: 6,
     completed: 0,
     failed: 0,
     completedPerSecond: 0,

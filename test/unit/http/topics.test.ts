@@ -47,7 +47,7 @@ test("a topic is its queue's settings, and has a version", async () => {
     maxAttempts: 5,
     deadLetterQueue: "payments-events-dlq",
     doneRetentionSeconds: 604_800,
-    deadRetentionSeconds: 604_800,
+    failedRetentionSeconds: 604_800,
     limits: ["stripe", "topic:payments-events"],
   });
   assert.deepEqual(http.limits.sets.get("topic:payments-events"), { concurrency: 20 });

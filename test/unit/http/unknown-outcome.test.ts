@@ -212,12 +212,11 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       },
     ],
     [
-      /:queue\/(redrive|purge|replay)|\/tasks\/(cleanup|change)/u,
+      /:queue\/(retry|purge)|\/tasks\/(cleanup|change)/u,
       async (node, route) => {
         await kill(node);
         const later = timeText(100 * 86_400_000);
-        if (route.endsWith("cleanup")) return { body: { before: later } };
-        return route.endsWith("replay") ? { body: { ...range, to: later, states: ["dead"] } } : {};
+        return route.endsWith("cleanup") ? { body: { before: later } } : {};
       },
     ],
     [/^PUT \/queues/u, async () => ({ body: { limits: ["n"] } })],
@@ -252,7 +251,7 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       /workflows\/:id/u,
       async (node, route) => {
         await node.prepare("POST /workflows");
-        if (route.endsWith("redrive")) await node.prepare("POST /workflows/:id/cancel");
+        if (route.endsWith("retry")) await node.prepare("POST /workflows/:id/cancel");
         return undefined;
       },
     ],

@@ -175,8 +175,8 @@ test("heartbeat, abandon and nack return the documented responses", async () => 
   );
   await settle("nack", { delaySeconds: 0 });
   assert.equal(http.router.settled.at(-1)?.detail, 0);
-  http.router.stubSettle = () => ({ dead: true });
-  assert.deepEqual((await settle("nack")).body, { state: "dead", delaySeconds: 0 });
+  http.router.stubSettle = () => ({ exhausted: true });
+  assert.deepEqual((await settle("nack")).body, { state: "failed", delaySeconds: 0 });
 });
 
 test("a nack with postpone delays the task and returns the delay", async () => {

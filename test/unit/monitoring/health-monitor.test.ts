@@ -77,7 +77,7 @@ test("a long task is hung unless it reports progress, and it does not hide anoth
   assert.deepEqual(await warnings(), []);
 });
 
-test("webhooks are reported while a call fails repeatedly or is dead", async () => {
+test("webhooks are reported while a call fails repeatedly or has failed", async () => {
   const failures = new WebhookFailures({ router: node.router, replicas: () => node.shards });
   const warnings = async () => (await failures.check()).map(({ text }) => text).join();
   const url = "https://hooks.example/secret";
@@ -98,5 +98,5 @@ test("webhooks are reported while a call fails repeatedly or is dead", async () 
   assert.equal(await warnings(), "", "delivered by another node");
   await node.create(systemTenant, [{ queue: "acme", maxAttempts: 1 }]);
   await attempt("HTTP 500");
-  assert.match(await warnings(), /calls are dead/);
+  assert.match(await warnings(), /calls have failed/);
 });

@@ -412,11 +412,11 @@ test("writes settle acks that protobufjs and the client read", () => {
       const sent = type("workerpb.WorkerClientEvent").serialize({ [kind]: { task_id: id } });
       const frame = settleFrame(wire.worker.Stream.requestDeserialize(sent));
       while (frame.next());
-      const isDead = time % 2 === 1;
+      const isFailed = time % 2 === 1;
       const response = encodeSettleAcks(frame, {
         codes: Uint8Array.of(error === undefined ? 0 : 1),
         times: Float64Array.of(time),
-        dead: Uint8Array.of(isDead ? 1 : 0),
+        exhausted: Uint8Array.of(isFailed ? 1 : 0),
         error: () => error,
       });
       const ack = theirs(name, response, `${kind}_ack`);
@@ -431,8 +431,8 @@ test("writes settle acks that protobufjs and the client read", () => {
       if (error !== undefined) return;
       if (kind === "nack") {
         assert.equal(ack["applied_delay_ms"], time);
-        assert.equal(ack["dlq"], isDead);
-        assert.deepEqual([mine.timeMs, mine.isDead], [time, isDead]);
+        assert.equal(ack["dlq"], isFailed);
+        assert.deepEqual([mine.timeMs, mine.isFailed], [time, isFailed]);
       }
       if (kind === "heartbeat") assert.equal(mine.timeMs, time);
     }),
@@ -447,7 +447,7 @@ test("rounds the delay in a nack's ack up to whole seconds", () => {
   const response = encodeSettleAcks(frame, {
     codes: Uint8Array.of(0),
     times: Float64Array.of(1001),
-    dead: Uint8Array.of(0),
+    exhausted: Uint8Array.of(0),
     error: () => undefined,
   });
   const ack = theirs("workerpb.WorkerServerEvent", response, "nack_ack");

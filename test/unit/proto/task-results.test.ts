@@ -13,7 +13,7 @@ import { wire } from "./wire.ts";
 test("encodes the outcomes of a workflow task's dependencies", () => {
   const results: DependencyResult[] = [
     { name: "a", taskId: "id-a", state: "completed", result: null, error: "", isLeftOut: true },
-    { name: "b", taskId: "", state: "dead", result: null, error: "bröken", isLeftOut: false },
+    { name: "b", taskId: "", state: "failed", result: null, error: "bröken", isLeftOut: false },
   ];
   const first = { ...results[0], result: Buffer.from("7"), isLeftOut: false } as DependencyResult;
   const all = [first, ...results];

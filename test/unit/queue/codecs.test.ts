@@ -38,7 +38,7 @@ const settings = plain({
   backoffBaseMs: ms,
   backoffMaxMs: ms,
   doneRetentionMs: ms,
-  deadRetentionMs: ms,
+  failedRetentionMs: ms,
 });
 const ids = fc.nat({ max: 5 }).map((n) => Buffer.alloc(16 * n, 9));
 const command: fc.Arbitrary<Command> = fc.oneof(
@@ -72,8 +72,16 @@ const command: fc.Arbitrary<Command> = fc.oneof(
   }),
   plain({ kind: fc.constant("cancel" as const), tenant, key, offset: fc.nat({ max: 255 }) }),
   plain({ kind: fc.constant("expire" as const), limit: u16 }),
-  plain({ kind: fc.constant("redrive" as const), tenant, queue: name, ids, limit: u16 }),
-  plain({ kind: fc.constant("redriveEnded" as const), tenant, queue: name, ids, states: u16 }),
+  plain({
+    kind: fc.constant("retry" as const),
+    tenant,
+    queue: name,
+    ids,
+    states: u16,
+    failureReason: fc.nat(3),
+    fromMs: fc.nat(),
+    toMs: fc.nat(),
+  }),
   fc.record(
     {
       kind: fc.constant("settle" as const),
@@ -87,7 +95,14 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     },
     { requiredKeys: ["kind", "tenant", "workerId", "count", "groups"], noNullPrototype: true },
   ),
-  plain({ kind: fc.constant("purge" as const), tenant, queue: name, ids, states: u16 }),
+  plain({
+    kind: fc.constant("purge" as const),
+    tenant,
+    queue: name,
+    ids,
+    states: u16,
+    failureReason: fc.nat(3),
+  }),
   plain({ kind: fc.constant("pause" as const), tenant, queue: name, paused: fc.boolean() }),
   plain({
     kind: fc.constant("setQueue" as const),

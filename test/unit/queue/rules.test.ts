@@ -10,7 +10,7 @@ test("a task's settings take precedence over its queue's, and those over the ser
     backoffSeconds: seconds,
     backoffMaxSeconds: 10 * seconds,
     doneRetentionSeconds: 100 * seconds,
-    deadRetentionSeconds: 1000 * seconds,
+    failedRetentionSeconds: 1000 * seconds,
   });
   const found = (rules: object | null, settings: object | null) =>
     effectiveSettings(defaultSettings, { rules, queue: { settings } } as unknown as TaskBlock);
@@ -19,7 +19,7 @@ test("a task's settings take precedence over its queue's, and those over the ser
     backoffBaseMs: 1000 * seconds,
     backoffMaxMs: 10_000 * seconds,
     doneRetentionMs: 100_000 * seconds,
-    deadRetentionMs: 1_000_000 * seconds,
+    failedRetentionMs: 1_000_000 * seconds,
   });
   assert.deepEqual(found({ fields: of(1) }, of(2)), expected(1));
   assert.deepEqual(found({ fields: {} }, of(2)), expected(2));

@@ -39,8 +39,8 @@ function texts(ids: readonly Buffer[]): string[] {
   return ids.map((id) => formatTaskId(id)).sort();
 }
 
-/** Creates `count` dead tasks in a queue. */
-async function makeDead(queue: string, count: number): Promise<void> {
+/** Creates `count` failed tasks in a queue. */
+async function makeFailed(queue: string, count: number): Promise<void> {
   await node.create("t", Array(count).fill({ queue, maxAttempts: 1 }));
   for (let left = count; left > 0; ) {
     for (const grant of await node.claim("t", queue, 1000)) {
@@ -144,7 +144,7 @@ describe("list", () => {
         texts(ids),
       );
     }
-    assert.equal((await pages({ tag: "blue", state: "dead" })).tasks.length, 0);
+    assert.equal((await pages({ tag: "blue", state: "failed" })).tasks.length, 0);
     assert.equal((await pages({ tag: "green" })).tasks.length, 0);
     const far = await pages({ tag: "far" });
     assert.equal(far.tasks.length, 1);
@@ -180,10 +180,10 @@ describe("list", () => {
       const keys = Array.from({ length: 500 }, (_, j) => ({ idempotencyKey: `${i}-${j}` }));
       await node.create("t", keys);
     }
-    const page = await node.admin.list("t", { ...all, state: "dead" });
+    const page = await node.admin.list("t", { ...all, state: "failed" });
     assert.deepEqual(page.tasks, []);
     assert.ok(page.next !== null);
-    const last = await node.admin.list("t", { ...all, state: "dead", after: page.next });
+    const last = await node.admin.list("t", { ...all, state: "failed", after: page.next });
     assert.equal(last.next, null);
   });
 
@@ -208,7 +208,7 @@ describe("list", () => {
       next = setImmediate(count);
     };
     let next = setImmediate(count);
-    await node.admin.list("t", { ...all, state: "dead" });
+    await node.admin.list("t", { ...all, state: "failed" });
     clearImmediate(next);
     assert.ok(turns >= 15, `${turns} turns of the loop for 15,000 rows`);
   });
@@ -261,7 +261,7 @@ describe("queues", () => {
       ready: 0,
       delayed: 0,
       leased: 0,
-      dead: 0,
+      deadLetters: 0,
       paused: false,
       oldestReadyAgeMs: 0,
       completed: 0,
@@ -284,37 +284,46 @@ describe("queues", () => {
   });
 });
 
-describe("redrive", () => {
-  test("makes dead tasks of every shard ready again, in steps, up to the limit", async () => {
+describe("retry", () => {
+  test("makes failed tasks of every shard ready again, in steps, up to the limit", async () => {
     node = await openShards(2);
-    await makeDead("q", 2500);
+    await makeFailed("q", 2500);
     assert.equal(
-      (await node.admin.redrive("t", "q", { ids: null, limit: 300, signal })).count,
+      (await node.admin.retry("t", "q", { ids: null, states: ["failed"], limit: 300, signal }))
+        .count,
       300,
     );
     assert.equal(
-      (await node.admin.redrive("t", "q", { ids: null, limit: 1e9, signal })).count,
+      (await node.admin.retry("t", "q", { ids: null, states: ["failed"], limit: 1e9, signal }))
+        .count,
       2200,
     );
-    assert.equal((await node.admin.redrive("t", "q", { ids: null, limit: 1e9, signal })).count, 0);
-    const { ready, dead } = await node.admin.queue("t", "q");
-    assert.deepEqual([ready, dead], [2500, 0]);
+    assert.equal(
+      (await node.admin.retry("t", "q", { ids: null, states: ["failed"], limit: 1e9, signal }))
+        .count,
+      0,
+    );
+    const { ready, failed } = await node.admin.queue("t", "q");
+    assert.deepEqual([ready, failed], [2500, 0]);
   });
 
-  test("accepts named tasks of that queue and tenant only, and only dead ones", async () => {
+  test("accepts named tasks of that queue and tenant only, and only failed ones", async () => {
     node = await openShards(2);
-    await makeDead("q", 4);
-    await makeDead("p", 1);
+    await makeFailed("q", 4);
+    await makeFailed("p", 1);
     const live = await node.create("t", [{}]);
-    const dead = (await pages({ state: "dead" })).tasks;
-    const bytes = dead.map((task) => Buffer.from(task.id.replaceAll("-", ""), "hex"));
+    const failed = (await pages({ state: "failed" })).tasks;
+    const bytes = failed.map((task) => Buffer.from(task.id.replaceAll("-", ""), "hex"));
     const choice = { ids: [...bytes, ...live, Buffer.alloc(16)], limit: 1e9, signal };
-    assert.equal((await node.admin.redrive("other", "q", choice)).count, 0);
-    assert.equal((await node.admin.redrive("t", "q", choice)).count, 4);
-    assert.equal((await node.admin.queue("t", "p")).dead, 1);
+    assert.equal(
+      (await node.admin.retry("other", "q", { ...choice, states: ["failed"] })).count,
+      0,
+    );
+    assert.equal((await node.admin.retry("t", "q", { ...choice, states: ["failed"] })).count, 4);
+    assert.equal((await node.admin.queue("t", "p")).failed, 1);
   });
 
-  test("accepts failed and canceled tasks on request, and lists the skipped ones", async () => {
+  test("accepts tasks in the given states, and lists the skipped ones", async () => {
     node = await openShards(2);
     const created = await node.create("t", Array(6).fill({}));
     for (const grant of await node.claim("t", "q", 6)) {
@@ -326,20 +335,25 @@ describe("redrive", () => {
     }
     const [one] = created as [Buffer];
     const named = { ids: [one, Buffer.alloc(16, 0x70)], limit: 1e9, signal };
-    const left = await node.admin.redrive("t", "q", named);
+    const left = await node.admin.retry("t", "q", { ...named, states: ["canceled"] });
     assert.deepEqual(left, { count: 0, refused: 0, others: [{ id: one, state: "failed" }] });
     const states = ["failed", "canceled"] as const;
-    assert.equal((await node.admin.redrive("t", "q", { ...named, states })).count, 1);
+    assert.equal((await node.admin.retry("t", "q", { ...named, states })).count, 1);
     const all = { ids: null, limit: 1e9, signal, states };
-    assert.equal((await node.admin.redrive("t", "q", all)).count, 5);
+    assert.equal((await node.admin.retry("t", "q", all)).count, 5);
     assert.equal((await node.admin.queue("t", "q")).ready, 6);
   });
 
   test("stops between two steps when its caller disconnects", async () => {
     node = await openShards(1);
-    await makeDead("q", 3000);
+    await makeFailed("q", 3000);
     const gone = new AbortController();
-    const running = node.admin.redrive("t", "q", { ids: null, limit: 1e9, signal: gone.signal });
+    const running = node.admin.retry("t", "q", {
+      ids: null,
+      states: ["failed"],
+      limit: 1e9,
+      signal: gone.signal,
+    });
     gone.abort();
     assert.ok((await running).count <= 1000);
   });
@@ -391,7 +405,7 @@ describe("cleanup", () => {
     };
     await end("t", 900);
     await end("other", 10);
-    await makeDead("q", 700);
+    await makeFailed("q", 700);
     await node.create("t", [{}]);
     const now = Date.now();
     const clean = (beforeMs: number, limit: number) =>

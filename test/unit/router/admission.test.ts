@@ -113,13 +113,19 @@ class Node extends Shards {
     return count;
   }
 
-  replay(limit = 1000) {
+  retryCompleted(limit = 1000) {
     const range = { fromMs: 0, toMs: 2 ** 47 };
-    return this.admin.replay("t", "q", { states: ["completed"], ...range, limit, signal });
+    return this.admin.retry("t", "q", {
+      ids: null,
+      states: ["completed"],
+      ...range,
+      limit,
+      signal,
+    });
   }
 
-  redrive() {
-    return this.admin.redrive("t", "q", { ids: null, limit: 1000, signal });
+  retry() {
+    return this.admin.retry("t", "q", { ids: null, states: ["failed"], limit: 1000, signal });
   }
 }
 
@@ -257,7 +263,7 @@ test("a schedule that keeps its queue can be edited at the queue quota", async (
   await assert.rejects(node.schedule("s", "b"), tooManyQueues);
 });
 
-test("a redrive needs no capacity for the tasks that it refuses", async (t) => {
+test("a retry needs no capacity for the tasks that it refuses", async (t) => {
   const node = await Node.start(t, 1, { tasks: 6 });
   await node.workflow("w", Array(6).fill("q"));
   await new WorkflowService(node.client).change("t", "w", "cancel");
@@ -265,7 +271,11 @@ test("a redrive needs no capacity for the tasks that it refuses", async (t) => {
   await node.work("q");
   await node.create("t", Array(5).fill({ queue: "other" }));
   const range = { fromMs: 0, toMs: 2 ** 47, limit: 1000, signal };
-  const result = await node.admin.replay("t", "q", { states: ["completed", "canceled"], ...range });
+  const result = await node.admin.retry("t", "q", {
+    ids: null,
+    states: ["completed", "canceled"],
+    ...range,
+  });
   assert.deepEqual([result.count, result.refused], [1, 6]);
 });
 
@@ -280,7 +290,7 @@ test("a workflow counts in full when it is accepted, and then finishes", async (
   assert.equal(node.used, 0);
 });
 
-test("replays and redrives need capacity for the tasks that they make unfinished", async (t) => {
+test("retries need capacity for the tasks that they make unfinished", async (t) => {
   const node = await Node.start(t, 1, { tasks: 10 });
   const workflows = new WorkflowService(node.client);
   await node.create("t", Array(8).fill({}));
@@ -289,11 +299,11 @@ test("replays and redrives need capacity for the tasks that they make unfinished
   await workflows.change("t", "w", "cancel");
   await node.create("t", Array(7).fill({ maxAttempts: 1 }));
   await node.work("q", "nack");
-  await assert.rejects(node.replay(), tooManyTasks);
-  await assert.rejects(workflows.change("t", "w", "redrive"), tooManyTasks);
-  assert.equal((await node.replay(3)).count, 3);
+  await assert.rejects(node.retryCompleted(), tooManyTasks);
+  await assert.rejects(workflows.change("t", "w", "retry"), tooManyTasks);
+  assert.equal((await node.retryCompleted(3)).count, 3);
   assert.equal(node.used, 10);
-  assert.equal((await node.redrive()).count, 7, "dead tasks already count");
+  assert.equal((await node.retry()).count, 7, "failed tasks already count");
 });
 
 test("copies count with their original, and webhook calls until they are delivered", async (t) => {
@@ -319,7 +329,7 @@ test("dead letters are copied beyond the quota once, and wait for disk space", a
   await node.admin.pause("t", "q", false);
   const [copies] = await node.claim("t", "dead", 2, 60_000);
   assert.equal(copies?.count, 2);
-  await assert.rejects(node.redrive(), tooManyTasks);
+  await assert.rejects(node.retry(), tooManyTasks);
 });
 
 const conditions = {
@@ -346,8 +356,8 @@ for (const [code, begin] of Object.entries(conditions)) {
       () => node.schedule("other", "q"),
       () => node.schedules.run("t", "s", null),
       () => node.schedules.backfill(view, [1000], "wait", 1000),
-      () => node.replay(),
-      () => node.redrive(),
+      () => node.retryCompleted(),
+      () => node.retry(),
       () => node.admin.setQueue("t", "new", { maxAttempts: 2 }),
     ]) {
       await assert.rejects(add(), { code }, String(add));
@@ -356,7 +366,7 @@ for (const [code, begin] of Object.entries(conditions)) {
     await node.schedules.change("t", "s", "pause");
     await node.schedules.change("t", "s", "delete");
     await new WorkflowService(node.client).change("t", "w", "cancel");
-    await node.admin.purge("t", "q", { states: ["dead"], ids: null, limit: 1, signal });
+    await node.admin.purge("t", "q", { states: ["failed"], ids: null, limit: 1, signal });
     assert.equal(node.used, 0);
   });
 }

@@ -40,7 +40,7 @@ const sum = (steps: readonly number[]) => steps.reduce((a, b) => a + b, 0);
 const count = async (filter: Partial<BulkFilter>) =>
   (await many.count("t", { ...all, ...filter }, signal)).count;
 
-test("tasks are moved, canceled, redriven and removed, in steps", async () => {
+test("tasks are moved, canceled, retried and removed, in steps", async () => {
   const delayed = Array(10).fill({ queue: "a", delayMs: 60_000 });
   for (let i = 0; i < 4; i++) await node.create("t", [...delayed, { queue: "b" }]);
   await node.create("other", delayed);
@@ -59,7 +59,7 @@ test("tasks are moved, canceled, redriven and removed, in steps", async () => {
   assert.equal(sum(await change({ kind: "cancel" }, { allowed })), 4);
   assert.equal(sum(await change({ kind: "cancel" }, { queue: "a" })), 40);
   assert.equal(await count({ states: ["canceled"] }), 44);
-  assert.equal(sum(await change({ kind: "redrive" }, { states: ["canceled"], queue: "a" })), 40);
+  assert.equal(sum(await change({ kind: "retry" }, { states: ["canceled"], queue: "a" })), 40);
   assert.equal(sum(await change({ kind: "delete" }, {})), 44);
   assert.deepEqual([await count({}), (await node.admin.queue("other", "a")).delayed], [0, 10]);
 });

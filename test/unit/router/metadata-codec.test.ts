@@ -41,6 +41,7 @@ const read: TaskRead = {
   queue: "q",
   priority: 3,
   state: "failed",
+  failureReason: "crashed",
   attempts: 1,
   maxAttempts: 5,
   payload: Buffer.from("1"),

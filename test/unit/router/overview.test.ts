@@ -45,10 +45,10 @@ describe("the overview", () => {
     const { problems, totals, leader } = await overview.overview("t", null);
     assert.deepEqual(problems, ["mail hangs", "the disk is slow"]);
     assert.equal(leader, "n1");
-    const { queues, ready, delayed, leased, dead, failing, oldest } = totals;
+    const { queues, ready, delayed, leased, failed, failing, oldest } = totals;
     assert.deepEqual(
-      { queues, ready, delayed, leased, dead },
-      { queues: 2, ready: 6, delayed: 2, leased: 3, dead: 0 },
+      { queues, ready, delayed, leased, failed },
+      { queues: 2, ready: 6, delayed: 2, leased: 3, failed: 0 },
     );
     assert.deepEqual(failing, [{ queue: "mail", failedPerMinute: 0.1 }]);
     assert.equal(oldest?.queue, "mail");

@@ -17,7 +17,7 @@ const nothing = {
   ready: 0,
   delayed: 0,
   leased: 0,
-  dead: 0,
+  deadLetters: 0,
   oldest: null,
   failing: [],
   unserved: [],
@@ -31,7 +31,7 @@ before(async () => {
   const totals = (tenant: string) => {
     if (tenant === "lost") return Promise.reject(new Error("no leader"));
     if (quiet.has(tenant)) return Promise.resolve(nothing);
-    const sums = { queues: 1, paused: 0, ready: 5, delayed: 0, leased: 0, dead: 1 };
+    const sums = { queues: 1, paused: 0, ready: 5, delayed: 0, leased: 0, failed: 1 };
     const none = { oldest: null, failing: [], unserved: [] };
     return Promise.resolve({ ...sums, ...none, createdPerSecond: 1, settledPerSecond: 2 });
   };

@@ -62,7 +62,7 @@ test("a run moves to the home shard, and is still safe to repeat", async () => {
   }
 });
 
-test("the keys of an ordered queue keep their order, and can be redriven, in any shard", async () => {
+test("the keys of an ordered queue keep their order, and can be retried, in any shard", async () => {
   const queue = "ordered";
   await shards.admin.setQueue(tenant, queue, { singleShard, ordered: true });
   const tasks = [..."abcdefabcdef"].map((fairnessKey) => ({
@@ -87,7 +87,7 @@ test("the keys of an ordered queue keep their order, and can be redriven, in any
     limit: 12,
     signal: new AbortController().signal,
   } as const;
-  equal((await shards.admin.redrive(tenant, queue, selection)).count, 12);
+  equal((await shards.admin.retry(tenant, queue, selection)).count, 12);
 });
 
 test("the setting changes only while the queue has no tasks, and only explicitly", async () => {

@@ -152,7 +152,7 @@ function saveAll(): void {
 }
 
 test("a block whose tasks have all finished is evicted as soon as it is saved", () => {
-  addBlock("finished", [taskState.completed, taskState.removed, taskState.dead]);
+  addBlock("finished", [taskState.completed, taskState.removed, taskState.failed]);
   const { memoryBytes } = addBlock("leased", [taskState.leased, taskState.completed]);
   checkpointer.poll();
   assert.equal(state.blocks.size, 2);

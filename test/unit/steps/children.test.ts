@@ -14,7 +14,7 @@ const endings: Record<string, [(node: StepNode, id: string) => Promise<unknown>,
   ],
   "loses its last lease": [
     (node) => node.claim("kids").then(() => node.wait(31_000)),
-    { state: "failed", childState: "dead", error: "LEASE_EXPIRED" },
+    { state: "failed", childState: "failed", error: "LEASE_EXPIRED" },
   ],
   expires: [(node) => node.wait(11_000), { childState: "expired", error: "EXPIRED" }],
   "is canceled": [(node, id) => node.change("cancel", id), { error: "CANCELED" }],
@@ -56,14 +56,14 @@ describe("a child", () => {
     });
   }
 
-  test("that was canceled is invoked again after its parent's redrive", async () => {
+  test("that was canceled is invoked again after its parent's retry", async () => {
     const node = await StepNode.start();
     const lease = await node.lease();
     const child = await node.invoke(lease);
     await node.change("cancel", lease.id);
-    await node.change("redrive", lease.id);
+    await node.change("retry", lease.id);
     assert.notEqual(await node.invoke(await node.claim()), child);
-    await node.change("redrive", child);
+    await node.change("retry", child);
     await node.change("cancel", child);
     assert.equal(await node.states(lease.id), "kid:waiting");
     await node.check();

@@ -203,7 +203,7 @@ describe("a suspended task", () => {
     await node.check();
   });
 
-  test("waits again for a predecessor that is replayed, while its waits continue", async () => {
+  test("waits again for a predecessor that is retried, while its waits continue", async () => {
     const node = await StepNode.start();
     const first = { name: "first", queue: "first", payload: 1 };
     const tasks = [first, { name: "second", queue: "q", payload: 1, after: ["first"] }];
@@ -212,7 +212,7 @@ describe("a suspended task", () => {
     const lease = await node.claim();
     await node.op(lease, "wait", "w");
     await node.suspend(lease, "w");
-    await node.must("POST /queues/:queue/replay", "first", { from: timeText(0), to: timeText(9) });
+    await node.must("POST /queues/:queue/retry", "first", { states: ["completed"] });
     await node.signal(lease, "w");
     assertHas(await node.task(lease.id), { state: "delayed", waitsFor: undefined });
     await node.finish(await node.claim("first"));
@@ -331,16 +331,16 @@ describe("a task that runs again", () => {
     return { node, id: lease.id };
   }
 
-  test("loses its failed steps by a redrive, and all by a replay of its completion", async () => {
+  test("loses its failed steps by a retry, and all if it had completed", async () => {
     const { node, id } = await failedTask();
-    await node.change("redrive", id);
+    await node.change("retry", id);
     assert.equal(await node.states(id), "ok:completed s:completed open:waiting");
     const lease = await node.claim();
     await node.op(lease, "save", "bad", { error: "again" });
     assert.equal(await node.states(id), "ok:completed s:completed open:waiting bad:failed");
     await node.finish(lease);
     await node.check();
-    await node.must("POST /queues/:queue/replay", "q", { from: timeText(0), to: timeText(9) });
+    await node.must("POST /queues/:queue/retry", "q", { states: ["completed"] });
     assert.deepEqual(await node.must("GET /tasks/:id/steps", id), { steps: [], signals: [] });
     await node.check();
   });

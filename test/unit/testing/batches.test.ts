@@ -2,17 +2,15 @@
 import { deepEqual, equal, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { z } from "zod";
-import { createClient, defineTask, FailTask } from "../../../src/client/index.ts";
+import { type Client, createClient, defineTask, FailTask } from "../../../src/client/index.ts";
 import { createTestServer, type TestServerOptions } from "../../../src/testing/index.ts";
 
 async function start(t: TestContext, options: TestServerOptions = {}) {
-  const seen = { reports: [] as unknown[], isBroken: false, runs: 0 };
+  const seen = { reports: [] as unknown[],  };
   const double = defineTask({
     name: "double",
     payload: z.number(),
     handler(n) {
-      seen.runs++;
-      if (seen.isBroken && n > 1) throw new FailTask("broken");
       return 2 * n;
     },
   });
@@ -56,23 +54,26 @@ test("`wait` drains the server, and says why a batch cannot finish", async (t) =
   equal((await batch.wait()).state, "completed");
 });
 
-test("a redrive of more tasks than the quota allows proceeds as they finish", async (t) => {
+/** Unlike failed tasks, canceled ones free their place in the quota. @returns their number */
+async function cancelAll(client: Client, queue: string): Promise<number> {
+  return (await client.tasks.change({ action: "cancel", queue })).changed;
+}
+
+test("a retry of more tasks than the quota allows proceeds as they finish", async (t) => {
   const { client, drain, advance, double, report, seen } = await start(t, {
     settings: { tenants: { tasks: 2 } },
   });
-  seen.isBroken = true;
   const batch = await client.batches.create({ onSuccess: report.with(1) });
   for (let n = 2; n < 7; n++) {
     await batch.add([double.with(n)]);
-    await drain();
+    await cancelAll(client, "double");
   }
   await batch.close();
-  seen.isBroken = false;
   await client.queues.pause("double");
-  await batch.redrive();
+  await batch.retry();
   await drain();
   const { counts } = await batch.get();
-  deepEqual([counts.ready, counts.failed], [2, 3]);
+  deepEqual([counts.ready, counts.canceled], [2, 3]);
   await client.queues.resume("double");
   await advance("10s");
   deepEqual([(await batch.get()).state, seen.reports.length], ["completed", 1]);
@@ -84,11 +85,10 @@ for (const [perCall, others] of [
   [12, 11],
   [6, 12],
 ] as const) {
-  test(`a redrive stays within the quota: blocks of ${perCall}, ${others} other tasks`, async (t) => {
-    const { client, url, drain, advance, seen } = await start(t, {
+  test(`a retry stays within the quota: blocks of ${perCall}, ${others} other tasks`, async (t) => {
+    const { client, url, advance } = await start(t, {
       settings: { tenants: { tasks: 12 } },
     });
-    seen.isBroken = true;
     const batch = await client.batches.create();
     for (let added = 0; added < 24; added += perCall) {
       // The kit's client gives each task an idempotency key, and so a block of its own.
@@ -96,27 +96,29 @@ for (const [perCall, others] of [
       const headers = { "content-type": "application/json" };
       const body = JSON.stringify({ tasks });
       await (await fetch(`${url}/v1/tasks/bulk`, { method: "POST", headers, body })).text();
-      await drain();
+      await cancelAll(client, "double");
     }
     await batch.close();
     for (let i = 0; i < others; i++) await client.tasks.enqueue("other", i);
     await client.queues.pause("double");
-    equal((await batch.redrive()).pending, "redrive");
+    equal((await batch.retry()).pending, "retry");
     await advance("2s");
     const { counts, pending } = await batch.get();
-    deepEqual([counts.ready, pending], [12 - others, "redrive"]);
-    // The tasks fail again, and must not be rerun twice when the redrive continues in their block.
-    seen.runs = 0;
-    await client.queues.resume("double");
+    deepEqual([counts.ready, pending], [12 - others, "retry"]);
+    // The tasks are canceled again, and must not be retried twice when the retry continues in their block.
     if (others === 12) await client.queues.purge("other", { states: ["ready"] });
-    await advance("1m");
+    let retried = 0;
+    for (let round = 0; round < 30; round++) {
+      retried += await cancelAll(client, "double");
+      await advance("2s");
+    }
     const after = await batch.get();
-    deepEqual([after.state, after.pending, seen.runs], ["failed", undefined, 24]);
+    deepEqual([after.state, after.pending, retried], ["failed", undefined, 24]);
   });
 }
 
-for (const diesAgain of [false, true]) {
-  test(`a redrive proceeds if its dead tasks fill the quota (one dies again: ${diesAgain})`, async (t) => {
+for (const failsAgain of [false, true]) {
+  test(`a retry proceeds if its failed tasks fill the quota (one fails again: ${failsAgain})`, async (t) => {
     const runs: number[] = [];
     const job = defineTask({
       name: "job",
@@ -125,8 +127,8 @@ for (const diesAgain of [false, true]) {
       handler(n) {
         const isFirst = !runs.includes(n);
         runs.push(n);
-        if (isFirst && n < 2) throw new FailTask("failed");
-        if (isFirst || (diesAgain && n === 4)) throw new Error("dead");
+        if (isFirst && n === 2) throw new FailTask("failed");
+        if ((isFirst && n > 2) || (failsAgain && n === 4)) throw new Error("failed");
       },
     });
     const settings = { tenants: { tasks: 3 } };
@@ -134,19 +136,19 @@ for (const diesAgain of [false, true]) {
     const batch = await client.batches.create();
     for (let n = 0; n < 5; n++) {
       await batch.add([job.with(n)]);
-      await advance(1);
+      await (n < 2 ? cancelAll(client, "job") : advance(1));
     }
     await batch.close();
     await drain();
     await client.queues.pause("job");
-    await batch.redrive();
+    await batch.retry();
     await advance("2s");
     const { counts } = await batch.get();
-    deepEqual([counts.ready, counts.failed], [3, 2]);
+    deepEqual([counts.ready, counts.canceled], [3, 2]);
     await client.queues.resume("job");
     await advance("10s");
     const { state, pending } = await batch.get();
-    deepEqual([state, pending, runs.length], [diesAgain ? "failed" : "completed", undefined, 10]);
+    deepEqual([state, pending, runs.length], [failsAgain ? "failed" : "completed", undefined, 8]);
   });
 }
 

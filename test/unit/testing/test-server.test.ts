@@ -98,7 +98,7 @@ describe("advance", () => {
     await advance("59s");
     assert.equal((await handle.get()).state, "leased");
     await advance("1m");
-    assert.equal((await handle.get()).state, "dead");
+    assert.equal((await handle.get()).state, "failed");
   });
 
   test("a rate limit spreads tasks over its windows", async (t) => {
@@ -145,7 +145,7 @@ describe("advance", () => {
     const server = await start(t, { tasks: [hang], idleSeconds: "1ms" });
     const handle = await server.client.tasks.enqueue(hang, {});
     await server.advance("1h");
-    assert.deepEqual([aborted, (await handle.get()).state], [[60_000], "dead"]);
+    assert.deepEqual([aborted, (await handle.get()).state], [[60_000], "failed"]);
   });
 
   test("the same start time gives the same ids and the same jitter", async (t) => {

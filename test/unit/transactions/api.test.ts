@@ -90,7 +90,7 @@ test("each operation sees the states that the earlier ones leave", async (t) => 
   deepEqual([(await get("a"))?.payload, (await get("a"))?.attributes], [null, { x: 1 }]);
   await claim();
   deepEqual(
-    await run({ op: "fail", ...held("a"), error: "no" }, { op: "redrive", externalId: "a" }),
+    await run({ op: "fail", ...held("a"), error: "no" }, { op: "retry", externalId: "a" }),
     {},
   );
   const gone = await run(
@@ -134,7 +134,7 @@ test("a retry ignores maxAttempts, and a release refunds the attempt", async (t)
   await run(create("a", { maxAttempts: 1 }));
   await claim();
   await run({
-    op: "retry",
+    op: "nack",
     ...held("a"),
     error: "busy",
     exception: { type: "E", causes: [{ type: "C" }] },
@@ -387,7 +387,7 @@ test("a claim shortens long errors, and its repetition ends early if its tasks h
   const large = "x".repeat(1_000_000);
   await run(...names.map((name) => create(name)));
   await claim({ count: 1 });
-  await run({ op: "retry", ...held("a"), error: large, front: true });
+  await run({ op: "nack", ...held("a"), error: large, front: true });
   const request = { session: "s", sequence: 1, transactions: [], claim: worker };
   const { tasks = [] } = (await post(request)).claim ?? {};
   deepEqual([tasks.length, tasks[0]?.error?.length], [11, Math.floor(2 ** 19 / 11)]);

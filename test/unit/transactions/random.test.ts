@@ -26,7 +26,7 @@ const variants: readonly Fields[] = [
   {},
   { eventLogSize: 20, requeueExpiredLeases: true },
   { ordered: true, eventLogSize: 20 },
-  { ordered: true, onDead: "skip", maxFailed: 0 },
+  { ordered: true, onFailure: "skip", maxFailed: 0 },
   { maxCompleted: 0, maxFailed: 2, deadLetterQueue: "dead" },
   { maxCompleted: 2, copyTo: ["copy"], limits: ["l"], startWithinSeconds: 3 },
 ];
@@ -210,12 +210,12 @@ class Scenario {
       () => ({ op: "complete", ...held, result: 1, ...kept() }),
       () => ({ op: "complete", ...held, ...kept() }),
       () => ({ op: "fail", ...held, error: "e", exception: { type: "E" }, ...kept() }),
-      () => ({ op: "retry", ...held, error: this.pick(["", "e"]), ...placed() }),
+      () => ({ op: "nack", ...held, error: this.pick(["", "e"]), ...placed() }),
       () => ({ op: "release", ...held, ...placed() }),
       () => ({ op: "extend", ...held, leaseSeconds: 2 }),
       () => ({ op: "reschedule", ...task, ...placed() }),
       () => ({ op: "rank", ...task, rank: this.below(3), ...this.some({ front: true }) }),
-      () => ({ op: "redrive", ...task, ...this.some({ front: true }) }),
+      () => ({ op: "retry", ...task, ...this.some({ front: true }) }),
       () => ({ op: "remove", ...task }),
       () => ({
         op: "update",
@@ -269,7 +269,7 @@ class Scenario {
 
   private async checkEffect({ op, id, externalId }: Fields): Promise<void> {
     this.applied++;
-    if (op !== "remove" && op !== "redrive") return;
+    if (op !== "remove" && op !== "retry") return;
     const { tasks } = await this.send<QueueReadResponse>("POST /queues/:queue/read", {
       tasks: [{ id, externalId }],
     });

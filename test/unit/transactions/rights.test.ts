@@ -16,10 +16,10 @@ const operations = [
   { op: "remove", ...task },
   { op: "reschedule", ...task },
   { op: "rank", ...task, rank: 1 },
-  { op: "redrive", ...task },
+  { op: "retry", ...task },
   { op: "complete", ...task },
   { op: "fail", ...task, error: "" },
-  { op: "retry", ...task, error: "" },
+  { op: "nack", ...task, error: "" },
   { op: "release", ...task },
   { op: "extend", ...task, leaseSeconds: 1 },
   { op: "update", ...task },
@@ -30,8 +30,8 @@ const operations = [
   { op: "publish", data: {} },
   { op: "trimEvents", keep: 0 },
 ];
-const ofProducers = ["create", "remove", "reschedule", "rank", "redrive"];
-const ofWorkers = ["complete", "fail", "retry", "release", "extend", "claim"];
+const ofProducers = ["create", "remove", "reschedule", "rank", "retry"];
+const ofWorkers = ["complete", "fail", "nack", "release", "extend", "claim"];
 let http: Harness;
 
 before(async () => {
@@ -66,7 +66,7 @@ test("each operation needs its role and scope, and fails alone without them", as
   deepEqual(await deniedTo("producer"), ofWorkers);
   deepEqual(await deniedTo("worker"), ofProducers);
   deepEqual(await deniedTo("admin"), [...ofProducers, ...ofWorkers]);
-  deepEqual(await deniedTo("scoped"), [...ofProducers, "retry", "release", "extend"]);
+  deepEqual(await deniedTo("scoped"), [...ofProducers, "nack", "release", "extend"]);
 });
 
 test("a webhook needs its right, before anything else is checked", async () => {

@@ -9,8 +9,8 @@ export interface BatchRecord {
    * have completed, and otherwise `failed`.
    */
   readonly state: "open" | "closed" | "completed" | "failed" | "canceled";
-  /** The action that has not yet reached all tasks, such as a redrive that waits for a quota. */
-  readonly pending: "cancel" | "redrive" | undefined;
+  /** The action that has not yet reached all tasks, such as a retry that waits for a quota. */
+  readonly pending: "cancel" | "retry" | undefined;
   /** The number of tasks that have been added. */
   readonly total: number;
   /** The tasks by state. `purged` counts those that were purged without having completed. */

@@ -21,7 +21,7 @@ export interface ElectionRecord {
   /** The number of notifications that await a handler. */
   readonly notifications: number;
   /** The number of notifications whose handler failed. */
-  readonly deadNotifications: number;
+  readonly failedNotifications: number;
 }
 
 /** A notification that is pending or whose handler failed. */

@@ -17,7 +17,6 @@ export interface OverviewRecord {
   readonly ready: number;
   readonly delayed: number;
   readonly leased: number;
-  readonly dead: number;
   readonly completed: number;
   readonly failed: number;
   /** Averages over the last few seconds. */

@@ -1,8 +1,8 @@
 /** Types of the HTTP client's calls for queue administration. */
 
 import type { QueueSettings } from "../../../base/task/queue-settings.ts";
-import type { CallOptions } from "./common.ts";
-import type { TaskState } from "./records.ts";
+import type { CallOptions, TimeInput } from "./common.ts";
+import type { FailureReason, TaskState } from "./records.ts";
 
 /** The current state and task counts of a queue. */
 export interface QueueRecord {
@@ -10,8 +10,7 @@ export interface QueueRecord {
   readonly ready: number;
   readonly delayed: number;
   readonly leased: number;
-  readonly dead: number;
-  /** The numbers of completed and of permanently failed tasks that are still retained. */
+  /** The numbers of completed and of failed tasks that are still retained. */
   readonly completed: number;
   readonly failed: number;
   /** True if no tasks can be claimed from the queue. */
@@ -32,16 +31,16 @@ export interface QueueRecord {
   readonly breakerOpenUntil: string | undefined;
   /** Up to 100 keys whose circuit breaker is open. */
   readonly openKeyBreakers: readonly string[];
-  /** Up to 100 keys of an ordered queue that a dead or failed task blocks. */
+  /** Up to 100 keys of an ordered queue that a failed task blocks. */
   readonly blockedKeys: readonly string[];
 }
 
-/** A key of an ordered queue whose first task is dead or failed. */
+/** A key of an ordered queue whose first task is failed. */
 export interface BlockedKeyRecord {
   readonly fairnessKey: string;
   /** The task that blocks the key. */
   readonly taskId: string;
-  readonly state: "dead" | "failed";
+  readonly failureReason: FailureReason;
   /** When that task finished, in RFC 3339 format. */
   readonly since: string;
   /** The number of tasks behind it. */
@@ -52,10 +51,17 @@ export interface BlockedKeyRecord {
 export interface ActionOptions extends CallOptions {
   /** Restricts the action to tasks in these states. */
   readonly states?: readonly TaskState[] | undefined;
+  /** Restricts the action to failed tasks with this reason. */
+  readonly failureReason?: FailureReason | undefined;
   /** Restricts the action to these 1..1000 task ids. */
   readonly ids?: readonly string[] | undefined;
   /** The maximum number of tasks to change. */
   readonly limit?: number | undefined;
+}
+
+export interface RetryOptions extends ActionOptions {
+  readonly from?: TimeInput | undefined;
+  readonly to?: TimeInput | undefined;
 }
 
 export interface ActionResult {
@@ -65,7 +71,7 @@ export interface ActionResult {
   readonly more: boolean;
 }
 
-export interface RerunResult extends ActionResult {
+export interface RetryResult extends ActionResult {
   /**
    * The number of selected tasks that were left unchanged, because their workflow was canceled or
    * has expired, because a task that they depend on has failed, because a newer unique task has

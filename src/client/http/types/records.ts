@@ -2,11 +2,11 @@
 
 import type { TaskException } from "../../../base/task/exception.ts";
 import type { TaskFieldValues } from "../../../base/task/fields.ts";
-import type { TaskState } from "../../../base/task/state.ts";
+import type { FailureReason, TaskState } from "../../../base/task/state.ts";
 import type { UniqueOutcome } from "../../../base/task/unique.ts";
 import type { TaskOutcomes } from "../../worker/worker-task.ts";
 
-export type { TaskState };
+export type { FailureReason, TaskState };
 
 /**
  * The current state of a task. Unset fields are undefined, and all times are in RFC 3339 format.
@@ -43,11 +43,13 @@ export interface TaskRecord extends TaskFieldValues {
   readonly waitsFor: string | undefined;
   /** True if the task has steps or signals. */
   readonly hasSteps?: boolean;
+  /** Why the task is `failed`. Absent in any other state. */
+  readonly failureReason?: FailureReason;
   /** Within a priority, smaller ranks are claimed first. Absent if 0. */
   readonly rank?: number;
-  /** In a single-shard queue: when the task was last claimed. Absent after a redrive. */
+  /** In a single-shard queue: when the task was last claimed. Absent after a retry. */
   readonly startedAt?: string;
-  /** In a single-shard queue: the leases that have expired since the last redrive. Absent if 0. */
+  /** In a single-shard queue: the leases that have expired since the last retry. Absent if 0. */
   readonly expiredLeases?: number;
   /**
    * The completed fraction, 0..1, as reported by the worker. Like `attemptHistory`, it is set only
@@ -121,7 +123,7 @@ export interface ClaimedRecord extends TaskRecord {
 
 /** The result of a finished task. */
 export interface ResultRecord {
-  readonly state: "completed" | "failed" | "dead" | "canceled" | "expired";
+  readonly state: "completed" | "failed" | "canceled" | "expired";
   /** The result as a JSON value, or undefined if there is none or it is not JSON. */
   readonly result: unknown;
   /** The result's JSON exactly as the worker sent it. See `TaskRecord.payloadText`. */

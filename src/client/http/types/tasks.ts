@@ -1,7 +1,7 @@
 /** Types of the calls that read and search tasks. */
 
 import type { CallOptions, TimeInput } from "./common.ts";
-import type { TaskState } from "./records.ts";
+import type { FailureReason, TaskState } from "./records.ts";
 
 export interface ReadOptions extends CallOptions {
   /**
@@ -22,7 +22,9 @@ export interface TaskFilter {
   /** Matches only tasks created at or after `from` and before `to`. */
   readonly from?: TimeInput | undefined;
   readonly to?: TimeInput | undefined;
-  /** Matches only tasks whose last error has this `fingerprint`; by default dead and failed ones. */
+  /** Matches only failed tasks with this reason. */
+  readonly failureReason?: FailureReason | undefined;
+  /** Matches only tasks whose last error has this `fingerprint`; by default failed ones. */
   readonly errorFingerprint?: string | undefined;
 }
 

@@ -28,17 +28,17 @@ export interface QueueTask {
   /** Absent if 0. */
   readonly rank?: number;
   readonly fairnessKey?: string;
-  /** The claims since the task was created or redriven, without those that were refunded. */
+  /** The claims since the task was created or retried, without those that were refunded. */
   readonly attempts: number;
   readonly maxAttempts: number;
-  /** The leases that have expired since the task was created or redriven. Absent if 0. */
+  /** The leases that have expired since the task was created or retried. Absent if 0. */
   readonly expiredLeases?: number;
   /** The worker of the last claim, while the task is leased or finished. */
   readonly workerId?: string;
   readonly createdAt: string;
   /** When the task entered its state. */
   readonly updatedAt: string;
-  /** When the task was last claimed. Absent after a redrive. */
+  /** When the task was last claimed. Absent after a retry. */
   readonly startedAt?: string;
   /** When a delayed task becomes ready. */
   readonly runAt?: string;
@@ -147,7 +147,7 @@ export type TransactionOperation =
     >
   /** Records a failed attempt and queues the task again, whatever its `maxAttempts`. */
   | OnTask<
-      "retry",
+      "nack",
       Lease & Placement & { readonly error: string; readonly exception?: TaskException }
     >
   /** Queues a leased task again, and refunds its attempt. */
@@ -159,7 +159,7 @@ export type TransactionOperation =
   /** Changes the rank of a task in any state. A ready one moves to its new place. */
   | OnTask<"rank", { readonly rank: number; readonly front?: boolean }>
   /** Queues a finished task again. Its attempts, expired leases and result are reset. */
-  | OnTask<"redrive", Pick<Placement, "front">>
+  | OnTask<"retry", Pick<Placement, "front">>
   /** Deletes a task in any state. */
   | OnTask<"remove">
   /**
@@ -354,7 +354,7 @@ export interface QueueLogEvent {
   readonly atMs: number;
   /**
    * What happened: an operation of docs/internals/transitions.md, such as `create`, `claim`, `complete`,
-   * `fail`, `nack`, `handBack`, `delayEnd`, `leaseExpiry`, `reschedule`, `redrive`, `cancel` or `purge`;
+   * `fail`, `nack`, `handBack`, `delayEnd`, `leaseExpiry`, `reschedule`, `retry`, `cancel` or `purge`;
    * or `update` or `publish`. The end of a task's retention is not logged.
    */
   readonly operation: string;
@@ -415,5 +415,5 @@ export interface QueueDeclaration {
   readonly eventLogSize?: number;
   readonly requeueExpiredLeases?: boolean;
   readonly doneRetentionSeconds?: number;
-  readonly deadRetentionSeconds?: number;
+  readonly failedRetentionSeconds?: number;
 }

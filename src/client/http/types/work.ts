@@ -45,7 +45,7 @@ export interface AttemptFailure {
 
 /** The response to a nack. */
 export interface NackRecord {
-  readonly state: "ready" | "delayed" | "dead";
+  readonly state: "ready" | "delayed" | "failed";
   readonly delaySeconds: number;
 }
 

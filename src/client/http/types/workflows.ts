@@ -21,7 +21,7 @@ export interface WorkflowSummary {
   readonly createdAt: string;
   readonly finishedAt: string | undefined;
   readonly deadline: string | undefined;
-  /** The name and error of its first task that is failed or dead, if any. */
+  /** The name and error of its first task that is failed, if any. */
   readonly error: string | undefined;
   /** `failed` counts the tasks that finished without completing. */
   readonly counts: { readonly tasks: number; readonly completed: number; readonly failed: number };

@@ -66,8 +66,8 @@ async def _change(transport: Transport, batch_id: str, action: str) -> Batch:
     request = Request(
         "POST",
         _path(batch_id, f"/{action}"),
-        # A second redrive would also run the tasks that have failed since the first.
-        is_repeatable=action != "redrive",
+        # A second retry would also run the tasks that have failed since the first.
+        is_repeatable=action != "retry",
         patience_seconds=_CHANGE_PATIENCE_SECONDS,
     )
     return parse_batch(await transport.request(request))
@@ -154,9 +154,9 @@ class BatchHandle(_BatchHandle):
         """Closes the batch, and cancels its unfinished tasks."""
         return run_blocking(_change(self._transport, self.id, "cancel"))
 
-    def redrive(self) -> Batch:
-        """Runs every task again that did not complete."""
-        return run_blocking(_change(self._transport, self.id, "redrive"))
+    def retry(self) -> Batch:
+        """Retries every task that did not complete."""
+        return run_blocking(_change(self._transport, self.id, "retry"))
 
     def delete(self) -> None:
         """Deletes a finished batch with its tasks."""
@@ -190,8 +190,8 @@ class AsyncBatchHandle(_BatchHandle):
     async def cancel(self) -> Batch:
         return await _change(self._transport, self.id, "cancel")
 
-    async def redrive(self) -> Batch:
-        return await _change(self._transport, self.id, "redrive")
+    async def retry(self) -> Batch:
+        return await _change(self._transport, self.id, "retry")
 
     async def delete(self) -> None:
         await _delete(self._transport, self.id)

@@ -278,7 +278,7 @@ async def result(transport: Transport, task: Created, timeout_seconds: Duration 
 
 
 async def with_history(transport: Transport, task: Task) -> Task:
-    """Adds the attempts and their exceptions, unless the task was deleted or redriven meanwhile."""
+    """Adds the attempts and their exceptions, unless the task was deleted or retried meanwhile."""
     try:
         current = await get(transport, task.id)
     except QuorumQError:

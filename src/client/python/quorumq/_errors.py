@@ -61,12 +61,14 @@ class RemoteError(Exception):
 
 
 class TaskFailedError(Exception):
-    """A task finished as `failed`, `dead`, `canceled` or `expired`, so it has no result."""
+    """A task finished as `failed`, `canceled` or `expired`, so it has no result."""
 
     def __init__(self, task: Task, result: Any = None) -> None:
         super().__init__(task, result)
         self.task = task
         self.state = task.state
+        self.failure_reason = task.failure_reason
+        """Why the task is `failed`; None if it was canceled or has expired."""
         self.exception = task.exception
         """The exception of the last failed attempt, if its worker reported one."""
         self.result = result

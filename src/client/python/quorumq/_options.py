@@ -37,7 +37,7 @@ class EnqueueOptions(TypedDict, total=False):
     backoff_max_seconds: Duration | None
     max_crashes: int | None
     done_retention_seconds: Duration | None
-    dead_retention_seconds: Duration | None
+    failed_retention_seconds: Duration | None
     unique_key: str | None
     unique_for: Literal["waiting", "unfinished"] | None
     unique_seconds: Duration | None

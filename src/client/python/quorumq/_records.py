@@ -9,8 +9,9 @@ from typing import Any, Literal, TypeAlias
 Json: TypeAlias = Mapping[str, Any]
 
 TaskState: TypeAlias = Literal[
-    "delayed", "ready", "leased", "completed", "failed", "dead", "canceled", "expired"
+    "delayed", "ready", "leased", "completed", "failed", "canceled", "expired"
 ]
+FailureReason: TypeAlias = Literal["out_of_attempts", "permanent", "crashed"]
 BatchState: TypeAlias = Literal["open", "closed", "completed", "failed", "canceled"]
 
 
@@ -57,6 +58,8 @@ class Task:
     id: str
     queue: str
     state: TaskState
+    failure_reason: FailureReason | None
+    """Why the task is `failed`; None in any other state."""
     payload: Any
     """The JSON value, or bytes for a payload that is not JSON."""
     attributes: Json
@@ -153,7 +156,7 @@ class Batch:
 
     id: str
     state: BatchState
-    pending: Literal["cancel", "redrive"] | None
+    pending: Literal["cancel", "retry"] | None
     """The action that has not yet reached all tasks."""
     total: int
     counts: Mapping[str, int]
@@ -227,6 +230,7 @@ def parse_task(record: Json) -> Task:
         id=record["id"],
         queue=record["queue"],
         state=record["state"],
+        failure_reason=record.get("failureReason"),
         payload=value_of(record, "payload"),
         attributes=record.get("attributes", {}),
         external_id=record.get("externalId"),

@@ -34,7 +34,7 @@ export interface CodeqOperation {
 const queue = { name: "command" };
 const itemError = { field: { marksError: true } } as const;
 const settledStatus = { completed: "COMPLETED", failed: "FAILED" };
-const finalStatus = { ...settledStatus, dead: "FAILED", canceled: "FAILED", expired: "FAILED" };
+const finalStatus = { ...settledStatus, canceled: "FAILED", expired: "FAILED" };
 
 const task: Spellings = {
   queue,
@@ -52,7 +52,7 @@ const result = {
   finishedAt: { name: "completedAt" },
 };
 const requeued = {
-  state: { name: "status", values: { ready: "requeued", delayed: "requeued", dead: "dlq" } },
+  state: { name: "status", values: { ready: "requeued", delayed: "requeued", failed: "dlq" } },
 };
 const keyLists = { openKeyBreakers: { omits: "[]" }, blockedKeys: { omits: "[]" } };
 const isLeader = { name: "is_leader" };
@@ -60,7 +60,6 @@ const queueStats: Spellings = {
   queue,
   ...keyLists,
   leased: { name: "inProgress", keepsBoth: true },
-  dead: { name: "dlq", keepsBoth: true },
 };
 
 const taskFields = [

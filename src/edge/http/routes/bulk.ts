@@ -7,18 +7,15 @@ import {
   cleanupBody,
   purgeBody,
   purgedSchema,
-  redrivableStates,
-  redriveBody,
-  redrivenSchema,
-  replayBody,
-  replayedSchema,
+  retriedSchema,
+  retryBody,
   taskCountSchema,
   taskFilterBody,
 } from "../../../api/schemas/queues.ts";
 import { constants } from "../../../base/constants/index.ts";
 import { formatTime, parseTime } from "../../../base/rfc3339.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
-import { errorGroupStates, type TaskState } from "../../../base/task/state.ts";
+import type { TaskState } from "../../../base/task/state.ts";
 import type { BulkAction } from "../../../router/admin/bulk-actions.ts";
 import {
   clampOrDefault,
@@ -38,7 +35,7 @@ type ChangeBody = Type.Static<typeof changeTasksBody>;
 
 /** The states to which an action applies if the filter names none. A delete must name one. */
 const defaultStates: Readonly<Record<ChangeBody["action"], readonly TaskState[]>> = {
-  redrive: redrivableStates,
+  retry: ["failed", "canceled", "expired"],
   cancel: ["delayed", "ready", "leased"],
   "run-now": ["delayed"],
   "run-at": ["delayed", "ready"],
@@ -52,33 +49,36 @@ const route = routeFactory(routeTags.admin, queueParameter);
 
 export const bulkRoutes = [
   route({
-    id: "redriveQueue",
-    endpoint: "POST /queues/:queue/redrive",
-    summary: "Make dead or failed tasks ready again and reset their attempts",
+    id: "retryTasks",
+    endpoint: "POST /queues/:queue/retry",
+    summary: "Run finished tasks again with their attempts reset; by default the failed ones",
     ...adminWrite,
-    body: redriveBody,
-    example: { states: ["dead", "failed"], limit: 1000 },
-    response: [200, redrivenSchema, "The number of redriven tasks"],
+    body: retryBody,
+    example: { failureReason: "out_of_attempts", limit: 1000 },
+    response: [200, retriedSchema, "The number of retried tasks"],
     handle(call) {
-      const { states, limit } = call.body;
+      const { states = ["failed"], failureReason, from, to, limit } = call.body;
       const queue = requestedQueue(call);
-      const selection = { ids: taskIdsOf(call.body.ids), limit: taskLimit(limit) };
-      return runQueueAction(call, "redrive", queue, async (signal) => {
-        const options = { ...selection, signal, ...(states && { states }) };
-        const { count, refused, others } = await call.deps.admin.redrive(
-          call.tenant,
-          queue,
-          options,
-        );
-        const notRedriven = others.map(({ id, state, refused: rejected }) => ({
+      const selection = {
+        ids: taskIdsOf(call.body.ids),
+        states,
+        failureReason,
+        ...(from !== undefined && { fromMs: timeFieldMs("from", from, 0) }),
+        ...(to !== undefined && { toMs: timeFieldMs("to", to, 0) }),
+        limit: taskLimit(limit),
+      };
+      return runQueueAction(call, "retry", queue, async (signal) => {
+        const options = { ...selection, signal };
+        const { count, refused, others } = await call.deps.admin.retry(call.tenant, queue, options);
+        const notRetried = others.map(({ id, state, refused: rejected }) => ({
           id: formatTaskId(id),
           state,
           ...(rejected && { rejected }),
         }));
         return {
-          redriven: count,
+          retried: count,
           ...(refused > 0 && { rejected: refused }),
-          ...(others.length > 0 && { notRedriven }),
+          ...(others.length > 0 && { notRetried }),
         };
       });
     },
@@ -89,37 +89,18 @@ export const bulkRoutes = [
     summary: "Permanently delete a queue's tasks, selected by state or by ID",
     ...adminWrite,
     body: purgeBody,
-    example: { states: ["dead"], limit: 1000 },
+    example: { states: ["failed"], limit: 1000 },
     response: [200, purgedSchema, "The number of deleted tasks"],
     handle(call) {
       const queue = requestedQueue(call);
-      const { states = null, limit } = call.body;
+      const { states = null, failureReason, limit } = call.body;
       const ids = taskIdsOf(call.body.ids);
-      if (ids === null && states === null) throw fieldError("states", selectionRule);
+      if ((ids ?? states ?? failureReason) === undefined) {
+        throw fieldError("states", selectionRule);
+      }
       return runQueueAction(call, "purge", queue, async (signal) => {
-        const options = { ids, states, limit: taskLimit(limit), signal };
+        const options = { ids, states, failureReason, limit: taskLimit(limit), signal };
         return { purged: await call.deps.admin.purge(call.tenant, queue, options) };
-      });
-    },
-  }),
-  route({
-    id: "replayTasks",
-    endpoint: "POST /queues/:queue/replay",
-    summary: "Rerun the tasks that finished in a period, including completed ones",
-    ...adminWrite,
-    body: replayBody,
-    example: { from: "2026-12-01T00:00:00Z", to: "2026-12-01T06:00:00Z", states: ["completed"] },
-    requiresBody: false,
-    response: [200, replayedSchema, "The number of replayed tasks"],
-    handle(call) {
-      const queue = requestedQueue(call);
-      const { from, to, limit } = call.body;
-      const period = { fromMs: timeFieldMs("from", from, 0), toMs: timeFieldMs("to", to, 0) };
-      const states = call.body.states ?? ["completed", "failed", "dead", "canceled", "expired"];
-      return runQueueAction(call, "replay", queue, async (signal) => {
-        const options = { ...period, states, limit: taskLimit(limit), signal };
-        const { count, refused } = await call.deps.admin.replay(call.tenant, queue, options);
-        return { replayed: count, ...(refused > 0 && { rejected: refused }) };
       });
     },
   }),
@@ -151,7 +132,7 @@ export const bulkRoutes = [
     ...adminWrite,
     queues: "allowed",
     body: taskFilterBody,
-    example: { queue: "mail", state: "dead" },
+    example: { queue: "mail", state: "failed" },
     response: [200, taskCountSchema, "The number of matching tasks"],
     handle(call) {
       const filter = filterOf(call, null);
@@ -163,11 +144,11 @@ export const bulkRoutes = [
   route({
     id: "changeTasks",
     endpoint: "POST /tasks/change",
-    summary: "Redrive, cancel, reschedule, reprioritize or delete tasks, up to 1,000 per step",
+    summary: "Retry, cancel, reschedule, reprioritize or delete tasks, up to 1,000 per step",
     ...adminWrite,
     queues: "allowed",
     body: changeTasksBody,
-    example: { action: "redrive", queue: "mail", state: "dead" },
+    example: { action: "retry", queue: "mail", state: "failed" },
     response: [200, changedTasksSchema, "The number of changed tasks and the next step's cursor"],
     handle: changeTasks,
   }),
@@ -188,12 +169,12 @@ function changeTasks(call: HttpCall<unknown, ChangeBody>) {
   const { tenant, body } = call;
   const { action } = body;
   const ids = taskIdsOf(body.ids);
-  if (action === "delete" && ids === null && (body.state ?? body.errorFingerprint) === undefined) {
+  const namesFailures = (body.errorFingerprint ?? body.failureReason) !== undefined;
+  if (action === "delete" && ids === null && body.state === undefined && !namesFailures) {
     throw fieldError("state", selectionRule);
   }
-  const isGroup =
-    body.errorFingerprint !== undefined && (action === "redrive" || action === "delete");
-  const filter = filterOf(call, isGroup ? errorGroupStates : defaultStates[action]);
+  const isGroup = namesFailures && (action === "retry" || action === "delete");
+  const filter = filterOf(call, isGroup ? ["failed"] : defaultStates[action]);
   const scope = [tenant, "change", JSON.stringify([action, filter, [...(filter.allowed ?? [])]])];
   const after = cursorPosition(call, scope, body.cursor);
   const limit = clampOrDefault(body.limit, constants.stepTasks, constants.stepTasks);

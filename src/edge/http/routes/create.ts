@@ -267,6 +267,7 @@ function createdJson(
     queue: task.queue,
     priority: task.priority,
     state: runAtMs > 0 ? "delayed" : "ready",
+    failureReason: null,
     attempts: 0,
     maxAttempts: effectiveAttempts(call, task.queue, task.maxAttempts),
     payload: payload.bytes.subarray(payload.from, payload.to),

@@ -214,8 +214,8 @@ function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): 
     throw fieldError("keyWeights", "names a key twice");
   }
   requireCallableUrl(call, settings.webhook, "webhook");
-  if (settings.onDead !== undefined && settings.ordered === undefined) {
-    throw fieldError("onDead", "requires ordered");
+  if (settings.onFailure !== undefined && settings.ordered === undefined) {
+    throw fieldError("onFailure", "requires ordered");
   }
   for (const name of ["eventLogSize", "maxCompleted", "maxFailed"] as const) {
     if (!settings[name] || settings.singleShard) continue;
@@ -240,7 +240,7 @@ function settingsForLog(settings: QueueSettings): LogFields {
   return Object.fromEntries(entries);
 }
 
-function queueStats(call: HttpCall, { queue, suspension, ...counters }: QueueView) {
+function queueStats(call: HttpCall, { queue, suspension, deadLetters, ...counters }: QueueView) {
   const {
     pausedUntilMs = 0,
     restsUntilMs = 0,
@@ -250,6 +250,7 @@ function queueStats(call: HttpCall, { queue, suspension, ...counters }: QueueVie
   return {
     queue: publicQueueName(call, queue),
     ...counters,
+    ...(call.dialect === "codeq" && { dlq: deadLetters }),
     ...(pausedUntilMs > 0 && { pausedUntil: formatTime(pausedUntilMs) }),
     ...(restsUntilMs > 0 && { breakerOpenUntil: formatTime(restsUntilMs) }),
     openKeyBreakers: restingKeys,

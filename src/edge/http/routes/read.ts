@@ -20,7 +20,7 @@ import { formatTime } from "../../../base/rfc3339.ts";
 import { findInvalidField, taskFields } from "../../../base/task/fields.ts";
 import { contentBytesOf } from "../../../base/task/grant.ts";
 import { keyedIdIn, shardOfTaskId, shortIdDigits } from "../../../base/task/id.ts";
-import { taskStates } from "../../../base/task/state.ts";
+import { failureReasons, taskStates } from "../../../base/task/state.ts";
 import { systemTenant } from "../../../base/webhooks.ts";
 import { keyedTaskId } from "../../../router/request-hash.ts";
 import type { ReadConsistency, TaskView } from "../../../router/router.ts";
@@ -67,10 +67,11 @@ export const taskParameter = {
 
 const route = routeFactory(routeTags.tasks, taskParameter);
 
-const { state, queue, tag, text, errorFingerprint } = taskFilterBody.properties;
+const { state, failureReason, queue, tag, text, errorFingerprint } = taskFilterBody.properties;
 
 const listQuery = {
   state,
+  failureReason,
   queue,
   tag,
   text,
@@ -91,7 +92,7 @@ const listQuery = {
 
 const errorsQuery = {
   queue,
-  state: apiField.oneOf(taskStates, "Only tasks in this state; default: dead and failed ones"),
+  state: apiField.oneOf(taskStates, "Only tasks in this state; default: failed"),
   limit: limitParameter(100),
   ...consistencyQuery,
 };
@@ -386,6 +387,7 @@ async function listTaskErrors(call: HttpCall<unknown, unknown, keyof typeof erro
 
 /** Parses a task filter, except for its state. @throws QueueError invalid_argument */
 export function parseTaskFilter({
+  failureReason,
   queue,
   tag,
   text,
@@ -393,7 +395,10 @@ export function parseTaskFilter({
   shortId,
   from,
   to,
-}: Omit<Type.Static<typeof taskFilterBody>, "state"> & { readonly shortId?: string }) {
+}: Omit<Type.Static<typeof taskFilterBody>, "state" | "failureReason"> & {
+  readonly failureReason?: string;
+  readonly shortId?: string;
+}) {
   if (tag !== undefined && findInvalidField({ tags: [tag] })) {
     const { kind, charsMax } = taskFields.tags;
     throw fieldError("tag", `must be ${kind}, at most ${charsMax} characters`);
@@ -413,7 +418,9 @@ export function parseTaskFilter({
       `must be the last 8 to ${shortIdDigits} hexadecimal digits of a task ID`,
     );
   }
+  const reason = choiceOf("failureReason", failureReason, failureReasons);
   const more = {
+    ...(reason && { failureReason: reason }),
     ...(text !== undefined && { text }),
     ...(errorFingerprint !== undefined && { errorFingerprint }),
     ...(shortId !== undefined && { shortId: shortId.toLowerCase() }),

@@ -87,7 +87,7 @@ export const settleRoutes = [
   route({
     id: "nackTask",
     endpoint: "POST /tasks/:id/nack",
-    summary: "Report a failed attempt; the task is retried or becomes a dead letter",
+    summary: "Report a failed attempt; the task runs again if it has attempts left",
     role: "worker",
     scope: "codeq:nack",
     body: nackBody,
@@ -176,8 +176,8 @@ function abandonJson(results: SettleResults): string {
 }
 
 /** Returns the state of a task whose lease has ended without finishing it. */
-function requeuedState({ dead, times }: SettleResults): TaskState {
-  if (dead[0] === 1) return "dead";
+function requeuedState({ exhausted, times }: SettleResults): TaskState {
+  if (exhausted[0] === 1) return "failed";
   return (times[0] ?? 0) > 0 ? "delayed" : "ready";
 }
 

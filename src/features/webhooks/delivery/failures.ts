@@ -1,5 +1,5 @@
 /**
- * Reports failing webhooks: deliveries that are dead, and those that have failed repeatedly and are
+ * Reports failing webhooks: deliveries that have failed for good, and those that have failed repeatedly and are
  * still being retried. One failure that the next attempt fixes needs no operator.
  */
 import { constants } from "../../../base/constants/index.ts";
@@ -55,12 +55,13 @@ export class WebhookFailures {
       else if (task.attempts > 1) faults.set(tenant, `calls to ${new URL(url).host} fail (${why})`);
     }
     for (const shard of this.deps.replicas()) {
-      for (const [tenant, { dead }] of shard.tenant(systemTenant)?.queues ?? []) {
-        if (shard.leads && dead > 0 && !faults.has(tenant)) faults.set(tenant, "calls are dead");
+      for (const [tenant, { failed }] of shard.tenant(systemTenant)?.queues ?? []) {
+        if (shard.leads && failed > 0 && !faults.has(tenant))
+          faults.set(tenant, "calls have failed");
       }
     }
     return [...faults].map(([tenant, fault]) => {
-      const text = `webhooks of tenant ${tenant}: ${fault}: quorumq task list --queue '${webhookQueue}' shows the errors; fix the receiver, and redrive or purge that queue`;
+      const text = `webhooks of tenant ${tenant}: ${fault}: quorumq task list --queue '${webhookQueue}' shows the errors; fix the receiver, and retry or purge that queue`;
       return { kind: "failing_webhooks", about: `${tenant}/${webhookQueue}`, text };
     });
   }

@@ -1,7 +1,7 @@
 /**
  * Batch workload: each round fills a batch in all shards, and closes it while a task is being added.
  * The batch counts exactly the accepted tasks, finishes after the last of them and not before, and
- * creates each follow-up task once, also after a cancel or a redrive.
+ * creates each follow-up task once, also after a cancel or a retry.
  */
 import { must } from "../../violation.ts";
 import type { ScriptClient } from "../script-client.ts";
@@ -50,7 +50,7 @@ class BatchRound {
     await this.work([...members.keys()]);
     if (failed.length > 0) {
       await this.checkFinish("failed", { failed: failed.length });
-      await api.sendFor("POST /batches/:id/redrive", id);
+      await api.sendFor("POST /batches/:id/retry", id);
       for (const one of failed) members.set(one, "completed");
       await this.work(failed);
     }

@@ -54,7 +54,7 @@ async function runRound(api: ApiClient, queue: string): Promise<void> {
     await list(api, queue, "failed"),
   ];
   for (const { id, state, attempts } of [...completed, ...failed])
-    must(state !== "dead" && attempts === 1, "an expired lease uses no attempt", id, attempts);
+    must(state !== "failed" && attempts === 1, "an expired lease uses no attempt", id, attempts);
 }
 
 /** A repeated settle may find its task removed, so the outcome is ignored. */

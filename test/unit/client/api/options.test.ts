@@ -113,7 +113,7 @@ test("tasks reject the options of BullMQ and of earlier releases, wherever they 
     [() => tasks.enqueueMany([loose({ name: "mail", data: 1 })]), /^name: .*use queue/u],
     [() => tasks.enqueueMany([mail.with(1, { after: ["a"] })]), /^after: unknown/u],
     [() => tasks.enqueueMany([loose(mail)]), /must be definition\.with/u],
-    [() => tasks.list(loose({ status: "dead" })), /use state/u],
+    [() => tasks.list(loose({ status: "failed" })), /use state/u],
     [() => tasks.get(loose(undefined)), /needs an id or name/u],
     [() => schedules.set("a", mail.with(1), loose({ ...daily, tz: "UTC" })), /use timeZone/u],
     [() => schedules.set("a", mail.with(1, { delaySeconds: 1 }), daily), /^task\.delaySeconds/u],
@@ -136,8 +136,8 @@ test("workers and clients reject unknown events, and stop rejects unknown option
   const worker = client.createWorker({ handler: listener });
   const cases: readonly (readonly [() => unknown, RegExp])[] = [
     [() => worker.on(loose("complete"), listener), /unknown event; did you mean completed\?$/u],
-    [() => worker.on("dead", listener).once(loose("stalled"), listener), /use lost$/u],
-    [() => worker.on("dead", loose(undefined)), /^listener: must be a function/u],
+    [() => worker.on("failed", listener).once(loose("stalled"), listener), /use lost$/u],
+    [() => worker.on("failed", loose(undefined)), /^listener: must be a function/u],
     [() => client.on(loose("error"), listener), /^error: unknown event; use one of connected, /u],
     [() => worker.stop(loose({ grace: 0 })), /use graceSeconds$/u],
     [() => worker.stop(loose(true)), /must be an object$/u],

@@ -138,7 +138,7 @@ describe("the error of a step", () => {
     assert.deepEqual(events, ["suspended", "failed"]);
   });
 
-  test("of a dead child uses no further attempt", async (t) => {
+  test("of a failed child uses no further attempt", async (t) => {
     const child = defineTask({ name: "child", options: { maxAttempts: 1 }, handler: decline });
     const handler = ({ step }: HandlerContext) => step.invoke(child, {});
     const { advance, handle } = await startTask(t, handler, { others: [child] });

@@ -26,8 +26,11 @@ test("errors, progress and log lines with unpaired surrogates are stored", async
     for (const isFinal of [false, true]) {
       const handle = await server.client.tasks.enqueue(job, { i, isFinal });
       await server.drain();
-      const { state, error, exception } = await handle.get();
-      assert.deepEqual([state, error], [isFinal ? "failed" : "dead", expected]);
+      const { failureReason, error, exception } = await handle.get();
+      assert.deepEqual(
+        [failureReason, error],
+        [isFinal ? "permanent" : "out_of_attempts", expected],
+      );
       assert.ok(exception?.stack);
       const log = JSON.stringify(await server.client.tasks.getLog(handle.id));
       assert.ok(log.includes(expected.slice(0, 999)));

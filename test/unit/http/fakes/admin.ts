@@ -4,12 +4,11 @@ import type {
   Admin,
   ClusterNodesView,
   ListQuery,
-  PurgeSelection,
   QueueView,
   QueueViewPage,
   RaftStatusView,
-  RedriveOutcome,
-  RedriveSelection,
+  RetryOutcome,
+  RetrySelection,
   TaskSelection,
   TaskViewPage,
 } from "../../../../src/router/admin/admin.ts";
@@ -20,9 +19,9 @@ export class FakeAdmin implements Admin {
   stubList: (query: ListQuery) => Promise<TaskViewPage> = () =>
     Promise.resolve({ tasks: [], next: null });
   stubQueues: () => QueueViewPage = () => ({ queues: [], next: null });
-  /** The result of redrive, purge and cleanup. */
+  /** The result of retry, purge and cleanup. */
   stubAction: (signal: AbortSignal) => Promise<number> = () => Promise.resolve(3);
-  stubOthers: RedriveOutcome["others"] = [];
+  stubOthers: RetryOutcome["others"] = [];
   stubRaft: RaftStatusView = { enabled: false, groups: [] };
   stubNodes: ClusterNodesView = { nodes: [], leader: "" };
 
@@ -45,19 +44,15 @@ export class FakeAdmin implements Admin {
     return Promise.resolve(queueView(queue));
   }
 
-  async redrive(tenant: string, queue: string, choice: RedriveSelection): Promise<RedriveOutcome> {
+  async retry(tenant: string, queue: string, choice: RetrySelection): Promise<RetryOutcome> {
     const { states } = choice;
-    this.calls.push(["redrive", tenant, queue, { ...shown(choice), ...(states && { states }) }]);
+    this.calls.push(["retry", tenant, queue, { ...shown(choice), ...(states && { states }) }]);
     return { count: await this.stubAction(choice.signal), refused: 0, others: this.stubOthers };
   }
 
-  purge(tenant: string, queue: string, choice: PurgeSelection): Promise<number> {
+  purge(tenant: string, queue: string, choice: TaskSelection): Promise<number> {
     this.calls.push(["purge", tenant, queue, { ...shown(choice), states: choice.states }]);
     return this.stubAction(choice.signal);
-  }
-
-  replay() {
-    return Promise.resolve({ count: 1, refused: 0 });
   }
 
   pause(tenant: string, queue: string, paused: boolean): Promise<boolean> {
@@ -114,7 +109,7 @@ export function queueView(queue: string, more: Partial<QueueView> = {}): QueueVi
     ready: 1,
     delayed: 2,
     leased: 3,
-    dead: 4,
+    deadLetters: 4,
     paused: false,
     closed: false,
     oldestReadyAgeMs: 5,

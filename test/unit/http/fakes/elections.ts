@@ -18,7 +18,7 @@ function viewOf(election: string): ElectionView {
     version: 4096,
     candidates: [{ candidate: "bob", value: "" }],
     notices: 1,
-    deadNotices: 0,
+    failedNotices: 0,
     lastNotice: 7,
   };
 }
@@ -38,7 +38,7 @@ export const fakeElections: Pick<ElectionService, keyof ElectionService> = {
   depose: async () => undefined,
   notify: async () => true,
   settleNotices: async (_tenant, _election, _token, items) => items.length,
-  redriveNotices: async () => 1,
+  retryNotices: async () => 1,
   list: async () => ({ elections: [viewOf("reports")], next: null }),
   notices: async () => [notice],
   read: async (_, election) => viewOf(election),

@@ -23,7 +23,6 @@ export const fakeOverview: OverviewReader = {
         ready: 3,
         delayed: 4,
         leased: 5,
-        dead: 6,
         createdPerSecond: 7.5,
         settledPerSecond: 8,
         oldest: { queue: "mail", ready: 3, ageMs: 9 },

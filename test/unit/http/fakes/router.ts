@@ -51,7 +51,7 @@ export interface ItemResult {
   readonly duplicate?: boolean;
   readonly runAtMs?: number;
   readonly timeMs?: number;
-  readonly dead?: boolean;
+  readonly exhausted?: boolean;
 }
 
 export class FakeRouter implements Router {
@@ -260,7 +260,7 @@ export class FakeRouter implements Router {
       count: items.length,
       codes: new Uint8Array(items.length),
       times: new Float64Array(items.length),
-      dead: new Uint8Array(items.length),
+      exhausted: new Uint8Array(items.length),
       error: (i: number) => errors[i],
     };
     for (const [i, item] of items.entries()) {
@@ -271,7 +271,7 @@ export class FakeRouter implements Router {
         const response = this.stubSettle(item);
         errors[i] = response.error;
         results.times[i] = response.timeMs ?? 0;
-        results.dead[i] = response.dead ? 1 : 0;
+        results.exhausted[i] = response.exhausted ? 1 : 0;
       }
       results.codes[i] = numberOf(errors[i]);
     }
@@ -301,6 +301,7 @@ export function taskView(more: Partial<TaskView> = {}): TaskView {
     queue: "mail",
     priority: 0,
     state: "ready",
+    failureReason: null,
     attempts: 0,
     maxAttempts: 5,
     payload: Buffer.from('{"to":"a"}'),

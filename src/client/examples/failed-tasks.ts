@@ -1,7 +1,7 @@
 /**
- * Handles dead letters as an operator would: find the error, fix the cause, and redrive the tasks.
+ * Handles failed tasks as an operator would: find the error, fix the cause, and retry the tasks.
  *
- *   node dist/client/examples/dead-letters.js [queue]
+ *   node dist/client/examples/failed-tasks.js [queue]
  */
 import { createClient, defineTask } from "quorumq/client";
 
@@ -23,16 +23,16 @@ await client.createWorker({ tasks: [print] }).start();
 const handles = await Promise.all(letters.map((letter) => client.tasks.enqueue(print, letter)));
 await Promise.allSettled(handles.map((handle) => handle.result()));
 
-for await (const task of client.tasks.list({ queue, state: "dead" })) {
+for await (const task of client.tasks.list({ queue, state: "failed" })) {
   console.log(`${task.payload}: ${task.error}`);
 }
 
 isFixed = true;
-const { count } = await client.queues.redrive(queue);
+const { count } = await client.queues.retry(queue);
 console.log(`ready again: ${count}`);
 await Promise.all(handles.map((handle) => handle.result()));
 
-const { ready, dead } = await client.queues.get(queue);
-console.log(`ready ${ready}, dead ${dead}`);
+const { ready, failed } = await client.queues.get(queue);
+console.log(`ready ${ready}, failed ${failed}`);
 
 await client.close();

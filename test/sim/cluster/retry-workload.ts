@@ -1,5 +1,5 @@
 /**
- * Replay workload: cancels tasks one by one, then replays the instant at which one of them
+ * Retry workload: cancels tasks one by one, then retries the instant at which one of them
  * finished. Exactly the tasks that finished at that instant must be ready again.
  */
 import { maskOf } from "../../../src/shard/queries/task-reads.ts";
@@ -9,33 +9,33 @@ import type { ScriptClient } from "./script-client.ts";
 const queue = "q";
 const states = maskOf(["canceled"]);
 
-export function runReplayScript(client: ScriptClient): Promise<void> {
-  return client.repeat(() => replayOneInstant(client));
+export function runRetryScript(client: ScriptClient): Promise<void> {
+  return client.repeat(() => retryOneInstant(client));
 }
 
-async function replayOneInstant(client: ScriptClient): Promise<void> {
+async function retryOneInstant(client: ScriptClient): Promise<void> {
   const { tenant, random } = client;
   const shard = random.pick(client.sim.shardIds);
   const ids = await client.createBlock(client.newBlockId(shard), queue, [null, null, null]);
   const failedBefore = client.failedAttempts;
   const finishedMs: number[] = [];
   for (const id of ids) finishedMs.push((await client.cancel(id)).updatedAtMs);
-  // A cancel that timed out may arrive after the replay and cancel its task again.
+  // A cancel that timed out may arrive after the retry and cancel its task again.
   const mayBeCanceledAgain = client.failedAttempts > failedBefore;
   const atMs = random.pick(finishedMs);
-  const choice = { ids: Buffer.concat(ids), states, fromMs: atMs, toMs: atMs };
-  await client.submit(shard, { kind: "replay", tenant, queue, ...choice });
+  const choice = { ids: Buffer.concat(ids), states, failureReason: 0, fromMs: atMs, toMs: atMs };
+  await client.submit(shard, { kind: "retry", tenant, queue, ...choice });
   for (const [i, id] of ids.entries()) {
     const { state } = await client.read(id);
     if (finishedMs[i] === atMs) {
       must(
         state === "ready" || mayBeCanceledAgain,
-        "a replay requeues tasks in its range",
+        "a retry requeues tasks in its range",
         state,
         atMs,
       );
     } else {
-      must(state === "canceled", "a replay ignores tasks outside its range", finishedMs[i], atMs);
+      must(state === "canceled", "a retry ignores tasks outside its range", finishedMs[i], atMs);
     }
   }
 }

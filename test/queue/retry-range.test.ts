@@ -1,4 +1,4 @@
-/** Replay selects tasks by the time at which they finished. */
+/** A retry selects tasks by the time at which they finished. */
 import { deepEqual } from "node:assert/strict";
 import { test } from "node:test";
 import { col, taskState } from "../../src/queue/state/block.ts";
@@ -36,7 +36,7 @@ async function runScenario(seed: number): Promise<void> {
   const toMs = fromMs + below(600);
   now += 1_000;
   const ids: TaskName[] = Array.from({ length: count }, (_, offset) => ({ key, offset }));
-  await run({ kind: "replay", tenant, queue, ids, states: 0x1ff, fromMs, toMs });
+  await run({ kind: "retry", tenant, queue, ids, states: 0x1ff, fromMs, toMs });
   engine.check();
   for (const [offset, state] of before) {
     const endedMs = ended.get(offset) ?? 0;
@@ -49,10 +49,10 @@ function stateOf(engine: Engine, key: string, offset: number): number | undefine
   return engine.peek(key)?.get(col.STATE, offset);
 }
 
-test("exactly the tasks that finished within the time range are replayed", async () => {
+test("exactly the tasks that finished within the time range are retried", async () => {
   for (let seed = 1; seed <= 60; seed++) {
     await runScenario(seed).catch((error: unknown) => {
-      throw new Error(`replay, seed ${seed}: ${String(error)}`, { cause: error });
+      throw new Error(`retry, seed ${seed}: ${String(error)}`, { cause: error });
     });
   }
 });

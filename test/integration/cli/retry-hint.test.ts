@@ -26,7 +26,7 @@ async function run(args: readonly string[], stdin?: string) {
 }
 
 describe("a finished task", () => {
-  test("is reported with its state, and how to run it again, when its key is used again", async () => {
+  test("is reported with its state, and how to retry it, when its key is used again", async () => {
     const create = ["enqueue", "invoice", "1", "--idempotency-key", "invoice-1"];
     const { stdout: id } = await run(create);
     const live = await run(create);
@@ -34,8 +34,8 @@ describe("a finished task", () => {
     await run(["work", "invoice", "-n", "1", "--exec", "exit 100"]);
     const failed = await run(create);
     assert.equal(failed.stdout, id);
-    const again = `quorumq queue redrive invoice --id ${id} --state failed`;
-    assert.equal(failed.stderr, `already exists (failed); to run it again: ${again}`);
+    const again = `quorumq queue retry invoice --id ${id}`;
+    assert.equal(failed.stderr, `already exists (failed); to retry it: ${again}`);
     const json = JSON.parse((await run(["--json", ...create])).stdout) as object;
     assert.deepEqual(json, { id, queue: "invoice", duplicate: true, state: "failed" });
     assert.ok((await run(["task", "get", id])).stdout.includes(again));
@@ -50,19 +50,22 @@ describe("a finished task", () => {
     assert.equal((await run(["task", "get"])).code, 64);
   });
 
-  test("is counted by a redrive that has nothing to do", async () => {
+  test("is retried only if it matches the filter", async () => {
     for (const n of ["1", "2"]) await run(["enqueue", "mixed", n]);
     const { stdout: canceled } = await run(["enqueue", "mixed", "3"]);
     await run(["task", "cancel", canceled]);
     await run(["work", "mixed", "-n", "2", "--exec", "exit 100"]);
-    const all = await run(["queue", "redrive", "mixed"]);
-    const rest = "2 failed (--state failed) and 1 canceled (--state canceled)";
-    assert.equal(all.stdout, `0 redriven: mixed has no dead tasks, but ${rest}`);
-    const one = await run(["queue", "redrive", "mixed", "--id", canceled]);
-    assert.match(one.stdout, /^0 redriven: .* is canceled; to run it again: .*--state canceled$/);
-    const wrong = await run(["queue", "redrive", "mixd"]);
-    assert.equal(wrong.stdout, "0 redriven: mixd has no dead tasks");
-    const elsewhere = await run(["queue", "redrive", "other", "--id", canceled]);
+    const retry = (...flags: string[]) => run(["queue", "retry", "mixed", ...flags]);
+    const none = "0 retried: mixed has no matching failed tasks";
+    assert.equal((await retry("--failure-reason", "crashed")).stdout, none);
+    assert.equal((await retry("--to", "2020-01-01T00:00:00Z")).stdout, none);
+    assert.equal((await retry("--state", "completed")).code, 64);
+    assert.equal((await retry("--failure-reason", "permanent")).stdout, "2 retried");
+    const one = await run(["queue", "retry", "mixed", "--id", canceled]);
+    assert.match(one.stdout, /^0 retried: .* is canceled; to retry it: .*--state canceled$/);
+    const wrong = await run(["queue", "retry", "mixd"]);
+    assert.equal(wrong.stdout, "0 retried: mixd has no matching failed tasks");
+    const elsewhere = await run(["queue", "retry", "other", "--id", canceled]);
     assert.match(elsewhere.stdout, /is in queue mixed$/);
   });
 });

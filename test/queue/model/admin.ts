@@ -1,7 +1,8 @@
-/** Operator commands in the naive model: redrive, replay, reschedule, set priority and purge. */
+/** Operator commands in the naive model: retry, reschedule, set priority and purge. */
+import type { SkippedTask } from "../../../src/queue/command.ts";
 import { taskState } from "../../../src/queue/state/block.ts";
-import type { Op, Outcome, TaskName } from "../ops.ts";
-import { type ModelBlock, type ModelQueue, type ModelTask, startByOf } from "./task.ts";
+import type { Op, Outcome, SelectedTasks, TaskName } from "../ops.ts";
+import { type ModelQueue, type ModelTask, startByOf } from "./task.ts";
 
 type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
 
@@ -18,56 +19,27 @@ export interface Tasks {
   remove(task: ModelTask): void;
 }
 
-const { delayed, ready, leased, dead, failed, canceled, expired, removed } = taskState;
-const redrivable: readonly number[] = [dead, failed, canceled, expired];
+const { delayed, ready, leased, completed, failed, removed } = taskState;
 
-export function redrive(model: Tasks, op: Of<"redrive">): Outcome {
-  const queue = model.find(op.tenant, op.queue);
-  const named: (ModelTask | undefined)[] =
-    op.ids.length > 0 ? op.ids.map((id) => model.task(id)) : model.tasks();
-  const limit = op.ids.length > 0 ? op.ids.length : op.limit;
-  let count = 0;
-  let order = 0;
-  let last: ModelBlock | null = null;
-  for (const task of named) {
-    if (count === limit || task?.state !== dead || task.block.queue !== queue) continue;
-    if (op.ids.length > 0 || task.block !== last) order = ++model.stamp;
-    last = task.block;
-    renew(model, task, order);
-    count++;
-  }
-  return { kind: "redriven", count };
+function isSelected(task: ModelTask, { states = 1 << failed, failureReason }: SelectedTasks) {
+  return (states & (1 << task.state)) !== 0 && (!failureReason || task.reason === failureReason);
 }
 
-export function redriveEnded(model: Tasks, op: Of<"redriveEnded">): Outcome {
+/** Reruns the selected tasks that finished within the time range. */
+export function retry(model: Tasks, op: Of<"retry">): Outcome {
   const queue = model.find(op.tenant, op.queue);
-  let count = 0;
-  const states = op.ids.map((id) => {
-    const task = model.task(id);
-    if (!task || task.block.queue !== queue) return removed;
-    const was = task.state;
-    if (redrivable.includes(was) && op.states & (1 << was)) {
+  const { fromMs = 0, toMs = Number.POSITIVE_INFINITY } = op;
+  const skipped: SkippedTask[] = [];
+  for (const [index, id] of op.ids.entries()) {
+    const named = model.task(id);
+    const task = named?.block.queue === queue ? named : undefined;
+    const endedMs = model.wall(task?.updated ?? 0);
+    const isInRange = endedMs >= fromMs && endedMs <= toMs;
+    if (task && task.state >= completed && isSelected(task, op) && isInRange) {
       renew(model, task, ++model.stamp);
-      count++;
-    }
-    return was;
-  });
-  return { kind: "redrivenEnded", count, states };
-}
-
-/** Reruns tasks that finished within the time range, including completed ones. */
-export function replay(model: Tasks, op: Of<"replay">): Outcome {
-  const queue = model.find(op.tenant, op.queue);
-  let count = 0;
-  for (const id of op.ids) {
-    const task = model.task(id);
-    const isSelected = task?.block.queue === queue && (op.states & (1 << (task?.state ?? 0))) !== 0;
-    if (!task || !isSelected || task.state < taskState.completed) continue;
-    if (model.wall(task.updated) < op.fromMs || model.wall(task.updated) > op.toMs) continue;
-    renew(model, task, ++model.stamp);
-    count++;
+    } else skipped.push({ index, state: task?.state ?? removed, isRefused: false });
   }
-  return { kind: "redriven", count };
+  return { kind: "retried", count: op.ids.length - skipped.length, skipped };
 }
 
 /** Makes ready or delayed tasks ready now, or at another time. */
@@ -86,7 +58,7 @@ export function moveTasks(model: Tasks, op: Of<"reschedule">): Outcome {
     task.follows = { due: follows, startBy: follows };
     count++;
   }
-  return { kind: "redriven", count };
+  return { kind: "changed", count };
 }
 
 /** Changes the priority of unfinished tasks. A ready task moves to the end of its new list. */
@@ -101,13 +73,14 @@ export function setPriority(model: Tasks, op: Of<"setPriority">): Outcome {
     if (task.state === ready) task.order = ++model.stamp;
     count++;
   }
-  return { kind: "redriven", count };
+  return { kind: "changed", count };
 }
 
 function renew(model: Tasks, task: ModelTask, order: number): void {
   task.attempts = 0;
   task.abandons = 0;
   task.crashes = 0;
+  task.reason = 0;
   task.trace = null;
   task.isStarted = false;
   task.startBy = startByOf(task.block, model.now);
@@ -120,7 +93,7 @@ export function purge(model: Tasks, op: Of<"purge">): Outcome {
   let count = 0;
   for (const id of op.ids) {
     const task = model.task(id);
-    if (!task || task.block.queue !== queue || (op.states & (1 << task.state)) === 0) continue;
+    if (!task || task.block.queue !== queue || !isSelected(task, op)) continue;
     model.remove(task);
     count++;
   }
