@@ -239,7 +239,8 @@ module.exports = {
     // The dashboard loads early.ts as a separate script, the build selects the files in client/web,
     // and the examples import only the package.
     rule("no-orphans", { orphan: true, path: "^src/", pathNot: "^src/(dashboard/early\\.ts|client/(web|examples)/)" }, {}),
-    rule("resolvable", {}, { couldNotResolve: true }),
+    // The packages of bench/ may be absent. Its own type check resolves its imports.
+    rule("resolvable", { pathNot: "^bench/" }, { couldNotResolve: true }),
   ],
   options: {
     parser: "swc",

@@ -1,5 +1,5 @@
 /**
- * `npm run bench:batches`: measures batches, with fsync.
+ * `npm -C bench run batches`: measures batches, with fsync.
  *
  * - `rate`: one node creates and completes the same tasks with and without a batch. The two alternate
  *   in slices, so that a change in the machine's speed affects both, and all slices with a batch fill

@@ -1,5 +1,5 @@
 /**
- * `npm run bench:bullmq-import`: moves a backlog from BullMQ while producers and workers run on both
+ * `npm -C bench run bullmq-import`: moves a backlog from BullMQ while producers and workers run on both
  * sides, and kills the importer twice. The exit code is 1 unless every job ran exactly once, delayed
  * jobs started within a second of their due time, and the importer's memory stayed level.
  */

@@ -1,7 +1,7 @@
 /**
- * `npm run bench:chart`: plots the latest results of `bench:peers` and `bench:peers -- --nodes 3`
- * as bench/results/peers.svg. `bench:peers` also does this when it finishes. It also plots the saved
- * results of `bench:everyday`.
+ * `npm -C bench run chart`: plots the latest results of peers.ts, for one node and for three, as
+ * bench/results/peers.svg. That benchmark also does this when it finishes. It also plots the saved
+ * results of everyday.ts.
  */
 import { writeFileSync } from "node:fs";
 import { drawLatest } from "./chart/draw-latest.ts";

@@ -1,11 +1,11 @@
 /**
  * Compares the throughput of this build with that of another one.
  *
- *   npm run bench:compare -- <dist folder of another build> [cycle|single|http|protobuf] [slices]
+ *   npm -C bench run compare -- <dist folder of another build> [cycle|single|http|protobuf] [slices]
  *
  * `--nodes 3` compares clusters. Both load generators use this build's client; with
  * `--own-clients`, each uses the client of its own build. `--processes 2` runs this build with two
- * shards in two processes, and gives each build two generators. `--data` is as for `npm run bench`.
+ * shards in two processes, and gives each build two generators. `--data` is as for `npm -C bench start`.
  * In `http`, a build that predates the current field names is sent the old ones.
  *
  * Both builds run throughout, and their load generators alternate: one runs while the other is
@@ -170,7 +170,7 @@ function parse() {
   const planOf = plans[work];
   if (other === undefined || planOf === undefined) {
     console.error(
-      "usage: npm run bench:compare -- <dist folder> [cycle|single|http|protobuf] [slices] [--nodes 3] [--own-clients] [--processes 2]",
+      "usage: npm -C bench run compare -- <dist folder> [cycle|single|http|protobuf] [slices] [--nodes 3] [--own-clients] [--processes 2]",
     );
     process.exit(64);
   }

@@ -1,5 +1,5 @@
 /**
- * `npm run bench:failover`: runs three nodes with a backlog under full load. The leader is killed,
+ * `npm -C bench run failover`: runs three nodes with a backlog under full load. The leader is killed,
  * paused, partitioned, asked to transfer leadership, or restarted, and clients that try every node
  * measure the interruption (failover/modes.ts). Every acknowledged task must exist at the end.
  */

@@ -1,5 +1,5 @@
 /**
- * `npm run bench:idle`: measures what the number of shards costs a node, with fsync.
+ * `npm -C bench run idle`: measures what the number of shards costs a node, with fsync.
  *
  * - `idle`: CPU and memory of a node without load: when it is new, after every shard has been used,
  *   and with a worker that waits for tasks.

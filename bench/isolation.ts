@@ -1,5 +1,5 @@
 /**
- * `npm run bench:isolation -- [row ...] [--nodes 3] [--shards 4] [--rounds 3] [--data <folder>]`
+ * `npm -C bench run isolation -- [row ...] [--nodes 3] [--shards 4] [--rounds 3] [--data <folder>]`
  *
  * Measures a bystander tenant's cycle while 16 clients of another tenant run a load of
  * test/integration/attacks/loads.ts. Each row gets two new servers, one of which is attacked, and

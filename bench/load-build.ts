@@ -22,7 +22,7 @@ export const loadEntry = fileURLToPath(
 export function buildLoad(): void {
   const compiler = createRequire(import.meta.url).resolve("typescript/package.json");
   const program = join(compiler, "../bin/tsc");
-  const project = fileURLToPath(new URL("bench/tsconfig.json", packageFolder));
+  const project = fileURLToPath(new URL("bench/load/tsconfig.json", packageFolder));
   execFileSync(process.execPath, [program, "-p", project], { stdio: "inherit" });
   // Lets the compiled code resolve the other queues' clients, if they are installed.
   const link = new URL("dist/bench-load/node_modules", packageFolder);

@@ -1,5 +1,5 @@
 /**
- * `npm run bench:keys`: fills a queue with tasks that each have a key of their own, kills and restarts
+ * `npm -C bench run keys`: fills a queue with tasks that each have a key of their own, kills and restarts
  * the node, and works the tasks off. The node runs under a memory limit throughout. The exit code is
  * 1 unless every task ran exactly once.
  */

@@ -59,7 +59,7 @@ export class NodeProcess {
       PRODUCER_STREAM_ADDR: grpc,
       METRICS_ADDR: "off",
       QUORUMQ_STORAGE_PATH: this.directory,
-      // The token has the admin role because bench:failover transfers leadership.
+      // The token has the admin role because bench/failover.ts transfers leadership.
       PRODUCER_AUTH_CONFIG: JSON.stringify({ token, subject: "producer", raw: { role: "ADMIN" } }),
       WORKER_AUTH_CONFIG: JSON.stringify({ token, subject: "worker", eventTypes: ["*"] }),
       ...options.env,

@@ -1,4 +1,4 @@
-/** Parses the command line of `npm run bench`. */
+/** Parses the command line of `npm -C bench start`. */
 import { parseArgs } from "node:util";
 
 export const scenarioNames = [
@@ -44,7 +44,7 @@ export interface BenchOptions {
   readonly profileFolder: string | null;
 }
 
-export const usage = `npm run bench -- [--scenario ${scenarioNames.join("|")}|all] [--quick]
+export const usage = `npm -C bench start -- [--scenario ${scenarioNames.join("|")}|all] [--quick]
   [--payload 14,1024,16384] [--durability always|interval] [--data <folder>] [--name <name>]
   [--nodes 1|3] [--shards <n>] [--profile <folder>]`;
 

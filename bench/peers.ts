@@ -1,5 +1,5 @@
 /**
- * `npm run bench:peers`: runs the standard workload on QuorumQ and its peer systems in three
+ * `npm -C bench run peers`: runs the standard workload on QuorumQ and its peer systems in three
  * interleaved rounds, and prints the medians and their ratios (bench/README.md explains each mode).
  * With `--nodes 3`, every system is a cluster. A peer that is not installed is skipped with a
  * message.

@@ -1,5 +1,5 @@
 /**
- * `npm run bench:placement`: what each node has to do for the same load in clusters of different
+ * `npm -C bench run placement`: what each node has to do for the same load in clusters of different
  * sizes, with fsync. The clusters take turns, and each turn starts with empty directories.
  *
  * Every client enqueues 1 KB tasks at a fixed rate and runs a worker. In a large cluster, the clients

@@ -1,8 +1,8 @@
 /**
- * `npm run bench:power-cut`: simulates a power failure while tasks are being created, and counts
+ * `npm -C bench run power-cut`: simulates a power failure while tasks are being created, and counts
  * how many acknowledged tasks survive. Requires root. Systems that are not installed are skipped.
  *
- *   npm run bench:power-cut -- [cuts, default 3] [seconds of load before each cut, default 5]
+ *   npm -C bench run power-cut -- [cuts, default 3] [seconds of load before each cut, default 5]
  *
  * Exits with code 1 if QuorumQ lost a task.
  */

@@ -1,5 +1,5 @@
 /**
- * `npm run bench`: starts a node, runs a load generator in another process, verifies that no task
+ * `npm -C bench start`: starts a node, runs a load generator in another process, verifies that no task
  * was lost or completed twice, prints the results and saves them as JSON (bench/README.md).
  *
  * Exits with code 1 if a run was invalid. A missed target is reported but is not an error.

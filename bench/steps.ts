@@ -1,10 +1,10 @@
 /**
- * `npm run bench:steps`: measures steps on one node with fsync.
+ * `npm -C bench run steps`: measures steps on one node with fsync.
  *
  * - `rate`: steps per second, against plain tasks that the same worker processes. The two alternate in
  *   short slices, so that a change in the machine's speed affects both. Tasks are enqueued beforehand.
  * - `memory`: how much memory the node needs for sleeping tasks.
- * - `dbos`: steps per second of DBOS on PostgreSQL. It needs `npm run bench:install`.
+ * - `dbos`: steps per second of DBOS on PostgreSQL. It needs `npm -C bench run setup`.
  */
 import { readFileSync } from "node:fs";
 import { parseArgs } from "node:util";

@@ -1,4 +1,4 @@
-/** Plots the saved results of `bench:peers`. */
+/** Plots the saved results of `bench/peers.ts`. */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { resultsFolder } from "../paths.ts";
@@ -14,7 +14,7 @@ export const chartPath = join(resultsFolder, "peers.svg");
  */
 export async function drawLatest(): Promise<string[]> {
   const results = latestPeerResults(resultsFolder);
-  if (results.length === 0) throw new Error(`no results of bench:peers in ${resultsFolder}`);
+  if (results.length === 0) throw new Error(`no results of bench/peers.ts in ${resultsFolder}`);
   writeFileSync(chartPath, await drawPeers(results));
   const panels = results.map(
     ({ nodes, date, isQuick }) =>

@@ -1,4 +1,4 @@
-/** Plots the results that `bench:everyday -- --save <name>` wrote. The output is deterministic. */
+/** Plots the results that `npm -C bench run everyday -- --save <name>` wrote. The output is deterministic. */
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Spec } from "vega";

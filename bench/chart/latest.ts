@@ -6,7 +6,7 @@ import type { Summary } from "../peers/comparison.ts";
 import type { PeerResults } from "./peers-chart.ts";
 
 /**
- * Returns the newest `bench:peers` results in a folder for each cluster size, smallest first. A
+ * Returns the newest `bench/peers.ts` results in a folder for each cluster size, smallest first. A
  * full run takes precedence over a quick run, regardless of age.
  */
 export function latestPeerResults(folder: string): PeerResults[] {
@@ -32,7 +32,7 @@ interface ResultsFile {
   readonly measurements: readonly (Partial<Summary> & { readonly scenario: string })[];
 }
 
-/** Parses a results file. Returns null if it was not written by `bench:peers`. */
+/** Parses a results file. Returns null if it was not written by `bench/peers.ts`. */
 function peerResultsOf(text: string): PeerResults | null {
   const { date, machine, measurements } = JSON.parse(text) as ResultsFile;
   const summary = measurements.find(({ scenario }) => scenario === "medians");

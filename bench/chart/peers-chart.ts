@@ -1,17 +1,17 @@
 /**
- * Plots the results of `bench:peers`: one panel per cluster size and one bar per system, labeled
+ * Plots the results of `bench/peers.ts`: one panel per cluster size and one bar per system, labeled
  * with its throughput and durability. The output is deterministic.
  */
 import { parse, type Spec, View } from "vega";
 import type { Machine } from "../measure/machine.ts";
 import type { Summary } from "../peers/comparison.ts";
 
-/** The results of one run of `bench:peers`; systems without a median are omitted. */
+/** The results of one run of `bench/peers.ts`; systems without a median are omitted. */
 export interface PeerResults extends Summary {
   /** ISO 8601 */
   readonly date: string;
   readonly machine: Machine;
-  /** The panel's titles. By default they describe the cluster size and the load of `bench:peers`. */
+  /** The panel's titles. By default they describe the cluster size and the load of `bench/peers.ts`. */
   readonly heading?: string;
   readonly subtitle?: string;
 }

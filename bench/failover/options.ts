@@ -1,4 +1,4 @@
-/** Parses the command line of bench:failover. */
+/** Parses the command line of bench/failover.ts. */
 import { parseArgs } from "node:util";
 import { type ModeName, modeNames } from "./modes.ts";
 
@@ -13,7 +13,7 @@ export interface FailoverOptions {
   readonly folder: string;
 }
 
-export const usage = `npm run bench:failover -- [--mode ${modeNames.join(",")}] [--trials 20]
+export const usage = `npm -C bench run failover -- [--mode ${modeNames.join(",")}] [--trials 20]
   [--shards <n>] [--idle] [--data <folder>] [--name <name>]`;
 
 /** @throws Error with a message for the user if an argument is invalid */

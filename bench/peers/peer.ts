@@ -1,5 +1,5 @@
 /**
- * The systems that `bench:peers` compares with QuorumQ. A peer is another queue. It runs in one or
+ * The systems that `bench/peers.ts` compares with QuorumQ. A peer is another queue. It runs in one or
  * more variants, each with its own median and ratio.
  */
 import { execFileSync } from "node:child_process";

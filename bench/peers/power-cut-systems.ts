@@ -1,5 +1,5 @@
 /**
- * The systems that `bench:power-cut` tests. Each can be started, given tasks, and asked which of
+ * The systems that `bench/power-cut.ts` tests. Each can be started, given tasks, and asked which of
  * them survived.
  */
 import { connect, type Socket } from "node:net";

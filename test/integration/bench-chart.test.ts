@@ -80,7 +80,7 @@ describe("the chart of peers", () => {
 
   test("in the repository matches the results in the repository, and the README shows it", async () => {
     const drawn = await drawPeers(latestPeerResults(resultsFolder));
-    assert.equal(readFileSync(chartPath, "utf8"), drawn, "npm run bench:chart");
+    assert.equal(readFileSync(chartPath, "utf8"), drawn, "npm -C bench run chart");
     const readme = readFileSync(new URL("README.md", packageFolder), "utf8");
     const images = [...readme.matchAll(/!\[[^\]]+\]\((\S+)\)/g)].map((match) => match[1] ?? "");
     assert.ok(images.includes("bench/results/peers.svg"));

@@ -1,5 +1,5 @@
 /**
- * Short runs of the peers of `bench:peers` that are installed. Each run must lose no task, and
+ * Short runs of the peers of `bench/peers.ts` that are installed. Each run must lose no task, and
  * leave neither processes nor files. Rates are not checked.
  */
 import assert from "node:assert/strict";
@@ -16,7 +16,7 @@ import { makeDirectory } from "./process.ts";
 const period = { warmupMs: 500, measureMs: 2_000 };
 const machineNoise = /the machine was (busy|paused)/;
 
-describe("bench:peers", () => {
+describe("bench/peers.ts", () => {
   before(() => buildLoad());
 
   for (const peer of [nats, rabbitmq, bullmq]) {

@@ -17,7 +17,7 @@ for (const args of [
   ["--name", "../x"],
   ["--unknown"],
 ]) {
-  test(`bench:failover rejects ${args.join(" ")}`, () => {
+  test(`bench/failover.ts rejects ${args.join(" ")}`, () => {
     assert.throws(() => parseFailoverOptions(args));
   });
 }
