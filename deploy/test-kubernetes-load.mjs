@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createClient } from "quorumq/client";
+import { createClient } from "quorumq";
 
 const client = createClient({ grpc: process.env.GRPC_ADDRESS, token: process.env.QUORUMQ_TOKEN });
 const print = (line) => process.stdout.write(`${line}\n`);

@@ -1,5 +1,5 @@
 /**
- * Generates the SDK's API reference from the docstrings of the exports of `quorumq/client`.
+ * Generates the SDK's API reference from the docstrings of the exports of `quorumq`.
  *
  *   node deploy/build/api-reference.mjs           writes dist/client/API.md
  *   node deploy/build/api-reference.mjs --check   only verifies that it generates without warnings
@@ -41,7 +41,7 @@ async function generate() {
     skipErrorChecking: true,
     disableSources: true,
     readme: "none",
-    name: "quorumq/client",
+    name: "quorumq",
     outputs: [{ name: "markdown", path: out }],
     outputFileStrategy: "modules",
     entryFileName: "API.md",

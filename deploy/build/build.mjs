@@ -16,7 +16,7 @@
  *
  * In each package, a library is either a dependency or bundled, never both.
  */
-import { chmodSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { builtinModules } from "node:module";
 import { join } from "node:path";
 import { decode, encode } from "@jridgewell/sourcemap-codec";
@@ -154,7 +154,7 @@ function buildExamples() {
   const folder = entries.examples;
   return build({
     ...shared,
-    entryPoints: readdirSync(join(root, folder)).map((name) => `${folder}/${name}`),
+    entryPoints: [`${folder}/*.ts`],
     outdir: "dist/client/examples",
     format: "esm",
     splitting: true,

@@ -1,5 +1,5 @@
 /**
- * The client SDK, published as `quorumq` and `quorumq/client` for both `import` and `require`.
+ * The client SDK, published as `quorumq` for both `import` and `require`.
  *
  * - `createClient` creates the client, through which tasks are enqueued, processed and managed.
  * - `defineTask` defines a kind of task with its schemas, options and handler.
@@ -122,6 +122,7 @@ export type {
   TracingOptions,
 } from "./tracing.ts";
 export type { QueueSession } from "./transactions/session.ts";
+export { sdkVersion } from "./version.ts";
 export type { Worker, WorkerOptions } from "./worker/options.ts";
 export type { StopOptions } from "./worker/shutdown.ts";
 export type { DeliveredTasks, TransportEvents, WorkerTransport } from "./worker/transport.ts";

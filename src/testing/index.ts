@@ -7,6 +7,17 @@
  * @module
  */
 
+import { sdkVersion } from "../client/index.ts";
+import { sdkVersion as ownVersion } from "../client/version.ts";
+
+// The build takes the first from the application's `quorumq`, and bundles the second. The kit relies
+// on the SDK's internals, and a peer range cannot require the same version without stopping installs.
+if (sdkVersion !== ownVersion) {
+  throw new Error(
+    `quorumq-server ${ownVersion} cannot test with quorumq ${sdkVersion}: install the same version of both`,
+  );
+}
+
 export type { TestServerOptions } from "./options.ts";
 export { type HandlerRun, type RunHandlerOptions, runHandler } from "./run-handler.ts";
 export type { RecordedStep, StepOptions } from "./step-types.ts";

@@ -177,7 +177,9 @@ describe("src/client/examples", () => {
   );
 
   test("every example has a test", () => {
-    const programs = readdirSync(sources).filter((name) => !parts.includes(name));
+    const programs = readdirSync(sources).filter(
+      (name) => name.endsWith(".ts") && !parts.includes(name),
+    );
     assert.deepEqual(programs.sort(), [...taken].sort());
   });
 });

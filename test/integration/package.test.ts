@@ -94,7 +94,7 @@ after(async () => {
 });
 
 /** Creates a task and prints its id. */
-const program = `import { createClient } from "quorumq/client";
+const program = `import { createClient } from "quorumq";
 const client = createClient({ grpc: process.env.GRPC, timeoutMs: 10000 });
 client.tasks
   .enqueue("mail", { to: "ada@example.org" })
@@ -225,16 +225,13 @@ describe("quorumq", () => {
     runsWell(process.execPath, [join(folder, "pipeline.js")], producer);
   });
 
-  test("is one copy for import and require, by both of its names", () => {
+  test("is one copy for import and require", () => {
     write(
       "copies.mjs",
       `import { createRequire } from "node:module";
 import { FailTask, QuorumQError } from "quorumq";
-import * as client from "quorumq/client";
 const required = createRequire(import.meta.url)("quorumq");
-const same = [client, required].every(
-  (one) => one.FailTask === FailTask && one.QuorumQError === QuorumQError,
-);
+const same = required.FailTask === FailTask && required.QuorumQError === QuorumQError;
 console.log(same, createRequire(import.meta.url)("quorumq/package.json").name);`,
     );
     assert.equal(runsWell(process.execPath, ["copies.mjs"]), "true quorumq\n");
@@ -251,8 +248,6 @@ export const url: Promise<{ url: string }> = client.tasks.enqueue(cut, { id: 1 }
 export const workflow = client.workflows.create({ tasks: { cut: cut.with({ id: 1 }), show: show.with({}) } });
 // @ts-expect-error a missing dependency
 client.workflows.create({ tasks: { show: show.with({}) } });
-import { createClient as same } from "quorumq/client";
-export const isSame: boolean = same === createClient;
 export const worker = client.createWorker({
   queues: ["mail"],
   handler: (task: WorkerTask) => { if (task.queue === "mail") return task.json(); throw new FailTask("no"); },
@@ -281,7 +276,7 @@ client.tasks.enqueue(cut, { id: "1" });
   test("loads in Jest and in Vitest", () => {
     write(
       "sdk.jest.js",
-      `const { createClient } = require("quorumq/client");
+      `const { createClient } = require("quorumq");
 test("the SDK is there", () => expect(typeof createClient).toBe("function"));`,
     );
     write(

@@ -8,7 +8,6 @@ import { threadId } from "node:worker_threads";
 
 const require = createRequire(import.meta.url);
 const root = new URL("../../", import.meta.url).href;
-const client = `${root}src/client/index.ts`;
 const group = new URL("group.mjs", import.meta.url).href;
 const cache = fileURLToPath(`${root}node_modules/.cache/quorumq-loader`);
 const compilerVersion = require("esbuild/package.json").version;
@@ -19,7 +18,6 @@ let isGroup = false;
 export async function resolve(specifier, context, next) {
   const { parentURL = "" } = context;
   if (specifier === "node:test" && isGroup && parentURL !== group) return next(group, context);
-  if (specifier === "quorumq/client") return next(client, context);
   if (!specifier.startsWith(".") || !specifier.endsWith(".ts")) return next(specifier, context);
   const url = new URL(specifier, parentURL);
   // Each test file of a group needs its own instance of a helper that registers hooks.

@@ -3,7 +3,7 @@
  *
  *   node dist/client/examples/failed-tasks.js [queue]
  */
-import { createClient, defineTask } from "quorumq/client";
+import { createClient, defineTask } from "quorumq";
 
 const queue = process.argv[2] ?? "letters";
 const letters = ["a", "b", "c"];

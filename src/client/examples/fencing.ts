@@ -5,7 +5,7 @@
  *
  *   node dist/client/examples/fencing.js
  */
-import { createClient, QuorumQError } from "quorumq/client";
+import { createClient, QuorumQError } from "quorumq";
 
 const client = createClient();
 

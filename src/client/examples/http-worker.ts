@@ -5,7 +5,7 @@
  *
  *   node dist/client/examples/http-worker.js [queue]
  */
-import { type ClaimedRecord, createClient, type SettleItem } from "quorumq/client";
+import { type ClaimedRecord, createClient, type SettleItem } from "quorumq";
 
 const queue = process.argv[2] ?? "numbers";
 const client = createClient();

@@ -7,7 +7,7 @@
  * the same file can be imported again after a crash without creating duplicates.
  */
 import { createInterface } from "node:readline";
-import { createClient, type UntypedTask } from "quorumq/client";
+import { createClient, type UntypedTask } from "quorumq";
 
 async function* itemsOf(input: NodeJS.ReadableStream): AsyncIterable<UntypedTask> {
   for await (const line of createInterface({ input })) {

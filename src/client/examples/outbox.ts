@@ -13,7 +13,7 @@
 import { execFile } from "node:child_process";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
-import { createClient } from "quorumq/client";
+import { createClient } from "quorumq";
 
 interface Row {
   readonly id: number;

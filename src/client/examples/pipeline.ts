@@ -4,7 +4,7 @@
  *
  *   node dist/client/examples/pipeline.js
  */
-import { createClient, defineTask } from "quorumq/client";
+import { createClient, defineTask } from "quorumq";
 
 const publish = defineTask({
   name: "publish",

@@ -3,7 +3,7 @@
  *
  *   node dist/client/examples/produce.js
  */
-import { createClient } from "quorumq/client";
+import { createClient } from "quorumq";
 import { sendMail, thumbnail } from "./tasks.ts";
 
 // Like all examples, it uses QUORUMQ_URL and QUORUMQ_TOKEN, or else a local node.

@@ -3,7 +3,7 @@
  *
  *   node dist/client/examples/request-reply.js
  */
-import { createClient, defineTask, QuorumQError } from "quorumq/client";
+import { createClient, defineTask, QuorumQError } from "quorumq";
 
 const add = defineTask({
   name: "sum",

@@ -2,7 +2,7 @@
  * The task definitions that produce.ts and work.ts share. They take their types from the handlers,
  * so that the examples need no library. An application would add `payload` and `result` schemas.
  */
-import { defineTask, FailTask, RetryTask } from "quorumq/client";
+import { defineTask, FailTask, RetryTask } from "quorumq";
 
 export const sendMail = defineTask({
   name: "mail",

@@ -3,7 +3,7 @@
  *
  *   node dist/client/examples/work.js        stop it with SIGTERM or Ctrl-C
  */
-import { createClient } from "quorumq/client";
+import { createClient } from "quorumq";
 import { sendMail, thumbnail } from "./tasks.ts";
 
 const worker = createClient().createWorker({ tasks: [sendMail, thumbnail], concurrency: 20 });

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { appendFileSync, cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -144,6 +144,18 @@ await server.close();`;
   writeFileSync(join(project, "next.mjs"), definition);
   writeFileSync(join(project, "sandbox.mjs"), program);
   assert.equal(await run(["sandbox.mjs"]), "2\n");
+});
+
+test("the kit rejects an SDK of another version", async () => {
+  const other = join(project, "other/node_modules");
+  for (const name of ["quorumq", "quorumq-server"])
+    cpSync(join(project, "node_modules", name), join(other, name), { recursive: true });
+  appendFileSync(
+    join(other, "quorumq/dist/client/index.cjs"),
+    '\nmodule.exports = { ...module.exports, sdkVersion: "9.9.9" };',
+  );
+  writeFileSync(join(project, "other/main.cjs"), 'require("quorumq-server/testing");');
+  await assert.rejects(run(["other/main.cjs"]), /quorumq 9\.9\.9: install the same version/);
 });
 
 test("the documented example passes, and may write no file", async () => {
