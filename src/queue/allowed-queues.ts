@@ -4,7 +4,7 @@
  * is applied. The command therefore carries the token's queues
  * (router/shard-client.ts), and checks the object that it actually finds.
  */
-import { field, listOf } from "../base/codec.ts";
+import { field, listOf, optional } from "../base/codec.ts";
 import type { CommandType, Kinded } from "./module.ts";
 import type { State } from "./state/state.ts";
 
@@ -13,7 +13,7 @@ export interface WithAllowedQueues {
   readonly allowed?: readonly string[];
 }
 
-const allowedCodec = listOf(field.latin1);
+const allowedCodec = optional(listOf(field.latin1));
 
 /** Returns the command type with the optional list of allowed queues at the end of its body. */
 export function withAllowedCodec<C extends Kinded, R extends Kinded>(
@@ -23,11 +23,12 @@ export function withAllowedCodec<C extends Kinded, R extends Kinded>(
     ...(type as CommandType<C & WithAllowedQueues, R>),
     encode(out, command) {
       type.encode(out, command);
-      if (command.allowed) allowedCodec.write(out, command.allowed);
+      allowedCodec.write(out, command.allowed);
     },
     decode(input) {
       const command = type.decode(input);
-      return input.left > 0 ? { ...command, allowed: allowedCodec.read(input) } : command;
+      const allowed = allowedCodec.read(input);
+      return allowed ? { ...command, allowed } : command;
     },
   };
 }

@@ -30,10 +30,11 @@ interface ShardReport {
   readonly tenants: (readonly [tenant: string, tasks: number, queues?: string[]])[];
 }
 
-/** The JSON body of a request. Older nodes have one shard, and neither send nor read the rest. */
-interface UsageReport extends ShardReport {
-  readonly others?: readonly ShardReport[];
-  readonly isFirst?: boolean;
+/** The JSON body of a request. */
+interface UsageReport {
+  readonly shards: readonly ShardReport[];
+  /** Whether it replaces all earlier reports of these shards. */
+  readonly isFirst: boolean;
 }
 
 /** Another node that leads a shard. */
@@ -80,9 +81,9 @@ export class UsageExchange {
     const { from } = request;
     let isComplete = true;
     try {
-      const { others = [], isFirst, ...own } = JSON.parse(`${request.body}`) as UsageReport;
-      for (const { shard, tenants: rows } of this.job ? [own, ...others] : []) {
-        if (isFirst ?? reported.get(shard)?.from !== from) {
+      const { shards, isFirst } = JSON.parse(`${request.body}`) as UsageReport;
+      for (const { shard, tenants: rows } of this.job ? shards : []) {
+        if (isFirst) {
           reported.set(shard, { from, tenants: new Map(), seenMs: this.deps.clock.monotonicMs() });
         }
         const known = reported.get(shard);
@@ -179,14 +180,14 @@ export class UsageExchange {
       failed();
       return;
     }
-    const [own, ...others] = this.takeRows(id, unsent);
+    const shards = this.takeRows(id, unsent);
     const done = () => {
       recipient.isCalling = false;
       if (unsent.size > 0) this.scheduleSend();
     };
     recipient.isCalling = true;
     recipient.isFirst = false;
-    const body = Buffer.from(JSON.stringify({ ...own, others, isFirst }));
+    const body = Buffer.from(JSON.stringify({ shards, isFirst } satisfies UsageReport));
     remote.request(rpcKinds.usage, body, () => null).then(done, failed);
   }
 

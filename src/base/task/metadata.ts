@@ -4,8 +4,7 @@
  *
  * The head holds webhook, traceParent and traceState, each as a u16 length and UTF-8 ("" if unset).
  * The rest holds one item per other set field: its CreateTask field number (u8), a varint length
- * and the bytes. Servers that predate the items read only the head, and every server preserves
- * unknown items.
+ * and the bytes. Every server preserves unknown items.
  */
 import { ByteReader, ByteWriter } from "../bytes.ts";
 import {
@@ -43,32 +42,11 @@ export const internalItems = {
   results: 251,
 } as const;
 
-export interface MetadataParts {
-  /** The strings of the head, in UTF-8. */
-  readonly head: readonly Buffer[];
-  /** The items after the head. */
-  readonly rest: Buffer;
-}
-
-/** @throws DecodeError */
-export function splitMetadata(metadata: Buffer): MetadataParts {
+/** Returns the items after the head. @throws DecodeError */
+function itemsOf(metadata: Buffer): Buffer {
   const input = new ByteReader(metadata);
-  const head = headNames.map(() => input.bytes(input.u16()));
-  return { head, rest: input.bytes(input.left) };
-}
-
-/** @returns null when no field is set */
-export function joinMetadata({ head, rest }: MetadataParts): Buffer | null {
-  let bytes = rest.length;
-  for (const text of head) bytes += text.length;
-  if (bytes === 0) return null;
-  const out = new ByteWriter(bytes + 2 * head.length);
-  for (const text of head) {
-    out.u16(text.length);
-    out.bytes(text);
-  }
-  out.bytes(rest);
-  return out.finish();
+  for (let i = 0; i < headNames.length; i++) input.skip(input.u16());
+  return input.bytes(input.left);
 }
 
 /** Collects metadata that is copied before the function returns. */
@@ -274,7 +252,7 @@ export function rulesIn(metadata: Buffer): Buffer | null {
 
 /** Returns whether encoded rules are equal, apart from their webhooks. */
 export function equalsIgnoringWebhook(a: Buffer | null, b: Buffer | null): boolean {
-  const restOf = (rules: Buffer | null) => (rules ? splitMetadata(rules).rest : noBytes);
+  const restOf = (rules: Buffer | null) => (rules ? itemsOf(rules) : noBytes);
   return restOf(a).equals(restOf(b));
 }
 

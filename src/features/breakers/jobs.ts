@@ -138,7 +138,7 @@ function plan(parts: readonly Part[]): Step[] {
  */
 function nextToAllocate(parts: readonly Part[], current: Part | undefined): Part | undefined {
   if (!current) return undefined;
-  const { phase, hasLimitedTask, halfOpenMs = 0, shard } = current;
+  const { phase, hasLimitedTask, halfOpenMs, shard } = current;
   if (phase === "resting" && hasLimitedTask && halfOpenMs < constants.breakerAllocationMs) {
     return undefined;
   }

@@ -33,11 +33,11 @@ export interface BreakerView extends BreakerQueue {
   readonly hasTask: boolean;
   /**
    * Whether it has ready tasks under a limit. They may lack only their key's permits, which are not
-   * allocated to a held shard. Older nodes omit this and `halfOpenMs`.
+   * allocated to a held shard.
    */
-  readonly hasLimitedTask?: boolean;
+  readonly hasLimitedTask: boolean;
   /** The ms since `untilMs`; negative before that. */
-  readonly halfOpenMs?: number;
+  readonly halfOpenMs: number;
 }
 
 export const breakersQuery: Query<BreakersArgs, readonly (BreakerView | null)[]> = {

@@ -106,15 +106,14 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
     out.latin1(tenant);
     out.latin1(name);
     out.utf8(JSON.stringify(settings));
-    if (shards === 0) return;
     out.varint(shards);
     out.varint(id);
   },
   decode(input) {
     const [tenant, name] = [input.latin1(), input.latin1()];
     const settings = parseStoredJson<LimitSettings | null>(input.utf8());
-    const shared = input.left > 0 && { shards: input.varint(), id: input.varint() };
-    return { kind: "setLimit", tenant, name, settings, ...shared };
+    const [shards, id] = [input.varint(), input.varint()];
+    return { kind: "setLimit", tenant, name, settings, ...(shards > 0 && { shards, id }) };
   },
   growth(state, { tenant, name, settings, id = 0 }) {
     // The other shards follow the home shard, which has admitted the limit for all of them.

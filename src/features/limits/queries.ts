@@ -30,8 +30,7 @@ export interface LimitKeyView extends PermitUsage {
   readonly rule: LimitRule | null;
   /** The queue time at which the last override expires, or 0 for never. */
   readonly untilMs: number;
-  /** Absent in the response of an older node. */
-  readonly layers?: readonly OverrideLayer[];
+  readonly layers: readonly OverrideLayer[];
 }
 
 export interface LimitView extends PermitUsage {
@@ -143,7 +142,7 @@ function* viewLimits(state: State, args: LimitsArgs): Steps<LimitView[]> {
 export function limitViewBytes({ queues, keys }: LimitView): number {
   let bytes = 0;
   for (const queue of queues) bytes += queue.length + 3;
-  for (const { key, layers = [] } of keys) bytes += key.length + 128 * (1 + layers.length);
+  for (const { key, layers } of keys) bytes += key.length + 128 * (1 + layers.length);
   return bytes;
 }
 

@@ -176,7 +176,7 @@ function limitResponse({
   return { name, ...fieldsOfLimit(settings), ...usage, queues, keys: keys.map(keyResponse) };
 }
 
-function keyResponse({ key, rule, untilMs, layers = [], running, used, isFull }: LimitKeyView) {
+function keyResponse({ key, rule, untilMs, layers, running, used, isFull }: LimitKeyView) {
   const overrides = layers.map((layer) => ({ ...layer.rule, ...expiryOf(layer.untilMs) }));
   return {
     fairnessKey: key,

@@ -8,12 +8,12 @@ import { KeyQueue, type PermitPool } from "./limiter.ts";
 
 const scratch = new ByteWriter(256);
 
-/** Format: id u32, then turn, taken, ready and leased as varints, then a 1 if it is parked. */
+/** Format: id u32, then turn, taken, ready and leased as varints, then whether it is parked u8. */
 export function encodeKeyQueue({ id, turn, taken, ready, leased, isParked }: KeyQueueRow): Buffer {
   scratch.reset();
   scratch.u32(id);
   for (const number of [turn, taken, ready, leased]) scratch.varint(number);
-  if (isParked) scratch.u8(1);
+  scratch.u8(isParked ? 1 : 0);
   return scratch.copy();
 }
 
@@ -37,19 +37,19 @@ export function decodeKeyQueue(row: Buffer): KeyQueueRow {
     taken,
     ready: input.varint(),
     leased: input.varint(),
-    isParked: input.left > 0,
+    isParked: input.u8() === 1,
   };
 }
 
 /** The JSON at the end of a pool's row. */
 type PoolDetails = Pick<PermitPool, "override" | "savesFor">;
 
-/** Format: next cost varint, the sliding window, and optionally `PoolDetails` as JSON. */
+/** Format: next cost varint, the sliding window, and `PoolDetails` as sized JSON, or "". */
 export function encodePool({ need, window, override, savesFor }: PermitPool): Buffer {
   scratch.reset();
   scratch.varint(need);
   window.encode(scratch);
-  if (override || savesFor) scratch.utf8(JSON.stringify({ override, savesFor }));
+  scratch.utf8(override || savesFor ? JSON.stringify({ override, savesFor }) : "");
   return scratch.copy();
 }
 
@@ -58,8 +58,9 @@ export function readPool(pool: PermitPool, row: Buffer): void {
   const input = new ByteReader(row);
   const need = input.varint();
   pool.window.decode(input);
-  if (input.left > 0) {
-    const details = parseStoredJson<PoolDetails>(input.utf8());
+  const json = input.utf8();
+  if (json !== "") {
+    const details = parseStoredJson<PoolDetails>(json);
     pool.override = details.override;
     pool.savesFor = details.savesFor;
   }

@@ -267,7 +267,9 @@ class RunRequest {
 
   private taskOf(run: ManualRun): TaskAddress | null {
     const exists = run.key !== "" && this.state.block(run.key) !== undefined;
-    return exists ? { key: run.key, offset: 0 } : (this.created.get(identityOf(run)) ?? null);
+    if (exists) return { key: run.key, offset: 0 };
+    const created = this.created.get(identityOf(run));
+    return created ? { key: created.key, offset: created.offset } : null;
   }
 
   outcomeOf(run: ManualRun): RequestedRun {

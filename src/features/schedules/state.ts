@@ -372,27 +372,14 @@ export function encodeRunProgress(schedule: Schedule): Buffer {
     out.latin1(key);
     out.u8(offset);
   }
-  // Added at the feature level `rules`, below which these are always empty.
-  const { formerTimings, onTimeUntilMs, backlog, incarnation, pausedAfterMs, pastPauses } =
-    schedule;
-  const hasLists = formerTimings.length > 0 || pastPauses.length > 0 || backlog?.runs.length;
-  if (
-    hasLists ||
-    schedule.covered.length > 0 ||
-    schedule.rewoundFrom.length > 0 ||
-    onTimeUntilMs > 0 ||
-    incarnation > 0 ||
-    pausedAfterMs > 0
-  ) {
-    formerTimingsCodec.write(out, formerTimings);
-    out.u48(onTimeUntilMs);
-    manualRunsCodec.write(out, backlog?.runs ?? []);
-    out.varint(incarnation);
-    out.u48(pausedAfterMs);
-    rangesCodec.write(out, pastPauses);
-    rangesCodec.write(out, schedule.covered);
-    if (schedule.rewoundFrom.length > 0) positionsCodec.write(out, schedule.rewoundFrom);
-  }
+  formerTimingsCodec.write(out, schedule.formerTimings);
+  out.u48(schedule.onTimeUntilMs);
+  manualRunsCodec.write(out, schedule.backlog?.runs ?? []);
+  out.varint(schedule.incarnation);
+  out.u48(schedule.pausedAfterMs);
+  rangesCodec.write(out, schedule.pastPauses);
+  rangesCodec.write(out, schedule.covered);
+  positionsCodec.write(out, schedule.rewoundFrom);
   return out.finish();
 }
 
@@ -412,15 +399,14 @@ export function readRunProgress(schedule: Schedule, input: ByteReader): void {
     const mark = { isManual: (bits & 1) !== 0, isDone: (bits & 2) !== 0 };
     return { atMs, ...mark, isMoved: (bits & 4) !== 0, key: input.latin1(), offset: input.u8() };
   });
-  if (input.left === 0) return;
   schedule.formerTimings = formerTimingsCodec.read(input);
   schedule.onTimeUntilMs = input.u48();
   schedule.addWaiting(manualRunsCodec.read(input));
   schedule.incarnation = input.varint();
   schedule.pausedAfterMs = input.u48();
   schedule.pastPauses = rangesCodec.read(input);
-  if (input.left > 0) schedule.covered = rangesCodec.read(input);
-  if (input.left > 0) schedule.rewoundFrom = positionsCodec.read(input);
+  schedule.covered = rangesCodec.read(input);
+  schedule.rewoundFrom = positionsCodec.read(input);
 }
 
 /** Stores a schedule's progress and updates its position in the due heap. */

@@ -59,7 +59,7 @@ export interface UniqueResult {
   readonly code: number;
   readonly outcome: UniqueOutcome;
   readonly blockKey: string;
-  /** The wall time at which this command created the task; 0 if it did not, or from older nodes. */
+  /** The wall time at which this command created the task; 0 if it did not. */
   readonly createdAtMs: number;
   /** The wall time at which the new task's delay ends, or 0. */
   readonly runAtMs: number;
@@ -129,7 +129,7 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
     out.varint(delayMs);
     out.sized(record);
     out.sized(rules ?? noBytes);
-    if (key) out.latin1(key);
+    out.latin1(key ?? "");
   },
   decode(input) {
     const [tenant, queue, priority] = [input.latin1(), input.latin1(), input.u8()];
@@ -140,7 +140,7 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
     const rule = { key: uniqueKey, scope, windowMs, onDuplicate, maxDelayMs };
     const [delayMs, record, own] = [input.varint(), input.sized(), input.sized()];
     const rules = own.length === 0 ? null : own;
-    const key = input.left > 0 ? input.sized().toString("latin1") : null;
+    const key = input.string(input.varint()) || null;
     return { kind: "createUnique", tenant, queue, priority, rule, delayMs, record, rules, key };
   },
   // It needs no prefetch: most keys are new, and reading an absent row is cheap.
@@ -158,13 +158,12 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
       out.u8(code);
       outcomeField.write(out, outcome);
       out.latin1(blockKey);
-      // Appended last, so that earlier releases ignore them.
       out.u48(createdAtMs);
       out.u48(runAtMs);
     },
     decode(input) {
       const [code, outcome, blockKey] = [input.u8(), outcomeField.read(input), input.latin1()];
-      const [createdAtMs, runAtMs] = input.left > 0 ? [input.u48(), input.u48()] : [0, 0];
+      const [createdAtMs, runAtMs] = [input.u48(), input.u48()];
       return { kind: "unique", code, outcome, blockKey, createdAtMs, runAtMs };
     },
   },

@@ -5,7 +5,7 @@
  */
 
 import { ByteReader } from "../../base/bytes.ts";
-import { enumOf, field, recordOf, structCodec } from "../../base/codec.ts";
+import { enumOf, field, optional, recordOf, structCodec } from "../../base/codec.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
@@ -158,22 +158,13 @@ function checkQueues(
   return null;
 }
 
-const extendCodec = structCodec<Omit<ExtendWorkflowCommand, "access">>("extendWorkflow", {
-  tenant: field.latin1,
-  key: field.latin1,
-  tasks: newTasksCodec,
-});
-
 const extendWorkflow: CommandType<ExtendWorkflowCommand, WorkflowResult> = {
-  kind: "extendWorkflow",
-  encode(out, command) {
-    extendCodec.encode(out, command);
-    if (command.access) accessCodec.write(out, command.access);
-  },
-  decode(input) {
-    const command = extendCodec.decode(input);
-    return input.left > 0 ? { ...command, access: accessCodec.read(input) } : command;
-  },
+  ...structCodec<ExtendWorkflowCommand>("extendWorkflow", {
+    tenant: field.latin1,
+    key: field.latin1,
+    tasks: newTasksCodec,
+    access: optional(accessCodec),
+  }),
   number: 61,
   admission: (_, { tenant, key, tasks }) => footprintOfExtension(workflowId(tenant, key), tasks),
   result: resultCodec,

@@ -48,7 +48,7 @@ import {
 export interface WorkflowsArgs {
   readonly tenant: string;
   readonly key?: string;
-  /** Whether the tasks get their times and errors. Older nodes ignore it. */
+  /** Whether the tasks get their times and errors. */
   readonly withDetails?: boolean;
   readonly after: string;
   readonly limit: number;

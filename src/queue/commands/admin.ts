@@ -134,11 +134,11 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
     out.latin1(tenant);
     out.latin1(queue);
     out.u8(paused ? 1 : 0);
-    if (forMs) out.varint(forMs);
+    out.varint(forMs ?? 0);
   },
   decode(input) {
     const [tenant, queue, paused] = [input.latin1(), input.latin1(), input.u8() === 1];
-    const forMs = input.left > 0 ? input.varint() : 0;
+    const forMs = input.varint();
     return { kind: "pause", tenant, queue, paused, ...(forMs > 0 && { forMs }) };
   },
   apply: pause,

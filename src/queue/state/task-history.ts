@@ -13,7 +13,9 @@
  *
  * The attempt slots are a ring buffer: the 21st attempt replaces the first.
  */
+
 import { asBuffer, ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { field, optional } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { DecodedProgress, LogLines } from "../../base/task/progress.ts";
 import { col, type TaskBlock } from "./block.ts";
@@ -133,6 +135,8 @@ export function hasAttempts(block: TaskBlock, offset: number): boolean {
   return recordedAttempts(block, offset) > 0;
 }
 
+const exceptionNumberCodec = optional(field.varint);
+
 /**
  * Records the outcome of a leased task's current attempt.
  * @param exception - as `encodeException` returns it
@@ -153,7 +157,7 @@ export function recordAttempt(
   out.u48(state.counters.timeMs);
   out.utf8(block.workerOf(offset));
   out.sized(error.subarray(0, truncatedLength(error, constants.attemptErrorBytes)));
-  if (exception) out.varint(recordException(state, block, offset, exception));
+  exceptionNumberCodec.write(out, exception && recordException(state, block, offset, exception));
   const key = rowKey(block, offset, attemptSlot + (written % constants.attemptsKept));
   if (written < constants.attemptsKept) state.overlay.put(key, out.finish());
   else state.overlay.replace(key, out.finish());
@@ -281,7 +285,8 @@ export function readAttempt(row: Uint8Array): StoredAttempt {
     worker: input.utf8(),
     error: input.utf8(),
   };
-  return input.left > 0 ? { ...attempt, exceptionNumber: input.varint() } : attempt;
+  const exceptionNumber = exceptionNumberCodec.read(input);
+  return exceptionNumber === undefined ? attempt : { ...attempt, exceptionNumber };
 }
 
 /** @throws DecodeError */

@@ -585,7 +585,7 @@ function mergeSuspensions(all: readonly QueueSuspension[]): QueueSuspension {
     pausedUntilMs: Math.max(...all.map((one) => one.pausedUntilMs)),
     restsUntilMs: Math.max(...all.map((one) => one.restsUntilMs)),
     restingKeys: [...new Set(all.flatMap((one) => one.restingKeys))].sort(),
-    restingTasks: all.reduce((sum, { restingTasks = 0 }) => sum + restingTasks, 0),
+    restingTasks: all.reduce((sum, { restingTasks }) => sum + restingTasks, 0),
   };
 }
 

@@ -29,7 +29,7 @@ export function announcedVersion({ version, timeZones }: NodeDescription): strin
   return `${version}${zonesMark}${timeZones}`;
 }
 
-/** Parses an announced version. Older nodes announce no time zone release. */
+/** Parses the result of `announcedVersion`. */
 function parseAnnounced(text: string): Pick<ClusterNodeView, "version" | "timeZones"> {
   const [version = "", timeZones = ""] = text.split(zonesMark);
   return { version, timeZones };

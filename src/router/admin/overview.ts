@@ -101,7 +101,7 @@ export class OverviewRouter {
         reports.flatMap(({ findings }) => findings.filter(mayKnow).map(({ text }) => text)),
       ),
       ...totals.unserved.map(unservedText),
-      ...(await this.failingProblems(tenant, totals.mostlyFailing ?? [])),
+      ...(await this.failingProblems(tenant, totals.mostlyFailing)),
     ];
     const disks = reports.flatMap(({ id, disk }) => (disk ? [{ node: id, ...disk }] : []));
     return { problems, nodes, leader, groups, disks, totals };
@@ -259,7 +259,7 @@ function joinTotals(all: readonly TenantTotals[], queues: number): TenantTotals 
   }
   const [oldest = null] = longestWaiting(all.flatMap((one) => one.oldest ?? []));
   const { completed, failed: failedTasks, completedPerSecond, failedPerSecond } = sumOutcomes(all);
-  const mostlyFailing = [...new Set(all.flatMap((one) => one.mostlyFailing ?? []))];
+  const mostlyFailing = [...new Set(all.flatMap((one) => one.mostlyFailing))];
   return {
     completed,
     failed: failedTasks,

@@ -30,7 +30,6 @@ export async function broadcast<Reply>(
         resolve(reply);
       };
       const onResponse = (bytes: Buffer) => done(decodeJson<Reply | null>(bytes));
-      // Older nodes reject the request.
       routes.callNode(
         storeId,
         kind,

@@ -42,7 +42,7 @@ export class FailureReader {
     if (state === taskState.completed || pastAttempts === 0) return null;
     const attempt = this.lastAttempt(block, offset);
     if (!attempt) {
-      // The first release recorded no attempts.
+      // A task that was created as failed, or whose history `recover` dropped, has no attempts.
       const error = this.errorOf(reference);
       return error === null ? null : this.failure(block, error, block.get(col.UPDATED, offset));
     }

@@ -42,13 +42,13 @@ export interface TenantTotals {
   readonly leased: number;
   readonly createdPerSecond: number;
   readonly settledPerSecond: number;
-  /** As in `QueueOutcomes`. Older nodes omit these four. */
-  readonly completed?: number;
-  readonly failed?: number;
-  readonly completedPerSecond?: number;
-  readonly failedPerSecond?: number;
+  /** As in `QueueOutcomes`. */
+  readonly completed: number;
+  readonly failed: number;
+  readonly completedPerSecond: number;
+  readonly failedPerSecond: number;
   /** Up to ten queues whose tasks mostly fail in the shard (failing-queues.ts). */
-  readonly mostlyFailing?: readonly string[];
+  readonly mostlyFailing: readonly string[];
   /** The queue with the oldest ready task, or null if none is known. */
   readonly oldest: WaitingQueue | null;
   /** The ten queues with the most failures. */

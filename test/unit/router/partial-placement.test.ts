@@ -179,16 +179,6 @@ describe("quotas", () => {
     await allCount(9);
   });
 
-  test("accept the reports of a node that knows only its own shard", async () => {
-    node(1).router.drain();
-    const body = Buffer.from(JSON.stringify({ shard: 1, tenants: [["t", 7, ["old"]]] }));
-    await node(1)
-      .router.routes.remote(0)
-      ?.request(rpcKinds.usage, body, () => null);
-    assert.equal(node(0).tasks, 7);
-    assert.ok(node(0).router.admission.usage.hasQueue("t", "old"));
-  });
-
   test("count commands in flight on a node that holds only the sender's first shard", async () => {
     place(0, 0, 1);
     place(2, 0);

@@ -39,10 +39,10 @@ export class FakeLimits implements Pick<LimitService, keyof LimitService> {
     rule: LimitRule | null,
     forMs: number,
   ): Promise<LimitKeyView> {
-    return { key, rule, untilMs: forMs, ...unused };
+    return { key, rule, untilMs: forMs, layers: [], ...unused };
   }
 
   async key(_tenant: string, _name: string, key: string): Promise<LimitKeyView> {
-    return { key, rule: null, untilMs: 0, ...unused };
+    return { key, rule: null, untilMs: 0, layers: [], ...unused };
   }
 }
