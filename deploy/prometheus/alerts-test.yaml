@@ -125,12 +125,12 @@ tests:
   - name: health warnings for a hung worker, a slow node, a slow disk and an incorrect clock
     interval: 1m
     input_series:
-      - series: 'quorumq_findings{instance="n1",kind="hung_worker",about="acme/mail"}'
+      - series: 'quorumq_health_warnings{instance="n1",kind="hung_worker",about="acme/mail"}'
         values: "_x5 1x20"
-      - { series: 'quorumq_findings{instance="n1",kind="slow_node",about="n3"}', values: "_x5 1x20" }
-      - { series: 'quorumq_findings{instance="n2",kind="slow_node",about="n3"}', values: "_x5 1x20" }
-      - { series: 'quorumq_findings{instance="n2",kind="slow_disk",about="n2"}', values: "_x5 1x20" }
-      - { series: 'quorumq_findings{instance="n1",kind="wrong_clock",about="n2"}', values: "_x5 1x20" }
+      - { series: 'quorumq_health_warnings{instance="n1",kind="slow_node",about="n3"}', values: "_x5 1x20" }
+      - { series: 'quorumq_health_warnings{instance="n2",kind="slow_node",about="n3"}', values: "_x5 1x20" }
+      - { series: 'quorumq_health_warnings{instance="n2",kind="slow_disk",about="n2"}', values: "_x5 1x20" }
+      - { series: 'quorumq_health_warnings{instance="n1",kind="wrong_clock",about="n2"}', values: "_x5 1x20" }
     alert_rule_test:
       - { eval_time: 4m, alertname: QuorumQHungConsumer }
       - { eval_time: 4m, alertname: QuorumQSlowNode }
@@ -162,7 +162,7 @@ tests:
   - name: a clock that was set back
     interval: 30s
     input_series:
-      - { series: 'quorumq_findings{kind="clock_set_back",about="n1"}', values: "1x4" }
+      - { series: 'quorumq_health_warnings{kind="clock_set_back",about="n1"}', values: "1x4" }
     alert_rule_test:
       - eval_time: 1m
         alertname: QuorumQClockSetBack
@@ -213,7 +213,7 @@ tests:
   - name: workers that lose their leases
     interval: 1m
     input_series:
-      - series: 'quorumq_findings{instance="n1",kind="lost_leases",about="acme/mail"}'
+      - series: 'quorumq_health_warnings{instance="n1",kind="lost_leases",about="acme/mail"}'
         values: "_x5 1x20"
     alert_rule_test:
       - { eval_time: 4m, alertname: QuorumQLeasesExpire }
@@ -227,7 +227,7 @@ tests:
   - name: a queue under a limit that does not exist
     interval: 1m
     input_series:
-      - series: 'quorumq_findings{instance="n1",kind="missing_limit",about="acme/mail"}'
+      - series: 'quorumq_health_warnings{instance="n1",kind="missing_limit",about="acme/mail"}'
         values: "1x20"
     alert_rule_test:
       - { eval_time: 4m, alertname: QuorumQMissingLimit }
@@ -380,9 +380,9 @@ tests:
   - name: webhooks that keep failing, and a node that is unreachable during its restart
     interval: 1m
     input_series:
-      - series: 'quorumq_findings{instance="n1",kind="failing_webhooks",about="acme/$webhook"}'
+      - series: 'quorumq_health_warnings{instance="n1",kind="failing_webhooks",about="acme/$webhook"}'
         values: "1x20"
-      - series: 'quorumq_findings{instance="n1",kind="unreachable_node",about="n2"}'
+      - series: 'quorumq_health_warnings{instance="n1",kind="unreachable_node",about="n2"}'
         values: "1x2 stale"
     alert_rule_test:
       - { eval_time: 4m, alertname: QuorumQHealthWarning }
@@ -396,7 +396,7 @@ tests:
   - name: a certificate that is about to expire
     interval: 1m
     input_series:
-      - series: 'quorumq_findings{instance="n1",kind="expiring_certificate",about="n1"}'
+      - series: 'quorumq_health_warnings{instance="n1",kind="expiring_certificate",about="n1"}'
         values: "_x5 1x20"
     alert_rule_test:
       - { eval_time: 4m, alertname: QuorumQCertificateEnds }

@@ -71,7 +71,7 @@ groups:
           summary: "{{ $labels.instance }}: low disk space, creates are or will soon be rejected"
 
       - alert: QuorumQSlowDisk
-        expr: max by (about) (quorumq_findings{kind="slow_disk"}) > 0
+        expr: max by (about) (quorumq_health_warnings{kind="slow_disk"}) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.about }}: a synced write takes over 50 ms on average"
@@ -87,37 +87,37 @@ groups:
           summary: "{{ $labels.tenant }}/{{ $labels.queue }}: a task has been ready for over 15 minutes"
 
       - alert: QuorumQHungConsumer
-        expr: max by (about) (quorumq_findings{kind="hung_worker"}) > 0
+        expr: max by (about) (quorumq_health_warnings{kind="hung_worker"}) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.about }}: a worker has held a task far longer than usual"
 
       - alert: QuorumQSlowNode
-        expr: max by (about) (quorumq_findings{kind="slow_node"}) > 0
+        expr: max by (about) (quorumq_health_warnings{kind="slow_node"}) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.about }} responds slowly to its peers"
 
       - alert: QuorumQWrongClock
-        expr: max by (about) (quorumq_findings{kind="wrong_clock"}) > 0
+        expr: max by (about) (quorumq_health_warnings{kind="wrong_clock"}) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.about }}: its clock differs from the other nodes by over a second"
 
       - alert: QuorumQClockSetBack
-        expr: max by (about) (quorumq_findings{kind="clock_set_back"}) > 0
+        expr: max by (about) (quorumq_health_warnings{kind="clock_set_back"}) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.about }}: the clock is before an earlier write"
 
       - alert: QuorumQLeasesExpire
-        expr: max by (about) (quorumq_findings{kind="lost_leases"}) > 0
+        expr: max by (about) (quorumq_health_warnings{kind="lost_leases"}) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.about }}: leases are expiring because workers crash or do not renew them"
 
       - alert: QuorumQMissingLimit
-        expr: max by (about) (quorumq_findings{kind="missing_limit"}) > 0
+        expr: max by (about) (quorumq_health_warnings{kind="missing_limit"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -200,14 +200,14 @@ groups:
           summary: "shard {{ $labels.shard }}: schedules skipped missed runs"
 
       - alert: QuorumQCertificateEnds
-        expr: max by (about) (quorumq_findings{kind="expiring_certificate"}) > 0
+        expr: max by (about) (quorumq_health_warnings{kind="expiring_certificate"}) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.about }}: the TLS certificate is about to expire"
 
       - alert: QuorumQHealthWarning
         expr: >-
-          max by (kind, about) (quorumq_findings{kind=~"low_memory|connection_limit|foreign_cluster|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|undelivered_settings|blocked_keys|misplaced_keys|misplaced_tasks|under_replicated|dead_node|stuck_move|zone_majority"}) > 0
+          max by (kind, about) (quorumq_health_warnings{kind=~"low_memory|connection_limit|foreign_cluster|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|undelivered_settings|blocked_keys|misplaced_keys|misplaced_tasks|under_replicated|dead_node|stuck_move|zone_majority"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

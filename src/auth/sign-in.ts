@@ -39,8 +39,8 @@ export interface SignInStart {
 
 /** What the browser sends after the redirect back from the issuer. */
 export interface SignInCallback extends Omit<SignInStart, "url"> {
-  /** The query string that the issuer appended to the redirect URL. Wire name. */
-  readonly answer: string;
+  /** The query string that the issuer appended to the redirect URL. */
+  readonly callbackQuery: string;
   /** The redirect URL that was passed to `begin`. */
   readonly page: string;
 }
@@ -102,11 +102,11 @@ export class SignIn {
 
   finish(
     issuer: string,
-    { answer, state, nonce, verifier, page }: SignInCallback,
+    { callbackQuery, state, nonce, verifier, page }: SignInCallback,
   ): Promise<SignedIn> {
     return this.step(issuer, async (session) => {
       const { oauth, server, self, options, client } = session;
-      const query = new URLSearchParams(answer);
+      const query = new URLSearchParams(callbackQuery);
       const parameters = oauth.validateAuthResponse(server, self, query, state);
       const response = await withSecret(session, (secret) =>
         oauth.authorizationCodeGrantRequest(

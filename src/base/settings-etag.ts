@@ -25,7 +25,7 @@ export function satisfies(tag: string, precondition: Precondition): boolean {
 
 /** Every queue has settings, even if they are empty. Internal ones do not affect the tag. */
 export function queueSettingsETag(stored: (TopicSettings & WebhookQueueSettings) | null): string {
-  const { topic, secretTurn, ...settings } = stored ?? {};
+  const { topic, secretGeneration, ...settings } = stored ?? {};
   return etagOfBytes(encodeQueueSettings(settings));
 }
 

@@ -11,8 +11,7 @@ import type { QueueSettings } from "./task/queue-settings.ts";
 export type SecretGeneration = readonly [generation: number, sinceMs: number];
 
 export interface WebhookQueueSettings extends QueueSettings {
-  /** The secret generation. Wire name. */
-  readonly secretTurn?: SecretGeneration;
+  readonly secretGeneration?: SecretGeneration;
 }
 
 /** Returns `next` with the secret generation carried over, or null if there are no settings. */
@@ -20,6 +19,6 @@ export function keepSecretGeneration(
   next: WebhookQueueSettings | null,
   current: WebhookQueueSettings | null,
 ): WebhookQueueSettings | null {
-  const secretTurn = next?.secretTurn ?? current?.secretTurn;
-  return secretTurn === undefined ? next : { ...next, secretTurn };
+  const secretGeneration = next?.secretGeneration ?? current?.secretGeneration;
+  return secretGeneration === undefined ? next : { ...next, secretGeneration };
 }

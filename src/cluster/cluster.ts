@@ -161,7 +161,7 @@ export class ClusterMembership implements NodeReceiver {
   /** Returns the initial log state of a replica that this node starts with; otherwise null. */
   startOf(shard: number): LogStart | null {
     const { file, options } = this;
-    if (!file || file.founders.length === 0) return null;
+    if (!file || file.initialMembers.length === 0) return null;
     if (options.hash && shard !== options.hash.own) return null;
     const start = logStartOf(file, shard);
     const { voters, learners } = start.membership;
@@ -170,7 +170,7 @@ export class ClusterMembership implements NodeReceiver {
 
   /** The hash-routed shard that this store has created or restored by itself; otherwise null. */
   get bootstrappedShard(): number | null {
-    return this.file?.founders.length ? (this.options.hash?.own ?? null) : null;
+    return this.file?.initialMembers.length ? (this.options.hash?.own ?? null) : null;
   }
 
   /**
@@ -190,7 +190,7 @@ export class ClusterMembership implements NodeReceiver {
     const { file, self, clusterId } = this;
     const { hash, replicas } = this.options;
     if (hash) return tableOfOwners(hash.clusterId, this.hashOwners(hash));
-    if (!file || file.founders.length === 0) return null;
+    if (!file || file.initialMembers.length === 0) return null;
     if (file.table !== undefined) return this.map.table ?? decodeTable(Buffer.from(file.table));
     // The node founded the cluster alone, from existing data.
     return initialTable([self], this.deps.shards.length, replicas, clusterId);
@@ -519,14 +519,14 @@ export class ClusterMembership implements NodeReceiver {
     }
     const peers = options.peers.flatMap(({ nodeId }) => this.peer(nodeId) ?? []);
     if (peers.length < options.peers.length) return;
-    const founders = [options.self, ...peers.map(memberOf)];
-    const zones = founders.map(({ storeId }) => this.map.announcementOf(storeId)?.zone);
+    const initialMembers = [options.self, ...peers.map(memberOf)];
+    const zones = initialMembers.map(({ storeId }) => this.map.announcementOf(storeId)?.zone);
     if (zones.includes(undefined)) return;
     const id = Buffer.alloc(16);
     deps.random.fill(id);
     const clusterId = id.toString("hex");
-    deps.logger.info("bootstrapping the cluster", { nodes: founders.length });
-    const nodes = founders.map((member, i) => ({ ...member, zone: zones[i] ?? "" }));
+    deps.logger.info("bootstrapping the cluster", { nodes: initialMembers.length });
+    const nodes = initialMembers.map((member, i) => ({ ...member, zone: zones[i] ?? "" }));
     this.join(fileOf(initialTable(nodes, deps.shards.length, options.replicas, clusterId)));
   }
 
@@ -549,8 +549,9 @@ export class ClusterMembership implements NodeReceiver {
       return (this.map.announcementOf(peer.storeId)?.tableVersion ?? Infinity) <= this.map.version;
     };
     if (peers.every(isSettled)) {
-      if (this.mayBootstrapShard) this.join({ clusterId, founders: [this.self] });
-      else if (this.map.version > 0 && this.isAdmitted) this.join({ clusterId, founders: [] });
+      if (this.mayBootstrapShard) this.join({ clusterId, initialMembers: [this.self] });
+      else if (this.map.version > 0 && this.isAdmitted)
+        this.join({ clusterId, initialMembers: [] });
       else this.warnNotMember();
     }
     const { shardBootstrapPollMs } = constants;
@@ -603,7 +604,7 @@ export class ClusterMembership implements NodeReceiver {
     const { file } = this;
     if (!file || peer.clusterId !== "" || this.map.announcementOf(peer.storeId)?.tableVersion)
       return;
-    const isInitial = file.founders.some(({ storeId }) => storeId === peer.storeId);
+    const isInitial = file.initialMembers.some(({ storeId }) => storeId === peer.storeId);
     const { table, version } = this.map;
     if (isInitial && file.table !== undefined) {
       this.sendControl(peer.storeId, nodeFrames.welcome, [Buffer.from(file.table)]);
@@ -626,7 +627,7 @@ export class ClusterMembership implements NodeReceiver {
     // The table could not be saved, and the node is stopping.
     if (this.map.version < version) return;
     this.deps.logger.info("joined the cluster", { from, tableVersion: version });
-    this.join(version === 0 ? fileOf(table) : { clusterId, founders: [] });
+    this.join(version === 0 ? fileOf(table) : { clusterId, initialMembers: [] });
   }
 
   private mayJoin(clusterId: string, shardCount: number): boolean {
@@ -707,23 +708,25 @@ function memberOf({ storeId, nodeId, raft, http, grpc }: GroupMember): GroupMemb
 }
 
 function initialMembersOf(file: ClusterFile): GroupMembers {
-  return file.founders.map((member) => ({ ...member, storeId: toStoreId(member.storeId) }));
+  return file.initialMembers.map((member) => ({ ...member, storeId: toStoreId(member.storeId) }));
 }
 
 /** Returns the cluster file of the initial members of a table. */
 function fileOf(table: PlacementTable): ClusterFile {
-  const founders = table.nodes.map(memberOf);
-  return { clusterId: table.clusterId, founders, table: encodeTable(table).toString() };
+  const initialMembers = table.nodes.map(memberOf);
+  return { clusterId: table.clusterId, initialMembers, table: encodeTable(table).toString() };
 }
 
 /** Returns the initial log state of a shard. It is empty if the node was added later. */
 export function logStartOf(file: ClusterFile, shard = 0): LogStart {
-  const founders = initialMembersOf(file);
-  if (founders.length === 0) return emptyLogStart;
+  const initialMembers = initialMembersOf(file);
+  if (initialMembers.length === 0) return emptyLogStart;
   const table = file.table === undefined ? undefined : decodeTable(Buffer.from(file.table));
-  const { voters = founders.map(({ storeId }) => storeId), learners = [] } =
+  const { voters = initialMembers.map(({ storeId }) => storeId), learners = [] } =
     table?.shards[shard] ?? {};
-  const members = founders.filter(({ storeId }) => [...voters, ...learners].includes(storeId));
+  const members = initialMembers.filter(({ storeId }) =>
+    [...voters, ...learners].includes(storeId),
+  );
   const start = bootstrapLogStart(voters, members);
   return { ...start, membership: { ...start.membership, learners } };
 }

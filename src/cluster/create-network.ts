@@ -6,8 +6,8 @@ import { formatAddress } from "../config/value-types.ts";
 import { announcedVersion, type NodeDescription } from "../router/admin/cluster-status.ts";
 import type { GroupMember } from "../shard/replication/members.ts";
 import {
+  bootstrappedAlone,
   type ClusterFile,
-  foundedAlone,
   readClusterFile,
   writeClusterFile,
 } from "../storage/cluster-file.ts";
@@ -92,9 +92,9 @@ function storedCluster(
 ): ClusterFile | null {
   const stored = readClusterFile(files, root);
   if (!stored && (isNew || identity.clusterId === "")) return null;
-  if (hash) return { clusterId: hash.clusterId, founders: stored?.founders ?? [self] };
+  if (hash) return { clusterId: hash.clusterId, initialMembers: stored?.initialMembers ?? [self] };
   if (stored) return stored;
-  const file = foundedAlone(identity.clusterId, self);
+  const file = bootstrappedAlone(identity.clusterId, self);
   writeClusterFile(files, root, file);
   return file;
 }

@@ -92,7 +92,7 @@ export class LeaderHealth {
     if (problem === null) logger.info("node is eligible for leadership again");
     else
       logger.warn("node is unhealthy, transferring leadership to healthy nodes", {
-        finding: problem,
+        warning: problem,
       });
   }
 }

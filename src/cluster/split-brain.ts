@@ -3,7 +3,7 @@
  *
  * A restored or recovered node, like a former standalone node, founds a cluster of which it is the
  * only voter. Raft lets it lead alone, even while the other nodes in `raft.peers` still run the
- * cluster that it came from. Until its cluster has other voters, this *founder* therefore serves
+ * cluster that it came from. Until its cluster has other voters, this node therefore serves
  * only if:
  * 1. a majority of the configured nodes is connected and in its cluster; or else
  * 2. it has dialed every configured node, none is running in another cluster, and either a majority
@@ -16,7 +16,7 @@
 import type { Logger } from "../base/effects.ts";
 import type { HealthWarning } from "../base/health-warning.ts";
 import type { Shard } from "../shard/shard-port.ts";
-import type { ClusterFile, FounderState } from "../storage/cluster-file.ts";
+import type { ClusterFile, SoleBootstrap } from "../storage/cluster-file.ts";
 import type { NodeAddress, Transport } from "../transport/transport.ts";
 
 export interface SplitBrainDeps {
@@ -45,28 +45,30 @@ export class SplitBrainGuard {
     this.deps = deps;
   }
 
-  /** Returns the configured nodes that a founder still expects. They may join at any time. */
+  /** Returns the configured nodes that this node still expects. They may join at any time. */
   awaited(): readonly NodeAddress[] {
-    const founder = this.deps.file()?.founder;
-    return founder ? this.deps.peers.filter(({ nodeId }) => !founder.joined.includes(nodeId)) : [];
+    const soleBootstrap = this.deps.file()?.soleBootstrap;
+    return soleBootstrap
+      ? this.deps.peers.filter(({ nodeId }) => !soleBootstrap.joined.includes(nodeId))
+      : [];
   }
 
-  /** Returns the node ids of a founder's future voters: its members and the nodes that it awaits. */
+  /** Returns the node ids of the future voters: this node's members and the nodes that it awaits. */
   joiners(): readonly string[] {
-    if (!this.deps.file()?.founder) return [];
+    if (!this.deps.file()?.soleBootstrap) return [];
     return [...new Set([...this.awaited().map(({ nodeId }) => nodeId), ...this.deps.members()])];
   }
 
-  /** Records a founder's new members, so that it does not expect them again after their removal. */
+  /** Records new members, so that this node does not expect them again after their removal. */
   membersChanged(): void {
-    const joined = this.deps.file()?.founder?.joined;
+    const joined = this.deps.file()?.soleBootstrap?.joined;
     if (joined) this.record("joined", [...new Set([...joined, ...this.deps.members()])]);
   }
 
   /** Returns why this node must not serve, with the next step; "" if it may. */
   suspension(): string {
-    const founder = this.deps.file()?.founder;
-    const reason = founder && this.isOnlyVoter() ? this.checkPeers(founder) : "";
+    const soleBootstrap = this.deps.file()?.soleBootstrap;
+    const reason = soleBootstrap && this.isOnlyVoter() ? this.checkPeers(soleBootstrap) : "";
     if (reason !== "" && reason !== this.reason && this.foreign().length > 0) {
       this.deps.logger.error(reason);
     }
@@ -100,19 +102,19 @@ export class SplitBrainGuard {
     );
   }
 
-  private checkPeers(founder: FounderState): string {
+  private checkPeers(soleBootstrap: SoleBootstrap): string {
     const { transport, file } = this.deps;
     const members = this.deps.members();
     const names = this.deps.peers
       .map(({ nodeId }) => nodeId)
-      .filter((name) => members.includes(name) || !founder.joined.includes(name));
+      .filter((name) => members.includes(name) || !soleBootstrap.joined.includes(name));
     const isMajority = (others: readonly unknown[]) => 2 * (others.length + 1) > names.length + 1;
     const contacts = transport.contacts();
     const connected = transport.peers().filter((p) => p.connected && names.includes(p.nodeId));
     const away = names.filter((name) => !connected.some(({ nodeId }) => nodeId === name));
     const foreign = away.filter((name) => contacts.get(name) === "foreign");
     // A node that stops may return with the same data, so it stays suspect, also across restarts.
-    const suspects = away.filter((n) => foreign.includes(n) || founder.foreign.includes(n));
+    const suspects = away.filter((n) => foreign.includes(n) || soleBootstrap.foreign.includes(n));
     this.record("foreign", suspects);
 
     if (isMajority(connected.filter(({ clusterId }) => clusterId === file()?.clusterId))) return "";
@@ -124,10 +126,10 @@ export class SplitBrainGuard {
     return unknown.length === 0 || isMajority(connected) ? "" : unknownReason(unknown);
   }
 
-  private record(field: keyof FounderState, names: readonly string[]): void {
+  private record(field: keyof SoleBootstrap, names: readonly string[]): void {
     const file = this.deps.file();
-    if (!file?.founder || file.founder[field].join() === names.join()) return;
-    this.deps.save({ ...file, founder: { ...file.founder, [field]: names } });
+    if (!file?.soleBootstrap || file.soleBootstrap[field].join() === names.join()) return;
+    this.deps.save({ ...file, soleBootstrap: { ...file.soleBootstrap, [field]: names } });
   }
 }
 

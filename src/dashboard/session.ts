@@ -151,7 +151,7 @@ export async function completeSignIn(): Promise<void> {
   const { issuer, nonce, verifier, hash } = pending;
   location.replace(hash === "" ? "#/" : hash);
   try {
-    const given = { issuer, answer: String(params), state, nonce, verifier, page: page() };
+    const given = { issuer, callbackQuery: String(params), state, nonce, verifier, page: page() };
     storeToken(issuer, await request<SignedIn>("/finish", given));
     localStorage.setItem(lastIssuerKey, issuer);
     // Cleared when a node accepts the token. This prevents a redirect loop.

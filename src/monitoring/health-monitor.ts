@@ -76,10 +76,10 @@ export class HealthMonitor {
     this.clocks = new PeerClocks({ clock, peers: deps.peers, request: deps.queryClock });
     this.clockMs = clock.wallMs() - clock.monotonicMs();
     const { metrics } = deps.effects;
-    metrics.gaugeFrom("quorumq_findings", "Active health warnings", () => [
+    metrics.gaugeFrom("quorumq_health_warnings", "Active health warnings", () => [
       // A metric without series would be absent from alert rules and dashboards.
       { value: 0, labels: { kind: "none", about: deps.nodeId } },
-      ...this.findings.map(({ kind, about }) => ({ value: 1, labels: { kind, about } })),
+      ...this.warnings.map(({ kind, about }) => ({ value: 1, labels: { kind, about } })),
     ]);
     metrics.gaugeFrom("quorumq_peer_connected", "Whether this node is connected to a peer", () => [
       { value: 1, labels: { peer: deps.nodeId } },
@@ -99,7 +99,7 @@ export class HealthMonitor {
    * The measured warnings that have persisted for half a minute, and every missing limit,
    * misplaced key and clock that was set back, because those already break a guarantee.
    */
-  get findings(): readonly HealthWarning[] {
+  get warnings(): readonly HealthWarning[] {
     const shards = this.deps.shards();
     const measured = this.debouncer.current.filter(
       ({ kind }) => kind !== "missing_limit" && kind !== "misplaced_keys",
@@ -158,9 +158,9 @@ export class HealthMonitor {
   private report(debouncer: WarningDebouncer, found: readonly HealthWarning[]): void {
     const { logger } = this.deps.effects;
     const { raised, cleared } = debouncer.update(found);
-    for (const { kind, text } of raised) logger.warn(text, { finding: kind });
+    for (const { kind, text } of raised) logger.warn(text, { warning: kind });
     for (const { kind, about } of cleared)
-      logger.info("health warning cleared", { finding: kind, about });
+      logger.info("health warning cleared", { warning: kind, about });
   }
 
   /** Logs a wall clock jump. The shards follow it only if it lasts (shard/timekeeper.ts). */

@@ -243,9 +243,9 @@ export function findExpiringCertificate(
 
 /** Merges the warnings of a node's processes and removes duplicates. */
 export function mergeWarnings(
-  sources: readonly { readonly findings: readonly HealthWarning[] }[],
+  sources: readonly { readonly warnings: readonly HealthWarning[] }[],
 ): HealthWarning[] {
-  const all = sources.flatMap(({ findings }) => findings);
+  const all = sources.flatMap(({ warnings }) => warnings);
   return [...new Map(all.map((warning) => [keyOf(warning), warning])).values()];
 }
 

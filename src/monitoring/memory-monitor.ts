@@ -179,7 +179,7 @@ export class MemoryMonitor {
     const isCritical = this.own?.isCritical === true || (isReported && this.reported.isCritical);
     if (reason === this.reason && isCritical === this.isCritical) return;
     if (reason === null) logger.info("memory pressure has ended");
-    else if (this.reason === null) logger.warn(reason, { finding: "low_memory" });
+    else if (this.reason === null) logger.warn(reason, { warning: "low_memory" });
     this.reason = reason;
     this.isCritical = isCritical;
     setPressure(reason, isCritical);

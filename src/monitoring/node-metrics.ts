@@ -78,7 +78,7 @@ export function registerNodeInfo(metrics: Metrics, node: string, version: string
 }
 
 export interface ShardSampler {
-  readonly findings: readonly HealthWarning[];
+  readonly warnings: readonly HealthWarning[];
   addCheck(check: HealthCheck): void;
   space(space: FreeSpace): void;
   stop(): void;
@@ -116,8 +116,8 @@ export function startShardMetrics(
     () => (free ? [{ value: free.reserveBytes }] : []),
   );
   return {
-    get findings() {
-      return monitor.findings;
+    get warnings() {
+      return monitor.warnings;
     },
     addCheck: (check) => monitor.addCheck(check),
     space: (space) => {

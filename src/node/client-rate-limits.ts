@@ -29,7 +29,7 @@ export function createRateLimiter(
       }),
   );
   metrics.gaugeFrom("quorumq_tenant_tasks", "Stored tasks by tenant, and the quota", () => {
-    const quota = { value: tenants.tasks, labels: { tenant: "", kind: "most" } };
+    const quota = { value: tenants.tasks, labels: { tenant: "", kind: "max" } };
     if (tenants.tasks === 0) return [quota];
     const { usage } = router.admission;
     const counts = [...usage.tenants()]

@@ -452,7 +452,7 @@ export class QueueNode implements ManagedNode {
     const context = { ...base, router, admin: ports.admin, shards: new ShardClient(router) };
     for (const feature of features) feature.registerMetrics?.(context);
     const warnings = () =>
-      mergeWarnings([this.sampler ?? { findings: [] }, ...this.otherStatuses()]);
+      mergeWarnings([this.sampler ?? { warnings: [] }, ...this.otherStatuses()]);
     const rates = createRateLimiter(config, effects, router);
     if (part) this.peerHandlers.set(rpcKinds.rates, shareRates(rates, part.link, router, timers));
     const common = {
@@ -479,7 +479,7 @@ export class QueueNode implements ManagedNode {
       grpc: present(grpc, "shard processes serve gRPC"),
       status: () => {
         const groups = ports.admin.raftStatus().groups.filter(({ shard }) => this.shards[shard]);
-        return { ...router.health(), groups, findings: warnings() };
+        return { ...router.health(), groups, warnings: warnings() };
       },
     });
     const jobs = features.flatMap((feature) => feature.startJobs?.(context) ?? []);

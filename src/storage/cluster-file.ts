@@ -1,6 +1,6 @@
 /**
  * The file `<root>/cluster`, which records the cluster of a data directory. It is written when
- * the node bootstraps or joins a cluster. Only `founder` changes afterwards.
+ * the node bootstraps or joins a cluster. Only `soleBootstrap` changes afterwards.
  */
 import { constants } from "../base/constants/index.ts";
 import type { Files } from "./files.ts";
@@ -21,18 +21,16 @@ export interface InitialMember {
 export interface ClusterFile {
   /** 32 hex digits. */
   readonly clusterId: string;
-  /**
-   * The initial voters; empty if the node joined later and starts from a snapshot. Name on disk.
-   */
-  readonly founders: readonly InitialMember[];
+  /** The initial voters; empty if the node joined later and starts from a snapshot. */
+  readonly initialMembers: readonly InitialMember[];
   /** The encoded placement table at bootstrap; absent unless the node was bootstrapped with it. */
   readonly table?: string;
-  /** Present if the node founded the cluster alone, from existing data (cluster/split-brain.ts). */
-  readonly founder?: FounderState;
+  /** Present if the node bootstrapped the cluster alone, from existing data (cluster/split-brain.ts). */
+  readonly soleBootstrap?: SoleBootstrap;
 }
 
-/** What a founder knows about other nodes, by node id. */
-export interface FounderState {
+/** What a node that bootstrapped its cluster alone knows about other nodes, by node id. */
+export interface SoleBootstrap {
   /** The nodes that are or were members. */
   readonly joined: readonly string[];
   /** The nodes that were last seen in another cluster. */
@@ -40,8 +38,8 @@ export interface FounderState {
 }
 
 /** Returns the file of a new cluster whose only member has existing data. */
-export function foundedAlone(clusterId: string, self: InitialMember): ClusterFile {
-  return { clusterId, founders: [self], founder: { joined: [], foreign: [] } };
+export function bootstrappedAlone(clusterId: string, self: InitialMember): ClusterFile {
+  return { clusterId, initialMembers: [self], soleBootstrap: { joined: [], foreign: [] } };
 }
 
 /** Deletes the file, if any. The caller syncs the directory. */
@@ -67,9 +65,11 @@ export function readClusterFile(files: Files, root: string): ClusterFile | null 
 
 function isClusterFile(content: unknown): content is ClusterFile {
   if (typeof content !== "object" || content === null) return false;
-  const { clusterId, founders } = content as Readonly<Record<string, unknown>>;
+  const { clusterId, initialMembers } = content as Readonly<Record<string, unknown>>;
   return (
-    typeof clusterId === "string" && Array.isArray(founders) && founders.every(isInitialMember)
+    typeof clusterId === "string" &&
+    Array.isArray(initialMembers) &&
+    initialMembers.every(isInitialMember)
   );
 }
 

@@ -124,7 +124,7 @@ export function createDialHandshake(
         const identity = deps.identity();
         clusterId = identity.clusterId;
         const introduction = encodeIntroduction(identity, expectedId);
-        transcript.push(prove(secret, "dialler", transcript, introduction));
+        transcript.push(prove(secret, "dialer", transcript, introduction));
         return reply(transportFrames.introduction, transcript[2] as Buffer);
       }
       if (transcript.length === 3 && type === transportFrames.welcome) {
@@ -161,7 +161,7 @@ export function createAcceptHandshake(deps: HandshakeDeps): Handshake {
     let proven: Buffer | null = null;
     for (const candidate of deps.secrets()) {
       secret = candidate;
-      proven = verify(candidate, "dialler", transcript, body);
+      proven = verify(candidate, "dialer", transcript, body);
       if (proven !== null) break;
     }
     if (proven === null) return reject("secret", true);
@@ -206,8 +206,8 @@ function readRejection(body: Buffer): HandshakeStep {
   return reason === undefined ? reject("protocol", false) : { kind: "rejected", reason };
 }
 
-/** Wire names: they are part of the HMAC input. */
-type Side = "dialler" | "acceptor";
+/** These names are part of the HMAC input. */
+type Side = "dialer" | "acceptor";
 
 /** Returns the message with its proof appended. */
 function prove(secret: string, side: Side, transcript: readonly Buffer[], message: Buffer): Buffer {

@@ -178,7 +178,7 @@ test("a cluster rejects creates while one member's heap is nearly full, and serv
     });
     await until("the member warns", async () => {
       const { text } = await request(full.url, "/metrics", null, operator);
-      return text.includes('quorumq_findings{kind="low_memory",about="n3"} 1');
+      return text.includes('quorumq_health_warnings{kind="low_memory",about="n3"} 1');
     });
     await until("a worker completes a task", async () => {
       const claimed = await post("/v1/tasks/claim", { queues: ["mail"], leaseSeconds: 10 });

@@ -76,8 +76,8 @@ export const limitBugs: readonly Planted[] = [
     id: "L10",
     what: "permits that a shard still uses are allocated to another one",
     file: "src/features/limits/allocation/state.ts",
-    find: "    this.entries.set(shard, { version, target, lent: maxPermits(target, used) });\n",
-    put: "    this.entries.set(shard, { version, target, lent: used.tasks < 0 ? used : target });\n",
+    find: "    this.entries.set(shard, { version, target, reserved: maxPermits(target, used) });\n",
+    put: "    this.entries.set(shard, { version, target, reserved: used.tasks < 0 ? used : target });\n",
     test: "test/queue/shared-limits.test.ts",
   },
   {
@@ -100,8 +100,8 @@ export const limitBugs: readonly Planted[] = [
     id: "L13",
     what: "a shard whose allocation shrinks returns permits that are still in use",
     file: "src/features/limits/allocation/state.ts",
-    find: "    this.entries.set(shard, { version, target, lent: maxPermits(known.lent, target) });\n",
-    put: "    this.entries.set(shard, { version, target, lent: target });\n",
+    find: "    this.entries.set(shard, { version, target, reserved: maxPermits(known.reserved, target) });\n",
+    put: "    this.entries.set(shard, { version, target, reserved: target });\n",
   },
   {
     id: "L14",
@@ -130,8 +130,8 @@ export const limitBugs: readonly Planted[] = [
     id: "L17",
     what: "after a restart a shard has all permits of a key again",
     file: "src/features/limits/allocation/key-commands.ts",
-    find: "limit.keyAllocations.ledgers.set(key, new Ledger(row.loans));",
-    put: "new Ledger(row.loans);",
+    find: "limit.keyAllocations.ledgers.set(key, new Ledger(row.entries));",
+    put: "new Ledger(row.entries);",
     test: "test/queue/shared-keys.test.ts",
   },
   {

@@ -8,7 +8,7 @@ export const recoveryBugs: readonly Planted[] = [
     id: "RS1",
     what: "a restored node serves beside the cluster that it came from",
     file: "src/cluster/split-brain.ts",
-    find: 'founder && this.isOnlyVoter() ? this.checkPeers(founder) : "";',
+    find: 'soleBootstrap && this.isOnlyVoter() ? this.checkPeers(soleBootstrap) : "";',
     put: '"" as string;',
     test,
     testName: "restored nodes do not serve",

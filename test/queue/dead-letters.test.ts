@@ -212,11 +212,11 @@ describe("queue settings", () => {
     engine.checkpoint();
     await engine.crash(true);
     deepEqual(settingsOf(), { maxAttempts: 4, topic: [2, 7, now] });
-    const turned: WebhookQueueSettings = { secretTurn: [3, 5] };
+    const turned: WebhookQueueSettings = { secretGeneration: [3, 5] };
     await set(engine, "calls", turned);
     await set(engine, "calls", { maxAttempts: 2 });
     const calls = engine.state.findQueue(tenant, "calls")?.settings;
-    deepEqual(calls, { maxAttempts: 2, secretTurn: [3, 5] });
+    deepEqual(calls, { maxAttempts: 2, secretGeneration: [3, 5] });
     const ended: TopicSettings = { topic: [0, 0, 0] };
     await set(engine, "a", ended);
     equal(settingsOf(), null);

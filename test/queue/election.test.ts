@@ -61,9 +61,9 @@ function toOp({ action, a, b, c }: Step, model: ElectionModel): ElectionOp {
   if (action < 15) {
     const items = [{ number: 1 + (b % 5), error: pick(["", "no"], c) }];
     const token = (held?.token ?? 0) + (c % 5 === 0 ? 1 : 0);
-    return { kind: "settleNotices", tenant, election, token, items };
+    return { kind: "settleNotifications", tenant, election, token, items };
   }
-  return { kind: "retryNotices", tenant, election };
+  return { kind: "retryNotifications", tenant, election };
 }
 
 async function runScenario(steps: readonly Step[]): Promise<void> {
@@ -103,7 +103,7 @@ async function runScenario(steps: readonly Step[]): Promise<void> {
       const shown = kept.map(({ number, id, error }) => [number, id, error] as const);
       assert.deepEqual(
         shown.sort(([x], [y]) => x - y),
-        model.notices(tenant, name),
+        model.notifications(tenant, name),
       );
     }
   }

@@ -102,7 +102,7 @@ const obstacles: Record<string, (setup: Setup) => Promise<unknown>> = {
   async "an open breaker"({ everywhere }) {
     const settings = { limits: [name], breakerFailures: 1 };
     await everywhere({ kind: "setQueue", tenant, queue: "a", settings });
-    const move = { from: "working", untilMs: 0, to: "resting", forMs: 60_000 } as const;
+    const move = { from: "closed", untilMs: 0, to: "open", forMs: 60_000 } as const;
     await everywhere({ kind: "moveBreaker", tenant, queue: "a", ...move });
   },
 };

@@ -133,8 +133,8 @@ export type ElectionOp = Extract<
       | "depose"
       | "endTerms"
       | "notify"
-      | "settleNotices"
-      | "retryNotices";
+      | "settleNotifications"
+      | "retryNotifications";
   }
 >;
 
@@ -162,8 +162,8 @@ export type LimitOp = Extract<
       | "setLimit"
       | "setLimitKey"
       | "openLimits"
-      | "setShare"
-      | "lendPermits"
+      | "setAllocation"
+      | "allocatePermits"
       | "stopSaving";
   }
 >;
@@ -289,7 +289,7 @@ export interface Grant extends TaskName {
 
 export type ElectionOutcome = Extract<
   CommandResult,
-  { readonly kind: "campaigned" | "elections" | "noticed" | "done" }
+  { readonly kind: "campaigned" | "elections" | "notified" | "done" }
 >;
 
 export type OwnershipOutcome = Extract<CommandResult, { readonly kind: "holdings" | "resources" }>;

@@ -39,8 +39,8 @@ async function runScenario(seed: number): Promise<void> {
   await run({ kind: "retry", tenant, queue, ids, states: 0x1ff, fromMs, toMs });
   engine.check();
   for (const [offset, state] of before) {
-    const endedMs = ended.get(offset) ?? 0;
-    const isSelected = endedMs >= fromMs && endedMs <= toMs;
+    const finishedMs = ended.get(offset) ?? 0;
+    const isSelected = finishedMs >= fromMs && finishedMs <= toMs;
     deepEqual(stateOf(engine, key, offset), isSelected ? taskState.ready : state, `task ${offset}`);
   }
 }

@@ -187,7 +187,7 @@ function limitOp({ action, a, b, c, d }: Step, tenant: string, model: Model): Op
   if (shared && action !== 44) {
     const id = d % 8 === 7 ? shared.id - 1 : shared.id;
     const version = shared.version + pick([1, 1, 5, 0], a);
-    return { kind: "setShare", tenant, name, id, version, tasks: c % 4, permits: a % 5 };
+    return { kind: "setAllocation", tenant, name, id, version, tasks: c % 4, permits: a % 5 };
   }
   const rule = pick<LimitSettings>(
     [

@@ -48,7 +48,7 @@ async function beginRemote(perKey: LimitRule): Promise<{ env: MultiShardEnv; key
   await env.run(1, { kind: "setQueue", tenant, queue: "q", settings });
   await env.run(1, { kind: "setLimit", tenant, name, settings: { perKey }, shards: 2 });
   const part = { key, version: 9, tasks: 1, permits: 1 };
-  await env.run(1, { kind: "setKeyParts", tenant, name, keys: [part] });
+  await env.run(1, { kind: "setKeyAllocations", tenant, name, keys: [part] });
   await env.create(1, 4, key);
   return { env, key };
 }

@@ -119,8 +119,8 @@ test("a late allocation does not restore permits that the shard has returned", a
   const env = await twoShards();
   for (let i = 0; i < 10; i++) await env.allocate();
   const [view] = finishSteps(viewAllocations((env.engines[0] as Engine).state));
-  ok(view && view.share.tasks > 0);
-  const { id, version, tasks, permits } = view.share;
+  ok(view && view.allocation.tasks > 0);
+  const { id, version, tasks, permits } = view.allocation;
   await env.create(1, 4);
   for (let i = 0; env.running() < 4; i++) {
     ok(i < 100, "the permits do not move");
@@ -128,7 +128,7 @@ test("a late allocation does not restore permits that the shard has returned", a
     await env.allocate();
     await env.claim(1, 10);
   }
-  await env.run(0, { kind: "setShare", tenant, name, id, version, tasks, permits });
+  await env.run(0, { kind: "setAllocation", tenant, name, id, version, tasks, permits });
   await env.create(0, 4);
   equal((await env.claim(0, 10)).length, 0);
 });

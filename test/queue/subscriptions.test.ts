@@ -80,11 +80,11 @@ test("the number of subscriptions per tenant is bounded", async () => {
   equal(refused.length, 1);
 });
 
-for (const [setting, resting] of [
+for (const [setting, held] of [
   ["keyBreakerFailures", 2],
   ["breakerFailures", 3],
 ] as const) {
-  test(`with ${setting}, tasks count as resting only until a probe can start`, async () => {
+  test(`with ${setting}, tasks count as held only until a probe can start`, async () => {
     const driver = new Driver();
     const queue = { tenant: "acme", queue: "mail" };
     await driver.setQueue("mail", { [setting]: 1, breakerSeconds: 60 });
@@ -100,8 +100,8 @@ for (const [setting, resting] of [
     }
     const limiter = driver.engine.state.findQueue("acme", "mail")?.limiter;
     await driver.settle((await driver.claim("mail"))[0], "fail");
-    equal(limiter?.restingTasks, resting);
+    equal(limiter?.heldByBreakers, held);
     await driver.advance(60_000);
-    equal(limiter?.restingTasks, 0);
+    equal(limiter?.heldByBreakers, 0);
   });
 }

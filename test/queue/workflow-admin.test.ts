@@ -186,10 +186,10 @@ describe("retry", () => {
   test("a retry after the cancel of a failed workflow changes nothing", async () => {
     const flow = await start(order());
     await flow.work("charge", "nack");
-    const { endedMs } = flow.flow;
+    const { finishedMs } = flow.flow;
     flow.now += 1000;
     await flow.change("cancel");
-    equal(flow.flow.endedMs, endedMs);
+    equal(flow.flow.finishedMs, finishedMs);
     await flow.retry("charge");
     equal(flow.states, "canceled: failed canceled");
   });
@@ -218,7 +218,7 @@ describe("start conditions", () => {
     await flow.work("charge");
     await flow.pass(5_000);
     await flow.work("ship", "abandon");
-    await flow.replay("charge");
+    await flow.retry("charge");
     await flow.work("charge");
     equal(flow.states, "active: completed ready");
     await flow.pass(60_000);

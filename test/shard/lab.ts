@@ -80,7 +80,7 @@ export class LabNode {
     return this.shards[0] as LiveShard;
   }
 
-  async start(founders: GroupMembers | null): Promise<void> {
+  async start(initialMembers: GroupMembers | null): Promise<void> {
     const { disk, lab } = this;
     const life = new ProcessTime(this.machine);
     this.life = life;
@@ -110,8 +110,8 @@ export class LabNode {
       peerDisconnected: (storeId) => calls.peerGone(storeId),
       rejected: () => undefined,
     });
-    const ids = founders?.map(({ storeId }) => storeId) ?? [];
-    const founding = founders ? bootstrapLogStart(ids, founders) : emptyLogStart;
+    const ids = initialMembers?.map(({ storeId }) => storeId) ?? [];
+    const founding = initialMembers ? bootstrapLogStart(ids, initialMembers) : emptyLogStart;
     const ticker = new Ticker(life, 50);
     this.replicas = [];
     this.shards = [];
@@ -290,8 +290,8 @@ export class Lab {
     promise.then(done).catch((error: unknown) => this.errors.push(error));
   }
 
-  start(node: LabNode, founders: GroupMembers | null, done: () => void): void {
-    this.watch(node.start(founders), done);
+  start(node: LabNode, initialMembers: GroupMembers | null, done: () => void): void {
+    this.watch(node.start(initialMembers), done);
   }
 
   leader(shard = 0): LabNode | undefined {
@@ -302,9 +302,9 @@ export class Lab {
   static async bootstrap(count: number, options: LabOptions = {}): Promise<Lab> {
     const lab = new Lab(options);
     for (let i = 0; i < count; i++) lab.add();
-    const founders = lab.members();
+    const initialMembers = lab.members();
     let started = 0;
-    for (const node of lab.nodes) lab.start(node, founders, () => started++);
+    for (const node of lab.nodes) lab.start(node, initialMembers, () => started++);
     await lab.until("all start", () => started === count);
     await lab.until("every shard has a leader", () =>
       lab.shardIds.every((shard) => lab.leader(shard) !== undefined),

@@ -159,7 +159,7 @@ const jsonSettingNames = [
   // See topics.ts.
   "topic",
   // See webhook-secrets.ts.
-  "secretTurn",
+  "secretGeneration",
 ] as const;
 
 /** The settings that are also task fields. */

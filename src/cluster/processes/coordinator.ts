@@ -68,9 +68,9 @@ export class ProcessCoordinator {
     await Promise.all(children.map((child) => child.mirror(() => this.state())));
   }
 
-  /** Mirrors the contacts, by which a founder's processes avoid a split brain. Call it periodically. */
+  /** Mirrors the contacts, by which the processes avoid a split brain. Call it periodically. */
   tick(): void {
-    if (this.deps.network.cluster.file?.founder) this.schedule();
+    if (this.deps.network.cluster.file?.soleBootstrap) this.schedule();
   }
 
   private state(): MirroredState | null {

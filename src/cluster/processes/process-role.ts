@@ -18,7 +18,7 @@ import type { ReplicaHost } from "../placement/replica-host.ts";
 /** The state of one process's shards. */
 export interface ShardStatus extends Pick<RouterHealth, "reason" | "shards"> {
   readonly groups: readonly RaftGroupView[];
-  readonly findings: readonly HealthWarning[];
+  readonly warnings: readonly HealthWarning[];
 }
 
 /** The components of one process, available once its shards are open. */

@@ -29,7 +29,7 @@ export class ShardChild {
   metrics = "";
   private readonly clock: Clock;
   private readonly exited: Promise<void>;
-  private last: ShardStatus = { reason: "", shards: [], groups: [], findings: [] };
+  private last: ShardStatus = { reason: "", shards: [], groups: [], warnings: [] };
   /** When the pending status request was sent, monotonic ms; null if none is pending. */
   private requestedMs: number | null = null;
   private isClosing = false;

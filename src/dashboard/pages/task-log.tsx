@@ -9,7 +9,7 @@ import { clockTime, localOffset, plural } from "../pure/format.ts";
 import type { TaskLogJson } from "../pure/types.ts";
 
 const everyMs = 1_500;
-const endedMs = 60_000;
+const finishedMs = 60_000;
 /** A list scrolled to within this many pixels of its end stays at the end. */
 const nearEnd = 30;
 
@@ -21,7 +21,7 @@ export function TaskLogPanel({
   readonly isRunning: boolean;
 }) {
   const load = (signal: AbortSignal) => call<TaskLogJson>(`tasks/${pathOf(id)}/log`, { signal });
-  const { data } = usePolling(load, `${id} ${isRunning}`, isRunning ? everyMs : endedMs);
+  const { data } = usePolling(load, `${id} ${isRunning}`, isRunning ? everyMs : finishedMs);
   const list = useRef<HTMLOListElement>(null);
   const isAtEnd = useRef(true);
   // Follow the newest line, unless the user has scrolled up.

@@ -15,13 +15,19 @@ type Step = (signIn: SignIn, field: (name: string) => string) => Promise<unknown
 const steps: Readonly<Record<string, Step>> = {
   begin: (signIn, field) => signIn.begin(field("issuer"), pageOf(field("page"))),
   finish: (signIn, field) => {
-    const [answer, state, nonce, verifier] = [
-      field("answer"),
+    const [callbackQuery, state, nonce, verifier] = [
+      field("callbackQuery"),
       field("state"),
       field("nonce"),
       field("verifier"),
     ];
-    return signIn.finish(field("issuer"), { answer, state, nonce, verifier, page: field("page") });
+    return signIn.finish(field("issuer"), {
+      callbackQuery,
+      state,
+      nonce,
+      verifier,
+      page: field("page"),
+    });
   },
   renew: (signIn, field) => signIn.renew(field("issuer"), field("refreshToken")),
   end: (signIn, field) => signIn.end(field("issuer"), field("refreshToken")),

@@ -186,11 +186,11 @@ function historyMembers({ progress, attempts }: TaskHistoryView): string {
     progressAt: formatTime(progress.atMs),
   };
   const attemptHistory = attempts.map(
-    ({ number, outcome, startedMs, endedMs, worker, error, exception }) => ({
+    ({ number, outcome, startedMs, finishedMs, worker, error, exception }) => ({
       number,
       workerId: worker,
       startedAt: formatTime(startedMs),
-      finishedAt: formatTime(endedMs),
+      finishedAt: formatTime(finishedMs),
       outcome,
       ...(error !== "" && { error }),
       exception,

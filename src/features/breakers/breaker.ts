@@ -22,29 +22,28 @@ export const breakerPrefix = "k";
 const idleTimeoutMs = 3_600_000;
 
 /**
- * These are wire names:
- * - `working`: closed.
- * - `resting`: open, or half-open with no probe task yet.
- * - `trying`: half-open, and the probe task is running.
+ * - `closed`: tasks are delivered.
+ * - `open`: no task is delivered until its time has passed, and then one as a probe.
+ * - `probing`: half-open, and the probe task is running.
  * - `held`: open, because another shard's breaker is open or half-open.
  * - `passing`: open; this shard had no task to probe with, and another shard is about to take over.
  *
  * The last two occur only in a queue with several shards (jobs.ts).
  */
-export type BreakerPhase = "working" | "resting" | "trying" | "held" | "passing";
+export type BreakerPhase = "closed" | "open" | "probing" | "held" | "passing";
 
 /** A phase change that the coordinator requests. Serialized as JSON. */
 export interface BreakerMove {
   /** The phase and the `untilMs` that the breaker must still have. */
   readonly from: BreakerPhase;
   readonly untilMs: number;
-  readonly to: Exclude<BreakerPhase, "trying">;
+  readonly to: Exclude<BreakerPhase, "probing">;
   /** How long the breaker stays open, in ms. */
   readonly forMs: number;
 }
 
 /** The value of `probeToken` in phases without a probe. Real lease tokens start at 4,096. */
-const probeMarkers = { working: 0, resting: 0, held: 1, passing: 2 } as const;
+const probeMarkers = { closed: 0, open: 0, held: 1, passing: 2 } as const;
 
 /** The breaker settings of a queue. */
 export interface BreakerRule {
@@ -104,17 +103,17 @@ export class Breaker implements DueItem {
   }
 
   get phase(): BreakerPhase {
-    if (this.probeToken === 0) return this.untilMs === 0 ? "working" : "resting";
+    if (this.probeToken === 0) return this.untilMs === 0 ? "closed" : "open";
     if (this.probeToken === probeMarkers.held) return "held";
-    return this.probeToken === probeMarkers.passing ? "passing" : "trying";
+    return this.probeToken === probeMarkers.passing ? "passing" : "probing";
   }
 
   /** Changes the phase. Returns false if the breaker has changed since the move was planned. */
   maybeMove({ from, untilMs, to, forMs }: BreakerMove, nowMs: number): boolean {
     if (this.phase !== from || this.untilMs !== untilMs) return false;
     this.probeToken = probeMarkers[to];
-    this.failures = to === "working" ? 0 : Math.max(1, this.failures);
-    this.untilMs = to === "working" ? 0 : nowMs + forMs;
+    this.failures = to === "closed" ? 0 : Math.max(1, this.failures);
+    this.untilMs = to === "closed" ? 0 : nowMs + forMs;
     this.changedMs = nowMs;
     this.failuresMs = [];
     return true;

@@ -7,8 +7,7 @@
  *      └──── held shards are closed ◄── no shard is open or half-open
  *
  * The coordinator is the node that leads the first shard with a leader. It keeps no state about a
- * breaker, so another node can take over after any command. The phases have wire names: `working`
- * is closed, `resting` is open, and `trying` is half-open.
+ * breaker, so another node can take over after any command.
  */
 
 import { constants } from "../../base/constants/index.ts";
@@ -70,7 +69,7 @@ export class BreakerCoordinator {
     if (names.length === 0) return false;
     for (let shard = 0; shard < own; shard++) if (routes.leaderOf(shard)) return false;
     // A breaker that is closed here and open elsewhere would have been held by an earlier round.
-    if (this.isQuiet() && page.every((view) => view?.phase === "working")) return false;
+    if (this.isQuiet() && page.every((view) => view?.phase === "closed")) return false;
     const seen = await awaitIo(Promise.all(shards.map((shard) => this.read(shard, names))));
     const due = names.filter((_, i) => plan(partsOf(seen, i)).length > 0);
     if (due.length === 0) return false;
@@ -111,25 +110,25 @@ function plan(parts: readonly Part[]): Step[] {
   const inPhase = (phase: Part["phase"]) => parts.filter((part) => part.phase === phase);
   const holdOthers = (owner: Part, forMs: number): Step[] =>
     parts
-      .filter((part) => part !== owner && part.phase !== "held" && part.phase !== "trying")
+      .filter((part) => part !== owner && part.phase !== "held" && part.phase !== "probing")
       .map((part) => ({ part, to: "held", forMs }));
-  const resting = inPhase("resting").sort((a, b) => b.leftMs - a.leftMs);
-  const [owner] = [...inPhase("trying"), ...resting];
+  const open = inPhase("open").sort((a, b) => b.leftMs - a.leftMs);
+  const [owner] = [...inPhase("probing"), ...open];
   const [passing] = inPhase("passing");
   const next = parts.find((part) => part.hasTask) ?? nextToAllocate(parts, owner ?? passing);
   if (owner) {
     const holds = holdOthers(owner, owner.leftMs);
-    const lacksTask = owner.phase === "resting" && owner.leftMs === 0 && !owner.hasTask;
+    const lacksTask = owner.phase === "open" && owner.leftMs === 0 && !owner.hasTask;
     if (holds.length > 0 || !lacksTask || !next) return holds;
     return [{ part: owner, to: "passing", forMs: 0 }];
   }
   const isPassed = passing !== undefined;
   const held = inPhase("held");
-  if (!isPassed && held.length > 0) return held.map((part) => ({ part, to: "working", forMs: 0 }));
+  if (!isPassed && held.length > 0) return held.map((part) => ({ part, to: "closed", forMs: 0 }));
   const part = next ?? parts[0];
   if (!part || (!isPassed && consecutiveFailures(parts) < part.failuresMax)) return [];
-  const forMs = isPassed ? 0 : part.restMs;
-  return [{ part, to: "resting", forMs }, ...holdOthers(part, forMs)];
+  const forMs = isPassed ? 0 : part.openMs;
+  return [{ part, to: "open", forMs }, ...holdOthers(part, forMs)];
 }
 
 /**
@@ -139,7 +138,7 @@ function plan(parts: readonly Part[]): Step[] {
 function nextToAllocate(parts: readonly Part[], current: Part | undefined): Part | undefined {
   if (!current) return undefined;
   const { phase, hasLimitedTask, halfOpenMs, shard } = current;
-  if (phase === "resting" && hasLimitedTask && halfOpenMs < constants.breakerAllocationMs) {
+  if (phase === "open" && hasLimitedTask && halfOpenMs < constants.breakerAllocationMs) {
     return undefined;
   }
   const others = parts.filter((part) => part !== current && part.hasLimitedTask);

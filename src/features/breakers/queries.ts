@@ -17,11 +17,11 @@ export interface BreakersArgs {
  */
 export interface BreakerView extends BreakerQueue {
   /**
-   * The queue's threshold of consecutive failures and, in `restMs`, how long the breaker stays
+   * The queue's threshold of consecutive failures and, in `openMs`, how long the breaker stays
    * open.
    */
   readonly failuresMax: number;
-  readonly restMs: number;
+  readonly openMs: number;
   readonly phase: BreakerPhase;
   /** The shard's queue time at which the breaker becomes half-open, and the ms until then; or 0. */
   readonly untilMs: number;
@@ -61,13 +61,13 @@ export function viewBreakers(
       : which.map((name) => findLimiter(state, name));
   return limiters.map((limiter) => {
     if (!limiter?.breakerRule?.queueThreshold) return null;
-    const { phase = "working", untilMs = 0, failuresMs = [] } = limiter.breakers.get("") ?? {};
+    const { phase = "closed", untilMs = 0, failuresMs = [] } = limiter.breakers.get("") ?? {};
     const { queue, limits } = limiter;
     return {
       tenant: queue.tenant.name,
       queue: queue.name,
       failuresMax: limiter.breakerRule.queueThreshold,
-      restMs: limiter.breakerRule.openMs,
+      openMs: limiter.breakerRule.openMs,
       phase,
       untilMs,
       leftMs: Math.max(0, Math.ceil(untilMs - nowMs)),

@@ -41,7 +41,7 @@ export interface NotifyCommand {
 }
 
 export interface NotificationsResult {
-  readonly kind: "noticed";
+  readonly kind: "notified";
   /** 0, or an error code number. */
   readonly code: number;
   /** The number of notifications stored, settled or retried. */
@@ -49,7 +49,7 @@ export interface NotificationsResult {
 }
 
 export interface SettleNotificationsCommand {
-  readonly kind: "settleNotices";
+  readonly kind: "settleNotifications";
   readonly tenant: string;
   readonly election: string;
   /** The token of the term in which they were handled. */
@@ -59,7 +59,7 @@ export interface SettleNotificationsCommand {
 }
 
 export interface RetryNotificationsCommand {
-  readonly kind: "retryNotices";
+  readonly kind: "retryNotifications";
   readonly tenant: string;
   readonly election: string;
 }
@@ -99,7 +99,7 @@ export function addNotification(state: State, election: Election, item: StoredNo
 }
 
 function resultOf(code: number, count: number): NotificationsResult {
-  return { kind: "noticed", code, count };
+  return { kind: "notified", code, count };
 }
 
 function notify(state: State, command: NotifyCommand): NotificationsResult {
@@ -176,7 +176,7 @@ function retry(state: State, command: RetryNotificationsCommand): NotificationsR
 }
 
 const resultCodec: ResultCodec<NotificationsResult> = {
-  ...structCodec<NotificationsResult>("noticed", { code: field.u8, count: field.varint }),
+  ...structCodec<NotificationsResult>("notified", { code: field.u8, count: field.varint }),
   number: 42,
 };
 
@@ -204,7 +204,7 @@ export const notifyType: CommandType<NotifyCommand, NotificationsResult> = {
 
 export const settleNotificationType: CommandType<SettleNotificationsCommand, NotificationsResult> =
   {
-    ...structCodec<SettleNotificationsCommand>("settleNotices", {
+    ...structCodec<SettleNotificationsCommand>("settleNotifications", {
       tenant: field.latin1,
       election: field.latin1,
       token: field.varint,
@@ -229,7 +229,7 @@ export const settleNotificationType: CommandType<SettleNotificationsCommand, Not
   };
 
 export const retryNotificationsType: CommandType<RetryNotificationsCommand, NotificationsResult> = {
-  ...structCodec<RetryNotificationsCommand>("retryNotices", {
+  ...structCodec<RetryNotificationsCommand>("retryNotifications", {
     tenant: field.latin1,
     election: field.latin1,
   }),

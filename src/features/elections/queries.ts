@@ -17,11 +17,11 @@ export interface ElectionView {
   readonly version: number;
   /** Ordered by name. */
   readonly candidates: readonly { readonly candidate: string; readonly value: string }[];
-  /** The number of pending notifications and, in `failedNotices`, of those whose handler failed. */
-  readonly notices: number;
-  readonly failedNotices: number;
+  /** The number of pending notifications and, in `failedNotifications`, of those whose handler failed. */
+  readonly notifications: number;
+  readonly failedNotifications: number;
   /** The number of the last pending notification, or 0. */
-  readonly lastNotice: number;
+  readonly lastNotification: number;
 }
 
 /** Selects a tenant's elections by name, or as a page. */
@@ -72,12 +72,12 @@ function viewOf({ wall }: State, election: Election): ElectionView {
     .filter(({ seenMs }) => seenMs > 0)
     .map(({ id, value: own }) => ({ candidate: id, value: own }))
     .sort((a, b) => (a.candidate < b.candidate ? -1 : 1));
-  let notices = 0;
-  let lastNotice = 0;
+  let notifications = 0;
+  let lastNotification = 0;
   for (const notification of election.notifications.values()) {
     if (notification.error !== "") continue;
-    notices++;
-    lastNotice = Math.max(lastNotice, notification.number);
+    notifications++;
+    lastNotification = Math.max(lastNotification, notification.number);
   }
   return {
     election: name,
@@ -88,9 +88,9 @@ function viewOf({ wall }: State, election: Election): ElectionView {
     isDeposed,
     version,
     candidates,
-    notices,
-    failedNotices: election.notifications.size - notices,
-    lastNotice,
+    notifications,
+    failedNotifications: election.notifications.size - notifications,
+    lastNotification,
   };
 }
 

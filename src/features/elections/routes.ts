@@ -116,19 +116,21 @@ export const electionRoutes = [
     async handle(call) {
       const { service, tenant, body } = call;
       const known = body.elections.map(({ election, version = 0, notificationsAfter = null }) => {
-        return { election, version, noticesAfter: notificationsAfter };
+        return { election, version, notificationsAfter };
       });
       requireNotificationAccess(
         call,
-        known.filter(({ noticesAfter }) => noticesAfter !== null),
+        known.filter(({ notificationsAfter }) => notificationsAfter !== null),
       );
       const waitMs = (body.waitSeconds ?? 0) * 1000;
       const changed = await longPoll(call, waitMs, (wait) => service.watch(tenant, known, wait));
-      const encoding = mapInSteps(changed, ({ newNotices, ...view }) => {
+      const encoding = mapInSteps(changed, ({ newNotifications, ...view }) => {
         const response = electionResponse(view);
-        if (newNotices.length === 0) return response;
+        if (newNotifications.length === 0) return response;
         const head = JSON.stringify(response).slice(0, -1);
-        return new JsonText(`${head},"newNotifications":[${newNotices.map(notificationJson)}]}`);
+        return new JsonText(
+          `${head},"newNotifications":[${newNotifications.map(notificationJson)}]}`,
+        );
       });
       return inSteps(call, serializeBody({ elections: await inSteps(call, encoding) }));
     },
@@ -173,7 +175,7 @@ export const electionRoutes = [
         throw fieldError("waitSeconds", `must be at most ${constants.electionWaitSecondsMax}`);
       }
       return longPoll(call, seconds * 1000, async (wait) => {
-        const known = [{ election, version, noticesAfter: null }];
+        const known = [{ election, version, notificationsAfter: null }];
         if (seconds > 0) await service.watch(tenant, known, wait);
         return electionResponse(await service.read(tenant, election));
       });
@@ -217,7 +219,7 @@ export const electionRoutes = [
       const { after, failed } = call.query;
       const limit = limitOf(call);
       const options = { after: parseCount("after", after), isFailed: failed === "true", limit };
-      const notifications = await call.service.notices(call.tenant, election, options);
+      const notifications = await call.service.notifications(call.tenant, election, options);
       return new JsonText(`{"notifications":[${notifications.map(notificationJson)}]}`);
     },
   }),
@@ -234,7 +236,9 @@ export const electionRoutes = [
       const election = requestedElection(call);
       const { token } = call.body;
       const items = call.body.notifications.map(({ number, error = "" }) => ({ number, error }));
-      return { settled: await call.service.settleNotices(call.tenant, election, token, items) };
+      return {
+        settled: await call.service.settleNotifications(call.tenant, election, token, items),
+      };
     },
   }),
   route({
@@ -261,7 +265,7 @@ export const electionRoutes = [
     handle(call) {
       const { service, tenant } = call;
       const election = requestedElection(call);
-      const retry = async () => ({ retried: await service.retryNotices(tenant, election) });
+      const retry = async () => ({ retried: await service.retryNotifications(tenant, election) });
       return audited(call, "retry notifications", { election }, retry, (result) => result);
     },
   }),
@@ -310,7 +314,7 @@ function campaignResult(
 
 function electionResponse(view: ElectionView): ResponseOf<typeof electionSchema> {
   const { election, holder, token, value, sinceMs, isDeposed, version } = view;
-  const { candidates, notices, failedNotices } = view;
+  const { candidates, notifications, failedNotifications } = view;
   return {
     election,
     ...(holder !== "" && { holder, since: formatTime(sinceMs) }),
@@ -319,8 +323,8 @@ function electionResponse(view: ElectionView): ResponseOf<typeof electionSchema>
     isDeposed,
     version,
     candidates,
-    notifications: notices,
-    failedNotifications: failedNotices,
+    notifications,
+    failedNotifications,
   };
 }
 

@@ -42,10 +42,12 @@ export interface KnownElection {
   /** 0 if the caller has seen nothing. */
   readonly version: number;
   /** The number of the last notification seen, or null to receive none. */
-  readonly noticesAfter: number | null;
+  readonly notificationsAfter: number | null;
 }
 
-export type WatchedElection = ElectionView & { readonly newNotices: readonly NotificationView[] };
+export type WatchedElection = ElectionView & {
+  readonly newNotifications: readonly NotificationView[];
+};
 
 export interface Notification {
   readonly election: string;
@@ -129,19 +131,19 @@ export class ElectionService {
    * Acknowledges or fails notifications on behalf of the holder.
    * @throws QueueError lease_lost if the term has ended
    */
-  settleNotices(
+  settleNotifications(
     tenant: string,
     election: string,
     token: number,
     items: readonly { readonly number: number; readonly error: string }[],
   ): Promise<number> {
-    const command = { kind: "settleNotices", tenant, election, token, items } as const;
+    const command = { kind: "settleNotifications", tenant, election, token, items } as const;
     return this.submit(command, { bytes: items.length * bidBytes });
   }
 
   /** Makes failed notifications pending again, and returns their number. */
-  retryNotices(tenant: string, election: string): Promise<number> {
-    const command = { kind: "retryNotices", tenant, election } as const;
+  retryNotifications(tenant: string, election: string): Promise<number> {
+    const command = { kind: "retryNotifications", tenant, election } as const;
     return this.submit(command);
   }
 
@@ -172,7 +174,7 @@ export class ElectionService {
   }
 
   /** Lists notifications in the order in which they were sent. */
-  async notices(
+  async notifications(
     tenant: string,
     election: string,
     filter: { readonly after: number; readonly isFailed: boolean; readonly limit: number },
@@ -223,26 +225,27 @@ export class ElectionService {
         views = await reads.query(electionsQuery, args);
       }
       const byName = new Map(views.map((view) => [view.election, view]));
-      for (const { election, version, noticesAfter } of own) {
+      for (const { election, version, notificationsAfter } of own) {
         const view = byName.get(election) ?? emptyView(election);
         const isNewer = view.version > version || (view.version === 0 && version > 0);
-        const hasNotifications = noticesAfter !== null && view.lastNotice > noticesAfter;
+        const hasNotifications =
+          notificationsAfter !== null && view.lastNotification > notificationsAfter;
         if (!isNewer && !hasNotifications) continue;
         // The caller has not seen the other changes, so its next watch returns them at once.
         if (bytes >= constants.listBytes) break;
-        const newNotices = hasNotifications
+        const newNotifications = hasNotifications
           ? await reads.query(notificationsQuery, {
               tenant,
               election,
-              after: noticesAfter,
+              after: notificationsAfter,
               isFailed: false,
               limit: constants.notificationsPerResponse,
               bytes: constants.notificationResponseBytes,
             })
           : [];
-        found.push({ ...view, newNotices });
+        found.push({ ...view, newNotifications });
         bytes += electionViewBytes(view);
-        for (const { payload } of newNotices) bytes += payload.length + 64;
+        for (const { payload } of newNotifications) bytes += payload.length + 64;
       }
     });
     return found;
@@ -259,9 +262,9 @@ function emptyView(election: string): ElectionView {
     isDeposed: false,
     version: 0,
     candidates: [],
-    notices: 0,
-    failedNotices: 0,
-    lastNotice: 0,
+    notifications: 0,
+    failedNotifications: 0,
+    lastNotification: 0,
   };
 }
 

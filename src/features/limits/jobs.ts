@@ -94,8 +94,8 @@ export class Allocator {
     const { activity } = this.deps;
     let [tag, isUsed] = [0, false];
     for (const seen of own) {
-      for (const { share, waiting, used, keys } of seen?.values() ?? []) {
-        tag += 1 + share.id;
+      for (const { allocation, waiting, used, keys } of seen?.values() ?? []) {
+        tag += 1 + allocation.id;
         isUsed ||= waiting + used.tasks + keys.parts.length + keys.ledgers.length > 0;
       }
     }
@@ -124,39 +124,41 @@ export class Allocator {
     views: Views,
     isFull: IsFull,
   ): Promise<void>[] {
-    const { tenant, name, settings, share, loans } = view;
-    const { id, shards } = share;
-    const ledger = new Ledger(loans);
+    const { tenant, name, settings, allocation, entries } = view;
+    const { id, shards } = allocation;
+    const ledger = new Ledger(entries);
     const changes: Promise<void>[] = [];
     let isChanging = false;
     for (const [shard, seen] of views.entries()) {
-      if (seen === null || seen.share.id < id) {
+      if (seen === null || seen.allocation.id < id) {
         const command = { kind: "setLimit", tenant, name, settings, shards, id } as const;
         changes.push(this.submit(shard, command));
         continue;
       }
       // A newer leader has replaced the limit, and this node has not seen it yet.
-      if (seen.share.id > id) return [];
+      if (seen.allocation.id > id) return [];
       const known = ledger.entries.get(shard);
-      if (known && seen.share.version < known.version) {
+      if (known && seen.allocation.version < known.version) {
         const { version, target } = known;
         changes.push(
-          this.submit(shard, { kind: "setShare", tenant, name, id, version, ...target }),
+          this.submit(shard, { kind: "setAllocation", tenant, name, id, version, ...target }),
         );
         continue;
       }
       const report = reportOf(shard, seen);
       isChanging ||=
-        !known || isBeyond(report, known.lent) || !equalPermits(known.target, report.target);
+        !known || isBeyond(report, known.reserved) || !equalPermits(known.target, report.target);
       ledger.record(report);
     }
-    const notes = views.flatMap((seen, shard) =>
-      seen?.share.id === id ? reportOf(shard, seen) : [],
+    const reports = views.flatMap((seen, shard) =>
+      seen?.allocation.id === id ? reportOf(shard, seen) : [],
     );
     const total = totalPermitsOf(settings);
     const targets = ledger.plan(planAllocations(total, this.loadsOf(view, views, isFull)), total);
     if (targets.length > 0 || isChanging) {
-      changes.push(this.submit(home, { kind: "lendPermits", tenant, name, id, notes, targets }));
+      changes.push(
+        this.submit(home, { kind: "allocatePermits", tenant, name, id, reports, targets }),
+      );
     }
     return changes;
   }
@@ -176,11 +178,11 @@ export class Allocator {
     return [...claims];
   }
 
-  private loadsOf({ loans }: AllocationView, views: Views, isFull: IsFull): ShardLoad[] {
-    const entries = new Map(loans);
+  private loadsOf({ entries }: AllocationView, views: Views, isFull: IsFull): ShardLoad[] {
+    const byShard = new Map(entries);
     return views.map((view, shard) => {
-      const { target = noPermits, lent = noPermits } = entries.get(shard) ?? {};
-      if (!view) return { used: lent, target, need: 1, queues: [] };
+      const { target = noPermits, reserved = noPermits } = byShard.get(shard) ?? {};
+      if (!view) return { used: reserved, target, need: 1, queues: [] };
       const { tenant, used, need, waiting } = view;
       const all = { ...unnamedQueue, ready: waiting, running: used.tasks, waiting, idleMs: 0 };
       const queues = view.queues?.map((queue) => ({
@@ -194,14 +196,14 @@ export class Allocator {
 
   /** Removes a shard's copy of a limit that its home shard no longer has. */
   private async removeStray(shard: number, home: number, view: AllocationView): Promise<void> {
-    const { tenant, name, share } = view;
+    const { tenant, name, allocation } = view;
     // The round awaits this call only after its last step, so it must not reject earlier.
     const there = await this.deps.shards
       .query(home, allocationsQuery, null)
       .catch(ignoreQueueError);
     if (there?.some((one) => one.tenant === tenant && one.name === name) !== false) return;
     const gone = { kind: "setLimit", tenant, name, settings: null } as const;
-    await this.submit(shard, { ...gone, shards: share.shards, id: share.id });
+    await this.submit(shard, { ...gone, shards: allocation.shards, id: allocation.id });
   }
 
   /** Submits a command and ignores the outcome, which the next round observes. */
@@ -224,12 +226,12 @@ function isFullIn(all: readonly ShardAllocations[]): IsFull {
   };
 }
 
-function reportOf(shard: number, { share, used }: AllocationView): UsageReport {
-  const { version, tasks, permits } = share;
+function reportOf(shard: number, { allocation, used }: AllocationView): UsageReport {
+  const { version, tasks, permits } = allocation;
   return { shard, version, target: { tasks, permits }, used };
 }
 
 /** Returns whether usage exceeds the ledger, as when a queue with running tasks joins the limit. */
-function isBeyond({ target, used }: UsageReport, lent: Permits): boolean {
-  return !equalPermits(maxPermits(maxPermits(target, used), lent), lent);
+function isBeyond({ target, used }: UsageReport, reserved: Permits): boolean {
+  return !equalPermits(maxPermits(maxPermits(target, used), reserved), reserved);
 }

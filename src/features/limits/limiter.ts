@@ -565,7 +565,7 @@ export class Limiter implements QueueLimiter {
     return pool?.limit.name ?? this.parked[priority]?.limitOf(key) ?? "";
   }
 
-  get restingTasks(): number {
+  get heldByBreakers(): number {
     if (this.breakers.get("")?.isBlocked) return this.queue.readyTotal;
     let count = 0;
     for (const { key, isBlocked } of this.breakers.values()) {

@@ -49,9 +49,9 @@ export interface AllocationView extends ShardDemand {
   readonly tenant: string;
   readonly name: string;
   readonly settings: LimitSettings;
-  readonly share: Allocation;
+  readonly allocation: Allocation;
   /** The ledger, which only the limit's home shard has. */
-  readonly loans: readonly (readonly [number, LedgerEntry])[];
+  readonly entries: readonly (readonly [number, LedgerEntry])[];
   readonly keys: KeyAllocationsView;
   readonly queues: readonly QueueBacklog[];
 }
@@ -61,14 +61,14 @@ export function* viewAllocations(state: State): Steps<AllocationView[]> {
   const { counters } = state;
   const views: AllocationView[] = [];
   for (const limit of limitersOf(state).limits.values()) {
-    const { tenant, name, settings, allocation: share, ledger, all } = limit;
-    if (!settings || !share) continue;
+    const { tenant, name, settings, allocation, ledger, all } = limit;
+    if (!settings || !allocation) continue;
     const used = { tasks: all.leased, permits: all.window.usedAt(counters.timeMs) };
-    const loans = [...ledger.entries];
+    const entries = [...ledger.entries];
     const use = { used, waiting: waitingOf(limit), need: all.need };
     const keys = viewKeys(limit, counters.timeMs);
     const queues = backlogsOf(state, limit);
-    views.push({ tenant, name, settings, share, loans, keys, ...use, queues });
+    views.push({ tenant, name, settings, allocation, entries, keys, ...use, queues });
     yield;
   }
   return views;

@@ -78,7 +78,12 @@ export class LimitService {
     const view = settings === null ? before : await this.allocation(home, tenant, name);
     if (!view) return;
     // A concurrent request may have replaced the settings, and the id belongs to the current ones.
-    const current = { ...command, settings: settings && view.settings, shards, id: view.share.id };
+    const current = {
+      ...command,
+      settings: settings && view.settings,
+      shards,
+      id: view.allocation.id,
+    };
     await changeAllShards(this.shards, current, { bytes: limitBytes }).catch(ignoreQueueError);
   }
 

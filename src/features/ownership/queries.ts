@@ -40,7 +40,7 @@ export interface GroupName {
 
 export interface MemberVersionsArgs {
   readonly tenant: string;
-  readonly seats: readonly { readonly group: string; readonly member: string }[];
+  readonly members: readonly { readonly group: string; readonly member: string }[];
 }
 
 /** Copies the group in one step, so that the view is consistent. */
@@ -69,8 +69,8 @@ function summaryOf({ name, members, resources }: Group): GroupCounts {
 }
 
 /** Returns the version of each member's assignment, or 0 for a non-member. */
-export function memberVersions(state: State, { tenant, seats }: MemberVersionsArgs): number[] {
-  return seats.map(({ group, member }) => {
+export function memberVersions(state: State, { tenant, members }: MemberVersionsArgs): number[] {
+  return members.map(({ group, member }) => {
     return findGroup(state, tenant, group)?.members.get(member)?.version ?? 0;
   });
 }

@@ -158,7 +158,10 @@ export class OwnershipService {
     const found: KnownMember[] = [];
     const { shards } = this;
     await shards.forEachShard(tenant, known, groupOf, async (shard, own) => {
-      const versions = await shards.queryStale(shard, memberVersionsQuery, { tenant, seats: own });
+      const versions = await shards.queryStale(shard, memberVersionsQuery, {
+        tenant,
+        members: own,
+      });
       for (const [i, one] of own.entries()) {
         const version = versions[i] ?? 0;
         if (version > one.version) found.push({ ...one, version });

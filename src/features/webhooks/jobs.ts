@@ -25,7 +25,7 @@ export function startWebhookJobs(context: FeatureContext): Job[] {
       version: self.version,
       secretsOf(tenant) {
         const settings: WebhookQueueSettings = router.queueSettings(systemTenant, tenant) ?? {};
-        return secretsOf(config.webhooks, tenant, settings.secretTurn, clock.wallMs());
+        return secretsOf(config.webhooks, tenant, settings.secretGeneration, clock.wallMs());
       },
       mayReach: createAddressFilter(addressRulesOf(config)),
     },

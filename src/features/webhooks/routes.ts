@@ -75,9 +75,9 @@ export const webhookRoutes = [
     queues: "all",
     response: [200, webhookSecretSchema, "The secret, in the format of Standard Webhooks"],
     async handle(call) {
-      const { secretTurn } = await readSecretSettings(call);
+      const { secretGeneration } = await readSecretSettings(call);
       audit(call, "read webhook secret");
-      return secretResponse(call, secretTurn);
+      return secretResponse(call, secretGeneration);
     },
   }),
   adminRoute({
@@ -90,12 +90,12 @@ export const webhookRoutes = [
     response: [200, webhookSecretSchema, "The new secret and the previous one"],
     async handle(call) {
       const current = await readSecretSettings(call);
-      const [generation] = current.secretTurn ?? [0];
-      const secretTurn: SecretGeneration = [generation + 1, call.deps.clock.wallMs()];
-      const settings: WebhookQueueSettings = { ...current, secretTurn };
+      const [generation] = current.secretGeneration ?? [0];
+      const secretGeneration: SecretGeneration = [generation + 1, call.deps.clock.wallMs()];
+      const settings: WebhookQueueSettings = { ...current, secretGeneration };
       await call.deps.admin.setQueue(systemTenant, call.tenant, settings);
       audit(call, "rotate webhook secret");
-      return secretResponse(call, secretTurn);
+      return secretResponse(call, secretGeneration);
     },
   }),
 ];

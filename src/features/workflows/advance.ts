@@ -269,11 +269,11 @@ export class WorkflowAdvancer {
       member.outcome === taskState.completed ? flow.actionFor(member) !== "cancel" : !isLast(i),
     );
     flow.state = this.forcedState ?? (isCompleted ? "completed" : "failed");
-    flow.endedMs = state.counters.timeMs;
+    flow.finishedMs = state.counters.timeMs;
     state.tally(`workflow ${flow.state}`);
     const keepMs = flow.options.keepMs || (isCompleted ? doneRetentionMs : failedRetentionMs);
     const step = keepMs >= 3_600_000 ? 60_000 : 1_000;
-    this.retainUntil(Math.ceil((flow.endedMs + keepMs) / step) * step);
+    this.retainUntil(Math.ceil((flow.finishedMs + keepMs) / step) * step);
     setDeadline(state, flow, 0);
     this.hasChanged = true;
   }
@@ -281,7 +281,7 @@ export class WorkflowAdvancer {
   private reopen(): void {
     const { flow, state } = this;
     flow.state = "active";
-    flow.endedMs = 0;
+    flow.finishedMs = 0;
     this.retainUntil(never);
     const { withinMs } = flow.options;
     setDeadline(state, flow, withinMs === 0 ? 0 : state.counters.timeMs + withinMs);

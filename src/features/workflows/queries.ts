@@ -59,7 +59,7 @@ export interface WorkflowView {
   readonly state: WorkflowState;
   /** Times are in ms since the epoch, or 0 if absent. */
   readonly createdMs: number;
-  readonly endedMs: number;
+  readonly finishedMs: number;
   readonly deadlineMs: number;
   readonly queues: readonly string[];
   readonly tasks: number;
@@ -283,7 +283,7 @@ function findWorkflow(shard: ShardData, id: string): Workflow | null {
 
 function viewOf(shard: ShardData, workflow: Workflow): WorkflowView {
   const { wall } = shard.state;
-  const { key, state, createdMs, endedMs, deadlineMs, members, blocks } = workflow;
+  const { key, state, createdMs, finishedMs, deadlineMs, members, blocks } = workflow;
   const queues = [...new Set(blocks.map(({ queue }) => queue))];
   const completed = members.filter(({ outcome }) => outcome === taskState.completed).length;
   const open = members.filter(({ outcome }) => outcome === 0).length;
@@ -292,7 +292,7 @@ function viewOf(shard: ShardData, workflow: Workflow): WorkflowView {
     key,
     state,
     createdMs: wall.of(createdMs),
-    endedMs: wall.of(endedMs),
+    finishedMs: wall.of(finishedMs),
     deadlineMs: wall.of(deadlineMs),
     queues,
     ...counts,

@@ -277,12 +277,12 @@ function parseDependency(text: string): NewEdge {
 }
 
 function summaryOf(view: WorkflowView) {
-  const { key, state, createdMs, endedMs, deadlineMs, tasks, completed, failed } = view;
+  const { key, state, createdMs, finishedMs, deadlineMs, tasks, completed, failed } = view;
   return {
     id: key,
     state,
     createdAt: formatTime(createdMs),
-    ...(endedMs > 0 && { finishedAt: formatTime(endedMs) }),
+    ...(finishedMs > 0 && { finishedAt: formatTime(finishedMs) }),
     ...(deadlineMs > 0 && { deadline: formatTime(deadlineMs) }),
     ...(view.error !== undefined && { error: view.error }),
     counts: { tasks, completed, failed },

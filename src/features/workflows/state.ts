@@ -98,7 +98,7 @@ export class Workflow {
   state: WorkflowState = "active";
   createdMs = 0;
   /** 0 while it is active. */
-  endedMs = 0;
+  finishedMs = 0;
   /** 0 if it has no deadline or has finished. */
   deadlineMs = 0;
 
@@ -282,7 +282,7 @@ function countOf(input: ByteReader): number {
 export function encodeProgress(flow: Workflow): Buffer {
   const out = new ByteWriter(32 + flow.ends.length);
   out.u8(workflowStates.indexOf(flow.state));
-  for (const time of [flow.createdMs, flow.endedMs, flow.deadlineMs]) out.u48(time);
+  for (const time of [flow.createdMs, flow.finishedMs, flow.deadlineMs]) out.u48(time);
   out.varint(flow.members.length);
   out.bytes(flow.ends);
   return out.finish();
@@ -292,7 +292,7 @@ export function encodeProgress(flow: Workflow): Buffer {
 export interface WorkflowProgress {
   readonly state: WorkflowState;
   readonly createdMs: number;
-  readonly endedMs: number;
+  readonly finishedMs: number;
   readonly deadlineMs: number;
   /** By member, as `Member.outcome`. */
   readonly outcomes: readonly number[];
@@ -302,9 +302,9 @@ export interface WorkflowProgress {
 export function decodeProgress(input: ByteReader): WorkflowProgress {
   const state = workflowStates[input.u8()];
   if (!state) throw new DecodeError("unknown workflow state");
-  const [createdMs, endedMs, deadlineMs] = [input.u48(), input.u48(), input.u48()];
+  const [createdMs, finishedMs, deadlineMs] = [input.u48(), input.u48(), input.u48()];
   const outcomes = [...input.bytes(input.varint())];
-  return { state, createdMs, endedMs, deadlineMs, outcomes };
+  return { state, createdMs, finishedMs, deadlineMs, outcomes };
 }
 
 /** @throws DecodeError */

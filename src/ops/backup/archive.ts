@@ -25,8 +25,8 @@ export interface BackupManifest {
   /** Version of the program that created the backup. */
   readonly release: string;
   readonly nodeId: string;
-  /** Creation time by that node's wall clock, in Unix ms; for information only. Wire name. */
-  readonly madeAtMs: number;
+  /** Creation time by that node's wall clock, in Unix ms; for information only. */
+  readonly createdAtMs: number;
   /** Total number of shards in the node or cluster. */
   readonly shardCount: number;
   /** The shards in the archive: all, or those of one node. */
@@ -225,11 +225,11 @@ function parseManifest(bytes: Buffer, path: string): BackupManifest {
       `${path}: backup format ${value.format}, supported: ${format}: restore it with the build that created it, version ${value.release}`,
     );
   }
-  const { release = "", nodeId = "", madeAtMs = 0, shardCount = 0, shards } = value;
+  const { release = "", nodeId = "", createdAtMs = 0, shardCount = 0, shards } = value;
   const isComplete =
     Array.isArray(shards) && shards.every(Number.isInteger) && Number.isInteger(shardCount);
   if (value.format !== format || !isComplete) {
     throw new StorageError("corrupt", `${path}: ${manifestName} is damaged`);
   }
-  return { release, nodeId, madeAtMs, shardCount, shards };
+  return { release, nodeId, createdAtMs, shardCount, shards };
 }

@@ -40,7 +40,7 @@ export function createBackups(
     const copies: StoreCopy[] = [];
     try {
       for (const shard of shards) copies.push(await deps.copies.open(shard));
-      const manifest = { release, nodeId, madeAtMs: clock.wallMs(), shardCount, shards };
+      const manifest = { release, nodeId, createdAtMs: clock.wallMs(), shardCount, shards };
       const stream = writeArchive(manifest, copies);
       stream.once("close", () => {
         isBusy = false;

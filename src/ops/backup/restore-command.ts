@@ -306,7 +306,7 @@ export function readDataDirectory(files: Files, root: string): RestoreSource {
   if (first === undefined) throw new ConfigError([`${root}: is not a data directory`]);
   const { nodeId, shardCount } = readHeader(files, `${root}/shard-${first}`);
   return {
-    manifest: { release: "", nodeId, madeAtMs: 0, shardCount, shards },
+    manifest: { release: "", nodeId, createdAtMs: 0, shardCount, shards },
     files: filesOf(files, root, shards),
   };
 }

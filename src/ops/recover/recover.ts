@@ -15,8 +15,8 @@ import { forceGroup } from "../../shard/rebuild/force-group.ts";
 import { bootstrapLogStart } from "../../shard/recovery.ts";
 import type { LogStart } from "../../shard/replication/log-store.ts";
 import {
+  bootstrappedAlone,
   type ClusterFile,
-  foundedAlone,
   type InitialMember,
   readClusterFile,
   writeClusterFile,
@@ -221,7 +221,7 @@ class Recovery {
       const known = group?.membership ?? rebuilt?.start?.membership;
       return known ? known.voters.length + known.learners.length : [];
     });
-    const listed = cluster?.founders.length || (raft.enabled ? raft.peers.length : 1);
+    const listed = cluster?.initialMembers.length || (raft.enabled ? raft.peers.length : 1);
     const others = Math.max(...(counts.length > 0 ? counts : [listed])) - 1;
     if (others < 1) return;
     throw new ConfigError([
@@ -348,7 +348,7 @@ export function readOwnTable(files: Files, root: string): PlacementTable | null 
 function newCluster(random: Random, self: InitialMember): ClusterFile {
   const id = Buffer.alloc(16);
   random.fill(id);
-  return foundedAlone(id.toString("hex"), self);
+  return bootstrappedAlone(id.toString("hex"), self);
 }
 
 /** @throws ConfigError */

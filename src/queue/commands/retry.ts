@@ -12,8 +12,8 @@ import { prefetchGuards, retryTasks } from "../transition.ts";
 import { findTasks, matchesFilter, prefetchTasks } from "./task-refs.ts";
 
 function isSelected(state: State, command: RetryCommand, block: TaskBlock, offset: number) {
-  const endedMs = state.wall.of(block.get(col.UPDATED, offset));
-  const isOutside = endedMs < command.fromMs || endedMs > command.toMs;
+  const finishedMs = state.wall.of(block.get(col.UPDATED, offset));
+  const isOutside = finishedMs < command.fromMs || finishedMs > command.toMs;
   const hasFinished = isFinished(block.get(col.STATE, offset));
   return hasFinished && !isOutside && matchesFilter(command, block, offset);
 }

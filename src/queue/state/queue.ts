@@ -63,7 +63,7 @@ export interface QueueLimiter {
   /** See `Queue.oldestReady`. */
   oldestReady(priority: number): number | undefined;
   /** The number of ready tasks behind a breaker that admits no task, not even a probe. */
-  readonly restingTasks: number;
+  readonly heldByBreakers: number;
   /** Returns the breakers that are open or half-open. The key "" is the whole queue's breaker. */
   trippedBreakers(): readonly { readonly key: string; readonly untilMs: number }[];
 }

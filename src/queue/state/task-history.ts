@@ -37,7 +37,7 @@ export interface StoredAttempt {
   readonly number: number;
   readonly outcome: AttemptOutcome;
   readonly startedMs: number;
-  readonly endedMs: number;
+  readonly finishedMs: number;
   readonly worker: string;
   readonly error: string;
   /** The number of its exception in the task's row of exceptions. */
@@ -276,12 +276,12 @@ function appended(
 export function readAttempt(row: Uint8Array): StoredAttempt {
   const input = new ByteReader(asBuffer(row));
   const [number, outcome] = [input.varint(), attemptOutcomes[input.u8()] ?? "failed"];
-  const [startedMs, endedMs] = [input.u48(), input.u48()];
+  const [startedMs, finishedMs] = [input.u48(), input.u48()];
   const attempt = {
     number,
     outcome,
     startedMs,
-    endedMs,
+    finishedMs,
     worker: input.utf8(),
     error: input.utf8(),
   };

@@ -583,9 +583,9 @@ function mergeSuspensions(all: readonly QueueSuspension[]): QueueSuspension {
   return {
     ...(blockedKeys.length > 0 && { blockedKeys }),
     pausedUntilMs: Math.max(...all.map((one) => one.pausedUntilMs)),
-    restsUntilMs: Math.max(...all.map((one) => one.restsUntilMs)),
-    restingKeys: [...new Set(all.flatMap((one) => one.restingKeys))].sort(),
-    restingTasks: all.reduce((sum, { restingTasks }) => sum + restingTasks, 0),
+    breakerOpenUntilMs: Math.max(...all.map((one) => one.breakerOpenUntilMs)),
+    openKeyBreakers: [...new Set(all.flatMap((one) => one.openKeyBreakers))].sort(),
+    heldByBreakers: all.reduce((sum, { heldByBreakers }) => sum + heldByBreakers, 0),
   };
 }
 

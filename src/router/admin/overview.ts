@@ -66,7 +66,7 @@ interface NodeReport {
   readonly id: string;
   /** Why the node cannot serve, or "". */
   readonly reason: string;
-  readonly findings: readonly HealthWarning[];
+  readonly warnings: readonly HealthWarning[];
   readonly nodes: readonly ClusterNodeView[];
   readonly groups: readonly RaftGroupView[];
   readonly disk: DiskUsage | null;
@@ -98,7 +98,7 @@ export class OverviewRouter {
     const problems = [
       ...clusterProblems(reports, nodes, groups),
       ...new Set(
-        reports.flatMap(({ findings }) => findings.filter(mayKnow).map(({ text }) => text)),
+        reports.flatMap(({ warnings }) => warnings.filter(mayKnow).map(({ text }) => text)),
       ),
       ...totals.unserved.map(unservedText),
       ...(await this.failingProblems(tenant, totals.mostlyFailing)),
@@ -120,7 +120,9 @@ export class OverviewRouter {
       const holders = this.readers().filter((_, shard) => all[shard]?.outcomes.failed);
       const recent =
         failureKind(outcomes) === "tasks"
-          ? await Promise.all(holders.map((one) => one.query(recentFailuresQuery, { tenant, queue })))
+          ? await Promise.all(
+              holders.map((one) => one.query(recentFailuresQuery, { tenant, queue })),
+            )
           : [];
       const text = failingText(queue, { ...outcomes, failed: sumOf(recent) });
       if (text !== null && problems.push(text) === maxListedQueues) break;
@@ -193,7 +195,7 @@ export class OverviewRouter {
       id: nodeId,
       disk: disk(),
       reason: health().reason,
-      findings: warnings(),
+      warnings: warnings(),
       nodes: admin.clusterNodes().nodes,
       groups: admin.raftStatus().groups,
     };

@@ -22,13 +22,13 @@ export class TaskHistoryRouter {
    * @throws QueueError not_found, not_leader, no_leader
    */
   async read(tenant: string, id: Uint8Array, part: TaskHistoryArgs["part"]) {
-    const { shard, blockKey: runKey, offset: place } = locateTask(id, this.routes.shardCount);
-    return this.routes.reads(shard).query(taskHistoryQuery, { tenant, runKey, place, part });
+    const { shard, blockKey, offset } = locateTask(id, this.routes.shardCount);
+    return this.routes.reads(shard).query(taskHistoryQuery, { tenant, blockKey, offset, part });
   }
 
   /** Returns a version tag that changes whenever the task does, or "" if there is no such task. */
   async versionTag(tenant: string, id: Uint8Array): Promise<string> {
-    const { shard, blockKey: runKey, offset: place } = locateTask(id, this.routes.shardCount);
-    return this.routes.reads(shard).query(versionTagQuery, { tenant, runKey, place });
+    const { shard, blockKey, offset } = locateTask(id, this.routes.shardCount);
+    return this.routes.reads(shard).query(versionTagQuery, { tenant, blockKey, offset });
   }
 }

@@ -40,7 +40,7 @@ export interface WorkReport extends WatchedQueue {
 }
 
 export interface WorkFrame {
-  readonly answered: readonly number[];
+  readonly completedPolls: readonly number[];
   readonly reports: readonly WorkReport[];
 }
 
@@ -68,9 +68,9 @@ export function decodeWatch(body: Buffer): WatchFrame {
   return { poll: input.varint(), added: read(), dropped: read() };
 }
 
-export function encodeWork({ answered, reports }: WorkFrame): Buffer {
+export function encodeWork({ completedPolls, reports }: WorkFrame): Buffer {
   const out = new ByteWriter(64 * reports.length + 16);
-  writeNumbers(out, answered);
+  writeNumbers(out, completedPolls);
   writeQueues(out, reports, ({ referrals, shards }) => {
     writeNumbers(out, referrals);
     out.varint(shards.length);
@@ -89,13 +89,13 @@ export function decodeWork(body: Buffer): WorkFrame {
     const [shard, ready] = [next(), noWork.ready.map(next)];
     return { shard, ready, keyCount: next(), isLimited: next() > 0 };
   };
-  const answered = readList(input, next);
+  const completedPolls = readList(input, next);
   const reports = readList(input, () => ({
     ...readQueue(input),
     referrals: readList(input, next),
     shards: readList(input, readShard),
   }));
-  return { answered, reports };
+  return { completedPolls, reports };
 }
 
 export function encodeOffers(offers: readonly WorkOffer[]): Buffer {

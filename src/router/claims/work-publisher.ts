@@ -164,7 +164,7 @@ export class WorkPublisher {
         return { ...queue, referrals, shards: this.workOf(queue) };
       });
       const isLast = reports.length < limit;
-      const body = encodeWork({ answered: isLast ? listener.polls : [], reports });
+      const body = encodeWork({ completedPolls: isLast ? listener.polls : [], reports });
       if (!link.send(listener.storeId, workFrames.shardWork, [body])) return false;
       for (const { tenant, queue } of some) forget(listener.dirty, tenant, queue);
       if (!isLast) continue;

@@ -269,7 +269,7 @@ export class WorkSubscriber implements RemoteWork {
     for (const callback of poll.callbacks) callback();
   }
 
-  handleReport(from: StoreId, { answered, reports }: WorkFrame): void {
+  handleReport(from: StoreId, { completedPolls, reports }: WorkFrame): void {
     const { routes, wake } = this.deps;
     const { shards } = this.peerOf(from);
     const found: [ReportedShard, WorkQueue][] = [];
@@ -292,7 +292,7 @@ export class WorkSubscriber implements RemoteWork {
     }
     for (const shard of shards.values()) shard.release();
     for (const [shard, queue] of found) wake(shard, queue);
-    for (const number of answered) this.completePoll(number, from);
+    for (const number of completedPolls) this.completePoll(number, from);
   }
 
   private sweepLater(): void {

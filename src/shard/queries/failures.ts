@@ -42,16 +42,16 @@ export class FailureReader {
     if (state === taskState.completed || pastAttempts === 0) return null;
     const attempt = this.lastAttempt(block, offset);
     if (!attempt) {
-      // A task that was created as failed, or whose history `recover` dropped, has no attempts.
+      // Without a recorded attempt, only the stored error is known.
       const error = this.errorOf(reference);
       return error === null ? null : this.failure(block, error, block.get(col.UPDATED, offset));
     }
-    const { outcome, exceptionNumber, endedMs } = attempt;
+    const { outcome, exceptionNumber, finishedMs } = attempt;
     if (outcome === "completed" || outcome === "canceled") return null;
     const error = outcome === "lease_expired" ? "LEASE_EXPIRED" : attempt.error;
-    if (exceptionNumber === undefined) return this.failure(block, error, endedMs);
+    if (exceptionNumber === undefined) return this.failure(block, error, finishedMs);
     const exception = readExceptions(this.row(exceptionsKey(block, offset))).get(exceptionNumber);
-    return this.failure(block, error, endedMs, exception);
+    return this.failure(block, error, finishedMs, exception);
   }
 
   /** Returns the task's last recorded attempt, which may precede a retry. */

@@ -69,11 +69,11 @@ export interface QueueSuspension {
   /** The queue time at which a timed pause ends, or 0. */
   readonly pausedUntilMs: number;
   /** The queue time at which the queue's open breaker becomes half-open; 0 if it is closed. */
-  readonly restsUntilMs: number;
+  readonly breakerOpenUntilMs: number;
   /** The first 100 keys with an open breaker, sorted. */
-  readonly restingKeys: readonly string[];
+  readonly openKeyBreakers: readonly string[];
   /** The number of ready tasks that breakers hold back. */
-  readonly restingTasks: number;
+  readonly heldByBreakers: number;
   /** The first 100 keys that a failed task blocks, sorted. Absent if there are none. */
   readonly blockedKeys?: readonly string[];
 }
@@ -93,14 +93,14 @@ function suspensionOf(
   const pausedUntilMs = pauseEndOf(state, queue);
   const blocked = state.order.blockedKeys(queue);
   if (pausedUntilMs + tripped.length + blocked.length === 0) return {};
-  const restsUntilMs = tripped.find(({ key }) => key === "")?.untilMs ?? 0;
+  const breakerOpenUntilMs = tripped.find(({ key }) => key === "")?.untilMs ?? 0;
   const keys = tripped.map(({ key }) => key).filter((key) => key !== "");
   return {
     suspension: {
       pausedUntilMs: state.wall.of(pausedUntilMs),
-      restsUntilMs: state.wall.of(restsUntilMs),
-      restingKeys: firstKeys(keys),
-      restingTasks: queue.limiter?.restingTasks ?? 0,
+      breakerOpenUntilMs: state.wall.of(breakerOpenUntilMs),
+      openKeyBreakers: firstKeys(keys),
+      heldByBreakers: queue.limiter?.heldByBreakers ?? 0,
       ...(blocked.length > 0 && { blockedKeys: firstKeys(blocked) }),
     },
   };

@@ -21,18 +21,18 @@ import { findBlock } from "./task-reads.ts";
 
 export interface TaskHistoryArgs {
   readonly tenant: string;
-  /** The block key in latin1 and, in `place`, the task's offset. Wire names. */
-  readonly runKey: string;
-  readonly place: number;
+  /** In latin1. */
+  readonly blockKey: string;
+  readonly offset: number;
   /** Selects the log, or everything else. */
   readonly part: "log" | "rest";
 }
 
 export interface VersionTagArgs {
   readonly tenant: string;
-  /** The block key in latin1 and, in `place`, the task's offset. Wire names. */
-  readonly runKey: string;
-  readonly place: number;
+  /** In latin1. */
+  readonly blockKey: string;
+  readonly offset: number;
 }
 
 export interface AttemptView extends Omit<StoredAttempt, "exceptionNumber"> {
@@ -51,28 +51,31 @@ export interface TaskHistoryView {
  * Returns a tag that changes whenever the task does and is equal on all replicas; "" if there is no
  * such task.
  */
-export function versionTagOf(shard: ShardData, { tenant, runKey, place }: VersionTagArgs): string {
-  const block = findBlock(shard, runKey);
-  if (block?.queue.tenant.name !== tenant || place >= block.count) return "";
-  const state = block.get(col.STATE, place);
+export function versionTagOf(
+  shard: ShardData,
+  { tenant, blockKey, offset }: VersionTagArgs,
+): string {
+  const block = findBlock(shard, blockKey);
+  if (block?.queue.tenant.name !== tenant || offset >= block.count) return "";
+  const state = block.get(col.STATE, offset);
   if (state === taskState.removed) return "";
   const parts = [col.ATTEMPTS, col.TOKEN, col.UPDATED, col.DUE].map((column) =>
-    block.get(column, place).toString(36),
+    block.get(column, offset).toString(36),
   );
-  const steps = block.getOptional(col.STEPS, place);
+  const steps = block.getOptional(col.STEPS, offset);
   if (steps > 0) parts.push(steps.toString(36));
-  return [state, ...parts, block.getOptional(col.HISTORY, place)].join(".");
+  return [state, ...parts, block.getOptional(col.HISTORY, offset)].join(".");
 }
 
 /** Returns null if the task does not exist or has no history. */
 export async function readTaskHistory(
   shard: ShardData,
-  { tenant, runKey, place, part }: TaskHistoryArgs,
+  { tenant, blockKey, offset, part }: TaskHistoryArgs,
 ): Promise<TaskHistoryView | null> {
-  const block = findBlock(shard, runKey);
-  const isThere = block?.queue.tenant.name === tenant && place < block.count;
-  if (!isThere || block.getOptional(col.HISTORY, place) === 0) return null;
-  const token = block.get(col.TOKEN, place);
+  const block = findBlock(shard, blockKey);
+  const isThere = block?.queue.tenant.name === tenant && offset < block.count;
+  if (!isThere || block.getOptional(col.HISTORY, offset) === 0) return null;
+  const token = block.get(col.TOKEN, offset);
   const row = async (key: string | null): Promise<Uint8Array | null> => {
     if (key === null) return null;
     const found = shard.state.overlay.get(key);
@@ -86,13 +89,13 @@ export async function readTaskHistory(
     atMs: wall.of(one.atMs),
   });
   if (part === "log") {
-    const stored = await row(logKey(block, place));
+    const stored = await row(logKey(block, offset));
     const log = stored && readLog(stored);
     return { progress: null, attempts: [], log: log && { ...log, lines: log.lines.map(atWall) } };
   }
-  const attempts = await Promise.all(attemptKeys(block, place).map(row));
-  const exceptions = readExceptions(await row(exceptionsKey(block, place)));
-  const last = await row(progressKey(block, place));
+  const attempts = await Promise.all(attemptKeys(block, offset).map(row));
+  const exceptions = readExceptions(await row(exceptionsKey(block, offset)));
+  const last = await row(progressKey(block, offset));
   const progress = last && readTaskProgress(last);
   return {
     progress: progress?.leaseToken === token ? atWall(progress) : null,
@@ -100,7 +103,11 @@ export async function readTaskHistory(
       .filter((bytes) => bytes !== null)
       .map(readAttempt)
       .map(({ exceptionNumber = -1, ...one }) => {
-        const view = { ...one, startedMs: wall.of(one.startedMs), endedMs: wall.of(one.endedMs) };
+        const view = {
+          ...one,
+          startedMs: wall.of(one.startedMs),
+          finishedMs: wall.of(one.finishedMs),
+        };
         const exception = exceptions.get(exceptionNumber);
         return exception ? { ...view, exception: decodeException(exception) } : view;
       }),

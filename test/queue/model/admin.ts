@@ -33,8 +33,8 @@ export function retry(model: Tasks, op: Of<"retry">): Outcome {
   for (const [index, id] of op.ids.entries()) {
     const named = model.task(id);
     const task = named?.block.queue === queue ? named : undefined;
-    const endedMs = model.wall(task?.updated ?? 0);
-    const isInRange = endedMs >= fromMs && endedMs <= toMs;
+    const finishedMs = model.wall(task?.updated ?? 0);
+    const isInRange = finishedMs >= fromMs && finishedMs <= toMs;
     if (task && task.state >= completed && isSelected(task, op) && isInRange) {
       renew(model, task, ++model.stamp);
     } else skipped.push({ index, state: task?.state ?? removed, isRefused: false });

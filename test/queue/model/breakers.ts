@@ -60,8 +60,8 @@ export class ModelBreakers {
   /** Returns the phase of a queue's breaker, as a `BreakerMove` must state it. */
   private seen(queue: ModelQueue): Pick<BreakerMove, "from" | "untilMs"> {
     const { until: untilMs = 0, probe = 0 } = this.counts.get(`${queue.id} `) ?? {};
-    if (probe === 0) return { from: untilMs > 0 ? "resting" : "working", untilMs };
-    return { from: typeof probe === "number" ? "trying" : probe, untilMs };
+    if (probe === 0) return { from: untilMs > 0 ? "open" : "closed", untilMs };
+    return { from: typeof probe === "number" ? "probing" : probe, untilMs };
   }
 
   move(
@@ -74,12 +74,12 @@ export class ModelBreakers {
       return { kind: "limitSet", code: errorCodes.not_found.number };
     }
     const name = `${queue?.id} `;
-    if (to === "working") this.counts.delete(name);
+    if (to === "closed") this.counts.delete(name);
     else
       this.counts.set(name, {
         failures: 1,
         until: now + forMs,
-        probe: to === "resting" ? 0 : to,
+        probe: to === "open" ? 0 : to,
         changed: now,
       });
     return { kind: "limitSet", code: 0 };

@@ -33,7 +33,7 @@ interface ModelElection {
   token: number;
   version: number;
   sent: number;
-  notices: ModelNotice[];
+  notifications: ModelNotice[];
 }
 
 const presenceMs = 30_000;
@@ -71,17 +71,17 @@ export class ElectionModel {
         return { kind: "elections", count: this.end(stamp) };
       case "notify":
         return this.notify(op);
-      case "settleNotices":
+      case "settleNotifications":
         return this.settle(op);
-      case "retryNotices":
+      case "retryNotifications":
         return this.retry(this.elections.get(`${op.tenant} ${op.election}`));
     }
   }
 
   /** Returns the number, sender id and error of each notification of an election, in order. */
-  notices(tenant: string, name: string): readonly (readonly [number, string, string])[] {
-    const { notices } = this.elections.get(`${tenant} ${name}`) ?? { notices: [] };
-    const shown = notices.map(({ number, id, error }) => [number, id, error] as const);
+  notifications(tenant: string, name: string): readonly (readonly [number, string, string])[] {
+    const { notifications } = this.elections.get(`${tenant} ${name}`) ?? { notifications: [] };
+    const shown = notifications.map(({ number, id, error }) => [number, id, error] as const);
     return shown.sort(([a], [b]) => a - b);
   }
 
@@ -93,7 +93,7 @@ export class ElectionModel {
       token: 0,
       version: 0,
       sent: 0,
-      notices: [],
+      notifications: [],
     };
     this.elections.set(key, election);
     return election;
@@ -173,7 +173,7 @@ export class ElectionModel {
     }
     election.term = null;
     election.version = stamp;
-    election.notices = election.notices.filter(({ onlyToken }) => onlyToken === 0);
+    election.notifications = election.notifications.filter(({ onlyToken }) => onlyToken === 0);
   }
 
   private resign(election: ModelElection | undefined, candidate: string, stamp: number): boolean {
@@ -203,7 +203,7 @@ export class ElectionModel {
         barred.delete(id);
       }
       const isWanted = election.term || waits.size > 0 || barred.size > 0;
-      if (!isWanted && election.notices.length === 0) this.elections.delete(key);
+      if (!isWanted && election.notifications.length === 0) this.elections.delete(key);
     }
     return count;
   }
@@ -211,40 +211,47 @@ export class ElectionModel {
   private notify({ tenant, election: name, id, isEphemeral }: Of<"notify">): ElectionOutcome {
     const key = `${tenant} ${name}`;
     const term = this.elections.get(key)?.term;
-    if (isEphemeral && !term) return { kind: "noticed", code: 0, count: 0 };
+    if (isEphemeral && !term) return { kind: "notified", code: 0, count: 0 };
     const election = this.election(key);
-    if (!election.notices.some((notice) => notice.id === id)) {
+    if (!election.notifications.some((notice) => notice.id === id)) {
       const onlyToken = isEphemeral ? election.token : 0;
-      election.notices.push({ number: ++election.sent, id, onlyToken, error: "" });
+      election.notifications.push({ number: ++election.sent, id, onlyToken, error: "" });
     }
-    return { kind: "noticed", code: 0, count: 1 };
+    return { kind: "notified", code: 0, count: 1 };
   }
 
-  private settle({ tenant, election: name, token, items }: Of<"settleNotices">): ElectionOutcome {
+  private settle({
+    tenant,
+    election: name,
+    token,
+    items,
+  }: Of<"settleNotifications">): ElectionOutcome {
     const election = this.elections.get(`${tenant} ${name}`);
     if (!election?.term || election.token !== token) {
-      return { kind: "noticed", code: errorCodes.lease_lost.number, count: 0 };
+      return { kind: "notified", code: errorCodes.lease_lost.number, count: 0 };
     }
     let count = 0;
     for (const { number, error } of items) {
-      const notice = election.notices.find((one) => one.number === number && one.error === "");
+      const notice = election.notifications.find(
+        (one) => one.number === number && one.error === "",
+      );
       if (!notice) continue;
       count++;
-      election.notices = election.notices.filter((one) => one !== notice);
-      if (error !== "") election.notices.push({ ...notice, error, onlyToken: 0 });
+      election.notifications = election.notifications.filter((one) => one !== notice);
+      if (error !== "") election.notifications.push({ ...notice, error, onlyToken: 0 });
     }
-    return { kind: "noticed", code: 0, count };
+    return { kind: "notified", code: 0, count };
   }
 
   private retry(election: ModelElection | undefined): ElectionOutcome {
-    const failed = election?.notices.filter(({ error }) => error !== "") ?? [];
+    const failed = election?.notifications.filter(({ error }) => error !== "") ?? [];
     failed.sort((a, b) => a.number - b.number);
     for (const notice of failed) {
-      const { notices } = election as ModelElection;
-      notices.splice(notices.indexOf(notice), 1);
+      const { notifications } = election as ModelElection;
+      notifications.splice(notifications.indexOf(notice), 1);
       const number = ++(election as ModelElection).sent;
-      notices.push({ ...notice, number, error: "" });
+      notifications.push({ ...notice, number, error: "" });
     }
-    return { kind: "noticed", code: 0, count: failed.length };
+    return { kind: "notified", code: 0, count: failed.length };
   }
 }

@@ -73,10 +73,13 @@ class ModelPool {
   get here(): { readonly tasks: number; readonly permits: number } {
     const { concurrency: tasks = Number.POSITIVE_INFINITY } = this.rule;
     const permits = permitsOf(this.rule);
-    const share = this.key === null ? this.limit.share : null;
+    const allocation = this.key === null ? this.limit.allocation : null;
     // An unlimited kind of permit is not divided among shards.
     const partOf = (all: number, part = all) => (all === Number.POSITIVE_INFINITY ? all : part);
-    return { tasks: partOf(tasks, share?.tasks), permits: partOf(permits, share?.permits) };
+    return {
+      tasks: partOf(tasks, allocation?.tasks),
+      permits: partOf(permits, allocation?.permits),
+    };
   }
 
   usedAt(now: number): number {
@@ -120,7 +123,7 @@ class ModelPool {
 
 interface ModelLimit {
   /** This shard's allocation, if the limit is shared. */
-  share: Allocation | null;
+  allocation: Allocation | null;
   settings: LimitSettings | null;
   readonly overrides: Map<string, KeyOverride>;
   /** By key; "" = for all tasks. */
@@ -173,13 +176,13 @@ export class ModelLimits {
   }
 
   shareOf(name: string): Allocation | null {
-    return this.limits.get(name)?.share ?? null;
+    return this.limits.get(name)?.allocation ?? null;
   }
 
   private limit(tenant: string, name: string): ModelLimit {
     let limit = this.limits.get(`${tenant} ${name}`);
     if (!limit) {
-      limit = { share: null, settings: null, overrides: new Map(), pools: new Map() };
+      limit = { allocation: null, settings: null, overrides: new Map(), pools: new Map() };
       this.limits.set(`${tenant} ${name}`, limit);
     }
     return limit;
@@ -212,15 +215,15 @@ export class ModelLimits {
     const isKnown = limit.settings !== null;
     if (op.kind === "setLimit") {
       const { settings, shards = 0, id = 0 } = op;
-      const known = limit.share?.id ?? 0;
+      const known = limit.allocation?.id ?? 0;
       const isLate = settings === null ? known > id : known >= id;
       if (id > 0 && isKnown && known > 0 && isLate) return 0;
       if (!isKnown && settings === null) return notFound;
       const own = id || token;
-      if (shards > 0) limit.share = { id: own, version: own, shards, tasks: 0, permits: 0 };
+      if (shards > 0) limit.allocation = { id: own, version: own, shards, tasks: 0, permits: 0 };
       this.changeRules(limit.pools.values(), () => {
         if (settings === null) {
-          limit.share = null;
+          limit.allocation = null;
           limit.overrides.clear();
         }
         limit.settings = settings;
@@ -230,10 +233,10 @@ export class ModelLimits {
     }
     if (!isKnown) return notFound;
     if (op.kind !== "setLimitKey") {
-      if (limit.share?.id !== op.id) return notFound;
-      if (op.kind === "lendPermits" || op.version <= limit.share.version) return 0;
+      if (limit.allocation?.id !== op.id) return notFound;
+      if (op.kind === "allocatePermits" || op.version <= limit.allocation.version) return 0;
       const { version, tasks, permits } = op;
-      limit.share = { ...limit.share, version, tasks, permits };
+      limit.allocation = { ...limit.allocation, version, tasks, permits };
       return 0;
     }
     const layer = op.rule && { rule: op.rule, untilMs: op.forMs && this.model.now + op.forMs };
@@ -292,7 +295,7 @@ export class ModelLimits {
   /** Zeroes all allocations, because log entries may have been lost. */
   invalidateAllocations(): void {
     for (const limit of this.limits.values()) {
-      if (limit.share) limit.share = { ...limit.share, tasks: 0, permits: 0 };
+      if (limit.allocation) limit.allocation = { ...limit.allocation, tasks: 0, permits: 0 };
     }
   }
 

@@ -137,9 +137,9 @@ export class Model {
         return { kind: "queueSet", code: 0 };
       case "setLimit":
       case "setLimitKey":
-      case "setShare":
+      case "setAllocation":
       case "stopSaving":
-      case "lendPermits":
+      case "allocatePermits":
       case "openLimits":
         return this.limits.apply(op, (index + this.tokenOffset) * 4096 + offset);
       case "moveBreaker":

@@ -81,7 +81,7 @@ function make(given: object = entry): SignIn {
 async function comeBack(signIn: SignIn, more: object = {}) {
   const { url: _url, ...begun } = await signIn.begin(name, page);
   const response = new URLSearchParams({ code: "once", state: begun.state, ...more });
-  return { ...begun, page, answer: String(response) };
+  return { ...begun, page, callbackQuery: String(response) };
 }
 
 before(async () => {
@@ -118,7 +118,7 @@ describe("a sign-in with an issuer", () => {
     const given = await tokens(begun.nonce);
     responses = [json(200, given)];
     const response = `?code=once&state=${begun.state}&session_state=x`;
-    const signedIn = await signIn.finish(name, { ...begun, page, answer: response });
+    const signedIn = await signIn.finish(name, { ...begun, page, callbackQuery: response });
     assert.equal(signedIn.token, (given as { access_token: string }).access_token);
     assert.equal(signedIn.refreshToken, "next");
     assert.ok(signedIn.endsInSeconds > 290 && signedIn.endsInSeconds <= 300);

@@ -66,7 +66,7 @@ function start(configured: readonly GroupMember[] = [n2]) {
     storedTable: null,
     replicas: "all",
     hash: null,
-    stored: { clusterId, founders: [] },
+    stored: { clusterId, initialMembers: [] },
   });
   cluster.run();
   cluster.peerConnected({ ...n2, clusterId, ...program });

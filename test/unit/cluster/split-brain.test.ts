@@ -2,14 +2,14 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { type SplitBrainDeps, SplitBrainGuard } from "../../../src/cluster/split-brain.ts";
-import { type ClusterFile, foundedAlone } from "../../../src/storage/cluster-file.ts";
+import { bootstrappedAlone, type ClusterFile } from "../../../src/storage/cluster-file.ts";
 import type { PeerContact } from "../../../src/transport/transport.ts";
 
 /** `own` and `empty` are connected nodes, with this node's cluster id and with none. */
 type Seen = PeerContact | "own" | "empty";
 
 const clusterId = "1".repeat(32);
-const restored = foundedAlone(clusterId, {
+const restored = bootstrappedAlone(clusterId, {
   storeId: 1,
   nodeId: "n1",
   raft: "",
@@ -122,6 +122,6 @@ describe("a restored node", () => {
 });
 
 test("the last member of a bootstrapped cluster serves whatever became of the others", () => {
-  const { serves } = start(undefined, { clusterId, founders: restored.founders });
+  const { serves } = start(undefined, { clusterId, initialMembers: restored.initialMembers });
   assert.ok(serves({ n2: "foreign", n3: "foreign" }));
 });

@@ -30,7 +30,7 @@ test("a heartbeat reports progress and log lines", async () => {
 });
 
 test("a task includes its history, and its log has a separate route", async () => {
-  const attempt = { number: 1, outcome: "nacked", startedMs: atMs, endedMs: atMs } as const;
+  const attempt = { number: 1, outcome: "nacked", startedMs: atMs, finishedMs: atMs } as const;
   http.taskHistory = {
     progress: { share: 0.5, text: "half", atMs },
     attempts: [{ ...attempt, worker: "w1", error: "busy" }],

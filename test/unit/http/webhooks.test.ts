@@ -22,7 +22,7 @@ test("an admin reads the tenant's secret, unless the token is restricted to some
     webhookSecrets: (tenant, turn) => [`new-${tenant}`, `old-${turn?.[0]}`],
   });
   http.admin.queueSettings = async () =>
-    ({ maxAttempts: 7, secretTurn: [4, 9] }) as WebhookQueueSettings;
+    ({ maxAttempts: 7, secretGeneration: [4, 9] }) as WebhookQueueSettings;
   const read = (token: string) =>
     http.get("/v1/webhooks/secret", { authorization: `Bearer ${token}` });
   assert.deepEqual((await read("a")).body, { secret: "new-acme", previousSecret: "old-4" });
@@ -34,8 +34,11 @@ test("an admin reads the tenant's secret, unless the token is restricted to some
   const rotated = await http.post("/v1/webhooks/secret/rotate", undefined, rotate);
   assert.equal(rotated.body["previousSecret"], "old-5");
   const [, tenant, queue, settings] = http.admin.calls.at(-1) ?? [];
-  const { secretTurn, ...others } = settings as WebhookQueueSettings;
-  assert.deepEqual([tenant, queue, others, secretTurn?.[0]], ["$", "acme", { maxAttempts: 7 }, 5]);
+  const { secretGeneration, ...others } = settings as WebhookQueueSettings;
+  assert.deepEqual(
+    [tenant, queue, others, secretGeneration?.[0]],
+    ["$", "acme", { maxAttempts: 7 }, 5],
+  );
   assert.ok(!http.logLines.join().includes("new-"), "no secret in the log");
 });
 

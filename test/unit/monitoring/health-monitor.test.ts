@@ -47,7 +47,7 @@ function startMonitor(): () => Promise<string[]> {
       poll = nextPoll();
       run();
     }
-    return monitor.findings.map(({ kind }) => kind);
+    return monitor.warnings.map(({ kind }) => kind);
   };
 }
 

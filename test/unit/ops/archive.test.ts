@@ -8,7 +8,7 @@ import { pack } from "tar-stream";
 import { readArchive, writeArchive } from "../../../src/ops/backup/archive.ts";
 import type { StoreCopy } from "../../../src/storage/store-copy.ts";
 
-const head = { release: "1.2.3", nodeId: "n1", madeAtMs: 5, shardCount: 2, shards: [0, 1] };
+const head = { release: "1.2.3", nodeId: "n1", createdAtMs: 5, shardCount: 2, shards: [0, 1] };
 const large = Buffer.alloc(700_000, "0123456789");
 const stores = [
   { "000005.log": large, CURRENT: Buffer.from("x") },

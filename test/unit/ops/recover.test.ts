@@ -66,7 +66,7 @@ async function createNode(roles: readonly [Role, Role], mode: object = raft) {
   const options = { root, expect, standalone: false, create: true, allowUnsafeFilesystem: true };
   const { identity, release } = await openDataDirectory(deps, options);
   const [self, other] = [identity.storeId, toStoreId(2)];
-  const founders = [self, other].map((storeId, i) => {
+  const initialMembers = [self, other].map((storeId, i) => {
     return { storeId, nodeId: `n${i + 1}`, raft: `127.0.0.1:${i + 1}`, http: "", grpc: "" };
   });
   const clusterId = "c".repeat(32);
@@ -77,8 +77,12 @@ async function createNode(roles: readonly [Role, Role], mode: object = raft) {
     const leader = isOwn ? self : other;
     return { version: 0, voters, learners, leaving: [], isMoving: false, leader };
   });
-  const table = { ...initialTable(founders, 2, 1, clusterId), shards };
-  writeClusterFile(files, root, { clusterId, founders, table: encodeTable(table).toString() });
+  const table = { ...initialTable(initialMembers, 2, 1, clusterId), shards };
+  writeClusterFile(files, root, {
+    clusterId,
+    initialMembers,
+    table: encodeTable(table).toString(),
+  });
   writeTableFile(files, root, { ...table, version: 1 });
   for (const [shard, role] of roles.entries()) {
     if (role === "absent") continue;

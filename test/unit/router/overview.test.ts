@@ -11,7 +11,7 @@ import { Shards } from "./shards.ts";
 const node = new Shards();
 let deps: OverviewDeps;
 let overview: OverviewRouter;
-const findings: HealthWarning[] = [
+const warnings: HealthWarning[] = [
   { kind: "hung_worker", about: "t/mail", text: "mail hangs" },
   { kind: "hung_worker", about: "other/mail", text: "another tenant's queue hangs" },
   { kind: "slow_disk", about: "n1", text: "the disk is slow" },
@@ -24,7 +24,7 @@ before(async () => {
     routes: node.router.routes,
     admin: node.admin,
     health: () => node.router.health(),
-    warnings: () => findings,
+    warnings: () => warnings,
     peers: () => [],
     disk: () => ({ freeBytes: 1, totalBytes: 2 }),
     timers: createTimers(),

@@ -175,7 +175,7 @@ describe("a tenant that fills a pool", () => {
     }));
     const token = outcomes[0]?.token ?? 0;
     const settled = await client.submit(0, {
-      kind: "settleNotices",
+      kind: "settleNotifications",
       tenant,
       election,
       token,

@@ -98,7 +98,7 @@ const counts = {
   createdPerSecond: 1.5,
   settledPerSecond: 0,
 };
-const suspension = { pausedUntilMs: 1, restsUntilMs: 2, restingKeys: ["k"] };
+const suspension = { pausedUntilMs: 1, breakerOpenUntilMs: 2, openKeyBreakers: ["k"] };
 const filter = { tenant, queue: null, states: 0x1ff, tag: null };
 const bounds = { after: "\xff\x00", limit: 1000, rows: 20_000 };
 const byQueue = new Map([["q", [Buffer.alloc(16, 1), Buffer.alloc(16, 2)]]]);
@@ -129,13 +129,13 @@ const cases: Record<string, [name: string, args: unknown, result: unknown]> = {
   schedule: ["schedules", { ...page, limit: 0 }, []],
   groups: ["groups", page, []],
   group: ["group", { tenant, group: "g" }, null],
-  memberVersions: ["memberVersions", { tenant, seats: [] }, [1, 0]],
+  memberVersions: ["memberVersions", { tenant, members: [] }, [1, 0]],
   workflows: ["workflows", page, []],
   limits: ["limits", page, []],
   totals: ["totals", { tenant, allowed: null }, {}],
   workers: ["workers", { tenant, allowed: ["q"] }, {}],
-  history: ["taskHistory", { tenant, runKey: "k", place: 1, part: "log" }, null],
-  versionTag: ["versionTag", { tenant, runKey: "k", place: 1 }, "1"],
+  history: ["taskHistory", { tenant, blockKey: "k", offset: 1, part: "log" }, null],
+  versionTag: ["versionTag", { tenant, blockKey: "k", offset: 1 }, "1"],
   breakers: ["breakers", { which: 0 }, [null]],
   allocations: ["allocations", null, [{ keys: { ledgers: [] } }]],
   subscriptions: ["subscriptions", null, []],

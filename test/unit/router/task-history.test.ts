@@ -59,9 +59,9 @@ test("the last 20 attempts are kept once one has failed to complete", async () =
     attempts.map((_, i) => i + 4),
   );
   assert.match(attempts[0]?.error ?? "", /^broken 4 é+$/u);
-  const { outcome, worker, startedMs, endedMs } = attempts.at(-1) ?? {};
+  const { outcome, worker, startedMs, finishedMs } = attempts.at(-1) ?? {};
   assert.deepEqual([outcome, worker], ["completed", "w"]);
-  assert.ok(startedMs && endedMs && endedMs >= startedMs);
+  assert.ok(startedMs && finishedMs && finishedMs >= startedMs);
   const { ids, leaseToken } = await claim("b");
   await node.settle("t", (batch) => batch.complete(ids, 0, leaseToken, null));
   assert.equal(await histories.read("t", second, "rest"), null, "an ordinary task costs nothing");

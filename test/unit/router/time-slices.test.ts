@@ -124,7 +124,7 @@ test("a watch that names a large election many times returns one page of changes
     tenant,
     times(500, (i) => ({ ...bid, candidate: `c${i}` })),
   );
-  const known = times(1_000, () => ({ election: "e", version: 0, noticesAfter: null }));
+  const known = times(1_000, () => ({ election: "e", version: 0, notificationsAfter: null }));
   const { length } = await elections.watch(tenant, known, { waitMs: 0 });
   assert.ok(length > 0 && length <= 1 + constants.listBytes / 500_000, `${length} elections`);
 });

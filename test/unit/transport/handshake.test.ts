@@ -65,7 +65,7 @@ const dial = (deps = depsOf(b), wanted = "a") => createDialHandshake(deps, "bulk
 const accept = (deps = depsOf(a)) => createAcceptHandshake(deps);
 
 test("two nodes learn each other's identity, and the channel", () => {
-  const { dialer: dialler, acceptor, messages } = runHandshake(dial(), accept());
+  const { dialer, acceptor, messages } = runHandshake(dial(), accept());
   assert.deepEqual(
     messages.map(({ type }) => type),
     [
@@ -75,11 +75,11 @@ test("two nodes learn each other's identity, and the channel", () => {
       transportFrames.welcome,
     ],
   );
-  assert.ok(dialler?.kind === "done" && acceptor?.kind === "done");
-  assert.deepEqual(dialler.peer, a);
+  assert.ok(dialer?.kind === "done" && acceptor?.kind === "done");
+  assert.deepEqual(dialer.peer, a);
   assert.deepEqual(acceptor.peer, b);
   assert.equal(acceptor.channel, "bulk");
-  assert.equal(dialler.clusterId, "");
+  assert.equal(dialer.clusterId, "");
   assert.equal(acceptor.clusterId, clusterIds.one);
 });
 
@@ -122,17 +122,17 @@ test("an acceptor without the secret is rejected", () => {
       return { kind: "reply", message: { type: transportFrames.welcome, body: Buffer.alloc(200) } };
     },
   };
-  const { dialer: dialler } = runHandshake(dial(), lenient);
-  assert.deepEqual(dialler, { kind: "reject", reason: "secret", message: null });
+  const { dialer } = runHandshake(dial(), lenient);
+  assert.deepEqual(dialer, { kind: "reject", reason: "secret", message: null });
 });
 
 test("a message of one handshake is invalid in another one, and when sent back to its sender", () => {
   const old = runHandshake(dial(), accept()).messages;
   for (const place of [0, 1, 2, 3]) {
-    const { dialer: dialler, acceptor } = runHandshake(dial(), accept(), (message, at) =>
+    const { dialer, acceptor } = runHandshake(dial(), accept(), (message, at) =>
       at === place ? (old[place] ?? message) : message,
     );
-    const isDone = dialler?.kind === "done" && acceptor?.kind === "done";
+    const isDone = dialer?.kind === "done" && acceptor?.kind === "done";
     assert.equal(isDone, false, `message ${place}`);
   }
   // an acceptor's own proof, sent back to it as a dialer's
@@ -154,15 +154,15 @@ test("a handshake with any changed bit fails for at least one side", () => {
   );
   fc.assert(
     fc.property(places, ({ place, at, bit }) => {
-      const { dialer: dialler, acceptor } = runHandshake(dial(), accept(), (message, index) => {
+      const { dialer, acceptor } = runHandshake(dial(), accept(), (message, index) => {
         if (index !== place) return message;
         const body = Buffer.from(message.body);
         body[at] = (body[at] as number) ^ (1 << bit);
         return { ...message, body };
       });
-      assert.ok(dialler?.kind !== "done" || acceptor?.kind !== "done");
+      assert.ok(dialer?.kind !== "done" || acceptor?.kind !== "done");
       // the receiver of the changed message rejects first, so that no node is mistaken for another
-      for (const step of [dialler, acceptor]) {
+      for (const step of [dialer, acceptor]) {
         if (step?.kind === "done") assert.ok(["a", "b"].includes(step.peer.nodeId));
       }
     }),
@@ -197,9 +197,9 @@ test("messages out of order are rejected", () => {
 });
 
 test("a connection to the wrong node is rejected on both sides", () => {
-  const { acceptor, dialer: dialler } = runHandshake(dial(depsOf(b), "c"), accept());
+  const { acceptor, dialer } = runHandshake(dial(depsOf(b), "c"), accept());
   assert.ok(acceptor?.kind === "reject" && acceptor.reason === "node");
-  assert.deepEqual(dialler, { kind: "rejected", reason: "node" });
+  assert.deepEqual(dialer, { kind: "rejected", reason: "node" });
   // an acceptor that accepts every peer
   const easy = { ...depsOf(a), checkPeer: () => null };
   const second = runHandshake(dial(depsOf(b), "c"), createAcceptHandshake(easy));

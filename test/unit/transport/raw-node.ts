@@ -86,7 +86,7 @@ export class RawNode {
       if (step.kind !== "reply") return;
       this.send(encodeFrame(nodeGroup, step.message.type, step.message.body));
     };
-    if (handshake.opening === null) throw new Error("a dialler speaks first");
+    if (handshake.opening === null) throw new Error("a dialer speaks first");
     this.send(encodeFrame(nodeGroup, handshake.opening.type, handshake.opening.body));
   }
 

@@ -117,13 +117,23 @@ describe("subscribers", () => {
   test("are notified of the tasks that no open breaker holds back", async () => {
     subscribe("a");
     ready["t mail"] = 7;
-    suspension = { pausedUntilMs: 0, restsUntilMs: 0, restingKeys: ["k"], restingTasks: 7 };
+    suspension = {
+      pausedUntilMs: 0,
+      breakerOpenUntilMs: 0,
+      openKeyBreakers: ["k"],
+      heldByBreakers: 7,
+    };
     assert.equal(await advance(0), "");
     ready["t mail"] = 9;
     assert.equal(await advance(0), "a");
     assert.equal(JSON.parse(String(sent[0]?.body)).queueDepth, 2);
     // A half-open breaker needs a worker to claim its probe.
-    suspension = { pausedUntilMs: 0, restsUntilMs: now, restingKeys: [], restingTasks: 0 };
+    suspension = {
+      pausedUntilMs: 0,
+      breakerOpenUntilMs: now,
+      openKeyBreakers: [],
+      heldByBreakers: 0,
+    };
     assert.equal(await advance(5_000), "a");
   });
 

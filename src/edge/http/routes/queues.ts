@@ -92,7 +92,7 @@ export const queueRoutes = [
         call.tenant,
         queue,
       );
-      const { topic, secretTurn, ...settings } = stored;
+      const { topic, secretGeneration, ...settings } = stored;
       return settingsResponse(call, queue, settings);
     },
   }),
@@ -243,8 +243,8 @@ function settingsForLog(settings: QueueSettings): LogFields {
 function queueStats(call: HttpCall, { queue, suspension, deadLetters, ...counters }: QueueView) {
   const {
     pausedUntilMs = 0,
-    restsUntilMs = 0,
-    restingKeys = [],
+    breakerOpenUntilMs = 0,
+    openKeyBreakers = [],
     blockedKeys = [],
   } = suspension ?? {};
   return {
@@ -252,8 +252,8 @@ function queueStats(call: HttpCall, { queue, suspension, deadLetters, ...counter
     ...counters,
     ...(call.dialect === "codeq" && { dlq: deadLetters }),
     ...(pausedUntilMs > 0 && { pausedUntil: formatTime(pausedUntilMs) }),
-    ...(restsUntilMs > 0 && { breakerOpenUntil: formatTime(restsUntilMs) }),
-    openKeyBreakers: restingKeys,
+    ...(breakerOpenUntilMs > 0 && { breakerOpenUntil: formatTime(breakerOpenUntilMs) }),
+    openKeyBreakers,
     blockedKeys,
   };
 }

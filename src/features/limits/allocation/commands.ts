@@ -17,11 +17,11 @@ interface LimitRef {
 }
 
 /**
- * Sent to the limit's home shard. Records usage reports (`notes`) in the ledger, then new targets.
+ * Sent to the limit's home shard. Records usage reports in the ledger, then new targets.
  */
 export interface AllocatePermitsCommand extends LimitRef {
-  readonly kind: "lendPermits";
-  readonly notes: readonly UsageReport[];
+  readonly kind: "allocatePermits";
+  readonly reports: readonly UsageReport[];
   readonly targets: readonly AllocationTarget[];
 }
 
@@ -29,7 +29,7 @@ export interface AllocatePermitsCommand extends LimitRef {
 export interface SetAllocationCommand
   extends LimitRef,
     Pick<Allocation, "version" | "tasks" | "permits"> {
-  readonly kind: "setShare";
+  readonly kind: "setAllocation";
 }
 
 /**
@@ -60,21 +60,22 @@ function find(state: State, { tenant, name, id }: LimitRef) {
 }
 
 const allocatePermits = jsonCommand<AllocatePermitsCommand>(
-  "lendPermits",
+  "allocatePermits",
   74,
   (state, command, at) => {
     const limit = find(state, command);
     if (!limit?.allocation) return resultOf(errorCodes.not_found.number);
-    const { ledger, allocation: share, total } = limit;
-    for (const report of command.notes) ledger.record(report);
+    const { ledger, allocation, total } = limit;
+    for (const report of command.reports) ledger.record(report);
     const version = state.tokenAt(at.index, at.position);
-    for (const target of command.targets) ledger.allocate(target, version, total, share.shards);
+    for (const target of command.targets)
+      ledger.allocate(target, version, total, allocation.shards);
     saveAllocation(state.overlay, limit);
     return resultOf(0);
   },
 );
 
-const setAllocation = jsonCommand<SetAllocationCommand>("setShare", 75, (state, command) => {
+const setAllocation = jsonCommand<SetAllocationCommand>("setAllocation", 75, (state, command) => {
   const limit = find(state, command);
   if (!limit?.allocation) return resultOf(errorCodes.not_found.number);
   const { version, tasks, permits } = command;
@@ -93,15 +94,18 @@ export const allocationModule = {
       load(state, key, value) {
         const [tenant = "", name = ""] = key.slice(1).split("\0");
         const limit = limitersOf(state).limit(tenant, name);
-        const { share, loans } = parseStoredJson<AllocationRow>(value.toString());
-        for (const [shard, entry] of loans) limit.ledger.entries.set(shard, entry);
-        limitersOf(state).setAllocation(limit, share);
+        const { allocation, entries } = parseStoredJson<AllocationRow>(value.toString());
+        for (const [shard, entry] of entries) limit.ledger.entries.set(shard, entry);
+        limitersOf(state).setAllocation(limit, allocation);
       },
       recover(key, row, put) {
         // Later allocations are unknown, so no task starts until the home shard has polled all
         // shards.
-        const { share } = parseStoredJson<AllocationRow>(row.toString());
-        const empty: AllocationRow = { share: { ...share, tasks: 0, permits: 0 }, loans: [] };
+        const { allocation } = parseStoredJson<AllocationRow>(row.toString());
+        const empty: AllocationRow = {
+          allocation: { ...allocation, tasks: 0, permits: 0 },
+          entries: [],
+        };
         put(key, Buffer.from(JSON.stringify(empty)));
       },
     },

@@ -25,7 +25,7 @@ export interface KeyCommands {
 type Views = readonly (AllocationView | null)[];
 type Named = { readonly key: string };
 
-const emptyEntry: LedgerEntry = { version: 0, target: noPermits, lent: noPermits };
+const emptyEntry: LedgerEntry = { version: 0, target: noPermits, reserved: noPermits };
 
 /**
  * Plans the commands for the keys of one home shard.
@@ -45,7 +45,7 @@ export function planKeyAllocations(
     for (const key of parts?.keys() ?? []) if (!keys.has(key)) keys.set(key, null);
   }
   if (!view || keys.size === 0) return { commands: [], isChanging: false };
-  const reallocate: (Named & { readonly notes: readonly KeyUsageReport[] })[] = [];
+  const reallocate: (Named & { readonly reports: readonly KeyUsageReport[] })[] = [];
   const updates = views.map((): (Named & KeyAllocation)[] => []);
   let isChanging = false;
   for (const [key, ledger] of keys) {
@@ -57,7 +57,7 @@ export function planKeyAllocations(
     }
     isChanging ||= plan.isChanging;
     if (plan.needsReallocation && reallocate.length < constants.allocationKeys)
-      reallocate.push({ key, notes: plan.notes });
+      reallocate.push({ key, reports: plan.reports });
   }
   const { tenant, name } = view;
   const commands: { readonly shard: number; readonly command: Command }[] = [];
@@ -66,11 +66,11 @@ export function planKeyAllocations(
     // Send allocations before returns: a return voids later allocations of the same version.
     parts.sort((a, b) => Number(equalPermits(a, noPermits)) - Number(equalPermits(b, noPermits)));
     const some = parts.slice(0, constants.allocationKeys);
-    commands.push({ shard, command: { kind: "setKeyParts", tenant, name, keys: some } });
+    commands.push({ shard, command: { kind: "setKeyAllocations", tenant, name, keys: some } });
   }
   if (reallocate.length > 0) {
     const claims = claimsOf();
-    const command = { kind: "lendKeys", tenant, name, keys: reallocate } as const;
+    const command = { kind: "allocateKeys", tenant, name, keys: reallocate } as const;
     commands.push({ shard: home, command: { ...command, ...(claims && { claims }) } });
   }
   return { commands, isChanging };
@@ -79,7 +79,7 @@ export function planKeyAllocations(
 /** Returns a shard's allocations of the keys with this home, or null if it did not respond. */
 function partsOfHome(home: number, seen: AllocationView | null): Map<string, KeyPartView> | null {
   if (!seen) return null;
-  const { shards } = seen.share;
+  const { shards } = seen.allocation;
   const own = seen.keys.parts.filter(({ key }) => homeShardOfKey(key, shards) === home);
   return new Map(own.map((part) => [part.key, part]));
 }
@@ -88,7 +88,7 @@ const unused = { ...noPermits, used: noPermits, waiting: 0, need: 1, isShort: fa
 
 /** Compares one key's ledger with its state in all shards. */
 class KeyPlan {
-  readonly notes: KeyUsageReport[] = [];
+  readonly reports: KeyUsageReport[] = [];
   private readonly ledger: KeyLedgerView | null;
   private readonly entries: ReadonlyMap<number, LedgerEntry>;
   /** Whether a shard has yet to apply a change of its allocation. */
@@ -101,7 +101,7 @@ class KeyPlan {
 
   constructor(ledger: KeyLedgerView | null) {
     this.ledger = ledger;
-    this.entries = new Map(ledger?.loans);
+    this.entries = new Map(ledger?.entries);
   }
 
   /**
@@ -117,15 +117,15 @@ class KeyPlan {
       return { version: entry.version, ...entry.target };
     }
     const target = { tasks, permits };
-    const lent = maxPermits(target, used);
-    const isNew = !equalPermits(entry.target, target) || !equalPermits(entry.lent, lent);
+    const reserved = maxPermits(target, used);
+    const isNew = !equalPermits(entry.target, target) || !equalPermits(entry.reserved, reserved);
     // Most shards do not use the key, and the ledger already knows that.
     const backlogs = seen?.backlogs ?? [];
-    if (seen || isNew) this.notes.push({ shard, version, target, used, waiting, need, backlogs });
+    if (seen || isNew) this.reports.push({ shard, version, target, used, waiting, need, backlogs });
     this.isChanged ||= isNew;
     this.isShort ||= isShort;
     const isIdle = equalPermits(used, noPermits) && waiting === 0;
-    const isFree = equalPermits(lent, noPermits);
+    const isFree = equalPermits(reserved, noPermits);
     this.isUsedElsewhere ||= !isFree || waiting > 0;
     // Unused permits return to the home shard.
     if (isIdle && !isFree) this.isChanged = true;

@@ -25,17 +25,17 @@ interface LimitRef {
   readonly name: string;
 }
 
-/** Sent to the keys' home shard, which records the usage reports (`notes`) and reallocates. */
+/** Sent to the keys' home shard, which records the usage reports and reallocates. */
 export interface AllocateKeysCommand extends LimitRef {
-  readonly kind: "lendKeys";
-  readonly keys: readonly { readonly key: string; readonly notes: readonly KeyUsageReport[] }[];
+  readonly kind: "allocateKeys";
+  readonly keys: readonly { readonly key: string; readonly reports: readonly KeyUsageReport[] }[];
   /** Without it, all ready tasks count as being claimed. */
   readonly claims?: QueueClaims;
 }
 
 /** Sent to any other shard, to set its allocations for the keys. */
 export interface SetKeyAllocationsCommand extends LimitRef {
-  readonly kind: "setKeyParts";
+  readonly kind: "setKeyAllocations";
   readonly keys: readonly (KeyAllocation & { readonly key: string })[];
 }
 
@@ -53,12 +53,12 @@ function keyCommand<C extends LimitRef & { readonly kind: string }>(
 }
 
 const allocateKeys = keyCommand<AllocateKeysCommand>(
-  "lendKeys",
+  "allocateKeys",
   76,
   (state, limit, { keys, claims: claimed }, version) => {
     const claims = claimed && new Map(claimed);
     const { timeMs: nowMs } = state.counters;
-    for (const { key, notes } of keys) {
+    for (const { key, reports } of keys) {
       if (limit.keyAllocations.isColocated || limit.keyAllocations.isRemote(key)) continue;
       const pool = limitersOf(state).findPool(limit, key);
       const rule = limit.keyRule(key);
@@ -67,7 +67,7 @@ const allocateKeys = keyCommand<AllocateKeysCommand>(
       const own = { used, waiting: pool?.waiting ?? 0, need: pool?.need ?? 1, backlogs };
       limitersOf(state).reallocate(pool, () => {
         const how = { total: totalPermitsOf(rule), windowMs: windowMsOf(rule), nowMs, claims };
-        limit.keyAllocations.allocate(key, notes, own, version, how);
+        limit.keyAllocations.allocate(key, reports, own, version, how);
       });
       saveKey(state.overlay, limit, key);
     }
@@ -75,7 +75,7 @@ const allocateKeys = keyCommand<AllocateKeysCommand>(
 );
 
 const setKeyAllocations = keyCommand<SetKeyAllocationsCommand>(
-  "setKeyParts",
+  "setKeyAllocations",
   77,
   (state, limit, { keys }) => {
     const { timeMs } = state.counters;
@@ -104,8 +104,8 @@ export const keyAllocationModule = {
         const limit = limitersOf(state).limit(tenant, name);
         const row = parseStoredJson<KeyAllocationRow>(value.toString());
         if ("part" in row) limit.keyAllocations.parts.set(key, row.part);
-        else if ("loans" in row) {
-          limit.keyAllocations.ledgers.set(key, new Ledger(row.loans));
+        else if ("entries" in row) {
+          limit.keyAllocations.ledgers.set(key, new Ledger(row.entries));
           if (row.turn) limit.keyAllocations.turns.set(key, row.turn);
         } else limit.keyAllocations.floors.push(...row.floors);
         // Do not use `reallocate`. The pool appears to have no permits yet, so it would discard its

@@ -19,7 +19,7 @@ export interface KeyPartView extends KeyAllocation, ShardDemand {
 export interface KeyLedgerView {
   readonly key: string;
   readonly isShort: boolean;
-  readonly loans: readonly (readonly [number, LedgerEntry])[];
+  readonly entries: readonly (readonly [number, LedgerEntry])[];
 }
 
 export interface KeyAllocationsView {
@@ -45,8 +45,8 @@ export function viewKeys(limit: Limit, timeMs: number): KeyAllocationsView {
   for (const key of keysThatWait(remotePools, timeMs)) {
     if (!keyAllocations.parts.has(key)) views.push(partView(limit, key, timeMs));
   }
-  const ledgers = [...keyAllocations.ledgers].map(([key, { entries: loans }]) => {
-    return { key, isShort: isShort(keys.get(key)), loans: [...loans] };
+  const ledgers = [...keyAllocations.ledgers].map(([key, { entries }]) => {
+    return { key, isShort: isShort(keys.get(key)), entries: [...entries] };
   });
   const keyQueues = [...views, ...ledgers].flatMap(({ key }) => keys.get(key)?.keyQueues ?? []);
   const queues = [...new Set(keyQueues.map(({ limiter }) => limiter))].map(({ queue, limits }) => {

@@ -112,10 +112,10 @@ export class KeyAllocations {
     const ledger = this.ledgers.get(key);
     if (!ledger) return null;
     let { tasks, permits } = total;
-    for (const [shard, { lent }] of ledger.entries) {
+    for (const [shard, { reserved }] of ledger.entries) {
       if (shard === this.home.shard) continue;
-      tasks -= lent.tasks;
-      permits -= lent.permits;
+      tasks -= reserved.tasks;
+      permits -= reserved.permits;
     }
     const own = ledger.entries.get(this.home.shard)?.target ?? noPermits;
     return minPermits(own, { tasks: Math.max(0, tasks), permits: Math.max(0, permits) });
@@ -139,9 +139,9 @@ export class KeyAllocations {
     for (const report of reports) ledger.record(report);
     const demands = Array.from({ length: shards }, (_, shard): KeyDemand => {
       if (shard === home) return own;
-      const { lent } = ledger.entries.get(shard) as LedgerEntry;
+      const { reserved } = ledger.entries.get(shard) as LedgerEntry;
       const report = reports.find((item) => item.shard === shard);
-      return report ?? { used: lent, waiting: 0, need: 1 };
+      return report ?? { used: reserved, waiting: 0, need: 1 };
     });
     this.ledgers.set(key, ledger);
     const claimed = claims ? mostUrgent(demands, claims) : demands;
@@ -161,8 +161,8 @@ export class KeyAllocations {
         ledger.allocate(item, version, total, shards);
       }
     }
-    const isAllReturned = [...ledger.entries].every(([shard, { target, lent }]) => {
-      const isFree = equalPermits(target, noPermits) && equalPermits(lent, noPermits);
+    const isAllReturned = [...ledger.entries].every(([shard, { target, reserved }]) => {
+      const isFree = equalPermits(target, noPermits) && equalPermits(reserved, noPermits);
       return shard === home || (isFree && demands[shard]?.waiting === 0);
     });
     if (!isAllReturned) return;
@@ -264,7 +264,7 @@ function* initialEntries(
   const all = { tasks: finite(total.tasks), permits: finite(total.permits) };
   for (let i = 0; i < shards; i++) {
     const target = i === shard ? all : noPermits;
-    yield [i, { version: 0, target, lent: target }];
+    yield [i, { version: 0, target, reserved: target }];
   }
 }
 

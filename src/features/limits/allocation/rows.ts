@@ -9,17 +9,17 @@ export const allocationPrefix = "o";
 
 /** A shard's allocation of a limit and, in the home shard, the ledger. Stored as JSON. */
 export interface AllocationRow {
-  readonly share: Allocation;
-  readonly loans: readonly (readonly [number, LedgerEntry])[];
+  readonly allocation: Allocation;
+  readonly entries: readonly (readonly [number, LedgerEntry])[];
 }
 
 /** Writes or removes the limit's row. Call it after the allocation or the ledger has changed. */
 export function saveAllocation(
   overlay: Overlay,
-  { tenant, name, allocation: share, ledger }: Limit,
+  { tenant, name, allocation, ledger }: Limit,
 ): void {
   const key = allocationPrefix + limitKey(tenant, name);
-  const row: AllocationRow | null = share && { share, loans: [...ledger.entries] };
+  const row: AllocationRow | null = allocation && { allocation, entries: [...ledger.entries] };
   if (row) overlay.replace(key, Buffer.from(JSON.stringify(row)));
   else overlay.remove(key);
 }
@@ -30,15 +30,15 @@ export function saveAllocation(
 export const keyAllocationPrefix = "q";
 
 /**
- * Stored as JSON, so the field names are fixed. `part` is this shard's allocation for a remote key,
- * and `loans` is the ledger in the key's home shard.
+ * Stored as JSON. `part` is this shard's allocation for a remote key,
+ * and `entries` is the ledger in the key's home shard.
  */
 export type KeyAllocationRow =
   | {
       readonly part: { readonly version: number; readonly tasks: number; readonly permits: number };
     }
   | {
-      readonly loans: readonly (readonly [number, LedgerEntry])[];
+      readonly entries: readonly (readonly [number, LedgerEntry])[];
       readonly turn?: KeyTurn | undefined;
     }
   | { readonly floors: readonly number[] };
@@ -55,7 +55,7 @@ export function keyAllocationRow({ keyAllocations }: Limit, key: string): KeyAll
   const part = parts.get(key);
   if (part) return { part };
   const ledger = ledgers.get(key);
-  return ledger ? { loans: [...ledger.entries], turn: keyAllocations.turns.get(key) } : null;
+  return ledger ? { entries: [...ledger.entries], turn: keyAllocations.turns.get(key) } : null;
 }
 
 /** Writes or removes the key's row. Call it after the key's allocation or ledger has changed. */

@@ -42,7 +42,7 @@ export interface LedgerEntry {
   /** The permits that the shard should have. */
   readonly target: Permits;
   /** An upper bound on the permits that the shard holds or uses. */
-  readonly lent: Permits;
+  readonly reserved: Permits;
 }
 
 /** A shard's allocation and usage, as the allocator read them. */
@@ -79,7 +79,7 @@ export class Ledger {
   record({ shard, version, target, used }: UsageReport): void {
     const known = this.entries.get(shard);
     if (known && version < known.version) return;
-    this.entries.set(shard, { version, target, lent: maxPermits(target, used) });
+    this.entries.set(shard, { version, target, reserved: maxPermits(target, used) });
   }
 
   /**
@@ -97,7 +97,7 @@ export class Ledger {
     const free = this.freeFor(shard, total, shards);
     const isMore = (kind: keyof Permits) => target[kind] > known.target[kind];
     if (kinds.some((kind) => isMore(kind) && target[kind] > free[kind])) return false;
-    this.entries.set(shard, { version, target, lent: maxPermits(known.lent, target) });
+    this.entries.set(shard, { version, target, reserved: maxPermits(known.reserved, target) });
     return true;
   }
 
@@ -105,10 +105,10 @@ export class Ledger {
   private freeFor(shard: number, total: Permits, shards: number): Permits {
     if (this.entries.size < shards) return { tasks: 0, permits: 0 };
     let { tasks, permits } = total;
-    for (const [other, { lent }] of this.entries) {
+    for (const [other, { reserved }] of this.entries) {
       if (other === shard) continue;
-      tasks -= lent.tasks;
-      permits -= lent.permits;
+      tasks -= reserved.tasks;
+      permits -= reserved.permits;
     }
     return { tasks, permits };
   }

@@ -209,7 +209,7 @@ export class Notifier {
     if (this.empty.has(key)) return 0;
     const { ready, paused, suspension } = await this.deps.admin.queue(tenant, name, "stale");
     if (ready === 0 && this.deps.isQuiet?.()) this.empty.add(key);
-    return paused ? 0 : ready - (suspension?.restingTasks ?? 0);
+    return paused ? 0 : ready - (suspension?.heldByBreakers ?? 0);
   }
 
   /** A receiver holds no more slots than remain of its tenant's share. */

@@ -17,9 +17,9 @@ function viewOf(election: string): ElectionView {
     isDeposed: false,
     version: 4096,
     candidates: [{ candidate: "bob", value: "" }],
-    notices: 1,
-    failedNotices: 0,
-    lastNotice: 7,
+    notifications: 1,
+    failedNotifications: 0,
+    lastNotification: 7,
   };
 }
 
@@ -34,14 +34,14 @@ export const fakeElections: Pick<ElectionService, keyof ElectionService> = {
       isDeposed: false,
       askAgainMs: 0,
     })),
-  resign: async (_, seats) => seats.length,
+  resign: async (_, candidates) => candidates.length,
   depose: async () => undefined,
   notify: async () => true,
-  settleNotices: async (_tenant, _election, _token, items) => items.length,
-  retryNotices: async () => 1,
+  settleNotifications: async (_tenant, _election, _token, items) => items.length,
+  retryNotifications: async () => 1,
   list: async () => ({ elections: [viewOf("reports")], next: null }),
-  notices: async () => [notice],
+  notifications: async () => [notice],
   read: async (_, election) => viewOf(election),
   watch: async (_, known) =>
-    known.map(({ election }) => ({ ...viewOf(election), newNotices: [notice] })),
+    known.map(({ election }) => ({ ...viewOf(election), newNotifications: [notice] })),
 };

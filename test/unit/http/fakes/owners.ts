@@ -10,7 +10,7 @@ export const fakeOwners: Pick<OwnershipService, keyof OwnershipService> = {
       version: 4096,
       resources: [{ resource: "part-0", token: 4096, isLeaving: false }],
     })),
-  leave: async (_, seats) => seats.length,
+  leave: async (_, members) => members.length,
   release: async (_, { items }) => items.length,
   edit: async (_tenant, _group, _action, resources) => resources.length,
   list: async () => ({ groups: [summary], next: null }),

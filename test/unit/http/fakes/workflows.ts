@@ -8,7 +8,7 @@ import type {
 } from "../../../../src/features/workflows/service.ts";
 
 function view(key: string): WorkflowView {
-  const times = { createdMs: 1_800_000_000_000, endedMs: 0, deadlineMs: 0 };
+  const times = { createdMs: 1_800_000_000_000, finishedMs: 0, deadlineMs: 0 };
   const counts = { queues: ["mail"], tasks: 1, completed: 0, failed: 0 };
   const taskId = "01890a5d-ac96-774b-bcce-b30209900000";
   const list = [{ name: "a", taskId, queue: "mail", state: "ready", after: [] }] as const;
