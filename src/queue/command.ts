@@ -111,7 +111,7 @@ export interface ExpireCommand {
 }
 
 /** Selects those of the given tasks of a queue that match a filter. */
-export interface TaskFilter {
+export interface SelectingCommand {
   readonly tenant: string;
   readonly queue: string;
   /** 16 bytes per id. */
@@ -123,7 +123,7 @@ export interface TaskFilter {
 }
 
 /** Reruns the selected tasks that finished within a time range. */
-export interface RetryCommand extends TaskFilter {
+export interface RetryCommand extends SelectingCommand {
   readonly kind: "retry";
   /** Unix times in ms. Both bounds are inclusive. */
   readonly fromMs: number;
@@ -134,7 +134,7 @@ export interface RetryCommand extends TaskFilter {
 export const anyFinishTime = { fromMs: 0, toMs: 2 ** 48 - 1 } as const;
 
 /** Removes the selected tasks. */
-export interface PurgeCommand extends TaskFilter {
+export interface PurgeCommand extends SelectingCommand {
   readonly kind: "purge";
 }
 
@@ -222,7 +222,7 @@ export interface ExpireResult {
   readonly more: boolean;
 }
 
-export interface RetryResult {
+export interface RetryCommandResult {
   readonly kind: "retried";
   readonly count: number;
   readonly skipped: readonly SkippedTask[];
@@ -238,7 +238,7 @@ export interface SkippedTask {
   readonly isRefused: boolean;
 }
 
-export interface ChangeResult {
+export interface ChangeCountResult {
   readonly kind: "changed";
   readonly count: number;
 }

@@ -56,9 +56,9 @@ import type {
 } from "../../src/features/workflows/commands.ts";
 import {
   anyFinishTime,
-  type ChangeResult,
+  type ChangeCountResult,
   type OptionalSettleColumns,
-  type RetryResult,
+  type RetryCommandResult,
   type Settings,
 } from "../../src/queue/command.ts";
 import type { CopyDeadLettersCommand } from "../../src/queue/commands/dead-letters.ts";
@@ -325,8 +325,8 @@ export type Outcome =
       readonly worker: string;
     }
   | { readonly kind: "expired"; readonly count: number; readonly more: boolean }
-  | RetryResult
-  | ChangeResult
+  | RetryCommandResult
+  | ChangeCountResult
   | { readonly kind: "purged"; readonly count: number }
   | { readonly kind: "paused"; readonly paused: boolean; readonly code: number }
   | SettingsLogResult

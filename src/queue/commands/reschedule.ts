@@ -1,7 +1,7 @@
 /** Operator commands that give tasks another start time or priority. */
 
 import { field, structCodec } from "../../base/codec.ts";
-import type { ChangeResult } from "../command.ts";
+import type { ChangeCountResult } from "../command.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
 import type { State } from "../state/state.ts";
@@ -12,7 +12,7 @@ import { findTasks, prefetchTasks } from "./task-refs.ts";
 
 /** The number of tasks that a command changed. */
 const changedCodec = {
-  ...structCodec<ChangeResult>("changed", { count: field.varint }),
+  ...structCodec<ChangeCountResult>("changed", { count: field.varint }),
   number: 3,
 };
 
@@ -22,7 +22,7 @@ export interface RescheduleCommand extends TaskRefs {
   readonly atMs: number;
 }
 
-const reschedule: CommandType<RescheduleCommand, ChangeResult> = {
+const reschedule: CommandType<RescheduleCommand, ChangeCountResult> = {
   ...structCodec<RescheduleCommand>("reschedule", {
     tenant: field.latin1,
     queue: field.latin1,
@@ -69,7 +69,7 @@ export interface SetPriorityCommand extends TaskRefs {
   readonly priority: number;
 }
 
-const setPriority: CommandType<SetPriorityCommand, ChangeResult> = {
+const setPriority: CommandType<SetPriorityCommand, ChangeCountResult> = {
   ...structCodec<SetPriorityCommand>("setPriority", {
     tenant: field.latin1,
     queue: field.latin1,

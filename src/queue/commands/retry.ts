@@ -2,7 +2,7 @@
 
 import { field, structCodec } from "../../base/codec.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
-import type { RetryCommand, RetryResult, SkippedTask } from "../command.ts";
+import type { RetryCommand, RetryCommandResult, SkippedTask } from "../command.ts";
 import type { Footprint } from "../footprint.ts";
 import type { StoreReader, TaskGroup } from "../guard.ts";
 import type { CommandType, QueueModule } from "../module.ts";
@@ -59,7 +59,7 @@ function footprintOfRetry(state: State, command: RetryCommand): Footprint {
   };
 }
 
-function retry(state: State, command: RetryCommand): RetryResult {
+function retry(state: State, command: RetryCommand): RetryCommandResult {
   const groups = select(state, command);
   const refusals = retryTasks(state, groups);
   const retried = new Set<string>();
@@ -82,7 +82,7 @@ function retry(state: State, command: RetryCommand): RetryResult {
   return { kind: "retried", count, skipped };
 }
 
-const retryCommand: CommandType<RetryCommand, RetryResult> = {
+const retryCommand: CommandType<RetryCommand, RetryCommandResult> = {
   ...structCodec<RetryCommand>("retry", {
     tenant: field.latin1,
     queue: field.latin1,

@@ -1,6 +1,6 @@
 /** Looks up the tasks that a command refers to by id. */
 import { blockKeyLength, taskIdBytes, taskIdVersion } from "../../base/task/id.ts";
-import type { TaskFilter } from "../command.ts";
+import type { SelectingCommand } from "../command.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, type TaskBlock } from "../state/block.ts";
 import type { State } from "../state/state.ts";
@@ -43,7 +43,7 @@ export function* findTasks(
 }
 
 /** Returns whether a task has one of the filter's states, and its failure reason. */
-export function matchesFilter(filter: TaskFilter, block: TaskBlock, offset: number): boolean {
+export function matchesFilter(filter: SelectingCommand, block: TaskBlock, offset: number): boolean {
   const { states, failureReason } = filter;
   if ((states & (1 << block.get(col.STATE, offset))) === 0) return false;
   return failureReason === 0 || block.getOptional(col.FAILURE_REASON, offset) === failureReason;
