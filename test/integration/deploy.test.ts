@@ -304,7 +304,7 @@ describe("systemd", () => {
     writeFileSync(config, `http: { port: ${ports.http} }\n`);
     const command = (unit.get("ExecStart") ?? "")
       .replace("/usr/bin/node", process.execPath)
-      .replace("/opt/quorumq", root)
+      .replace("/opt/quorumq/node_modules/quorumq-server", root)
       .replace("/etc/quorumq/quorumq.yaml", config);
     const [program = "", ...args] = command.split(" ");
     const own = `QUORUMQ_STORAGE_PATH=${join(directory.path, "unit")}`;
