@@ -6,7 +6,6 @@
  * `--nodes 3` compares clusters. Both load generators use this build's client; with
  * `--own-clients`, each uses the client of its own build. `--processes 2` runs this build with two
  * shards in two processes, and gives each build two generators. `--data` is as for `npm -C bench start`.
- * In `http`, a build that predates the current field names is sent the old ones.
  *
  * Both builds run throughout, and their load generators alternate: one runs while the other is
  * paused. Changes in machine speed affect both equally, so the ratio is accurate to about 3 %.

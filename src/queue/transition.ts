@@ -300,8 +300,8 @@ export class Transition {
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
-    const hasOptions = block.rules !== null || block.hasOptionalColumns;
-    if (hasOptions && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
+    const mayUseSteps = block.rules?.owner || block.hasOptionalColumns;
+    if (mayUseSteps && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
     if (from === failed) this.leaveFailed(offset);
     const { queue } = block;
     const { settings } = queue;
@@ -547,8 +547,7 @@ export class Transition {
     this.addToCount(to, count);
     this.addToCount(from, -count);
     if (from === ready) state.leaveReady(block, this.priority, this.seq, count);
-    if (isFinished(to) && to !== failed)
-      state.recentFinishes.add(block, state.counters.timeMs);
+    if (isFinished(to) && to !== failed) state.recentFinishes.add(block, state.counters.timeMs);
     const isFinish = isFinished(to) || operation.countsAsFinish;
     if (isFinish) this.hasFinished = true;
     state.ownersOf(block)?.tasksMoved?.(block, { from, to, count, isFinish });

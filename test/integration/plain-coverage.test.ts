@@ -91,7 +91,7 @@ type Message = Record<string, unknown>;
 
 /** The three operations of one protocol. */
 interface Protocol {
-  create(idempotencyKey: string): Promise<unknown>;
+  create(fields: Message): Promise<unknown>;
   claim(): Promise<Message>;
   settle(task: Message): Promise<unknown>;
 }
@@ -109,8 +109,7 @@ async function post(path: string, body: object): Promise<Message> {
 
 async function openHttp(): Promise<Protocol> {
   return {
-    create: (key) =>
-      post("/tasks", { queue: "h", payload: 1, ...(key && { idempotencyKey: key }) }),
+    create: (fields) => post("/tasks", { queue: "h", payload: 1, ...fields }),
     claim: () => post("/tasks/claim", { queues: ["h"] }),
     settle: ({ id, leaseToken }) => post(`/tasks/${id}/result`, { state: "completed", leaseToken }),
   };
@@ -142,8 +141,8 @@ async function openGrpc(): Promise<Protocol> {
   const payload = Buffer.from("1");
   let seq = 0;
   return {
-    create: (idempotencyKey) =>
-      producer({ create: { seq: ++seq, command: "g", payload, idempotencyKey } }, "createAck"),
+    create: (fields) =>
+      producer({ create: { seq: ++seq, command: "g", payload, ...fields } }, "createAck"),
     claim: async () => (await worker({ ready: { commands: ["g"] } }, "task"))["task"] as Message,
     settle: ({ id, leaseToken }) =>
       worker({ result: { taskId: id, status: "COMPLETED", leaseToken } }, "resultAck"),
@@ -162,8 +161,10 @@ for (const [name, open] of Object.entries({ HTTP: openHttp, gRPC: openGrpc })) {
     };
     // The first round creates the queue. The second one replaces its results.
     for (const key of ["first", "second"]) {
-      await measure("create", () => protocol.create(""));
-      await measure("create with an idempotency key", () => protocol.create(`${name} ${key}`));
+      await measure("create", () => protocol.create({}));
+      await measure("create with an idempotency key", () =>
+        protocol.create({ idempotencyKey: `${name} ${key}` }),
+      );
       for (let i = 0; i < 2; i++) {
         const task = await measure("claim", () => protocol.claim());
         await measure("settle", () => protocol.settle(task));
@@ -183,3 +184,19 @@ for (const [name, open] of Object.entries({ HTTP: openHttp, gRPC: openGrpc })) {
     }
   });
 }
+
+// Last, because a shard's limiters take part in every entry from their first use on.
+test("a create with a fairness key executes only the limiters of all features", async (t) => {
+  const protocol = await openHttp();
+  await protocol.create({ fairnessKey: "k" });
+  await takeExecutedFiles();
+  await protocol.create({ fairnessKey: "k" });
+  const files = await takeExecutedFiles();
+  t.diagnostic(`${files.length} files`);
+  const optional = files.filter((file) => optionalFiles.some((pattern) => pattern.test(file)));
+  assert.ok(optional.includes("features/limits/state.ts"));
+  assert.deepEqual(
+    optional.filter((file) => !/^features\/(limits\/|breakers\/state\.ts)/.test(file)),
+    [],
+  );
+});
