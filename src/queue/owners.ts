@@ -2,7 +2,7 @@
  * The hooks through which a feature follows the tasks that its objects own (base/task/owner.ts). A
  * module provides them as `QueueModule.createOwners`. A task without an owner reaches none of them.
  */
-import type { OwnerKind, TaskOwner } from "../base/task/owner.ts";
+import type { OwnerKind } from "../base/task/owner.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { QueueNames } from "./state/queue-names.ts";
 
@@ -41,18 +41,6 @@ export interface Owners {
   tasksMoved?(block: TaskBlock, series: MoveSeries): void;
   /** Returns whether tasks of the block that finish now are retained until the owner releases them. */
   retains?(block: TaskBlock): boolean;
-}
-
-/** Returns for each owner whether it uses a queue in the shard that is not one of `allowed`. */
-export function findHidden(
-  state: { readonly owners: ReadonlyMap<OwnerKind, Owners> },
-  tenant: string,
-  owners: readonly TaskOwner[],
-  allowed: readonly string[],
-): boolean[] {
-  return owners.map(
-    ({ kind, id }) => state.owners.get(kind)?.isHidden?.(tenant, id, allowed) ?? false,
-  );
 }
 
 /** Returns the id of the block's owner if it is of this kind, and otherwise null. */

@@ -5,7 +5,6 @@
  */
 import { QueueError } from "../base/errors.ts";
 import { ownerErrorMessages, type TaskOwner } from "../base/task/owner.ts";
-import { findHidden } from "../queue/owners.ts";
 import { hiddenOwnersQuery } from "../shard/queries/core-queries.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
 
@@ -47,7 +46,7 @@ export class OwnerAccess {
     const asked: Promise<void>[] = [];
     for (let shard = 0; shard < routes.shardCount; shard++) {
       const replica = routes.replica(shard);
-      if (replica?.leads) record(findHidden(replica.state, tenant, owners, allowed));
+      if (replica?.leads) record(replica.state.areHidden(tenant, owners, allowed));
       else asked.push(ask(shard));
     }
     if (asked.length === 0) return null;

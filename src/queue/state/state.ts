@@ -16,7 +16,7 @@ import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { firstFeatureLevel } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
-import type { OwnerKind } from "../../base/task/owner.ts";
+import type { OwnerKind, TaskOwner } from "../../base/task/owner.ts";
 import { needsTaskIndex } from "../../base/task/queue-settings.ts";
 import type { ActiveState } from "../active-state.ts";
 import type { Settings } from "../command.ts";
@@ -351,6 +351,13 @@ export class State {
     this.dirtyTenants.add(tenant);
   }
 
+  /** Returns for each owner whether it uses a queue in this shard that is not one of `allowed`. */
+  areHidden(tenant: string, owners: readonly TaskOwner[], allowed: readonly string[]): boolean[] {
+    return owners.map(
+      ({ kind, id }) => this.owners.get(kind)?.isHidden?.(tenant, id, allowed) ?? false,
+    );
+  }
+
   /** Returns the hooks of the block's owner, if it has one. */
   ownersOf({ rules }: TaskBlock): Owners | undefined {
     return rules?.owner ? this.owners.get(rules.owner.kind) : undefined;
@@ -617,7 +624,8 @@ export class State {
     assert(isFinished(state), "retention of a finished task", state);
     if (this.ownersOf(block)?.retains?.(block)) return never;
     const { failedRetentionMs, doneRetentionMs } = effectiveSettings(this.settings, block);
-    const length = retentionMs ?? (state === taskState.failed ? failedRetentionMs : doneRetentionMs);
+    const length =
+      retentionMs ?? (state === taskState.failed ? failedRetentionMs : doneRetentionMs);
     const step = length >= 3_600_000 ? 60_000 : 1_000;
     return Math.ceil((this.counters.timeMs + length) / step) * step;
   }

@@ -7,7 +7,6 @@ import { contentBytesOf } from "../../base/task/grant.ts";
 import type { TaskOwner } from "../../base/task/owner.ts";
 import { failureReasons, taskStates } from "../../base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
-import { findHidden } from "../../queue/owners.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
 import { recentFailuresQuery } from "./failing-queues.ts";
 import {
@@ -205,7 +204,7 @@ export const hiddenOwnersQuery: Query<
   boolean[]
 > = {
   name: "hiddenOwners",
-  run: ({ state }, { tenant, owners, allowed }) => findHidden(state, tenant, owners, allowed),
+  run: ({ state }, { tenant, owners, allowed }) => state.areHidden(tenant, owners, allowed),
 };
 
 /** Reads the last version of the settings log that the shard has applied. */
