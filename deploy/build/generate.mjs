@@ -11,11 +11,10 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
+import { root } from "./layout.mjs";
 import { renderApi } from "./render-api.mjs";
 
-const root = fileURLToPath(new URL("../..", import.meta.url));
 const folder = join(root, "src/api/generated");
 
 /** Bundles the routes, because loading their files one by one takes several times as long. */

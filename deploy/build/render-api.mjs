@@ -41,19 +41,21 @@ export const requestFields: Readonly<Record<keyof Operations, RequestFields>> = 
 /** Returns the operations. The `request` of each is the schema of its body, or of its query. */
 function operationsOf({ paths, servers, components }) {
   const jsonOf = (message) => message?.content?.["application/json"]?.schema;
+  const resolve = (schema) => (schema?.$ref ? components.schemas[titleOf(schema)] : schema);
   return Object.entries(paths).flatMap(([path, { servers: own = servers, ...methods }]) =>
     Object.entries(methods).map(([method, operation]) => {
       const { operationId: id, summary, parameters = [], requestBody, responses } = operation;
       const body = jsonOf(requestBody);
-      const request = body?.$ref ? components.schemas[titleOf(body)] : body;
+      const response = jsonOf(responses[Object.keys(responses)[0]]);
       return {
         id,
         summary,
         method: method.toUpperCase(),
         path: own[0].url.replace(/\/$/, "") + path,
         hasBody: body !== undefined,
-        request: request ?? queryOf(parameters),
-        response: jsonOf(responses[Object.keys(responses)[0]]),
+        request: resolve(body) ?? queryOf(parameters),
+        response,
+        record: resolve(response),
         mayBeEmpty: "204" in responses,
       };
     }),
@@ -80,12 +82,14 @@ function kindOf({ type = "json", format, enum: choices }) {
   return types.length > 1 ? "duration" : types[0];
 }
 
-function routeOf({ method, path, hasBody, request: { properties } }) {
+function routeOf({ method, path, hasBody, request: { properties }, record }) {
   const fields = Object.keys(properties);
   const times = fields.filter(
     (name) => kindOf(properties[name].items ?? properties[name]) === "time",
   );
-  return { method, path, hasBody, fields, times };
+  const stored = method === "PUT" ? (record?.required ?? []) : [];
+  const readOnly = stored.filter((name) => !fields.includes(name));
+  return { method, path, hasBody, fields, times, readOnly };
 }
 
 function fieldsOf({ request: { properties, required = [] } }) {
@@ -100,8 +104,6 @@ function fieldsOf({ request: { properties, required = [] } }) {
       choices: value.enum?.filter((choice) => choice !== null),
       minimum: value.minimum,
       maximum: value.maximum,
-      pattern: kindOf(value) === "string" ? value.pattern : undefined,
-      maxLength: value.maxLength,
     };
     return [name, field];
   });
@@ -169,7 +171,9 @@ function membersOf({ properties, required = [] }, context) {
   const members = Object.entries(fields).map(([name, schema]) => {
     let type = typeOf(schema, { ...context, indent });
     if (context.isRequest && name === "leaseToken") type += " | number";
-    const member = required.includes(name) ? `${name}: ${type}` : `${name}?: ${type} | undefined`;
+    const isOptional = !required.includes(name);
+    if (isOptional && context.isRequest) type += " | undefined";
+    const member = `${name}${isOptional ? "?" : ""}: ${type}`;
     return `${commentOf(schema, indent)}${indent}readonly ${member};\n`;
   });
   return `{\n${members.join("")}${context.indent}}`;
@@ -178,6 +182,8 @@ function membersOf({ properties, required = [] }, context) {
 /** Returns the schemas of the fields that the SDK adds to a record with these properties. */
 function addedBySdk(properties) {
   const added = {};
+  // The SDK does not scan the entries of an event log.
+  if ("operation" in properties) return added;
   const add = (name, text) => {
     added[name] = { type: "string", description: `Added by the SDK: ${text}` };
   };

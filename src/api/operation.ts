@@ -10,6 +10,8 @@ export interface HttpOperation {
   readonly fields: readonly string[];
   /** The fields that hold a time, or a list of times. */
   readonly times: readonly string[];
+  /** With PUT: the fields that every response has, and that a request cannot set. */
+  readonly readOnly: readonly string[];
 }
 
 /** A field of a request. In a list, the kind and the bounds apply to each item. */
@@ -32,8 +34,6 @@ export interface RequestField {
   readonly choices?: readonly (string | number)[];
   readonly minimum?: number;
   readonly maximum?: number;
-  readonly pattern?: string;
-  readonly maxLength?: number;
 }
 
 /** The fields of a request, by name. */

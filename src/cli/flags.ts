@@ -49,6 +49,13 @@ export function parseCount<Text extends string | undefined>(
   });
 }
 
+/** Parses a decimal number. @throws CliError usage */
+export function parseNumber(flag: string, text: string, { min, max }: FlagRange): number {
+  const value = /^-?\d+(\.\d+)?$/u.test(text) ? Number(text) : Number.NaN;
+  if (value >= min && value <= max) return value;
+  throw usageError(`${flag}: must be a number in ${min}..${max}`);
+}
+
 /** `$webhook` is the queue of webhook deliveries; the server checks access to it. */
 const queuePattern = /^([A-Za-z0-9._:-]{1,128}|\$webhook)$/u;
 

@@ -89,7 +89,7 @@ export interface FailedTask {
   readonly queue: string;
   readonly state: TaskState;
   readonly failureReason?: FailureReason | undefined;
-  readonly error: string | undefined;
+  readonly error?: string | undefined;
   readonly exception?: TaskException;
 }
 

@@ -12,6 +12,7 @@
  */
 
 // Every export of a file that is re-exported with `export *` is part of the public API.
+export type * from "../api/generated/types.ts";
 export type { CreateAckFrame } from "../api/protobuf/client-ack-frame.ts";
 export type { WireCluster } from "../api/protobuf/events.ts";
 export type { CreateAcks } from "../api/protobuf/received-ack-coder.ts";
@@ -21,7 +22,7 @@ export type { Duration } from "../base/task/duration.ts";
 export type { ExceptionCause, TaskException } from "../base/task/exception.ts";
 export type { TaskFieldValues as TaskFields } from "../base/task/fields.ts";
 export type { QueueSettings } from "../base/task/queue-settings.ts";
-export type { FailureReason } from "../base/task/state.ts";
+export type { FailureReason, TaskState } from "../base/task/state.ts";
 export type { UniqueFields, UniqueOutcome } from "../base/task/unique.ts";
 export * from "./client.ts";
 export type {
@@ -49,53 +50,38 @@ export {
 export * from "./events.ts";
 export type { ConnectOptions } from "./grpc/connect.ts";
 export type { Listing, Page } from "./http/listing.ts";
-export * from "./http/types/batches.ts";
 export * from "./http/types/client.ts";
-export * from "./http/types/cluster.ts";
-export type { CallOptions, PageOptions, TimeInput, TimeRangeInput } from "./http/types/common.ts";
-export * from "./http/types/elections.ts";
-export * from "./http/types/limits.ts";
-export * from "./http/types/monitoring.ts";
-export * from "./http/types/ownership.ts";
-export * from "./http/types/queues.ts";
-export * from "./http/types/records.ts";
-export * from "./http/types/schedules.ts";
-export * from "./http/types/steps.ts";
-export * from "./http/types/tasks.ts";
+export type { CallOptions, ReadOptions, TimeInput } from "./http/types/common.ts";
 export * from "./http/types/transactions.ts";
-export * from "./http/types/webhooks.ts";
-export * from "./http/types/work.ts";
-export * from "./http/types/workflows.ts";
 export type { ApplicationLogger, ClientLogger, LogLine } from "./logger.ts";
 export type {
   BatchCalls,
   BatchConfig,
   BatchHandle,
-  BatchListOptions,
-  BatchResultsOptions,
 } from "./namespaces/batches.ts";
-export type { ClusterCalls } from "./namespaces/cluster.ts";
-export type { ElectionAdmin } from "./namespaces/elections.ts";
+export type { ClusterCalls, NodeOptions } from "./namespaces/cluster.ts";
+export type {
+  ElectionAdmin,
+  HandledNotification,
+  NotificationListOptions,
+} from "./namespaces/elections.ts";
 export type { EventLogCalls } from "./namespaces/event-log.ts";
 export type { GroupAdmin, ResourceEditCall } from "./namespaces/groups.ts";
-export type { LimitCalls, LimitKeyOptions, LimitOptions } from "./namespaces/limits.ts";
-export type { QueueCalls, QueueOptions, QueueScope } from "./namespaces/queues.ts";
-export type { ScheduleCalls } from "./namespaces/schedules.ts";
-export type { TaskAccess } from "./namespaces/task-access.ts";
+export type { LimitCalls } from "./namespaces/limits.ts";
+export type { QueueCalls } from "./namespaces/queues.ts";
+export type { ScheduleCalls, ScheduleOptions } from "./namespaces/schedules.ts";
+export type { SignalOptions, TaskAccess, TaskUpdate } from "./namespaces/task-access.ts";
 export type {
   TaskCalls,
-  TaskChangeOptions,
-  TaskListOptions,
   TaskSearch,
 } from "./namespaces/tasks.ts";
 export type { WebhookCalls } from "./namespaces/webhooks.ts";
-export type { LeaseCalls, WorkerCalls } from "./namespaces/workers.ts";
+export type { LeaseCalls, SettleItemResult, WorkerCalls } from "./namespaces/workers.ts";
 export type {
   RequiredTasks,
   WorkflowCalls,
   WorkflowConfig,
   WorkflowHandle,
-  WorkflowListOptions,
   WorkflowTasks,
 } from "./namespaces/workflows.ts";
 export type { EncodedOptions } from "./producer/create-input.ts";

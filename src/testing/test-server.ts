@@ -228,12 +228,12 @@ class InProcessServer {
     });
   }
 
-  async enqueued(task?: TaskDefinition | string, filter?: EnqueuedFilter): Promise<TaskRecord[]> {
+  async enqueued(task?: TaskDefinition | string, filter?: EnqueuedFilter) {
     const { state } = checkOptions<EnqueuedFilter>(filter, new Set(["state"]));
     const queue = typeof task === "object" ? task.name : task;
     const found: TaskRecord[] = [];
     for await (const one of this.workerClient.tasks.list({ queue, state })) found.push(one);
-    return found;
+    return found as TaskRecordOf<unknown>[];
   }
 
   close(): Promise<void> {

@@ -128,10 +128,13 @@ describe("work", () => {
     assert.deepEqual(retried, { state: "ready", delaySeconds: 0 });
     const third = await claimed("back");
     assert.equal((await http.tasks.get(third.id)).attempts, 2);
-    const failed = await http.workers.nack(third.id, { leaseToken: third.leaseToken, error: "over" });
+    const failed = await http.workers.nack(third.id, {
+      leaseToken: third.leaseToken,
+      error: "over",
+    });
     assert.equal(failed.state, "failed");
     assert.equal((await http.tasks.get(third.id)).state, "failed");
-    assert.deepEqual(await http.queues.retry("back"), { count: 1, more: false });
+    assert.deepEqual(await http.queues.retry("back"), { retried: 1, more: false });
     assert.equal((await http.tasks.get(third.id)).state, "ready");
   });
 
@@ -165,13 +168,13 @@ describe("admin", () => {
     assert.deepEqual([queue.queue, queue.ready, queue.paused], ["admin", 2, true]);
     assert.deepEqual(await http.queues.resume("admin"), { paused: false });
     const purged = await http.queues.purge("admin", { states: ["ready"] });
-    assert.deepEqual(purged, { count: 2, more: false });
+    assert.deepEqual(purged, { purged: 2, more: false });
     const names = new Set<string>();
     for await (const { queue: name } of http.queues.list({ limit: 2 })) names.add(name);
     assert.ok(names.has("admin") && names.size > 3);
     const cleaned = await http.tasks.cleanup({ before: 0, limit: 5 });
     assert.deepEqual(cleaned, {
-      count: 0,
+      deleted: 0,
       more: false,
       before: "1970-01-01T00:00:00.000Z",
       limit: 5,
@@ -184,7 +187,7 @@ describe("admin", () => {
     const { nodes, leader } = await http.cluster.getNodes();
     assert.deepEqual([nodes.length, nodes[0]?.isLeader, leader], [1, true, nodes[0]?.id]);
     const health = await http.cluster.getHealth();
-    assert.deepEqual([health.isReady, health.shards[0]?.role], [true, "leader"]);
+    assert.deepEqual([health.status, health.shards[0]?.role], ["ok", "leader"]);
     assert.deepEqual(await http.cluster.getReadiness(), { isReady: true, reason: undefined });
   });
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import {
-  type ClaimedRecord,
+  type ClaimedTaskRecord,
   createClient,
   type MultiClusterClient,
   QuorumQError,
@@ -61,14 +61,14 @@ test("new tasks are distributed, and each is read, claimed and settled in its ow
   const missing = "01890a5d-ac96-774b-bcce-b302099a8057";
   await assert.rejects(other.tasks.get(missing), { code: "not_found" });
 
-  const claimed: ClaimedRecord[] = [];
+  const claimed: ClaimedTaskRecord[] = [];
   for (let i = 0; i < 6; i++) {
     const task = await http.workers.claim({ queues: ["mail"] });
     assert.ok(task);
     claimed.push(task);
   }
   assert.equal(await http.workers.claim({ queues: ["mail"] }), null);
-  const [one, two, ...rest] = claimed as [ClaimedRecord, ClaimedRecord];
+  const [one, two, ...rest] = claimed as [ClaimedTaskRecord, ClaimedTaskRecord];
   assert.notEqual(one.cluster, two.cluster, "clusters alternate");
   await http.workers.heartbeat(one.id, { leaseToken: one.leaseToken });
   await connect().workers.complete(one.id, { leaseToken: one.leaseToken, result: 1 });

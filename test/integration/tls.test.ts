@@ -68,7 +68,7 @@ describe("one node", () => {
     );
     await until(
       "the node serves",
-      async () => (await clientOf(server).cluster.getHealth()).isReady,
+      async () => (await clientOf(server).cluster.getHealth()).status === "ok",
     );
   });
   after(() => stop([server]));

@@ -1,9 +1,11 @@
 /** End-to-end tests of workflows with one node, the SDK and the CLI. */
+
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
+import type { TaskOutcome } from "../../src/client/index.ts";
 import {
-  type ClaimedRecord,
+  type ClaimedTaskRecord,
   type Client,
   createClient,
   QuorumQError,
@@ -98,7 +100,12 @@ test("a failure cancels dependents, is ignored, or fails the workflow, as each e
   assert.equal(some.state, "failed");
   const canceled = { cut: "canceled", runs: "canceled", last: "canceled", beside: "canceled" };
   assert.deepEqual(statesOf(all), { bad: "failed", ...canceled });
-  const bad = { taskId: some.tasks[0]?.taskId, state: "failed", result: undefined, error: "broken" };
+  const bad = {
+    taskId: some.tasks[0]?.taskId,
+    state: "failed",
+    result: undefined,
+    error: "broken",
+  };
   assert.deepEqual(seen, [{ ...bad, omitted: false }]);
   const cut = await http.tasks.get(some.tasks[1]?.taskId ?? "");
   assert.equal(cut.error, "PREDECESSOR_FAILED");
@@ -136,12 +143,14 @@ test("a purged result differs from no result, over HTTP and gRPC", async () => {
   const claimed = await http.workers.claim({ queues: ["p2"] });
   assert.ok(claimed);
   await http.workers.complete(claimed.id, { leaseToken: claimed.leaseToken });
-  const delivered = [claimed.results];
+  const delivered: Readonly<Record<string, Partial<TaskOutcome>>>[] = [claimed.results ?? {}];
   const worker = await work("p3", (task) => void delivered.push(task.results));
   await ended(made.id);
   assert.equal(delivered.length, 2);
   for (const results of delivered) {
-    const seen = after.map((name) => results[name]).map((r) => [r?.state, r?.omitted, r?.error]);
+    const seen = after
+      .map((name) => results[name])
+      .map((r) => [r?.state, r?.omitted ?? false, r?.error]);
     assert.deepEqual(seen, [
       ["completed", true, "PURGED"],
       ["completed", false, undefined],
@@ -224,9 +233,9 @@ test("tasks are rerun by the time at which they finished", async () => {
   await http.workers.complete(id, { leaseToken: task?.leaseToken ?? "" });
   const now = Date.now();
   const past = { from: now - 60_000, to: now - 30_000 };
-  assert.equal((await http.queues.retry("again", { ...past, states: ["completed"] })).count, 0);
+  assert.equal((await http.queues.retry("again", { ...past, states: ["completed"] })).retried, 0);
   const range = { from: now - 30_000, to: now + 30_000 };
-  assert.equal((await http.queues.retry("again", { ...range, states: ["completed"] })).count, 1);
+  assert.equal((await http.queues.retry("again", { ...range, states: ["completed"] })).retried, 1);
   assert.equal((await http.workers.claim({ queues: ["again"] }))?.id, id);
 });
 
@@ -256,12 +265,12 @@ test("a breaker opens after consecutive failures, admits one probe task, and clo
     await http.tasks.enqueue("breaks", i, { tags: [i === 0 ? "red" : "blue"] });
   const claim = (waitSeconds = 0) => http.workers.claim({ queues: ["breaks"], waitSeconds });
   for (let i = 0; i < 2; i++) {
-    const { id, leaseToken } = (await claim()) as ClaimedRecord;
+    const { id, leaseToken } = (await claim()) as ClaimedTaskRecord;
     await http.workers.fail(id, { leaseToken, error: "no" });
   }
   assert.equal(await claim(), null);
   assert.ok((await http.queues.get("breaks")).breakerOpenUntil);
-  const { id, leaseToken } = (await claim(10)) as ClaimedRecord;
+  const { id, leaseToken } = (await claim(10)) as ClaimedTaskRecord;
   assert.equal(await claim(), null);
   await http.workers.complete(id, { leaseToken });
   assert.ok((await claim()) && (await claim()));

@@ -1,6 +1,7 @@
 /** Reads the sections of a single-shard queue from an engine, with the server's queries. */
+
+import type { QueueTaskRecord } from "../../src/api/generated/types.ts";
 import type { Steps } from "../../src/base/fair-scheduler.ts";
-import type { QueueTask } from "../../src/client/http/types/transactions.ts";
 import {
   type SectionCursor,
   type SectionPageArgs,
@@ -33,13 +34,13 @@ export async function listSection(
   engine: Engine,
   queue: string,
   query: Omit<SectionPageArgs, "tenant" | "queue" | "after" | "view">,
-): Promise<QueueTask[]> {
-  const tasks: QueueTask[] = [];
+): Promise<QueueTaskRecord[]> {
+  const tasks: QueueTaskRecord[] = [];
   let cursor: SectionCursor | null = { after: "", offset: query.offset };
   while (cursor !== null) {
     const args: SectionPageArgs = { tenant, queue, ...query, ...cursor, view: "ids" };
     const page = await runQuery(shardOf(engine), sectionPageQuery, args);
-    tasks.push(...page.tasks.map((text) => JSON.parse(text) as QueueTask));
+    tasks.push(...page.tasks.map((text) => JSON.parse(text) as QueueTaskRecord));
     cursor = page.next;
   }
   return tasks;

@@ -198,7 +198,9 @@ const ids = Optional(
     "Only tasks with these IDs",
   ),
 );
-const limit = Optional(apiField.clamped(1, constants.actionTasks, "Maximum number of tasks"));
+const limit = Optional(
+  apiField.clamped(1, constants.actionTasks, "Maximum number of tasks to change"),
+);
 const more = apiField.boolean("True if the action stopped early; call again to continue");
 
 const failureReason = Optional(

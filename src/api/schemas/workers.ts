@@ -59,7 +59,11 @@ export const claimTasksBody = strictObject({
 
 export const heartbeatBody = strictObject({
   extendSeconds: Optional(
-    apiField.clamped(1, constants.leaseSecondsMax, "Seconds from now until the lease expires"),
+    apiField.clamped(
+      1,
+      constants.leaseSecondsMax,
+      "Seconds from now until the lease expires; default: its original duration",
+    ),
   ),
   progress: Optional(apiField.number("Fraction of the work done", { minimum: 0, maximum: 1 })),
   progressText: Optional(

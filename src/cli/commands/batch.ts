@@ -1,40 +1,30 @@
 /** `quorumq batch`: manages batches. */
-import { constants } from "../../base/constants/index.ts";
-import { taskStates } from "../../base/task/state.ts";
+
+import type { BatchRecord, BatchResultRecord } from "../../api/generated/types.ts";
 import { QuorumQError } from "../../client/errors.ts";
 import { compactJson } from "../../client/http/json-source.ts";
-import type { BatchRecord, BatchResultRecord } from "../../client/http/types/batches.ts";
-import type { BatchHandle } from "../../client/namespaces/batches.ts";
-import type { UntypedTask } from "../../client/tasks/definition.ts";
-import { cliExitCodes, dataError, usageError } from "../exit-codes.ts";
-import { parseChoice, parseSeconds } from "../flags.ts";
-import { jsonBytes } from "../inputs.ts";
+import type { BatchConfig, BatchHandle } from "../../client/namespaces/batches.ts";
+import { cliExitCodes, usageError } from "../exit-codes.ts";
+import { parseSeconds } from "../flags.ts";
 import { type Cell, valueCell } from "../output.ts";
+import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 
+export const batchFlags = {
+  create: requestFlags("createBatch"),
+  list: requestFlags("listBatches", "limit", "cursor"),
+  results: requestFlags("listBatchResults", "limit", "cursor"),
+};
+
 export interface BatchFlags {
-  readonly id?: string;
-  readonly onSuccess?: string;
-  readonly onFinish?: string;
-  readonly retention?: string;
-  readonly closeWithin?: string;
-  readonly state?: string;
   readonly wait?: string;
   readonly yes?: boolean;
 }
 
-const states = ["open", "closed", "completed", "failed", "canceled"] as const;
 const pageItems = 1000;
 
 export async function runBatchCreate(session: CliSession, _: unknown, flags: BatchFlags) {
-  const range = { min: 1, max: constants.delaySecondsMax };
-  const config = {
-    id: flags.id,
-    onSuccess: followUpOf("--on-success", flags.onSuccess),
-    onFinish: followUpOf("--on-finish", flags.onFinish),
-    retentionSeconds: parseSeconds("--retention", flags.retention, range),
-    closeWithinSeconds: parseSeconds("--close-within", flags.closeWithin, range),
-  };
+  const config = batchFlags.create.read(flags) as BatchConfig;
   const handle = await (await session.client()).batches.create(config);
   const { id, duplicate } = handle;
   if (duplicate && !session.output.isJson) session.terminal.note("already exists");
@@ -42,17 +32,9 @@ export async function runBatchCreate(session: CliSession, _: unknown, flags: Bat
   return cliExitCodes.ok;
 }
 
-/** The SDK checks the fields. */
-function followUpOf(flag: string, text: string | undefined): UntypedTask | undefined {
-  if (text === undefined) return undefined;
-  const task: unknown = JSON.parse(jsonBytes(Buffer.from(text), flag, false).toString());
-  if (typeof task === "object" && task !== null && "queue" in task) return task as UntypedTask;
-  throw dataError(`${flag}: must be a JSON object with queue and payload`);
-}
-
 export async function runBatchList(session: CliSession, _: unknown, flags: BatchFlags) {
-  const state = parseChoice("--state", flags.state, states);
-  const found = (await session.client()).batches.list({ state, limit: pageItems });
+  const filter = batchFlags.list.read(flags);
+  const found = (await session.client()).batches.list({ ...filter, limit: pageItems });
   return session.output.list("batches", found, columns, row);
 }
 
@@ -90,8 +72,8 @@ export async function runBatchResults(
   [id = ""]: readonly string[],
   flags: BatchFlags,
 ): Promise<number> {
-  const state = parseChoice("--state", flags.state, taskStates);
-  const found = (await session.client()).batches.results(id, { state, limit: pageItems });
+  const filter = batchFlags.results.read(flags);
+  const found = (await session.client()).batches.results(id, { ...filter, limit: pageItems });
   return session.output.list("results", found, resultColumns, resultRow);
 }
 

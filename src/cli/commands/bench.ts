@@ -319,7 +319,7 @@ async function removeTasks(session: CliSession, queue: string): Promise<void> {
   try {
     for (let more = true; more; ) {
       const done = await client.queues.purge(queue, { states, limit: backlogMax });
-      more = done.more || done.count === backlogMax;
+      more = done.more || done.purged === backlogMax;
     }
   } catch (error) {
     if (!(error instanceof QuorumQError)) throw error;

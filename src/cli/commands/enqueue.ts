@@ -1,27 +1,19 @@
 /**
  * `quorumq enqueue`: creates one task from an argument, a file or standard input, or one per line.
  */
+
 import { createReadStream } from "node:fs";
 import { stat } from "node:fs/promises";
 import { createInterface } from "node:readline";
-import { constants } from "../../base/constants/index.ts";
-import { duplicateRules, uniqueScopes } from "../../base/task/unique.ts";
 import type { NewTaskOptions } from "../../client/tasks/definition.ts";
 import { cliExitCodes, inputError, usageError } from "../exit-codes.ts";
-import {
-  definedOf,
-  parseChoice,
-  parseCount,
-  parseQueue,
-  parseSeconds,
-  parseTimeFlag,
-} from "../flags.ts";
+import { parseQueue, parseSeconds } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
-import { taskFieldsOf } from "../task-options.ts";
 import { LineSender, type LinesJob } from "./enqueue-lines.ts";
 import { describeDuplicate } from "./retry-hint.ts";
+import { taskFlags } from "./task-flags.ts";
 import { waitForResult } from "./wait.ts";
 
 export interface EnqueueFlags {
@@ -29,21 +21,11 @@ export interface EnqueueFlags {
   readonly lines?: boolean;
   readonly raw?: boolean;
   readonly ids?: boolean;
-  readonly priority?: string;
-  readonly delay?: string;
-  readonly runAt?: string;
-  readonly maxAttempts?: string;
   readonly idempotencyKey?: string;
   readonly idempotencyKeyPrefix?: string;
   readonly uniqueKey?: string;
-  readonly uniqueFor?: string;
-  readonly unique?: string;
-  readonly onDuplicate?: string;
-  readonly maxDelay?: string;
   readonly wait?: string;
 }
-
-const delaySecondsMax = constants.delaySecondsMax;
 
 export async function runEnqueue(
   session: CliSession,
@@ -72,27 +54,13 @@ export async function runEnqueue(
 }
 
 function optionsOf(flags: EnqueueFlags): NewTaskOptions {
-  const { idempotencyKey, uniqueKey } = flags;
-  const positive = { min: 0.001, max: delaySecondsMax };
-  const unique = definedOf({
-    uniqueFor: parseChoice("--unique-for", flags.uniqueFor, uniqueScopes),
-    uniqueSeconds: parseSeconds("--unique", flags.unique, positive),
-    onDuplicate: parseChoice("--on-duplicate", flags.onDuplicate, duplicateRules),
-    maxDelaySeconds: parseSeconds("--max-delay", flags.maxDelay, positive),
-  });
-  if (uniqueKey === undefined && Object.keys(unique).length > 0) {
+  const options = taskFlags.create.read(flags);
+  const { uniqueKey, uniqueFor, uniqueSeconds, onDuplicate, maxDelaySeconds } = options;
+  const uniqueOption = uniqueFor ?? uniqueSeconds ?? onDuplicate ?? maxDelaySeconds;
+  if (uniqueKey === undefined && uniqueOption !== undefined) {
     throw usageError("--unique-for, --unique, --on-duplicate, --max-delay: only with --unique-key");
   }
-  return definedOf({
-    priority: parseCount("--priority", flags.priority, { min: 0, max: 9 }),
-    delaySeconds: parseSeconds("--delay", flags.delay, { min: 0, max: delaySecondsMax }),
-    runAt: parseTimeFlag("--run-at", flags.runAt),
-    maxAttempts: parseCount("--max-attempts", flags.maxAttempts, { min: 1, max: 1000 }),
-    idempotencyKey,
-    uniqueKey,
-    ...unique,
-    ...taskFieldsOf(flags),
-  });
+  return options;
 }
 
 async function payloadOf(

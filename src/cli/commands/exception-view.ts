@@ -1,10 +1,14 @@
 /** Formats the exceptions of a task's attempts. */
+
+import type { TaskDetailsRecord } from "../../api/generated/types.ts";
 import type { ExceptionCause, TaskException } from "../../base/task/exception.ts";
-import type { TaskRecord } from "../../client/http/types/records.ts";
 import { printable } from "../terminal.ts";
 
 /** Returns the class, message, stack and causes of each attempt. Repeated ones are printed once. */
-export function exceptionLines({ attemptHistory, exception }: TaskRecord): readonly string[] {
+export function exceptionLines({
+  attemptHistory,
+  exception,
+}: TaskDetailsRecord): readonly string[] {
   const firstSeen = new Map<string, number>();
   const lines: string[] = [];
   for (const { number, exception: thrown } of attemptHistory) {

@@ -1,46 +1,22 @@
 /** `quorumq limit`: manages concurrency and rate limits. */
 
-import { constants } from "../../base/constants/index.ts";
-import {
-  fieldsOfLimit,
-  type LimitRule,
-  limitOfFields,
-  limitRanges,
-  validateLimitRule,
-} from "../../base/limit-rules.ts";
-import type { LimitKeyRecord, LimitRecord } from "../../client/http/types/limits.ts";
+import type { LimitKeyRecord, LimitRecord } from "../../api/generated/types.ts";
+
+import { type LimitRule, limitOfFields } from "../../base/limit-rules.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { parseCount, parseSeconds } from "../flags.ts";
 import type { Cell } from "../output.ts";
+import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 
-export interface LimitFlags {
-  readonly concurrency?: string;
-  readonly rate?: string;
-  readonly period?: string;
-  readonly burst?: string;
-  readonly keyConcurrency?: string;
-  readonly keyRate?: string;
-  readonly keyPeriod?: string;
-  readonly keyBurst?: string;
-  readonly duration?: string;
-  readonly replace?: boolean;
-}
+export const limitFlags = { set: requestFlags("setLimit"), setKey: requestFlags("setLimitKey") };
 
 /** Settings without a flag are kept. @returns the exit code */
 export async function runLimitSet(
   session: CliSession,
   args: readonly string[],
-  flags: LimitFlags,
+  flags: { readonly replace?: boolean },
 ): Promise<number> {
-  const perKey = ruleOf("--key-", {
-    concurrency: flags.keyConcurrency,
-    rate: flags.keyRate,
-    period: flags.keyPeriod,
-    burst: flags.keyBurst,
-  });
-  const rule = ruleOf("--", flags);
-  const settings = fieldsOfLimit({ ...rule, perKey });
+  const settings = limitFlags.set.read(flags);
   if (Object.keys(settings).length === 0) throw usageError("--concurrency or --rate is needed");
   const client = await session.client();
   const name = nameOf(args);
@@ -78,13 +54,11 @@ export async function runLimitKey(
   session: CliSession,
   verb: LimitKeyVerb,
   args: readonly string[],
-  flags: LimitFlags,
+  flags: object,
 ): Promise<number> {
   const [name, key = ""] = [nameOf(args), args[1]];
   const client = await session.client();
-  const rule = ruleOf("--", flags);
-  const range = { min: 0, max: constants.delaySecondsMax };
-  const forSeconds = parseSeconds("--duration", flags.duration, range);
+  const { forSeconds, ...rule } = limitFlags.setKey.read(flags);
   if (verb === "set-key" && Object.keys(rule).length === 0) {
     throw usageError("--concurrency or --rate is needed");
   }
@@ -100,28 +74,6 @@ function nameOf([name = ""]: readonly string[]): string {
   if (!/^[A-Za-z0-9._:-]{1,128}$/u.test(name))
     throw usageError(`"${name}" is not a valid limit name`);
   return name;
-}
-
-type RuleFlags = Partial<Record<"concurrency" | "rate" | "period" | "burst", string | undefined>>;
-
-/** @param prefix - the flags' prefix, for error messages */
-function ruleOf(prefix: string, { concurrency, rate, period, burst }: RuleFlags): LimitRule {
-  const count = (name: "concurrency" | "rate" | "burst", given: string) => {
-    const { minimum: min, maximum: max } = limitRanges[name];
-    return parseCount(prefix + name, given, { min, max });
-  };
-  const { minimum: min, maximum: max } = limitRanges.periodSeconds;
-  const rule: LimitRule = {
-    ...(concurrency !== undefined && { concurrency: count("concurrency", concurrency) }),
-    ...(rate !== undefined && { rate: count("rate", rate) }),
-    ...(period !== undefined && {
-      periodSeconds: parseSeconds(`${prefix}period`, period, { min, max }),
-    }),
-    ...(burst !== undefined && { burst: count("burst", burst) }),
-  };
-  const fault = validateLimitRule(rule);
-  if (fault) throw usageError(`${prefix}${fault.field.replace("Seconds", "")}: ${fault.text}`);
-  return rule;
 }
 
 function show({ output }: CliSession, limit: LimitRecord): void {
@@ -156,7 +108,7 @@ function row(limit: LimitRecord): readonly Cell[] {
 
 /** Returns one row for each override of the key. */
 function keyRows(record: LimitKeyRecord): (readonly Cell[])[] {
-  const { fairnessKey, overrides = [], running, used, full } = record;
+  const { fairnessKey, overrides, running, used, full } = record;
   return (overrides.length > 0 ? overrides : [record]).map((override) => {
     const { concurrency = "-", expiresAt = "-" } = override;
     return [

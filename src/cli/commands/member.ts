@@ -1,9 +1,10 @@
 /** `quorumq member`, `leader` and `clock`: the operator's changes to a cluster. */
+
+import type { MembershipRecord, PlacementRecord } from "../../api/generated/types.ts";
 import type { Client } from "../../client/client.ts";
 import { QuorumQError } from "../../client/errors.ts";
-import type { Membership, Placement } from "../../client/http/types/cluster.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { parseCount } from "../flags.ts";
+import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 import {
   type PlacementFlags,
@@ -14,14 +15,14 @@ import {
   updateAndWait,
 } from "./placement.ts";
 
+export const transferFlags = requestFlags("transferLeader");
+
 export interface MemberFlags extends PlacementFlags {
   readonly zone?: string;
   readonly cancel?: boolean;
   readonly raft?: string;
   readonly publicHttp?: string;
   readonly publicGrpc?: string;
-  readonly shard?: string;
-  readonly to?: string;
 }
 
 /** The time after which a membership change says what it is waiting for. */
@@ -70,7 +71,7 @@ export async function runMember(
         const remove = () => client.cluster.removeMember(id);
         return printMembers(session, await change(session, client, `the removal of ${id}`, remove));
       }
-      const isGone = ({ nodes }: Placement) => nodes.every((node) => node.id !== id);
+      const isGone = ({ nodes }: PlacementRecord) => nodes.every((node) => node.id !== id);
       const placement = await updateAndWait(session, flags, { remove: id }, isGone);
       return printMembers(session, membersOf(placement), placement);
     }
@@ -81,19 +82,20 @@ export async function runMemberDrain(session: CliSession, id: string, flags: Mem
   if (flags.cancel && flags.dryRun) throw usageError("--cancel: cannot be used with --dry-run");
   if (flags.cancel) return runPlacementUpdate(session, { undrain: id });
   if (flags.dryRun) return runPlacementPlan(session, { drain: id });
-  const isEmpty = ({ nodes }: Placement) => nodes.every((one) => one.id !== id || !one.replicas);
+  const isEmpty = ({ nodes }: PlacementRecord) =>
+    nodes.every((one) => one.id !== id || !one.replicas);
   return printPlacement(session, await updateAndWait(session, flags, { drain: id }, isEmpty));
 }
 
 /** Returns undefined if the node runs a release without placement. */
-function placementOf({ cluster }: Client): Promise<Placement | undefined> {
+function placementOf({ cluster }: Client): Promise<PlacementRecord | undefined> {
   return cluster.getPlacement().catch((error: unknown) => {
     if (error instanceof QuorumQError && error.code === "not_found") return undefined;
     throw error;
   });
 }
 
-function membersOf({ nodes, shards }: Placement): Membership {
+function membersOf({ nodes, shards }: PlacementRecord): MembershipRecord {
   const ids = nodes.map(({ id }) => id);
   const isVoter = (id: string) => shards.some(({ voters }) => voters.includes(id));
   return { voters: ids.filter(isVoter), learners: ids.filter((id) => !isVoter(id)) };
@@ -104,8 +106,8 @@ async function change(
   session: CliSession,
   client: Client,
   awaited: string,
-  send: () => Promise<Membership>,
-): Promise<Membership> {
+  send: () => Promise<MembershipRecord>,
+): Promise<MembershipRecord> {
   // An endpoint that does not respond fails here, within the timeout.
   const { leader } = await client.cluster.getNodes();
   const reason = leader === "" ? "; the cluster has no leader (quorumq status)" : "";
@@ -120,12 +122,9 @@ async function change(
 }
 
 export async function runLeaderTransfer(session: CliSession, flags: MemberFlags): Promise<number> {
-  const { shard, to } = flags;
+  const options = transferFlags.read(flags);
   const client = await session.client();
-  const members = await client.cluster.transferLeader({
-    ...(shard !== undefined && { shard: parseCount("--shard", shard, { min: 0, max: 255 }) }),
-    ...(to !== undefined && { to }),
-  });
+  const members = await client.cluster.transferLeader(options);
   return printMembers(session, members);
 }
 
@@ -140,7 +139,11 @@ export async function runClockRepair(session: CliSession): Promise<number> {
   return cliExitCodes.ok;
 }
 
-function printMembers(session: CliSession, members: Membership, placement?: Placement): number {
+function printMembers(
+  session: CliSession,
+  members: MembershipRecord,
+  placement?: PlacementRecord,
+): number {
   const { voters, learners } = members;
   session.output.print({ voters, learners, nodes: placement?.nodes }, () => [
     ...session.output.fields([

@@ -1,6 +1,7 @@
 /** `quorumq placement`: shows, changes and waits for the placement of shards on nodes. */
+
+import type * as types from "../../api/generated/types.ts";
 import { QuorumQError } from "../../client/errors.ts";
-import type * as Cluster from "../../client/http/types/cluster.ts";
 import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseSeconds } from "../flags.ts";
 import type { Cell } from "../output.ts";
@@ -27,11 +28,14 @@ export async function runPlacementWait(session: CliSession, flags: PlacementFlag
   return printPlacement(session, await waitFor(session, waitMsOf(flags), (now) => now.isSettled));
 }
 
-export async function runPlacementUpdate(session: CliSession, change: Cluster.PlacementChange) {
+export async function runPlacementUpdate(
+  session: CliSession,
+  change: types.UpdatePlacementRequest,
+) {
   return printPlacement(session, await (await session.client()).cluster.updatePlacement(change));
 }
 
-export async function runPlacementPlan(session: CliSession, change: Cluster.PlannedChange) {
+export async function runPlacementPlan(session: CliSession, change: types.PlanPlacementRequest) {
   const placement = await (await session.client()).cluster.planPlacement(change);
   session.terminal.note("quorumq: dry run: nothing was changed");
   return printPlacement(session, placement);
@@ -55,9 +59,9 @@ export async function runPlacementSet(session: CliSession, flags: PlacementFlags
 export async function updateAndWait(
   session: CliSession,
   flags: PlacementFlags,
-  change: Cluster.PlacementChange,
-  isDone: (placement: Cluster.Placement) => boolean,
-): Promise<Cluster.Placement> {
+  change: types.UpdatePlacementRequest,
+  isDone: (placement: types.PlacementRecord) => boolean,
+): Promise<types.PlacementRecord> {
   const waitMs = waitMsOf(flags);
   const changed = await (await session.client()).cluster.updatePlacement(change);
   if (flags.wait === false) return changed;
@@ -76,8 +80,8 @@ function waitMsOf({ wait }: PlacementFlags): number {
 async function waitFor(
   session: CliSession,
   waitMs: number,
-  isDone: (placement: Cluster.Placement) => boolean,
-): Promise<Cluster.Placement> {
+  isDone: (placement: types.PlacementRecord) => boolean,
+): Promise<types.PlacementRecord> {
   const { clock } = session.effects;
   const endMs = clock.monotonicMs() + waitMs;
   const { cluster } = await session.client();
@@ -105,28 +109,28 @@ async function waitFor(
   }
 }
 
-export function movesText({ isSettled, paused, moves, plan }: Cluster.Placement): string {
+export function movesText({ isSettled, paused, moves, plan }: types.PlacementRecord): string {
   const text = isSettled ? "settled" : `${moves.length} moving, ${plan.length} planned`;
   return paused ? `${text} (paused)` : text;
 }
 
 export const placementColumns = ["ZONE", "STATE", "REPLICAS"];
 
-export function placementCells(node: Cluster.PlacedNode | undefined): readonly Cell[] {
+export function placementCells(node: types.PlacedNodeRecord | undefined): readonly Cell[] {
   if (node === undefined) return ["", "", ""];
   const contact = node.isDead ? ["dead"] : node.isConnected ? [] : ["unreachable"];
   const state = [node.state, ...contact, ...(node.isDiskFull ? ["disk full"] : [])].join(", ");
   return [node.zone || "-", state, node.replicas];
 }
 
-export function placedNodesTable({ output }: CliSession, { nodes }: Cluster.Placement): string {
+export function placedNodesTable({ output }: CliSession, { nodes }: types.PlacementRecord): string {
   const rows = nodes.map((node) => [node.id, ...placementCells(node), node.leaders]);
   return output.table(["NODE", ...placementColumns, "LEADERS"], rows);
 }
 
 export function printPlacement(
   session: CliSession,
-  placement: Cluster.Placement,
+  placement: types.PlacementRecord,
   hasShards = false,
 ) {
   const { output, terminal } = session;

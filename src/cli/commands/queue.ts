@@ -1,31 +1,37 @@
 /** `quorumq queue`: inspects and manages queues. */
+
+import type {
+  PurgeQueueRequest,
+  QueueEventRecord,
+  QueueRecord,
+  RetryTasksRequest,
+} from "../../api/generated/types.ts";
 import { formatAge } from "../../base/age.ts";
-import { constants } from "../../base/constants/index.ts";
-import { failureReasons } from "../../base/task/state.ts";
-import type { QueueRecord, RetryResult } from "../../client/http/types/queues.ts";
-import type { QueueLogEvent } from "../../client/http/types/transactions.ts";
 import type { QueueCalls } from "../../client/namespaces/queues.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
+import { parseCount, parseQueue } from "../flags.ts";
 import { type Cell, valueCell } from "../output.ts";
 import { createProgress } from "../progress.ts";
+import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 import { explainEmptyRetry, explainRejected } from "./retry-hint.ts";
-import { parseState } from "./task.ts";
 import { resolveTaskId } from "./task-id.ts";
 
 export type QueueVerb = "get" | "pause" | "resume" | "retry" | "purge";
 
+/** A command may change more tasks than one request, and accepts short ids. */
+export const queueFlags = {
+  pause: requestFlags("pauseQueue"),
+  retry: requestFlags("retryTasks", "ids", "limit"),
+  purge: requestFlags("purgeQueue", "ids", "limit"),
+  events: requestFlags("readEventLog", "after", "limit", "waitSeconds"),
+};
+
 export interface QueueFlags {
   readonly id?: readonly string[];
-  readonly state?: readonly string[];
   readonly limit?: string;
   readonly yes?: boolean;
-  readonly duration?: string;
-  readonly failureReason?: string;
-  readonly from?: string;
-  readonly to?: string;
   readonly errorFingerprint?: string;
 }
 
@@ -51,10 +57,8 @@ export async function runQueue(
     case "pause":
     case "resume": {
       const client = await session.client();
-      const bounds = { min: 0.001, max: constants.delaySecondsMax };
-      const seconds = parseSeconds("--duration", flags.duration, bounds);
       const { paused } = await (verb === "pause"
-        ? client.queues.pause(queue, { seconds })
+        ? client.queues.pause(queue, queueFlags.pause.read(flags))
         : client.queues.resume(queue));
       output.print({ queue, paused }, () => [`${queue} is ${paused ? "paused" : "not paused"}`]);
       return cliExitCodes.ok;
@@ -76,19 +80,15 @@ async function runBulkAction(
   queue: string,
   flags: QueueFlags,
 ): Promise<number> {
-  const states = (flags.state ?? []).map(parseState);
-  const failureReason = parseChoice("--failure-reason", flags.failureReason, failureReasons);
-  const period = {
-    ...(flags.from !== undefined && { from: parseTimeFlag("--from", flags.from) }),
-    ...(flags.to !== undefined && { to: parseTimeFlag("--to", flags.to) }),
-  };
+  const selection: PurgeQueueRequest & Pick<RetryTasksRequest, "to"> = queueFlags[verb].read(flags);
+  const { states = [], failureReason, to } = selection;
   const limit =
     parseCount("--limit", flags.limit, { min: 1, max: 1e12 }) ?? Number.POSITIVE_INFINITY;
   if (verb === "purge") {
     if (states.length === 0 && (flags.id ?? failureReason) === undefined)
       throw usageError("purge: select tasks with --state, --failure-reason or --id");
     if (flags.yes !== true) throw usageError("purge removes tasks permanently; confirm with --yes");
-  } else if (states.includes("completed") && (flags.id ?? flags.to) === undefined) {
+  } else if (states.includes("completed") && (flags.id ?? to) === undefined) {
     // Later requests would otherwise select the tasks that have completed again.
     throw usageError("--state completed: requires --to or --id");
   }
@@ -101,18 +101,15 @@ async function runBulkAction(
   try {
     for (let more = true; more && count < limit; ) {
       const step = Math.min(stepTasks, limit - count);
-      const filter = {
-        ...(ids.length > 0 && { ids }),
-        ...(states.length > 0 && { states }),
-        ...period,
-        failureReason,
-        limit: step,
-      };
-      const done: RetryResult = await client.queues[verb](queue, filter);
+      const filter = { ...(ids.length > 0 && { ids }), limit: step };
+      const done = await (verb === "retry"
+        ? client.queues.retry(queue, { ...queueFlags.retry.read(flags), ...filter })
+        : client.queues.purge(queue, { ...selection, ...filter }));
+      const changed = "retried" in done ? done.retried : done.purged;
       // Rejected tasks are selected again by each step.
-      rejected = done.rejected;
-      count += done.count;
-      more = ids.length === 0 && (done.more || done.count === step);
+      rejected = "retried" in done ? done.rejected : undefined;
+      count += changed;
+      more = ids.length === 0 && (done.more || changed === step);
       progress.update(0, { tasks: count });
     }
   } finally {
@@ -136,12 +133,11 @@ async function retryErrorGroup(
   queue: string,
   flags: QueueFlags,
 ): Promise<number> {
-  if ((flags.id ?? flags.limit ?? flags.from ?? flags.to) !== undefined) {
+  const { states = ["failed"], from, to, ...selection } = queueFlags.retry.read(flags);
+  if ((flags.id ?? flags.limit ?? from ?? to) !== undefined) {
     throw usageError("--id, --limit, --from, --to: cannot be used with --error-fingerprint");
   }
-  const failureReason = parseChoice("--failure-reason", flags.failureReason, failureReasons);
-  const filter = { queue, failureReason, errorFingerprint: flags.errorFingerprint };
-  const states = flags.state?.map(parseState) ?? (["failed"] as const);
+  const filter = { queue, ...selection, errorFingerprint: flags.errorFingerprint };
   const { tasks } = await session.client();
   let retried = 0;
   for (const state of states) {
@@ -237,7 +233,7 @@ async function* eventsUntilNow(
   queues: QueueCalls,
   queue: string,
   options: { after: string; operation: string | undefined; onTruncated(): void },
-): AsyncGenerator<QueueLogEvent> {
+): AsyncGenerator<QueueEventRecord> {
   const numberOf = (cursor: string) => Number(cursor.split("-")[1]);
   const end = numberOf((await queues.readEventLog(queue)).cursor);
   for (let { after } = options; ; ) {
@@ -249,7 +245,7 @@ async function* eventsUntilNow(
   }
 }
 
-function eventRow(event: QueueLogEvent): string[] {
+function eventRow(event: QueueEventRecord): string[] {
   const { cursor, atMs, operation, from, to, runAtMs, error } = event;
   const detail = error ?? JSON.stringify(event.result ?? event.data);
   return [

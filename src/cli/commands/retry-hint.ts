@@ -2,10 +2,11 @@
  * Hints on how to retry a finished task. A repeated idempotency key returns the old task, and without
  * a hint users assume that it will run.
  */
+
+import type { TaskRecord } from "../../api/generated/types.ts";
 import type { TaskState } from "../../base/task/state.ts";
 import type { Client } from "../../client/client.ts";
 import { QuorumQError } from "../../client/errors.ts";
-import type { TaskRecord } from "../../client/http/types/records.ts";
 
 /**
  * Timeout for reading a duplicate's state. It is short because the create has already succeeded.

@@ -1,68 +1,40 @@
 /** `quorumq schedule`: manages schedules. */
-import { constants } from "../../base/constants/index.ts";
+
 import type {
   RequestedRunRecord,
-  ScheduleOptions,
   ScheduleRecord,
-  ScheduleRule,
   ScheduleRunRecord,
-} from "../../client/http/types/schedules.ts";
+} from "../../api/generated/types.ts";
+import { scheduledTaskNames } from "../../client/namespaces/schedules.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
-import {
-  definedOf,
-  parseChoice,
-  parseCount,
-  parseQueue,
-  parseSeconds,
-  parseTimeFlag,
-} from "../flags.ts";
+import { parseQueue } from "../flags.ts";
 import { jsonBytes } from "../inputs.ts";
 import type { Cell } from "../output.ts";
+import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 
-export interface RuleFlags {
-  readonly cron?: string;
-  readonly rrule?: string;
-  readonly every?: string;
-  readonly times?: readonly string[];
-  readonly timeZone?: string;
-  readonly startAt?: string;
-  readonly endAt?: string;
-  readonly skippedTime?: string;
-  readonly repeatedTime?: string;
-  readonly from?: string;
-  readonly to?: string;
-  readonly count?: string;
-  readonly overlap?: string;
-}
-
-export interface SetFlags extends RuleFlags {
-  readonly priority?: string;
-  readonly maxAttempts?: string;
-  readonly spread?: string;
-  readonly missed?: string;
-  readonly missedWithin?: string;
-  readonly maxRuns?: string;
-}
+export const scheduleFlags = {
+  set: requestFlags("setSchedule", "queue", "payload"),
+  preview: requestFlags("previewSchedule"),
+  run: requestFlags("runSchedule"),
+  backfill: requestFlags("backfillSchedule"),
+};
 
 export type ScheduleVerb = "get" | "run" | "pause" | "resume" | "delete" | "backfill";
 
 export async function runScheduleSet(
   session: CliSession,
   [name = "", queue = "", payload = "{}"]: readonly string[],
-  flags: SetFlags,
+  flags: object,
 ): Promise<number> {
-  const client = await session.client();
-  const bytes = jsonBytes(Buffer.from(payload), "payload");
-  const options = { ...ruleOf(flags), ...optionsOf(flags) };
-  show(
-    session,
-    await client.schedules.set(
-      parseName(name),
-      { queue: parseQueue(queue), payload: bytes },
-      options,
-    ),
-  );
+  const task: Record<string, unknown> = {};
+  const options: Record<string, unknown> = {};
+  for (const [field, value] of Object.entries(scheduleFlags.set.read(flags))) {
+    (scheduledTaskNames.includes(field) ? task : options)[field] = value;
+  }
+  const given = { queue: parseQueue(queue), payload: jsonBytes(Buffer.from(payload), "payload") };
+  const { schedules } = await session.client();
+  show(session, await schedules.set(parseName(name), { ...task, ...given }, options));
   return cliExitCodes.ok;
 }
 
@@ -71,13 +43,9 @@ export async function runScheduleList(session: CliSession): Promise<number> {
   return session.output.list("schedules", client.schedules.list(), columns, row);
 }
 
-export async function runSchedulePreview(session: CliSession, flags: RuleFlags): Promise<number> {
-  const { from, count } = flags;
-  const times = await (await session.client()).schedules.preview({
-    ...ruleOf(flags),
-    from: parseTimeFlag("--from", from),
-    count: parseCount("--count", count, { min: 1, max: constants.schedulePreview }),
-  });
+export async function runSchedulePreview(session: CliSession, flags: object): Promise<number> {
+  const options = scheduleFlags.preview.read(flags);
+  const times = await (await session.client()).schedules.preview(options);
   session.output.print({ times }, () => times);
   return cliExitCodes.ok;
 }
@@ -86,7 +54,7 @@ export async function runSchedule(
   session: CliSession,
   verb: ScheduleVerb,
   args: readonly string[],
-  flags: RuleFlags,
+  flags: object,
 ): Promise<number> {
   const name = parseName(args[0] ?? "");
   const client = await session.client();
@@ -102,7 +70,7 @@ export async function runSchedule(
       show(session, await client.schedules.resume(name));
       break;
     case "run": {
-      const run = await client.schedules.run(name, overlapOf(flags));
+      const run = await client.schedules.run(name, scheduleFlags.run.read(flags));
       output.print(run, () => [outcomeText(run)]);
       break;
     }
@@ -111,51 +79,13 @@ export async function runSchedule(
       output.print({ name, deleted: true }, () => [`${name} is deleted`]);
       break;
     case "backfill": {
-      const [from, to] = [
-        parseTimeFlag("--from", flags.from ?? ""),
-        parseTimeFlag("--to", flags.to ?? ""),
-      ];
-      const runs = await client.schedules.backfill(name, { from, to, ...overlapOf(flags) });
+      const runs = await client.schedules.backfill(name, scheduleFlags.backfill.read(flags));
       const line = (run: RequestedRunRecord) => `${run.scheduledAt}  ${outcomeText(run)}`;
       output.print({ name, runs }, () => runs.map(line));
       break;
     }
   }
   return cliExitCodes.ok;
-}
-
-function ruleOf(flags: RuleFlags): ScheduleRule {
-  const { cron, rrule, timeZone } = flags;
-  const interval = { min: 1, max: constants.delaySecondsMax, isWhole: true };
-  return definedOf({
-    cron,
-    rrule,
-    everySeconds: parseSeconds("--every", flags.every, interval),
-    times: flags.times?.map((time) => parseTimeFlag("--times", time)),
-    timeZone,
-    startAt: parseTimeFlag("--start-at", flags.startAt),
-    endAt: parseTimeFlag("--end-at", flags.endAt),
-    skippedTime: parseChoice("--skipped-time", flags.skippedTime, ["run", "skip"]),
-    repeatedTime: parseChoice("--repeated-time", flags.repeatedTime, ["once", "twice"]),
-  });
-}
-
-function optionsOf(flags: SetFlags): ScheduleOptions {
-  const delay = { min: 0, max: constants.delaySecondsMax };
-  return definedOf({
-    priority: parseCount("--priority", flags.priority, { min: 0, max: constants.priorityMax }),
-    maxAttempts: parseCount("--max-attempts", flags.maxAttempts, { min: 1, max: 1000 }),
-    spreadSeconds: parseSeconds("--spread", flags.spread, delay),
-    ...overlapOf(flags),
-    missed: parseChoice("--missed", flags.missed, ["skip", "once", "all"]),
-    missedWithinSeconds: parseSeconds("--missed-within", flags.missedWithin, delay),
-    maxRuns: parseCount("--max-runs", flags.maxRuns, { min: 1, max: 1e9 }),
-  });
-}
-
-function overlapOf({ overlap }: RuleFlags): Pick<ScheduleOptions, "overlap"> {
-  const policies = ["allow", "skip", "wait", "cancel"] as const;
-  return overlap === undefined ? {} : { overlap: parseChoice("--overlap", overlap, policies) };
 }
 
 function outcomeText({ outcome, taskId, canceledTaskIds }: RequestedRunRecord): string {
@@ -187,6 +117,6 @@ function row(schedule: ScheduleRecord): readonly Cell[] {
   const { name, queue, cron, rrule, everySeconds, times = [] } = schedule;
   const when =
     cron ?? rrule ?? (everySeconds ? `every ${everySeconds} s` : `${times.length} times`);
-  const { timeZone, state, nextAt = "-", runCount } = schedule;
-  return [name, queue, when, timeZone, state, nextAt, runCount];
+  const { timeZone, state, nextAt, runCount } = schedule;
+  return [name, queue, when, timeZone, state, nextAt ?? "-", runCount];
 }

@@ -1,4 +1,10 @@
 /** `quorumq status`: nodes, shards, leaders and lag on one page. */
+
+import type {
+  ClusterNodeRecord,
+  RaftGroupRecord,
+  RaftStatusRecord,
+} from "../../api/generated/types.ts";
 import { formatAge } from "../../base/age.ts";
 import {
   compareTimeZones,
@@ -9,7 +15,6 @@ import {
   type NodeView,
 } from "../../base/cluster-problems.ts";
 import type { Client } from "../../client/client.ts";
-import type { ClusterNode, RaftGroup, RaftStatus } from "../../client/http/types/cluster.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
@@ -95,11 +100,11 @@ function tasksLine(counts: Readonly<Record<string, number>>): string {
   return `tasks: ${parts.join(", ")}`;
 }
 
-interface ClusterReport extends RaftStatus {
+interface ClusterReport extends RaftStatusRecord {
   /** One line for each node that is neither ready nor drained. */
   readonly notReady: readonly string[];
   /** Each responding node's view of the others. */
-  readonly views: readonly NodeView<ClusterNode>[];
+  readonly views: readonly NodeView<ClusterNodeRecord>[];
   /** The nodes' health warnings, each with a remedy. */
   readonly warnings: readonly string[];
 }
@@ -114,7 +119,7 @@ interface NodeClient {
 /** Queries every node. Only a shard's leader knows the progress of its followers. */
 async function queryNodes(
   session: CliSession,
-  nodes: readonly ClusterNode[],
+  nodes: readonly ClusterNodeRecord[],
 ): Promise<ClusterReport> {
   const endpoint = await session.client();
   const others: NodeClient[] = [];
@@ -197,7 +202,7 @@ interface FeatureLevel {
   readonly heldBackBy: readonly string[];
 }
 
-function featureLevelOf(groups: readonly RaftGroup[]): FeatureLevel {
+function featureLevelOf(groups: readonly RaftGroupRecord[]): FeatureLevel {
   const levels = groups.map(({ featureLevel }) => featureLevel).filter((level) => level > 0);
   return {
     featureLevel: levels.length === 0 ? 0 : Math.min(...levels),
@@ -222,7 +227,7 @@ export const nodeColumns = [
   "VERSION",
 ];
 
-export function nodeRow(node: ClusterNode): readonly Cell[] {
+export function nodeRow(node: ClusterNodeRecord): readonly Cell[] {
   const leads = node.shardsLed.length === 0 ? "-" : shardsText(node.shardsLed);
   const { id, reachable, http, grpc, version } = node;
   return [id, reachable ? "yes" : "no", leads, http, grpc, formatAge(node.lastContactMs), version];
@@ -251,7 +256,7 @@ const groupColumns = [
   "BEHIND",
 ];
 
-function groupRow(group: RaftGroup): readonly Cell[] {
+function groupRow(group: RaftGroupRecord): readonly Cell[] {
   const { shard, leaderId, term, commitIndex, appliedIndex, voters, learners } = group;
   const behind = group.followers
     .map(({ id, matchIndex }) => `${id}:${Math.max(0, group.lastIndex - matchIndex)}`)

@@ -1,19 +1,18 @@
 /** `quorumq task steps`, `task signal` and `task retry`. */
 
+import type { SignalRecord, StepRecord, TaskStepsRecord } from "../../api/generated/types.ts";
+
 import { compactJson } from "../../client/http/json-source.ts";
-import type { SignalRecord, StepList, StepRecord } from "../../client/http/types/steps.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
 import { type Cell, type Output, valueCell } from "../output.ts";
 import type { CliSession } from "../session.ts";
+import { taskFlags } from "./task-flags.ts";
 import { findTaskId, resolveTaskId } from "./task-id.ts";
 
 export interface StepFlags {
   readonly idempotencyKey?: string;
   readonly step?: string;
-  readonly fromStep?: string;
-  readonly discardSignals?: boolean;
-  readonly signalId?: string;
   readonly file?: string;
 }
 
@@ -40,8 +39,9 @@ export async function runTaskSteps(
 export async function runTaskSignal(
   session: CliSession,
   args: readonly string[],
-  { idempotencyKey, signalId, file }: StepFlags,
+  flags: StepFlags,
 ): Promise<number> {
+  const { idempotencyKey, file } = flags;
   const [name, text, extra] = idempotencyKey === undefined ? args.slice(1) : args;
   if (name === undefined || extra !== undefined) {
     throw usageError("specify a task id or --idempotency-key, and then the name of the signal");
@@ -54,7 +54,7 @@ export async function runTaskSignal(
   const client = await session.client();
   const task =
     idempotencyKey === undefined ? await resolveTaskId(client, args[0] ?? "") : { idempotencyKey };
-  const sent = await client.tasks.signal(task, name, payload, { signalId });
+  const sent = await client.tasks.signal(task, name, payload, taskFlags.signal.read(flags));
   session.output.print(sent, () => [
     `${sent.taskId} ${sent.duplicate ? "had already received" : "received"} ${name}`,
   ]);
@@ -64,17 +64,17 @@ export async function runTaskSignal(
 export async function runTaskRetry(
   session: CliSession,
   [given]: readonly string[],
-  { idempotencyKey, fromStep = "", discardSignals }: StepFlags,
+  flags: StepFlags,
 ): Promise<number> {
   const client = await session.client();
-  const id = await findTaskId(client, given, idempotencyKey);
-  const task = await client.tasks.retry(id, { fromStep, discardSignals });
+  const id = await findTaskId(client, given, flags.idempotencyKey);
+  const task = await client.tasks.retry(id, taskFlags.retry.read(flags));
   session.output.print(task, () => [`${task.id} ${task.state}`]);
   return cliExitCodes.ok;
 }
 
 /** Returns the tables of steps and signals that have rows, each after an empty line. */
-export function stepLines(output: Output, { steps, signals }: StepList): readonly string[] {
+export function stepLines(output: Output, { steps, signals }: TaskStepsRecord): readonly string[] {
   return [
     ...(steps.length > 0 ? ["", output.table(stepColumns, steps.map(stepRow))] : []),
     ...(signals.length > 0 ? ["", output.table(signalColumns, signals.map(signalRow))] : []),

@@ -1,44 +1,36 @@
 /** `quorumq task`: inspects, updates and cancels tasks. */
 
+import type {
+  TaskDetailsRecord,
+  TaskRecord,
+  WorkerConnectionRecord,
+} from "../../api/generated/types.ts";
+
 import { pickTaskFields, taskFieldList } from "../../base/task/fields.ts";
 import { shortTaskId } from "../../base/task/id.ts";
-import { failureReasons, type TaskState, taskStates } from "../../base/task/state.ts";
 import type { Client } from "../../client/client.ts";
 import { compactJson } from "../../client/http/json-source.ts";
-import type { TaskRecord, TaskWorker } from "../../client/http/types/records.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
+import { parseChoice, parseCount, parseSeconds } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
 import type { Cell } from "../output.ts";
 import { scanPages } from "../scan.ts";
 import type { CliSession } from "../session.ts";
-import { taskFieldsOf } from "../task-options.ts";
 import { printable } from "../terminal.ts";
 import { exceptionLines } from "./exception-view.ts";
 import { retryCommand } from "./retry-hint.ts";
+import { taskFlags } from "./task-flags.ts";
 import { findTaskId, resolveTaskId } from "./task-id.ts";
 import { stepLines } from "./task-steps.ts";
 import { waitForResult } from "./wait.ts";
 
 export interface TaskFlags {
   readonly idempotencyKey?: string;
-  readonly failureReason?: string;
-  readonly errorFingerprint?: string;
   readonly order?: string;
-  readonly queue?: string;
-  readonly state?: string;
-  readonly tag?: string;
-  readonly text?: string;
   readonly limit?: string;
   readonly all?: boolean;
   readonly wait?: string;
-  readonly before?: string;
   readonly yes?: boolean;
-}
-
-/** @throws CliError usage */
-export function parseState(text: string): TaskState {
-  return parseChoice("--state", text, taskStates);
 }
 
 export async function runTask(
@@ -82,7 +74,6 @@ export async function runTask(
 
 export interface UpdateFlags {
   readonly file?: string;
-  readonly attributes?: string;
 }
 
 export async function runTaskUpdate(
@@ -96,12 +87,12 @@ export async function runTaskUpdate(
   }
   const given = file === undefined ? text : await readInput(session.terminal, file);
   const payload = given === undefined ? undefined : jsonBytes(Buffer.from(given), "payload", false);
-  const { attributes } = taskFieldsOf({ attributes: flags.attributes });
-  if (payload === undefined && attributes === undefined) {
+  const fields = taskFlags.update.read(flags);
+  if (payload === undefined && Object.keys(fields).length === 0) {
     throw usageError("specify a payload or --attributes");
   }
   const client = await session.client();
-  const task = await client.tasks.update(await resolveTaskId(client, id), { payload, attributes });
+  const task = await client.tasks.update(await resolveTaskId(client, id), { ...fields, payload });
   session.output.print(task, () => [`${task.id} updated`]);
   return cliExitCodes.ok;
 }
@@ -137,12 +128,7 @@ export async function runTaskList(session: CliSession, flags: TaskFlags): Promis
       : parseCount("--limit", flags.limit ?? "100", { min: 1, max: 1e9 });
   const client = await session.client();
   const filter = {
-    queue: parseQueue(flags.queue),
-    state: parseChoice("--state", flags.state, taskStates),
-    tag: flags.tag,
-    text: flags.text,
-    failureReason: parseChoice("--failure-reason", flags.failureReason, failureReasons),
-    errorFingerprint: flags.errorFingerprint,
+    ...taskFlags.list.read(flags),
     order: parseChoice("--order", flags.order ?? "newest", ["newest", "oldest"]),
     // Request one extra task to detect truncation.
     limit: Math.min(limit + 1, pageMax),
@@ -173,8 +159,8 @@ export async function runTaskList(session: CliSession, flags: TaskFlags): Promis
 
 export async function runTaskErrors(session: CliSession, flags: TaskFlags): Promise<number> {
   const { output, terminal } = session;
-  const state = parseChoice("--state", flags.state, taskStates);
-  const filter = { queue: parseQueue(flags.queue), state };
+  const filter = taskFlags.errors.read(flags);
+  const { state } = filter;
   const { items: groups, isExact } = await (await session.client()).tasks.listErrors(filter);
   const rows = groups.map((group) => {
     const { fingerprint, queue, count, firstAt, lastAt, taskId, location = "" } = group;
@@ -214,8 +200,8 @@ function taskRow(task: TaskRecord): readonly Cell[] {
 }
 
 function taskFields(
-  task: TaskRecord,
-  worker: TaskWorker | null = null,
+  task: TaskDetailsRecord,
+  worker: WorkerConnectionRecord | null = null,
 ): readonly (readonly [string, Cell | undefined])[] {
   const payload = task.payloadBase64 ?? compactJson(task.payloadText ?? "null");
   const fields = pickTaskFields(task) ?? {};
@@ -246,12 +232,15 @@ function taskFields(
   ];
 }
 
-function progressOf({ progress, progressText = "" }: TaskRecord): string | undefined {
+function progressOf({ progress, progressText = "" }: TaskDetailsRecord): string | undefined {
   if (progress === undefined) return undefined;
   return `${Math.round(progress * 100)} % ${printable(progressText)}`.trimEnd();
 }
 
-function attemptLines({ output }: CliSession, { attemptHistory }: TaskRecord): readonly string[] {
+function attemptLines(
+  { output }: CliSession,
+  { attemptHistory }: TaskDetailsRecord,
+): readonly string[] {
   if (attemptHistory.length === 0) return [];
   const rows = attemptHistory.map(
     ({ number, workerId = "", startedAt, finishedAt, outcome, error }) => {
@@ -271,14 +260,13 @@ function cellOf(value: string | number | readonly string[] | undefined): Cell | 
 }
 
 export async function runTaskCleanup(session: CliSession, flags: TaskFlags): Promise<number> {
-  const before = parseTimeFlag("--before", flags.before);
-  const limit = parseCount("--limit", flags.limit ?? "1000", { min: 1, max: 1e9 });
+  const options = taskFlags.cleanup.read(flags);
   if (flags.yes !== true)
     throw usageError("cleanup removes results permanently; confirm with --yes");
   const client = await session.client();
-  const done = await client.tasks.cleanup({ limit, before });
-  session.output.print({ deleted: done.count, more: done.more, before: done.before }, () => [
-    `${done.count} removed${done.more ? ", more are left" : ""}`,
+  const done = await client.tasks.cleanup(options);
+  session.output.print({ deleted: done.deleted, more: done.more, before: done.before }, () => [
+    `${done.deleted} removed${done.more ? ", more are left" : ""}`,
   ]);
   return cliExitCodes.ok;
 }

@@ -1,11 +1,10 @@
 /** Samples the data that `top` shows: nodes, their metrics, and queues. */
 
+import type { ClusterNodeRecord, QueueRecord } from "../../api/generated/types.ts";
 import { TopQueues } from "../../base/top-queues.ts";
 import type { Client } from "../../client/client.ts";
 import { QuorumQError } from "../../client/errors.ts";
 import { fetchText } from "../../client/http/direct-fetch.ts";
-import type { ClusterNode } from "../../client/http/types/cluster.ts";
-import type { QueueRecord } from "../../client/http/types/queues.ts";
 import type { ClientTls } from "../../client/tls.ts";
 import { tokenText } from "../connection.ts";
 import { Exposition, quantileBetween } from "../exposition.ts";
@@ -121,7 +120,7 @@ export class TopSampler {
     return cursor === undefined;
   }
 
-  private async loads(nodes: readonly ClusterNode[]): Promise<readonly NodeLoad[]> {
+  private async loads(nodes: readonly ClusterNodeRecord[]): Promise<readonly NodeLoad[]> {
     const { url: urls, token } = await this.session.connection();
     this.token ??= await tokenText(token);
     this.tls = await this.session.loadTls();
@@ -162,7 +161,7 @@ export class TopSampler {
   }
 }
 
-function loadOf(node: ClusterNode, before: Scrape | null, after: Scrape | null): NodeLoad {
+function loadOf(node: ClusterNodeRecord, before: Scrape | null, after: Scrape | null): NodeLoad {
   const seconds =
     before === null || after === null ? Number.NaN : (after.atMs - before.atMs) / 1000;
   const now = after?.metrics ?? new Exposition("");

@@ -1,39 +1,32 @@
 /** `quorumq workflow`: manages workflows. */
-import { formatAge } from "../../base/age.ts";
-import { constants } from "../../base/constants/index.ts";
+
 import type {
+  WorkflowMemberRecord,
   WorkflowRecord,
-  WorkflowSummary,
-  WorkflowTaskRecord,
-} from "../../client/http/types/workflows.ts";
+  WorkflowSummaryRecord,
+} from "../../api/generated/types.ts";
+import { formatAge } from "../../base/age.ts";
 import type { WorkflowTasks } from "../../client/namespaces/workflows.ts";
 import { cliExitCodes, dataError } from "../exit-codes.ts";
-import { parseChoice, parseSeconds } from "../flags.ts";
+import { parseChoice } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
 import type { Cell } from "../output.ts";
+import { requestFlags } from "../request-flags.ts";
 import { scanPages } from "../scan.ts";
 import type { CliSession } from "../session.ts";
 
-export interface CreateFlags {
-  readonly id?: string;
-  readonly deadline?: string;
-  readonly retention?: string;
-}
-
-export interface WorkflowListFlags {
-  readonly state?: string;
-  readonly text?: string;
-  readonly order?: string;
-}
+export const workflowFlags = {
+  create: requestFlags("createWorkflow", "tasks"),
+  list: requestFlags("listWorkflows", "order", "limit", "cursor"),
+};
 
 /** One element of the JSON array. */
 type FileTask = Readonly<Record<string, unknown>>;
 
-/** @param convert - is applied to each task of the file */
 export async function runWorkflowCreate(
   session: CliSession,
   [file = "-"]: readonly string[],
-  { id, deadline, retention }: CreateFlags,
+  flags: object,
 ): Promise<number> {
   const bytes = jsonBytes(await readInput(session.terminal, file), file, false);
   const items: unknown = JSON.parse(bytes.toString());
@@ -46,28 +39,23 @@ export async function runWorkflowCreate(
     }
     tasks.set(name, task);
   }
-  const max = constants.delaySecondsMax;
+  const fields = workflowFlags.create.read(flags);
   const { workflows } = await session.client();
   const workflow = await workflows.create({
-    id,
+    ...fields,
     tasks: Object.fromEntries(tasks) as WorkflowTasks,
-    deadlineSeconds: parseSeconds("--deadline", deadline, { min: 0.001, max }),
-    retentionSeconds: parseSeconds("--retention", retention, { min: 1, max }),
   });
   show(session, { ...(await workflow.get()), duplicate: workflow.duplicate });
   return cliExitCodes.ok;
 }
 
-const states = ["active", "completed", "failed", "canceled", "expired"] as const;
-
 export async function runWorkflowList(
   session: CliSession,
-  { state, text, order = "newest" }: WorkflowListFlags,
+  flags: { readonly order?: string },
 ): Promise<number> {
   const filter = {
-    state: parseChoice("--state", state, states),
-    text,
-    order: parseChoice("--order", order, ["newest", "oldest"]),
+    ...workflowFlags.list.read(flags),
+    order: parseChoice("--order", flags.order ?? "newest", ["newest", "oldest"]),
   };
   const { workflows } = await session.client();
   const found = scanPages(session.terminal, (cursor) => workflows.list({ ...filter, cursor }));
@@ -104,12 +92,12 @@ const columns = [
 ];
 const taskColumns = ["TASK", "QUEUE", "STATE", "AFTER", "ID", "DURATION", "ERROR"];
 
-function row({ id, state, counts, createdAt, finishedAt }: WorkflowSummary): readonly Cell[] {
+function row({ id, state, counts, createdAt, finishedAt }: WorkflowSummaryRecord): readonly Cell[] {
   const times = [createdAt, finishedAt ?? "-", durationText(createdAt, finishedAt)];
   return [id, state, counts.tasks, counts.completed, counts.failed, ...times];
 }
 
-function taskRow(task: WorkflowTaskRecord): readonly Cell[] {
+function taskRow(task: WorkflowMemberRecord): readonly Cell[] {
   const { name, queue, state, after, taskId, startedAt, finishedAt, error = "" } = task;
   const duration = durationText(startedAt, finishedAt);
   return [name, queue, state, after.join(" ") || "-", taskId, duration, error];

@@ -7,10 +7,11 @@
  * 3. If another importer has written since step 1, that transaction fails, and it starts again.
  */
 import { randomUUID } from "node:crypto";
+import type { TransactionResultRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import { valueKeys } from "../../client/bullmq/job-codec.ts";
 import { isErrorCode, QuorumQError } from "../../client/errors.ts";
-import type { Condition, TransactionResult } from "../../client/http/types/transactions.ts";
+import type { Condition } from "../../client/http/types/transactions.ts";
 import type { QueueSession } from "../../client/transactions/session.ts";
 import { CliError, cliExitCodes } from "../exit-codes.ts";
 import type { EntryRejection, RedisHash, RedisStatus } from "./source.ts";
@@ -100,7 +101,7 @@ export class ImportLedger {
     next: LedgerState,
     operations: readonly string[],
     conditions: readonly Condition[] = [],
-  ): Promise<TransactionResult> {
+  ): Promise<TransactionResultRecord> {
     const tests = JSON.stringify([{ key: ledgerKey, revision: this.revision }, ...conditions]);
     const put = JSON.stringify({ op: "put", key: ledgerKey, value: JSON.stringify(next) });
     const json = `{"conditions":${tests},"operations":[${[put, ...operations].join()}]}`;
@@ -113,6 +114,9 @@ export class ImportLedger {
 }
 
 /** Returns the error for a transaction that had no effect. */
-export function errorOfTransaction({ code = "", error = code }: TransactionResult): QuorumQError {
+export function errorOfTransaction({
+  code = "internal",
+  error = code,
+}: TransactionResultRecord): QuorumQError {
   return new QuorumQError(isErrorCode(code) ? code : "internal", error);
 }

@@ -15,7 +15,6 @@ import {
   valueKeys,
 } from "../../client/bullmq/job-codec.ts";
 import { QuorumQError } from "../../client/errors.ts";
-import { encodePath } from "../../client/http/encode.ts";
 import type { HttpRequester } from "../../client/http/request.ts";
 import { readValuePage } from "../../client/transactions/event-log.ts";
 import { QueueSession } from "../../client/transactions/session.ts";
@@ -75,7 +74,6 @@ export class QueueImport {
   private readonly context: ImportContext;
   private readonly session: QueueSession;
   private readonly ledger: ImportLedger;
-  private readonly path: string;
   private readonly pass: QueuePass;
   /** A move keeps its cursors behind the jobs that it leaves, until `rescanAtMs`. */
   private cursors: ScanCursors = {};
@@ -93,7 +91,6 @@ export class QueueImport {
     this.source = source;
     this.session = session;
     this.ledger = ledger;
-    this.path = encodePath`/v1/queues/${queueNameOf(source.name, source.prefix)}`;
     this.pass = new QueuePass(source, sectionsOf(context, false), { mode: "read" });
     this.lastBusyMs = this.nowMs;
   }
@@ -185,7 +182,8 @@ export class QueueImport {
       return true;
     if (changed.includes("paused")) {
       const action = settings["paused"] === undefined ? "resume" : "pause";
-      await this.context.http.post("none", `${this.path}/${action}`, {}, { body: {} });
+      const queue = queueNameOf(this.source.name, this.source.prefix);
+      await this.context.http.call(`${action}Queue`, [queue]);
     }
     const [stored] = (await session.read({ keys: [valueKeys.meta] })).values;
     const own: RedisHash = JSON.parse(stored?.value ?? "{}");

@@ -1,5 +1,8 @@
 /** Writes one batch from Redis to a queue, in as few transactions as its size allows. */
+
+import type { TransactionResultRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
+import type { ErrorCode } from "../../base/errors.ts";
 import {
   createOperationJson,
   jobIdOf,
@@ -10,7 +13,7 @@ import {
   valueKeys,
 } from "../../client/bullmq/job-codec.ts";
 import { QuorumQError } from "../../client/errors.ts";
-import type { Condition, TransactionResult } from "../../client/http/types/transactions.ts";
+import type { Condition } from "../../client/http/types/transactions.ts";
 import type { QueueSession } from "../../client/transactions/session.ts";
 import {
   convertEntry,
@@ -205,7 +208,7 @@ export class BatchWriter {
     return [create, ...more.map((operation) => JSON.stringify(operation))];
   }
 
-  private async commit(planned: readonly PlannedEntry[]): Promise<TransactionResult> {
+  private async commit(planned: readonly PlannedEntry[]): Promise<TransactionResultRecord> {
     const { batchId: id, ledger } = this;
     const operations = planned.flatMap((entry) => entry.operations);
     if (id === undefined && operations.length === 0) return {};
@@ -221,12 +224,12 @@ export class BatchWriter {
       return await ledger.commit({ ...ledger.state, ...change }, operations, conditions);
     } catch (error) {
       if (!(error instanceof QuorumQError && isCausedByContent(error.code))) throw error;
-      return { code: error.code, error: error.message };
+      return { code: error.code as ErrorCode, error: error.message };
     }
   }
 
   /** Makes sure that the next plan differs from the one that failed, or throws. */
-  private async handleFailure(result: TransactionResult, planned: readonly PlannedEntry[]) {
+  private async handleFailure(result: TransactionResultRecord, planned: readonly PlannedEntry[]) {
     const { code = "", error = code, condition, operation = -1 } = result;
     if (condition !== undefined) return this.readValues();
     const owners = planned.flatMap((entry) => entry.operations.map(() => entry));

@@ -2,6 +2,7 @@
 
 import {
   type BatchFlags,
+  batchFlags,
   runBatch,
   runBatchCreate,
   runBatchDelete,
@@ -15,19 +16,13 @@ export function registerBatches({ program, act }: Registry): void {
     .command("batch")
     .description("manage batches: any number of tasks with counts and a follow-up task")
     .addHelpText("after", examples);
-  batch
-    .command("create")
+  batchFlags.create
+    .addTo(batch.command("create"))
     .description("create an open batch, and print its id")
-    .option("--id <id>", "id of the batch: the same id returns the same batch")
-    .option("--on-success <json>", "task to create when all tasks have completed")
-    .option("--on-finish <json>", "task to create when all tasks have finished in any way")
-    .option("--retention <duration>", "retention of the batch and its tasks after it has finished")
-    .option("--close-within <duration>", "cancel it unless it is closed in time (default: 7d)")
     .action(act<BatchFlags>(runBatchCreate));
-  batch
-    .command("list")
+  batchFlags.list
+    .addTo(batch.command("list"))
     .description("print batches with their states and counts")
-    .option("-s, --state <state>", "open, closed, completed, failed or canceled")
     .action(act<BatchFlags>(runBatchList));
   for (const [verb, description] of [
     ["get", "print a batch with its counts by state"],
@@ -41,10 +36,9 @@ export function registerBatches({ program, act }: Registry): void {
       .option("-w, --wait <duration>", "wait up to this long until the batch has finished")
       .action(act<BatchFlags>((session, [id = ""], flags) => runBatch(session, verb, id, flags)));
   }
-  batch
-    .command("results <id>")
+  batchFlags.results
+    .addTo(batch.command("results <id>"))
     .description("print the result or error of each task")
-    .option("-s, --state <state>", "only tasks in this state")
     .action(act<BatchFlags>(runBatchResults));
   batch
     .command("delete <id>")

@@ -7,6 +7,7 @@ import {
   runLeaderTransfer,
   runMember,
   runMemberDrain,
+  transferFlags,
 } from "../commands/member.ts";
 import * as placement from "../commands/placement.ts";
 import { runStatus } from "../commands/status.ts";
@@ -48,13 +49,10 @@ export function registerCluster({ program, act }: Registry): void {
     .action(act((session) => runCompact(session)));
   registerMembers({ program, act });
   registerPlacement({ program, act });
-  program
-    .command("leader")
-    .description("manage shard leaders (admin)")
-    .command("transfer")
+  const leader = program.command("leader").description("manage shard leaders (admin)");
+  transferFlags
+    .addTo(leader.command("transfer"))
     .description("transfer leadership to another node without downtime")
-    .option("--shard <n>", "transfer only this shard")
-    .option("--to <node>", "target node (default: any other voter)")
     .action(act<MemberFlags>((session, _args, flags) => runLeaderTransfer(session, flags)));
   program
     .command("clock")

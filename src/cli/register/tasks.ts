@@ -2,6 +2,7 @@
  * Commands about tasks: enqueue, work, worker, task and bench. Those that use gRPC import it lazily, which
  * saves the other commands 0.1 s at startup.
  */
+
 import type { BenchFlags } from "../commands/bench.ts";
 import type { EnqueueFlags } from "../commands/enqueue.ts";
 import {
@@ -13,6 +14,7 @@ import {
   type TaskFlags,
   type UpdateFlags,
 } from "../commands/task.ts";
+import { taskFlags } from "../commands/task-flags.ts";
 import {
   runTaskRetry,
   runTaskSignal,
@@ -22,7 +24,6 @@ import {
 import type { WorkFlags } from "../commands/work.ts";
 import { runWorkerList } from "../commands/workers.ts";
 import type { Registry } from "../registry.ts";
-import { addTaskOptions } from "../task-options.ts";
 
 export function registerTasks(registry: Registry): void {
   registerEnqueue(registry);
@@ -42,18 +43,9 @@ function registerEnqueue({ program, act }: Registry): void {
     .option("-r, --raw", "send the bytes unchanged instead of requiring JSON")
     .option("--idempotency-key-prefix <text>", "with --lines: makes a rerun safe")
     .option("--ids", "with --lines: print the ids")
-    .option("-p, --priority <0..9>", "higher priorities are delivered first (default: 0)")
-    .option("-d, --delay <duration>", "delay until the task is ready")
-    .option("--run-at <time>", "time at which the task is ready, RFC 3339; overrides --delay")
-    .option("--max-attempts <n>", "attempts before the task fails, 1..1000")
-    .option("--idempotency-key <text>", "a repeated create with this key returns the same task")
-    .option("--unique-key <text>", "create no task while another one in the queue holds this key")
-    .option("--unique-for <choice>", "hold the unique key while: waiting, unfinished (default)")
-    .option("--unique <duration>", "hold the unique key for at least this long")
-    .option("--on-duplicate <choice>", "if it is held: keep (default), replace, postpone, reject")
-    .option("--max-delay <duration>", "maximum total delay that duplicates can cause")
     .option("-w, --wait <duration>", "wait for the result and print it");
-  addTaskOptions(enqueue)
+  taskFlags.create
+    .addTo(enqueue)
     .addHelpText("after", enqueueExamples)
     .action(
       act<EnqueueFlags>(async (session, [queue = "", payload], flags) => {
@@ -150,43 +142,29 @@ function registerTask(registry: Registry): void {
     .option("--idempotency-key <text>", "find the task by its idempotency key")
     .option("-w, --wait <duration>", "wait up to this long for the result")
     .action(act<TaskFlags>((session, args, flags) => runTask(session, "result", args, flags)));
-  task
-    .command("update <id> [payload]")
+  taskFlags.update
+    .addTo(task.command("update <id> [payload]"))
     .description("replace a task's payload, or change its attributes")
     .option("-f, --file <path>", "read the payload from a file, - for standard input")
-    .option("--attributes <json>", "members that replace those of the task; null removes one")
     .action(act<UpdateFlags>((session, args, flags) => runTaskUpdate(session, args, flags)));
   task
     .command("cancel <id...>")
     .description("cancel tasks that have not finished")
     .action(act<TaskFlags>((session, args) => runTask(session, "cancel", args)));
-  task
-    .command("list")
+  taskFlags.list
+    .addTo(task.command("list"))
     .description("print tasks, newest first")
-    .option("-q, --queue <name>", "only tasks of this queue")
-    .option("-s, --state <state>", "delayed, ready, leased, completed, failed, canceled or expired")
-    .option("-t, --tag <text>", "only tasks with this tag")
-    .option(
-      "--text <text>",
-      "only tasks with this text in the id, queue, payload, fields or last error",
-    )
-    .option("--failure-reason <reason>", "only failed tasks: out_of_attempts, permanent or crashed")
-    .option("--error-fingerprint <text>", "only tasks in this group of task errors")
     .option("--order <order>", "newest (default) or oldest; by finish time for a finished --state")
     .option("-n, --limit <n>", "maximum number of tasks (default: 100)")
     .option("-a, --all", "print all matching tasks")
     .action(act<TaskFlags>((session, _args, flags) => runTaskList(session, flags)));
-  task
-    .command("errors")
+  taskFlags.errors
+    .addTo(task.command("errors"))
     .description("print groups of tasks with the same error, newest first")
-    .option("-q, --queue <name>", "only tasks of this queue")
-    .option("-s, --state <state>", "only tasks in this state (default: failed)")
     .action(act<TaskFlags>((session, _args, flags) => runTaskErrors(session, flags)));
-  task
-    .command("cleanup")
+  taskFlags.cleanup
+    .addTo(task.command("cleanup"))
     .description("remove finished tasks whose retention has expired (admin)")
-    .option("--before <time>", "remove tasks that expire before this time, RFC 3339 (default: now)")
-    .option("-n, --limit <n>", "maximum number of tasks (default: 1000)")
     .option("-y, --yes", "confirm the permanent removal")
     .action(act<TaskFlags>((session, _args, flags) => runTaskCleanup(session, flags)));
   registerSteps(task, registry);
@@ -199,22 +177,19 @@ function registerSteps(task: Registry["program"], { act }: Registry): void {
     .option("--idempotency-key <text>", "find the task by its idempotency key")
     .option("--step <name>", "print this step with its whole value")
     .action(act<StepFlags>(runTaskSteps));
-  task
-    .command("signal")
+  taskFlags.signal
+    .addTo(task.command("signal"))
     .description("send a signal, which is kept until the task waits for it")
     .argument("[id]", "task id; omit it with --idempotency-key")
     .argument("[name]", "name of the signal (required)")
     .argument("[payload]", "JSON (default: none)")
     .option("--idempotency-key <text>", "find the task by its idempotency key")
     .option("-f, --file <path>", "read the payload from a file, - for standard input")
-    .option("--signal-id <text>", "a repeated signal with this id counts once")
     .action(act<StepFlags>(runTaskSignal));
-  task
-    .command("retry [id]")
+  taskFlags.retry
+    .addTo(task.command("retry [id]"))
     .description("drop a step and all later ones, and run the task again (admin)")
     .option("--idempotency-key <text>", "find the task by its idempotency key")
-    .requiredOption("--from-step <name>", "the first step that runs again")
-    .option("--discard-signals", "also delete the signals that the dropped steps have consumed")
     .action(act<StepFlags>(runTaskRetry));
 }
 

@@ -1,11 +1,10 @@
 /** Commands about workflows. */
 
 import {
-  type CreateFlags,
   runWorkflow,
   runWorkflowCreate,
   runWorkflowList,
-  type WorkflowListFlags,
+  workflowFlags,
 } from "../commands/workflow.ts";
 import type { Registry } from "../registry.ts";
 
@@ -14,20 +13,17 @@ export function registerWorkflows({ program, act }: Registry): void {
     .command("workflow")
     .description("manage workflows: tasks with dependencies")
     .addHelpText("after", examples);
-  workflow
-    .command("create <file>")
+  workflowFlags.create
+    .addTo(workflow.command("create <file>"))
     .description("atomically create the tasks of a JSON array; - is standard input")
-    .option("--id <id>", "id of the workflow: the same id returns the same workflow")
-    .option("--deadline <duration>", "cancel the tasks that are unfinished after this time")
-    .option("--retention <duration>", "retention after the workflow has finished")
-    .action(act<CreateFlags>(runWorkflowCreate));
-  workflow
-    .command("list")
+    .action(act(runWorkflowCreate));
+  workflowFlags.list
+    .addTo(workflow.command("list"))
     .description("print workflows with their states, newest first")
-    .option("-s, --state <state>", "active, completed, failed, canceled or expired")
-    .option("--text <text>", "only workflows with this text in the id")
     .option("--order <order>", "newest (default) or oldest")
-    .action(act<WorkflowListFlags>((session, _args, flags) => runWorkflowList(session, flags)));
+    .action(
+      act<{ readonly order?: string }>((session, _args, flags) => runWorkflowList(session, flags)),
+    );
   for (const [verb, description] of [
     ["get", "print one workflow with the duration and error of each task"],
     ["cancel", "cancel all unfinished tasks"],
@@ -36,7 +32,7 @@ export function registerWorkflows({ program, act }: Registry): void {
     workflow
       .command(`${verb} <id>`)
       .description(description)
-      .action(act<CreateFlags>((session, [id = ""]) => runWorkflow(session, verb, id)));
+      .action(act((session, [id = ""]) => runWorkflow(session, verb, id)));
   }
 }
 

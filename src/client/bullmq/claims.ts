@@ -3,9 +3,10 @@
  * a claim, and one from the worker's main loop also claims for its other free slots.
  */
 import type { WorkerOptions } from "bullmq";
+import type { QueueTaskRecord, QueueValueRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
-import type { QueueClaim, QueueTask, QueueValue } from "../http/types/transactions.ts";
+import type { QueueClaim } from "../http/types/transactions.ts";
 import { waitUntilClaimable } from "../transactions/event-log.ts";
 import {
   type Connection,
@@ -67,7 +68,7 @@ export class JobClaims {
   private slots: number;
   /** Set while it is known that a claim would get nothing: the rate limit's delay, or 0. */
   private emptyForMs: number | undefined;
-  private meta: QueueValue | null = null;
+  private meta: QueueValueRecord | null = null;
   private limits: Pick<QueueClaim, "maxLeased" | "window"> | undefined;
   private interrupt = new AbortController();
   /** Names this worker in the server's list of workers while it waits. */
@@ -309,9 +310,10 @@ export class JobClaims {
       section: "delayed",
       limit: constants.batchItems,
     })) {
-      const isDue = (task: QueueTask) => task.runAt !== undefined && dueAtOf(task) <= Date.now();
+      const isDue = (task: QueueTaskRecord) =>
+        task.runAt !== undefined && dueAtOf(task) <= Date.now();
       const due = page.filter(isDue).sort((a, b) => dueAtOf(a) - dueAtOf(b));
-      const promote = (task: QueueTask) =>
+      const promote = (task: QueueTaskRecord) =>
         connection.attempt({
           conditions: [inSameState(jobIdOf(task), task)],
           operations: [{ op: "reschedule", id: task.id }],

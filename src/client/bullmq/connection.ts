@@ -1,20 +1,19 @@
 /** The link of one `Queue`, `Worker` or `QueueEvents` to its queue on the server. */
+
+import type {
+  ListSectionTasksRequest,
+  QueueTaskRecord,
+  QueueValueRecord,
+  TransactionResultRecord,
+} from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { QuorumQError } from "../errors.ts";
-import { encodePath } from "../http/encode.ts";
 import { HttpRequester, type RequestSpec } from "../http/request.ts";
 import type { HttpClientOptions } from "../http/types/client.ts";
 import type { CallOptions } from "../http/types/common.ts";
-import type {
-  QueueTask,
-  QueueValue,
-  SectionQuery,
-  Transaction,
-  TransactionOperation,
-  TransactionResult,
-} from "../http/types/transactions.ts";
+import type { Transaction, TransactionOperation } from "../http/types/transactions.ts";
 import { realWallMs } from "../real-time.ts";
 import { isPermanent } from "../retry.ts";
 import { readValuePage } from "../transactions/event-log.ts";
@@ -125,13 +124,11 @@ export class Connection {
   readonly http: RetryingRequester;
   readonly session: QueueSession;
   readonly queue: string;
-  readonly path: string;
   private declared: Promise<unknown> | undefined;
 
   constructor(options: HttpClientOptions, queue: string, eventLogSize?: number) {
     this.http = new RetryingRequester({ ...options, timeoutMs: constants.sessionMs / 2 });
     this.queue = queue;
-    this.path = encodePath`/v1/queues/${queue}`;
     const declaration = { ...queueDeclaration, ...(eventLogSize && { eventLogSize }) };
     this.session = new QueueSession(this.http, queue, declaration);
   }
@@ -167,7 +164,7 @@ export class Connection {
   }
 
   /** Runs operations that are not expected to fail. @throws QuorumQError if they do */
-  async run(...operations: TransactionOperation[]): Promise<TransactionResult> {
+  async run(...operations: TransactionOperation[]): Promise<TransactionResultRecord> {
     const result = await this.session.transact({ operations });
     if (result.code !== undefined) throw errorOfResult(result);
     return result;
@@ -188,7 +185,7 @@ export class Connection {
     return this.session.transactJson(`{${head}"operations":[${texts.join()}]}`, count);
   }
 
-  async readTask(jobId: string): Promise<QueueTask | null> {
+  async readTask(jobId: string): Promise<QueueTaskRecord | null> {
     const reference = referenceOf(jobId);
     // No job can have such an id, and the server would reject the read.
     const { length } = reference.externalId ?? reference.id;
@@ -196,15 +193,15 @@ export class Connection {
     return (await this.session.read({ tasks: [reference] })).tasks[0] ?? null;
   }
 
-  async readValue(key: string): Promise<QueueValue | null> {
+  async readValue(key: string): Promise<QueueValueRecord | null> {
     return (await this.session.read({ keys: [key] })).values[0] ?? null;
   }
 
   /** Yields the tasks of a section page by page, `query.limit` at most in all. */
-  async *pages(query: SectionQuery): AsyncGenerator<readonly QueueTask[]> {
+  async *pages(query: ListSectionTasksRequest): AsyncGenerator<readonly QueueTaskRecord[]> {
     let left = query.limit ?? Number.POSITIVE_INFINITY;
     const { offset = 0, ...filter } = query;
-    let position: Pick<SectionQuery, "offset" | "cursor"> = { offset };
+    let position: Pick<ListSectionTasksRequest, "offset" | "cursor"> = { offset };
     while (left > 0) {
       const limit = Math.min(left, constants.batchItems);
       const page = await this.query(listSection, { ...filter, ...position, limit });
@@ -215,7 +212,7 @@ export class Connection {
     }
   }
 
-  async *valuePages(prefix: string): AsyncGenerator<readonly QueueValue[]> {
+  async *valuePages(prefix: string): AsyncGenerator<readonly QueueValueRecord[]> {
     let cursor: string | undefined;
     do {
       const query = { prefix: prefix || undefined, cursor, limit: constants.batchItems };
@@ -225,8 +222,8 @@ export class Connection {
     } while (cursor !== undefined);
   }
 
-  async listValues(prefix: string): Promise<QueueValue[]> {
-    const values: QueueValue[] = [];
+  async listValues(prefix: string): Promise<QueueValueRecord[]> {
+    const values: QueueValueRecord[] = [];
     for await (const page of this.valuePages(prefix)) values.push(...page);
     return values;
   }
@@ -244,12 +241,12 @@ export interface RawTransaction {
 }
 
 /** The condition that a value is still as it was read. */
-export function unchanged(key: string, value: QueueValue | null | undefined) {
+export function unchanged(key: string, value: QueueValueRecord | null | undefined) {
   return { key, revision: value?.revision ?? 0 };
 }
 
 /** The condition that a job is still in the state in which it was read. */
-export function inSameState(jobId: string, task: QueueTask | null | undefined) {
+export function inSameState(jobId: string, task: QueueTaskRecord | null | undefined) {
   return { ...referenceOf(jobId), states: [task?.state ?? "absent"] } as const;
 }
 

@@ -2,12 +2,8 @@
  * BullMQ's deduplication. A value maps each deduplication id to the job that holds it, and every
  * change is a transaction on the condition that the value and that job are as they were read.
  */
-import type {
-  QueueTask,
-  QueueValue,
-  Transaction,
-  TransactionOperation,
-} from "../http/types/transactions.ts";
+import type { QueueTaskRecord, QueueValueRecord } from "../../api/generated/types.ts";
+import type { Transaction, TransactionOperation } from "../http/types/transactions.ts";
 import { type Connection, inSameState, type RawTransaction, unchanged } from "./connection.ts";
 import { errorOfResult } from "./errors.ts";
 import { publish } from "./events.ts";
@@ -24,8 +20,8 @@ import {
 } from "./job-codec.ts";
 
 interface Holder {
-  readonly key: QueueValue | null;
-  readonly task: QueueTask | null;
+  readonly key: QueueValueRecord | null;
+  readonly task: QueueTaskRecord | null;
 }
 
 /** What an add does, and the id that it returns. */
@@ -40,7 +36,7 @@ async function readHolder(connection: Connection, id: string): Promise<Holder> {
 }
 
 /** Native workers and operators finish and remove jobs without deleting their keys. */
-function isHeld(holder: Holder): holder is Holder & { readonly key: QueueValue } {
+function isHeld(holder: Holder): holder is Holder & { readonly key: QueueValueRecord } {
   const { key, task } = holder;
   return key !== null && (key.ttlMs !== undefined || (task !== null && !hasFinished(task)));
 }

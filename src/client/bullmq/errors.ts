@@ -2,8 +2,9 @@
  * The errors that BullMQ and its applications recognize by their message or code. These messages, and
  * those of `obliterate` and of a job that has stalled too often, are therefore BullMQ's (MIT license).
  */
+
+import type { TransactionResultRecord } from "../../api/generated/types.ts";
 import { errorOfAck, QuorumQError } from "../errors.ts";
-import type { TransactionResult } from "../http/types/transactions.ts";
 
 function coded(code: number, message: string): Error {
   return Object.assign(new Error(message), { code });
@@ -72,7 +73,11 @@ export function errorOfBulk(first: unknown, jobIds: readonly (string | undefined
   return Object.assign(new QuorumQError(first.code, text, { cause: first }), { jobIds });
 }
 
-export function errorOfResult({ code = "", error = "", field }: TransactionResult): QuorumQError {
+export function errorOfResult({
+  code = "internal",
+  error = "",
+  field,
+}: TransactionResultRecord): QuorumQError {
   // The position in the request means nothing to the application.
   const message = error.replace(/^transactions\[\d+\]\.operations\[\d+\]\./u, "");
   return errorOfAck({ code, message, field });

@@ -1,9 +1,7 @@
 /** Presents a queue's event log as BullMQ's stream of events. */
-import type {
-  JsonObject,
-  QueueLogEvent,
-  TransactionOperation,
-} from "../http/types/transactions.ts";
+
+import type { QueueEventRecord } from "../../api/generated/types.ts";
+import type { JsonObject, TransactionOperation } from "../http/types/transactions.ts";
 import { readEventPage } from "../transactions/event-log.ts";
 import { type Connection, waitSecondsOf } from "./connection.ts";
 import { jobIdOf, jobStateOf } from "./job-codec.ts";
@@ -32,7 +30,7 @@ export function publish(fields: Fields): TransactionOperation {
 }
 
 /** Returns BullMQ's events for one entry of the log. There are fewer than `idsPerEntry`. */
-export function translateEvent(entry: QueueLogEvent): Fields[] {
+export function translateEvent(entry: QueueEventRecord): Fields[] {
   const { operation, from, to } = entry;
   const data = (entry.data ?? {}) as EventData;
   if (operation === "publish") return data.fields ? [data.fields] : [];
@@ -64,7 +62,7 @@ export function translateEvent(entry: QueueLogEvent): Fields[] {
   return events;
 }
 
-function queuedEvents(entry: QueueLogEvent, jobId: string, prev: string | undefined): Fields[] {
+function queuedEvents(entry: QueueEventRecord, jobId: string, prev: string | undefined): Fields[] {
   const dueAt = (entry.data as EventData | undefined)?.dueAt ?? entry.runAtMs;
   if (dueAt !== undefined) {
     const delayed = { event: "delayed", jobId, delay: dueAt };

@@ -1,8 +1,11 @@
 /** Counts and lists jobs by BullMQ's states. */
+
+import type {
+  CountSectionTasksRequest,
+  QueueCountsRecord,
+  TaskLogRecord,
+} from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
-import { encodePath } from "../http/encode.ts";
-import type { TaskLog } from "../http/types/records.ts";
-import type { QueueCounts, SectionFilter } from "../http/types/transactions.ts";
 import { countSection } from "../transactions/sections.ts";
 import { type Connection, rangeOf, sliceRange } from "./connection.ts";
 import { jobIdOf, jobOfTask, jobStateOf, runAtOf, valueKeys } from "./job-codec.ts";
@@ -10,7 +13,7 @@ import { jobIdOf, jobOfTask, jobStateOf, runAtOf, valueKeys } from "./job-codec.
 const waiting = { section: "ready", maxRank: 0 } as const;
 
 /** No job is in the other states, `paused` and `waiting-children`. */
-export const stateFilters: Readonly<Record<string, SectionFilter | undefined>> = {
+export const stateFilters: Readonly<Record<string, CountSectionTasksRequest | undefined>> = {
   wait: waiting,
   waiting,
   prioritized: { section: "ready", minRank: 1 },
@@ -20,7 +23,7 @@ export const stateFilters: Readonly<Record<string, SectionFilter | undefined>> =
   failed: { section: "failed" },
 };
 
-function countOf(counts: QueueCounts, state: string): number {
+function countOf(counts: QueueCountsRecord, state: string): number {
   const filter = stateFilters[state];
   if (filter?.section !== "ready") return filter ? counts[filter.section] : 0;
   return filter === waiting ? counts.ready - counts.ranked : counts.ranked;
@@ -101,8 +104,8 @@ export async function readJobLogs(
   const task = await connection.readTask(jobId);
   if (task === null) return { logs: [], count: 0 };
   const log = await connection.http
-    .get("taskLog", encodePath`/v1/tasks/${task.id}/log`)
-    .catch((error: unknown): Pick<TaskLog, "lines"> => {
+    .call("getLog", [task.id])
+    .catch((error: unknown): Pick<TaskLogRecord, "lines"> => {
       if ((error as { readonly code?: unknown }).code === "not_found") return { lines: [] };
       throw error;
     });

@@ -1,6 +1,5 @@
 /** The rules for a queue's groups, which are per-key limits and the queue's setting `ordered`. */
 import { QuorumQError } from "../errors.ts";
-import { encodePath } from "../http/encode.ts";
 import type { Connection } from "./connection.ts";
 import { queueNameOf, valueKeys } from "./job-codec.ts";
 import { changeSettings } from "./meta.ts";
@@ -46,7 +45,7 @@ async function setGroupLimit(connection: Connection, name: string, rules: GroupR
   const [key, value] = [valueKeys.groupLimit, JSON.stringify(body)];
   const isRecorded = (await connection.readValue(key))?.value === value;
   try {
-    await connection.http.put("none", encodePath`/v1/limits/${name}`, {}, { body });
+    await connection.http.call("setLimit", [name], { fields: body });
   } catch (error) {
     const isDenied = error instanceof QuorumQError && error.code === "permission_denied";
     if (!isDenied || !isRecorded) throw error;

@@ -1,12 +1,8 @@
 /** Changes jobs without holding their locks. */
 import type { RetryOptions } from "bullmq";
+import type { QueueTaskRecord, TransactionResultRecord } from "../../api/generated/types.ts";
 import { wellFormed } from "../error-text.ts";
-import type {
-  QueueTask,
-  Transaction,
-  TransactionOperation,
-  TransactionResult,
-} from "../http/types/transactions.ts";
+import type { Transaction, TransactionOperation } from "../http/types/transactions.ts";
 import { type Connection, inSameState } from "./connection.ts";
 import { errorOfResult, jobErrors } from "./errors.ts";
 import {
@@ -24,7 +20,7 @@ async function change(
   jobId: string,
   command: string,
   operation: TransactionOperation,
-): Promise<TransactionResult> {
+): Promise<TransactionResultRecord> {
   const result = await connection.session.transact({ operations: [operation] });
   if (result.code === "not_found") throw jobErrors.missing(jobId, command);
   if (result.code !== undefined) throw errorOfResult(result);
@@ -112,7 +108,7 @@ export async function promoteAll(connection: Connection): Promise<void> {
 }
 
 /** A retry resets the task's counters, so the attributes take them over. */
-function retry(task: QueueTask, options: RetryOptions, front: boolean): Transaction {
+function retry(task: QueueTaskRecord, options: RetryOptions, front: boolean): Transaction {
   const { priorAttempts = 0, priorStarts = 0, priorStalls = 0 } = attributesOf(task);
   const { id, attempts, expiredLeases = 0 } = task;
   const attributes = {

@@ -3,12 +3,11 @@
  * and `quorumq import bullmq` share it. It is a stored format: changes must stay compatible.
  */
 import { createHash } from "node:crypto";
+import type { DeclareQueueRequest, QueueTaskRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import { wellFormed } from "../error-text.ts";
 import type {
   JsonObject,
-  QueueDeclaration,
-  QueueTask,
   TaskReference,
   TransactionOperation,
 } from "../http/types/transactions.ts";
@@ -21,7 +20,7 @@ export const queueDeclaration = {
   requeueExpiredLeases: true,
   doneRetentionSeconds: constants.delaySecondsMax,
   failedRetentionSeconds: constants.delaySecondsMax,
-} as const satisfies QueueDeclaration;
+} as const satisfies DeclareQueueRequest;
 
 const queueNameChars = 128;
 const backoffSecondsMax = 604_800;
@@ -280,31 +279,31 @@ function backoffOf({ backoff }: JobOptions): JsonObject {
   return { backoffPolicy: type, backoffSeconds, backoffMaxSeconds: backoffSecondsMax };
 }
 
-export function attributesOf(task: QueueTask): JobAttributes {
+export function attributesOf(task: QueueTaskRecord): JobAttributes {
   return (task.attributes ?? {}) as JobAttributes;
 }
 
 export type JobState = "waiting" | "prioritized" | "delayed" | "active" | "completed" | "failed";
 
-export function jobStateOf({ state, rank }: Pick<QueueTask, "state" | "rank">): JobState {
+export function jobStateOf({ state, rank }: Pick<QueueTaskRecord, "state" | "rank">): JobState {
   if (state === "ready") return rank ? "prioritized" : "waiting";
   if (state === "leased") return "active";
   return state === "delayed" || state === "completed" ? state : "failed";
 }
 
-export function hasFinished({ state }: QueueTask): boolean {
+export function hasFinished({ state }: QueueTaskRecord): boolean {
   return state !== "ready" && state !== "delayed" && state !== "leased";
 }
 
 /** Returns when a finished job has finished, by the clock of this process. */
-export function finishedOnOf(task: QueueTask, clockOffsetMs: number): number {
+export function finishedOnOf(task: QueueTaskRecord, clockOffsetMs: number): number {
   const { fakeTimes, finishedOn } = attributesOf(task);
   const imported = task.startedAt === undefined ? finishedOn : undefined;
   return fakeTimes?.finishedOn ?? imported ?? Date.parse(task.updatedAt) - clockOffsetMs;
 }
 
 /** Returns when a delayed job is due, by the clock of the process that delayed it. */
-export function dueAtOf(task: QueueTask): number {
+export function dueAtOf(task: QueueTaskRecord): number {
   return attributesOf(task).dueAt ?? Date.parse(task.runAt ?? task.updatedAt);
 }
 
@@ -312,7 +311,7 @@ export function dueAtOf(task: QueueTask): number {
  * Returns the job that a task represents. `clockOffsetMs` converts the times that the server recorded
  * to the clock of this process.
  */
-export function jobOfTask(task: QueueTask, clockOffsetMs = 0): JobRecord {
+export function jobOfTask(task: QueueTaskRecord, clockOffsetMs = 0): JobRecord {
   const attributes = attributesOf(task);
   const state = jobStateOf(task);
   const { attempts, expiredLeases = 0, startedAt } = task;
@@ -343,7 +342,7 @@ export function jobOfTask(task: QueueTask, clockOffsetMs = 0): JobRecord {
 }
 
 /** A task that was canceled or has expired is a failed job whose reason is that state. */
-function failedReasonOf(task: QueueTask): string {
+function failedReasonOf(task: QueueTaskRecord): string {
   if (task.state === "canceled" || task.state === "expired") return task.state;
   return task.error ?? attributesOf(task).failedReason ?? "";
 }
@@ -369,7 +368,7 @@ export function workerIdOf(token: string, name = ""): string {
 }
 
 /** Returns the name of the last worker with a name that has started the job. */
-export function processedByOf(task: QueueTask): string | undefined {
+export function processedByOf(task: QueueTaskRecord): string | undefined {
   return (task.workerId && workerNameOf(task.workerId)) || attributesOf(task).processedBy;
 }
 

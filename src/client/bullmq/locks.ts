@@ -1,6 +1,7 @@
 /** BullMQ's locks, which are leases. A lock's token is known to the server as a part of the worker id. */
+
+import type { QueueTaskRecord, TransactionResultRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { QueueTask, TransactionResult } from "../http/types/transactions.ts";
 import { readEventPage } from "../transactions/event-log.ts";
 import { type Connection, unchanged } from "./connection.ts";
 import { errorOfResult, jobErrors } from "./errors.ts";
@@ -8,7 +9,7 @@ import { jobIdOf, lockHolderOf, referenceOf, valueKeys } from "./job-codec.ts";
 
 /** A leased job, and the proof of its lease. */
 export interface Lock {
-  readonly task: QueueTask;
+  readonly task: QueueTaskRecord;
   readonly workerId: string;
   readonly leaseToken?: string;
   /** Set only under a fake clock. */
@@ -29,7 +30,11 @@ export function proofOf({ leaseToken, workerId }: Lock) {
   return leaseToken === undefined ? { workerId } : { leaseToken };
 }
 
-export function errorOfLock(result: TransactionResult, jobId: string, command: string): Error {
+export function errorOfLock(
+  result: TransactionResultRecord,
+  jobId: string,
+  command: string,
+): Error {
   if (result.code === "not_found") return jobErrors.missing(jobId, command);
   if (result.code !== "lease_lost") return errorOfResult(result);
   return (result.state === "leased" ? jobErrors.lockMismatch : jobErrors.unlocked)(jobId, command);
@@ -49,7 +54,7 @@ export class Locks {
     return this.held.size;
   }
 
-  add(task: QueueTask, workerId: string, leaseToken: string): HeldJob {
+  add(task: QueueTaskRecord, workerId: string, leaseToken: string): HeldJob {
     // Jobs that another process settles stay here. Any job can also be found by reading it.
     if (this.held.size === constants.bullmqHeldJobs) {
       this.held.delete(this.held.keys().next().value as string);

@@ -1,15 +1,17 @@
 /** BullMQ's settings of a queue, its pause and its rate limit. */
+
+import type { QueueValueRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import { pickQueueSettings, type QueueSettings } from "../../base/task/queue-settings.ts";
 import { QuorumQError } from "../errors.ts";
-import type { QueueValue } from "../http/types/transactions.ts";
+import { operationPath } from "../http/encode.ts";
 import { type Connection, unchanged } from "./connection.ts";
 import { publish } from "./events.ts";
 import { putMeta, type QueueMeta, queueDeclaration, valueKeys } from "./job-codec.ts";
 
 const eventLogSizeField = "opts.maxLenEvents";
 
-export function parseMeta(value: QueueValue | null | undefined): QueueMeta {
+export function parseMeta(value: QueueValueRecord | null | undefined): QueueMeta {
   return value ? JSON.parse(value.value) : {};
 }
 
@@ -49,9 +51,9 @@ export async function changeMeta(
 
 /** @returns false if it is denied. That is emitted as an error, because `Queue` ignores a rejection. */
 async function resizeEventLog(connection: Connection, eventLogSize: number): Promise<boolean> {
-  const { http, path } = connection;
+  const { http, queue } = connection;
   // Any role can read the settings in this way.
-  const settings = await http.post("raw", `${path}/declare`, {}, { body: queueDeclaration });
+  const settings = await http.call("declareQueue", [queue], { fields: queueDeclaration });
   if ((settings as QueueSettings).eventLogSize === eventLogSize) return true;
   try {
     await changeSettings(connection, () => ({ eventLogSize }));
@@ -76,15 +78,12 @@ export async function changeSettings(
 ): Promise<void> {
   await connection.declare();
   // Any role may declare the queue again, which returns its settings.
-  const declared = await connection.http.post(
-    "raw",
-    `${connection.path}/declare`,
-    {},
-    { body: queueDeclaration },
-  );
+  const declared = await connection.http.call("declareQueue", [connection.queue], {
+    fields: queueDeclaration,
+  });
   const before = pickQueueSettings(declared as object) ?? {};
   if (JSON.stringify({ ...before, ...change(before) }) === JSON.stringify(before)) return;
-  await connection.http.update(connection.path, async (body) => {
+  await connection.http.update(operationPath("setQueue", [connection.queue]), async (body) => {
     const current = pickQueueSettings(body ?? {}) ?? {};
     return { ...current, ...change(current) };
   });
@@ -92,7 +91,7 @@ export async function changeSettings(
 
 export async function pauseOrResume(connection: Connection, isPaused: boolean): Promise<void> {
   await connection.declare();
-  await connection.http.post("none", `${connection.path}/${isPaused ? "pause" : "resume"}`);
+  await connection.http.call(isPaused ? "pauseQueue" : "resumeQueue", [connection.queue]);
   await connection.run(publish({ event: isPaused ? "paused" : "resumed" }));
 }
 

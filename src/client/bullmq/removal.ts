@@ -1,6 +1,8 @@
 /** Removes jobs: one, those of a state, or the whole queue. */
+
+import type { QueueTaskRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Condition, JsonObject, QueueTask } from "../http/types/transactions.ts";
+import type { Condition, JsonObject } from "../http/types/transactions.ts";
 import { type Connection, inSameState, isClockFaked } from "./connection.ts";
 import { freeAfterRemoval } from "./deduplication.ts";
 import { jobErrors } from "./errors.ts";
@@ -21,7 +23,7 @@ const obliteratePasses = 8;
 /** Removes a job unless its state has changed, and frees its deduplication id. */
 async function removeTask(
   connection: Connection,
-  task: QueueTask,
+  task: QueueTaskRecord,
   eventData: JsonObject,
   conditions: readonly Condition[] = [],
 ) {
@@ -51,8 +53,8 @@ export async function removeJob(connection: Connection, jobId: string): Promise<
 }
 
 /** Removes tasks without events, except for the current jobs of schedulers. @returns their ids */
-async function removeSilently(connection: Connection, tasks: readonly QueueTask[]) {
-  const remove = async (task: QueueTask) => {
+async function removeSilently(connection: Connection, tasks: readonly QueueTaskRecord[]) {
+  const remove = async (task: QueueTaskRecord) => {
     const conditions = hasFinished(task) ? [] : await removalConditionsOf(connection, task);
     return conditions !== null && removeTask(connection, task, silent, conditions);
   };
@@ -120,7 +122,7 @@ export async function obliterate(connection: Connection, force: boolean): Promis
     await Promise.all(values.map(({ key }) => connection.run({ op: "delete", key })));
   }
   await connection.run({ op: "trimEvents", keep: 0 });
-  await connection.http.post("none", `${connection.path}/resume`);
+  await connection.http.call("resumeQueue", [connection.queue]);
 }
 
 /** Retention by `age`. As in Redis, a job that finishes with this option removes all older ones. */
@@ -165,10 +167,10 @@ export class AgeRetention {
     const view = isClockFaked() ? "full" : "ids";
     let seen = 0;
     for await (const page of connection.pages({ ...query, view })) {
-      const finishedOn = (task: QueueTask) => finishedOnOf(task, connection.clockOffsetMs);
+      const finishedOn = (task: QueueTaskRecord) => finishedOnOf(task, connection.clockOffsetMs);
       const young = page.find((task) => finishedOn(task) > cutoffMs);
       const old = young ? page.slice(0, page.indexOf(young)) : page;
-      const remove = (task: QueueTask) =>
+      const remove = (task: QueueTaskRecord) =>
         removeTask(connection, { ...task, attributes: {} }, silent);
       await Promise.all(old.map(remove));
       if (young) return finishedOn(young);

@@ -4,7 +4,8 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import type { JobsOptions, RepeatableOptions } from "bullmq";
-import type { Condition, QueueTask, QueueValue } from "../http/types/transactions.ts";
+import type { QueueTaskRecord, QueueValueRecord } from "../../api/generated/types.ts";
+import type { Condition } from "../http/types/transactions.ts";
 import { type Connection, inSameState, sliceRange, unchanged } from "./connection.ts";
 import { jobErrors } from "./errors.ts";
 import { publish, silent } from "./events.ts";
@@ -58,7 +59,7 @@ export function nextOfInterval(interval: Interval, previous: number | undefined,
   return Math.floor(offset > 0 ? aligned : now);
 }
 
-function parseScheduler(value: QueueValue | null): SchedulerRecord | undefined {
+function parseScheduler(value: QueueValueRecord | null): SchedulerRecord | undefined {
   return value ? JSON.parse(value.value) : undefined;
 }
 
@@ -72,7 +73,7 @@ export async function readScheduler(connection: Connection, id: string) {
  */
 export async function removalConditionsOf(
   connection: Connection,
-  task: QueueTask,
+  task: QueueTaskRecord,
 ): Promise<Condition[] | null> {
   const id = attributesOf(task).repeatJobKey;
   if (id === undefined) return [];
@@ -179,7 +180,7 @@ async function findFreeSlot(
   connection: Connection,
   { id, repeat: { every } }: SchedulerInput,
   first: number,
-  replaced: QueueTask | null,
+  replaced: QueueTaskRecord | null,
 ): Promise<number | undefined> {
   for (let slot = 0; slot <= spareSlots; slot++) {
     const millis = first + slot * (every ?? 0);

@@ -1,10 +1,10 @@
 /** Leader election among the instances of an application, without a database. */
 
+import type { CandidacyRecord, ChangedElectionRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import { checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
-import { decodeResponse } from "../http/decode.ts";
-import type { HandledNotification } from "../http/types/elections.ts";
+import type { HandledNotification } from "../namespaces/elections.ts";
 import { createElectionAdmin } from "../namespaces/elections.ts";
 import {
   apiOf,
@@ -208,10 +208,7 @@ class Candidacy extends LeaseHolder {
 
   protected applyResponse(response: unknown, sent: ClockReading): void {
     this.isValueSent = true;
-    const { version, token, isHolder, isDeposed, retryAfterMs } = decodeResponse(
-      "campaignResult",
-      response,
-    );
+    const { version, token, isHolder, isDeposed, retryAfterMs } = response as CandidacyRecord;
     // The watch has reported a change that this response predates.
     const isStale = version < this.version;
     this.version = Math.max(this.version, version);
@@ -241,8 +238,8 @@ class Candidacy extends LeaseHolder {
       version = 0,
       holder,
       isDeposed,
-      newNotifications,
-    } = decodeResponse("changedElection", record);
+      newNotifications = [],
+    } = record as Partial<ChangedElectionRecord>;
     const isNew = version > this.version;
     this.version = version === 0 ? 0 : Math.max(this.version, version);
     if (this.token !== 0) this.inbox?.take(newNotifications);

@@ -6,7 +6,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import type { QuorumQError } from "../errors.ts";
-import { jsonField } from "../http/decode.ts";
+import { jsonField } from "../http/json-source.ts";
 import { errorOfAttempt, errorOfBody } from "../http/request.ts";
 import { HttpSender, parseUrls } from "../http/send.ts";
 import { abortableSleep, backoffMs, isPermanent } from "../retry.ts";

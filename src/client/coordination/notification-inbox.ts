@@ -3,9 +3,10 @@
  * across channels. A handler that throws is retried, and then the notification has failed.
  */
 
+import type { NotificationRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import { describeThrown, truncateText } from "../error-text.ts";
-import type { HandledNotification, NotificationRecord } from "../http/types/elections.ts";
+import type { HandledNotification } from "../namespaces/elections.ts";
 import { abortableSleep, backoffMs } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 

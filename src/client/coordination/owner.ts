@@ -1,9 +1,9 @@
 /** Divides named resources evenly among the instances of an application. */
 
+import type { AssignedResourceRecord, AssignmentRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import { checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
-import { type AssignedResource, decodeResponse } from "../http/decode.ts";
 import { createGroupAdmin, type GroupAdmin } from "../namespaces/groups.ts";
 import { abortableSleep, backoffMs } from "../retry.ts";
 import {
@@ -226,7 +226,7 @@ class GroupMembership extends LeaseHolder {
     this.lease.renewed(sent, this.leaseMs);
     const hasOffers = this.offers.has(this.options.group) && !this.hasFailedOffer;
     this.dueMs = hasOffers ? 0 : sent.monotonicMs + this.leaseMs / 3;
-    const { version, resources } = decodeResponse("assignment", response);
+    const { version = 0, resources } = response as AssignmentRecord;
     const nowMs = this.effects.clock.monotonicMs();
     this.isMember = true;
     if (this.lease.leftMs === 0) this.dueMs = nowMs;
@@ -239,7 +239,7 @@ class GroupMembership extends LeaseHolder {
   }
 
   onChange(record: unknown): void {
-    const { version = 0 } = decodeResponse("changedMember", record);
+    const { version = 0 } = record as Partial<AssignmentRecord>;
     if (version <= this.version) return;
     this.seen = version;
     this.renewNow();
@@ -248,7 +248,7 @@ class GroupMembership extends LeaseHolder {
   // Resources
 
   /** Starts and stops work to match the server's assignment. */
-  private reconcile(assigned: readonly AssignedResource[]): void {
+  private reconcile(assigned: readonly AssignedResourceRecord[]): void {
     const listed = new Map(assigned.map((one) => [one.resource, one]));
     for (const [resource, held] of this.held) {
       const now = listed.get(resource);

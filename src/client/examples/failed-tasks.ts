@@ -28,8 +28,8 @@ for await (const task of client.tasks.list({ queue, state: "failed" })) {
 }
 
 isFixed = true;
-const { count } = await client.queues.retry(queue);
-console.log(`ready again: ${count}`);
+const { retried } = await client.queues.retry(queue);
+console.log(`ready again: ${retried}`);
 await Promise.all(handles.map((handle) => handle.result()));
 
 const { ready, failed } = await client.queues.get(queue);

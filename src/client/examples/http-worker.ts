@@ -5,13 +5,13 @@
  *
  *   node dist/client/examples/http-worker.js [queue]
  */
-import { type ClaimedRecord, createClient, type SettleItem } from "quorumq";
+import { type ClaimedTaskRecord, createClient, type ResultItemRequest } from "quorumq";
 
 const queue = process.argv[2] ?? "numbers";
 const client = createClient();
 await client.tasks.enqueueMany([1, 2, 3, 4, 5].map((payload) => ({ queue, payload })));
 
-async function square(task: ClaimedRecord): Promise<SettleItem> {
+async function square(task: ClaimedTaskRecord): Promise<ResultItemRequest> {
   const { id: taskId, leaseToken, payload } = task;
   // A long task would do this after every third of its lease.
   await client.workers.heartbeat(taskId, { leaseToken, extendSeconds: 60 });

@@ -3,51 +3,87 @@
  * body of a request, and is known to `close`.
  */
 
-import { type AllNames, checkOptions, type InSeconds } from "../check-options.ts";
+import { type Operations, operations } from "../../api/generated/operations.ts";
+import { applyChange, checkOptions, type InSeconds } from "../check-options.ts";
 import { clientClosed, invalidArgument } from "../errors.ts";
-import type { Responses } from "./decode.ts";
-import { formatTimeInput, withQuery } from "./encode.ts";
+import { formatTimeInput, operationPath } from "./encode.ts";
 import { createListing, type Listing } from "./listing.ts";
-import type { HttpRequester, RequestOverrides, ResponseValues } from "./request.ts";
+import type {
+  CallInput,
+  HttpRequester,
+  OperationId,
+  RecordOf,
+  RequestOverrides,
+} from "./request.ts";
 import type { CallOptions, TimeInput } from "./types/common.ts";
 
-/** The options of a call, divided into the fields of its request and the options of every call. */
-export interface CallInput<Fields = object> {
-  readonly fields: Fields;
-  readonly call: CallOptions;
-}
+/** The fields of an operation's request. */
+type RequestOf<Id extends OperationId> = Operations[Id]["request"];
 
-const timeNames = ["from", "to", "before", "runAt", "startAt", "endAt"];
+/** What an application may pass to a call: fields of its request, and the options of every call. */
+type OptionsOf<Id extends OperationId> = (Partial<RequestOf<Id>> & CallOptions) | undefined;
 
 /**
- * Checks the options of a call, and formats their times.
- * @param names - all options besides `timeoutMs` and `signal`; the compiler reports a missing one
+ * Checks the options of a call against the fields of its operation, and formats their times.
+ * @param others - the fields that are no options, because the call has other arguments for them
  * @throws QuorumQError invalid_argument
  */
-export function inputOf<
-  Options extends CallOptions,
-  const Names extends readonly (keyof Options & string)[],
->(
-  given: Options | undefined,
-  names: Names & AllNames<Exclude<keyof Options, keyof CallOptions>, Names>,
-): CallInput<InSeconds<Omit<Options, keyof CallOptions>>> {
+export function inputOf<Id extends OperationId>(
+  id: Id,
+  given: OptionsOf<Id>,
+  others: readonly string[] = [],
+): CallInput<InSeconds<Partial<RequestOf<Id>>>> {
+  const { fields: names, times } = operations[id];
+  const { fields, call } = splitOptions(
+    given,
+    names.filter((name) => !others.includes(name)),
+  );
+  for (const name of times) fields[name] = formatTimes(name, fields[name]);
+  if (typeof fields["leaseToken"] === "number") fields["leaseToken"] = String(fields["leaseToken"]);
+  return { fields: fields as never, call };
+}
+
+function formatTimes(name: string, value: unknown): unknown {
+  if (Array.isArray(value)) return value.map((time) => formatTimeInput(name, time));
+  return value === undefined ? undefined : formatTimeInput(name, value as TimeInput);
+}
+
+/**
+ * Checks the options of a call.
+ * @param names - all options besides `timeoutMs` and `signal`
+ * @throws QuorumQError invalid_argument
+ */
+export function splitOptions(
+  given: CallOptions | undefined,
+  names: readonly string[],
+): CallInput<Record<string, unknown>> {
   const known = new Set([...names, "timeoutMs", "signal"]);
-  const { timeoutMs, signal, ...own } = checkOptions<CallOptions>(given, known);
+  const { timeoutMs, signal, ...fields } = checkOptions<CallOptions>(given, known);
   if (timeoutMs !== undefined && !(typeof timeoutMs === "number" && timeoutMs >= 0)) {
     throw invalidArgument("timeoutMs: must be a number, 0 or more");
   }
-  const fields: Record<string, unknown> = own;
-  for (const name of timeNames) {
-    if (fields[name] !== undefined) fields[name] = formatTimeInput(name, fields[name] as TimeInput);
-  }
-  // The HTTP API has no value for its default.
-  if (fields["consistency"] === "linearizable") fields["consistency"] = undefined;
-  return { fields: fields as never, call: { timeoutMs, signal } };
+  return { fields, call: { timeoutMs, signal } };
 }
 
 /** Checks the options of a call that has no others than `timeoutMs` and `signal`. */
 export function callOf(given: CallOptions | undefined): CallInput {
-  return inputOf(given, []);
+  return splitOptions(given, []);
+}
+
+/**
+ * Checks an argument that holds the fields of a request. A program may edit a record and send it
+ * back, so the read-only fields of a record are dropped.
+ * @throws QuorumQError invalid_argument
+ */
+export function checkRequest<Id extends OperationId>(id: Id, given: RequestOf<Id>, path?: string) {
+  const { fields, readOnly } = operations[id];
+  const isRecord = readOnly.length > 0 && readOnly.every((name) => name in Object(given));
+  const own = isRecord ? without(given, readOnly) : given;
+  return checkOptions(own as RequestOf<Id>, new Set(fields), path);
+}
+
+function without(record: object, names: readonly string[]): object {
+  return Object.fromEntries(Object.entries(record).filter(([name]) => !names.includes(name)));
 }
 
 /** The property of a response that holds its items. */
@@ -120,50 +156,76 @@ export class OpenCalls {
 export class Api {
   readonly http: HttpRequester;
   readonly calls: OpenCalls;
-  readonly post = this.writer("post");
-  readonly put = this.writer("put");
 
   constructor(http: HttpRequester, calls = new OpenCalls()) {
     this.calls = calls;
     this.http = http;
   }
 
-  /** Sends the fields as the query. */
-  get<Name extends keyof ResponseValues>(response: Name, path: string, input: CallInput) {
-    return this.calls.run(() => this.http.get(response, withQuery(path, input.fields), input.call));
-  }
-
-  delete<Name extends keyof ResponseValues>(
-    response: Name,
-    path: string,
-    { call }: CallInput,
+  /** Calls an operation with the options as its fields. See `HttpRequester.call`. */
+  async call<Id extends OperationId>(
+    id: Id,
+    parameters: readonly string[],
+    options: OptionsOf<Id>,
     overrides?: RequestOverrides,
-  ) {
-    return this.calls.run(() => this.http.delete(response, path, call, overrides));
+  ): Promise<RecordOf<Id>> {
+    return this.send(id, parameters, inputOf(id, options), overrides);
   }
 
-  /** Returns a function that sends the fields as the body, unless `overrides` has a body. */
-  private writer(method: "post" | "put") {
-    return <Name extends keyof ResponseValues>(
-      response: Name,
-      path: string,
-      { fields, call }: CallInput,
-      overrides?: RequestOverrides,
-    ) =>
-      this.calls.run(() => this.http[method](response, path, call, { body: fields, ...overrides }));
+  /** Like `call`, for options that have been checked. */
+  send<Id extends OperationId>(
+    id: Id,
+    parameters: readonly string[],
+    input: CallInput,
+    overrides?: RequestOverrides,
+  ): Promise<RecordOf<Id>> {
+    return this.calls.run(() => this.http.call(id, parameters, input, overrides));
   }
 
-  /** @param request - returns the path and input; its errors reject the listing */
-  list<Name extends keyof Responses, Key extends ItemsKey<Responses[Name]>>(
-    response: Name,
+  /** Like `call`, for a request whose fields are an argument of their own. */
+  async submit<Id extends OperationId>(
+    id: Id,
+    parameters: readonly string[],
+    request: RequestOf<Id>,
+    options: CallOptions | undefined,
+    overrides?: RequestOverrides,
+  ): Promise<RecordOf<Id>> {
+    const fields = checkRequest(id, request);
+    return this.send(id, parameters, { ...callOf(options), fields }, overrides);
+  }
+
+  /**
+   * Changes the settings of an object without overwriting a concurrent change.
+   * @param change - receives null if the object does not exist
+   */
+  async update<Id extends "setLimit" | "setQueue">(
+    id: Id,
+    name: string,
+    change: (current: never) => RequestOf<Id> | PromiseLike<RequestOf<Id>>,
+    options: CallOptions | undefined,
+  ): Promise<RecordOf<Id>> {
+    const { call } = callOf(options);
+    const next = async (record: unknown) => {
+      const current = record && without(record, [...operations[id].readOnly, "warnings"]);
+      return checkRequest(id, await applyChange(change, current as never));
+    };
+    const path = operationPath(id, [name]);
+    return (await this.calls.run(() => this.http.update(path, next, call))) as RecordOf<Id>;
+  }
+
+  /** Calls an operation for each page of a list. Invalid options reject the listing. */
+  list<Id extends OperationId, Key extends ItemsKey<RecordOf<Id>>>(
+    id: Id,
     key: Key,
-    request: () => readonly [path: string, input: CallInput],
-  ): Listing<ItemIn<Responses[Name][Key]>, Omit<Responses[Name], Key | "cursor">> {
+    parameters: readonly string[],
+    options: OptionsOf<Id>,
+  ): Listing<ItemIn<RecordOf<Id>[Key]>, Omit<RecordOf<Id>, Key | "cursor">> {
     return createListing(async (next) => {
-      const [path, { fields, call }] = request();
-      const query = next === undefined ? fields : { ...fields, cursor: next };
-      const body = await this.get(response, path, { fields: query, call });
-      const { [key]: items, ...rest } = body as Responses[Name];
+      const { fields, call } = inputOf(id, options);
+      // A cursor includes what remains of an offset.
+      const query = next === undefined ? fields : { ...fields, cursor: next, offset: undefined };
+      const page = await this.send(id, parameters, { fields: query, call });
+      const { [key]: items, ...rest } = page as Record<Key, unknown>;
       return { items, cursor: undefined, ...rest } as never;
     });
   }

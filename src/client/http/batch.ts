@@ -2,7 +2,7 @@
 
 import { QuorumQError } from "../errors.ts";
 import { backoffMs, decideRetry, errorAfterDoubt, isAmbiguous } from "../retry.ts";
-import { jsonField, requiredArray } from "./decode.ts";
+import { jsonField, requiredArray } from "./json-source.ts";
 import {
   errorOfBody,
   type HttpRequester,

@@ -1,5 +1,6 @@
 /** Builds the bodies and paths of HTTP requests. */
 
+import { type Operations, operations } from "../../api/generated/operations.ts";
 import type { Random } from "../../base/effects.ts";
 import { invalidArgument } from "../errors.ts";
 import { isUint8Array } from "../host.ts";
@@ -53,15 +54,20 @@ export function randomHex(random: Random, size: number): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** A template tag that URL-encodes the parameters of a path. */
-export function encodePath(parts: TemplateStringsArray, ...parameters: string[]): string {
-  for (const one of parameters as unknown[]) {
+/**
+ * Returns the path of an operation.
+ * @param parameters - the values of its parameters, in order
+ * @throws QuorumQError invalid_argument
+ */
+export function operationPath(id: keyof Operations, parameters: readonly string[]): string {
+  const parts = operations[id].path.split(/\{\w+\}/u);
+  for (const one of parameters as readonly unknown[]) {
     const isName = typeof one === "number" || (typeof one === "string" && !/^\.{0,2}$/u.test(one));
     // Such a request would reach another route.
     if (!isName)
       throw invalidArgument(`${parts[0]}: needs an id or name, not ${JSON.stringify(one)}`);
   }
-  return String.raw(parts, ...parameters.map(encodeURIComponent));
+  return String.raw({ raw: parts }, ...parameters.map(encodeURIComponent));
 }
 
 /** Appends a query string to a path, omitting undefined parameters. */
@@ -76,9 +82,4 @@ export function formatTimeInput(name: string, time: TimeInput): string {
   if (!(Math.abs(ms) <= 8.64e15)) throw invalidArgument(`${name}: is not a valid time`);
   // biome-ignore lint/style/noRestrictedGlobals: formats a time and reads no clock
   return new Date(Math.ceil(ms)).toISOString();
-}
-
-/** Like `formatTimeInput`, but passes undefined through. */
-export function formatOptionalTime(name: string, time: TimeInput | undefined): string | undefined {
-  return time === undefined ? undefined : formatTimeInput(name, time);
 }

@@ -3,9 +3,9 @@
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { constants } from "../../base/constants/index.ts";
 import { backoffMs } from "../retry.ts";
-import type { Api, CallInput } from "./api.ts";
+import type { Api } from "./api.ts";
 import { withQuery } from "./encode.ts";
-import type { HttpRequester } from "./request.ts";
+import type { CallInput, HttpRequester } from "./request.ts";
 
 /** A node writes a comment at every keepalive interval, so a longer silence means a dead connection. */
 const silenceMs = 2.5 * constants.liveKeepaliveMs;

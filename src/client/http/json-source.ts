@@ -4,6 +4,8 @@
  * `payload` and each result record's `result` is therefore added as `payloadText` and `resultText`.
  */
 
+import { QuorumQError } from "../errors.ts";
+
 type Envelope = Record<string, unknown>;
 
 /** Returns the parsed value, or null if the body is not JSON. */
@@ -17,6 +19,25 @@ export function parseResponse(text: string): unknown {
   }
   if (text.includes('"payload":') || text.includes('"result":'))
     new SourceScanner(text).value(value);
+  return value;
+}
+
+/** Returns a property of a value that may not be an object. */
+export function jsonField(value: unknown, name: string): unknown {
+  if (typeof value !== "object" || value === null) return undefined;
+  return (value as Readonly<Record<string, unknown>>)[name];
+}
+
+/** Returns a string field, or undefined if it is absent or empty. */
+export function optionalString(body: unknown, name: string): string | undefined {
+  const value = jsonField(body, name);
+  return typeof value === "string" && value !== "" ? value : undefined;
+}
+
+/** @throws QuorumQError internal if the field is not an array */
+export function requiredArray(body: unknown, name: string): readonly unknown[] {
+  const value = jsonField(body, name);
+  if (!Array.isArray(value)) throw new QuorumQError("internal", `the response has no ${name}`);
   return value;
 }
 

@@ -8,7 +8,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
-import { jsonField, optionalString } from "./decode.ts";
+import { jsonField, optionalString } from "./json-source.ts";
 
 /** The cluster as one node reports it. */
 export interface AdvertisedCluster {

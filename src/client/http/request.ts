@@ -1,5 +1,6 @@
 /** Sends an HTTP request with retries: endpoints in round robin, backoff, and one deadline. */
 
+import { type Operations, operations } from "../../api/generated/operations.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorOfAck, isErrorCode, mixedClustersError, QuorumQError } from "../errors.ts";
 import {
@@ -11,7 +12,8 @@ import {
   isAmbiguous,
 } from "../retry.ts";
 import { type ClientEffects, createClientEffects } from "../system.ts";
-import { decodeResponse, jsonField, optionalString, type Responses } from "./decode.ts";
+import { operationPath, withQuery } from "./encode.ts";
+import { jsonField, optionalString } from "./json-source.ts";
 import {
   type AttemptRequest,
   type HttpAttempt,
@@ -52,21 +54,23 @@ export interface RequestObserver {
 }
 
 export type RequestOverrides = Partial<
-  Pick<RequestSpec, "isRepeatable" | "changes" | "keepsLeaseLost" | "serverMs">
-> & {
-  readonly body?: string | object | undefined;
-};
+  Pick<RequestSpec, "body" | "isRepeatable" | "changes" | "keepsLeaseLost" | "serverMs">
+>;
 
-/** What a call can return: a record, the parsed body (`raw`), or nothing (`none`). */
-export type ResponseValues = Responses & { raw: unknown; none: undefined };
+export type OperationId = keyof Operations;
+
+/** The record with which an operation responds. */
+export type RecordOf<Id extends OperationId> = Operations[Id]["response"];
+
+/** The options of a call, divided into the fields of its request and the options of every call. */
+export interface CallInput<Fields = object> {
+  readonly fields: Fields;
+  readonly call: CallOptions;
+}
 
 /** Sends the requests of one client, preferring the node that responded last. */
 export class HttpRequester {
   readonly effects: ClientEffects;
-  readonly get = this.caller("GET");
-  readonly post = this.caller("POST");
-  readonly put = this.caller("PUT");
-  readonly delete = this.caller("DELETE");
   private readonly sender: HttpSender;
   private readonly timeoutMs: number;
   private readonly retryMs: number | undefined;
@@ -99,22 +103,26 @@ export class HttpRequester {
   }
 
   /**
-   * Returns a function that sends a request and decodes its response. By default a request is safe
-   * to repeat, and changes state unless it is a GET. An object body is serialized as JSON.
+   * Calls an operation. By default a request is safe to repeat, and changes state unless it is a GET.
+   * @param parameters - the values of the path's parameters, in order
+   * @param overrides - its `body`, which is JSON, replaces the fields
+   * @throws QuorumQError as for `request`; internal if the response is not a node's
    */
-  private caller(method: RequestMethod) {
-    return async <Name extends keyof ResponseValues>(
-      response: Name,
-      path: string,
-      options: CallOptions = {},
-      { body, ...flags }: RequestOverrides = {},
-    ): Promise<ResponseValues[Name]> => {
-      const json = typeof body === "object" ? JSON.stringify(body) : body;
-      const spec = { method, path, body: json, isRepeatable: true, changes: method !== "GET" };
-      const raw = await this.request({ ...spec, ...flags }, options);
-      if (response === "none") return undefined as ResponseValues[Name];
-      return (response === "raw" ? raw : decodeResponse(response, raw)) as ResponseValues[Name];
-    };
+  async call<Id extends OperationId>(
+    id: Id,
+    parameters: readonly string[],
+    { fields = {}, call = {} }: Partial<CallInput> = {},
+    overrides: RequestOverrides = {},
+  ): Promise<RecordOf<Id>> {
+    const { method, hasBody } = operations[id];
+    const path = operationPath(id, parameters);
+    const input = hasBody
+      ? { path, body: overrides.body ?? JSON.stringify(fields) }
+      : { path: withQuery(path, fields) };
+    const defaults = { method, isRepeatable: true, changes: method !== "GET" };
+    const { status, body } = await this.exchange({ ...defaults, ...overrides, ...input }, call);
+    if (status === 204 || (typeof body === "object" && body !== null)) return body as RecordOf<Id>;
+    throw new QuorumQError("internal", `${path}: the response is not a JSON object`);
   }
 
   get directory(): HttpSender["directory"] {

@@ -15,9 +15,8 @@ import type { ClientEffects } from "../system.ts";
 import { type ClientTls, TlsLoader, type TlsSource } from "../tls.ts";
 import { TokenCache, type TokenSource } from "../token.ts";
 import { userAgent } from "../version.ts";
-import { jsonField } from "./decode.ts";
 import { fetchNode, fetchText, type NodeFetchInit } from "./direct-fetch.ts";
-import { parseResponse } from "./json-source.ts";
+import { jsonField, parseResponse } from "./json-source.ts";
 import { isDowngrade, isUrl, NodeDirectory, secured } from "./node-directory.ts";
 import { UnresponsiveNodes } from "./unresponsive-nodes.ts";
 

@@ -1,16 +1,21 @@
 /** The HTTP calls of a multi-cluster client, and a cache of where each task is. */
+
+import type {
+  ClaimTaskRequest,
+  ResultItemRequest,
+  TaskDetailsRecord,
+  TaskRecord,
+} from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import { checkList } from "../check-options.ts";
 import { QuorumQError } from "../errors.ts";
 import { Api, callOf, inputOf, OpenCalls } from "../http/api.ts";
 import type { HttpRequester } from "../http/request.ts";
-import type { CallOptions } from "../http/types/common.ts";
-import type { TaskRecord } from "../http/types/records.ts";
-import type { ReadOptions } from "../http/types/tasks.ts";
-import type { ClaimOptions, SettleItem, SettleItemResult } from "../http/types/work.ts";
+import type { CallOptions, ReadOptions } from "../http/types/common.ts";
 import { createClusterCalls } from "../namespaces/cluster.ts";
 import { createTaskAccess, type TaskAccess } from "../namespaces/task-access.ts";
-import { claimInputOf, createWorkerCalls, type LeaseCalls } from "../namespaces/workers.ts";
+import type { SettleItemResult } from "../namespaces/workers.ts";
+import { createWorkerCalls, type LeaseCalls } from "../namespaces/workers.ts";
 import { abortableSleep, backoffMs, defaultCallTimeoutMs, isAmbiguous } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 import type { NamedCluster } from "./selection.ts";
@@ -85,7 +90,7 @@ export class ClusterRouter {
 
   /** Claims from one cluster, chosen in round robin so that all are drained evenly. */
   private async claimMany(given: Parameters<LeaseCalls["claimMany"]>[0]) {
-    const { fields, call } = claimInputOf(given);
+    const { fields, call } = inputOf("claimTasks", given);
     const options = { ...fields, ...call };
     const { waitSeconds = 0, signal } = options;
     const { clock } = this.effects;
@@ -109,7 +114,7 @@ export class ClusterRouter {
     }
   }
 
-  private async settleMany(items: readonly SettleItem[], given: CallOptions | undefined) {
+  private async settleMany(items: readonly ResultItemRequest[], given: CallOptions | undefined) {
     checkList("items", items);
     const options = callOf(given).call;
     const outcomes = new Array<SettleItemResult>(items.length);
@@ -124,7 +129,7 @@ export class ClusterRouter {
       byCluster.set(member, [...(byCluster.get(member) ?? []), index]);
     };
     const settle = async ({ workers }: HttpMember, indexes: readonly number[]) => {
-      const some = indexes.map((index) => items[index] as SettleItem);
+      const some = indexes.map((index) => items[index] as ResultItemRequest);
       const results = await workers.settleMany(some, options);
       for (const [i, index] of indexes.entries()) outcomes[index] = results[i] as SettleItemResult;
     };
@@ -169,7 +174,7 @@ export class ClusterRouter {
   }
 
   /** Returns null if the cluster did not respond. */
-  private async claimAt(member: HttpMember, options: ClaimOptions) {
+  private async claimAt(member: HttpMember, options: ClaimTaskRequest & CallOptions) {
     try {
       const tasks = await member.track(member.claimMany(options));
       return tasks.map((task) => this.remember(member, task));
@@ -180,7 +185,10 @@ export class ClusterRouter {
   }
 
   /** Long-polls all of these clusters until one returns tasks. */
-  private async claimAnywhere(members: readonly HttpMember[], options: ClaimOptions) {
+  private async claimAnywhere(
+    members: readonly HttpMember[],
+    options: ClaimTaskRequest & CallOptions,
+  ) {
     const { stop, signal } = stoppable(options);
     const polls = members.map(async (member) => {
       const tasks = await this.claimAt(member, { ...options, signal });
@@ -211,10 +219,10 @@ export class ClusterRouter {
 
   /** Queries all clusters in parallel. @throws QuorumQError not_found if all of them report it */
   private async search(
-    read: (tasks: TaskAccess, options: ReadOptions) => Promise<TaskRecord>,
+    read: (tasks: TaskAccess, options: ReadOptions) => Promise<TaskDetailsRecord>,
     options: ReadOptions | undefined,
-  ): Promise<TaskRecord> {
-    const { fields, call } = inputOf(options, ["consistency"]);
+  ): Promise<TaskDetailsRecord> {
+    const { fields, call } = inputOf("getTask", options);
     const { stop, signal } = stoppable(call);
     const own = { ...fields, ...call, signal };
     const reads = this.members.map(async (one) => this.remember(one, await read(one.tasks, own)));

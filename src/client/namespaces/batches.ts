@@ -1,47 +1,26 @@
 /** `client.batches`: any number of tasks, with counts and follow-up tasks. */
 
+import { operations } from "../../api/generated/operations.ts";
+import type * as types from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Duration } from "../../base/task/duration.ts";
-import type { TaskState } from "../../base/task/state.ts";
-import { checkOptions, namesOf } from "../check-options.ts";
+import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
-import { type Api, callOf, inputOf } from "../http/api.ts";
-import { encodePath, randomHex, withQuery, withValue } from "../http/encode.ts";
+import { type Api, callOf } from "../http/api.ts";
+import { randomHex, withValue } from "../http/encode.ts";
 import { awaitable, type Listing } from "../http/listing.ts";
-import type { BatchRecord, BatchResultRecord } from "../http/types/batches.ts";
-import type { CallOptions, PageOptions } from "../http/types/common.ts";
+import type { CallOptions } from "../http/types/common.ts";
 import { memberOptionNames } from "../producer/create-input.ts";
 import { backoffMs, orAborted } from "../retry.ts";
 import type { BoundTask, UntypedTask } from "../tasks/definition.ts";
 import { type EnqueueDeps, type EnqueueResult, enqueueManyInto } from "../tasks/enqueue.ts";
 import { checkIndependent, isBoundTask, prepareMember } from "../tasks/prepare.ts";
 
-export interface BatchConfig {
-  /**
-   * The batch's id: 1..128 characters of A-Z a-z 0-9 . _ : -. Creating a batch with an existing id
-   * returns that batch. Defaults to a random id.
-   */
-  readonly id?: string | undefined;
+/** A new batch. Creating one with an existing `id` returns that batch. */
+export interface BatchConfig extends Omit<types.CreateBatchRequest, "onSuccess" | "onFinish"> {
   /** A task that is created once, when the batch is closed and all its tasks have completed. */
   readonly onSuccess?: BoundTask | UntypedTask | undefined;
   /** A task that is created once, when the batch is closed and all its tasks have finished. */
   readonly onFinish?: BoundTask | UntypedTask | undefined;
-  /**
-   * How long the batch and its tasks are retained after it has finished. Defaults to the server's
-   * retention of finished tasks, or of failed ones if a task did not complete.
-   */
-  readonly retentionSeconds?: Duration | undefined;
-  /** The batch is canceled if it is still open after this time. Defaults to 7 days. */
-  readonly closeWithinSeconds?: Duration | undefined;
-}
-
-export interface BatchListOptions extends PageOptions {
-  readonly state?: BatchRecord["state"] | undefined;
-}
-
-export interface BatchResultsOptions extends PageOptions {
-  /** Matches only tasks in this state. */
-  readonly state?: TaskState | undefined;
 }
 
 /** A batch on the server. Its calls fail with `not_found` if it does not exist. */
@@ -65,19 +44,19 @@ export interface BatchHandle {
    * @param options.timeoutMs - limits the whole wait; by default there is no limit
    * @throws QuorumQError timeout, not_found or closed
    */
-  wait(options?: CallOptions): Promise<BatchRecord>;
+  wait(options?: CallOptions): Promise<types.BatchRecord>;
   /** See `BatchCalls.get`. */
-  get(options?: CallOptions): Promise<BatchRecord>;
+  get(options?: CallOptions): Promise<types.BatchRecord>;
   /** See `BatchCalls.close`. */
-  close(options?: CallOptions): Promise<BatchRecord>;
+  close(options?: CallOptions): Promise<types.BatchRecord>;
   /** See `BatchCalls.cancel`. */
-  cancel(options?: CallOptions): Promise<BatchRecord>;
+  cancel(options?: CallOptions): Promise<types.BatchRecord>;
   /** See `BatchCalls.retry`. */
-  retry(options?: CallOptions): Promise<BatchRecord>;
+  retry(options?: CallOptions): Promise<types.BatchRecord>;
   /** See `BatchCalls.delete`. */
   delete(options?: CallOptions): Promise<void>;
   /** See `BatchCalls.results`. */
-  results(options?: BatchResultsOptions): Listing<BatchResultRecord>;
+  results(options?: types.ListBatchResultsRequest & CallOptions): Listing<types.BatchResultRecord>;
 }
 
 /** `client.batches`. Any token may read; changes require the role `producer`. */
@@ -93,34 +72,29 @@ export interface BatchCalls {
   /** Returns the handle of an existing batch, without contacting the server. */
   handle(id: string): BatchHandle;
   /** Returns a batch with its counts. @throws QuorumQError not_found */
-  get(id: string, options?: CallOptions): Promise<BatchRecord>;
+  get(id: string, options?: CallOptions): Promise<types.BatchRecord>;
   /** Lists the tenant's batches by id, 100 per page by default. */
-  list(options?: BatchListOptions): Listing<BatchRecord>;
+  list(options?: types.ListBatchesRequest & CallOptions): Listing<types.BatchRecord>;
   /**
    * Declares that all tasks have been added, so that the batch can finish.
    * @throws QuorumQError batch_closed if it is canceled, for example by `closeWithinSeconds`
    */
-  close(id: string, options?: CallOptions): Promise<BatchRecord>;
+  close(id: string, options?: CallOptions): Promise<types.BatchRecord>;
   /** Closes the batch and cancels its unfinished tasks. @throws QuorumQError already_settled */
-  cancel(id: string, options?: CallOptions): Promise<BatchRecord>;
+  cancel(id: string, options?: CallOptions): Promise<types.BatchRecord>;
   /** Retries the finished tasks that did not complete. It continues while `pending` is set. */
-  retry(id: string, options?: CallOptions): Promise<BatchRecord>;
+  retry(id: string, options?: CallOptions): Promise<types.BatchRecord>;
   /** Deletes a finished batch with its tasks. @throws QuorumQError precondition_failed */
   delete(id: string, options?: CallOptions): Promise<void>;
   /** Lists the batch's tasks with their results, 100 per page by default, in no useful order. */
-  results(id: string, options?: BatchResultsOptions): Listing<BatchResultRecord>;
+  results(
+    id: string,
+    options?: types.ListBatchResultsRequest & CallOptions,
+  ): Listing<types.BatchResultRecord>;
 }
 
-const configNames = namesOf<BatchConfig>()([
-  "id",
-  "onSuccess",
-  "onFinish",
-  "retentionSeconds",
-  "closeWithinSeconds",
-]);
+const configNames = new Set(operations.createBatch.fields);
 const followUpNames = new Set([...memberOptionNames, "delaySeconds"]);
-
-const pathOf = (id: string) => encodePath`/v1/batches/${id}`;
 
 export function createBatchCalls(api: Api, deps: EnqueueDeps): BatchCalls {
   const handleOf = (id: string, duplicate: boolean): BatchHandle => ({
@@ -145,29 +119,20 @@ export function createBatchCalls(api: Api, deps: EnqueueDeps): BatchCalls {
         const followUps =
           (await followUpJson("onSuccess", onSuccess)) + (await followUpJson("onFinish", onFinish));
         const body = `${JSON.stringify({ ...fields, id }).slice(0, -1)}${followUps}}`;
-        const { duplicate } = await api.http.post("createdBatch", "/v1/batches", call, { body });
+        const { duplicate = false } = await api.http.call("createBatch", [], { call }, { body });
         return handleOf(id, duplicate && fields.id !== undefined);
       }),
     handle(id) {
       if (typeof id !== "string" || id === "") throw invalidArgument("id: must be a batch's id");
       return handleOf(id, false);
     },
-    get: async (id, options) => api.get("batch", pathOf(id), callOf(options)),
-    list: (options) =>
-      api.list("batchPage", "batches", () => [
-        "/v1/batches",
-        inputOf(options, ["limit", "cursor", "state"]),
-      ]),
-    close: async (id, options) => api.post("batch", `${pathOf(id)}/close`, callOf(options)),
-    cancel: async (id, options) => api.post("batch", `${pathOf(id)}/cancel`, callOf(options)),
-    retry: async (id, options) =>
-      api.post("batch", `${pathOf(id)}/retry`, callOf(options), { isRepeatable: false }),
-    delete: async (id, options) => api.delete("none", pathOf(id), callOf(options)),
-    results: (id, options) =>
-      api.list("batchResultPage", "results", () => [
-        `${pathOf(id)}/results`,
-        inputOf(options, ["limit", "cursor", "state"]),
-      ]),
+    get: async (id, options) => api.send("getBatch", [id], callOf(options)),
+    list: (options) => api.list("listBatches", "batches", [], options),
+    close: (id, options) => api.call("closeBatch", [id], options),
+    cancel: (id, options) => api.call("cancelBatch", [id], options),
+    retry: (id, options) => api.call("retryBatch", [id], options, { isRepeatable: false }),
+    delete: async (id, options) => void (await api.call("deleteBatch", [id], options)),
+    results: (id, options) => api.list("listBatchResults", "results", [id], options),
   };
   return calls;
 }
@@ -196,11 +161,16 @@ async function waitForBatch({ http, calls }: Api, id: string, options: CallOptio
   const { timeoutMs = Number.POSITIVE_INFINITY, signal: own } = callOf(options).call;
   const { timers, random, testServer } = http.effects;
   const waitSeconds = constants.clientPollSeconds;
-  const path = withQuery(pathOf(id), { waitSeconds });
-  const poll = async (signal: AbortSignal): Promise<BatchRecord> => {
+  const fields = { waitSeconds };
+  const poll = async (signal: AbortSignal): Promise<types.BatchRecord> => {
     const call = { timeoutMs: Number.POSITIVE_INFINITY, signal };
     for (;;) {
-      const batch = await http.get("batch", path, call, { serverMs: waitSeconds * 1000 });
+      const batch = await http.call(
+        "getBatch",
+        [id],
+        { fields, call },
+        { serverMs: waitSeconds * 1000 },
+      );
       if (batch.finishedAt !== undefined) return batch;
       // A node that shuts down ends its long polls early. A test server's clock may be paused.
       if (!testServer) await http.pause(backoffMs(0, random), signal);

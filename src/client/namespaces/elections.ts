@@ -1,21 +1,32 @@
 /** The calls of `client.elections` that read and manage elections and notify their holders. */
 
+import { operations } from "../../api/generated/operations.ts";
+import type * as types from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
-import { checkList, checkOptions, namesOf } from "../check-options.ts";
-import { type Api, callOf, inputOf } from "../http/api.ts";
-import { encodePath, randomHex, withQuery, withValue } from "../http/encode.ts";
+import { checkList } from "../check-options.ts";
+import { type Api, callOf, inputOf, splitOptions } from "../http/api.ts";
+import { randomHex, withValue } from "../http/encode.ts";
 import { createListing, type Listing } from "../http/listing.ts";
-import type { CallOptions, PageOptions } from "../http/types/common.ts";
-import type * as Elections from "../http/types/elections.ts";
+import type { CallOptions } from "../http/types/common.ts";
+
+/** The outcome of one notification: its number, and the error if its handler failed. */
+export type HandledNotification = types.SettleNotificationsRequest["notifications"][number];
+
+export interface NotificationListOptions
+  extends Omit<types.ListNotificationsRequest, "after">,
+    CallOptions {
+  /** The cursor from the previous page. Omit it for the first page. */
+  readonly cursor?: string | undefined;
+}
 
 /** The calls for elections that do not take part in them. */
 export interface ElectionAdmin {
   /** Returns one election. An unused election has no holder and no candidates. */
-  get(election: string, options?: CallOptions): Promise<Elections.ElectionRecord>;
+  get(election: string, options?: CallOptions): Promise<types.ElectionRecord>;
   /** Lists the tenant's elections by name, 1000 per page by default. */
-  list(options?: PageOptions): Listing<Elections.ElectionRecord>;
+  list(options?: types.ListElectionsRequest & CallOptions): Listing<types.ElectionRecord>;
   /** Yields the election's current state, then each change, until `options.signal` is aborted. */
-  watch(election: string, options?: CallOptions): AsyncIterable<Elections.ElectionRecord>;
+  watch(election: string, options?: CallOptions): AsyncIterable<types.ElectionRecord>;
   /**
    * Sends a payload to the election's holder. It is stored until a handler has processed it.
    * @param options.ephemeral - deliver only to the current holder
@@ -25,7 +36,7 @@ export interface ElectionAdmin {
     election: string,
     channel: string,
     payload: unknown,
-    options?: { readonly ephemeral?: boolean | undefined } & CallOptions,
+    options?: Omit<types.NotifyHolderRequest, "channel" | "payload" | "id"> & CallOptions,
   ): Promise<boolean>;
   /**
    * Lists the pending notifications, oldest first, 100 per page by default.
@@ -33,15 +44,15 @@ export interface ElectionAdmin {
    */
   listNotifications(
     election: string,
-    options?: { readonly failed?: boolean | undefined } & PageOptions,
-  ): Listing<Elections.NotificationRecord>;
+    options?: NotificationListOptions,
+  ): Listing<types.NotificationRecord>;
   /** Redelivers the failed notifications and returns their number. Requires the role `admin`. */
   retryNotifications(election: string, options?: CallOptions): Promise<number>;
   /** Reports the notifications handled in the token's term. For holders without an elector. */
   settleNotifications(
     election: string,
     token: number,
-    notifications: readonly Elections.HandledNotification[],
+    notifications: readonly HandledNotification[],
     options?: CallOptions,
   ): Promise<void>;
   /**
@@ -52,48 +63,43 @@ export interface ElectionAdmin {
   depose(election: string, options?: CallOptions): Promise<void>;
 }
 
-const pathOf = (election: string) => encodePath`/v1/elections/${election}`;
-const handledNames = namesOf<Elections.HandledNotification>()(["number", "error"]);
 const notificationsPerPage = 100;
 
 export function createElectionAdmin(api: Api): ElectionAdmin {
   const once = { isRepeatable: false };
   return {
-    get: async (name, options) => api.get("election", pathOf(name), callOf(options)),
-    list: (options) =>
-      api.list("electionPage", "elections", () => [
-        "/v1/elections",
-        inputOf(options, ["limit", "cursor"]),
-      ]),
+    get: async (name, options) => api.send("getElection", [name], callOf(options)),
+    list: (options) => api.list("listElections", "elections", [], options),
     watch: (name, options) => watchElection(api, name, options),
     async notify(name, channel, payload, options) {
-      const input = inputOf(options, ["ephemeral"]);
+      const input = inputOf("notifyHolder", options, ["channel", "payload", "id"]);
       const id = randomHex(api.http.effects.random, 12);
       const body = withValue({ channel, id, ...input.fields }, "payload", payload ?? null);
-      return (await api.post("notified", `${pathOf(name)}/notifications`, input, { body })).kept;
+      return (await api.send("notifyHolder", [name], input, { body })).kept;
     },
     listNotifications: (name, options) =>
       createListing(async (next) => {
-        const { fields, call } = inputOf(options, ["failed", "limit", "cursor"]);
-        const { failed, cursor, limit = notificationsPerPage } = fields;
-        const input = { fields: { failed, limit, after: next ?? cursor }, call };
-        const page = await api.get("notificationList", `${pathOf(name)}/notifications`, input);
-        const items = page.notifications;
-        return { items, cursor: items.length < limit ? undefined : String(items.at(-1)?.number) };
+        const names = operations.listNotifications.fields.map((one) =>
+          one === "after" ? "cursor" : one,
+        );
+        const { fields: given, call } = splitOptions(options, names);
+        const { cursor, limit = notificationsPerPage, ...filter } = given;
+        const fields = { ...filter, limit, after: next ?? cursor };
+        const { notifications: items } = await api.send("listNotifications", [name], {
+          fields,
+          call,
+        });
+        const isLast = items.length < Number(limit);
+        return { items, cursor: isLast ? undefined : String(items.at(-1)?.number) };
       }),
-    async retryNotifications(name, options) {
-      const path = `${pathOf(name)}/retry`;
-      return (await api.post("retriedNotifications", path, callOf(options), once)).retried;
-    },
-    async settleNotifications(name, token, handled, options) {
-      checkList("notifications", handled);
-      const notifications = handled.map((one) => checkOptions(one, handledNames, "notifications"));
-      const body = { token, notifications };
-      await api.post("none", `${pathOf(name)}/notifications/settle`, callOf(options), { body });
+    retryNotifications: async (name, options) =>
+      (await api.call("retryNotifications", [name], options, once)).retried,
+    async settleNotifications(name, token, notifications, options) {
+      checkList("notifications", notifications);
+      await api.submit("settleNotifications", [name], { token, notifications }, options);
     },
     // Not retried, because a second request would depose the successor.
-    depose: async (name, options) =>
-      api.post("none", `${pathOf(name)}/depose`, callOf(options), once),
+    depose: async (name, options) => void (await api.call("depose", [name], options, once)),
   };
 }
 
@@ -106,10 +112,10 @@ async function* watchElection(
   let version: number | undefined;
   while (call.signal?.aborted !== true) {
     const waitSeconds = version === undefined ? undefined : constants.electionWaitSecondsMax;
-    const path: string = withQuery(pathOf(name), { waitSeconds, version });
+    const fields: object = { waitSeconds, version };
     const serverMs: number = (waitSeconds ?? 0) * 1000;
     const current = await calls.wait(call.signal, (signal) =>
-      http.get("election", path, { ...call, signal }, { serverMs }),
+      http.call("getElection", [name], { fields, call: { ...call, signal } }, { serverMs }),
     );
     if (current.version === version) continue;
     version = current.version;

@@ -1,30 +1,16 @@
 /** `client.queues`: reads, configures and administers queues. */
 
+import type * as types from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Duration } from "../../base/task/duration.ts";
-import { pickQueueSettings, type QueueSettings } from "../../base/task/queue-settings.ts";
-import { applyChange, checkOptions, namesOf } from "../check-options.ts";
-import { type Api, callOf, inputOf } from "../http/api.ts";
-import { decodeResponse } from "../http/decode.ts";
-import { encodePath } from "../http/encode.ts";
+import type { InSeconds } from "../check-options.ts";
+import { type Api, inputOf } from "../http/api.ts";
+import { operationPath } from "../http/encode.ts";
 import { followEvents } from "../http/event-stream.ts";
 import type { Listing } from "../http/listing.ts";
-import type { CallOptions, PageOptions } from "../http/types/common.ts";
-import type { HistoryRecord } from "../http/types/monitoring.ts";
-import type * as Queues from "../http/types/queues.ts";
-import type { ReadOptions } from "../http/types/tasks.ts";
-import type { WithDurations } from "../tasks/definition.ts";
+import type { CallOptions } from "../http/types/common.ts";
 import { createEventLogCalls, type EventLogCalls } from "./event-log.ts";
 import { createSectionCalls, type SectionCalls } from "./sections.ts";
 import { createTransactionCalls, type TransactionCalls } from "./transactions.ts";
-
-/** A queue's settings as an application supplies them. */
-export interface QueueOptions extends WithDurations<QueueSettings> {}
-
-/** Selects one queue, or by default all of the tenant's. */
-export interface QueueScope extends CallOptions {
-  readonly queue?: string | undefined;
-}
 
 /**
  * `client.queues`. The calls require the role `admin`. Those that are not safe to repeat fail with
@@ -33,27 +19,32 @@ export interface QueueScope extends CallOptions {
  */
 export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCalls {
   /** Returns a queue's state and task counts. All counts are 0 if it was never used. */
-  get(queue: string, options?: ReadOptions): Promise<Queues.QueueRecord>;
+  get(
+    queue: string,
+    options?: types.GetQueueStatsRequest & CallOptions,
+  ): Promise<types.QueueRecord>;
   /** Lists the tenant's queues by name, 1000 per page by default. */
-  list(options?: PageOptions & ReadOptions): Listing<Queues.QueueRecord>;
+  list(options?: types.ListQueuesRequest & CallOptions): Listing<types.QueueRecord>;
   /**
    * Yields the state of each queue now and after it changes, at most once a second per queue. After
    * a broken connection it continues on any node, and yields every queue again.
    */
-  events(options?: QueueScope): AsyncIterable<Queues.QueueRecord>;
+  events(
+    options?: Omit<types.FollowQueuesRequest, "after" | "seconds"> & CallOptions,
+  ): AsyncIterable<types.QueueRecord>;
   /** Returns the counts and rates of the last hour. */
-  getHistory(options?: QueueScope): Promise<HistoryRecord>;
-  /** Returns a queue's settings and default task options; `{}` means the server's defaults. */
-  getSettings(queue: string, options?: CallOptions): Promise<Queues.QueueSettingsRecord>;
+  getHistory(options?: types.GetHistoryRequest & CallOptions): Promise<types.HistoryRecord>;
+  /** Returns a queue's settings and default task options; an absent one has the server's default. */
+  getSettings(queue: string, options?: CallOptions): Promise<types.QueueSettingsRecord>;
   /**
    * Replaces all settings of a queue. Omitted settings revert to the server's defaults. The new
    * settings also apply to waiting tasks, except for `maxAttempts` and `startWithinSeconds`.
    */
   set(
     queue: string,
-    settings: QueueOptions,
+    settings: types.SetQueueRequest,
     options?: CallOptions,
-  ): Promise<Queues.QueueSettingsRecord>;
+  ): Promise<types.QueueSettingsRecord>;
   /**
    * Changes some settings of a queue without overwriting a concurrent change.
    * @param change - returns the new settings. After a conflict or a lost response it is called
@@ -63,166 +54,90 @@ export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCall
    */
   update(
     queue: string,
-    change: (current: QueueSettings) => QueueOptions | PromiseLike<QueueOptions>,
+    change: (
+      current: InSeconds<types.SetQueueRequest>,
+    ) => types.SetQueueRequest | PromiseLike<types.SetQueueRequest>,
     options?: CallOptions,
-  ): Promise<Queues.QueueSettingsRecord>;
+  ): Promise<types.QueueSettingsRecord>;
   /**
-   * Pauses a queue, so that no tasks are claimed from it. Existing leases are not affected.
-   * @param options.seconds - when to resume automatically; by default the queue stays paused. A
-   *   timed pause never shortens another pause.
+   * Pauses a queue, so that no tasks are claimed from it. Existing leases are not affected. A
+   * pause with `seconds` never shortens another pause.
    */
   pause(
     queue: string,
-    options?: { readonly seconds?: Duration | undefined } & CallOptions,
-  ): Promise<{ readonly paused: boolean }>;
+    options?: types.PauseQueueRequest & CallOptions,
+  ): Promise<types.PausedRecord>;
   /** Resumes a paused queue. */
-  resume(queue: string, options?: CallOptions): Promise<{ readonly paused: boolean }>;
+  resume(queue: string, options?: CallOptions): Promise<types.PausedRecord>;
   /**
    * Closes a queue: new tasks are rejected with `queue_closed`, while workers finish the others.
    * Tasks from schedules and copies from other queues are still added.
    */
-  close(queue: string, options?: CallOptions): Promise<{ readonly closed: boolean }>;
+  close(queue: string, options?: CallOptions): Promise<types.ClosedRecord>;
   /** Reopens a queue that `close` has closed. */
-  open(queue: string, options?: CallOptions): Promise<{ readonly closed: boolean }>;
+  open(queue: string, options?: CallOptions): Promise<types.ClosedRecord>;
   /** Closes all current and future queues of the tenant. */
-  closeAll(options?: CallOptions): Promise<{ readonly closed: boolean }>;
+  closeAll(options?: CallOptions): Promise<types.ClosedRecord>;
   /** Reverses `closeAll`. A queue that was closed by name stays closed. */
-  openAll(options?: CallOptions): Promise<{ readonly closed: boolean }>;
+  openAll(options?: CallOptions): Promise<types.ClosedRecord>;
   /**
    * Makes the finished tasks that match all options ready again, resets their attempts and discards
    * their results.
-   * @param options.states - any of failed, canceled, expired and completed; defaults to failed
-   * @param options.from - with `to`, the period in which the tasks finished, inclusive
    */
-  retry(queue: string, options?: Queues.RetryOptions): Promise<Queues.RetryResult>;
+  retry(
+    queue: string,
+    options?: types.RetryTasksRequest & CallOptions,
+  ): Promise<types.RetriedRecord>;
   /** Deletes tasks and their records. One of `states`, `failureReason` and `ids` is required. */
-  purge(queue: string, options: Queues.ActionOptions): Promise<Queues.ActionResult>;
+  purge(queue: string, options: types.PurgeQueueRequest & CallOptions): Promise<types.PurgedRecord>;
   /** Lists the fairness keys of an ordered queue that a failed task blocks. */
-  listBlockedKeys(queue: string, options?: PageOptions): Listing<Queues.BlockedKeyRecord>;
+  listBlockedKeys(
+    queue: string,
+    options?: types.ListBlockedKeysRequest & CallOptions,
+  ): Listing<types.BlockedKeyRecord>;
   /**
    * Lets a blocked key continue. The task that blocked it stays failed. To run that task
    * first instead, retry it.
    * @throws QuorumQError not_found if the key is not blocked
    */
-  skip(
-    queue: string,
-    fairnessKey: string,
-    options?: CallOptions,
-  ): Promise<{ readonly taskId: string }>;
+  skip(queue: string, fairnessKey: string, options?: CallOptions): Promise<types.SkippedRecord>;
 }
-
-/** Includes `warnings`, because programs may edit a record and send it back. */
-const settingNames = namesOf<Queues.QueueSettingsRecord>()([
-  "maxAttempts",
-  "leaseSeconds",
-  "backoffPolicy",
-  "backoffSeconds",
-  "backoffMaxSeconds",
-  "doneRetentionSeconds",
-  "failedRetentionSeconds",
-  "startWithinSeconds",
-  "maxCrashes",
-  "limits",
-  "keyWeights",
-  "breakerFailures",
-  "keyBreakerFailures",
-  "breakerSeconds",
-  "copyTo",
-  "webhook",
-  "webhookStates",
-  "priorities",
-  "deadLetterQueue",
-  "ordered",
-  "onFailure",
-  "singleShard",
-  "eventLogSize",
-  "maxCompleted",
-  "maxFailed",
-  "requeueExpiredLeases",
-  "warnings",
-]);
-
-const pathOf = (queue: string) => encodePath`/v1/queues/${queue}`;
 
 export function createQueueCalls(api: Api): QueueCalls {
   const serverMs = constants.actionMs;
-  // A repeated rerun could run a task twice.
-  const rerun = { serverMs, isRepeatable: false };
   return {
-    ...readCalls(api),
     ...createEventLogCalls(api),
     ...createTransactionCalls(api),
     ...createSectionCalls(api),
-    ...settingCalls(api),
-    pause: async (queue, options) =>
-      api.post("paused", `${pathOf(queue)}/pause`, inputOf(options, ["seconds"])),
-    resume: async (queue, options) =>
-      api.post("paused", `${pathOf(queue)}/resume`, callOf(options)),
-    close: async (queue, options) => api.post("closed", `${pathOf(queue)}/close`, callOf(options)),
-    open: async (queue, options) => api.post("closed", `${pathOf(queue)}/open`, callOf(options)),
-    closeAll: async (options) => api.post("closed", "/v1/tenant/close", callOf(options)),
-    openAll: async (options) => api.post("closed", "/v1/tenant/open", callOf(options)),
-    async retry(queue, options) {
-      const input = inputOf(options, ["ids", "limit", "states", "failureReason", "from", "to"]);
-      return api.post("retried", `${pathOf(queue)}/retry`, input, rerun);
-    },
-    async purge(queue, options) {
-      const input = inputOf(options, ["ids", "limit", "states", "failureReason"]);
-      // A repeated removal could exceed its limit.
-      const isRepeatable = input.fields.limit === undefined;
-      return api.post("purged", `${pathOf(queue)}/purge`, input, { serverMs, isRepeatable });
-    },
-    async skip(queue, fairnessKey, options) {
-      const request = { body: { fairnessKey }, isRepeatable: false };
-      return api.post("skipped", `${pathOf(queue)}/skip`, callOf(options), request);
-    },
-  };
-}
-
-function readCalls(
-  api: Api,
-): Pick<QueueCalls, "get" | "list" | "events" | "getHistory" | "listBlockedKeys"> {
-  return {
-    get: async (queue, options) =>
-      api.get("queue", `${pathOf(queue)}/stats`, inputOf(options, ["consistency"])),
-    list: (options) =>
-      api.list("queuePage", "queues", () => [
-        "/v1/queues",
-        inputOf(options, ["limit", "cursor", "consistency"]),
-      ]),
+    get: (queue, options) => api.call("getQueueStats", [queue], options),
+    list: (options) => api.list("listQueues", "queues", [], options),
     async *events(options) {
-      const input = inputOf(options, ["queue"]);
-      for await (const { kind, data } of followEvents(api, "/v1/admin/events", input)) {
-        if (kind === "queue") yield decodeResponse("queue", data);
+      const input = inputOf("followQueues", options, ["after", "seconds"]);
+      for await (const event of followEvents(api, operationPath("followQueues", []), input)) {
+        if (event.kind === "queue") yield event.data as types.QueueRecord;
       }
     },
-    getHistory: async (options) =>
-      api.get("history", "/v1/admin/history", inputOf(options, ["queue"])),
-    listBlockedKeys: (queue, options) =>
-      api.list("blockedKeyPage", "keys", () => [
-        `${pathOf(queue)}/blocked-keys`,
-        inputOf(options, ["limit", "cursor"]),
-      ]),
-  };
-}
-
-function settingCalls(api: Api): Pick<QueueCalls, "getSettings" | "set" | "update"> {
-  const recordOf = (body: unknown): Queues.QueueSettingsRecord => {
-    const { warnings, ...settings } = body as Queues.QueueSettingsRecord;
-    return { ...pickQueueSettings(settings), ...(warnings && { warnings }) };
-  };
-  return {
-    getSettings: async (queue, options) =>
-      recordOf(await api.get("raw", pathOf(queue), callOf(options))),
-    async set(queue, settings, options) {
-      const body = checkOptions(settings, settingNames);
-      return recordOf(await api.put("raw", pathOf(queue), callOf(options), { body }));
+    getHistory: (options) => api.call("getHistory", [], options),
+    getSettings: (queue, options) => api.call("getQueueSettings", [queue], options),
+    set: (queue, settings, options) => api.submit("setQueue", [queue], settings, options),
+    update: (queue, change, options) => api.update("setQueue", queue, change, options),
+    pause: (queue, options) => api.call("pauseQueue", [queue], options),
+    resume: (queue, options) => api.call("resumeQueue", [queue], options),
+    close: (queue, options) => api.call("closeQueue", [queue], options),
+    open: (queue, options) => api.call("openQueue", [queue], options),
+    closeAll: (options) => api.call("closeTenant", [], options),
+    openAll: (options) => api.call("openTenant", [], options),
+    // A repeated request could run a task twice.
+    retry: (queue, options) =>
+      api.call("retryTasks", [queue], options, { serverMs, isRepeatable: false }),
+    async purge(queue, options) {
+      const input = inputOf("purgeQueue", options);
+      // A repeated removal could exceed its limit.
+      const isRepeatable = input.fields.limit === undefined;
+      return api.send("purgeQueue", [queue], input, { serverMs, isRepeatable });
     },
-    async update(queue, change, options) {
-      const { call } = callOf(options);
-      const next = async (body: unknown) =>
-        checkOptions(await applyChange(change, pickQueueSettings(body ?? {}) ?? {}), settingNames);
-      return recordOf(await api.calls.run(() => api.http.update(pathOf(queue), next, call)));
-    },
+    listBlockedKeys: (queue, options) => api.list("listBlockedKeys", "keys", [queue], options),
+    skip: (queue, fairnessKey, options) =>
+      api.submit("skipBlockingTask", [queue], { fairnessKey }, options, { isRepeatable: false }),
   };
 }

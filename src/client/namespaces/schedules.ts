@@ -1,14 +1,21 @@
 /** `client.schedules`: creates tasks at given times. */
 
-import { checkList } from "../check-options.ts";
-import { type Api, callOf, inputOf } from "../http/api.ts";
-import { encodePath, formatTimeInput, withValue } from "../http/encode.ts";
+import { operations } from "../../api/generated/operations.ts";
+import type * as types from "../../api/generated/types.ts";
+import { type Api, inputOf } from "../http/api.ts";
+import { withValue } from "../http/encode.ts";
 import type { Listing } from "../http/listing.ts";
-import type { CallOptions, PageOptions, TimeInput, TimeRangeInput } from "../http/types/common.ts";
-import type * as Schedules from "../http/types/schedules.ts";
-import { memberOptionNames } from "../producer/create-input.ts";
+import type { CallOptions } from "../http/types/common.ts";
 import type { BoundTask, Independent, UntypedTask } from "../tasks/definition.ts";
 import { checkIndependent, isBoundTask, prepareMember } from "../tasks/prepare.ts";
+
+/**
+ * The options of a schedule. Set exactly one of `cron`, `rrule`, `everySeconds` and `times`. The options
+ * of its tasks are given with the task.
+ */
+export interface ScheduleOptions
+  extends Omit<types.SetScheduleRequest, keyof types.CreateTaskRequest>,
+    CallOptions {}
 
 /** `client.schedules`. Any token may read; changes require the role `producer`. */
 export interface ScheduleCalls {
@@ -29,20 +36,23 @@ export interface ScheduleCalls {
   set<After extends object>(
     name: string,
     task: (BoundTask<unknown, unknown, After> & Independent<After>) | UntypedTask,
-    options: Schedules.ScheduleOptions,
-  ): Promise<Schedules.ScheduleRecord>;
+    options: ScheduleOptions,
+  ): Promise<types.ScheduleRecord>;
   /** Returns one schedule. @throws QuorumQError not_found */
-  get(name: string, options?: CallOptions): Promise<Schedules.ScheduleRecord>;
+  get(name: string, options?: CallOptions): Promise<types.ScheduleRecord>;
   /** Lists the tenant's schedules by name, 100 per page by default. */
-  list(options?: PageOptions): Listing<Schedules.ScheduleRecord>;
+  list(options?: types.ListSchedulesRequest & CallOptions): Listing<types.ScheduleRecord>;
   /** Deletes a schedule but not the tasks that it created. @throws QuorumQError not_found */
   delete(name: string, options?: CallOptions): Promise<void>;
   /** Pauses a schedule. It creates no tasks until it is resumed. */
-  pause(name: string, options?: CallOptions): Promise<Schedules.ScheduleRecord>;
+  pause(name: string, options?: CallOptions): Promise<types.ScheduleRecord>;
   /** Resumes a schedule at its next run time. Runs that were due in the meantime are skipped. */
-  resume(name: string, options?: CallOptions): Promise<Schedules.ScheduleRecord>;
+  resume(name: string, options?: CallOptions): Promise<types.ScheduleRecord>;
   /** Requests a run now, in addition to the scheduled ones. The overlap policy applies to it. */
-  run(name: string, options?: Schedules.RequestRunOptions): Promise<Schedules.RequestedRunRecord>;
+  run(
+    name: string,
+    options?: types.RunScheduleRequest & CallOptions,
+  ): Promise<types.RequestedRunRecord>;
   /**
    * Requests a run for each time in a past range, even for times that already ran. The overlap
    * policy applies to them. Repeating the call returns the tasks of the first call.
@@ -50,87 +60,45 @@ export interface ScheduleCalls {
    */
   backfill(
     name: string,
-    options: TimeRangeInput & Schedules.RequestRunOptions,
-  ): Promise<readonly Schedules.RequestedRunRecord[]>;
+    options: types.BackfillScheduleRequest & CallOptions,
+  ): Promise<readonly types.RequestedRunRecord[]>;
   /**
    * Returns the next run times of a rule in RFC 3339 format, without saving anything.
-   * @param options.from - return times after this one; defaults to now
-   * @param options.count - the number of times, 1..100; defaults to 5
    */
-  preview(
-    options: Schedules.ScheduleRule &
-      CallOptions & { readonly from?: TimeInput | undefined; readonly count?: number | undefined },
-  ): Promise<readonly string[]>;
+  preview(options: types.PreviewScheduleRequest & CallOptions): Promise<readonly string[]>;
 }
 
-const ruleNames = [
-  "cron",
-  "rrule",
-  "everySeconds",
-  "times",
-  "timeZone",
-  "startAt",
-  "endAt",
-  "skippedTime",
-  "repeatedTime",
-] as const;
-
-/** The options of a schedule, without those of its tasks. */
-const scheduleOptionNames = [
-  ...ruleNames,
-  "spreadSeconds",
-  "overlap",
-  "missed",
-  "missedWithinSeconds",
-  "maxRuns",
-] as const;
-
-const taskNames = new Set(memberOptionNames);
+/** The fields of a schedule's request that describe its tasks. */
+export const scheduledTaskNames = operations.setSchedule.fields.filter((name) =>
+  operations.createTask.fields.includes(name),
+);
 
 export function createScheduleCalls(api: Api): ScheduleCalls {
-  const pathOf = (name: string) => encodePath`/v1/schedules/${name}`;
   return {
     set: (name, task: BoundTask | UntypedTask, options) =>
       api.calls.run(async () => {
-        const { fields: rule, call } = inputOf(options, scheduleOptionNames);
+        const input = inputOf("setSchedule", options, scheduledTaskNames);
         if (isBoundTask(task)) checkIndependent(task.definition);
-        const { fields, payload } = await prepareMember(task, taskNames, "task");
-        const body = withValue({ ...fields, ...withTimes(rule) }, "payload", payload);
-        return api.http.put("schedule", pathOf(name), call, { body });
+        const { fields, payload } = await prepareMember(task, new Set(scheduledTaskNames), "task");
+        const body = withValue({ ...fields, ...input.fields }, "payload", payload);
+        return api.http.call("setSchedule", [name], input, { body });
       }),
-    get: async (name, options) => api.get("schedule", pathOf(name), callOf(options)),
-    list: (options) =>
-      api.list("schedulePage", "schedules", () => [
-        "/v1/schedules",
-        inputOf(options, ["limit", "cursor"]),
-      ]),
-    delete: async (name, options) => api.delete("none", pathOf(name), callOf(options)),
-    pause: async (name, options) => api.post("schedule", `${pathOf(name)}/pause`, callOf(options)),
-    resume: async (name, options) =>
-      api.post("schedule", `${pathOf(name)}/resume`, callOf(options)),
-    async run(name, options) {
-      const input = inputOf(options, ["overlap"]);
-      return api.post("requestedRun", `${pathOf(name)}/run`, input, { isRepeatable: false });
-    },
+    get: (name, options) => api.call("getSchedule", [name], options),
+    list: (options) => api.list("listSchedules", "schedules", [], options),
+    delete: async (name, options) => void (await api.call("deleteSchedule", [name], options)),
+    pause: (name, options) => api.call("pauseSchedule", [name], options),
+    resume: (name, options) => api.call("resumeSchedule", [name], options),
+    run: (name, options) => api.call("runSchedule", [name], options, { isRepeatable: false }),
     async backfill(name, options) {
-      const input = inputOf(options, ["from", "to", "overlap"]);
-      const runs: Schedules.RequestedRunRecord[] = [];
-      for (let body: object = input.fields; ; ) {
-        const step = await api.post("backfilled", `${pathOf(name)}/backfill`, input, { body });
+      const runs: types.RequestedRunRecord[] = [];
+      for (let { fields, call } = inputOf("backfillSchedule", options); ; ) {
+        const step = await api.send("backfillSchedule", [name], { fields, call });
         runs.push(...step.runs);
         if (step.next === undefined) return runs;
-        body = { ...body, from: step.next };
+        fields = { ...fields, from: step.next };
       }
     },
-    async preview(options) {
-      const input = inputOf(options, [...ruleNames, "from", "count"]);
-      const request = { body: withTimes(input.fields), changes: false };
-      return (await api.post("runTimes", "/v1/schedules/preview", input, request)).times;
-    },
+    preview: async (options) =>
+      (await api.call("previewSchedule", [], options, { changes: false })).times,
   };
-}
-
-function withTimes(rule: Pick<Schedules.ScheduleRule, "times">): object {
-  if (rule.times !== undefined) checkList("times", rule.times);
-  return { ...rule, times: rule.times?.map((time) => formatTimeInput("times", time)) };
 }

@@ -1,57 +1,73 @@
 /** The calls of `client.tasks` for one existing task. */
 
-import type { TaskAttributes } from "../../base/task/attributes.ts";
-import type { Duration } from "../../base/task/duration.ts";
+import type * as types from "../../api/generated/types.ts";
+import type { TaskState } from "../../base/task/state.ts";
 import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
-import { type Api, callOf, inputOf } from "../http/api.ts";
-import { decodeResponse } from "../http/decode.ts";
-import { encodePath, randomHex, withQuery, withValue } from "../http/encode.ts";
+import { type Api, callOf, checkRequest, inputOf } from "../http/api.ts";
+import { operationPath, randomHex, withValue } from "../http/encode.ts";
 import { followEvents } from "../http/event-stream.ts";
-import type { CallOptions } from "../http/types/common.ts";
-import type * as Records from "../http/types/records.ts";
-import type { SentSignal, SignalOptions, StepList, StepRecord } from "../http/types/steps.ts";
-import type { ReadOptions } from "../http/types/tasks.ts";
+import type { CallOptions, ReadOptions } from "../http/types/common.ts";
 import { backoffMs } from "../retry.ts";
+
+/** The state and progress of a task, as its event stream reports them. */
+export interface TaskUpdate
+  extends Pick<
+    types.TaskDetailsRecord,
+    | "id"
+    | "queue"
+    | "state"
+    | "attempts"
+    | "maxAttempts"
+    | "progress"
+    | "progressText"
+    | "error"
+    | "updatedAt"
+  > {}
+
+/** The options of a signal. The SDK's own retries are safe without a `signalId`. */
+export interface SignalOptions
+  extends Omit<types.SignalTaskRequest, "name" | "payload">,
+    CallOptions {}
 
 /** The calls for one task. They fail with `not_found` if it does not exist. */
 export interface TaskAccess {
   /** Returns a task with its progress and attempt history. */
-  get(id: string, options?: ReadOptions): Promise<Records.TaskRecord>;
+  get(id: string, options?: ReadOptions): Promise<types.TaskDetailsRecord>;
   /** Returns the task that was created with this idempotency key. */
-  getByIdempotencyKey(idempotencyKey: string, options?: ReadOptions): Promise<Records.TaskRecord>;
+  getByIdempotencyKey(
+    idempotencyKey: string,
+    options?: ReadOptions,
+  ): Promise<types.TaskDetailsRecord>;
   /**
    * Returns a task and its result, which is null until the task has finished. See also
    * `TaskHandle.result`.
-   * @param options.waitSeconds - how long to wait for the task to finish, 0..60; defaults to 0
    */
   getResult(
     id: string,
-    options?: ReadOptions & { readonly waitSeconds?: Duration | undefined },
-  ): Promise<{ readonly task: Records.TaskRecord; readonly result: Records.ResultRecord | null }>;
+    options?: types.GetResultRequest & CallOptions,
+  ): Promise<types.TaskResultRecord>;
   /** Returns a task's log. */
-  getLog(id: string, options?: ReadOptions): Promise<Records.TaskLog>;
+  getLog(id: string, options?: types.GetLogRequest & CallOptions): Promise<types.TaskLogRecord>;
   /**
    * Returns the address and client of the worker that holds a task. Requires the role `admin`.
    * @returns null if the task is not leased or no node knows its worker
    */
-  getWorker(id: string, options?: CallOptions): Promise<Records.TaskWorker | null>;
+  getWorker(id: string, options?: CallOptions): Promise<types.WorkerConnectionRecord | null>;
   /**
    * Cancels an unfinished task and notifies the worker that holds it, if any.
    * @throws QuorumQError, such as already_settled or unknown_outcome
    */
-  cancel(id: string, options?: CallOptions): Promise<Records.TaskRecord>;
+  cancel(id: string, options?: CallOptions): Promise<types.TaskRecord>;
   /**
    * Changes a task in any state, and returns it. A worker that holds the task keeps what it received.
-   * @param changes.payload - replaces the payload; any JSON value other than null
-   * @param changes.attributes - each member replaces the attribute of that name, and null removes it
    * @throws QuorumQError payload_too_large if the attributes would exceed 256 KiB; upgrading
    */
   update(
     id: string,
-    changes: { readonly payload?: unknown; readonly attributes?: TaskAttributes | undefined },
+    changes: types.UpdateTaskRequest,
     options?: CallOptions,
-  ): Promise<Records.TaskRecord>;
+  ): Promise<types.TaskRecord>;
   /**
    * Sends a signal, which ends a `step.waitFor` of the task. It is kept until the handler waits for
    * it. Requires the role `producer` for the task's queue.
@@ -64,86 +80,62 @@ export interface TaskAccess {
     name: string,
     payload?: unknown,
     options?: SignalOptions,
-  ): Promise<SentSignal>;
+  ): Promise<types.SignalSentRecord>;
   /** Returns a task's steps and signals. Large values are omitted. */
-  steps(id: string, options?: ReadOptions): Promise<StepList>;
+  steps(id: string, options?: CallOptions): Promise<types.TaskStepsRecord>;
   /** Returns one step with its whole value. */
-  getStep(id: string, name: string, options?: ReadOptions): Promise<StepRecord>;
+  getStep(id: string, name: string, options?: CallOptions): Promise<types.StepRecord>;
   /**
    * Discards a step and all that were created later, and runs the task again. Requires the rights for
    * `queues.retry`.
-   * @param options.discardSignals - also deletes the signals that these steps have consumed, which
-   *   they otherwise receive again
    * @throws QuorumQError precondition_failed if the task is leased; not_found; unknown_outcome
    */
-  retry(
-    id: string,
-    options: CallOptions & {
-      readonly fromStep: string;
-      readonly discardSignals?: boolean | undefined;
-    },
-  ): Promise<Records.TaskRecord>;
+  retry(id: string, options: types.RetryTaskRequest & CallOptions): Promise<types.TaskRecord>;
   /**
    * Creates a link with which a web page can read one task without a token.
-   * @param options.seconds - the link's lifetime; defaults to 600
-   * @param options.scope - `progress` allows only the task's events; defaults to `task`
-   * @returns the value for the query parameter `link`, and its expiry in RFC 3339 format
    */
   createLink(
     id: string,
-    options?: CallOptions & {
-      readonly seconds?: Duration | undefined;
-      readonly scope?: "task" | "progress" | undefined;
-    },
-  ): Promise<{ readonly link: string; readonly expiresAt: string }>;
+    options?: types.LinkTaskRequest & CallOptions,
+  ): Promise<types.TaskLinkRecord>;
   /**
    * Yields a task's state and progress now and after each change, up to five times a second, and
    * ends when the task has finished. After a broken connection it continues on any node.
    * @throws QuorumQError not_found if the task is deleted before it finishes
    */
-  events(id: string, options?: CallOptions): AsyncIterable<Records.TaskUpdate>;
+  events(id: string, options?: CallOptions): AsyncIterable<TaskUpdate>;
 }
 
 export function createTaskAccess(api: Api): TaskAccess {
-  const read = (options: ReadOptions | undefined) => inputOf(options, ["consistency"]);
   return {
-    get: async (id, options) => api.get("task", encodePath`/v1/tasks/${id}`, read(options)),
+    get: (id, options) => api.call("getTask", [id], options),
     async getByIdempotencyKey(idempotencyKey, options) {
-      const { fields, call } = read(options);
-      const input = { fields: { idempotencyKey, ...fields }, call };
-      return api.get("task", "/v1/tasks/by-idempotency-key", input);
+      const { fields, call } = inputOf("getTask", options);
+      return api.send("getTaskByIdempotencyKey", [], {
+        fields: { idempotencyKey, ...fields },
+        call,
+      });
     },
     getResult: (id, options) => waitForResult(api, id, options),
-    getLog: async (id, options) =>
-      api.get("taskLog", encodePath`/v1/tasks/${id}/log`, read(options)),
-    getWorker: async (id, options) =>
-      (await api.get("taskWorker", encodePath`/v1/tasks/${id}/worker`, callOf(options))).worker,
-    cancel: async (id, options) =>
-      api.post("task", encodePath`/v1/tasks/${id}/cancel`, callOf(options)),
+    getLog: (id, options) => api.call("getLog", [id], options),
+    getWorker: async (id, options) => (await api.call("getTaskWorker", [id], options)).worker,
+    cancel: (id, options) => api.call("cancelTask", [id], options),
     async update(id, changes, options) {
-      const { payload, attributes } = checkOptions(changes, updateNames, "changes");
-      const body = withValue({ attributes }, "payload", payload);
-      return api.post("task", encodePath`/v1/tasks/${id}/update`, callOf(options), { body });
+      const { payload, ...fields } = checkRequest("updateTask", changes, "changes");
+      const body = withValue(fields, "payload", payload);
+      return api.send("updateTask", [id], callOf(options), { body });
     },
     signal: (...args) => sendSignal(api, ...args),
-    steps: async (id, options) =>
-      api.get("taskSteps", encodePath`/v1/tasks/${id}/steps`, read(options)),
-    getStep: async (id, name, options) =>
-      api.get("step", encodePath`/v1/tasks/${id}/steps/${name}`, read(options)),
-    async retry(id, options) {
-      const input = inputOf(options, ["fromStep", "discardSignals"]);
-      return api.post("task", encodePath`/v1/tasks/${id}/retry`, input, { isRepeatable: false });
-    },
-    async createLink(id, options) {
-      const input = inputOf(options, ["seconds", "scope"]);
-      return api.post("taskLink", encodePath`/v1/tasks/${id}/link`, input, { changes: false });
-    },
+    steps: (id, options) => api.call("getTaskSteps", [id], options),
+    getStep: (id, name, options) => api.call("getTaskStep", [id, name], options),
+    retry: (id, options) => api.call("retryTask", [id], options, { isRepeatable: false }),
+    createLink: (id, options) => api.call("linkTask", [id], options, { changes: false }),
     async *events(id, options) {
-      const path = encodePath`/v1/tasks/${id}/events`;
+      const path = operationPath("followTask", [id]);
       for await (const { kind, data } of followEvents(api, path, callOf(options))) {
         if (kind === "gone") throw new QuorumQError("not_found", `the task ${id} was deleted`);
         if (kind !== "task") continue;
-        const update = decodeResponse("taskUpdate", data);
+        const update = data as TaskUpdate;
         yield update;
         if (!unfinishedStates.includes(update.state)) return;
       }
@@ -151,25 +143,25 @@ export function createTaskAccess(api: Api): TaskAccess {
   };
 }
 
-const updateNames = new Set(["payload", "attributes"]);
 const keyNames = new Set(["idempotencyKey"]);
 
 async function sendSignal(
   api: Api,
   ...[task, name, payload, options]: Parameters<TaskAccess["signal"]>
-): Promise<SentSignal> {
-  const input = inputOf(options, ["signalId"]);
+): Promise<types.SignalSentRecord> {
+  const input = inputOf("signalTask", options, ["name", "payload"]);
   const isKeyed = typeof task === "object";
   const key = isKeyed ? checkOptions(task, keyNames, "task") : {};
-  const path = isKeyed ? "/v1/signals" : encodePath`/v1/tasks/${task}/signals`;
   // An id from the client makes the request safe to retry after an unknown outcome.
   const { signalId = randomHex(api.http.effects.random, 16) } = input.fields;
-  const body = withValue({ ...key, name, signalId }, "payload", payload);
-  const sent = await api.post("signalSent", path, input, { body });
+  const body = withValue({ ...input.fields, ...key, name, signalId }, "payload", payload);
+  const sent = await (isKeyed
+    ? api.send("signalByIdempotencyKey", [], input, { body })
+    : api.send("signalTask", [task], input, { body }));
   return input.fields.signalId === undefined ? { ...sent, duplicate: false } : sent;
 }
 
-const unfinishedStates: readonly Records.TaskState[] = ["delayed", "ready", "leased"];
+const unfinishedStates: readonly TaskState[] = ["delayed", "ready", "leased"];
 
 /** Pause between polls during the last fraction of a second, since the server waits whole ones. */
 const shortPollMs = 100;
@@ -179,7 +171,7 @@ async function waitForResult(
   id: string,
   options: Parameters<TaskAccess["getResult"]>[1],
 ) {
-  const { fields, call } = inputOf(options, ["consistency", "waitSeconds"]);
+  const { fields, call } = inputOf("getResult", options);
   const { clock, random, testServer } = http.effects;
   let leftMs = (fields.waitSeconds ?? 0) * 1000;
   if (!(leftMs >= 0)) throw invalidArgument("waitSeconds: must be 0 or more");
@@ -188,9 +180,9 @@ async function waitForResult(
     // A node that shuts down ends its long polls early, so the rest of the wait goes to another.
     for (let round = 0; ; round++) {
       const waitSeconds = Math.floor(leftMs / 1000);
-      const path = withQuery(encodePath`/v1/tasks/${id}/result`, { ...fields, waitSeconds });
+      const input = { fields: { ...fields, waitSeconds }, call: { ...call, signal } };
       const serverMs = waitSeconds * 1000;
-      const found = await http.get("taskResult", path, { ...call, signal }, { serverMs });
+      const found = await http.call("getResult", [id], input, { serverMs });
       leftMs = endMs - clock.monotonicMs();
       if (found.result !== null || leftMs <= 0) return found;
       const pauseMs = leftMs < 1000 ? shortPollMs : backoffMs(round, random);

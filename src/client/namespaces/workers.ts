@@ -1,25 +1,28 @@
 /** `client.workers`: lists workers, and has the calls for working without `createWorker`. */
 
-import type { Duration } from "../../base/task/duration.ts";
-import type { ProgressReport } from "../../base/task/progress.ts";
-import { checkList, checkOptions, namesOf } from "../check-options.ts";
+import { operations } from "../../api/generated/operations.ts";
+import type * as types from "../../api/generated/types.ts";
+import { checkList, checkOptions } from "../check-options.ts";
 import { wellFormed } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
-import { type Api, type CallInput, callOf, inputOf } from "../http/api.ts";
+import { type Api, callOf, inputOf } from "../http/api.ts";
 import { requestBatch } from "../http/batch.ts";
-import { decodeResponse, jsonField } from "../http/decode.ts";
-import { encodePath, withValue } from "../http/encode.ts";
+import { operationPath, withValue } from "../http/encode.ts";
+import { jsonField } from "../http/json-source.ts";
 import type { Listing } from "../http/listing.ts";
+import type { CallInput } from "../http/request.ts";
 import type { CallOptions } from "../http/types/common.ts";
-import type { WorkerRecord } from "../http/types/monitoring.ts";
-import type { ClaimedRecord, ResultRecord } from "../http/types/records.ts";
-import type { SubscriptionOptions, SubscriptionRecord } from "../http/types/webhooks.ts";
-import type * as Work from "../http/types/work.ts";
+
+/** The outcome for one item of `settleMany`. */
+export type SettleItemResult =
+  | { readonly kind: "settled"; readonly taskId: string; readonly result: types.ResultRecord }
+  | { readonly kind: "rejected"; readonly taskId: string; readonly error: QuorumQError };
 
 /**
  * The calls that claim and settle tasks over HTTP. With a lease token, a settle is safely retried
  * after an unknown outcome. If the first attempt of a `nack` or `abandon` had succeeded, the call
- * fails with `unknown_outcome`.
+ * fails with `unknown_outcome`. Without a lease token, the worker id is checked instead, and the
+ * request is not retried after an unknown outcome.
  */
 export interface LeaseCalls {
   /**
@@ -27,11 +30,11 @@ export interface LeaseCalls {
    * leased until its lease expires.
    * @throws QuorumQError with the server's code, or timeout
    */
-  claim(options?: Work.ClaimOptions): Promise<ClaimedRecord | null>;
+  claim(options?: types.ClaimTaskRequest & CallOptions): Promise<types.ClaimedTaskRecord | null>;
   /** Claims up to `count` tasks (1..1000, 10 by default). The list may be empty. See `claim`. */
   claimMany(
-    options?: Work.ClaimOptions & { readonly count?: number | undefined },
-  ): Promise<readonly ClaimedRecord[]>;
+    options?: types.ClaimTasksRequest & CallOptions,
+  ): Promise<readonly types.ClaimedTaskRecord[]>;
   /**
    * Renews the lease until `extendSeconds` from now (1..86,400, by default the original duration)
    * and reports the task's progress.
@@ -39,42 +42,33 @@ export interface LeaseCalls {
    */
   heartbeat(
     id: string,
-    options: Work.HolderOptions &
-      Omit<ProgressReport, "logDropped"> & { readonly extendSeconds?: Duration | undefined },
-  ): Promise<{ readonly leaseUntil: string }>;
+    options: types.ExtendLeaseRequest & CallOptions,
+  ): Promise<types.HeartbeatRecord>;
   /** Completes a task. @throws QuorumQError, such as lease_lost, not_found or unknown_outcome */
-  complete(id: string, options: Work.HolderOptions & Work.TaskOutput): Promise<ResultRecord>;
+  complete(
+    id: string,
+    options: Omit<types.SettleTaskRequest, "state" | "error" | "exception"> & CallOptions,
+  ): Promise<types.ResultRecord>;
   /** Fails a task permanently. See `complete`. */
   fail(
     id: string,
-    options: Work.HolderOptions &
-      Work.TaskOutput &
-      Work.AttemptFailure & { readonly error: string },
-  ): Promise<ResultRecord>;
+    options: Omit<types.SettleTaskRequest, "state"> & { readonly error: string } & CallOptions,
+  ): Promise<types.ResultRecord>;
   /**
    * Reports a failed attempt. The task is retried later, or fails if this was its last attempt.
-   * @param options.delaySeconds - 0 retries immediately; defaults to the backoff policy
-   * @param options.postpone - defers the task without counting the attempt; requires a delay
    * @returns the task's new state, and the delay in seconds until it is ready again
    */
-  nack(
-    id: string,
-    options: Work.HolderOptions &
-      Work.AttemptFailure & {
-        readonly delaySeconds?: Duration | undefined;
-        readonly postpone?: boolean | undefined;
-      },
-  ): Promise<Work.NackRecord>;
+  nack(id: string, options: types.NackTaskRequest & CallOptions): Promise<types.NackedRecord>;
   /** Returns the task to its queue. It is ready immediately, and the attempt does not count. */
-  abandon(id: string, options: Work.HolderOptions): Promise<void>;
+  abandon(id: string, options: types.AbandonTaskRequest & CallOptions): Promise<void>;
   /**
    * Completes or fails 1..1000 tasks, and returns one outcome per item, in order.
    * @throws QuorumQError if the whole batch was rejected or its outcome is unknown
    */
   settleMany(
-    items: readonly Work.SettleItem[],
+    items: readonly types.ResultItemRequest[],
     options?: CallOptions,
-  ): Promise<readonly Work.SettleItemResult[]>;
+  ): Promise<readonly SettleItemResult[]>;
 }
 
 /** `client.workers` */
@@ -84,8 +78,8 @@ export interface WorkerCalls extends LeaseCalls {
    * `limit`. Requires the role `admin`.
    */
   list(
-    options?: CallOptions & { readonly limit?: number | undefined },
-  ): Listing<WorkerRecord, { readonly isComplete: boolean }>;
+    options?: types.ListWorkersRequest & CallOptions,
+  ): Listing<types.WorkerRecord, { readonly isComplete: boolean }>;
   /**
    * Subscribes a URL to be called while the queues have ready tasks, for example to start a worker.
    * The SDK's workers need no subscription. Requires the role `worker`.
@@ -93,77 +87,49 @@ export interface WorkerCalls extends LeaseCalls {
   subscribe(
     url: string,
     queues: readonly string[],
-    options?: SubscriptionOptions,
-  ): Promise<SubscriptionRecord>;
+    options?: Omit<types.SubscribeRequest, "callbackUrl" | "queues"> & CallOptions,
+  ): Promise<types.SubscriptionRecord>;
   /**
    * Renews a subscription.
-   * @param options.ttlSeconds - the new lifetime from now; defaults to 300
    * @throws QuorumQError not_found if the subscription has expired or was deleted
    */
   renewSubscription(
     id: string,
-    options?: { readonly ttlSeconds?: Duration | undefined } & CallOptions,
-  ): Promise<SubscriptionRecord>;
+    options?: types.RenewSubscriptionRequest & CallOptions,
+  ): Promise<types.SubscriptionRecord>;
   /** Deletes a subscription. @throws QuorumQError not_found if it no longer exists */
   unsubscribe(id: string, options?: CallOptions): Promise<void>;
 }
 
-const claimNames = ["queues", "leaseSeconds", "waitSeconds", "workerId"] as const;
-const holderNames = ["leaseToken", "workerId"] as const;
-const outputNames = [...holderNames, "result", "cost"] as const;
-const failureNames = ["error", "exception"] as const;
-const itemNames = namesOf<Work.SettleItem>()([...outputNames, ...failureNames, "taskId", "state"]);
+const itemNames = new Set([...operations.settleTask.fields, "taskId"]);
 
 export function createWorkerCalls(api: Api): WorkerCalls {
-  const pathOf = (id: string) => encodePath`/v1/workers/subscriptions/${id}`;
-  return {
-    ...claimCalls(api),
-    ...settleCalls(api),
-    list: (options) =>
-      api.list("workerList", "workers", () => ["/v1/admin/workers", inputOf(options, ["limit"])]),
-    async subscribe(callbackUrl, queues, options) {
-      const input = inputOf(options, [
-        "ttlSeconds",
-        "minIntervalSeconds",
-        "deliveryMode",
-        "groupId",
-      ]);
-      const body = { callbackUrl, queues, ...input.fields };
-      // If a retry creates a second subscription, the unused one expires.
-      return api.post("subscription", "/v1/workers/subscriptions", input, { body });
-    },
-    renewSubscription: async (id, options) =>
-      api.post("subscription", `${pathOf(id)}/heartbeat`, inputOf(options, ["ttlSeconds"])),
-    unsubscribe: async (id, options) => api.delete("none", pathOf(id), callOf(options)),
-  };
-}
-
-/** Checks the options of `claimMany`. @throws QuorumQError invalid_argument */
-export function claimInputOf(options: Parameters<LeaseCalls["claimMany"]>[0]) {
-  return inputOf(options, [...claimNames, "count"]);
-}
-
-function claimCalls({ http, calls }: Api): Pick<LeaseCalls, "claim" | "claimMany"> {
-  /** Returns the response body, which is null if no task was ready. */
-  const claim = (path: string, { fields, call }: ReturnType<typeof claimInputOf>) => {
-    const request = { body: fields, changes: false, serverMs: (fields.waitSeconds ?? 0) * 1000 };
-    return calls.wait(call.signal, (signal) =>
-      http.post("raw", path, { ...call, signal }, request),
+  const claim = <Id extends "claimTask" | "claimTasks">(
+    id: Id,
+    { fields, call }: CallInput<{ readonly waitSeconds?: number | undefined }>,
+  ) => {
+    const overrides = { changes: false, serverMs: (fields.waitSeconds ?? 0) * 1000 };
+    return api.calls.wait(call.signal, (signal) =>
+      api.http.call(id, [], { fields, call: { ...call, signal } }, overrides),
     );
   };
   return {
-    async claim(options) {
-      const body = await claim("/v1/tasks/claim", inputOf(options, claimNames));
-      return body === null ? null : decodeResponse("claimedTask", body);
+    ...settleCalls(api),
+    claim: async (options) => claim("claimTask", inputOf("claimTask", options)),
+    claimMany: async (options) =>
+      (await claim("claimTasks", inputOf("claimTasks", options)))?.tasks ?? [],
+    list: (options) => api.list("listWorkers", "workers", [], options),
+    async subscribe(callbackUrl, queues, options) {
+      const { fields, call } = inputOf("subscribe", options, ["callbackUrl", "queues"]);
+      // If a retry creates a second subscription, the unused one expires.
+      return api.send("subscribe", [], { fields: { callbackUrl, queues, ...fields }, call });
     },
-    async claimMany(options) {
-      const body = await claim("/v1/tasks/claim/bulk", claimInputOf(options));
-      return body === null ? [] : decodeResponse("taskList", body).tasks;
-    },
+    renewSubscription: (id, options) => api.call("renewSubscription", [id], options),
+    unsubscribe: async (id, options) => void (await api.call("unsubscribe", [id], options)),
   };
 }
 
-type SettleFields = Pick<Work.SettleItem, "leaseToken" | "result">;
+type SettleFields = Pick<types.SettleTaskRequest, "leaseToken" | "result">;
 
 function settleRequest({ result, leaseToken, ...fields }: SettleFields) {
   const own: Record<string, unknown> = { ...fields, leaseToken: leaseToken?.toString() };
@@ -180,33 +146,24 @@ function wellFormedTexts(value: unknown): unknown {
 function settleCalls(api: Api): Omit<LeaseCalls, "claim" | "claimMany"> {
   const finish = (id: string, state: string, input: CallInput<SettleFields>) => {
     const fields = { state, ...input.fields };
-    const request = { ...settleRequest(fields), keepsLeaseLost: true };
-    return api.post("result", encodePath`/v1/tasks/${id}/result`, input, request);
+    return api.send("settleTask", [id], input, { ...settleRequest(fields), keepsLeaseLost: true });
   };
   return {
     async heartbeat(id, options) {
-      const input = inputOf(options, [
-        ...holderNames,
-        "extendSeconds",
-        "progress",
-        "progressText",
-        "log",
-      ]);
-      const request = { body: settleRequest(input.fields).body, keepsLeaseLost: true };
-      return api.post("heartbeat", encodePath`/v1/tasks/${id}/heartbeat`, input, request);
+      const input = inputOf("extendLease", options);
+      const { body } = settleRequest(input.fields);
+      return api.send("extendLease", [id], input, { body, keepsLeaseLost: true });
     },
-    complete: async (id, options) => finish(id, "completed", inputOf(options, outputNames)),
-    fail: async (id, options) =>
-      finish(id, "failed", inputOf(options, [...outputNames, ...failureNames])),
+    complete: async (id, options) =>
+      finish(id, "completed", inputOf("settleTask", options, ["state", "error", "exception"])),
+    fail: async (id, options) => finish(id, "failed", inputOf("settleTask", options, ["state"])),
     async nack(id, options) {
-      const input = inputOf(options, [...holderNames, ...failureNames, "delaySeconds", "postpone"]);
-      const request = settleRequest(input.fields);
-      return api.post("nacked", encodePath`/v1/tasks/${id}/nack`, input, request);
+      const input = inputOf("nackTask", options);
+      return api.send("nackTask", [id], input, settleRequest(input.fields));
     },
     async abandon(id, options) {
-      const input = inputOf(options, holderNames);
-      const request = settleRequest(input.fields);
-      return api.post("none", encodePath`/v1/tasks/${id}/abandon`, input, request);
+      const input = inputOf("abandonTask", options);
+      await api.send("abandonTask", [id], input, settleRequest(input.fields));
     },
     async settleMany(items, options) {
       checkList("items", items);
@@ -216,10 +173,10 @@ function settleCalls(api: Api): Omit<LeaseCalls, "claim" | "claimMany"> {
       );
       const outcomes = await api.calls.run(() =>
         requestBatch(api.http, call, {
-          path: "/v1/tasks/bulk/results",
+          path: operationPath("settleTasks", []),
           name: "results",
           bodies: requests.map(({ body }) => body),
-          read: (item) => decodeResponse("result", jsonField(item, "result")),
+          read: (item) => jsonField(item, "result") as types.ResultRecord,
           isRepeatable: (index) => requests[index]?.isRepeatable === true,
         }),
       );

@@ -1,15 +1,15 @@
 /** `client.workflows`: tasks that depend on other tasks. */
 
-import type { Duration } from "../../base/task/duration.ts";
+import { operations } from "../../api/generated/operations.ts";
+import type * as types from "../../api/generated/types.ts";
 import { checkList, checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
-import { type Api, callOf, inputOf } from "../http/api.ts";
-import { encodePath, randomHex, withJsonField, withValue } from "../http/encode.ts";
+import { type Api, callOf } from "../http/api.ts";
+import { randomHex, withJsonField, withValue } from "../http/encode.ts";
 import type { Listing } from "../http/listing.ts";
-import type { CallOptions, PageOptions } from "../http/types/common.ts";
-import type { TaskBefore, WorkflowRecord, WorkflowSummary } from "../http/types/workflows.ts";
+import type { CallOptions } from "../http/types/common.ts";
 import { memberOptionNames } from "../producer/create-input.ts";
-import type { BoundTask, TaskResultOf, UntypedTask } from "../tasks/definition.ts";
+import type { BoundTask, TaskBefore, TaskResultOf, UntypedTask } from "../tasks/definition.ts";
 import type { HandleOf } from "../tasks/enqueue.ts";
 import { ClientTaskHandle, type HandleOwner } from "../tasks/handle.ts";
 import { isBoundTask, prepareMember } from "../tasks/prepare.ts";
@@ -35,21 +35,11 @@ export type RequiredTasks<Tasks> = {
   ? All
   : unknown;
 
-export interface WorkflowConfig<Tasks extends WorkflowTasks = WorkflowTasks> {
-  /**
-   * The workflow's id: 1..128 characters of A-Z a-z 0-9 . _ : -. Creating a workflow with an
-   * existing id returns that workflow. Defaults to a random id.
-   */
-  readonly id?: string | undefined;
+/** A new workflow. Creating one with an existing `id` returns that workflow. */
+export interface WorkflowConfig<Tasks extends WorkflowTasks = WorkflowTasks>
+  extends Omit<types.CreateWorkflowRequest, "tasks"> {
   /** 1..1000 tasks on any queues. */
   readonly tasks: Tasks & RequiredTasks<Tasks>;
-  /** Tasks that are unfinished after this time are canceled. */
-  readonly deadlineSeconds?: Duration | undefined;
-  /**
-   * How long records and results are retained after the workflow finishes. Defaults to the
-   * retention of single tasks.
-   */
-  readonly retentionSeconds?: Duration | undefined;
 }
 
 /** A workflow that exists on the server. */
@@ -60,17 +50,9 @@ export interface WorkflowHandle<Tasks extends WorkflowTasks = WorkflowTasks> {
   /** The handles of its tasks, by name. */
   readonly tasks: { readonly [Name in keyof Tasks]: HandleOf<Tasks[Name]> };
   /** Returns the workflow's current state. */
-  get(options?: CallOptions): Promise<WorkflowRecord>;
+  get(options?: CallOptions): Promise<types.WorkflowRecord>;
   /** Cancels all unfinished tasks. */
-  cancel(options?: CallOptions): Promise<WorkflowRecord>;
-}
-
-export interface WorkflowListOptions extends PageOptions {
-  readonly state?: WorkflowSummary["state"] | undefined;
-  /** Matches only workflows that contain this string. */
-  readonly text?: string | undefined;
-  /** Orders the workflows by when they were created. By default they are ordered by id. */
-  readonly order?: "id" | "oldest" | "newest" | undefined;
+  cancel(options?: CallOptions): Promise<types.WorkflowRecord>;
 }
 
 /**
@@ -96,9 +78,11 @@ export interface WorkflowCalls {
     options?: CallOptions,
   ): Promise<WorkflowHandle<Tasks>>;
   /** Returns one workflow with its tasks. @throws QuorumQError not_found */
-  get(id: string, options?: CallOptions): Promise<WorkflowRecord>;
+  get(id: string, options?: CallOptions): Promise<types.WorkflowRecord>;
   /** Lists the tenant's workflows, 100 per page by default. See `TaskSearch.list` for `isExact`. */
-  list(options?: WorkflowListOptions): Listing<WorkflowSummary, { readonly isExact?: boolean }>;
+  list(
+    options?: types.ListWorkflowsRequest & CallOptions,
+  ): Listing<types.WorkflowSummaryRecord, { readonly isExact?: boolean }>;
   /**
    * Adds tasks to an active workflow. Names that already exist are ignored, so the call is
    * idempotent.
@@ -106,26 +90,20 @@ export interface WorkflowCalls {
    */
   addTasks(id: string, tasks: WorkflowTasks, options?: CallOptions): Promise<void>;
   /** Cancels all unfinished tasks. @throws QuorumQError not_found or already_settled */
-  cancel(id: string, options?: CallOptions): Promise<WorkflowRecord>;
+  cancel(id: string, options?: CallOptions): Promise<types.WorkflowRecord>;
   /** Retries all tasks that did not complete. @throws QuorumQError not_found */
-  retry(id: string, options?: CallOptions): Promise<WorkflowRecord>;
+  retry(id: string, options?: CallOptions): Promise<types.WorkflowRecord>;
 }
 
-const configNames = namesOf<WorkflowConfig>()([
-  "id",
-  "tasks",
-  "deadlineSeconds",
-  "retentionSeconds",
-]);
+const configNames = new Set(operations.createWorkflow.fields);
 const edgeNames = namesOf<Exclude<TaskBefore, string>>()(["name", "onFailure"]);
 const taskNames = new Set([...memberOptionNames, "delaySeconds", "after"]);
 
 export function createWorkflowCalls(api: Api, owner: HandleOwner): WorkflowCalls {
-  const pathOf = (id: string) => encodePath`/v1/workflows/${id}`;
   const calls: WorkflowCalls = {
     async create(workflow, options) {
       const record = await createWorkflowRecord(api, workflow, options);
-      const { id, duplicate } = record;
+      const { id, duplicate = false } = record;
       const ids = new Map(record.tasks.map(({ name, taskId }) => [name, taskId]));
       const handles = Object.entries<WorkflowTasks[string]>(workflow.tasks).map(([name, task]) => {
         const taskId = ids.get(name);
@@ -144,21 +122,16 @@ export function createWorkflowCalls(api: Api, owner: HandleOwner): WorkflowCalls
         cancel: (own) => calls.cancel(id, own),
       };
     },
-    get: async (id, options) => api.get("workflow", pathOf(id), callOf(options)),
-    list: (options) =>
-      api.list("workflowPage", "workflows", () => [
-        "/v1/workflows",
-        inputOf(options, ["limit", "cursor", "state", "text", "order"]),
-      ]),
+    get: (id, options) => api.call("getWorkflow", [id], options),
+    list: (options) => api.list("listWorkflows", "workflows", [], options),
     addTasks: (id, tasks, options) =>
       api.calls.run(async () => {
-        const { call } = callOf(options);
-        const body = await workflowBody({}, tasks);
-        await api.http.post("none", `${pathOf(id)}/tasks`, call, { body });
+        const input = callOf(options);
+        const body = await workflowBody(input.fields, tasks);
+        await api.http.call("extendWorkflow", [id], input, { body });
       }),
-    cancel: async (id, options) => api.post("workflow", `${pathOf(id)}/cancel`, callOf(options)),
-    retry: async (id, options) =>
-      api.post("workflow", `${pathOf(id)}/retry`, callOf(options), { isRepeatable: false }),
+    cancel: (id, options) => api.call("cancelWorkflow", [id], options),
+    retry: (id, options) => api.call("retryWorkflow", [id], options, { isRepeatable: false }),
   };
   return calls;
 }
@@ -168,7 +141,7 @@ function createWorkflowRecord(
   { http, calls }: Api,
   workflow: Omit<WorkflowConfig, "tasks"> & { readonly tasks: WorkflowTasks },
   options: CallOptions | undefined,
-): Promise<WorkflowRecord> {
+): Promise<types.WorkflowRecord> {
   return calls.run(async () => {
     if (Array.isArray(workflow)) throw invalidArgument("the first argument must be { tasks }");
     const { call } = callOf(options);
@@ -176,7 +149,7 @@ function createWorkflowRecord(
     // An id from the client makes the request safe to retry after an unknown outcome.
     const id = fields.id ?? randomHex(http.effects.random, 16);
     const body = await workflowBody({ ...fields, id }, tasks);
-    const record = await http.post("workflow", "/v1/workflows", call, { body });
+    const record = await http.call("createWorkflow", [], { call }, { body });
     return fields.id === undefined ? { ...record, duplicate: false } : record;
   });
 }

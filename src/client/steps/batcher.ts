@@ -8,7 +8,7 @@ import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
-import { requiredArray } from "../http/decode.ts";
+import { requiredArray } from "../http/json-source.ts";
 import { errorOfBody, type HttpRequester } from "../http/request.ts";
 import { backoffMs, decideRetry } from "../retry.ts";
 import type { StepOp, StepResponse } from "./link.ts";

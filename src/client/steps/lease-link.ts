@@ -1,7 +1,6 @@
 /** Connects the steps of a handler to the server, under the lease of its task. */
 
 import { QuorumQError } from "../errors.ts";
-import { encodePath } from "../http/encode.ts";
 import type { Claim } from "../worker/transport.ts";
 import type { ItemQueue, StepBatcher, StepItem } from "./batcher.ts";
 import { neverSettles, StepExecution } from "./execution.ts";
@@ -84,8 +83,7 @@ export class LeaseLink implements StepLink, ItemQueue {
   }
 
   async read(name: string): Promise<StoredStep> {
-    const path = encodePath`/v1/tasks/${this.taskId}/steps/${name}`;
-    return (await this.batcher.http.get("raw", path)) as StoredStep;
+    return (await this.batcher.http.call("getTaskStep", [this.taskId, name])) as StoredStep;
   }
 
   suspend(names: readonly string[]): void {

@@ -2,7 +2,6 @@
 
 import type { StandardSchemaV1 } from "@standard-schema/spec";
 import type { Duration } from "../../base/task/duration.ts";
-import type { TaskBefore } from "../http/types/workflows.ts";
 import type { TaskOptions } from "../producer/create-input.ts";
 
 /** Lets every option whose name ends in `Seconds` also be a string such as `"5m"`. */
@@ -11,6 +10,15 @@ export type WithDurations<Options> = {
     ? Duration | undefined
     : Options[Name];
 };
+
+/** A dependency: the name of a task, optionally with the action to take if that task fails. */
+export type TaskBefore<Name extends string = string> =
+  | Name
+  | {
+      readonly name: Name;
+      /** `cancel` the dependent task (the default), `run` it anyway, or `fail` the workflow. */
+      readonly onFailure: "cancel" | "run" | "fail";
+    };
 
 /** Like `NoInfer`, which needs TypeScript 5.4. */
 export type Uninferred<Type> = [Type][Type extends unknown ? 0 : never];

@@ -1,14 +1,13 @@
 /** The handle through which a producer follows one task. */
 
+import type { SignalSentRecord, TaskDetailsRecord, TaskRecord } from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { UniqueOutcome } from "../../base/task/unique.ts";
 import { QuorumQError, TaskFailedError } from "../errors.ts";
 import { base64Bytes } from "../host.ts";
 import { callOf, type OpenCalls } from "../http/api.ts";
 import type { CallOptions } from "../http/types/common.ts";
-import type { TaskRecord, TaskUpdate } from "../http/types/records.ts";
-import type { SentSignal, SignalOptions } from "../http/types/steps.ts";
-import type { TaskAccess } from "../namespaces/task-access.ts";
+import type { SignalOptions, TaskAccess, TaskUpdate } from "../namespaces/task-access.ts";
 import type { Enqueued } from "../producer/create-call.ts";
 import { orAborted } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
@@ -41,14 +40,14 @@ export interface TaskHandle<Result = unknown, Payload = unknown> {
    */
   result(options?: CallOptions): Promise<Result>;
   /** Returns the task's current state. @throws QuorumQError, such as not_found */
-  get(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
+  get(options?: CallOptions): Promise<TaskRecordOf<Payload> & TaskDetailsRecord>;
   /** Cancels the task. @throws QuorumQError, such as already_settled */
   cancel(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
   /**
    * Sends a signal, which ends a `step.waitFor` of the task. See `client.tasks.signal`.
    * @throws QuorumQError, such as already_settled
    */
-  signal(name: string, payload?: unknown, options?: SignalOptions): Promise<SentSignal>;
+  signal(name: string, payload?: unknown, options?: SignalOptions): Promise<SignalSentRecord>;
   /** Yields the task's state and progress now and after each change, until it has finished. */
   events(options?: CallOptions): AsyncIterable<TaskUpdate>;
 }
@@ -113,11 +112,11 @@ export class ClientTaskHandle implements TaskHandle {
   }
 
   get(options?: CallOptions) {
-    return this.#owner.tasks.get(this.id, options);
+    return this.#owner.tasks.get(this.id, options) as ReturnType<TaskHandle["get"]>;
   }
 
   cancel(options?: CallOptions) {
-    return this.#owner.tasks.cancel(this.id, options);
+    return this.#owner.tasks.cancel(this.id, options) as ReturnType<TaskHandle["cancel"]>;
   }
 
   signal(name: string, payload?: unknown, options?: SignalOptions) {

@@ -1,42 +1,25 @@
 /** Follows a single-shard queue: its event log, its values, and whether it has work. */
+
+import type * as types from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
+import type { InSeconds } from "../check-options.ts";
 import { QuorumQError } from "../errors.ts";
-import { encodePath, withQuery } from "../http/encode.ts";
 import type { HttpRequester } from "../http/request.ts";
 import type { CallOptions } from "../http/types/common.ts";
-import type {
-  ClaimableQuery,
-  ClaimableResponse,
-  EventLogPage,
-  EventLogQuery,
-  QueueLogEvent,
-  ValuePage,
-  ValueQuery,
-} from "../http/types/transactions.ts";
-
-function read<Body>(
-  http: HttpRequester,
-  path: string,
-  query: object,
-  call: CallOptions,
-  waitSeconds = 0,
-): Promise<Body> {
-  const overrides = { serverMs: waitSeconds * 1000 };
-  return http.get("raw", withQuery(path, query), call, overrides) as Promise<Body>;
-}
 
 /** Reads a page of a queue's event log. */
 export function readEventPage(
   http: HttpRequester,
   queue: string,
-  query: EventLogQuery,
+  query: InSeconds<types.ReadEventLogRequest>,
   call: CallOptions = {},
-): Promise<EventLogPage> {
-  return read(http, encodePath`/v1/queues/${queue}/events`, query, call, query.waitSeconds);
+): Promise<types.EventLogPageRecord> {
+  const serverMs = (query.waitSeconds ?? 0) * 1000;
+  return http.call("readEventLog", [queue], { fields: query, call }, { serverMs });
 }
 
 /** Selects the events to follow. */
-export interface FollowEventLogQuery extends Pick<EventLogQuery, "operation"> {
+export interface FollowEventLogQuery extends Pick<types.ReadEventLogRequest, "operation"> {
   /** A cursor; `0` for the start of the log. By default, only later events are followed. */
   readonly after?: string | undefined;
   /**
@@ -56,7 +39,7 @@ export async function* followEventLog(
   queue: string,
   { onTruncated, operation, after }: FollowEventLogQuery,
   call: CallOptions = {},
-): AsyncGenerator<QueueLogEvent, never> {
+): AsyncGenerator<types.QueueEventRecord, never> {
   for (let cursor = after; ; ) {
     const query = { after: cursor, operation, waitSeconds: constants.eventFollowSeconds };
     const page = await readEventPage(http, queue, query, call);
@@ -78,19 +61,20 @@ function truncatedLog(cursor: string | undefined): QuorumQError {
 export function readValuePage(
   http: HttpRequester,
   queue: string,
-  query: ValueQuery,
+  query: types.ListValuesRequest,
   call: CallOptions = {},
-): Promise<ValuePage> {
-  return read(http, encodePath`/v1/queues/${queue}/values`, query, call);
+): Promise<types.ValuePageRecord> {
+  return http.call("listValues", [queue], { fields: query, call });
 }
 
 /** Resolves with true once a claim would get a task, or with false after `waitSeconds`. */
 export async function waitUntilClaimable(
   http: HttpRequester,
   queue: string,
-  query: ClaimableQuery,
+  query: InSeconds<types.WaitUntilClaimableRequest>,
   call: CallOptions = {},
 ): Promise<boolean> {
-  const path = encodePath`/v1/queues/${queue}/claimable`;
-  return (await read<ClaimableResponse>(http, path, query, call, query.waitSeconds)).isClaimable;
+  const serverMs = (query.waitSeconds ?? 0) * 1000;
+  const input = { fields: query, call };
+  return (await http.call("waitUntilClaimable", [queue], input, { serverMs })).isClaimable;
 }

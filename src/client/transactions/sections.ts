@@ -1,8 +1,8 @@
 /** Lists and counts the tasks of a single-shard queue in order. */
-import { encodePath, withQuery } from "../http/encode.ts";
+
+import type * as types from "../../api/generated/types.ts";
 import type { HttpRequester } from "../http/request.ts";
 import type { CallOptions } from "../http/types/common.ts";
-import type { SectionFilter, SectionPage, SectionQuery } from "../http/types/transactions.ts";
 
 /**
  * Reads a page of a section. It may be short, or empty, even if it has a cursor. The cursor includes
@@ -11,19 +11,17 @@ import type { SectionFilter, SectionPage, SectionQuery } from "../http/types/tra
 export function listSection(
   http: HttpRequester,
   queue: string,
-  query: SectionQuery,
+  query: types.ListSectionTasksRequest,
   call: CallOptions = {},
-): Promise<SectionPage> {
-  const path = withQuery(encodePath`/v1/queues/${queue}/tasks`, query);
-  return http.get("raw", path, call) as Promise<SectionPage>;
+): Promise<types.SectionPageRecord> {
+  return http.call("listSectionTasks", [queue], { fields: query, call });
 }
 
 export async function countSection(
   http: HttpRequester,
   queue: string,
-  filter: SectionFilter,
+  filter: types.CountSectionTasksRequest,
   call: CallOptions = {},
 ): Promise<number> {
-  const path = withQuery(encodePath`/v1/queues/${queue}/tasks/count`, filter);
-  return ((await http.get("raw", path, call)) as { readonly count: number }).count;
+  return (await http.call("countSectionTasks", [queue], { fields: filter, call })).count;
 }

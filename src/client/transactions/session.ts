@@ -3,20 +3,20 @@
  * writes is in flight at a time, and carries the session's id and a sequence number, so it can be
  * repeated through failovers while each transaction takes effect once and in order.
  */
+
+import type {
+  DeclareQueueRequest,
+  QueueClaimRecord,
+  QueueReadRecord,
+  ReadQueueRequest,
+  TransactionResponseRecord,
+  TransactionResultRecord,
+} from "../../api/generated/types.ts";
 import { constants } from "../../base/constants/index.ts";
 import { clientClosed, QuorumQError } from "../errors.ts";
-import { encodePath, randomHex } from "../http/encode.ts";
+import { operationPath, randomHex } from "../http/encode.ts";
 import type { HttpRequester } from "../http/request.ts";
-import type {
-  QueueClaim,
-  QueueClaimResult,
-  QueueDeclaration,
-  QueueReadRequest,
-  QueueReadResponse,
-  Transaction,
-  TransactionResponse,
-  TransactionResult,
-} from "../http/types/transactions.ts";
+import type { QueueClaim, Transaction } from "../http/types/transactions.ts";
 
 interface Pending<Value> {
   resolve(value: Value): void;
@@ -31,7 +31,9 @@ interface Write extends Pending<never> {
   readonly operations: number;
 }
 
-interface Read extends Pending<QueueReadResponse>, Required<QueueReadRequest> {
+interface Read extends Pending<QueueReadRecord> {
+  readonly tasks: NonNullable<ReadQueueRequest["tasks"]>;
+  readonly keys: readonly string[];
   /** The number of writes that were submitted before it. */
   readonly after: number;
 }
@@ -68,8 +70,8 @@ class CallQueue<Call> {
  */
 export class QueueSession {
   private readonly http: HttpRequester;
-  private readonly path: string;
-  private readonly declaration: QueueDeclaration | undefined;
+  private readonly queue: string;
+  private readonly declaration: DeclareQueueRequest | undefined;
   private readonly id: string;
   private readonly writes = new CallQueue<Write>();
   private readonly reads = new CallQueue<Read>();
@@ -83,9 +85,9 @@ export class QueueSession {
   private isClosed = false;
 
   /** @param declaration - if given, the queue is declared before it is first used */
-  constructor(http: HttpRequester, queue: string, declaration?: QueueDeclaration) {
+  constructor(http: HttpRequester, queue: string, declaration?: DeclareQueueRequest) {
     this.http = http;
-    this.path = encodePath`/v1/queues/${queue}`;
+    this.queue = queue;
     this.declaration = declaration;
     this.id = randomHex(http.effects.random, 16);
   }
@@ -96,7 +98,7 @@ export class QueueSession {
   }
 
   /** Runs a transaction. If it has no effect, the result has a `code`; the promise does not reject. */
-  transact(transaction: Transaction): Promise<TransactionResult> {
+  transact(transaction: Transaction): Promise<TransactionResultRecord> {
     const { operations, conditions = [] } = transaction;
     const count = Math.max(operations.length, conditions.length);
     return this.transactJson(JSON.stringify(transaction), count);
@@ -106,7 +108,7 @@ export class QueueSession {
    * Like `transact`, for a transaction that is already serialized.
    * @param operations - the number of its operations, or of its conditions if that is larger
    */
-  transactJson(json: string, operations: number): Promise<TransactionResult> {
+  transactJson(json: string, operations: number): Promise<TransactionResultRecord> {
     return this.write(json, Math.max(operations, 1));
   }
 
@@ -114,12 +116,12 @@ export class QueueSession {
    * Leases ready tasks, after all transactions that were submitted before. It does not wait.
    * @param claim - a function is called when the request is built, and must not throw
    */
-  claim(claim: QueueClaim | (() => QueueClaim)): Promise<QueueClaimResult> {
+  claim(claim: QueueClaim | (() => QueueClaim)): Promise<QueueClaimRecord> {
     return this.write(() => JSON.stringify(typeof claim === "function" ? claim() : claim), 0);
   }
 
   /** Reads the counts and any number of tasks and values. It sees the session's earlier writes. */
-  read({ tasks = [], keys = [] }: QueueReadRequest = {}): Promise<QueueReadResponse> {
+  read({ tasks = [], keys = [] }: ReadQueueRequest = {}): Promise<QueueReadRecord> {
     return new Promise((resolve, reject) => {
       if (this.isClosed) throw clientClosed();
       this.reads.push({ tasks, keys, after: this.submittedWrites, resolve, reject });
@@ -188,7 +190,7 @@ export class QueueSession {
     let body = `{"session":"${this.id}","sequence":${++this.sequence},`;
     body += `"transactions":[${transactions.map(({ json }) => json).join()}]`;
     body += typeof claim?.json === "function" ? `,"claim":${claim.json()}}` : "}";
-    const response = await this.post<TransactionResponse>("transactions", body);
+    const response = await this.post<TransactionResponseRecord>("transactions", body);
     for (const [i, write] of transactions.entries()) write.resolve(response.results[i] as never);
     claim?.resolve(response.claim as never);
   }
@@ -205,9 +207,9 @@ export class QueueSession {
   private async sendReads(batch: readonly Read[]): Promise<void> {
     const wanted = batch.flatMap((read) => read.tasks);
     const wantedKeys = batch.flatMap((read) => read.keys);
-    const tasks: QueueReadResponse["tasks"][number][] = [];
-    const values: QueueReadResponse["values"][number][] = [];
-    let last: QueueReadResponse;
+    const tasks: QueueReadRecord["tasks"][number][] = [];
+    const values: QueueReadRecord["values"][number][] = [];
+    let last: QueueReadRecord;
     // A response ends early if it is large.
     do {
       const keys = wantedKeys.slice(values.length, values.length + constants.batchItems);
@@ -230,7 +232,7 @@ export class QueueSession {
     body: string,
   ): Promise<Response> {
     const { http } = this;
-    const path = `${this.path}/${route}`;
+    const path = operationPath(route === "read" ? "readQueue" : "runTransactions", [this.queue]);
     const changes = route === "transactions";
     const request = { method: "POST", path, body, isRepeatable: true, changes } as const;
     // A repetition must arrive while the server still knows the session.
@@ -256,7 +258,7 @@ export class QueueSession {
 
   private declare(): Promise<unknown> {
     this.declared ??= this.http
-      .post("none", `${this.path}/declare`, {}, { body: this.declaration })
+      .call("declareQueue", [this.queue], { fields: this.declaration ?? {} })
       .catch((error: unknown) => {
         this.declared = null;
         throw error;

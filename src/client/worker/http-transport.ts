@@ -14,7 +14,7 @@ import { constants } from "../../base/constants/index.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
 import { requestBatch } from "../http/batch.ts";
-import { jsonField } from "../http/decode.ts";
+import { jsonField } from "../http/json-source.ts";
 import type { HttpRequester, RequestSpec } from "../http/request.ts";
 import { createClientEffects } from "../system.ts";
 import { Connector } from "./connector.ts";

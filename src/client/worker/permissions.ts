@@ -6,7 +6,7 @@ import { constants } from "../../base/constants/index.ts";
 import { defaultUrl } from "../client-options.ts";
 import type { ClusterConnection } from "../connection.ts";
 import { QuorumQError } from "../errors.ts";
-import { jsonField } from "../http/decode.ts";
+import { jsonField } from "../http/json-source.ts";
 
 /**
  * @param identity - the response of `GET /identity`

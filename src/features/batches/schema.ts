@@ -15,17 +15,19 @@ const { boolean, count, duration, list, oneOf, string, time, uuid } = apiField;
 
 export const batchStates = ["open", "closed", "completed", "failed", "canceled"] as const;
 
-export const batchFollowUpBody = strictObject(
-  { ...newTaskFields, ...taskOptionFields },
-  "FollowUpTask",
-);
+export const batchFollowUpBody = strictObject({ ...newTaskFields, ...taskOptionFields });
+
+const followUp = (description: string) =>
+  Optional(Type.Object(batchFollowUpBody.properties, { additionalProperties: false, description }));
 
 export const createBatchBody = strictObject({
   id: Optional(naming("newId", apiField.name("Unique ID of the batch; default: a random ID"))),
-  onSuccess: Optional(batchFollowUpBody),
-  onFinish: Optional(batchFollowUpBody),
+  onSuccess: followUp("Task to create once the batch is closed and all its tasks have completed"),
+  onFinish: followUp("Task to create once the batch is closed and all its tasks have finished"),
   retentionSeconds: Optional(
-    duration("Seconds to retain the batch and its tasks after it has finished"),
+    duration(
+      "Seconds to retain the batch and its tasks after it has finished; default: the server's retention",
+    ),
   ),
   closeWithinSeconds: Optional(
     duration("Seconds until the batch is canceled unless it has been closed; default 7 days"),

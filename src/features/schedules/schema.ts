@@ -18,10 +18,16 @@ const secondsRange = { minimum: 0, maximum: constants.delaySecondsMax };
 
 const clockChangeFields = {
   skippedTime: Optional(
-    oneOf(["run", "skip"], "Policy for a local time that a clock change skips"),
+    oneOf(
+      ["run", "skip"],
+      "If a clock change skips the local time: run at the instant of the change, or skip it; default: run, or skip for a rule that fires every hour",
+    ),
   ),
   repeatedTime: Optional(
-    oneOf(["once", "twice"], "Policy for a local time that a clock change repeats"),
+    oneOf(
+      ["once", "twice"],
+      "If a clock change repeats the local time: run once or twice; default: once, or twice for a rule that fires every hour",
+    ),
   ),
 };
 
@@ -43,10 +49,22 @@ const recurrenceFields = {
       }),
     ),
   ),
-  everySeconds: Optional(integer("Seconds between runs", { ...secondsRange, minimum: 1 })),
-  times: Optional(apiField.batch(timeInput("A run time"), constants.scheduleTimes, "Fixed times")),
+  everySeconds: Optional(
+    integer("Seconds between runs, anchored at startAt or else at the Unix epoch", {
+      ...secondsRange,
+      minimum: 1,
+    }),
+  ),
+  times: Optional(
+    apiField.batch(timeInput("A run time"), constants.scheduleTimes, "Individual run times"),
+  ),
   timeZone: Optional(
-    plain(Type.String({ maxLength: 64, description: "IANA time zone; default UTC" })),
+    plain(
+      Type.String({
+        maxLength: 64,
+        description: "IANA time zone, such as Europe/Berlin; default UTC",
+      }),
+    ),
   ),
   startAt: Optional(timeInput("No run occurs before this time")),
   endAt: Optional(timeInput("No run occurs after this time")),
@@ -59,7 +77,7 @@ const overlap = oneOf(
 );
 const missed = oneOf(
   ["skip", "once", "all"],
-  "Policy for runs that are more than a minute late; default once",
+  "For runs that are more than a minute late: skip them, run once for all of them, or run all; default once",
 );
 
 export const setScheduleBody = strictObject({
@@ -67,7 +85,10 @@ export const setScheduleBody = strictObject({
   ...taskOptionFields,
   ...recurrenceFields,
   spreadSeconds: Optional(
-    integer("Delays every run by a fixed offset of up to this many seconds", secondsRange),
+    integer(
+      "Delays every run by a fixed offset of up to this many seconds; default 0",
+      secondsRange,
+    ),
   ),
   overlap: Optional(overlap),
   missed: Optional(missed),
@@ -75,7 +96,10 @@ export const setScheduleBody = strictObject({
     integer("Missed runs older than this many seconds are skipped; default: a week", secondsRange),
   ),
   maxRuns: Optional(
-    integer("Runs after which the schedule finishes", { minimum: 1, maximum: 1e9 }),
+    integer("Runs after which the schedule finishes; default: no limit", {
+      minimum: 1,
+      maximum: 1e9,
+    }),
   ),
 });
 

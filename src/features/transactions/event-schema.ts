@@ -3,7 +3,7 @@ import Type, { Optional } from "typebox";
 import { apiField, namedObject, nextCursorField } from "../../api/schemas/common.ts";
 import { taskStates } from "../../base/task/state.ts";
 
-const event = Type.Object({
+const event = namedObject("QueueEvent", {
   cursor: apiField.string("The event's position: two decimal numbers with a dash"),
   atMs: apiField.count("When it happened, in ms since 1970"),
   operation: apiField.string("What happened, such as create, claim, complete or publish"),
@@ -15,7 +15,9 @@ const event = Type.Object({
   result: Optional(apiField.json("The result of a task that finished")),
   resultBase64: Optional(apiField.string("The result, if it is not JSON")),
   error: Optional(apiField.string("The error of a task that finished")),
-  data: Optional(apiField.json("The object that the transaction gave the event")),
+  data: Optional(
+    Type.Unsafe<unknown>({ type: "object", description: "What the transaction gave the event" }),
+  ),
 });
 
 export const eventLogPageSchema = namedObject("EventLogPage", {
@@ -24,7 +26,7 @@ export const eventLogPageSchema = namedObject("EventLogPage", {
   isTruncated: Optional(apiField.boolean("Events after `after` were dropped before this read")),
 });
 
-const value = Type.Object({
+const value = namedObject("QueueValue", {
   key: apiField.string("The key"),
   value: apiField.string("The text"),
   revision: apiField.count("Higher after every change, and never reused"),

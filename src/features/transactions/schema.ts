@@ -206,7 +206,7 @@ const failureFields = {
   condition: count("The index of the condition that failed"),
 };
 
-const queueTask = Type.Object({
+export const queueTaskSchema = namedObject("QueueTask", {
   ...taskSchema.properties,
   result: Optional(apiField.json("The result of a completed task")),
   resultBase64: Optional(apiField.string("Replaces a result that is not JSON")),
@@ -215,10 +215,10 @@ const queueTask = Type.Object({
 export const transactionsSchema = namedObject("TransactionResponse", {
   nowMs,
   results: apiField.list(
-    Type.Object({
+    namedObject("TransactionResult", {
       outputs: Optional(
         apiField.list(
-          Type.Object({
+          namedObject("OperationOutput", {
             count: Optional(
               apiField.integer("The output of log, delete, increment and trimEvents"),
             ),
@@ -235,8 +235,8 @@ export const transactionsSchema = namedObject("TransactionResponse", {
     "By transaction; without a code if it took effect",
   ),
   claim: Optional(
-    Type.Object({
-      tasks: apiField.list(queueTask, "The leased tasks, in the order of the queue"),
+    namedObject("QueueClaim", {
+      tasks: apiField.list(queueTaskSchema, "The leased tasks, in the order of the queue"),
       leaseToken: Optional(apiField.string("The token of all these leases")),
       retryAfterMs: count("If the window is used up, the time until it ends"),
       ...failureFields,
@@ -253,9 +253,9 @@ const endsEarly = "In the order of the request, with null if absent; a large lis
 
 export const queueReadSchema = namedObject("QueueRead", {
   nowMs,
-  counts: Type.Object(countFields),
+  counts: namedObject("QueueCounts", countFields),
   paused: apiField.boolean("Whether the queue is paused"),
-  tasks: apiField.list(Type.Union([queueTask, Type.Null()]), endsEarly),
+  tasks: apiField.list(Type.Union([queueTaskSchema, Type.Null()]), endsEarly),
   values: apiField.list(
     Type.Union([valuePageSchema.properties.values.items, Type.Null()]),
     endsEarly,

@@ -1,8 +1,6 @@
 /** The HTTP routes that list and count the tasks of a single-shard queue in order. */
 
-import { Optional } from "typebox";
 import { apiField, namedObject, nextCursorField, plain } from "../../api/schemas/common.ts";
-import { taskSchema } from "../../api/schemas/tasks.ts";
 import { isDisconnected } from "../../edge/http/context.ts";
 import { choiceOf, requestedQueue, timeFieldMs } from "../../edge/http/fields.ts";
 import {
@@ -17,6 +15,7 @@ import { fieldError } from "../../edge/http/validation.ts";
 import { readU48, u48String } from "../../queue/state/keys.ts";
 import { anyQueueUser, type QueueCall, queueRoute } from "./calls.ts";
 import { rankMax } from "./ranks.ts";
+import { queueTaskSchema } from "./schema.ts";
 import { sectionCountQuery, sectionPageQuery } from "./section-queries.ts";
 import { type SectionSelection, sectionNames } from "./section-scan.ts";
 
@@ -26,20 +25,17 @@ const ranks = { minimum: 0, maximum: rankMax };
 const offsetMax = 999_999_999;
 
 const filterQuery = {
-  section: apiField.oneOf(sectionNames, "Required. `failed` has all other finished tasks"),
+  section: {
+    ...apiField.oneOf(sectionNames, "`failed` has all other finished tasks"),
+    required: true,
+  },
   minRank: apiField.integer("For ready tasks: the lowest rank", ranks),
   maxRank: apiField.integer("For ready tasks: the highest rank", ranks),
   before: plain(apiField.time("For delayed tasks: only those that are due before this time")),
 };
 
-const sectionTaskSchema = namedObject("SectionTask", {
-  ...taskSchema.properties,
-  result: Optional(apiField.json("The result of a completed task")),
-  resultBase64: Optional(apiField.string("Replaces a result that is not JSON (sent over gRPC)")),
-});
-
 const sectionPageSchema = namedObject("SectionPage", {
-  tasks: apiField.list(sectionTaskSchema, "The tasks, in the requested order"),
+  tasks: apiField.list(queueTaskSchema, "The tasks, in the requested order"),
   cursor: nextCursorField,
 });
 

@@ -23,7 +23,7 @@ test("5.5-02 a missing argument is named, exit 64", async () => {
     [["task", "get"], /id/],
     [["queue", "get"], /name/],
     [["work", "q"], /--exec/],
-    [["queue", "purge", "q", "--yes"], /--state or --id/],
+    [["queue", "purge", "q", "--yes"], /--state, --failure-reason or --id/],
     [["member", "add", "n4"], /--raft/],
     [["enqueue", "q", "--priority"], /priority/],
   ];

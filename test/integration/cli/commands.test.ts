@@ -8,8 +8,8 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { pickTaskFields, type TaskFields } from "../../../src/base/task/fields.ts";
-import { flagOf, producerFields } from "../../../src/cli/task-options.ts";
+import { pickTaskFields, type TaskFields, taskFieldList } from "../../../src/base/task/fields.ts";
+import { flagOf } from "../../../src/cli/request-flags.ts";
 import { exampleFields, exampleOf } from "../../task-fields.ts";
 import { freePorts, makeDirectory, portsEnv, type Server, startServer } from "../process.ts";
 import { reaching, runCli, startCli, startOnTerminal } from "./run.ts";
@@ -80,11 +80,12 @@ test("enqueue creates a task with all its options, from argument, file and stand
 });
 
 test("enqueue accepts every field of a producer; task list finds the task by a tag", async () => {
+  const { parentId, followsBatch, externalId, ...expected } = exampleFields;
+  const producerFields = taskFieldList.filter(({ name }) => name in expected);
   const options = producerFields.flatMap((field) => {
-    const flag = flagOf(field);
+    const flag = flagOf(field.name);
     return [exampleOf(field)].flat().flatMap((value) => [flag, String(value)]);
   });
-  const { parentId, followsBatch, externalId, ...expected } = exampleFields;
   await runJson(["batch", "create", "--id", expected.batchId ?? ""]);
   const { id } = await runJson<Task>(["enqueue", "fields", "1", ...options]);
   assert.deepEqual(pickTaskFields(await runJson<TaskFields>(["task", "get", id])), expected);

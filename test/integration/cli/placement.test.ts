@@ -1,7 +1,7 @@
 /** The commands of docs/operations/placement.md, with a cluster of three replicas per shard. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import type { Placement } from "../../../src/client/index.ts";
+import type { PlacementRecord } from "../../../src/client/index.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
 import { runCli } from "./run.ts";
@@ -21,14 +21,14 @@ function run(line: string, through = "n2") {
   return runCli(line.split(" "), { env: { QUORUMQ_URL: cluster.node(through).url } });
 }
 
-async function runJson(line: string, through?: string): Promise<Placement> {
+async function runJson(line: string, through?: string): Promise<PlacementRecord> {
   const { code, stdout, stderr } = await run(`${line} --json`, through);
   assert.equal(code, 0, `${line}: ${stdout}${stderr}`);
-  return JSON.parse(stdout) as Placement;
+  return JSON.parse(stdout) as PlacementRecord;
 }
 
 /** Runs commands in turn, and returns the output of the last. */
-async function runAll(lines: readonly string[]): Promise<Placement> {
+async function runAll(lines: readonly string[]): Promise<PlacementRecord> {
   for (const line of lines.slice(0, -1)) await runJson(line);
   return runJson(lines.at(-1) ?? "");
 }
@@ -42,7 +42,7 @@ function example(text: string): string[] {
     .split("\n");
 }
 
-const replicasOf = ({ nodes }: Placement) => nodes.map(({ replicas }) => replicas);
+const replicasOf = ({ nodes }: PlacementRecord) => nodes.map(({ replicas }) => replicas);
 
 test("a change that lowers the fault tolerance needs confirmation, and a dry run changes nothing", async () => {
   const refused = await run("placement set --replicas 1");

@@ -98,7 +98,7 @@ async function callQueues({ queues, limits, webhooks }: Client): Promise<void> {
   await queues.pause("q", { seconds: "1m" });
   for (const call of [queues.resume, queues.close, queues.open]) await call("q");
   for (const call of [queues.closeAll, queues.openAll]) await call();
-  assert.equal((await queues.retry("a", { states: ["failed"] })).count, 1);
+  assert.equal((await queues.retry("a", { states: ["failed"] })).retried, 1);
   await queues.retry("a", { states: ["completed"], from: 0, to: new Date() });
   await queues.purge("a", { states: ["ready"] });
   assert.deepEqual((await queues.listBlockedKeys("q")).items, []);

@@ -1,4 +1,4 @@
-/** The client has a call for every route that the server describes, and decodes its response. */
+/** The client has a call for every route that the server describes. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
@@ -20,7 +20,7 @@ async function callCluster({ cluster }: Client): Promise<void> {
   assert.ok((await cluster.getOverview()).queues > 0);
   assert.equal((await cluster.getIdentity()).tenant, "default");
   assert.equal((await cluster.getNodes()).nodes.length, 1);
-  assert.ok((await cluster.getHealth()).isReady && (await cluster.getReadiness()).isReady);
+  assert.ok((await cluster.getHealth()).status === "ok" && (await cluster.getReadiness()).isReady);
   assert.match(await cluster.getMetrics(), /^quorumq_/mu);
   assert.ok((await buffer(await cluster.backup())).includes("ustar"));
   const { getRaftStatus, startCompaction, getCompaction, repairClock } = cluster;

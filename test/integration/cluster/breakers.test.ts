@@ -1,7 +1,7 @@
 /** A queue has one circuit breaker across all shards and nodes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ClaimedRecord } from "../../../src/client/index.ts";
+import type { ClaimedTaskRecord } from "../../../src/client/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { Cluster } from "./cluster.ts";
 
@@ -14,7 +14,7 @@ for (const [name, setup] of Object.entries(setups)) {
     t.after(() => cluster.stop());
     const http = httpClient(cluster.nodes.map(({ url }) => url));
     const claim = (waitSeconds: number) => http.workers.claim({ queues: ["pay"], waitSeconds });
-    const take = async () => (await claim(20)) as ClaimedRecord;
+    const take = async () => (await claim(20)) as ClaimedTaskRecord;
     // Idempotency keys spread the tasks, so no shard has enough failures by itself.
     const fill = async (batch: string) => {
       for (let i = 0; i < tasks; i++)
@@ -22,7 +22,7 @@ for (const [name, setup] of Object.entries(setups)) {
     };
     await http.queues.set("pay", { breakerFailures: tasks, breakerSeconds: 2 });
     await fill("first");
-    const held: ClaimedRecord[] = [];
+    const held: ClaimedTaskRecord[] = [];
     while (held.length < tasks) held.push(await take());
     for (const { id, leaseToken } of held)
       await http.workers.fail(id, { leaseToken, error: "down" });

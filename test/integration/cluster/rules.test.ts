@@ -17,15 +17,15 @@ after(() => (cluster as Cluster | undefined)?.stop());
 
 test("a queue's settings apply on every node, across a leader crash and restarts", async () => {
   const settings = { maxAttempts: 2, leaseSeconds: 7, backoffPolicy: "fixed" } as const;
-  assert.deepEqual(await http.queues.set("mail", settings), settings);
+  assert.deepEqual(await http.queues.set("mail", settings), { queue: "mail", ...settings });
   const leader = await cluster.leader();
   await leader.kill();
-  assert.deepEqual(await http.queues.getSettings("mail"), settings);
+  assert.deepEqual(await http.queues.getSettings("mail"), { queue: "mail", ...settings });
   await leader.start();
   for (const node of cluster.nodes) {
     assert.equal(await node.end("SIGTERM"), 0);
     await node.start();
-    assert.deepEqual(await http.queues.getSettings("mail"), settings);
+    assert.deepEqual(await http.queues.getSettings("mail"), { queue: "mail", ...settings });
   }
   const { maxAttempts } = await (await http.tasks.enqueue("mail", 1)).get();
   assert.equal(maxAttempts, 2, "a task that names no number gets the queue's");
@@ -36,7 +36,7 @@ test("a queue's settings apply on every node, across a leader crash and restarts
   const claimed = await http.workers.claim({ queues: ["mail"], waitSeconds: 10 });
   const leaseMs = Date.parse(claimed?.leaseUntil ?? "") - Date.parse(claimed?.updatedAt ?? "");
   assert.equal(leaseMs, 7_000);
-  assert.deepEqual(await http.queues.set("mail", {}), {});
+  assert.deepEqual(await http.queues.set("mail", {}), { queue: "mail" });
   assert.equal((await (await http.tasks.enqueue("mail", 1)).get()).maxAttempts, 5);
 });
 
@@ -60,7 +60,7 @@ test("settings are compared and set through any node, and a missing limit is rep
     clients.map((one, i) => one.queues.update("orders", (now) => ({ ...now, ...changes[i] }))),
   );
   const { warnings, ...settings } = await http.queues.getSettings("orders");
-  assert.deepEqual(settings, Object.assign({}, ...changes));
+  assert.deepEqual(settings, Object.assign({ queue: "orders" }, ...changes));
   assert.match(String(warnings), /no limit is named erp/u);
   const reported = async () =>
     (await http.cluster.getHealth()).warnings.filter(({ kind }) => kind === "missing_limit");
@@ -104,6 +104,6 @@ test("a task that no worker starts in time expires, and waiting callers are noti
   assert.equal(result?.state, "expired");
   assert.equal(result?.error, "EXPIRED");
   assert.equal(await http.workers.claim({ queues: ["late"] }), null);
-  const { count } = await http.queues.retry("late", { states: ["expired"] });
+  const { retried: count } = await http.queues.retry("late", { states: ["expired"] });
   assert.equal(count, 1);
 });

@@ -131,7 +131,9 @@ export const producers: Readonly<Record<string, Create>> = {
 export interface Received {
   readonly id: string;
   readonly payload: unknown;
-  readonly results: Readonly<Record<string, Pick<TaskOutcomes[string], "result" | "omitted">>>;
+  readonly results: Readonly<
+    Record<string, Partial<Pick<TaskOutcomes[string], "result" | "omitted">>>
+  >;
   readonly [field: string]: unknown;
 }
 
@@ -163,7 +165,9 @@ export const workers = {
         if (outcome.kind === "rejected")
           throw new Error(`${outcome.error.code}: ${outcome.error.message}`);
       }
-      all.push(...tasks.map((task) => ({ ...task })));
+      all.push(
+        ...tasks.map((task) => ({ ...task, payload: task.payload, results: task.results ?? {} })),
+      );
     }
     return all;
   },

@@ -1,6 +1,7 @@
 /** Tests the problems that `status` reports, and their suggested fixes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { ClusterNodeRecord, RaftGroupRecord } from "../../../src/api/generated/types.ts";
 import {
   compareTimeZones,
   findClusterProblems,
@@ -8,15 +9,14 @@ import {
   isDrained,
   noShardReason,
 } from "../../../src/base/cluster-problems.ts";
-import type { ClusterNode, RaftGroup } from "../../../src/client/http/types/cluster.ts";
 
-const node = (id: string, reachable: boolean) => ({ id, reachable }) as ClusterNode;
+const node = (id: string, reachable: boolean) => ({ id, reachable }) as ClusterNodeRecord;
 const nodes = [node("n1", true), node("n2", true), node("n3", true)];
 
-function groupWith(more: object): RaftGroup {
+function groupWith(more: object): RaftGroupRecord {
   const group = { shard: 0, leaderId: "n1", voters: ["n1", "n2", "n3"], lastIndex: 5000 };
   const followers = [{ id: "n2", matchIndex: 4990, lastContactMs: 40 }];
-  return { ...group, followers, ...more } as unknown as RaftGroup;
+  return { ...group, followers, ...more } as unknown as RaftGroupRecord;
 }
 
 test("reports no problem for a follower that is a few entries behind", () => {

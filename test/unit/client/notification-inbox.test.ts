@@ -17,7 +17,7 @@ test("a stopping leader can wait until handled notifications are reported", asyn
       }),
   });
   await inbox.reported;
-  inbox.take([{ number: 1, channel: "x", payload: "a", error: undefined }]);
+  inbox.take([{ number: 1, channel: "x", payload: "a" }]);
   while (seen.length === 0) await new Promise((resolve) => setImmediate(resolve));
   let isReported = false;
   const reported = inbox.reported.then(() => {

@@ -4,6 +4,8 @@ import { findHealthIssues, type HealthInput } from "../../../src/dashboard/pure/
 import type { QueueJson } from "../../../src/dashboard/pure/types.ts";
 
 const queue: QueueJson = {
+  openKeyBreakers: [],
+  blockedKeys: [],
   queue: "mail",
   ready: 0,
   delayed: 0,
@@ -74,10 +76,7 @@ describe("health issues", () => {
         ["Node n2 is not reachable", "Start it: now"],
         ["Node n1: slow", "Look at it"],
         ["Odd", ""],
-        [
-          "2 failed tasks in mail",
-          "Fix the cause, then retry them.",
-        ],
+        ["2 failed tasks in mail", "Fix the cause, then retry them."],
       ],
     );
   });

@@ -2,7 +2,9 @@
 import assert from "node:assert/strict";
 import type Type from "typebox";
 import type {
+  claimedTaskSchema,
   errorGroupsSchema,
+  taskDetailsSchema,
   taskPageSchema,
   taskSchema,
 } from "../../../src/api/schemas/tasks.ts";
@@ -11,6 +13,7 @@ import { Product } from "../../spec/product/product.ts";
 import type { ApiRequest } from "../../spec/protocol.ts";
 
 export type Task = Type.Static<typeof taskSchema>;
+export type ClaimedTask = Type.Static<typeof claimedTaskSchema>;
 export type TaskPage = Type.Static<typeof taskPageSchema>;
 type Query = Readonly<Record<string, string>>;
 type Options = Omit<ApiRequest, "route"> & { readonly queues?: readonly string[] };
@@ -83,7 +86,7 @@ export class Api {
 
   /** Claims a task and settles it. @returns its id */
   async run(queue: string, how: "nack" | "result", body: object): Promise<string> {
-    const { id, leaseToken } = await this.call<Task>("POST /tasks/claim", {
+    const { id, leaseToken } = await this.call<ClaimedTask>("POST /tasks/claim", {
       body: { queues: [queue] },
     });
     await this.call(`POST /tasks/:id/${how}`, { params: { id }, body: { ...body, leaseToken } });
@@ -106,14 +109,16 @@ export class Api {
   async settleMany(queue: string, count: number, result: object): Promise<void> {
     for (let left = count; left > 0; ) {
       const body = { queues: [queue], count: left };
-      const { tasks } = await this.call<TaskPage>("POST /tasks/claim/bulk", { body });
+      const { tasks } = await this.call<{ tasks: ClaimedTask[] }>("POST /tasks/claim/bulk", {
+        body,
+      });
       const results = tasks.map(({ id, leaseToken }) => ({ taskId: id, leaseToken, ...result }));
       await this.call("POST /tasks/bulk/results", { body: { results } });
       left -= tasks.length;
     }
   }
 
-  get(id: string): Promise<Task> {
+  get(id: string): Promise<Type.Static<typeof taskDetailsSchema>> {
     return this.call("GET /tasks/:id", { params: { id } });
   }
 

@@ -6,7 +6,7 @@ import type Type from "typebox";
 import type { workflowPageSchema, workflowSchema } from "../../../src/features/workflows/schema.ts";
 import { summarizeError } from "../../../src/shard/queries/fingerprint.ts";
 import { specIdentity, specTenant } from "../../spec/product/http-api.ts";
-import { Api, type Task, thrownAt } from "./api.ts";
+import { Api, type ClaimedTask, thrownAt } from "./api.ts";
 
 test("equal errors of all shards form a group, and its fingerprint retries exactly them", async () => {
   const api = await Api.start(4);
@@ -70,7 +70,7 @@ test("errors without an exception are grouped by their text", async () => {
   await api.fail("q", undefined, "order 17 is missing");
   await api.restart("clean");
   await api.fail("q", undefined, "order 18 is missing");
-  await api.call<Task>("POST /tasks/claim", { body: { leaseSeconds: 1 } });
+  await api.call<ClaimedTask>("POST /tasks/claim", { body: { leaseSeconds: 1 } });
   await api.advance(1_500);
   const { groups } = await api.errors();
   assert.deepEqual(
@@ -129,7 +129,7 @@ test("workflows can be filtered and ordered by time, and show durations and erro
     { name: "send", queue: "send", payload: 1, after: ["join"] },
   ];
   await api.call("POST /workflows", { body: { id: "m-video", tasks } });
-  const { id, leaseToken } = await api.call<Task>("POST /tasks/claim", {
+  const { id, leaseToken } = await api.call<ClaimedTask>("POST /tasks/claim", {
     body: { queues: ["cut"] },
   });
   await api.advance(250);

@@ -1,11 +1,11 @@
 /** Transactions, claims and reads through the HTTP API of a real node with a manual clock. */
 import { deepEqual, equal, match, ok, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
+import type { TransactionResponseRecord } from "../../../src/api/generated/types.ts";
 import type {
   Condition,
   QueueClaim,
   TransactionOperation,
-  TransactionResponse,
 } from "../../../src/client/http/types/transactions.ts";
 import { createTestServer, type TestServerOptions } from "../../../src/testing/index.ts";
 
@@ -27,7 +27,10 @@ async function start(t: TestContext, options: TestServerOptions = {}) {
       body: typeof body === "string" ? body : JSON.stringify(body),
     });
     const text = await response.text();
-    const parsed = JSON.parse(text) as TransactionResponse & { code?: string; field?: string };
+    const parsed = JSON.parse(text) as TransactionResponseRecord & {
+      code?: string;
+      field?: string;
+    };
     return { status: response.status, text, ...parsed };
   };
   const run = (...operations: TransactionOperation[]) => session.transact({ operations });
@@ -375,7 +378,13 @@ test("declare keeps a queue's settings, and other queues refuse transactions", a
   const refused = await post({ transactions: [] }, "r/transactions");
   deepEqual([refused.status, refused.field], [412, "singleShard"]);
   await rejects(queues.read("r"), { field: "singleShard" });
-  const expected = { maxAttempts: 2, doneRetentionSeconds: 60, singleShard: true, eventLogSize: 5 };
+  const expected = {
+    queue: "r",
+    maxAttempts: 2,
+    doneRetentionSeconds: 60,
+    singleShard: true,
+    eventLogSize: 5,
+  };
   deepEqual(await queues.declare("r", { doneRetentionSeconds: 9, eventLogSize: 5 }), expected);
   deepEqual(await queues.declare("r", { eventLogSize: 6 }), expected);
   match((await post({ transactions: [] }, "r/transactions")).text, /"results":\[\]/u);

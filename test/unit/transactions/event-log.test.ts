@@ -1,8 +1,8 @@
 /** The event log of a single-shard queue: what it records, how it is trimmed, and how it is read. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import type { QueueEventRecord } from "../../../src/api/generated/types.ts";
 import { constants } from "../../../src/base/constants/index.ts";
-import type { QueueLogEvent } from "../../../src/client/http/types/transactions.ts";
 import { eventLogsOf, logEvent, trimEvents } from "../../../src/features/transactions/event-log.ts";
 import {
   type EventLogArgs,
@@ -52,7 +52,7 @@ function publish(driver: Driver, first: number, count: number, padding = 0): voi
 
 function read({ engine }: Driver, after: EventLogArgs["after"], more?: Partial<EventLogArgs>) {
   const page = readEventLog(engine.state, { tenant, queue: "q", after, limit: 1_000, ...more });
-  const events = JSON.parse(`[${page.json}]`) as QueueLogEvent[];
+  const events = JSON.parse(`[${page.json}]`) as QueueEventRecord[];
   return { ...page, events, numbers: events.map(({ data }) => data?.["n"]) };
 }
 

@@ -4,11 +4,11 @@
  */
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
-import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
 import type {
-  QueueReadResponse,
-  TransactionResponse,
-} from "../../../src/client/http/types/transactions.ts";
+  QueueReadRecord,
+  TransactionResponseRecord,
+} from "../../../src/api/generated/types.ts";
+import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { checkInvariants, exportRows } from "../../../src/queue/invariants.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
@@ -258,9 +258,12 @@ class Scenario {
   private async transactAlone(): Promise<void> {
     const [before, transaction] = [await this.rows(), this.transaction()];
     const hasRevoked = this.product.shards.some(({ state }) => state.revoked.size > 0);
-    const { results } = await this.send<TransactionResponse>("POST /queues/:queue/transactions", {
-      transactions: [transaction],
-    });
+    const { results } = await this.send<TransactionResponseRecord>(
+      "POST /queues/:queue/transactions",
+      {
+        transactions: [transaction],
+      },
+    );
     const code = results[0]?.code;
     ok(code !== "invalid_argument", results[0]?.error);
     if (code === undefined) await this.checkEffect(transaction.operations.at(-1) as Fields);
@@ -270,7 +273,7 @@ class Scenario {
   private async checkEffect({ op, id, externalId }: Fields): Promise<void> {
     this.applied++;
     if (op !== "remove" && op !== "retry") return;
-    const { tasks } = await this.send<QueueReadResponse>("POST /queues/:queue/read", {
+    const { tasks } = await this.send<QueueReadRecord>("POST /queues/:queue/read", {
       tasks: [{ id, externalId }],
     });
     if (op === "remove") equal(tasks[0], null);
@@ -285,7 +288,8 @@ class Scenario {
       transactions: Array.from({ length: this.below(12) }, () => this.transaction()),
       claim: { count: 1 + this.below(4), leaseSeconds: 1 + this.below(5), workerId: "w" },
     };
-    const send = () => this.send<TransactionResponse>("POST /queues/:queue/transactions", body);
+    const send = () =>
+      this.send<TransactionResponseRecord>("POST /queues/:queue/transactions", body);
     const first = await send();
     this.leased = [...this.leased.slice(-2), ...(first.claim?.tasks ?? []).map(({ id }) => id)];
     this.applied += first.results.filter(({ code }) => code === undefined).length;

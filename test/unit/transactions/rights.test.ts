@@ -1,8 +1,8 @@
 /** The rights of each operation of a transaction. random.test.ts names the tasks of other queues. */
 import { deepEqual, equal, match } from "node:assert/strict";
 import { after, before, test } from "node:test";
+import type { TransactionResponseRecord } from "../../../src/api/generated/types.ts";
 import { sha256OfToken, type TokenEntry } from "../../../src/auth/token-entries.ts";
-import type { TransactionResponse } from "../../../src/client/http/types/transactions.ts";
 import { closeAll, type Harness, startHttp } from "../http/harness.ts";
 
 function entry(token: string, more: Pick<TokenEntry, "roles"> & Partial<TokenEntry>): TokenEntry {
@@ -57,7 +57,7 @@ async function deniedTo(who: string): Promise<string[]> {
     transactions,
     claim: { count: 1, leaseSeconds: 1 },
   });
-  const { results, claim } = body as unknown as TransactionResponse;
+  const { results, claim } = body as unknown as TransactionResponseRecord;
   const names = [...operations.map(({ op }) => op), "claim"];
   return names.filter((_, i) => (results[i] ?? claim)?.code === "permission_denied");
 }

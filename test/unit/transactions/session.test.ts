@@ -1,8 +1,8 @@
 /** The SDK's session, against a real node over a link that loses requests and responses. */
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
+import type { DeclareQueueRequest } from "../../../src/api/generated/types.ts";
 import { HttpRequester } from "../../../src/client/http/request.ts";
-import type { QueueDeclaration } from "../../../src/client/http/types/transactions.ts";
 import {
   createClientEffects,
   type TestServerLink,
@@ -17,7 +17,7 @@ const create = (externalId: string, payload: unknown = 1) =>
   ({ operations: [{ op: "create", externalId, payload }] }) as const;
 const worker = { count: 1, leaseSeconds: 30, workerId: "w" };
 
-async function start(t: TestContext, declaration: QueueDeclaration | null = {}) {
+async function start(t: TestContext, declaration: DeclareQueueRequest | null = {}) {
   const server = await createTestServer({ startAt: "2030-01-01T00:00:00Z" });
   t.after(server.close);
   const link = testServerEffects().get(server.url)?.testServer as TestServerLink;

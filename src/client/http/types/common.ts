@@ -1,5 +1,6 @@
 /** Types that the HTTP client's calls share. */
 
+import type { GetTaskRequest } from "../../../api/generated/types.ts";
 import type { TimeInput } from "../../../base/task/duration.ts";
 
 /** Options that every HTTP call accepts. */
@@ -16,18 +17,7 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Options of a call that returns one page of a list. */
-export interface PageOptions extends CallOptions {
-  /** The page size, 1..1000. */
-  readonly limit?: number | undefined;
-  /** The cursor from the previous page. Omit it for the first page. */
-  readonly cursor?: string | undefined;
-}
+/** Options of a call that reads a task. */
+export interface ReadOptions extends GetTaskRequest, CallOptions {}
 
 export type { TimeInput };
-
-/** The ends of a range of time. */
-export interface TimeRangeInput {
-  readonly from: TimeInput;
-  readonly to: TimeInput;
-}

@@ -2,8 +2,10 @@
  * Types of the calls on single-shard queues: transactions, ordered lists, values and the event log.
  * They are the JSON bodies of the routes; see docs/features/transactions.md.
  */
+
+import type { QueueCountsRecord } from "../../../api/generated/types.ts";
 import type { TaskException } from "../../../base/task/exception.ts";
-import type { TaskState } from "./records.ts";
+import type { TaskState } from "../../../base/task/state.ts";
 
 /** A JSON object. */
 export type JsonObject = { readonly [name: string]: unknown };
@@ -12,59 +14,6 @@ export type JsonObject = { readonly [name: string]: unknown };
 export type TaskReference =
   | { readonly id: string; readonly externalId?: undefined }
   | { readonly externalId: string; readonly id?: undefined };
-
-/** A task of a single-shard queue. It also has the other fields of a task. Times are RFC 3339. */
-export interface QueueTask {
-  readonly id: string;
-  /** Absent if the task was not created by a transaction. */
-  readonly externalId?: string;
-  readonly state: TaskState;
-  /** Absent in a list with `view=ids`, as are `attributes` and `result`. */
-  readonly payload?: unknown;
-  /** Added by the SDK: the payload's JSON exactly as it was sent. */
-  readonly payloadText?: string;
-  readonly attributes?: JsonObject;
-  readonly priority: number;
-  /** Absent if 0. */
-  readonly rank?: number;
-  readonly fairnessKey?: string;
-  /** The claims since the task was created or retried, without those that were refunded. */
-  readonly attempts: number;
-  readonly maxAttempts: number;
-  /** The leases that have expired since the task was created or retried. Absent if 0. */
-  readonly expiredLeases?: number;
-  /** The worker of the last claim, while the task is leased or finished. */
-  readonly workerId?: string;
-  readonly createdAt: string;
-  /** When the task entered its state. */
-  readonly updatedAt: string;
-  /** When the task was last claimed. Absent after a retry. */
-  readonly startedAt?: string;
-  /** When a delayed task becomes ready. */
-  readonly runAt?: string;
-  readonly leaseUntil?: string;
-  /** The result of a completed task. */
-  readonly result?: unknown;
-  /** The error of the last failed attempt. */
-  readonly error?: string;
-}
-
-/** A named text that is stored with a queue. */
-export interface QueueValue {
-  /** 1 to 1,024 bytes. */
-  readonly key: string;
-  readonly value: string;
-  /** Positive, and higher after every change. It is never reused, even after a deletion. */
-  readonly revision: number;
-  /** The time that remains until the value expires, in ms. Absent if it does not expire. */
-  readonly ttlMs?: number;
-}
-
-/** The sections of a queue's index. `failed` has all tasks that finished without completing. */
-export type QueueSection = "ready" | "delayed" | "leased" | "completed" | "failed";
-
-/** The numbers of a queue's tasks. `ranked` counts the ready tasks whose rank is not 0. */
-export type QueueCounts = { readonly [Name in QueueSection | "ranked"]: number };
 
 /** A test of the state before a transaction. */
 export type Condition =
@@ -75,7 +24,7 @@ export type Condition =
   /** The value exists and has this text. */
   | { readonly key: string; readonly value: string }
   /** The queue has at most these numbers of tasks. */
-  | { readonly atMost: Partial<QueueCounts> };
+  | { readonly atMost: Partial<QueueCountsRecord> };
 
 interface TaskChange {
   /** Stored as `data` in the event that the operation logs. Up to 64 KiB. */
@@ -214,27 +163,6 @@ export interface Transaction {
   readonly operations: readonly TransactionOperation[];
 }
 
-export interface OperationOutput {
-  readonly count?: number;
-  readonly revision?: number;
-  readonly cursor?: string;
-}
-
-/** The outcome of a transaction: `{}`, perhaps with `outputs`, if it took effect. */
-export interface TransactionResult {
-  /** By operation. Present if any of them returns something. */
-  readonly outputs?: readonly OperationOutput[];
-  /** The error code if the transaction had no effect; `precondition_failed` for a condition. */
-  readonly code?: string;
-  readonly error?: string;
-  readonly field?: string;
-  /** The index of the condition or the operation that failed. */
-  readonly condition?: number;
-  readonly operation?: number;
-  /** The state of the task that this condition or operation names. */
-  readonly state?: TaskState | "absent";
-}
-
 /** Leases ready tasks of the queue, after the request's transactions. It does not wait. */
 export interface QueueClaim {
   /** 1 to 1,000. */
@@ -250,170 +178,4 @@ export interface QueueClaim {
    * that value by what it took, with `ttlSeconds`.
    */
   readonly window?: { readonly key: string; readonly max: number; readonly ttlSeconds: number };
-}
-
-export interface QueueClaimResult {
-  /** In the order of the queue. */
-  readonly tasks: readonly QueueTask[];
-  /** The token of all these leases. */
-  readonly leaseToken?: string;
-  /** The index of the condition that failed. */
-  readonly condition?: number;
-  /** If the window is used up after this claim, the time until it ends, in ms. */
-  readonly retryAfterMs?: number;
-  /** The error with which admission rejected the claim. The transactions have taken effect. */
-  readonly code?: string;
-  readonly error?: string;
-}
-
-/** `POST /queues/:queue/transactions` */
-export interface TransactionRequest {
-  /**
-   * Makes the request safe to repeat. The server keeps the results of a session's last request for five
-   * minutes, and returns them again for the same `sequence`. A lower one is rejected.
-   */
-  readonly session?: string;
-  readonly sequence?: number;
-  readonly transactions: readonly Transaction[];
-  readonly claim?: QueueClaim;
-}
-
-export interface TransactionResponse {
-  /** The shard's wall time when the request took effect, in ms since 1970. */
-  readonly nowMs: number;
-  readonly results: readonly TransactionResult[];
-  readonly claim?: QueueClaimResult;
-}
-
-/** `POST /queues/:queue/read`: up to 1,000 tasks and values together. */
-export interface QueueReadRequest {
-  readonly tasks?: readonly TaskReference[];
-  readonly keys?: readonly string[];
-}
-
-export interface QueueReadResponse {
-  readonly nowMs: number;
-  readonly counts: QueueCounts;
-  readonly paused: boolean;
-  /** In the order of the request; null if absent. It ends early once the tasks reach 4 MiB. */
-  readonly tasks: readonly (QueueTask | null)[];
-  readonly values: readonly (QueueValue | null)[];
-}
-
-/** Selects tasks for `GET /queues/:queue/tasks` and `GET /queues/:queue/tasks/count`. */
-export interface SectionFilter {
-  /**
-   * Ready tasks are in the order of priority, rank and position, delayed ones in that of their due time,
-   * and the others in the order in which they entered the section.
-   */
-  readonly section: QueueSection;
-  /** For ready tasks, the range of ranks, both inclusive. */
-  readonly minRank?: number;
-  readonly maxRank?: number;
-  /** For delayed tasks: only those that are due before this time. */
-  readonly before?: string;
-}
-
-export interface SectionQuery extends SectionFilter {
-  /** Defaults to `asc`. */
-  readonly order?: "asc" | "desc";
-  /** The number of tasks to skip, after the cursor if there is one. It costs time in proportion. */
-  readonly offset?: number;
-  /** 1 to 1,000. Defaults to 100. */
-  readonly limit?: number;
-  readonly cursor?: string;
-  /** `ids` leaves out what is large. Defaults to `full`. */
-  readonly view?: "ids" | "full";
-}
-
-export interface SectionPage {
-  readonly tasks: readonly QueueTask[];
-  /** Present if more may follow. It includes what remains of the offset. */
-  readonly cursor?: string;
-}
-
-/** `GET /queues/:queue/values` */
-export interface ValueQuery {
-  /** Only keys that start with this. */
-  readonly prefix?: string | undefined;
-  /** 1 to 1,000. Defaults to 100. */
-  readonly limit?: number | undefined;
-  readonly cursor?: string | undefined;
-}
-
-/** Values in the order of their keys. A page may be short or empty even if more follow. */
-export interface ValuePage {
-  readonly values: readonly QueueValue[];
-  readonly cursor?: string;
-}
-
-/** An entry of a queue's event log. */
-export interface QueueLogEvent {
-  /** Two decimal numbers with a dash. Cursors increase in the order of the log. */
-  readonly cursor: string;
-  readonly atMs: number;
-  /**
-   * What happened: an operation of docs/internals/transitions.md, such as `create`, `claim`, `complete`,
-   * `fail`, `nack`, `handBack`, `delayEnd`, `leaseExpiry`, `reschedule`, `retry`, `cancel` or `purge`;
-   * or `update` or `publish`. The end of a task's retention is not logged.
-   */
-  readonly operation: string;
-  readonly taskId?: string;
-  readonly externalId?: string;
-  readonly from?: TaskState;
-  /** Absent if the task was removed. */
-  readonly to?: TaskState;
-  /** For a task that became delayed, its due time in ms since 1970. */
-  readonly runAtMs?: number;
-  /** For a task that finished, its result or error. */
-  readonly result?: unknown;
-  readonly error?: string;
-  readonly data?: JsonObject;
-}
-
-/** `GET /queues/:queue/events` */
-export interface EventLogQuery {
-  /** A cursor; `0` for the start of the log. Without it, the response has only the current cursor. */
-  readonly after?: string | undefined;
-  /** Only events with this operation. */
-  readonly operation?: string | undefined;
-  /** 1 to 1,000. Defaults to 1,000. */
-  readonly limit?: number | undefined;
-  /** How long to wait for an event, in whole seconds from 0 to 60. */
-  readonly waitSeconds?: number | undefined;
-}
-
-export interface EventLogPage {
-  readonly events: readonly QueueLogEvent[];
-  /** The `after` of the next request. */
-  readonly cursor: string;
-  /** True if events after `after` were dropped before they were read. */
-  readonly isTruncated?: boolean;
-}
-
-/** `GET /queues/:queue/claimable`: waits until a claim would get a task. */
-export interface ClaimableQuery {
-  /** In whole seconds from 0 to 60. Defaults to 0. */
-  readonly waitSeconds?: number | undefined;
-  /** See `QueueClaim.maxLeased`. */
-  readonly maxLeased?: number | undefined;
-  /** The tasks that the caller would claim, by which shared limits are divided. Defaults to 1. */
-  readonly count?: number | undefined;
-  /** Lists the caller as a connected worker with this id. */
-  readonly workerId?: string | undefined;
-}
-
-export interface ClaimableResponse {
-  readonly isClaimable: boolean;
-}
-
-/**
- * `POST /queues/:queue/declare`. Makes a queue a single-shard queue with these settings, unless it is
- * one already. Settings that the queue has are kept. The response is that of `GET /queues/:queue`.
- */
-export interface QueueDeclaration {
-  readonly eventLogSize?: number;
-  readonly requeueExpiredLeases?: boolean;
-  readonly doneRetentionSeconds?: number;
-  readonly failedRetentionSeconds?: number;
 }

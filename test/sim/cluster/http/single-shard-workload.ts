@@ -1,7 +1,7 @@
+import type { QueueTaskRecord, SectionPageRecord } from "../../../../src/api/generated/types.ts";
 import { homeShardOfQueue } from "../../../../src/base/task/home-shard.ts";
 import { formatTaskId } from "../../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/base/task/metadata.ts";
-import type { QueueTask, SectionPage } from "../../../../src/client/http/types/transactions.ts";
 import { must } from "../../violation.ts";
 import type { ScriptClient } from "../script-client.ts";
 import { ApiClient } from "./api-client.ts";
@@ -68,7 +68,11 @@ function finish(api: ApiClient, id: string, token: string, state: string): Promi
   });
 }
 
-async function list(api: ApiClient, queue: string, section: string): Promise<readonly QueueTask[]> {
+async function list(
+  api: ApiClient,
+  queue: string,
+  section: string,
+): Promise<readonly QueueTaskRecord[]> {
   const request = { route: "GET /queues/:queue/tasks", params: { queue }, query: { section } };
-  return (await api.send<SectionPage>(request)).tasks;
+  return (await api.send<SectionPageRecord>(request)).tasks;
 }
