@@ -91,11 +91,3 @@ export function parseChoice<Text extends string | undefined, const Choice extend
     return choice;
   });
 }
-
-type Defined<T> = { readonly [Name in keyof T]?: Exclude<T[Name], undefined> };
-
-/** Returns an object without the properties of absent flags. */
-export function definedOf<T extends object>(values: T): Defined<T> {
-  const given = Object.entries(values).filter(([, value]) => value !== undefined);
-  return Object.fromEntries(given) as Defined<T>;
-}
