@@ -284,9 +284,9 @@ describe("dashboard", () => {
       const { id } = await create("told", "{}", `,"webhook":"${receiver.url}"`);
       await api("POST", `tasks/${id}/cancel`);
       const { page } = await openPage(browser, `${server.url}/#/webhooks?queue=told`);
-      await see(page, "Given up");
+      await page.locator("td", { hasText: "Failed" }).waitFor();
       await see(page, /500/u);
-      await press(page, "Call again");
+      await page.getByRole("button", { name: "Retry", exact: true }).click();
       await page.locator("td", { hasText: "Delivered" }).waitFor();
       assert.equal(receiver.delivered.get(id), 1);
       await page.getByRole("link", { name: "1 of 1" }).click();
