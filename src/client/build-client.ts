@@ -228,7 +228,8 @@ function multiClient(runtime: ClientRuntime, all: readonly ClusterConnection[]) 
   const router = new ClusterRouter(requesters, effects, settings.timeoutMs);
   const resources = new Resources(runtime, router.calls, () => {
     const producers = byName((one) => producerOf(runtime, one));
-    return new MultiClusterProducer(producers, { ...settings, effects });
+    const isUp = settings.transport === "http" ? router.isUp.bind(router) : undefined;
+    return new MultiClusterProducer(producers, { ...settings, effects, isUp });
   });
   const { calls, producer } = resources;
   const { tasks } = router;

@@ -22,7 +22,7 @@ import type { NamedCluster } from "./selection.ts";
 
 /** Sends each call for a task to the cluster that holds it, and claims from all clusters. */
 export class ClusterRouter {
-  readonly members: readonly HttpMember[];
+  private readonly members: readonly HttpMember[];
   readonly calls = new OpenCalls();
   readonly tasks: TaskAccess = {
     get: (id, options) => this.getTask(id, options),
@@ -52,7 +52,7 @@ export class ClusterRouter {
     abandon: this.byTask(({ workers }) => workers.abandon),
     settleMany: (items, options) => this.settleMany(items, options),
   };
-  readonly effects: ClientEffects;
+  private readonly effects: ClientEffects;
   private readonly timeoutMs: number;
   /** The cluster of each task that this client has seen, least recently seen first. */
   private readonly locations = new Map<string, HttpMember>();
@@ -67,6 +67,11 @@ export class ClusterRouter {
     this.effects = effects;
     this.timeoutMs = timeoutMs;
     this.members = [...clusters].map(([name, create]) => new HttpMember(name, create, this.calls));
+  }
+
+  /** Returns whether the named cluster responds. See `HttpMember.isUp`. */
+  async isUp(name: string): Promise<boolean> {
+    return this.members.find(({ health }) => health.name === name)?.isUp() ?? false;
   }
 
   private async getTask(id: string, options: ReadOptions | undefined) {
@@ -145,7 +150,7 @@ export class ClusterRouter {
     return async (id: string, ...rest: Rest) => select(await this.locate(id, rest[0]))(id, ...rest);
   }
 
-  deadlineOf({ timeoutMs }: CallOptions): number {
+  private deadlineOf({ timeoutMs }: CallOptions): number {
     return this.effects.clock.monotonicMs() + (timeoutMs ?? this.timeoutMs);
   }
 
@@ -153,7 +158,7 @@ export class ClusterRouter {
    * Returns the responsive clusters, rotated by one on each call. Waits while there is none.
    * @throws QuorumQError timeout, or the signal's reason
    */
-  async available(among: readonly HttpMember[], endMs: number, signal?: AbortSignal) {
+  private async available(among: readonly HttpMember[], endMs: number, signal?: AbortSignal) {
     const { clock, timers, random } = this.effects;
     for (let round = 0; among.length > 0; round++) {
       const states = await Promise.all(among.map((member) => member.isUp()));
@@ -238,7 +243,7 @@ export class ClusterRouter {
   }
 
   /** Records a task's cluster, and returns the task with its `cluster` set. */
-  remember<T extends TaskRecord>(member: HttpMember, task: T): T {
+  private remember<T extends TaskRecord>(member: HttpMember, task: T): T {
     this.locations.delete(task.id);
     this.locations.set(task.id, member);
     if (this.locations.size > constants.clientTaskLocations) {
@@ -259,14 +264,13 @@ function stoppable({ signal }: CallOptions) {
 }
 
 /** One cluster of a multi-cluster client, and whether it responds. */
-export class HttpMember implements NamedCluster {
+class HttpMember implements NamedCluster {
   readonly health: NamedCluster["health"];
   /** For calls that only this cluster can serve. They are retried until their deadline. */
-  readonly api: Api;
   readonly tasks: TaskAccess;
   readonly workers: LeaseCalls;
   /** For calls that can fail over. They fail early with `timeout` if they had no effect. */
-  readonly failFast: Api;
+  private readonly failFast: Api;
   readonly claimMany: LeaseCalls["claimMany"];
   private readonly clock: ClientEffects["clock"];
   /** When the cluster was last probed or last finished a call, in monotonic ms. */
@@ -276,11 +280,11 @@ export class HttpMember implements NamedCluster {
 
   constructor(name: string, create: (retryMs?: number) => HttpRequester, calls: OpenCalls) {
     this.health = { name };
-    this.api = new Api(create(), calls);
+    const api = new Api(create(), calls);
     this.failFast = new Api(create(constants.clientFailoverMs), calls);
-    this.clock = this.api.http.clock;
-    this.tasks = createTaskAccess(this.api);
-    this.workers = createWorkerCalls(this.api);
+    this.clock = api.http.clock;
+    this.tasks = createTaskAccess(api);
+    this.workers = createWorkerCalls(api);
     this.claimMany = createWorkerCalls(this.failFast).claimMany;
   }
 

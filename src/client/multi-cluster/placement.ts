@@ -20,12 +20,9 @@ export interface TaskPlacement<Member extends NamedCluster, Item, Result extends
   /** Returns the key that determines a task's home cluster; see `homeKeyOf`. */
   keyOf(item: Item): string | undefined;
   /** Picks a cluster for tasks without a key, or returns undefined if none is left. */
-  choose(among: readonly Member[]): Member | undefined | Promise<Member | undefined>;
-  /**
-   * @param isKeyed - whether the tasks have a home cluster, so that they cannot fail over
-   * @throws QuorumQError timeout if nothing was created, so another cluster may be tried
-   */
-  send(to: Member, items: Item[], timeoutMs: number, isKeyed: boolean): Promise<readonly Result[]>;
+  choose(among: readonly Member[]): Promise<Member | undefined>;
+  /** @throws QuorumQError timeout if nothing was created, so another cluster may be tried */
+  send(to: Member, items: Item[], timeoutMs: number): Promise<readonly Result[]>;
 }
 
 /**
@@ -106,7 +103,7 @@ async function placeGroup<Member extends NamedCluster, Item, Result extends Outc
     const items = left.map((index) => placement.items[index] as Item);
     let results: readonly Result[];
     try {
-      results = await placement.send(member, items, endMs - clock.monotonicMs(), isKeyed);
+      results = await placement.send(member, items, endMs - clock.monotonicMs());
     } catch (error) {
       const hadNoEffect = error instanceof QuorumQError && error.code === "timeout";
       if (!hadNoEffect || isKeyed || clock.monotonicMs() >= endMs) throw error;

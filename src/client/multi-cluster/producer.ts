@@ -21,17 +21,29 @@ interface Member {
   readonly producer: StreamProducer;
 }
 
+export interface MultiClusterProducerDeps extends ProducerDeps {
+  /**
+   * Probes a cluster before it gets tasks without a key. It is set for the transport `http`, which
+   * has no handshake: a request to a hung cluster would have an unknown outcome and not fail over.
+   */
+  readonly isUp?: ((name: string) => Promise<boolean>) | undefined;
+}
+
 export class MultiClusterProducer extends Emitter<ConnectionEvents> implements TaskProducer {
   private readonly effects: ClientEffects;
   private readonly members: readonly Member[];
   private readonly timeoutMs: number;
+  private readonly isUp: MultiClusterProducerDeps["isUp"];
+  /** The calls in flight, some of which may not have reached a cluster's producer yet. */
+  private readonly placing = new Set<Promise<unknown>>();
   private rotation: number;
   private timer: TimerHandle | null = null;
   private closing: Promise<void> | null = null;
 
-  constructor(producers: ReadonlyMap<string, StreamProducer>, deps: ProducerDeps) {
+  constructor(producers: ReadonlyMap<string, StreamProducer>, deps: MultiClusterProducerDeps) {
     super();
     this.effects = deps.effects;
+    this.isUp = deps.isUp;
     this.timeoutMs = deps.timeoutMs ?? defaultCallTimeoutMs;
     this.rotation = Math.floor(this.effects.random.unit() * constants.clientClusters);
     this.members = [...producers].map(([name, producer]) => {
@@ -75,13 +87,13 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements T
     checkList("items", items);
     if (this.closing !== null) throw producerClosed();
     const { clock } = this.effects;
-    return placeTasks({
+    const placed = placeTasks({
       members: this.members,
       clock,
       endMs: clock.monotonicMs() + (timeoutMs ?? this.timeoutMs),
       items,
       keyOf: (item) => homeKeyOf(item),
-      choose: (among) => chooseCluster(among, this.rotation++, clock.monotonicMs()),
+      choose: (among) => this.choose(among),
       send: async (member, some, leftMs) => {
         const send = () => member.producer.enqueueBatch(some, { timeoutMs: leftMs });
         const outcomes = await this.track(member, send);
@@ -89,9 +101,19 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements T
         return outcomes.map((one) => (one.kind === "created" ? { ...one, cluster } : one));
       },
     });
+    this.placing.add(placed);
+    return placed.finally(() => this.placing.delete(placed));
+  }
+
+  private async choose(among: readonly Member[]): Promise<Member | undefined> {
+    const { isUp } = this;
+    const states = isUp && (await Promise.all(among.map(({ health }) => isUp(health.name))));
+    const candidates = states?.includes(true) ? among.filter((_, i) => states[i]) : among;
+    return chooseCluster(candidates, this.rotation++, this.effects.clock.monotonicMs());
   }
 
   async idle(): Promise<void> {
+    await Promise.allSettled(this.placing);
     await Promise.all(this.members.map(({ producer }) => producer.idle()));
   }
 
@@ -104,10 +126,14 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements T
   }
 
   close(): Promise<void> {
-    this.closing ??= Promise.all(this.members.map(({ producer }) => producer.close())).then(() => {
-      this.timer?.cancel();
-    });
+    this.closing ??= this.closeAll();
     return this.closing;
+  }
+
+  private async closeAll(): Promise<void> {
+    await Promise.allSettled(this.placing);
+    await Promise.all(this.members.map(({ producer }) => producer.close()));
+    this.timer?.cancel();
   }
 
   /** Runs a call and records whether the cluster responded. */
