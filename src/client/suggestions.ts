@@ -3,7 +3,7 @@
 import { isTypo } from "../base/typos.ts";
 
 /**
- * Names from other queue libraries and from earlier releases, and their equivalents. Those that the
+ * Names from other queue libraries and from other calls, and their equivalents. Those that the
  * call has are suggested.
  */
 const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
@@ -30,9 +30,7 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     id: ["idempotencyKey"],
     input: ["payload"],
     jobId: ["idempotencyKey"],
-    keepSeconds: ["retentionSeconds"],
     key: ["fairnessKey", "idempotencyKey", "uniqueKey", "id"],
-    latestSeconds: ["maxDelaySeconds"],
     limit: ["maxRuns", "count"],
     lockDuration: ["leaseSeconds"],
     log: ["logger"],
@@ -40,7 +38,6 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     max: ["rate"],
     maxStalledCount: ["maxCrashes"],
     name: ["queue"],
-    onRepeat: ["onDuplicate"],
     output: ["result"],
     parent: ["after"],
     pattern: ["cron"],
@@ -55,7 +52,6 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     run: ["handler"],
     schema: ["payload"],
     seconds: ["forSeconds"],
-    shows: ["scope"],
     stalled: ["lost"],
     startDate: ["startAt"],
     status: ["state"],
@@ -63,7 +59,6 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     ttl: ["startWithinSeconds", "ttlSeconds"],
     tz: ["timeZone"],
     url: ["endpoints"],
-    webhookEnds: ["webhookStates"],
   }),
 );
 

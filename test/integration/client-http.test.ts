@@ -57,15 +57,16 @@ describe("tasks", () => {
   });
 
   test("are created as a batch, with one result per task", async () => {
+    await http.queues.close("closed");
     const outcomes = await http.tasks.enqueueMany([
       { queue: "batch", payload: 1 },
-      { queue: "no name!", payload: 2 },
+      { queue: "closed", payload: 2 },
       { queue: "batch", payload: 3, priority: 9 },
     ]);
     const seen = outcomes.map(async (one) =>
       one.kind === "created" ? (await one.handle.get()).payload : one.error.code,
     );
-    assert.deepEqual(await Promise.all(seen), [1, "invalid_argument", 3]);
+    assert.deepEqual(await Promise.all(seen), [1, "queue_closed", 3]);
   });
 
   test("are listed page by page, by state and queue", async () => {

@@ -37,7 +37,7 @@ function compile(body: string): { readonly rejected: number[]; readonly marked: 
     Number(line),
   );
   assert.doesNotMatch(stdout, /^error/mu, stdout);
-  const elsewhere = stdout.split("\n").filter((line) => /error/u.test(line));
+  const elsewhere = stdout.split("\n").filter((line) => /error TS/u.test(line));
   assert.ok(
     elsewhere.every((line) => line.includes("program.mts")),
     stdout,

@@ -284,7 +284,9 @@ test("concurrent calls for unique tasks get the same tasks and errors as single 
     create("a"),
     create("b"),
     create("a", { onDuplicate: "reject" }).catch((error: QuorumQError) => error.code),
-    create("c", { onDuplicate: "replace" }).catch((error: QuorumQError) => error.field),
+    create("c", { onDuplicate: "replace" }).catch(
+      ({ message }: Error) => message.split(/[: ]/u)[0],
+    ),
   ]);
   assert.deepEqual(
     [a.outcome, b.outcome, refused, invalid],

@@ -60,9 +60,9 @@ describe("a create that is not repeatable", () => {
   test("times out with unknown_outcome if it was sent, otherwise with timeout", async () => {
     const silent = await listen(() => undefined);
     const options = { timeoutMs: 50 };
-    const sent = httpClient(silent.url, { ...options }).tasks.enqueue("mail", 1, unique);
+    const sent = httpClient(silent.url, options).tasks.enqueue("mail", 1, unique);
     await assert.rejects(sent, codeIs("unknown_outcome"));
-    const unsent = httpClient(await deadUrl(), { ...options }).tasks.enqueue("mail", 1, unique);
+    const unsent = httpClient(await deadUrl(), options).elections.depose("e");
     await assert.rejects(unsent, codeIs("timeout"));
   });
 

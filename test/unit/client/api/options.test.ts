@@ -101,7 +101,7 @@ test("constructors reject unknown options, also in nested objects", async () => 
   for (const [call, message] of cases) await assertRejected(call, message);
 });
 
-test("tasks reject the options of BullMQ and of earlier releases, wherever they are given", async () => {
+test("tasks reject the options of BullMQ and of other calls, wherever they are given", async () => {
   const { tasks, schedules, workflows, queues, limits } = client;
   const mail = sdk.defineTask({ name: "mail" });
   const derived = sdk.defineTask({ name: "mail", options: () => loose({ jobId: "a" }) });
