@@ -186,7 +186,7 @@ export function decodeJson<T>(body: Buffer): T {
 }
 
 /** Encodes a value of any size, for a message that is sent and then dropped. */
-export function encodeMessage<T>(codec: Codec<T>, value: T): Buffer {
+export function encodeWith<T>(codec: Codec<T>, value: T): Buffer {
   const out = new ByteWriter(1024);
   codec.write(out, value);
   return out.finish();

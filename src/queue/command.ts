@@ -234,8 +234,8 @@ export interface SkippedTask {
   readonly index: number;
   /** The task's `taskState`; `removed` if the queue has no such task. */
   readonly state: number;
-  /** Whether the task was selected, but a guard refused it (guard.ts). */
-  readonly isRefused: boolean;
+  /** Whether the task was selected, but a guard rejected it (guard.ts). */
+  readonly isRejected: boolean;
 }
 
 export interface ChangeCountResult {

@@ -27,12 +27,12 @@ export interface RetryGuard<S> {
   prefetch(state: S, blocks: readonly TaskBlock[]): Prefetch[] | null;
   /**
    * Evaluates the tasks of a command together, because rerunning one may allow another to run.
-   * @param groups - without the tasks that the guards of earlier modules have refused
+   * @param groups - without the tasks that the guards of earlier modules have rejected
    */
   veto(state: S, groups: readonly TaskGroup[]): Veto;
   /**
    * Like `veto`, but reads the store and changes nothing, so that the leader need not find quota for
-   * tasks that will be refused. If it is absent, all tasks need quota.
+   * tasks that will be rejected. If it is absent, all tasks need quota.
    */
   predict?(store: StoreReader, groups: readonly TaskGroup[]): Veto;
   /** Returns whether the block's retried tasks wait (`isWaiting`) until the feature resumes them. */

@@ -633,7 +633,7 @@ export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Pref
 /**
  * Reruns finished tasks, except those that a guard refuses. The tasks of a group become ready
  * together, unless a guard defers them. No task may be given twice.
- * @returns for each group, the number of its tasks that were refused
+ * @returns for each group, the number of its tasks that were rejected
  */
 export function retryTasks(
   state: State,

@@ -149,12 +149,12 @@ test("a retry reruns the newest task of a key, but no superseded one", async () 
     await shard.settle((await shard.claim(queue))[0], end);
   }
   const retried = await shard.run({ kind: "retry", tenant, queue, ids });
-  const completed = { index: 0, state: taskState.completed, isRefused: false };
-  const superseded = { index: 1, state: taskState.failed, isRefused: true };
+  const completed = { index: 0, state: taskState.completed, isRejected: false };
+  const superseded = { index: 1, state: taskState.failed, isRejected: true };
   deepEqual(retried, { kind: "retried", count: 1, skipped: [completed, superseded] });
   const again = await shard.run({ kind: "retry", tenant, queue, ids, states: 0xff });
-  const ready = { index: 2, state: taskState.ready, isRefused: false };
-  const skipped = [{ ...completed, isRefused: true }, superseded, ready];
+  const ready = { index: 2, state: taskState.ready, isRejected: false };
+  const skipped = [{ ...completed, isRejected: true }, superseded, ready];
   deepEqual(again, { kind: "retried", count: 0, skipped });
   deepEqual(await claimAll(shard), [ids[2]?.key]);
 });

@@ -353,7 +353,7 @@ describe("a task outside its key's home shard", () => {
       await ledger.settle("a1", "nack");
       await ledger.set({ ordered: true });
       if (shard !== home) {
-        const skipped = [{ index: 0, state: taskState.failed, isRefused: true }];
+        const skipped = [{ index: 0, state: taskState.failed, isRejected: true }];
         deepEqual(await ledger.retry("a1"), { kind: "retried", count: 0, skipped });
         await ledger.set(null);
       }

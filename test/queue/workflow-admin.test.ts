@@ -114,7 +114,7 @@ class Driver {
   /** Returns, for the task unless it runs again, whether it was refused. */
   async retry(name: string) {
     const outcome = await this.run({ kind: "retry", ...this.refs(name) });
-    return outcome.kind === "retried" ? outcome.skipped.map(({ isRefused }) => isRefused) : null;
+    return outcome.kind === "retried" ? outcome.skipped.map(({ isRejected }) => isRejected) : null;
   }
 
   cancel(name: string) {

@@ -1,5 +1,5 @@
 /**
- * Decides which tasks of a workflow may run again. A task is refused if its workflow was canceled or
+ * Decides which tasks of a workflow may run again. A task is rejected if its workflow was canceled or
  * has expired, or if it would be canceled again at once. Any other retried task waits, and the
  * workflow's follow-up (advance.ts) releases it when its dependencies are met.
  */
@@ -39,10 +39,10 @@ function vetoOf(
     for (const offset of offsets) names.add(taskName(block.key, offset));
     selected.set(id, names);
   }
-  const refused = new Set(
+  const rejected = new Set(
     [...selected].flatMap(([id, names]) => findRefused(blocks, flowOf(id), names)),
   );
-  return (block, offset) => refused.size > 0 && refused.has(taskName(block.key, offset));
+  return (block, offset) => rejected.size > 0 && rejected.has(taskName(block.key, offset));
 }
 
 const taskName = (blockKey: string, offset: number): string => `${offset} ${blockKey}`;

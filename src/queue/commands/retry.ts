@@ -76,7 +76,7 @@ function retry(state: State, command: RetryCommand): RetryCommandResult {
     skipped.push({
       index,
       state: block?.get(col.STATE, offset) ?? taskState.removed,
-      isRefused: block !== null && isSelected(state, command, block, offset),
+      isRejected: block !== null && isSelected(state, command, block, offset),
     });
   }
   return { kind: "retried", count, skipped };
@@ -103,17 +103,17 @@ const retryCommand: CommandType<RetryCommand, RetryCommandResult> = {
     encode(out, { count, skipped }) {
       out.varint(count);
       out.varint(skipped.length);
-      for (const { index, state, isRefused } of skipped) {
+      for (const { index, state, isRejected } of skipped) {
         out.varint(index);
         out.u8(state);
-        out.u8(isRefused ? 1 : 0);
+        out.u8(isRejected ? 1 : 0);
       }
     },
     decode(input) {
       const count = input.varint();
       const skipped: SkippedTask[] = [];
       for (let left = input.varint(); left > 0; left--) {
-        skipped.push({ index: input.varint(), state: input.u8(), isRefused: input.u8() === 1 });
+        skipped.push({ index: input.varint(), state: input.u8(), isRejected: input.u8() === 1 });
       }
       return { kind: "retried", count, skipped };
     },

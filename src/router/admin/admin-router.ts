@@ -337,17 +337,17 @@ export class AdminRouter implements Admin {
     const filter = { tenant, queue, ...filterOf(selection), fromMs, toMs };
     const command = (ids: Buffer): Command => ({ kind: "retry", ...filter, ids });
     const others: RetryOutcome["others"][number][] = [];
-    let refused = 0;
+    let rejected = 0;
     const onResult: ResultListener = (ids, result) => {
-      for (const { index, state, isRefused } of result.kind === "retried" ? result.skipped : []) {
-        if (isRefused) refused++;
+      for (const { index, state, isRejected } of result.kind === "retried" ? result.skipped : []) {
+        if (isRejected) rejected++;
         if (selection.ids === null) continue;
         const task = { id: ids[index] as Buffer, state: taskStates[state - 1] ?? null };
-        others.push({ ...task, ...(isRefused && { refused: true }) });
+        others.push({ ...task, ...(isRejected && { rejected: true }) });
       }
     };
     const count = await this.sweep({ tenant, queue, selection, command, onResult });
-    return { count, refused, others };
+    return { count, rejected, others };
   }
 
   purge(tenant: string, queue: string, selection: TaskSelection): Promise<number> {

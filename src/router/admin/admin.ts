@@ -97,13 +97,13 @@ export interface RetrySelection extends TaskSelection {
 
 export interface RetryOutcome {
   readonly count: number;
-  /** The number of selected tasks that a guard refused (queue/guard.ts). */
-  readonly refused: number;
+  /** The number of selected tasks that a guard rejected (queue/guard.ts). */
+  readonly rejected: number;
   /** The tasks of `ids` that were not retried. The state is null if the queue has no such task. */
   readonly others: readonly {
     readonly id: Buffer;
     readonly state: TaskState | null;
-    readonly refused?: true;
+    readonly rejected?: true;
   }[];
 }
 

@@ -2,7 +2,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
-import { encodeMessage, enumOf, field, jsonOf, recordOf, rounded } from "../../base/codec.ts";
+import { encodeWith, enumOf, field, jsonOf, recordOf, rounded } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { coreQueries, taskReadCodec } from "../../shard/queries/core-queries.ts";
@@ -86,7 +86,7 @@ export class QueryServer {
     const args = (query.args ?? jsonOf()).read(input);
     respond(request, async () => {
       const result = await this.run(reads, query, args);
-      if (query.result) return encodeMessage(query.result, result);
+      if (query.result) return encodeWith(query.result, result);
       return runInStepsIfLong(this.inSteps, tenantOfQuery(args), encodeJsonInSteps(result));
     });
   }
@@ -122,7 +122,7 @@ const taskRequestCodec = recordOf<TaskReadArgs>({
 
 /** @throws QueueError not_found, no_leader, unknown_outcome */
 export function readRemoteTask(remote: RemoteShard, args: TaskReadArgs): Promise<TaskRead> {
-  return remote.request(rpcKinds.read, encodeMessage(taskRequestCodec, args), (body) =>
+  return remote.request(rpcKinds.read, encodeWith(taskRequestCodec, args), (body) =>
     taskReadCodec.read(new ByteReader(body)),
   );
 }
@@ -135,7 +135,7 @@ export function serveTaskRead(
   const args = taskRequestCodec.read(new ByteReader(request.body));
   respond(request, async () => {
     const omitted = args.part === "task" ? { result: null } : { payload: Buffer.alloc(0) };
-    return encodeMessage(taskReadCodec, { ...(await read(args)), ...omitted });
+    return encodeWith(taskReadCodec, { ...(await read(args)), ...omitted });
   });
 }
 

@@ -3,7 +3,7 @@
  */
 import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
-import { encodeMessage, field, optional, recordOf } from "../../base/codec.ts";
+import { encodeWith, field, optional, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, errorCodes, type LeaderHint, QueueError } from "../../base/errors.ts";
 import type { CreateResult } from "../../queue/command.ts";
@@ -159,7 +159,7 @@ const errorCodec = recordOf({
 export function encodeError(error: QueueError): Buffer {
   const { code, message, retryAfterSeconds, leader } = error;
   const { number } = errorCodes[code];
-  return encodeMessage(errorCodec, {
+  return encodeWith(errorCodec, {
     number,
     message,
     retryAfterSeconds,

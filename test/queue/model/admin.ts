@@ -37,7 +37,7 @@ export function retry(model: Tasks, op: Of<"retry">): Outcome {
     const isInRange = finishedMs >= fromMs && finishedMs <= toMs;
     if (task && task.state >= completed && isSelected(task, op) && isInRange) {
       renew(model, task, ++model.stamp);
-    } else skipped.push({ index, state: task?.state ?? removed, isRefused: false });
+    } else skipped.push({ index, state: task?.state ?? removed, isRejected: false });
   }
   return { kind: "retried", count: op.ids.length - skipped.length, skipped };
 }

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { before, describe, test } from "node:test";
 import type { Identity } from "../../../src/auth/authenticator.ts";
 import { ByteReader } from "../../../src/base/bytes.ts";
-import { encodeMessage } from "../../../src/base/codec.ts";
+import { encodeWith } from "../../../src/base/codec.ts";
 import { systemTenant } from "../../../src/base/webhooks.ts";
 import { scanQuery } from "../../../src/shard/queries/core-queries.ts";
 import { type Exchange, specIdentity, specTenant } from "../../spec/product/http-api.ts";
@@ -228,5 +228,5 @@ test("a scan of another node's shard is restricted to the same queues", () => {
   const args = { filter, bounds: { after: "", limit: 1, rows: 1 } };
   const codec = scanQuery.args;
   assert.ok(codec);
-  assert.deepEqual(codec.read(new ByteReader(encodeMessage(codec, args))), args);
+  assert.deepEqual(codec.read(new ByteReader(encodeWith(codec, args))), args);
 });

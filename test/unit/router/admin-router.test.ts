@@ -336,7 +336,7 @@ describe("retry", () => {
     const [one] = created as [Buffer];
     const named = { ids: [one, Buffer.alloc(16, 0x70)], limit: 1e9, signal };
     const left = await node.admin.retry("t", "q", { ...named, states: ["canceled"] });
-    assert.deepEqual(left, { count: 0, refused: 0, others: [{ id: one, state: "failed" }] });
+    assert.deepEqual(left, { count: 0, rejected: 0, others: [{ id: one, state: "failed" }] });
     const states = ["failed", "canceled"] as const;
     assert.equal((await node.admin.retry("t", "q", { ...named, states })).count, 1);
     const all = { ids: null, limit: 1e9, signal, states };

@@ -276,7 +276,7 @@ test("a retry needs no capacity for the tasks that it refuses", async (t) => {
     states: ["completed", "canceled"],
     ...range,
   });
-  assert.deepEqual([result.count, result.refused], [1, 6]);
+  assert.deepEqual([result.count, result.rejected], [1, 6]);
 });
 
 test("a workflow counts in full when it is accepted, and then finishes", async (t) => {

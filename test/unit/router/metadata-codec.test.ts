@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ByteReader } from "../../../src/base/bytes.ts";
-import { type Codec, encodeMessage } from "../../../src/base/codec.ts";
+import { type Codec, encodeWith } from "../../../src/base/codec.ts";
 import type { Grant } from "../../../src/base/task/grant.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
 import { decodeGrants, encodeGrants } from "../../../src/router/remote/grant-codec.ts";
@@ -11,7 +11,7 @@ import type { TaskRead } from "../../../src/shard/queries/task-reads.ts";
 import { exampleFields } from "../../task-fields.ts";
 
 const codec = tasksQuery.result as Codec<readonly (TaskRead | null)[]>;
-const encodeReads = (tasks: readonly (TaskRead | null)[]) => encodeMessage(codec, tasks);
+const encodeReads = (tasks: readonly (TaskRead | null)[]) => encodeWith(codec, tasks);
 const decodeReads = (body: Buffer) => codec.read(new ByteReader(body));
 
 const { webhook = "", traceParent = "", traceState = "" } = exampleFields;

@@ -69,15 +69,19 @@ export const bulkRoutes = [
       };
       return runQueueAction(call, "retry", queue, async (signal) => {
         const options = { ...selection, signal };
-        const { count, refused, others } = await call.deps.admin.retry(call.tenant, queue, options);
-        const notRetried = others.map(({ id, state, refused: rejected }) => ({
+        const { count, rejected, others } = await call.deps.admin.retry(
+          call.tenant,
+          queue,
+          options,
+        );
+        const notRetried = others.map(({ id, state, rejected: isRejected }) => ({
           id: formatTaskId(id),
           state,
-          ...(rejected && { rejected }),
+          ...(isRejected && { rejected: isRejected }),
         }));
         return {
           retried: count,
-          ...(refused > 0 && { rejected: refused }),
+          ...(rejected > 0 && { rejected }),
           ...(others.length > 0 && { notRetried }),
         };
       });

@@ -47,7 +47,7 @@ export class FakeAdmin implements Admin {
   async retry(tenant: string, queue: string, choice: RetrySelection): Promise<RetryOutcome> {
     const { states } = choice;
     this.calls.push(["retry", tenant, queue, { ...shown(choice), ...(states && { states }) }]);
-    return { count: await this.stubAction(choice.signal), refused: 0, others: this.stubOthers };
+    return { count: await this.stubAction(choice.signal), rejected: 0, others: this.stubOthers };
   }
 
   purge(tenant: string, queue: string, choice: TaskSelection): Promise<number> {
