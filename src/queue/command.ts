@@ -10,7 +10,7 @@ import type { TaskBlock } from "./state/block.ts";
  * The log numbers of the direct commands, which belong to no module. Append-only. Other commands
  * declare their numbers in their `CommandType` (module.ts).
  */
-export const directKinds = { create: 1, claim: 2, settle: 3, expire: 5 } as const;
+export const directKinds = { create: 1, claim: 2, settle: 3, expire: 4 } as const;
 
 /** Creates one block of tasks with the same queue and priority. */
 export interface CreateCommand {

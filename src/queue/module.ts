@@ -41,8 +41,6 @@ export interface LogPosition {
 /** Encodes a result for the node that forwarded the command to the leader. */
 export interface ResultCodec<R extends Kinded = Kinded> {
   readonly kind: R["kind"];
-  /** The result's number on the wire. It must be unique and never change. */
-  readonly number: number;
   encode(out: ByteWriter, result: R): void;
   /** @throws DecodeError */
   decode(input: ByteReader): R;
@@ -240,7 +238,4 @@ export interface DoneResult {
 
 export const doneResult: DoneResult = { kind: "done" };
 
-export const doneCodec: ResultCodec<DoneResult> = {
-  ...structCodec<DoneResult>("done", {}),
-  number: 6,
-};
+export const doneCodec = structCodec<DoneResult>("done", {});

@@ -122,9 +122,6 @@ export class ModuleRegistry {
   readonly newestLevel: number;
   private readonly byKind = new Map<string, CommandType>();
   private readonly byNumber: CommandType[] = [];
-  private readonly results = new Map<string, ResultCodec>(
-    [createdCodec, settledCodec].map((codec) => [codec.kind, codec]),
-  );
   private readonly createLimiters: (host: LimiterHost) => Limiters;
 
   constructor(featureModules: readonly QueueModule[], newestLevel = newestFeatureLevel) {
@@ -147,7 +144,6 @@ export class ModuleRegistry {
       assert(isFree, "command numbers are unique", type.kind, type.number);
       this.byKind.set(type.kind, type);
       this.byNumber[type.number] = type;
-      this.results.set(type.result.kind, type.result);
     }
     for (const { admission } of modules.flatMap(({ leaderJob }) => leaderJob ?? [])) {
       assert(admission === "create" || admission === "settle", "a job declares its admission");
@@ -190,13 +186,13 @@ export class ModuleRegistry {
     return this.byNumber[number];
   }
 
-  /** Returns undefined for the results of claim and expire, which have no codec. */
-  resultCodec(kind: string): ResultCodec | undefined {
-    return this.results.get(kind);
-  }
-
-  resultCodecByNumber(number: number): ResultCodec | undefined {
-    return [...this.results.values()].find((codec) => codec.number === number);
+  /** Returns the codec of a command's result. Claims and expiries have none. */
+  resultCodecOf({ kind }: Command): ResultCodec {
+    if (kind === "create") return createdCodec;
+    if (kind === "settle") return settledCodec;
+    const type = this.byKind.get(kind);
+    assert(type !== undefined, "the result has a codec", kind);
+    return type.result;
   }
 
   /** Returns the lowest cluster feature level at which the command may be logged. */

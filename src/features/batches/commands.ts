@@ -124,10 +124,10 @@ const changed: BatchChangeResult = { kind: "batchChanged", code: 0, isChanged: t
 const unchanged: BatchChangeResult = { ...changed, isChanged: false };
 const rejected = (code: ErrorCode) => ({ ...unchanged, code: errorCodes[code].number });
 
-const result = {
-  ...structCodec<BatchChangeResult>("batchChanged", { code: field.u8, isChanged: field.bool }),
-  number: 230,
-};
+const result = structCodec<BatchChangeResult>("batchChanged", {
+  code: field.u8,
+  isChanged: field.bool,
+});
 
 function recordIn(state: State, { tenant, id }: BatchName): StoredBatch | undefined {
   return batchesOf(state).records.find(tenant, id);
@@ -144,7 +144,7 @@ const createBatch: CommandType<CreateBatchCommand, BatchChangeResult> = {
     closeWithinMs: field.varint,
     ...followUpFields,
   }),
-  number: 230,
+  number: 61,
   result,
   // The follow-up tasks are admitted now, so that a full quota cannot keep a batch from finishing.
   admission(state, command) {
@@ -229,7 +229,7 @@ const changeBatch = confinedToQueues<ChangeBatchCommand, BatchChangeResult>(
       ...nameFields,
       action: enumOf(batchActions),
     }),
-    number: 231,
+    number: 62,
     result,
     // The sweep of a retry is admitted in chunks.
     admission: (_, { action }) => (action === "retry" ? footprintOfBytes(1) : noFootprint),
@@ -249,7 +249,7 @@ const syncBatch: CommandType<SyncBatchCommand, BatchChangeResult> = {
     directive: directiveCodec,
     revision: field.varint,
   }),
-  number: 232,
+  number: 63,
   result,
   // The create has been admitted with all parts.
   admission: "settle",
@@ -277,7 +277,7 @@ const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
     observed: enumOf(observations),
     reruns: field.varint,
   }),
-  number: 233,
+  number: 64,
   result,
   admission: (state, command) =>
     createsFollowUps(state, command) ? footprintOfBytes(1) : noFootprint,
@@ -363,7 +363,7 @@ const raiseBatchRevision: CommandType<RaiseBatchRevisionCommand, BatchChangeResu
     tenant: field.latin1,
     to: field.varint,
   }),
-  number: 234,
+  number: 65,
   result,
   admission: "settle",
   apply(state, { to }) {
@@ -374,7 +374,7 @@ const raiseBatchRevision: CommandType<RaiseBatchRevisionCommand, BatchChangeResu
 
 const acceptBatchLoss: CommandType<AcceptBatchLossCommand, BatchChangeResult> = {
   ...structCodec<AcceptBatchLossCommand>("acceptBatchLoss", nameFields),
-  number: 237,
+  number: 66,
   result,
   admission: "settle",
   apply(state, { tenant, id }) {
@@ -388,7 +388,7 @@ const acceptBatchLoss: CommandType<AcceptBatchLossCommand, BatchChangeResult> = 
 
 const expireBatch: CommandType<ExpireBatchCommand, DoneResult> = {
   ...structCodec<ExpireBatchCommand>("expireBatch", { key: field.latin1 }),
-  number: 235,
+  number: 67,
   result: doneCodec,
   admission: "leader",
   prefetch: (state, { key }) =>

@@ -153,7 +153,7 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
     actionId: field.varint,
     limit: field.varint,
   }),
-  number: 236,
+  number: 68,
   admission: "leader",
   result: doneCodec,
   prefetch(state, command) {

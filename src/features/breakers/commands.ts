@@ -20,7 +20,7 @@ export interface MoveBreakerCommand extends BreakerQueue, BreakerMove {
   readonly kind: "moveBreaker";
 }
 
-const moveBreaker = jsonCommand<MoveBreakerCommand>("moveBreaker", 78, (state, command) => {
+const moveBreaker = jsonCommand<MoveBreakerCommand>("moveBreaker", 37, (state, command) => {
   const limiter = findLimiter(state, command);
   const isMoved = limiter !== undefined && limitersOf(state).breakers.maybeMove(limiter, command);
   return { kind: "limitSet", code: isMoved ? 0 : errorCodes.not_found.number };

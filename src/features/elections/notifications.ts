@@ -10,7 +10,7 @@ import { field, listOf, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { footprintOfBytes } from "../../queue/footprint.ts";
-import type { CommandType, ResultCodec } from "../../queue/module.ts";
+import type { CommandType } from "../../queue/module.ts";
 import { stringBytes, sumGrowth } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import {
@@ -175,10 +175,10 @@ function retry(state: State, command: RetryNotificationsCommand): NotificationsR
   return resultOf(0, failed.length);
 }
 
-const resultCodec: ResultCodec<NotificationsResult> = {
-  ...structCodec<NotificationsResult>("notified", { code: field.u8, count: field.varint }),
-  number: 42,
-};
+const resultCodec = structCodec<NotificationsResult>("notified", {
+  code: field.u8,
+  count: field.varint,
+});
 
 export const notifyType: CommandType<NotifyCommand, NotificationsResult> = {
   ...structCodec<NotifyCommand>("notify", {
@@ -189,7 +189,7 @@ export const notifyType: CommandType<NotifyCommand, NotificationsResult> = {
     payload: field.utf8,
     isEphemeral: field.bool,
   }),
-  number: 45,
+  number: 42,
   admission: (_, { payload }) => footprintOfBytes(payload.length),
   result: resultCodec,
   growth(state, { tenant, election: name, id, channel, payload, isEphemeral }) {
@@ -210,7 +210,7 @@ export const settleNotificationType: CommandType<SettleNotificationsCommand, Not
       token: field.varint,
       items: listOf(recordOf({ number: field.varint, error: field.utf8 })),
     }),
-    number: 46,
+    number: 43,
     admission: "settle",
     result: resultCodec,
     growth: (_, { items }) => ({
@@ -233,7 +233,7 @@ export const retryNotificationsType: CommandType<RetryNotificationsCommand, Noti
     tenant: field.latin1,
     election: field.latin1,
   }),
-  number: 47,
+  number: 44,
   admission: "settle",
   result: resultCodec,
   apply: retry,

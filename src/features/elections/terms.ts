@@ -9,7 +9,7 @@
 import { field, listOf, nullable, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import type { CommandType, LeaderJob, LogPosition, ResultCodec } from "../../queue/module.ts";
+import type { CommandType, LeaderJob, LogPosition } from "../../queue/module.ts";
 import { omitGrowing, sumGrowth } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import { dropNotifications } from "./notifications.ts";
@@ -342,19 +342,17 @@ const bidCodec = recordOf<Bid>({
   value: nullable(field.utf8),
 });
 
-const campaignCodec: ResultCodec<CampaignResult> = {
-  ...structCodec<CampaignResult>("campaigned", { outcomes: listOf(outcomeCodec) }),
-  number: 40,
-};
+const campaignCodec = structCodec<CampaignResult>("campaigned", {
+  outcomes: listOf(outcomeCodec),
+});
 
-const electionsCodec: ResultCodec<ElectionsResult> = {
-  ...structCodec<ElectionsResult>("elections", { count: field.varint }),
-  number: 41,
-};
+const electionsCodec = structCodec<ElectionsResult>("elections", {
+  count: field.varint,
+});
 
 export const campaignType: CommandType<CampaignCommand, CampaignResult> = {
   ...structCodec<CampaignCommand>("campaign", { tenant: field.latin1, bids: listOf(bidCodec) }),
-  number: 41,
+  number: 38,
   // A holder must be able to renew even while the disk is almost full.
   admission: "settle",
   result: campaignCodec,
@@ -384,7 +382,7 @@ export const resignType: CommandType<ResignCommand, ElectionsResult> = {
     tenant: field.latin1,
     candidacies: listOf(recordOf<Candidacy>({ election: field.latin1, candidate: field.utf8 })),
   }),
-  number: 42,
+  number: 39,
   admission: "settle",
   result: electionsCodec,
   growth: (state, { tenant, candidacies }) => ({
@@ -406,7 +404,7 @@ export const resignType: CommandType<ResignCommand, ElectionsResult> = {
 
 export const deposeType: CommandType<DeposeCommand, ElectionsResult> = {
   ...structCodec<DeposeCommand>("depose", { tenant: field.latin1, election: field.latin1 }),
-  number: 43,
+  number: 40,
   admission: "settle",
   result: electionsCodec,
   apply(state, { tenant, election: name }, at) {
@@ -421,7 +419,7 @@ export const deposeType: CommandType<DeposeCommand, ElectionsResult> = {
 
 export const endTermsType: CommandType<EndTermsCommand, ElectionsResult> = {
   ...structCodec<EndTermsCommand>("endTerms", {}),
-  number: 44,
+  number: 41,
   admission: "leader",
   result: electionsCodec,
   apply: (state, _, at) => ({ kind: "elections", count: endTerms(state, at) }),

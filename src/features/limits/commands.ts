@@ -18,7 +18,6 @@ import {
   doneResult,
   type LeaderJob,
   type QueueModule,
-  type ResultCodec,
 } from "../../queue/module.ts";
 import { remoteKeyPool, valueBytes } from "../../queue/pools.ts";
 import { readU32 } from "../../queue/state/keys.ts";
@@ -88,10 +87,9 @@ export interface LimitResult {
   readonly code: number;
 }
 
-export const limitResultCodec: ResultCodec<LimitResult> = {
-  ...structCodec<LimitResult>("limitSet", { code: field.u8 }),
-  number: 70,
-};
+export const limitResultCodec = structCodec<LimitResult>("limitSet", {
+  code: field.u8,
+});
 
 const resultOf = (code: number): LimitResult => ({ kind: "limitSet", code });
 const notFound = resultOf(errorCodes.not_found.number);
@@ -99,7 +97,7 @@ const overloaded = resultOf(errorCodes.overloaded.number);
 
 const setLimit: CommandType<SetLimitCommand, LimitResult> = {
   kind: "setLimit",
-  number: 70,
+  number: 27,
   admission: "settle",
   result: limitResultCodec,
   encode(out, { tenant, name, settings, shards = 0, id = 0 }) {
@@ -178,7 +176,7 @@ function overrideAfter(
 
 const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
   kind: "setLimitKey",
-  number: 71,
+  number: 28,
   admission: "settle",
   result: limitResultCodec,
   encode(out, { tenant, name, key, rule, forMs }) {
@@ -220,7 +218,7 @@ const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
 
 const openLimits: CommandType<OpenLimitsCommand, DoneResult> = {
   ...structCodec<OpenLimitsCommand>("openLimits", {}),
-  number: 72,
+  number: 29,
   admission: "leader",
   result: doneCodec,
   apply: () => doneResult,
@@ -232,7 +230,7 @@ const stopSaving: CommandType<StopSavingCommand, DoneResult> = {
     name: field.latin1,
     keys: listOf(field.latin1),
   }),
-  number: 100,
+  number: 30,
   admission: "leader",
   result: doneCodec,
   apply(state, { tenant, name, keys }) {

@@ -57,7 +57,7 @@ const skipHead: CommandType<SkipHeadCommand, SkipHeadResult> = {
     queue: field.latin1,
     key: field.latin1,
   }),
-  number: 125,
+  number: 55,
   admission: "settle",
   prefetch: (state, command) => prefetchFirst(state, findBlocked(state, command)),
   apply(state, command) {
@@ -71,14 +71,11 @@ const skipHead: CommandType<SkipHeadCommand, SkipHeadResult> = {
     keyOrderOf(state).advanceLater(ordered);
     return { kind: "headSkipped", code: 0, blockKey: block.key, offset };
   },
-  result: {
-    ...structCodec<SkipHeadResult>("headSkipped", {
-      code: field.u8,
-      blockKey: field.latin1,
-      offset: field.u8,
-    }),
-    number: 125,
-  },
+  result: structCodec<SkipHeadResult>("headSkipped", {
+    code: field.u8,
+    blockKey: field.latin1,
+    offset: field.u8,
+  }),
 };
 
 /** Continues the work that is too large for the command that caused it. */
@@ -90,7 +87,7 @@ export interface AdvanceKeysCommand {
 
 const advanceKeys: CommandType<AdvanceKeysCommand, DoneResult> = {
   kind: "advanceKeys",
-  number: 126,
+  number: 56,
   admission: "leader",
   result: doneCodec,
   encode(out, { ids }) {
@@ -130,7 +127,7 @@ const loadKeys: CommandType<LoadKeysCommand, DoneResult> = {
     after: field.latin1,
     limit: field.varint,
   }),
-  number: 178,
+  number: 57,
   admission: "leader",
   result: doneCodec,
   prefetch(state, command) {

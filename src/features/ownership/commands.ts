@@ -3,12 +3,7 @@
 import { assert } from "../../base/assert.ts";
 import { ByteReader, DecodeError } from "../../base/bytes.ts";
 import { enumOf, field, listOf, recordOf, structCodec } from "../../base/codec.ts";
-import {
-  type CommandType,
-  type QueueModule,
-  type ResultCodec,
-  recoverIfValid,
-} from "../../queue/module.ts";
+import { type CommandType, type QueueModule, recoverIfValid } from "../../queue/module.ts";
 import { decodeChildId, splitChildKey } from "../../queue/named-objects.ts";
 import { omitGrowing, sumGrowth } from "../../queue/pools.ts";
 import {
@@ -78,10 +73,10 @@ const heartbeatCodec = recordOf<OwnerHeartbeat>({
   resources: listOf(field.latin1),
 });
 
-const resourcesCodec: ResultCodec<ResourcesResult> = {
-  ...structCodec<ResourcesResult>("resources", { code: field.u8, count: field.varint }),
-  number: 44,
-};
+const resourcesCodec = structCodec<ResourcesResult>("resources", {
+  code: field.u8,
+  count: field.varint,
+});
 
 const common = {
   admission: "settle",
@@ -97,10 +92,7 @@ const renewOwners: CommandType<RenewOwnersCommand, HoldingsResult> = {
     heartbeats: listOf(heartbeatCodec),
   }),
   number: 50,
-  result: {
-    ...structCodec<HoldingsResult>("holdings", { holdings: listOf(holdingCodec) }),
-    number: 43,
-  },
+  result: structCodec<HoldingsResult>("holdings", { holdings: listOf(holdingCodec) }),
   growth: (state, { tenant, heartbeats }) => ({
     pool: ownershipPool,
     bytes: sumGrowth(heartbeats, (one) => groupGrowth(state, tenant, one)),

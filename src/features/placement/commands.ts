@@ -47,10 +47,10 @@ const setPlacement: CommandType<SetPlacementCommand, PlacementResult> = {
     storedVersion: field.varint,
     ...rowFields,
   }),
-  number: 240,
+  number: 82,
   // Moving shards is the remedy for a node that is short of space or memory.
   admission: "always",
-  result: { ...structCodec<PlacementResult>("placementSet", { isSet: field.bool }), number: 240 },
+  result: structCodec<PlacementResult>("placementSet", { isSet: field.bool }),
   apply(state, { clusterId, version, table, storedVersion }) {
     const current = storedTableOf(state, clusterId)?.version ?? 0;
     const isSet = storedVersion === current && version > current;

@@ -18,7 +18,6 @@ import {
   doneCodec,
   type LeaderJob,
   type QueueModule,
-  type ResultCodec,
   recoverIfValid,
 } from "../../queue/module.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
@@ -102,12 +101,9 @@ export interface ScheduleResult {
   readonly code: number;
 }
 
-const resultCodec: ResultCodec<ScheduleResult> = {
-  ...structCodec<ScheduleResult>("scheduled", {
-    code: field.u8,
-  }),
-  number: 32,
-};
+const resultCodec = structCodec<ScheduleResult>("scheduled", {
+  code: field.u8,
+});
 
 const resultOf = (code: number): ScheduleResult => ({ kind: "scheduled", code });
 const notFound = resultOf(errorCodes.not_found.number);
@@ -136,7 +132,7 @@ function restrictsCancel({ allowed, definition }: SetScheduleCommand): boolean {
 
 const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
   kind: "setSchedule",
-  number: 32,
+  number: 45,
   // Its runs are admitted when they are due, so a tenant at its quotas can still edit it.
   admission(state, { definition }) {
     const { queue, record } = definition;
@@ -198,7 +194,7 @@ const changeSchedule: CommandType<ChangeScheduleCommand, ScheduleResult> = {
     action: enumOf(scheduleActions),
     fromMs: field.u48,
   }),
-  number: 33,
+  number: 46,
   admission: "settle",
   result: resultCodec,
   stamp: (command, fromMs) => ({ ...command, fromMs }),
@@ -229,7 +225,7 @@ const changeSchedule: CommandType<ChangeScheduleCommand, ScheduleResult> = {
 
 const moveSchedules: CommandType<MoveSchedulesCommand, DoneResult> = {
   kind: "moveSchedules",
-  number: 35,
+  number: 47,
   admission: "leader",
   result: doneCodec,
   encode(out, { wallMs, rules, moves }) {

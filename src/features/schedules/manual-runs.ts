@@ -102,23 +102,20 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
     toMs: nullable(field.u48),
     backfill: manualRunsCodec,
   }),
-  number: 115,
+  number: 48,
   admission: footprintOfRequest,
-  result: {
-    ...structCodec<RequestRunsResult>("runsRequested", {
-      code: field.u8,
-      isFuture: field.bool,
-      runs: listOf(
-        recordOf<RequestedRun>({
-          outcome: enumOf(runOutcomes),
-          atMs: field.u48,
-          task: nullable(addressCodec),
-          canceled: listOf(addressCodec),
-        }),
-      ),
-    }),
-    number: 115,
-  },
+  result: structCodec<RequestRunsResult>("runsRequested", {
+    code: field.u8,
+    isFuture: field.bool,
+    runs: listOf(
+      recordOf<RequestedRun>({
+        outcome: enumOf(runOutcomes),
+        atMs: field.u48,
+        task: nullable(addressCodec),
+        canceled: listOf(addressCodec),
+      }),
+    ),
+  }),
   stamp: (command, nowMs) => ({ ...command, nowMs }),
   growth(state, { tenant, name, backfill }) {
     const schedule = schedulesOf(state).find(tenant, name);
@@ -294,7 +291,7 @@ export const startWaitingRuns: CommandType<StartWaitingRunsCommand, DoneResult> 
   ...structCodec<StartWaitingRunsCommand>("startWaitingRuns", {
     schedules: listOf(recordOf({ tenant: field.latin1, name: field.latin1 })),
   }),
-  number: 116,
+  number: 49,
   admission: "leader",
   result: doneCodec,
   prefetch(state, command) {

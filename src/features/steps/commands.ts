@@ -19,7 +19,6 @@ import {
   doneCodec,
   doneResult,
   type QueueModule,
-  type ResultCodec,
 } from "../../queue/module.ts";
 import { fixedSize } from "../../queue/pools.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
@@ -126,7 +125,7 @@ const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSte
 /** `applyChanges` checks the queue of each task, so that the others are not affected. */
 const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
   ...changesCodec,
-  number: 220,
+  number: 70,
   admission(state, { tenant, changes }) {
     const growing = changes.filter(needsAdmission);
     if (growing.length === 0) return noFootprint;
@@ -151,19 +150,16 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
     return missing;
   },
   apply: applyChanges,
-  result: {
-    ...structCodec<StepsChangedResult>("stepsChanged", {
-      count: field.varint,
-      outcomes: listOf(
-        recordOf<ChangeOutcome>({
-          index: field.varint,
-          error: nullable(stepErrorCodec),
-          step: nullable(entryCodec),
-        }),
-      ),
-    }),
-    number: 220,
-  },
+  result: structCodec<StepsChangedResult>("stepsChanged", {
+    count: field.varint,
+    outcomes: listOf(
+      recordOf<ChangeOutcome>({
+        index: field.varint,
+        error: nullable(stepErrorCodec),
+        step: nullable(entryCodec),
+      }),
+    ),
+  }),
 });
 
 function applyChanges(
@@ -233,13 +229,10 @@ export interface StepActionResult {
   readonly isDuplicate: boolean;
 }
 
-const actionCodec: ResultCodec<StepActionResult> = {
-  ...structCodec<StepActionResult>("stepAction", {
-    error: nullable(stepErrorCodec),
-    isDuplicate: field.bool,
-  }),
-  number: 221,
-};
+const actionCodec = structCodec<StepActionResult>("stepAction", {
+  error: nullable(stepErrorCodec),
+  isDuplicate: field.bool,
+});
 
 function actionResult(error: QueueError | null, isDuplicate = false): StepActionResult {
   return { kind: "stepAction", error, isDuplicate };
@@ -266,7 +259,7 @@ const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
     signalId: field.latin1,
     payload: field.sized,
   }),
-  number: 221,
+  number: 71,
   admission: (_, { payload }) => footprintOfBytes(payload.length),
   result: actionCodec,
   prefetch: (state, { blockKey }) => prefetchBlock(state, blockKey, null),
@@ -316,7 +309,7 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
     name: field.latin1,
     discardsSignals: field.bool,
   }),
-  number: 222,
+  number: 72,
   admission: (_, { blockKey, offset }) => ({
     tasks: 1,
     queues: [],
@@ -391,7 +384,7 @@ export interface ContinueStepsCommand {
 
 const continueSteps: CommandType<ContinueStepsCommand, DoneResult> = {
   ...structCodec<ContinueStepsCommand>("continueSteps", {}),
-  number: 223,
+  number: 73,
   admission: "leader",
   result: doneCodec,
   apply(state) {

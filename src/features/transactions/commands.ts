@@ -88,18 +88,15 @@ export interface RequestResult {
   readonly settled: number;
 }
 
-const resultCodec = {
-  ...structCodec<RequestResult>("requestPart", {
-    status: enumOf(statuses),
-    nowMs: field.varint,
-    count: field.varint,
-    outcomes: outcomesCodec,
-    claim: storedClaimCodec,
-    created: field.varint,
-    settled: field.varint,
-  }),
-  number: 190,
-};
+const resultCodec = structCodec<RequestResult>("requestPart", {
+  status: enumOf(statuses),
+  nowMs: field.varint,
+  count: field.varint,
+  outcomes: outcomesCodec,
+  claim: storedClaimCodec,
+  created: field.varint,
+  settled: field.varint,
+});
 
 function resultOf(
   state: State,
@@ -238,7 +235,7 @@ const transactCommand: CommandType<TransactCommand, RequestResult> = {
     ...requestPartFields,
     transactions: listOf(transactionCodec),
   }),
-  number: 190,
+  number: 76,
   admission: footprintOfTransact,
   growth: growthOfTransact,
   resultBytes: resultBytesOf,
@@ -349,7 +346,7 @@ const claimCommand: CommandType<ClaimInQueueCommand, RequestResult> = {
       recordOf<ClaimWindow>({ key: field.utf8, max: field.varint, ttlMs: field.varint }),
     ),
   }),
-  number: 191,
+  number: 77,
   admission: "settle",
   claims: ({ count }) => count > 0,
   result: resultCodec,

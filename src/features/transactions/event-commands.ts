@@ -31,7 +31,7 @@ export interface SweepEventsCommand {
 
 const sweepEvents: CommandType<SweepEventsCommand, DoneResult> = {
   ...structCodec<SweepEventsCommand>("sweepEvents", { queueId: field.varint }),
-  number: 185,
+  number: 78,
   admission: "leader",
   result: doneCodec,
   apply(state, { queueId }) {

@@ -122,7 +122,7 @@ export interface TrimFinishedCommand {
 
 const trimFinished: CommandType<TrimFinishedCommand, DoneResult> = {
   ...structCodec<TrimFinishedCommand>("trimFinished", { queueId: field.varint }),
-  number: 180,
+  number: 79,
   admission: "leader",
   result: doneCodec,
   apply(state, { queueId }) {

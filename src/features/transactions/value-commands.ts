@@ -61,7 +61,7 @@ function dueTimers(state: State): DueNode[] | null {
 const expireValues: CommandType<ExpireValuesCommand, DoneResult> = {
   ...structCodec<ExpireValuesCommand>("expireValues", {}),
   ...byLeader,
-  number: 186,
+  number: 80,
   prefetch: (state) =>
     dueTimers(state) ? null : [{ kind: "due", index: state.moduleState(valuesState).timers }],
   apply(state) {
@@ -87,7 +87,7 @@ function sweepRange(state: State, queueId: number): RowRange | null {
 const sweepValues: CommandType<SweepValuesCommand, DoneResult> = {
   ...structCodec<SweepValuesCommand>("sweepValues", { queueId: field.varint }),
   ...byLeader,
-  number: 187,
+  number: 81,
   prefetch(state, { queueId }) {
     const range = sweepRange(state, queueId);
     return range && !state.loadedRanges.has(range.gte) ? [{ kind: "range", ...range }] : null;

@@ -115,7 +115,7 @@ const tallies = {
 
 const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
   kind: "createUnique",
-  number: 64,
+  number: 69,
   admission: footprintOfUnique,
   encode(out, { tenant, queue, priority, rule, delayMs, record, rules, key }) {
     out.latin1(tenant);
@@ -153,7 +153,6 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
   },
   result: {
     kind: "unique",
-    number: 61,
     encode(out, { code, outcome, blockKey, createdAtMs, runAtMs }) {
       out.u8(code);
       outcomeField.write(out, outcome);

@@ -131,7 +131,7 @@ const subscribe: CommandType<SubscribeCommand, SubscribeResult> = {
     ttlMs: field.u48,
     terms: termsCodec,
   }),
-  number: 81,
+  number: 74,
   // A subscription can always be renewed or ended.
   admission: (state, { tenant, id, terms }) =>
     terms && !subscriptionsOf(state).find(tenant, id)
@@ -163,10 +163,7 @@ const subscribe: CommandType<SubscribeCommand, SubscribeResult> = {
     state.overlay.replace(prefix + key, Buffer.from(JSON.stringify(row)));
     return resultOf(0, state.wall.of(endsMs));
   },
-  result: {
-    ...structCodec<SubscribeResult>("subscribed", { code: field.u8, endsMs: field.u48 }),
-    number: 81,
-  },
+  result: structCodec<SubscribeResult>("subscribed", { code: field.u8, endsMs: field.u48 }),
 };
 
 function remove(state: State, subscription: Subscription): void {
@@ -180,7 +177,7 @@ export interface EndSubscriptionsCommand {
 
 const endSubscriptions: CommandType<EndSubscriptionsCommand, DoneResult> = {
   ...structCodec<EndSubscriptionsCommand>("endSubscriptions", {}),
-  number: 82,
+  number: 75,
   admission: "leader",
   result: doneCodec,
   apply(state) {

@@ -15,7 +15,6 @@ import {
   type FollowUp,
   type LeaderJob,
   type QueueModule,
-  type ResultCodec,
   recoverIfValid,
 } from "../../queue/module.ts";
 import type { State } from "../../queue/state/state.ts";
@@ -81,14 +80,11 @@ export interface WorkflowResult {
   readonly isDuplicate: boolean;
 }
 
-const resultCodec: ResultCodec<WorkflowResult> = {
-  ...structCodec<WorkflowResult>("workflow", {
-    code: field.u8,
-    message: field.utf8,
-    isDuplicate: field.bool,
-  }),
-  number: 60,
-};
+const resultCodec = structCodec<WorkflowResult>("workflow", {
+  code: field.u8,
+  message: field.utf8,
+  isDuplicate: field.bool,
+});
 
 const done = (isDuplicate = false): WorkflowResult => ({
   kind: "workflow",
@@ -116,7 +112,7 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
     options: recordOf({ withinMs: field.varint, keepMs: field.varint }),
     tasks: newTasksCodec,
   }),
-  number: 60,
+  number: 58,
   admission: (_, { tenant, key, tasks }) => footprintOfCreation(workflowId(tenant, key), tasks),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflowRows(state, workflowId(tenant, key)),
@@ -165,7 +161,7 @@ const extendWorkflow: CommandType<ExtendWorkflowCommand, WorkflowResult> = {
     tasks: newTasksCodec,
     access: optional(accessCodec),
   }),
-  number: 61,
+  number: 59,
   admission: (_, { tenant, key, tasks }) => footprintOfExtension(workflowId(tenant, key), tasks),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflow(state, workflowId(tenant, key)),
@@ -209,7 +205,7 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
     key: field.latin1,
     action: enumOf(workflowActions),
   }),
-  number: 62,
+  number: 60,
   admission: (_, { tenant, key, action }) =>
     action === "retry" ? footprintOfRetry(workflowId(tenant, key)) : noFootprint,
   result: resultCodec,

@@ -89,18 +89,15 @@ const cancelCommand: CommandType<CancelCommand, CancelResult> = {
     key: field.sized,
     offset: field.u8,
   }),
-  number: 4,
+  number: 5,
   admission: "settle",
   prefetch: (state, { key }) => prefetchBlock(state, key.toString("latin1"), null),
   apply: cancel,
-  result: {
-    ...structCodec<CancelResult>("canceled", {
-      code: field.u8,
-      leaseToken: field.u64,
-      workerId: field.utf8,
-    }),
-    number: 2,
-  },
+  result: structCodec<CancelResult>("canceled", {
+    code: field.u8,
+    leaseToken: field.u64,
+    workerId: field.utf8,
+  }),
 };
 
 const purgeCommand: CommandType<PurgeCommand, PurgeResult> = {
@@ -115,15 +112,12 @@ const purgeCommand: CommandType<PurgeCommand, PurgeResult> = {
   admission: "settle",
   prefetch: prefetchTasks,
   apply: purge,
-  result: {
-    ...structCodec<PurgeResult>("purged", { count: field.varint }),
-    number: 4,
-  },
+  result: structCodec<PurgeResult>("purged", { count: field.varint }),
 };
 
 const pauseCommand: CommandType<PauseCommand, PauseResult> = {
   kind: "pause",
-  number: 8,
+  number: 12,
   admission: (_, { queue }) => footprintOfQueues([queue]),
   growth: (state, { tenant, queue }) => ({
     pool: queuePool,
@@ -142,10 +136,7 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
     return { kind: "pause", tenant, queue, paused, ...(forMs > 0 && { forMs }) };
   },
   apply: pause,
-  result: {
-    ...structCodec<PauseResult>("paused", { paused: field.bool, code: field.u8 }),
-    number: 5,
-  },
+  result: structCodec<PauseResult>("paused", { paused: field.bool, code: field.u8 }),
 };
 
 /** Ends the grace periods of revoked leases. Any entry does so, because it advances queue time. */

@@ -49,7 +49,7 @@ const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
     queue: field.latin1,
     closed: field.bool,
   }),
-  number: 24,
+  number: 14,
   admission: (state, { tenant, queue, closed }) =>
     closed && queue !== "" && !isClosed(state, tenant, queue)
       ? footprintOfQueues([queue])
@@ -74,10 +74,7 @@ const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
     state.closed = known.size === 0 ? null : known;
     return { kind: "queueClosed", code: 0 };
   },
-  result: {
-    ...structCodec<CloseQueueResult>("queueClosed", { code: field.u8 }),
-    number: 24,
-  },
+  result: structCodec<CloseQueueResult>("queueClosed", { code: field.u8 }),
 };
 
 function* alignSettings(source: State, all: readonly State[]): Iterable<ShardChange> {

@@ -325,7 +325,6 @@ function rejected(state: State, code: number): CreateResult {
 
 export const createdCodec: ResultCodec<CreateResult> = {
   kind: "created",
-  number: 0,
   encode(out, { code, duplicate, createdAt, runAt }) {
     out.u8(code);
     out.u8(duplicate ? 1 : 0);

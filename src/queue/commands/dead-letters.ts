@@ -44,7 +44,7 @@ export interface CopyDeadLettersCommand {
 
 const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
   kind: "copyDeadLetters",
-  number: 80,
+  number: 11,
   admission: "leader",
   result: doneCodec,
   encode(out, { keys }) {

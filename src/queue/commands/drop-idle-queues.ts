@@ -22,7 +22,7 @@ export interface DropQueuesCommand {
 
 const dropQueues: CommandType<DropQueuesCommand, DoneResult> = {
   kind: "dropQueues",
-  number: 13,
+  number: 16,
   admission: "leader",
   result: doneCodec,
   encode(out, { ids }) {

@@ -41,7 +41,7 @@ export interface SetQueueResult {
 
 const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
   kind: "setQueue",
-  number: 16,
+  number: 15,
   admission: (_, { queue, settings }) =>
     settings ? footprintOfQueues([queue, ...targetQueuesOf(settings)]) : noFootprint,
   encode(out, { tenant, queue, settings }) {
@@ -85,10 +85,7 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
   },
   etagOf: (state, { tenant, queue }) =>
     queueSettingsETag(state.findQueue(tenant, queue)?.settings ?? null),
-  result: {
-    ...structCodec<SetQueueResult>("queueSet", { code: field.u8 }),
-    number: 8,
-  },
+  result: structCodec<SetQueueResult>("queueSet", { code: field.u8 }),
 };
 
 function* alignSettings(source: State, all: readonly State[]): Iterable<ShardChange> {

@@ -11,10 +11,7 @@ import type { TaskRefs } from "./task-refs.ts";
 import { findTasks, prefetchTasks } from "./task-refs.ts";
 
 /** The number of tasks that a command changed. */
-const changedCodec = {
-  ...structCodec<ChangeCountResult>("changed", { count: field.varint }),
-  number: 3,
-};
+const changedCodec = structCodec<ChangeCountResult>("changed", { count: field.varint });
 
 export interface RescheduleCommand extends TaskRefs {
   readonly kind: "reschedule";
@@ -29,7 +26,7 @@ const reschedule: CommandType<RescheduleCommand, ChangeCountResult> = {
     atMs: field.u48,
     ids: field.rest,
   }),
-  number: 20,
+  number: 8,
   admission: "settle",
   prefetch: prefetchTasks,
   apply(state, command) {
@@ -76,7 +73,7 @@ const setPriority: CommandType<SetPriorityCommand, ChangeCountResult> = {
     priority: field.u8,
     ids: field.rest,
   }),
-  number: 21,
+  number: 9,
   admission: "settle",
   prefetch: prefetchTasks,
   apply(state, command) {

@@ -99,7 +99,6 @@ const retryCommand: CommandType<RetryCommand, RetryCommandResult> = {
   apply: retry,
   result: {
     kind: "retried",
-    number: 7,
     encode(out, { count, skipped }) {
       out.varint(count);
       out.varint(skipped.length);

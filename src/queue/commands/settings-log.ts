@@ -21,7 +21,6 @@ import {
   type Kinded,
   type LogPosition,
   type QueueModule,
-  type ResultCodec,
   type RowType,
   recoverIfValid,
 } from "../module.ts";
@@ -156,10 +155,10 @@ function resultOf(state: State, code = 0): SettingsLogResult {
   return { kind: "settingsVersion", code, version: logOf(state).version };
 }
 
-const resultCodec: ResultCodec<SettingsLogResult> = {
-  ...structCodec<SettingsLogResult>("settingsVersion", { code: field.u8, version: field.u64 }),
-  number: 120,
-};
+const resultCodec = structCodec<SettingsLogResult>("settingsVersion", {
+  code: field.u8,
+  version: field.u64,
+});
 const common = { admission: "settle", result: resultCodec } as const;
 
 type TypeLookup = (number: number) => CommandType | undefined;
@@ -212,7 +211,7 @@ function adopt(state: State, { type, command }: DecodedChange, ageMs: number, at
 const trimChanges: CommandType<TrimChangesCommand, SettingsLogResult> = {
   ...structCodec<TrimChangesCommand>("trimChanges", { tenant: field.latin1, version: field.u64 }),
   ...common,
-  number: 122,
+  number: 26,
   apply(state, command) {
     const log = logOf(state);
     for (const [version, entry] of log.entries) {
@@ -266,7 +265,7 @@ export function createSettingsLogModule(typeOf: TypeLookup) {
       change,
     }),
     ...common,
-    number: 120,
+    number: 24,
     admission(state, published) {
       const { type, command } = decodeChange(typeOf, published.change);
       return typeof type.admission === "function" ? type.admission(state, command) : noFootprint;
@@ -289,7 +288,7 @@ export function createSettingsLogModule(typeOf: TypeLookup) {
       changes: listOf(recordOf<SettingsChange>({ version: field.u64, ageMs: field.u48, change })),
     }),
     ...common,
-    number: 121,
+    number: 25,
     apply(state, { changes }, at) {
       for (const entry of changes) {
         if (entry.version <= logOf(state).version) continue;

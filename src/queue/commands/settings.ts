@@ -51,7 +51,7 @@ export function decodeSettings(input: ByteReader): Settings {
 
 const configure: CommandType<ConfigureCommand, DoneResult> = {
   kind: "configure",
-  number: 9,
+  number: 17,
   admission: "leader",
   result: doneCodec,
   encode: (out, { settings }) => encodeSettings(out, settings),
@@ -64,7 +64,7 @@ const configure: CommandType<ConfigureCommand, DoneResult> = {
 
 const raiseTokens: CommandType<RaiseTokensCommand, DoneResult> = {
   ...structCodec<RaiseTokensCommand>("raiseTokens", {}),
-  number: 10,
+  number: 18,
   admission: "leader",
   result: doneCodec,
   apply(state) {
@@ -86,7 +86,7 @@ export interface RaiseLevelCommand {
 const raiseLevel: CommandType<RaiseLevelCommand, DoneResult> = {
   // Logged while the old level still applies, once the leader knows that all nodes can read it.
   ...structCodec<RaiseLevelCommand>("raiseLevel", { level: field.varint }),
-  number: 11,
+  number: 19,
   admission: "leader",
   result: doneCodec,
   apply(state, { level }) {

@@ -405,7 +405,6 @@ function storeReports(state: State, command: SettleCommand, blocks: GroupBlocks)
 
 export const settledCodec: ResultCodec<SettleResult> = {
   kind: "settled",
-  number: 1,
   encode(out, { codes, exhausted, times }) {
     out.varint(codes.length);
     out.bytes(codes);

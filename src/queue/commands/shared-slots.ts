@@ -26,7 +26,7 @@ const rowKey = "N";
 
 const setSlots: CommandType<SetSlotsCommand, DoneResult> = {
   ...structCodec<SetSlotsCommand>("setSlots", { max: field.varint }),
-  number: 170,
+  number: 23,
   admission: "leader",
   result: doneCodec,
   apply(state, { max }) {

@@ -59,7 +59,7 @@ export function heldUntil(state: State, leaseMs: number): number {
 
 const anchorTime: CommandType<AnchorTimeCommand, DoneResult> = {
   ...structCodec<AnchorTimeCommand>("anchorTime", { term: field.varint, isBreak: field.bool }),
-  number: 40,
+  number: 20,
   admission: "leader",
   result: doneCodec,
   apply(state, { term, isBreak }) {

@@ -86,7 +86,7 @@ export interface EndPausesCommand {
 /** Resumes the queues whose pause has ended. */
 const endPauses: CommandType<EndPausesCommand, DoneResult> = {
   ...structCodec<EndPausesCommand>("endPauses", {}),
-  number: 17,
+  number: 13,
   admission: "leader",
   result: doneCodec,
   apply(state) {

@@ -107,7 +107,7 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
     payload: nullable(field.sized),
     attributes: nullable(field.utf8),
   }),
-  number: 195,
+  number: 10,
   admission(state, { blockKey, payload, attributes }) {
     const rewritten = state.block(blockKey)?.recordBytes ?? 0;
     return footprintOfBytes(rewritten + (payload?.length ?? 0) + (attributes?.length ?? 0));
@@ -126,7 +126,7 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
     }
     return { kind: "taskUpdated", code };
   },
-  result: { ...structCodec<UpdateTaskResult>("taskUpdated", { code: field.u8 }), number: 195 },
+  result: structCodec<UpdateTaskResult>("taskUpdated", { code: field.u8 }),
 };
 
 export const updateModule = { commands: [updateTaskCommand] } as const satisfies QueueModule;

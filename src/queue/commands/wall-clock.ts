@@ -39,7 +39,7 @@ export interface SetWallClockCommand {
 
 const setWallClock: CommandType<SetWallClockCommand, DoneResult> = {
   ...structCodec<SetWallClockCommand>("setWallClock", { offsetMs: offset }),
-  number: 130,
+  number: 21,
   admission: "leader",
   result: doneCodec,
   apply(state, { offsetMs }) {
@@ -61,7 +61,7 @@ export interface RepairClockCommand {
 
 const repairClock: CommandType<RepairClockCommand, DoneResult> = {
   ...structCodec<RepairClockCommand>("repairClock", { tenant: field.latin1 }),
-  number: 131,
+  number: 22,
   admission: "settle",
   result: doneCodec,
   apply(state) {

@@ -68,7 +68,7 @@ export class RemoteShard implements ShardTarget {
       return;
     }
     this.call(rpcKinds.command, [encodeCommand(this.options.registry, command, bulkBytes)], {
-      done: (body) => callback.done(decodeCommandResult(this.options.registry, body)),
+      done: (body) => callback.done(decodeCommandResult(this.options.registry, command, body)),
       failed: (error) => callback.failed(error),
     });
   }

@@ -1,7 +1,6 @@
 /**
  * The wire formats of forwarded requests and their responses. Commands use the format of the log.
  */
-import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { encodeWith, field, optional, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
@@ -18,30 +17,30 @@ export const rpcKinds = {
   command: 2,
   claim: 3,
   read: 4,
-  admin: 6,
-  query: 7,
+  admin: 5,
+  query: 6,
   /** The node's status (router/admin/overview.ts). */
-  node: 9,
+  node: 7,
   /** The node's wall clock, in ms since the epoch (cluster/peer-clocks.ts). */
-  clock: 10,
+  clock: 8,
   /** The node's health warnings about nodes (cluster/leader-health.ts). */
-  warnings: 11,
+  warnings: 9,
   /** Which of the node's clients holds a lease (router/admin/lease-holders.ts). */
-  holder: 12,
+  holder: 10,
   /** The demand of the node's claims for limited queues (router/claims/demand.ts). */
-  demand: 13,
+  demand: 11,
   /** The tenants' usage of the shards that the node leads (router/usage-exchange.ts). */
-  usage: 14,
+  usage: 12,
   /** The workers that are connected to the node (router/admin/connected-workers.ts). */
-  workers: 15,
+  workers: 13,
   /** The node is low on memory (monitoring/memory-monitor.ts). */
-  memory: 34,
+  memory: 14,
   /** Activity in the shards that the node leads (router/remote/activity.ts). */
-  activity: 45,
+  activity: 15,
   /** What another process of this node has charged to rate limits (node/client-rate-limits.ts). */
-  rates: 50,
+  rates: 16,
   /** Part of a backup of a shard (ops/backup/shard-copies.ts). */
-  copy: 55,
+  copy: 17,
 } as const;
 
 /** The kinds of request that concern the node or the cluster membership instead of a shard. */
@@ -121,23 +120,23 @@ export function decodeDraftResult(body: Buffer): {
   return { blockKey, firstOffset, result: createdCodec.decode(input) };
 }
 
-/** Encodes a result, preceded by the number of its kind. */
-export function encodeCommandResult(registry: ModuleRegistry, result: CommandResult): Buffer {
+export function encodeCommandResult(
+  registry: ModuleRegistry,
+  command: Command,
+  result: CommandResult,
+): Buffer {
   const out = new ByteWriter(64);
-  const codec = registry.resultCodec(result.kind);
-  assert(codec !== undefined, "the result has a codec", result.kind);
-  out.u8(codec.number);
-  codec.encode(out, result);
+  registry.resultCodecOf(command).encode(out, result);
   return out.finish();
 }
 
 /** @throws DecodeError */
-export function decodeCommandResult(registry: ModuleRegistry, body: Buffer): CommandResult {
-  const input = new ByteReader(body);
-  const number = input.u8();
-  const codec = registry.resultCodecByNumber(number);
-  if (!codec) throw new DecodeError(`result of unknown kind ${number}`);
-  return codec.decode(input) as CommandResult;
+export function decodeCommandResult(
+  registry: ModuleRegistry,
+  command: Command,
+  body: Buffer,
+): CommandResult {
+  return registry.resultCodecOf(command).decode(new ByteReader(body)) as CommandResult;
 }
 
 const errorCodec = recordOf({

@@ -81,7 +81,7 @@ function submit(deps: PeerRequestDeps, request: PeerRequest): void {
   if (type?.claims?.(command) && "tenant" in command)
     deps.admission.admitForwardedClaim(shard, command.tenant);
   deps.admission.submit(shard, command, length, {
-    done: (result) => request.reply([encodeCommandResult(deps.registry, result)]),
+    done: (result) => request.reply([encodeCommandResult(deps.registry, command, result)]),
     failed: (error) => request.reject(error),
   });
 }

@@ -61,7 +61,7 @@ function find(state: State, { tenant, name, id }: LimitRef) {
 
 const allocatePermits = jsonCommand<AllocatePermitsCommand>(
   "allocatePermits",
-  74,
+  31,
   (state, command, at) => {
     const limit = find(state, command);
     if (!limit?.allocation) return resultOf(errorCodes.not_found.number);
@@ -75,7 +75,7 @@ const allocatePermits = jsonCommand<AllocatePermitsCommand>(
   },
 );
 
-const setAllocation = jsonCommand<SetAllocationCommand>("setAllocation", 75, (state, command) => {
+const setAllocation = jsonCommand<SetAllocationCommand>("setAllocation", 32, (state, command) => {
   const limit = find(state, command);
   if (!limit?.allocation) return resultOf(errorCodes.not_found.number);
   const { version, tasks, permits } = command;

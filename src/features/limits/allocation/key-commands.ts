@@ -54,7 +54,7 @@ function keyCommand<C extends LimitRef & { readonly kind: string }>(
 
 const allocateKeys = keyCommand<AllocateKeysCommand>(
   "allocateKeys",
-  76,
+  33,
   (state, limit, { keys, claims: claimed }, version) => {
     const claims = claimed && new Map(claimed);
     const { timeMs: nowMs } = state.counters;
@@ -76,7 +76,7 @@ const allocateKeys = keyCommand<AllocateKeysCommand>(
 
 const setKeyAllocations = keyCommand<SetKeyAllocationsCommand>(
   "setKeyAllocations",
-  77,
+  34,
   (state, limit, { keys }) => {
     const { timeMs } = state.counters;
     for (const { key, version, tasks, permits } of keys) {

@@ -86,7 +86,7 @@ function wake(state: State, { due, blockKey: rowKey }: DueNode): void {
 const wakeKeys: CommandType<WakeKeysCommand, DoneResult> = {
   ...structCodec<WakeKeysCommand>("wakeKeys", { limit: field.varint }),
   ...byLeader,
-  number: 175,
+  number: 35,
   prefetch: (state, { limit }) =>
     dueTimers(state, limit) ? null : [{ kind: "due", index: limitersOf(state).timers.index }],
   apply(state, { limit }) {
@@ -102,7 +102,7 @@ const evictPools: CommandType<EvictPoolsCommand, DoneResult> = {
     keys: listOf(field.latin1),
   }),
   ...byLeader,
-  number: 176,
+  number: 36,
   apply(state, { tenant, name, keys }) {
     const limit = limitersOf(state).limits.get(limitKey(tenant, name));
     for (const key of keys) {
@@ -116,7 +116,7 @@ const evictPools: CommandType<EvictPoolsCommand, DoneResult> = {
 const parkKeys: CommandType<ParkKeysCommand, DoneResult> = {
   ...structCodec<ParkKeysCommand>("parkKeys", { queueId: field.varint, limit: field.varint }),
   ...byLeader,
-  number: 177,
+  number: 83,
   apply(state, { queueId, limit }) {
     const limiter = limiterById(state, queueId);
     if (limiter) limitersOf(state).parking.shorten(limiter, limit);
