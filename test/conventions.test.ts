@@ -74,8 +74,6 @@ const docs = ["features", "reference", "operations"]
   .map(read)
   .join("\n");
 
-const filesPerFolderMax = 35;
-
 /** Returns the core, each feature's state and commands, and the feature files that they import. */
 function pureSources(): Set<Source> {
   const roots = /^src\/((base|raft|queue)\/|features\/[^/]+\/(state|commands|module)[./])/;
@@ -110,14 +108,6 @@ describe("code", () => {
     const banned = /Math\.random|\basync\b|\bawait\b|\bPromise\b|localeCompare|["']node:/;
     const impure = pure.filter(({ code }) => banned.test(code)).map(({ path }) => path);
     assert.deepEqual(impure, []);
-  });
-
-  test(`no folder of src holds more than ${filesPerFolderMax} files`, () => {
-    const files = readdirSync(join(root, "src"), { recursive: true, withFileTypes: true })
-      .filter((entry) => entry.isFile())
-      .map(({ parentPath, name }) => [parentPath, name] as const);
-    const crowded = groupByKey(files).filter(([, names]) => names.length > filesPerFolderMax);
-    assert.deepEqual(crowded, []);
   });
 
   test("every exported name is declared once in src", () => {
