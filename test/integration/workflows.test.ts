@@ -34,7 +34,10 @@ after(async () => {
 
 async function work(queue: string, handler: UntypedWorkerOptions["handler"]): Promise<Worker> {
   const endpoints = `127.0.0.1:${server.ports.grpc}`;
-  const worker = createClient({ grpc: endpoints }).createWorker({ queues: [queue], handler });
+  const worker = createClient(server.url, { grpc: endpoints }).createWorker({
+    queues: [queue],
+    handler,
+  });
   await worker.start();
   return worker;
 }
