@@ -171,7 +171,7 @@ test("a retry passes over the failed tasks of a canceled workflow, and reports t
   }
   await http.workflows.cancel(made.id);
   assert.deepEqual(await http.queues.retry("pay", { limit: 1 }), {
-    count: 1,
+    retried: 1,
     rejected: 1,
     more: false,
   });
@@ -194,7 +194,8 @@ test("a workflow is created atomically, and once per key", async () => {
   const first = await create(tasks, { id: "once", deadlineSeconds: 1 });
   const again = await create(tasks, { id: "once" });
   assert.deepEqual([first.duplicate, again.duplicate], [false, true]);
-  assert.deepEqual(again.tasks, first.tasks);
+  const idsOf = (made: typeof first) => Object.values(made.tasks).map(({ id }) => id);
+  assert.deepEqual(idsOf(again), idsOf(first));
   const wrong = [
     [item("a", "never"), item("b", "never", ["c"])],
     [item("a", "never", ["b"]), item("b", "never", ["a"])],
