@@ -1,7 +1,6 @@
 /**
  * How suitable a node is as a leader. A `full` node has no disk space for tasks. An `impaired` node
- * is unhealthy (leader-health.ts) or was recently full. The numbers are sent between nodes; older
- * releases treat every nonzero value as `eligible`.
+ * is unhealthy (leader-health.ts) or was recently full. The numbers are sent between nodes.
  */
 export const eligibilities = { full: 0, eligible: 1, impaired: 2 } as const;
 

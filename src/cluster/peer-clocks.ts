@@ -60,7 +60,7 @@ export class PeerClocks {
         const theirMs = new ByteReader(body).u64();
         this.offsets.set(nodeId, theirMs + tookMs / 2 - clock.wallMs());
       },
-      // Older releases reject the request.
+      // The next round measures again.
       failed: () => undefined,
     });
   }

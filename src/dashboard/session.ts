@@ -94,7 +94,7 @@ async function request<T>(step: string, body?: object): Promise<T> {
   return parsed as T;
 }
 
-/** Loads the list of issuers. Older releases have no such route. */
+/** Loads the list of issuers. If that fails, only a token can be entered. */
 export async function loadIssuers(): Promise<void> {
   const found = await request<{ issuers: readonly IssuerOption[] }>("").catch(() => ({
     issuers: [],

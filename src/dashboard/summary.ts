@@ -128,8 +128,7 @@ const requested = new Set<string>();
 const pastRows = 30;
 
 /**
- * Loads the node's samples from before the page was opened, once per queue. Older releases have
- * none.
+ * Loads the node's samples from before the page was opened, once per queue.
  * @param queue - omitted for the totals of all queues
  */
 export async function loadPast(queue?: string): Promise<void> {

@@ -1,7 +1,7 @@
 /**
  * A guard lets a feature veto or defer the retry of its tasks. `retryTasks` (transition.ts)
  * consults it, so it applies to every command that reruns tasks. A module provides one as
- * `QueueModule.guard`. Guards apply from feature level `rules`.
+ * `QueueModule.guard`.
  */
 import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";

@@ -9,7 +9,6 @@ import { col, doneStates, isPending, type TaskBlock, taskState } from "./state/b
 import { decodeBlock, encodeBlock } from "./state/block-codec.ts";
 import { blockKeyFrom } from "./state/due-index.ts";
 import {
-  payloadPrefixes,
   prefixes,
   readU32,
   readU48,
@@ -31,7 +30,7 @@ export type Rows = ReadonlyMap<string, Uint8Array>;
 
 const ownPrefixes: ReadonlySet<string> = new Set([
   prefixes.block,
-  ...payloadPrefixes,
+  prefixes.payload,
   prefixes.ready,
   prefixes.due,
   prefixes.retention,

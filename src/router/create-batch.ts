@@ -490,7 +490,6 @@ export class CreateBatchBuilder implements CreateBatch {
         rules,
       } as const;
       callback.reservation = deps.admission.admit(shard, command, records.length);
-      callback.command = command;
       shard.submit(command, records.length, callback);
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
@@ -573,8 +572,6 @@ class GroupCallback implements CommandCallback {
   shard: ShardTarget | null = null;
   key: Buffer | null = null;
   reservation: Reservation | null = null;
-  /** The repeatable command that was sent, until it is sent again with its earlier hash. */
-  command: CreateCommand | null = null;
 
   constructor(deps: CreateDeps, group: Group, results: CreateResultColumns, wait: Countdown) {
     this.deps = deps;

@@ -189,8 +189,8 @@ export class PoolGuard {
   }
 
   /**
-   * A tenant may hold more than the largest share, if it stored that on a larger machine or with an
-   * earlier version. The excess does not count against the others.
+   * A tenant may hold more than the largest share, if it stored that on a larger machine.
+   * The excess does not count against the others.
    */
   private usedByOthers(tenant: string, own: number): number {
     const shareMax = shareOfCapacity(sharedPart * this.totalBytes, 0);

@@ -2,8 +2,7 @@
  * Ids of tasks with idempotency keys, and the hash that distinguishes a retry from a different
  * request with the same key. The hash covers queue, priority, max attempts, payload and the fields
  * marked `isCompared`. It excludes delay and runAt, which a retry recomputes, and the flag
- * `inheritsAttempts`, so that a retry still matches after the feature level has risen (see also
- * `withQueueAttempts`).
+ * `inheritsAttempts`, so that a retry may name the default explicitly.
  */
 
 import { createHash, hash } from "node:crypto";

@@ -10,11 +10,10 @@ import { UnsupportedFormatError } from "../base/unsupported-format.ts";
 import { decodeSettings, encodeSettings } from "../queue/commands/settings.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
-import { decodeBlock, encodeBlock } from "../queue/state/block-codec.ts";
+import { encodeBlock } from "../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.ts";
 import { Queue } from "../queue/state/queue.ts";
 import type { State } from "../queue/state/state.ts";
-import { addDiagnosticCounts } from "../queue/state/time-indexes.ts";
 import type { Kv, KvBatch } from "../storage/kv.ts";
 import { isBlockCopyKey, putBlockCopy } from "./retention-copies.ts";
 
@@ -80,7 +79,7 @@ export function putCheckpoint(
   for (const queue of state.dirtyQueues) {
     queue.dirty = false;
     state.trackEmpty(queue);
-    batch.put(keyBytes(prefixes.queue + u32String(queue.id)), encodeQueue(queue, true));
+    batch.put(keyBytes(prefixes.queue + u32String(queue.id)), encodeQueue(queue));
   }
   state.dirtyQueues.clear();
   for (const tenant of state.dirtyTenants) {
@@ -117,7 +116,7 @@ function encodeStateRow(state: State, applied: AppliedPoint): Buffer {
   return out.finish();
 }
 
-export function encodeQueue(queue: Queue, withDiagnosticCounts: boolean): Buffer {
+export function encodeQueue(queue: Queue): Buffer {
   const out = new ByteWriter(64);
   out.latin1(queue.tenant.name);
   out.latin1(queue.name);
@@ -128,17 +127,12 @@ export function encodeQueue(queue: Queue, withDiagnosticCounts: boolean): Buffer
   out.varint(queue.failed);
   out.varint(queue.deadLetters);
   out.varint(queue.ended);
+  for (const count of [queue.completed, queue.unindexed, queue.unindexedUntilMs])
+    out.varint(count);
   // Optional fields: a field number (u8) and a sized value.
   if (queue.settings !== null) {
     out.u8(queueRowFields.settings);
     out.sized(encodeQueueSettings(queue.settings));
-  }
-  if (withDiagnosticCounts) {
-    const counts = new ByteWriter(24);
-    for (const count of [queue.completed, queue.unindexed, queue.unindexedUntilMs])
-      counts.varint(count);
-    out.u8(queueRowFields.diagnosticCounts);
-    out.sized(counts.finish());
   }
   if (queue.index !== null) {
     out.u8(queueRowFields.index);
@@ -147,8 +141,8 @@ export function encodeQueue(queue: Queue, withDiagnosticCounts: boolean): Buffer
   return out.finish();
 }
 
-/** Optional fields after the counts in a queue row, written since the second release. */
-const queueRowFields = { settings: 1, diagnosticCounts: 2, index: 3 } as const;
+/** Optional fields after the counts in a queue row. */
+const queueRowFields = { settings: 1, index: 2 } as const;
 
 /**
  * Loads the counters, queues, tenant cursors and the modules' in-memory state. The backlog stays on
@@ -161,36 +155,21 @@ export async function readState(
   registry: ModuleRegistry,
   home: State["home"] = { shard: 0, shards: 1 },
 ): Promise<{ state: State; applied: AppliedPoint }> {
-  const { state, applied, uncounted } = await readStateRows(kv, first, registry, home);
-  if (uncounted.size > 0) await countFromBlocks(kv, state, uncounted);
-  return { state, applied };
-}
-
-/** Like `readState`, but reads no blocks, so the `uncounted` queues lack their diagnostic counts. */
-export async function readStateRows(
-  kv: Kv,
-  first: { readonly compactedIndex: number; readonly compactedTerm: number },
-  registry: ModuleRegistry,
-  home: State["home"] = { shard: 0, shards: 1 },
-): Promise<{ state: State; applied: AppliedPoint; uncounted: ReadonlySet<Queue> }> {
   const meta = await kv.get(stateKey);
   const state = registry.createState(meta === undefined);
   state.home = home;
   state.readStored = (key) => kv.getSync(scratchKey(key));
-  const uncounted = new Set<Queue>();
   if (!meta) {
     return {
       state,
       applied: { index: first.compactedIndex, term: first.compactedTerm },
-      uncounted,
     };
   }
   const applied = decodeStateRow(state, meta, registry.newestLevel);
   state.recentFinishes.horizonMs = state.counters.timeMs;
   await forEachRow(kv, prefixes.queue, (key, value) => {
-    state.provideQueue(decodeQueue(state, key.readUInt32BE(1), value, uncounted));
+    state.provideQueue(decodeQueue(state, key.readUInt32BE(1), value));
   });
-  for (const queue of uncounted) if (queue.storedTasks + queue.ended === 0) uncounted.delete(queue);
   await forEachRow(kv, prefixes.tenant, (key, value) => {
     state.tenant(key.toString("latin1", 1)).cursor = value.readUInt32BE(0);
   });
@@ -199,27 +178,11 @@ export async function readStateRows(
     await forEachRow(kv, prefix, (key, value) => load(state, key.toString("latin1"), value));
   }
   state.limiters.loaded();
-  return { state, applied, uncounted };
+  return { state, applied };
 }
 
-/**
- * Derives the counts that queue rows lack below `featureLevels.diagnostics`. They never affect a
- * command, so each replica can do so on its own.
- */
-async function countFromBlocks(kv: Kv, state: State, queues: ReadonlySet<Queue>): Promise<void> {
-  await forEachRow(kv, prefixes.block, (key, row) => {
-    const queue = state.queues.get(row.readUInt32BE(0));
-    if (!queue || !queues.has(queue)) return;
-    addDiagnosticCounts(decodeBlock(key.toString("latin1", 1), row, () => queue));
-  });
-  for (const queue of queues) state.touchQueue(queue);
-}
-
-/**
- * @param uncounted - receives the queue if its row lacks the diagnostic counts
- * @throws DecodeError
- */
-export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: Set<Queue>): Queue {
+/** @throws DecodeError */
+export function decodeQueue(state: State, id: number, row: Buffer): Queue {
   const input = new ByteReader(row);
   const tenant = state.tenant(input.latin1());
   const queue = new Queue(id, tenant, input.latin1());
@@ -230,20 +193,15 @@ export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: S
   queue.failed = input.varint();
   queue.deadLetters = input.varint();
   queue.ended = input.varint();
-  let isCounted = false;
+  queue.completed = input.varint();
+  queue.addUnindexed(input.varint(), input.varint());
   while (input.left > 0) {
     const field = input.u8();
     const value = input.sized();
     if (field === queueRowFields.settings) queue.settings = decodeQueueSettings(value);
     else if (field === queueRowFields.index) queue.index = state.index?.open(queue, value) ?? null;
-    else if (field === queueRowFields.diagnosticCounts) {
-      const counts = new ByteReader(value);
-      queue.completed = counts.varint();
-      queue.addUnindexed(counts.varint(), counts.varint());
-      isCounted = true;
-    } else throw new UnsupportedFormatError(`queue with field ${field}`);
+    else throw new UnsupportedFormatError(`queue with field ${field}`);
   }
-  if (!isCounted) uncounted?.add(queue);
   return queue;
 }
 

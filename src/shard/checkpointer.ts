@@ -10,7 +10,7 @@ import type { ShardBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects, GarbageCollector, TimerHandle } from "../base/effects.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
-import { payloadPrefixes } from "../queue/state/keys.ts";
+import { prefixes } from "../queue/state/keys.ts";
 import type { State } from "../queue/state/state.ts";
 import type { KvBatch } from "../storage/kv.ts";
 import { type AppliedPoint, evictBlocks, evictFinished, putCheckpoint } from "./checkpoint.ts";
@@ -219,9 +219,7 @@ export class Checkpointer {
     const { state, payloads } = this.deps;
     this.inFlight = false;
     this.durableGeneration = generation;
-    for (const prefix of payloadPrefixes) {
-      state.overlay.forFrozenPuts(prefix, (key, records) => payloads.put(key, asBuffer(records)));
-    }
+      state.overlay.forFrozenPuts(prefixes.payload, (key, records) => payloads.put(key, asBuffer(records)));
     state.overlay.thaw();
     this.savedBlocks = state.savingBlocks;
     if (!state.overlay.isFrozen) state.savingBlocks = [];

@@ -20,8 +20,8 @@ const copyBytesMax = 512;
 const loadAheadMs = 60_000;
 const noValue = Buffer.alloc(0);
 
-function hasBlockCopy({ key, count, hasSequentialLayout }: TaskBlock): boolean {
-  return key.length === taskIdBytes && count === 1 && hasSequentialLayout;
+function hasBlockCopy({ key, count }: TaskBlock): boolean {
+  return key.length === taskIdBytes && count === 1;
 }
 
 /** Returns whether a changed row is one that `putBlockCopy` writes in the same checkpoint. */

@@ -7,15 +7,13 @@ import { constants } from "../base/constants/index.ts";
 import type { Clock } from "../base/effects.ts";
 import { OffsetEstimator } from "./leader-clock.ts";
 
-/** Marks the time in a message as a wall clock. Earlier releases send their leader time. */
-const readingMark = 2 ** 47;
 /** A reading is ignored once it is this old, ms. */
 const readingMs = 5_000;
 
 interface Reading {
   readonly estimator: OffsetEstimator;
-  /** The peer's wall clock minus the local monotonic clock; null for an earlier release. */
-  offsetMs: number | null;
+  /** The peer's wall clock minus the local monotonic clock. */
+  offsetMs: number;
   atMs: number;
 }
 
@@ -53,7 +51,7 @@ export class WallClocks {
 
   /** Returns this node's wall clock, as it is sent. */
   reading(): number {
-    return readingMark + this.clock.wallMs();
+    return this.clock.wallMs();
   }
 
   /** Records the time in a peer's message. */
@@ -61,12 +59,11 @@ export class WallClocks {
     const atMs = this.clock.monotonicMs();
     let reading = this.readings.get(from);
     if (!reading || atMs - reading.atMs > readingMs) {
-      reading = { estimator: new OffsetEstimator(), offsetMs: null, atMs };
+      reading = { estimator: new OffsetEstimator(), offsetMs: 0, atMs };
       this.readings.set(from, reading);
     }
     reading.atMs = atMs;
-    reading.offsetMs =
-      timeMs < readingMark ? null : reading.estimator.offset(timeMs - readingMark, 1, atMs);
+    reading.offsetMs = reading.estimator.offset(timeMs, 1, atMs);
   }
 
   /** Returns null while the clocks of less than a majority are known. */

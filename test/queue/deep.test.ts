@@ -116,7 +116,7 @@ it("the checks find a missing row, an additional row and a wrong count", async (
     }
     assert.throws(() => engine.check(), /a required row exists/, prefix);
   }
-  for (const prefix of [...payloadPrefixes, prefixes.result, prefixes.retention, prefixes.failed]) {
+  for (const prefix of [prefixes.payload, prefixes.result, prefixes.retention, prefixes.failed]) {
     const engine = await make();
     engine.kv.rows.put(`${prefix}${"z".repeat(20)}`, Buffer.alloc(0));
     assert.throws(() => engine.check(), /a row without a task/, prefix);

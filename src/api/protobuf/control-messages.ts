@@ -76,11 +76,7 @@ export const workerHello = event<Events.WorkerHello>("hello", controlArms.hello,
 const producerHelloAck = event<Events.ProducerHelloAck>("hello_ack", controlArms.hello, {
   tenant: [1, "string"],
   subject: [2, "string"],
-  multipleRuns: [26, "bool", "optional"],
   ...clusterInfo,
-  uniqueTasks: [25, "bool", "optional"],
-  batchIds: [27, "bool", "optional"],
-  attributes: [28, "bool", "optional"],
 });
 
 const workerHelloAck = event<Events.WorkerHelloAck>("hello_ack", controlArms.hello, {

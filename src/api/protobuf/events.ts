@@ -74,24 +74,16 @@ export interface WireCluster {
   /** Number of shards, 1..256. */
   readonly shards: number;
   readonly nodes: readonly WireNode[];
-  /** The cluster's unique id. Older servers do not send it. */
+  /** The cluster's unique id. */
   readonly clusterId?: string;
-  /** The largest payload or result that the node accepts, in bytes. Older servers do not send it. */
+  /** The largest payload or result that the node accepts, in bytes. */
   readonly maxPayloadBytes?: number;
 }
 
 export interface ProducerHelloAck extends WireCluster {
   readonly kind: "hello_ack";
-  /** Whether a batch may have several runs (`starts_run`). Older servers do not send it. */
-  readonly multipleRuns?: boolean;
   readonly tenant: string;
   readonly subject: string;
-  /** Whether the node knows unique tasks. Older servers would create ordinary ones. */
-  readonly uniqueTasks?: boolean;
-  /** Whether the node knows `batch_id`. Older servers would create tasks outside the batch. */
-  readonly batchIds?: boolean;
-  /** Whether the node knows `attributes`. Older servers would drop them. */
-  readonly attributes?: boolean;
 }
 
 export interface WorkerHelloAck extends WireCluster {

@@ -171,7 +171,7 @@ export const maxAttemptsRule = { minimum: 1, maximum: constants.maxAttemptsMax }
 
 /**
  * A flag in the `maxAttempts` of a task record: the task sets no value, and the other bits hold the
- * server's default. It is sent from feature level `rules` on.
+ * server's default.
  */
 export const inheritsAttempts = 0x8000;
 

@@ -129,11 +129,10 @@ export async function runLeaderTransfer(session: CliSession, flags: MemberFlags)
 }
 
 export async function runClockRepair(session: CliSession): Promise<number> {
-  const { rescheduled } = await (await session.client()).cluster.repairClock();
-  session.output.print({ rescheduled }, () =>
+  await (await session.client()).cluster.repairClock();
+  session.output.print({ repaired: true }, () =>
     session.output.fields([
       ["schedules", "continue from the current time"],
-      ["tasks rescheduled", String(rescheduled)],
     ]),
   );
   return cliExitCodes.ok;

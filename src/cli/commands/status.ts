@@ -33,7 +33,7 @@ export async function runStatus(session: CliSession): Promise<number> {
   const { enabled, groups, notReady, views, warnings } = await queryNodes(session, nodes);
   const hasLeaders = groups.every(({ leaderId }) => leaderId !== "");
   const work = hasLeaders ? await queryWork(client) : undefined;
-  // An earlier release has no placement.
+  // The placement is unavailable until the node has joined.
   const placement = await client.cluster.getPlacement().catch(() => undefined);
   const placed = (id: string) => placement?.nodes.findLast((node) => node.id === id);
   const cuts = findPartitions(views);

@@ -45,7 +45,7 @@ export async function runTask(
   switch (verb) {
     case "get": {
       const task = await client.tasks.get(id);
-      // Worker details are omitted if the token is not an admin's, or the node is too old.
+      // Worker details are omitted if the token is not an admin's.
       const worker =
         task.state === "leased" ? await client.tasks.getWorker(task.id).catch(() => null) : null;
       const steps = task.hasSteps ? await client.tasks.steps(task.id) : undefined;

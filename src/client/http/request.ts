@@ -229,7 +229,7 @@ export class HttpRequester {
         if (discovery !== undefined) await discovery;
         return { ...result, isInDoubt };
       }
-      last = errorOfMissingRoute(request, result) ?? errorOfAttempt(result);
+      last = errorOfAttempt(result);
       isInDoubt ||= request.changes && isAmbiguous(last.code);
       request.observer?.onFailure(last, isInDoubt);
       const { isRepeatable } = request;
@@ -347,19 +347,6 @@ function retryAfterOf(result: HttpAttempt, { code }: QuorumQError): number {
   return result.kind === "responded" && code !== "no_leader" ? result.retryAfterMs : 0;
 }
 
-/** The routes of steps, signals and batches. */
-const recentRoutes = /^\/v1\/(batches|signals|tasks\/(steps|[^/]+\/(steps|signals|retry)))\b/u;
-
-/** An older node's `not_found` would suggest that the task or the batch does not exist. */
-function errorOfMissingRoute({ path }: RequestSpec, result: HttpAttempt): QuorumQError | null {
-  if (result.kind !== "responded" || !recentRoutes.test(path)) return null;
-  const isMissing =
-    jsonField(result.body, "code") === "method_not_allowed" ||
-    jsonField(result.body, "error") === "no such route";
-  const text = "the node is too old for steps, signals and batches; upgrade all nodes first";
-  return isMissing ? new QuorumQError("upgrading", text) : null;
-}
-
 /** Converts an attempt without a 2xx response into an error. */
 export function errorOfAttempt(result: HttpAttempt): QuorumQError {
   if (result.kind === "responded") {
@@ -380,18 +367,10 @@ export function errorOfBody(status: number, body: unknown): QuorumQError {
   const known = typeof code === "string" && isErrorCode(code) ? code : codeOfStatus(status);
   return errorOfAck({
     code: known,
-    message: typeof message === "string" ? withUpgradeAdvice(message) : `HTTP ${status}`,
+    message: typeof message === "string" ? message : `HTTP ${status}`,
     field: optionalString(body, "field"),
     requestId: optionalString(body, "requestId"),
   });
-}
-
-/** How a server from before the current field names rejects a task, a workflow or a claim. */
-const fromEarlierServer = /^(\S+\.)?command is required|^(queues|id) is not a known field/u;
-
-function withUpgradeAdvice(message: string): string {
-  if (!fromEarlierServer.test(message)) return message;
-  return `the server is older than this client, and must be upgraded first (${message})`;
 }
 
 /** Maps the status of a response that did not come from a node, typically a proxy's. */

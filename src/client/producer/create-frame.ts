@@ -62,8 +62,6 @@ export class OutboundFrame implements SentFrame {
   /** The random part of the run id. Null for keyed tasks, whose keys make them safe to resend. */
   readonly blockKey: Uint8Array | null;
   readonly isUnique: boolean;
-  readonly hasBatchId: boolean;
-  readonly hasAttributes: boolean;
   /** When it was last sent while it certainly had had no effect, in monotonic ms. */
   certainUntilMs = 0;
   private readonly forgotten: (frame: OutboundFrame) => void;
@@ -95,8 +93,6 @@ export class OutboundFrame implements SentFrame {
     this.blockKey = blockKey;
     this.done = done;
     this.isUnique = parts[0]?.options.group === uniqueGroup;
-    this.hasBatchId = parts.some(({ options }) => options.task.fields?.batchId !== undefined);
-    this.hasAttributes = parts.some(({ options }) => options.task.fields?.attributes !== undefined);
     this.count = countOf(parts);
     this.payloadBytes = payloadBytesOf(parts);
   }
@@ -164,34 +160,12 @@ export function checkFrameParts(parts: readonly StreamPart[]): boolean {
   return first.options.group !== keyedGroup;
 }
 
-/** What the connected node knows. It would ignore any other field. */
-export type NodeSupport = Pick<
-  ProducerHelloAck,
-  "uniqueTasks" | "multipleRuns" | "batchIds" | "attributes"
->;
-
 /** Returns why the frame must not be sent now, or null. */
 export function frameError(
   frame: OutboundFrame,
-  node: NodeSupport,
   nowMs: number,
 ): QuorumQError | null {
-  const unsupported = (text: string) => {
-    const error = new QuorumQError("upgrading", text);
-    return frame.isUncertain ? asAmbiguous(error) : error;
-  };
-  if (frame.hasBatchId && !node.batchIds) {
-    return unsupported("batchId: this server does not support batches: upgrade it");
-  }
-  if (frame.hasAttributes && !node.attributes) {
-    return unsupported("attributes: this server does not support them: upgrade it");
-  }
   if (!frame.isUnique) return null;
-  if (!node.uniqueTasks) {
-    return unsupported(
-      "uniqueKey: this server supports unique tasks only over HTTP: upgrade it, or use the transport http",
-    );
-  }
   // The server recognizes a retry by its task, whose retention may be about to end.
   if (!frame.isUncertain || nowMs - frame.certainUntilMs < constants.uniqueRetainedMs / 2)
     return null;

@@ -46,7 +46,6 @@ import {
   checkFrameParts,
   type FrameOutcome,
   frameError,
-  type NodeSupport,
   OutboundFrame,
   type SentFrame,
   type StreamPart,
@@ -137,7 +136,7 @@ class RawProducerStream implements ProducerStream {
   private bytesInFlight = 0;
   private nextSeq = 1;
   private limits = assumedSizeLimits;
-  private cluster: WireCluster & NodeSupport = {
+  private cluster: WireCluster = {
     nodeId: "",
     shards: 1,
     nodes: [],
@@ -225,7 +224,7 @@ class RawProducerStream implements ProducerStream {
     this.frames.set(frame.seq, frame);
     this.bytesInFlight += frame.payloadBytes;
     if (!this.session.isOpen) this.session.connect();
-    else if (this.isCombining && blockKey !== null && this.mayShare(frame)) {
+    else if (this.isCombining && blockKey !== null && !frame.isUnique) {
       frame.runId = this.runId(frame, blockKey);
       this.messages.add(frame, shardOfTaskId(frame.runId, 0, Math.max(this.cluster.shards, 1)));
     } else {
@@ -235,14 +234,8 @@ class RawProducerStream implements ProducerStream {
     return frame;
   }
 
-  /** Only `transmit` checks a frame. */
-  private mayShare({ isUnique, hasBatchId, hasAttributes }: OutboundFrame): boolean {
-    if (hasAttributes && !this.cluster.attributes) return false;
-    return !isUnique && (!hasBatchId || this.cluster.batchIds === true);
-  }
-
   combine(sendFrames: () => void): void {
-    this.isCombining = this.cluster.multipleRuns === true;
+    this.isCombining = true;
     try {
       sendFrames();
     } finally {
@@ -307,7 +300,7 @@ class RawProducerStream implements ProducerStream {
     const error =
       buffer.length > this.limits.messageBytes
         ? sizeError("payload", frame.payloadBytes, this.limits.payloadBytes)
-        : frameError(frame, this.cluster, nowMs);
+        : frameError(frame, nowMs);
     if (error) {
       this.drop(frame);
       this.connection.effects.timers.soon(() => frame.done({ kind: "failed", error }));

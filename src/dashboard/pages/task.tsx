@@ -43,7 +43,7 @@ import { TaskLogPanel } from "./task-log.tsx";
 /** The fields that a live event updates. */
 type TaskUpdate = Pick<TaskData, "state" | "attempts" | "progress" | "progressText">;
 
-/** Polling interval. Events report every change, but a node of an old release sends no events. */
+/** Polling interval. Events report every change, but their stream may be interrupted. */
 const everyMs = 5_000;
 /** Polling interval of the steps, whose changes are not events. */
 const stepsMs = 2_000;

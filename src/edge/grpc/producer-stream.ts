@@ -87,9 +87,6 @@ export class ProducerHandler {
     this.tenant = identity.tenant;
     this.core.becomeOpen(identity, hello.followLeader, () =>
       encodeProducerHelloAck({
-        multipleRuns: true,
-        batchIds: true,
-        attributes: true,
         tenant: identity.tenant,
         subject: identity.subject,
         nodeId: node.nodeId,
@@ -97,7 +94,6 @@ export class ProducerHandler {
         nodes: node.nodes(),
         clusterId: node.clusterId(),
         maxPayloadBytes: this.deps.rules.payloadBytes,
-        uniqueTasks: true,
       }),
     );
   }

@@ -66,8 +66,7 @@ export function authenticateLink(
     throw new QueueError("permission_denied", "the link does not grant access to this resource");
   }
   const tenant = input.latin1();
-  // The links of earlier releases have no queue.
-  request.identity = linkIdentity(tenant, input.left > 0 ? new Set([input.latin1()]) : null);
+  request.identity = linkIdentity(tenant, new Set([input.latin1()]));
   request.linkUntilMs = untilMs;
   deps.connectionTable.of(request.raw.socket).identify(request.identity);
   return true;

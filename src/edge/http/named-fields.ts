@@ -145,8 +145,6 @@ export function checkChangedFields(
       const denial = old.includes(value) ? null : denialOf(identity, field, value, name);
       if (denial) throw denial;
     }
-    // Earlier releases accepted these fields for `$webhook`, so they must remain removable.
-    if (identity.tenant === systemTenant) continue;
     for (const value of old) {
       const denial = given.includes(value) ? null : denialOf(identity, field, value, name);
       if (!denial) continue;

@@ -1,7 +1,6 @@
 /** The HTTP route that repairs what a wrong clock has left behind. */
 import { audited } from "../../edge/http/handler-tools.ts";
 import { routeFactory, routeTags } from "../../edge/http/route.ts";
-import { clockRepairSchema } from "./schema.ts";
 import type { ClockService } from "./service.ts";
 
 const route = routeFactory<ClockService>(routeTags.admin);
@@ -12,10 +11,9 @@ export const clockRoutes = [
     endpoint: "POST /admin/clock/repair",
     summary: "Confirm that the clock is right, and repair what a wrong clock has left behind",
     role: "operator",
-    response: [200, clockRepairSchema, "What was repaired"],
+    response: [204, null, "Schedules continue from the current time"],
     async handle(call) {
-      const repair = async () => ({ rescheduled: await call.service.repair(call.tenant) });
-      return audited(call, "clock repair", {}, repair, (result) => result);
+      await audited(call, "clock repair", {}, () => call.service.repair(call.tenant));
     },
   }),
 ];

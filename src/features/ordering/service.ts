@@ -42,7 +42,7 @@ export class OrderingService {
     const home = isSingleShard
       ? this.shards.shardOf(tenant, queue)
       : homeShardOfKey(key, ids.length);
-    // Tasks of older schedules may be stored elsewhere.
+    // Tasks of schedules and workflows may be stored elsewhere.
     for (const shard of [home, ...ids.filter((other) => other !== home)]) {
       const command = { kind: "skipHead", tenant, queue, key } as const;
       const { code, blockKey, offset } = await this.shards.submit(shard, command);

@@ -12,8 +12,8 @@
  *   tasks       │ head, held   │ held  │ (canceled)│
  *               └──────────────┴───────┴───────────┘
  *
- * The position rows stay in the store, and are removed when `first` passes them (advance.ts). From
- * feature level 6 so do the keys: they are read on demand and cached. Only *resident* keys are always
+ * The position rows stay in the store, and are removed when `first` passes them (advance.ts). The
+ * keys are in the store too: they are read on demand and cached. Only *resident* keys are always
  * in memory: those that the leader job must advance, and the first blocked ones.
  */
 

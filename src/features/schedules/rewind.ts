@@ -66,7 +66,7 @@ function rewind(state: State, schedule: Schedule, isRepair: boolean): void {
   const untilNow = <T extends { readonly untilMs: number }>(range: T): T => {
     return { ...range, untilMs: Math.min(range.untilMs, nowMs) };
   };
-  const covered = coveredTimes(schedule);
+  const covered = schedule.covered;
   if (isRepair) {
     const hasBegun = ({ afterMs }: TimeRange) => afterMs < nowMs;
     schedule.rewoundFrom = [];
@@ -95,22 +95,8 @@ function rewind(state: State, schedule: Schedule, isRepair: boolean): void {
 
 /** Records a scheduled time for which a task is about to be created. */
 export function cover(schedule: Schedule, atMs: number): void {
-  const ranges = [...coveredTimes(schedule), rangeOf(atMs)];
+  const ranges = [...schedule.covered, rangeOf(atMs)];
   schedule.covered = merge(ranges, constants.scheduleCoveredRanges);
-}
-
-/**
- * Returns ranges that contain the times with a task. A schedule from before the feature level
- * `rules` knows only its recent runs, but with `missed: all` it has left no gap before them.
- */
-export function coveredTimes(schedule: Schedule): readonly TimeRange[] {
-  const { covered, runs, runCount, definition } = schedule;
-  if (covered.length > 0) return covered;
-  const ranges = runs.filter(({ isManual }) => !isManual).map(({ atMs }) => rangeOf(atMs));
-  if (definition.missed === "all" && runCount > ranges.length) {
-    ranges.push({ afterMs: 0, untilMs: ranges[0]?.untilMs ?? schedule.lastMs });
-  }
-  return merge(ranges, constants.scheduleCoveredRanges);
 }
 
 function rangeOf(atMs: number): TimeRange {

@@ -143,7 +143,6 @@ function addBlock(
   }
   const queue =
     state.findQueue(command.tenant, command.queue) ?? state.addQueue(command.tenant, command.queue);
-  const isRandom = key.length === taskIdBytes;
   const inline = fitsInline({ key, count: command.count }, command.records);
   const block = new TaskBlock({
     key,
@@ -155,8 +154,6 @@ function addBlock(
     rules,
     columns: state.columns.allocate(command.count, queue.index ? columnCountMax : columnCount),
     inlineRecords: inline ? state.kept.copy(command.records) : null,
-    hasTimedPayload: isRandom,
-    hasSequentialLayout: true,
     recordBytes: command.records.length,
   });
   state.addBlock(block);
@@ -175,7 +172,6 @@ export function fitsInline(
   { key, count }: Pick<TaskBlock, "key" | "count">,
   records: Buffer,
 ): boolean {
-  const isRandom = key.length === taskIdBytes;
   return count === 1 && records.length <= (isRandom ? randomInlineBytesMax : inlineBytesMax);
 }
 

@@ -3,9 +3,8 @@
  * of most blocks change together, so a row takes about 60 bytes regardless of their number.
  *
  *   queue id u32, priority u8, count u16, created u48
- *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules, 16 timed payload row,
- *     32 sequential layout)
- *   [column count u8, if there are more than the first release's 12]
+ *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules)
+ *   [column count u8, if there are more than 12]
  *   record bytes varint, [request hash 16], [rules sized: task-rules.ts]
  *   workers: count varint, each UTF-8 sized
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
@@ -27,12 +26,9 @@ const flagHash = 1;
 const flagInline = 2;
 const flagColumns = 4;
 const flagRules = 8;
-const flagTimedPayload = 16;
-const flagSequentialLayout = 32;
-const knownFlags =
-  flagHash | flagInline | flagColumns | flagRules | flagTimedPayload | flagSequentialLayout;
-/** The columns of the first release. A row with more stores its column count. */
-const firstColumns = 12;
+const knownFlags = flagHash | flagInline | flagColumns | flagRules;
+/** The columns that every row has. A row with more stores its column count. */
+const baseColumns = 12;
 const modeZero = 0;
 const modeUniform = 1;
 const modeEach = 2;
@@ -46,10 +42,9 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   out.u48(block.createdAt);
   const columns = usedColumns(block);
   const flags = (block.requestHash ? flagHash : 0) | (block.inlineRecords ? flagInline : 0);
-  const more = (columns > firstColumns ? flagColumns : 0) | (block.rules ? flagRules : 0);
-  const timed = block.hasTimedPayload ? flagTimedPayload : 0;
-  out.u8(flags | more | timed | (block.hasSequentialLayout ? flagSequentialLayout : 0));
-  if (columns > firstColumns) out.u8(columns);
+  const more = (columns > baseColumns ? flagColumns : 0) | (block.rules ? flagRules : 0);
+  out.u8(flags | more);
+  if (columns > baseColumns) out.u8(columns);
   out.varint(block.recordBytes);
   if (block.requestHash) out.string(block.requestHash);
   if (block.rules) out.sized(block.rules.bytes);
@@ -62,7 +57,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
 /** Optional columns are written only if the block uses them. */
 function usedColumns(block: TaskBlock): number {
   let columns = block.columns.length / block.count;
-  while (columns > firstColumns && isZero(block, columns - 1)) columns--;
+  while (columns > baseColumns && isZero(block, columns - 1)) columns--;
   return columns;
 }
 
@@ -114,7 +109,7 @@ export function decodeBlock(
   const createdAt = input.u48();
   const flags = input.u8();
   if ((flags & ~knownFlags) !== 0) throw new UnsupportedFormatError(`block with flags ${flags}`);
-  const stored = flags & flagColumns ? input.u8() : firstColumns;
+  const stored = flags & flagColumns ? input.u8() : baseColumns;
   if (stored > columnCountMax) throw new UnsupportedFormatError(`block with ${stored} columns`);
   const recordBytes = input.varint();
   const requestHash = flags & flagHash ? input.string(16) : null;
@@ -138,8 +133,6 @@ export function decodeBlock(
     rules,
     columns,
     inlineRecords,
-    hasTimedPayload: (flags & flagTimedPayload) !== 0,
-    hasSequentialLayout: (flags & flagSequentialLayout) !== 0,
     recordBytes,
   });
   block.workers = workers;

@@ -10,6 +10,7 @@
  * - A finished task belongs to the retention row (DUE, block).
  * - A task with a start deadline also belongs to the due row (START_BY, block) until it starts.
  */
+import { taskIdBytes } from "../../base/task/id.ts";
 import { type FailureReason, failureReasons } from "../../base/task/state.ts";
 import { prefixes, u48String } from "./keys.ts";
 import type { Queue } from "./queue.ts";
@@ -60,7 +61,7 @@ export const col = {
   LEASE: 11,
   /** The time at which the task expires unless a worker has started it; 0 = never. */
   START_BY: 12,
-  /** Consecutive expired leases (suspects.ts). Below level 5, counted only with `maxCrashes`. */
+  /** Consecutive expired leases (suspects.ts). */
   CRASHES: 13,
   /** Which history rows the task has (task-history.ts); 0 = none. */
   HISTORY: 14,
@@ -141,17 +142,6 @@ export class TaskBlock {
   workers: string[] = [];
   /** The task records if they are stored in the block's row; null if they are in a payload row. */
   inlineRecords: Buffer | null;
-  /**
-   * Whether the key of its payload row starts with its creation time. A version 8 id is random, and
-   * compactions would rewrite payloads under random keys again and again. With inline records, the
-   * row is empty and only serves as an index (time-indexes.ts).
-   */
-  readonly hasTimedPayload: boolean;
-  /**
-   * Whether it was created at feature level 8 or later. Its payload row then has the last prefix, and
-   * its retention row may hold a copy of it (shard/retention-copies.ts).
-   */
-  readonly hasSequentialLayout: boolean;
   recordBytes: number;
   /** The number of tasks that have not been removed. */
   live: number;
@@ -179,8 +169,6 @@ export class TaskBlock {
     this.rules = fields.rules ?? null;
     this.columns = fields.columns;
     this.inlineRecords = fields.inlineRecords;
-    this.hasTimedPayload = fields.hasTimedPayload ?? false;
-    this.hasSequentialLayout = fields.hasSequentialLayout ?? false;
     this.recordBytes = fields.recordBytes;
     this.live = fields.count;
   }
@@ -193,10 +181,18 @@ export class TaskBlock {
     this.columns[column * this.count + offset] = value;
   }
 
+  /**
+   * Whether the key of its payload row starts with its creation time. A version 8 id is random, and
+   * compactions would rewrite payloads under random keys again and again. With inline records, the
+   * row is empty and only serves as an index (time-indexes.ts).
+   */
+  private get hasTimedPayload(): boolean {
+    return this.key.length === taskIdBytes;
+  }
+
   /** The key of the row with its task records, unless they are inline. */
   get payloadKey(): string {
-    const prefix = this.hasSequentialLayout ? prefixes.payload : prefixes.legacyPayload;
-    return prefix + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
+    return prefixes.payload + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
   }
 
   get hasPayloadRow(): boolean {
@@ -381,8 +377,6 @@ export interface BlockFields {
   readonly rules?: TaskRules | null;
   readonly columns: Float64Array;
   readonly inlineRecords: Buffer | null;
-  readonly hasTimedPayload?: boolean;
-  readonly hasSequentialLayout?: boolean;
   readonly recordBytes: number;
 }
 

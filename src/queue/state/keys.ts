@@ -10,7 +10,6 @@
  * | T      | tenant name                                 | round-robin cursor of its claims     |
  * | R      | block key (14 or 16 bytes)                  | the block (block-codec.ts)           |
  * | ~      | [created u48], block key                    | its task records (payloads)          |
- * | P      | the same                                    | the same, if created below level 8   |
  * | I      | queue id u32, 9 − priority u8, sequence u64 | ready since u48, block key           |
  * | D      | due u48 ms, block key                       | empty: leases or delays end          |
  * | E      | due u48 ms, block key                       | retention ends; may copy the block   |
@@ -36,7 +35,6 @@ export const prefixes = {
   block: "R",
   /** Sorts after all other rows, so LevelDB moves tables of new payloads without rewriting them. */
   payload: "~",
-  legacyPayload: "P",
   ready: "I",
   due: "D",
   retention: "E",
@@ -46,8 +44,6 @@ export const prefixes = {
   failure: "f",
   index: "!",
 } as const;
-
-export const payloadPrefixes = [prefixes.legacyPayload, prefixes.payload] as const;
 
 /**
  * The prefixes of the keys in `State.pendingFollowUps` (see `FollowUp` in module.ts). Webhooks have no
@@ -105,7 +101,7 @@ export function readU64(text: string, at: number): number {
   return readU32(text, at) * 0x1_0000_0000 + readU32(text, at + 4);
 }
 
-/** Returns whether a payload row's key has a creation time (`TaskBlock.hasTimedPayload`). */
+/** Returns whether a payload row's key has a creation time (`TaskBlock.payloadKey`). */
 export function isTimedPayloadKey(key: string): boolean {
   return key.length === 1 + 6 + taskIdBytes;
 }

@@ -102,7 +102,7 @@ export class Queue {
   ended = 0;
   /** Those of them that are completed. */
   completed = 0;
-  /** The number of its blocks and failures that the indexes by time lack (time-indexes.ts). */
+  /** The number of its blocks that the index by creation time lacks (time-indexes.ts). */
   unindexed = 0;
   /** None of them is from after this queue time. */
   unindexedUntilMs = 0;

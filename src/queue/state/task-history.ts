@@ -62,7 +62,6 @@ const hasProgress = 1;
 const hasLog = 2;
 const oneAttempt = 4;
 const hasExceptions = 2 ** 40;
-const inFailureIndex = 2 ** 41;
 const progressSlot = 0;
 const logSlot = 1;
 const attemptSlot = 2;
@@ -84,21 +83,6 @@ function recordedAttempts(block: TaskBlock, offset: number): number {
 export function exceptionsKey(block: TaskBlock, offset: number): string | null {
   const isSet = Math.floor(historyOf(block, offset) / hasExceptions) % 2 === 1;
   return isSet ? rowKey(block, offset, exceptionsSlot) : null;
-}
-
-/** Returns whether the task has rows in the index of failures (time-indexes.ts). */
-export function isInFailureIndex(block: TaskBlock, offset: number): boolean {
-  return historyOf(block, offset) >= inFailureIndex;
-}
-
-export function markInFailureIndex(
-  state: State,
-  block: TaskBlock,
-  offset: number,
-  isIn: boolean,
-): void {
-  const others = historyOf(block, offset) % inFailureIndex;
-  state.setOptional(block, col.HISTORY, offset, others + (isIn ? inFailureIndex : 0));
 }
 
 export function progressKey(block: TaskBlock, offset: number): string | null {

@@ -2,7 +2,6 @@ import { taskIdBytes } from "../../base/task/id.ts";
 import { col, type TaskBlock, taskState } from "./block.ts";
 import { prefixes, readU48, u32String, u48String } from "./keys.ts";
 import type { State } from "./state.ts";
-import { isInFailureIndex, markInFailureIndex } from "./task-history.ts";
 
 /** How far the time in an id that a client chose may be ahead for its block to count as indexed. */
 export const idTimeAheadMs = 366 * 86_400_000;
@@ -10,7 +9,7 @@ export const idTimeAheadMs = 366 * 86_400_000;
 const noValue = Buffer.alloc(0);
 
 export function isIndexedByCreation(block: TaskBlock): boolean {
-  if (block.key.length === taskIdBytes) return block.hasTimedPayload && block.hasSequentialLayout;
+  if (block.key.length === taskIdBytes) return true;
   return readU48(block.key, 0) <= block.createdAt + idTimeAheadMs;
 }
 
@@ -24,7 +23,7 @@ export function failurePrefix(tenant: string, queueId: number): string {
 
 /** Returns the keys of a task's rows in the index of failures. */
 export function failureKeys(block: TaskBlock, offset: number): string[] {
-  if (!isInFailureIndex(block, offset)) return [];
+  if (block.get(col.STATE, offset) !== taskState.failed) return [];
   const { tenant, id } = block.queue;
   const task = u48String(block.get(col.UPDATED, offset)) + block.key + String.fromCharCode(offset);
   return [0, id].map((queueId) => failurePrefix(tenant.name, queueId) + task);
@@ -32,26 +31,18 @@ export function failureKeys(block: TaskBlock, offset: number): string[] {
 
 /** Call it when a task has failed, after its columns are updated. */
 export function indexFailure(state: State, block: TaskBlock, offset: number): void {
-  markInFailureIndex(state, block, offset, true);
   for (const key of failureKeys(block, offset)) state.overlay.put(key, noValue);
 }
 
 /** Call it when a task stops being failed, before its columns change. */
 export function unindexFailure(state: State, block: TaskBlock, offset: number): void {
-  if (!isInFailureIndex(block, offset)) block.queue.addUnindexed(-1);
   for (const key of failureKeys(block, offset)) state.overlay.remove(key);
-  markInFailureIndex(state, block, offset, false);
 }
 
-/** Returns what a block adds to the counts that queue rows have from `featureLevels.diagnostics` on. */
+/** Returns what a block adds to the counts in its queue's row. */
 export function diagnosticCountsOf(block: TaskBlock) {
-  let unindexed = isIndexedByCreation(block) ? 0 : 1;
-  let untilMs = unindexed > 0 ? block.createdAt : 0;
-  for (let i = 0; i < block.count; i++) {
-    if (block.get(col.STATE, i) !== taskState.failed || isInFailureIndex(block, i)) continue;
-    unindexed++;
-    untilMs = Math.max(untilMs, block.get(col.UPDATED, i));
-  }
+  const unindexed = isIndexedByCreation(block) ? 0 : 1;
+  const untilMs = unindexed > 0 ? block.createdAt : 0;
   return { completed: block.countState(taskState.completed), unindexed, untilMs };
 }
 

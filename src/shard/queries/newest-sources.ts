@@ -69,12 +69,10 @@ export function failureSources(shard: ShardData, wanted: BlockFilter, before: st
     offset: key.charCodeAt(key.length - 1),
     floor: key,
   }));
-  const sources: Source[] = [{ floor: before, candidates }];
-  const floor = unindexedFloor(wanted);
-  return floor === endOfList ? sources : [...sources, retainedSource(shard, wanted, before, floor)];
+  return [{ floor: before, candidates }];
 }
 
-/** Returns the floor of the tasks that the indexes lack. */
+/** Returns the floor of the tasks that the index by creation time lacks. */
 function unindexedFloor({ tenant, queue }: BlockFilter): string {
   const { unindexed, unindexedUntilMs } = queue ?? tenant;
   return unindexed === 0 ? endOfList : u48String(unindexedUntilMs + 1);

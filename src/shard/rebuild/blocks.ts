@@ -23,7 +23,6 @@ import {
   endOfPrefix,
   isTimedPayloadKey,
   keyBytes,
-  payloadPrefixes,
   prefixes,
   readU48,
   readyPrefix,
@@ -121,8 +120,6 @@ class BlocksRebuild {
   private readonly quarantine: RowQuarantine;
   private readonly state: State;
   private readonly queues = new Map<number, Queue>();
-  /** The queues whose rows lack the diagnostic counts, which the feature level may not allow. */
-  private readonly uncounted = new Set<Queue>();
   private readonly keyQueues: KeyQueueRebuilder;
   private readonly rebuilders: readonly BlockRebuilder[];
   private readonly scratch = new ByteWriter(4096);
@@ -150,7 +147,7 @@ class BlocksRebuild {
   async readQueues(): Promise<void> {
     await forEachRow(this.source, prefixes.queue, (key, value) => {
       const queue = tryDecode(() =>
-        decodeQueue(this.state, key.readUInt32BE(1), value, this.uncounted),
+        decodeQueue(this.state, key.readUInt32BE(1), value),
       );
       if (!queue) {
         this.quarantine("a queue that cannot be read", key, value);
@@ -341,14 +338,12 @@ class BlocksRebuild {
 
   /** Reports payloads without a block. Whether their tasks had finished is unknown. */
   async findOrphans(): Promise<void> {
-    for (const prefix of payloadPrefixes) {
-      for await (const { key, value } of rowsOf(this.source, prefix)) {
+      for await (const { key, value } of rowsOf(this.source, prefixes.payload)) {
         // An empty row is only an index.
         if (value.length === 0 || (await this.hasBlock(key.toString("latin1")))) continue;
         this.quarantine("payloads of a missing block", key, value);
         this.report.withoutState += countOfRecords(value);
       }
-    }
   }
 
   private async hasBlock(payloadKey: string): Promise<boolean> {
@@ -365,7 +360,7 @@ class BlocksRebuild {
     for (const rebuilder of this.rebuilders) rebuilder.finish();
     this.keyQueues.write((key, row) => this.writer.put(keyBytes(key), row));
     for (const queue of this.queues.values()) {
-      const row = encodeQueue(queue, !this.uncounted.has(queue));
+      const row = encodeQueue(queue);
       this.writer.put(keyBytes(prefixes.queue + u32String(queue.id)), row);
     }
   }

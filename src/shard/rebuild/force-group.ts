@@ -9,7 +9,7 @@ import type { ModuleRegistry } from "../../queue/registry.ts";
 import { emptyMembership } from "../../raft/conf-change.ts";
 import type { ConfState, Entry } from "../../raft/types.ts";
 import type { Kv } from "../../storage/kv.ts";
-import { type AppliedPoint, readStateRows } from "../checkpoint.ts";
+import { type AppliedPoint, readState } from "../checkpoint.ts";
 import { dropCleanMark } from "../recovery.ts";
 import {
   encodeLogEntry,
@@ -51,7 +51,7 @@ async function open(
   first: LogStart,
   registry: ModuleRegistry,
 ): Promise<{ readonly log: LogStore; readonly group: GroupState }> {
-  const { state, applied } = await readStateRows(kv, first, registry);
+  const { state, applied } = await readState(kv, first, registry);
   const log = await LogStore.open(kv, vote, applied.index, first);
   const lastIndex = log.lastIndex();
   let timeMs = state.counters.timeMs;

@@ -3,7 +3,7 @@ import { toLogIndex } from "../../base/brand.ts";
 import type { ModuleRegistry } from "../../queue/registry.ts";
 import { endOfPrefix, keyBytes, prefixes } from "../../queue/state/keys.ts";
 import { type Kv, StorageError } from "../../storage/kv.ts";
-import { type AppliedPoint, readStateRows } from "../checkpoint.ts";
+import { type AppliedPoint, readState } from "../checkpoint.ts";
 import { dropCleanMark } from "../recovery.ts";
 import { commitKey, encodeLogStart, logStartKey, readLogStart } from "./log-store.ts";
 
@@ -23,7 +23,7 @@ export async function prepareStore(
 ): Promise<void> {
   await readAll(kv, signal);
   const start = await readLogStart(kv);
-  const { applied } = await readStateRows(kv, { compactedIndex: 0, compactedTerm: 0 }, registry);
+  const { applied } = await readState(kv, { compactedIndex: 0, compactedTerm: 0 }, registry);
   if (!start || applied.index !== point.index || applied.term !== point.term) {
     throw new StorageError("corrupt", `rows of index ${applied.index}, not ${point.index}`);
   }

@@ -2,7 +2,6 @@
  * Wrong clocks at startup and their correction, and the checks of the shards' wall time: one node's
  * clock is never believed, and a majority's is followed within a minute.
  */
-import { coveredTimes } from "../../../src/features/schedules/rewind.ts";
 import { schedulesOf } from "../../../src/features/schedules/state.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
 import { Stream } from "../random.ts";
@@ -83,7 +82,7 @@ function lastScheduledMs({ state }: LiveShard): number {
 /** Returns whether a schedule waits for a later time although its next times have not run yet. */
 function isSilenced({ state }: LiveShard, wallMs: number): boolean {
   return [...schedulesOf(state).all()].some((schedule) => {
-    const firstRunMs = coveredTimes(schedule)[0]?.afterMs ?? Number.POSITIVE_INFINITY;
+    const firstRunMs = schedule.covered[0]?.afterMs ?? Number.POSITIVE_INFINITY;
     return schedule.lastMs > wallMs + toleranceMs && firstRunMs > wallMs + everyMsMax;
   });
 }

@@ -133,11 +133,6 @@ describe("a recurrence rule", () => {
     assert.equal(lastOf(finishSteps(calendar.normalize(until("19970904")))), "1997-09-04T13:00");
   });
 
-  test("keeps its end if an earlier build stored it", () => {
-    assert.equal(lastOf(JSON.stringify(until("19970904T125959Z"))), "1997-09-04T13:00");
-    assert.equal(lastOf(JSON.stringify(until("19970904"))), "1997-09-03T13:00");
-  });
-
   test("combines numbered and plain weekdays", () => {
     const when = finishSteps(
       calendar.normalize({ rrule: "FREQ=MONTHLY;BYDAY=1TU,FR", ...newYork }),

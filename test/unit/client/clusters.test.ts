@@ -111,7 +111,6 @@ describe("a producer for several clusters", () => {
   });
 
   test("sends all tasks of a unique key to one cluster", async () => {
-    [east.knowsUniqueTasks, west.knowsUniqueTasks] = [true, true];
     const producer = produce();
     const homes = new Set<string | undefined>();
     for (let i = 0; i < 8; i++) {

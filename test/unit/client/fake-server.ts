@@ -64,8 +64,6 @@ export class FakeServer {
   shards = 1;
   nodes: Message[] = [];
   clusterId = "";
-  /** Whether HelloAck announces unique tasks. They are stored like any others. */
-  knowsUniqueTasks = false;
   port = 0;
   /** The status with which every hello fails, or null to accept it. */
   rejectHello: { code: grpc.status; details: string } | null = null;
@@ -73,8 +71,6 @@ export class FakeServer {
   rejectCreates: string | null = null;
   /** If set, `rejectCreates` applies only to this queue. */
   rejectedQueue: string | null = null;
-  /** Whether it announces and reads `starts_run`. */
-  multipleRuns = false;
   leaderHint: object | null = null;
   /** Error code for every Ready, in CamelCase, or null; the stream stays open. */
   rejectReadys: string | null = null;
@@ -217,8 +213,6 @@ export class FakeServer {
       shards,
       nodes,
       cluster_id,
-      multiple_runs: this.multipleRuns,
-      unique_tasks: this.knowsUniqueTasks,
     };
     call.write({ hello_ack: { tenant_id: "default", ...cluster } });
   }
@@ -228,7 +222,7 @@ export class FakeServer {
     this.frames.push(frame);
     let [run, first] = [frame, 0];
     const acks = frame.tasks.map((task, i) => {
-      if (this.multipleRuns && task.starts_run.length > 0) {
+      if (task.starts_run.length > 0) {
         [run, first] = [{ ...frame, run_id: task.starts_run }, i];
       }
       return this.createOne(run, task, i - first);

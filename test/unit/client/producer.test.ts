@@ -411,26 +411,13 @@ test("an unknown option is rejected, with a suggestion if there is one", async (
   assert.equal(server.frames.length, 0);
 });
 
-test("a unique task is not sent to a server that would ignore its key", async () => {
-  const producer = connect();
-  await assert.rejects(producer.tasks.enqueue("mail", 1, { uniqueKey: "k" }), codeIs("upgrading"));
-  await producer.tasks.enqueue("mail", 2);
-  assert.equal(server.frames.length, 1);
-});
-
-test("a unique task is resent with its run id, unless the next server is older", async () => {
-  server.knowsUniqueTasks = true;
+test("a unique task is resent with its run id", async () => {
   server.holdAcks = true;
-  const failed = assert.rejects(
-    connect().tasks.enqueue("mail", 1, { uniqueKey: "k" }),
-    codeIs("unknown_outcome"),
-  );
+  const created = connect().tasks.enqueue("mail", 1, { uniqueKey: "k" });
   await server.until(() => server.frames.length === 1);
+  server.holdAcks = false;
   server.reset();
-  await server.until(() => server.frames.length === 2);
-  server.knowsUniqueTasks = false;
-  server.reset();
-  await failed;
+  await created;
   assert.equal(server.frames[0]?.run_id.length, 16);
   assert.deepEqual(server.frames.slice(1), [server.frames[0]]);
 });
@@ -454,23 +441,8 @@ test("invalid unique options are rejected before anything is sent", async () => 
   }
 });
 
-for (const multipleRuns of [false, true]) {
-  test(`a batchId is not sent to a server that would ignore it (runs: ${multipleRuns})`, async () => {
-    const producer = multipleRuns ? await connectWithRuns() : connect();
-    const expected = { code: "upgrading", message: /^batchId: /u };
-    for (const options of [{ batchId: "b" }, { batchId: "b", idempotencyKey: "k" }]) {
-      await Promise.all([
-        assert.rejects(producer.tasks.enqueue("mail", 1, options), expected),
-        producer.tasks.enqueue("mail", 2),
-      ]);
-    }
-    assert.deepEqual(bodies(), [["2"], ["2"]]);
-  });
-}
-
-/** Returns a producer that is connected to a server which knows `starts_run`. */
-async function connectWithRuns(): Promise<Client> {
-  server.multipleRuns = true;
+/** Returns a connected producer, which can share messages. */
+async function connectFirst(): Promise<Client> {
   const producer = connect();
   await producer.tasks.enqueue("mail", "first");
   server.frames.length = 0;
@@ -479,7 +451,7 @@ async function connectWithRuns(): Promise<Client> {
 }
 
 test("tasks of different keys share a message, beyond the window of frames", async () => {
-  const producer = await connectWithRuns();
+  const producer = await connectFirst();
   const calls = Array.from({ length: 300 }, (_, i) =>
     producer.tasks.enqueue("mail", i, { fairnessKey: `k${i % 150}` }),
   );
@@ -494,7 +466,7 @@ test("tasks of different keys share a message, beyond the window of frames", asy
 
 test("a shared message has the tasks of one shard", async () => {
   server.shards = 4;
-  const producer = await connectWithRuns();
+  const producer = await connectFirst();
   await Promise.all(
     Array.from({ length: 40 }, (_, i) => producer.tasks.enqueue("q", i, { fairnessKey: `${i}` })),
   );
@@ -504,15 +476,14 @@ test("a shared message has the tasks of one shard", async () => {
   assert.deepEqual(shards.sort(), [[0], [1], [2], [3]]);
 });
 
-test("a lost shared message is resent as frames with the same ids, also to an older server", async () => {
-  const producer = await connectWithRuns();
+test("a lost shared message is resent as frames with the same ids", async () => {
+  const producer = await connectFirst();
   server.holdAcks = true;
   const calls = Promise.all(
     ["a", "b", "a"].map((key, i) => producer.tasks.enqueue("q", i, { fairnessKey: key })),
   );
   await server.until(() => server.frames.length === 1);
   server.holdAcks = false;
-  server.multipleRuns = false;
   server.reset();
   const ids = (await calls).map(({ id }) => id);
   assert.deepEqual(bodies(), [["0", "2", "1"], ["0", "2"], ["1"]]);
@@ -520,7 +491,7 @@ test("a lost shared message is resent as frames with the same ids, also to an ol
 });
 
 test("a rejected frame of a shared message is retried alone, and delays no other", async () => {
-  const producer = await connectWithRuns();
+  const producer = await connectFirst();
   server.rejectCreates = "overloaded";
   server.rejectedQueue = "a";
   const [a, b] = [producer.tasks.enqueue("a", 1), producer.tasks.enqueue("b", 2)];
@@ -531,7 +502,7 @@ test("a rejected frame of a shared message is retried alone, and delays no other
 });
 
 test("a call that times out does not take the acks of its shared message with it", async () => {
-  const producer = await connectWithRuns();
+  const producer = await connectFirst();
   const hasty = producer.tasks.enqueue("a", 1, { timeoutMs: 0 }).catch(() => null);
   const patient = producer.tasks.enqueue("b", 2);
   assert.equal(server.created.get((await patient).id), "b 2");

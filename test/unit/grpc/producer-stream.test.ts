@@ -166,10 +166,6 @@ test("HelloAck contains tenant, subject, node, shards and nodes", async () => {
     subject: "producer-subject",
     nodeId: "n1",
     maxPayloadBytes: 1024 * 1024,
-    uniqueTasks: true,
-    multipleRuns: true,
-    batchIds: true,
-    attributes: true,
     shards: 1,
     nodes: [{ id: "n1", grpcAddr: "127.0.0.1:1", httpAddr: "http://127.0.0.1:2", shardsLed: [0] }],
   });

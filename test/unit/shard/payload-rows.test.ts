@@ -1,7 +1,7 @@
 /** Where the payloads of tasks with idempotency keys are stored, and that they are found there. */
 import { deepEqual, equal } from "node:assert/strict";
 import { test } from "node:test";
-import { isTimedPayloadKey, keyBytes, payloadPrefixes } from "../../../src/queue/state/keys.ts";
+import { isTimedPayloadKey, keyBytes, prefixes } from "../../../src/queue/state/keys.ts";
 import { PayloadCache } from "../../../src/shard/record-reader.ts";
 import { openShards, type Shards } from "../router/shards.ts";
 
@@ -13,7 +13,7 @@ async function restart(shards: Shards): Promise<string[]> {
   await kv?.close();
   await shards.open(1);
   const keys = (rows ?? []).map(({ key }) => key.toString("latin1"));
-  return keys.filter((key) => payloadPrefixes.some((prefix) => key.startsWith(prefix)));
+  return keys.filter((key) => key.startsWith(prefixes.payload));
 }
 
 async function claimPayloads(shards: Shards): Promise<string[]> {

@@ -39,8 +39,3 @@ test("a minority, or readings that have aged, decide nothing", () => {
   assert.equal(hours(), null);
 });
 
-test("a node of an earlier release agrees with the leader", () => {
-  const { own, hours } = observe(1);
-  own.record(voters[1] as StoreId, now);
-  assert.deepEqual(hours(), [1, 1]);
-});

@@ -24,7 +24,6 @@ _MEMBERS_SECONDS = 60
 _BACKOFF_SECONDS = 0.05
 _BACKOFF_SECONDS_MAX = 2
 # An election would have finished after this many attempts, so the node is probably partitioned.
-_RECENT_ROUTES = re.compile(r"/(batches|signals|tasks/(steps|[^/]+/(steps|signals|retry)))\b")
 _NO_LEADER_ATTEMPTS = 4
 
 # The request may have taken effect.
@@ -159,10 +158,6 @@ class Transport:
         if response.is_success and (body is not None or not response.content):
             return body
         error = _error_of_response(node, response, body)
-        is_missing = error.code == "method_not_allowed" or error.message == "no such route"
-        if is_missing and _RECENT_ROUTES.match(request.path):
-            text = "the node is too old for steps, signals and batches; upgrade all nodes first"
-            raise QuorumQError("upgrading", text)
         if error.code == "not_leader":
             self._follow(node, str((body or {}).get("leader", "")).rstrip("/"), error)
         elif error.code in ("draining", "unknown_outcome") or (

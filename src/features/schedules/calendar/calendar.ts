@@ -25,12 +25,6 @@ interface Timetable {
   next(after: number): Steps<number>;
 }
 
-/** What `normalize` returns, as JSON. */
-interface StoredSpec extends ScheduleSpec {
-  /** Whether UNTIL follows RFC 5545. Earlier builds read every form of it as a local time. */
-  readonly isUntilExact?: boolean;
-}
-
 /** A timetable with its last result, which is valid for any time in [after, next). */
 interface CachedTimetable {
   readonly table: Timetable;
@@ -94,7 +88,6 @@ export class ZoneCalendar implements Calendar {
         skippedTime: when.skippedTime ?? (local.isEveryHour ? "skip" : "run"),
         repeatedTime: when.repeatedTime ?? (local.isEveryHour ? "twice" : "once"),
       }),
-      ...(untilOf(when.rrule ?? "") && { isUntilExact: true }),
     });
     if ((yield* this.next(text, Math.max(startMs ?? 0, 1) - 1)) === 0)
       throw invalidSpec(given[0] ?? "", "has no time");
@@ -136,14 +129,14 @@ export class ZoneCalendar implements Calendar {
   }
 
   private build(text: string): Timetable {
-    const when = JSON.parse(text) as StoredSpec;
+    const when = JSON.parse(text) as ScheduleSpec;
     const startMs = timeOf(when, "startAt");
     const endMs = timeOf(when, "endAt") ?? Number.POSITIVE_INFINITY;
     const all = upTo(this.allTimes(when, startMs), endMs);
     return { next: (after) => all.next(startMs === null ? after : Math.max(after, startMs - 1)) };
   }
 
-  private allTimes(when: StoredSpec, startMs: number | null): Timetable {
+  private allTimes(when: ScheduleSpec, startMs: number | null): Timetable {
     const { everySeconds, times, timeZone = "UTC" } = when;
     if (everySeconds !== undefined) return fixedIntervals(everySeconds * 1000, startMs ?? 0);
     if (times !== undefined) {
@@ -154,10 +147,9 @@ export class ZoneCalendar implements Calendar {
     const local = localTimes(when, zone, startMs);
     const until = untilOf(when.rrule ?? "");
     if (!until) return new ZonedTimes(local, zone, when);
-    const { isUntilExact = false } = when;
-    if (isUntilExact && until.isUtc) return upTo(new ZonedTimes(local, zone, when), until.ms);
+    if (until.isUtc) return upTo(new ZonedTimes(local, zone, when), until.ms);
     // A date includes the whole local day.
-    const lastMs = until.ms + (isUntilExact && until.isDate ? 86_400_000 - 1 : 0);
+    const lastMs = until.ms + (until.isDate ? 86_400_000 - 1 : 0);
     return new ZonedTimes(upTo(local, lastMs), zone, when);
   }
 }

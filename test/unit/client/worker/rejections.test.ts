@@ -1,7 +1,7 @@
 /** What a worker does about texts, queues and requests that the server rejects. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { errorOfAttempt, errorOfBody } from "../../../../src/client/http/request.ts";
+import { errorOfAttempt } from "../../../../src/client/http/request.ts";
 import { createClient, defineTask, FailTask } from "../../../../src/client/index.ts";
 import { createTestServer } from "../../../../src/testing/index.ts";
 import { closeServers, json, listen, taskBody, taskId } from "../http-server.ts";
@@ -89,9 +89,7 @@ test("a worker does not start if its token forbids one of its queues", async () 
   }
 });
 
-test("the rejections of a TLS port and of an earlier server say what to do", () => {
+test("the rejection of a TLS port says what to do", () => {
   const response = { status: 400, body: null, base: "http://a:1", etag: null, retryAfterMs: 0 };
   assert.match(errorOfAttempt({ kind: "responded", ...response }).message, /https:\/\//u);
-  const body = { code: "invalid_argument", error: "tasks[0].command is required" };
-  assert.match(errorOfBody(400, body).message, /must be upgraded first/u);
 });
