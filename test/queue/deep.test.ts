@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { it } from "node:test";
 import { InvariantError } from "../../src/base/assert.ts";
 import { constants } from "../../src/base/constants/index.ts";
-import { payloadPrefixes, prefixes } from "../../src/queue/state/keys.ts";
+import { prefixes } from "../../src/queue/state/keys.ts";
 import { Engine } from "./engine.ts";
 import { blockKeyOf, type Op, type Outcome, type TaskName } from "./ops.ts";
 

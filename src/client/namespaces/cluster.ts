@@ -76,7 +76,7 @@ export interface ClusterCalls {
   /**
    * Changes the placement, and returns while the shards move. Idempotent.
    * @throws QuorumQError not_found for an unknown node, invalid_argument on a standalone node or if
-   *   too few nodes would remain, or upgrading below feature level 11
+   *   too few nodes would remain
    */
   updatePlacement(
     change: types.UpdatePlacementRequest & CallOptions,
@@ -99,9 +99,8 @@ export interface ClusterCalls {
    * Confirms that the clock is right after it was set back. Schedules run again at the future times
    * for which they created tasks while it was ahead, and the warning `clock_set_back` ends. Requires
    * the role operator.
-   * @returns in `rescheduled`, the number of tasks of earlier releases whose `runAt` was corrected
    */
-  repairClock(options?: CallOptions): Promise<types.ClockRepairRecord>;
+  repairClock(options?: CallOptions): Promise<void>;
   /**
    * Starts to rewrite the stores without their deleted data, and returns without waiting. Nodes
    * reclaim most space by themselves. In a Raft cluster the call affects only the responding node's

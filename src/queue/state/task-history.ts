@@ -81,7 +81,7 @@ function recordedAttempts(block: TaskBlock, offset: number): number {
 }
 
 export function exceptionsKey(block: TaskBlock, offset: number): string | null {
-  const isSet = Math.floor(historyOf(block, offset) / hasExceptions) % 2 === 1;
+  const isSet = historyOf(block, offset) >= hasExceptions;
   return isSet ? rowKey(block, offset, exceptionsSlot) : null;
 }
 

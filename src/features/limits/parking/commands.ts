@@ -34,7 +34,7 @@ export interface EvictPoolsCommand {
   readonly keys: readonly string[];
 }
 
-/** Parks the last keys of a queue's round robins, if those grew too long at an earlier level. */
+/** Parks the last keys of a queue's round robins, if `recover` has left them too long. */
 export interface ParkKeysCommand {
   readonly kind: "parkKeys";
   readonly queueId: number;

@@ -32,7 +32,7 @@ interface ResidentKeys {
 type Blocker = Pick<ParkedKey, "wakeMs" | "limit">;
 
 export class Parking {
-  /** Round robins that are far too long, because they grew below feature level 6. */
+  /** Round robins that are far too long, because `recover` has lost the rows of parked keys. */
   readonly oversized = new Set<Limiter>();
   private readonly host: LimiterHost;
   private readonly resident: ResidentKeys;

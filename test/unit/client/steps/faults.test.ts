@@ -133,22 +133,17 @@ test("a child that exceeds a quota postpones its parent, after the running steps
   assert.deepEqual([(await handle.get()).waitsFor, calls], ["child", 1]);
 });
 
-for (const [status, code, error] of [
-  [503, "upgrading", "steps need the cluster's feature level 10"],
-  [404, "not_found", "no such route"],
-  [405, "method_not_allowed", "the path does not take this method"],
-] as const) {
-  test(`a task is postponed while an older cluster responds with ${code}`, async (t) => {
-    let isOld = true;
+test("a task is postponed while the cluster responds with upgrading", async (t) => {
+const text = JSON.stringify({ code: "upgrading", error: "this needs a higher feature level" });
+    let isUpgrading = true;
     const intercept: Setup["intercept"] = async (_, forward) =>
-      isOld ? { status, headers: {}, text: JSON.stringify({ code, error }) } : forward();
+      isUpgrading ? { status: 503, headers: {}, text } : forward();
     const handler = ({ step }: HandlerContext) => step.run("a", () => 1).catch(() => 0);
     const setup = { intercept, options: { maxAttempts: 1 } };
     const { advance, handle } = await startTask(t, handler, setup);
     await advance(20);
     assert.match((await handle.get()).error ?? "", /until the cluster is upgraded/u);
-    isOld = false;
+    isUpgrading = false;
     await advance(20);
     assert.equal(await handle.result(), 1);
-  });
-}
+});
