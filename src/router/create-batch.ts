@@ -24,7 +24,7 @@ import {
 import { equalsIgnoringWebhook, rulesIn, taskKeyIn } from "../base/task/metadata.ts";
 import { ownerErrorMessages, ownerIn } from "../base/task/owner.ts";
 import { keepsKeyOrder, type QueueSettings } from "../base/task/queue-settings.ts";
-import type { CreateCommand, CreateResult } from "../queue/command.ts";
+import type { CreateResult } from "../queue/command.ts";
 import { fanOutOf } from "../queue/footprint.ts";
 import type { CommandResult } from "../queue/registry.ts";
 import { encodeTaskRecord, RecordCursor } from "../queue/state/task-record.ts";

@@ -127,8 +127,7 @@ export function encodeQueue(queue: Queue): Buffer {
   out.varint(queue.failed);
   out.varint(queue.deadLetters);
   out.varint(queue.ended);
-  for (const count of [queue.completed, queue.unindexed, queue.unindexedUntilMs])
-    out.varint(count);
+  for (const count of [queue.completed, queue.unindexed, queue.unindexedUntilMs]) out.varint(count);
   // Optional fields: a field number (u8) and a sized value.
   if (queue.settings !== null) {
     out.u8(queueRowFields.settings);

@@ -219,7 +219,9 @@ export class Checkpointer {
     const { state, payloads } = this.deps;
     this.inFlight = false;
     this.durableGeneration = generation;
-      state.overlay.forFrozenPuts(prefixes.payload, (key, records) => payloads.put(key, asBuffer(records)));
+    state.overlay.forFrozenPuts(prefixes.payload, (key, records) =>
+      payloads.put(key, asBuffer(records)),
+    );
     state.overlay.thaw();
     this.savedBlocks = state.savingBlocks;
     if (!state.overlay.isFrozen) state.savingBlocks = [];

@@ -131,9 +131,7 @@ export async function runLeaderTransfer(session: CliSession, flags: MemberFlags)
 export async function runClockRepair(session: CliSession): Promise<number> {
   await (await session.client()).cluster.repairClock();
   session.output.print({ repaired: true }, () =>
-    session.output.fields([
-      ["schedules", "continue from the current time"],
-    ]),
+    session.output.fields([["schedules", "continue from the current time"]]),
   );
   return cliExitCodes.ok;
 }

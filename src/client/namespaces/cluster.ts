@@ -146,7 +146,9 @@ export function createClusterCalls(api: Api): ClusterCalls {
     updatePlacement: (change) => api.call("updatePlacement", [], change),
     planPlacement: (change) => api.call("planPlacement", [], change),
     transferLeader: (options) => api.call("transferLeader", [], options, { isRepeatable: false }),
-    repairClock: (options) => api.call("repairClock", [], options),
+    async repairClock(options) {
+      await api.call("repairClock", [], options);
+    },
     startCompaction: (options) => api.call("startCompaction", [], options),
     getCompaction: (options) => api.call("getCompaction", [], options),
     backup: (options) => open("backup", options),

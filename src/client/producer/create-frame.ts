@@ -2,11 +2,10 @@
 
 import type { CreateAckFrame } from "../../api/protobuf/client-ack-frame.ts";
 import { type CreatePart, encodeCreateParts } from "../../api/protobuf/client-create-frame.ts";
-import type { ProducerHelloAck } from "../../api/protobuf/events.ts";
 import type { CreateAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorOfAck, invalidArgument, QuorumQError } from "../errors.ts";
-import { asAmbiguous, decideRetry, isAmbiguous } from "../retry.ts";
+import { decideRetry, isAmbiguous } from "../retry.ts";
 import { type EncodedOptions, keyedGroup, uniqueGroup } from "./create-input.ts";
 
 /** For each task of a frame, why it was rejected. */
@@ -161,10 +160,7 @@ export function checkFrameParts(parts: readonly StreamPart[]): boolean {
 }
 
 /** Returns why the frame must not be sent now, or null. */
-export function frameError(
-  frame: OutboundFrame,
-  nowMs: number,
-): QuorumQError | null {
+export function frameError(frame: OutboundFrame, nowMs: number): QuorumQError | null {
   if (!frame.isUnique) return null;
   // The server recognizes a retry by its task, whose retention may be about to end.
   if (!frame.isUncertain || nowMs - frame.certainUntilMs < constants.uniqueRetainedMs / 2)

@@ -172,6 +172,7 @@ export function fitsInline(
   { key, count }: Pick<TaskBlock, "key" | "count">,
   records: Buffer,
 ): boolean {
+  const isRandom = key.length === taskIdBytes;
   return count === 1 && records.length <= (isRandom ? randomInlineBytesMax : inlineBytesMax);
 }
 

@@ -146,9 +146,7 @@ class BlocksRebuild {
 
   async readQueues(): Promise<void> {
     await forEachRow(this.source, prefixes.queue, (key, value) => {
-      const queue = tryDecode(() =>
-        decodeQueue(this.state, key.readUInt32BE(1), value),
-      );
+      const queue = tryDecode(() => decodeQueue(this.state, key.readUInt32BE(1), value));
       if (!queue) {
         this.quarantine("a queue that cannot be read", key, value);
         return;
@@ -338,12 +336,12 @@ class BlocksRebuild {
 
   /** Reports payloads without a block. Whether their tasks had finished is unknown. */
   async findOrphans(): Promise<void> {
-      for await (const { key, value } of rowsOf(this.source, prefixes.payload)) {
-        // An empty row is only an index.
-        if (value.length === 0 || (await this.hasBlock(key.toString("latin1")))) continue;
-        this.quarantine("payloads of a missing block", key, value);
-        this.report.withoutState += countOfRecords(value);
-      }
+    for await (const { key, value } of rowsOf(this.source, prefixes.payload)) {
+      // An empty row is only an index.
+      if (value.length === 0 || (await this.hasBlock(key.toString("latin1")))) continue;
+      this.quarantine("payloads of a missing block", key, value);
+      this.report.withoutState += countOfRecords(value);
+    }
   }
 
   private async hasBlock(payloadKey: string): Promise<boolean> {

@@ -7,20 +7,23 @@ import { type Command, ModuleRegistry } from "../../../src/queue/registry.ts";
 export const nextLevel = newestFeatureLevel + 1;
 export const nextLevels: NodeLevels = { reads: nextLevel, allows: nextLevel };
 
-const probeType: CommandType<{ readonly kind: "probe" }, { readonly kind: "done" }> = {
+const probeType: CommandType<
+  { readonly kind: "probe"; readonly tenant: string },
+  { readonly kind: "done" }
+> = {
   kind: "probe",
   number: 255,
   level: nextLevel,
   admission: "settle",
   result: doneCodec,
   encode: () => undefined,
-  decode: () => ({ kind: "probe" }),
+  decode: () => ({ kind: "probe", tenant: "t" }),
   prefetch: () => null,
   apply: () => ({ kind: "done" }),
 };
 
 /** The command of the next level. It has no effect, but the current release cannot decode it. */
-export const probe = { kind: "probe" } as unknown as Command;
+export const probe = { kind: "probe", tenant: "t" } as unknown as Command;
 
 export const nextRegistry = new ModuleRegistry(
   [...features.flatMap(({ modules }) => modules), { commands: [probeType] }],

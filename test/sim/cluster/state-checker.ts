@@ -78,7 +78,7 @@ export class StateChecker {
   }
 }
 
-/** Returns whether the state machine derived a key, other than in the legacy format. */
+/** Returns whether the state machine derived a key. */
 function isUniqueKind(key: string): boolean {
   return key.charCodeAt(6) >> 3 === 0b01111 && isDerivedBlock(Buffer.from(key, "latin1"));
 }

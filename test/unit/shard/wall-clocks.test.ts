@@ -38,4 +38,3 @@ test("a minority, or readings that have aged, decide nothing", () => {
   time.monotonicMs = 6_000;
   assert.equal(hours(), null);
 });
-

@@ -134,16 +134,16 @@ test("a child that exceeds a quota postpones its parent, after the running steps
 });
 
 test("a task is postponed while the cluster responds with upgrading", async (t) => {
-const text = JSON.stringify({ code: "upgrading", error: "this needs a higher feature level" });
-    let isUpgrading = true;
-    const intercept: Setup["intercept"] = async (_, forward) =>
-      isUpgrading ? { status: 503, headers: {}, text } : forward();
-    const handler = ({ step }: HandlerContext) => step.run("a", () => 1).catch(() => 0);
-    const setup = { intercept, options: { maxAttempts: 1 } };
-    const { advance, handle } = await startTask(t, handler, setup);
-    await advance(20);
-    assert.match((await handle.get()).error ?? "", /until the cluster is upgraded/u);
-    isUpgrading = false;
-    await advance(20);
-    assert.equal(await handle.result(), 1);
+  const text = JSON.stringify({ code: "upgrading", error: "this needs a higher feature level" });
+  let isUpgrading = true;
+  const intercept: Setup["intercept"] = async (_, forward) =>
+    isUpgrading ? { status: 503, headers: {}, text } : forward();
+  const handler = ({ step }: HandlerContext) => step.run("a", () => 1).catch(() => 0);
+  const setup = { intercept, options: { maxAttempts: 1 } };
+  const { advance, handle } = await startTask(t, handler, setup);
+  await advance(20);
+  assert.match((await handle.get()).error ?? "", /until the cluster is upgraded/u);
+  isUpgrading = false;
+  await advance(20);
+  assert.equal(await handle.result(), 1);
 });
