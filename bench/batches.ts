@@ -38,7 +38,7 @@ const followUps = {
   onSuccess: { queue: "success", payload: {} },
   onFinish: { queue: "finish", payload: {} },
 };
-const workerOptions = { tasks: [row], concurrency: 500, batch: 250 };
+const workerOptions = { tasks: [row], concurrency: 500, claimSize: 250 };
 const callTasks = 5_000;
 let nextKey = 0;
 

@@ -133,7 +133,7 @@ async function drain(node: NodeProcess, count: (tasks: number) => void): Promise
     count(1);
   };
   const { grpc: endpoints, token } = node.target;
-  const options = { queues: [queue], concurrency: 512, batch: 128, handler };
+  const options = { queues: [queue], concurrency: 512, claimSize: 128, handler };
   const worker = sdk.createClient({ grpc: endpoints, token }).createWorker(options);
   await worker.start();
   while (distinct < tasks && node.exitError === null && performance.now() - lastMs < stallMs)

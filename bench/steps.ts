@@ -87,7 +87,7 @@ function counted(worker: Sdk.Worker, event: "completed" | "suspended", count: nu
 }
 
 async function measureRate(client: Sdk.Client, node: NodeProcess): Promise<number> {
-  const worker = client.createWorker({ tasks: [plain, stepped], concurrency, batch: 250 });
+  const worker = client.createWorker({ tasks: [plain, stepped], concurrency, claimSize: 250 });
   await worker.start();
   const slice = async (task: Sdk.TaskDefinition, unitsPerTask: number) => {
     const count = Math.ceil(Number(values.slice) / unitsPerTask);
@@ -140,7 +140,7 @@ async function memoryOf(node: NodeProcess, metricsUrl: string, seconds: number) 
 async function measureMemory(client: Sdk.Client, node: NodeProcess, metricsUrl: string) {
   const count = Number(values.sleepers);
   const idleSeconds = Math.ceil(Math.min(count / 25_000, 40));
-  const worker = client.createWorker({ tasks: [plain, sleeper], concurrency, batch: 250 });
+  const worker = client.createWorker({ tasks: [plain, sleeper], concurrency, claimSize: 250 });
   await worker.start();
   const report = async (label: string) => {
     const { heap, resident } = await memoryOf(node, metricsUrl, idleSeconds);

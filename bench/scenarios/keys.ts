@@ -141,7 +141,7 @@ function work(
     };
     const worker = client
       .createClient({ grpc: endpoints, token })
-      .createWorker({ queues: [queue], concurrency: size, batch: size, handler });
+      .createWorker({ queues: [queue], concurrency: size, claimSize: size, handler });
     worker.start().catch(reject);
   });
 }

@@ -94,7 +94,7 @@ function drain(node: NodeProcess, client: Client, tasks: number): Promise<number
     };
     const worker = client
       .createClient({ grpc: endpoints, token })
-      .createWorker({ queues: [queue], concurrency: 2 * batch, batch, handler });
+      .createWorker({ queues: [queue], concurrency: 2 * batch, claimSize: batch, handler });
     worker.start().catch(reject);
   });
 }

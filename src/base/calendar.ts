@@ -3,7 +3,7 @@
  * time zone database, so only the leader computes them, and it writes them to the log.
  */
 
-import type { Steps } from "./fair-scheduler.ts";
+import type { Slices } from "./fair-scheduler.ts";
 
 /** When a schedule runs. Exactly one of `cron`, `rrule`, `everySeconds` and `times` is set. */
 export interface ScheduleSpec {
@@ -31,17 +31,17 @@ export interface ScheduleSpec {
 export interface Calendar {
   /** Version of the time zone database, such as `2026f`. */
   readonly rules: string;
-  /** Number of steps that `next` has taken, about 100 µs each. A cached result takes none. */
+  /** Number of slices that `next` has taken, about 100 µs each. A cached result takes none. */
   readonly computed: number;
   /**
    * Validates a specification and fills in defaults.
    * @returns the canonical string to pass to `next`
    * @throws QueueError invalid_argument, with the field
    */
-  normalize(spec: ScheduleSpec): Steps<string>;
+  normalize(spec: ScheduleSpec): Slices<string>;
   /**
    * Returns the first run time after `afterMs` in Unix ms, or 0 if there is none.
    * @param spec - a result of `normalize`, from this node or another
    */
-  next(spec: string, afterMs: number): Steps<number>;
+  next(spec: string, afterMs: number): Slices<number>;
 }

@@ -1,12 +1,12 @@
 /**
  * Shares the event loop fairly between tenants, and each tenant's share between its clients. Work
- * whose size a client controls is submitted in steps. Steps that do not fit in the current time
- * slice continue in later event-loop iterations, starting with the tenant that has used the least
- * time. A light tenant thus waits for at most one step of another tenant, however much the others
+ * whose size a client controls is submitted in slices. Slices that do not fit in the current
+ * quantum continue in later event-loop iterations, starting with the tenant that has used the least
+ * time. A light tenant thus waits for at most one slice of another tenant, however much the others
  * have queued.
  *
- * While nothing is queued, work runs synchronously. While only one tenant is active, slices are
- * longer because they delay nobody else. Short slices cost 25% more CPU per task, since log entries
+ * While nothing is queued, work runs synchronously. While only one tenant is active, quanta are
+ * longer because they delay nobody else. Short quanta cost 25% more CPU per task, since log entries
  * and socket writes get smaller.
  *
  * Taking turns is not enough for latency, because a command cannot be interrupted, and a light
@@ -18,33 +18,33 @@ import { constants } from "./constants/index.ts";
 import type { Clock, Timers } from "./effects.ts";
 
 /** Does less than a millisecond of work. Returns true when the work is complete. */
-export type WorkStep = () => boolean;
+export type WorkSlice = () => boolean;
 
 /**
- * The same as a generator, which yields after each step and returns the result. State that it reads
+ * The same as a generator, which yields after each slice and returns the result. State that it reads
  * may change at every `yield`.
  */
-export type Steps<Result> = Generator<undefined, Result, undefined>;
+export type Slices<Result> = Generator<undefined, Result, undefined>;
 
-/** Runs all steps at once. Only for work that is known to be small, and for offline tools. */
-export function finishSteps<Result>(steps: Steps<Result>): Result {
+/** Runs all slices at once. Only for work that is known to be small, and for offline tools. */
+export function finishSlices<Result>(slices: Slices<Result>): Result {
   for (;;) {
-    const { done, value } = steps.next();
+    const { done, value } = slices.next();
     if (done) return value;
   }
 }
 
-/** Returns steps for work that takes only one. */
-// biome-ignore lint/correctness/useYield: the only step ends with the return
-export function* oneStep<Result>(work: () => Result): Steps<Result> {
+/** Returns slices for work that takes only one. */
+// biome-ignore lint/correctness/useYield: the only slice ends with the return
+export function* oneSlice<Result>(work: () => Result): Slices<Result> {
   return work();
 }
 
-/** Like `Array.map`, with one step per item. */
-export function* mapInSteps<Item, Result>(
+/** Like `Array.map`, with one slice per item. */
+export function* mapInSlices<Item, Result>(
   items: Iterable<Item>,
   map: (item: Item, index: number) => Result,
-): Steps<Result[]> {
+): Slices<Result[]> {
   const results: Result[] = [];
   for (const item of items) {
     results.push(map(item, results.length));
@@ -53,15 +53,15 @@ export function* mapInSteps<Item, Result>(
   return results;
 }
 
-/** Visits items that each take less than a microsecond, `constants.scanStepItems` per step. */
-export function* scanInSteps<Item>(
+/** Visits items that each take less than a microsecond, `constants.scanSliceItems` per slice. */
+export function* scanInSlices<Item>(
   items: Iterable<Item>,
   visit: (item: Item) => void,
-): Steps<void> {
+): Slices<void> {
   let visited = 0;
   for (const item of items) {
     visit(item);
-    if (++visited % constants.scanStepItems === 0) yield;
+    if (++visited % constants.scanSliceItems === 0) yield;
   }
 }
 
@@ -74,7 +74,7 @@ export function* firstByName<Item>(
   items: Iterable<Item>,
   nameOf: (item: Item) => string,
   { after, limit }: { readonly after: string; readonly limit: number },
-): Steps<Item[]> {
+): Slices<Item[]> {
   const found = new Map<string, Item>();
   let end: string | undefined;
   const cut = (): string[] => {
@@ -84,10 +84,10 @@ export function* firstByName<Item>(
     end = excess[0];
     return names;
   };
-  yield* scanInSteps(items, (item) => {
+  yield* scanInSlices(items, (item) => {
     const name = nameOf(item);
     if (name <= after || (end !== undefined && name >= end)) return;
-    if (found.set(name, item).size > limit + constants.scanStepItems) cut();
+    if (found.set(name, item).size > limit + constants.scanSliceItems) cut();
   });
   return cut().map((name) => found.get(name) as Item);
 }
@@ -95,7 +95,7 @@ export function* firstByName<Item>(
 /** One client's pending work, in order. */
 class ClientWork {
   readonly key: object;
-  readonly steps: WorkStep[] = [];
+  readonly slices: WorkSlice[] = [];
 
   constructor(key: object) {
     this.key = key;
@@ -188,7 +188,7 @@ export class FairScheduler {
   private isScheduled = false;
   private isPolling = false;
   private lastTenant = "";
-  /** Remaining iterations with short slices because several tenants are active. */
+  /** Remaining iterations with short quanta because several tenants are active. */
   private sharedLeft = 0;
 
   constructor({ clock, timers }: { readonly clock: Clock; readonly timers: Timers }) {
@@ -218,24 +218,24 @@ export class FairScheduler {
     return this.sharedLeft > 0;
   }
 
-  private get sliceMs(): number {
-    if (!this.isShared) return constants.sliceSingleTenantMs;
-    return this.tenants.size > 1 ? constants.sliceMs : constants.sliceStepMs;
+  private get quantumMs(): number {
+    if (!this.isShared) return constants.singleTenantQuantumMs;
+    return this.tenants.size > 1 ? constants.quantumMs : constants.shortQuantumMs;
   }
 
   /**
-   * Runs work now, or in the tenant's next time slice. Steps must not throw.
+   * Runs work now, or in the tenant's next quantum. Slices must not throw.
    * @param client - each client's work runs in the order of these calls
    */
-  run(tenant: string, client: object, step: WorkStep): void {
+  run(tenant: string, client: object, slice: WorkSlice): void {
     this.recordActivity(tenant);
-    this.runQuietly(tenant, client, step);
+    this.runQuietly(tenant, client, slice);
   }
 
   /** Like `run`, for work that the node may start by itself, which makes no tenant active. */
-  runQuietly(tenant: string, client: object, step: WorkStep): void {
-    const mayRun = this.spentMs < this.sliceMs && !this.hasPending(tenant, client);
-    if (mayRun && !this.shares.isPaused(tenant) && this.runStep(tenant, step)) return;
+  runQuietly(tenant: string, client: object, slice: WorkSlice): void {
+    const mayRun = this.spentMs < this.quantumMs && !this.hasPending(tenant, client);
+    if (mayRun && !this.shares.isPaused(tenant) && this.runSlice(tenant, slice)) return;
     let work = this.tenants.get(tenant);
     if (!work) {
       work = new TenantWork(this.virtualTimeMs);
@@ -246,7 +246,7 @@ export class FairScheduler {
       pending = new ClientWork(client);
       work.clients.set(client, pending);
     }
-    pending.steps.push(step);
+    pending.slices.push(slice);
     this.schedule();
   }
 
@@ -255,13 +255,13 @@ export class FairScheduler {
   }
 
   /** @returns whether the work is complete */
-  private runStep(tenant: string, step: WorkStep): boolean {
+  private runSlice(tenant: string, slice: WorkSlice): boolean {
     const fromMs = this.clock.monotonicMs();
-    const untilMs = fromMs + constants.sliceStepMs;
-    let isDone = step();
+    const untilMs = fromMs + constants.shortQuantumMs;
+    let isDone = slice();
     let nowMs = this.clock.monotonicMs();
     while (!isDone && nowMs < untilMs) {
-      isDone = step();
+      isDone = slice();
       nowMs = this.clock.monotonicMs();
     }
     this.spentMs += nowMs - fromMs;
@@ -281,13 +281,13 @@ export class FairScheduler {
     this.isScheduled = false;
     this.spentMs = 0;
     if (this.sharedLeft > 0) this.sharedLeft--;
-    while (this.tenants.size > 0 && this.spentMs < this.sliceMs) {
+    while (this.tenants.size > 0 && this.spentMs < this.quantumMs) {
       const next = this.next();
       if (next === null) {
         this.pollLater();
         return;
       }
-      this.step(...next);
+      this.serve(...next);
     }
     if (this.tenants.size > 0) this.schedule();
   }
@@ -301,16 +301,16 @@ export class FairScheduler {
     });
   }
 
-  private step(tenant: string, work: TenantWork): void {
+  private serve(tenant: string, work: TenantWork): void {
     const [pending] = work.clients.values() as Iterable<ClientWork> as [ClientWork];
     if (this.isShared) this.recordActivity(tenant);
     const before = this.spentMs;
-    const isDone = this.runStep(tenant, pending.steps[0] as WorkStep);
+    const isDone = this.runSlice(tenant, pending.slices[0] as WorkSlice);
     work.usedMs += this.spentMs - before;
-    if (isDone) pending.steps.shift();
+    if (isDone) pending.slices.shift();
     // Move the client to the end of the round robin if it has more work.
     work.clients.delete(pending.key);
-    if (pending.steps.length > 0) work.clients.set(pending.key, pending);
+    if (pending.slices.length > 0) work.clients.set(pending.key, pending);
     if (work.clients.size === 0) this.tenants.delete(tenant);
   }
 

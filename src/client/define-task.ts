@@ -85,7 +85,7 @@ const sandboxNames = namesOf<SandboxOptions>()(["kind", "module", "memoryMb", "e
  *   name: "mail",
  *   payload: z.object({ to: z.string() }),
  *   options: { maxAttempts: 5, backoffSeconds: "1m" },
- *   handler: async ({ to }, { signal }) => ({ messageId: await send(to, { signal }) }),
+ *   handler: async ({ to }, { abortSignal }) => ({ messageId: await send(to, abortSignal) }),
  * });
  * @throws QuorumQError invalid_argument
  */

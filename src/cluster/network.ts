@@ -176,7 +176,7 @@ export class Network {
       ...(this.options.hash && { shares: router.shares }),
       beforeEntry: router.beforeEntry,
       openTicket: router.openTicket,
-      inSteps: (tenant, steps) => router.inSteps(tenant, steps),
+      inSlices: (tenant, steps) => router.inSlices(tenant, steps),
       ready: (shard, queues) => router.ready(shard, queues),
       leaseCanceled: (...notice) => router.leaseCanceled(...notice),
       finished: (runKeys) => router.finished(runKeys),

@@ -9,7 +9,7 @@ export interface ActionOutcome {
 }
 
 /** Tasks per retry or purge request; small enough to show progress. */
-export const stepTasks = 10_000;
+export const sliceTasks = 10_000;
 
 /** Repeats an action until nothing is left. @returns the number of affected tasks */
 export async function repeatAction<T extends ActionOutcome>(
@@ -23,7 +23,7 @@ export async function repeatAction<T extends ActionOutcome>(
     const done = numberOf(response);
     all += done;
     report(`${plural(all, "task")} …`);
-    if (response.more !== true && done < stepTasks) return all;
+    if (response.more !== true && done < sliceTasks) return all;
   }
 }
 
@@ -67,7 +67,7 @@ export function retryQueue(queue: string, failed: number): void {
     action: "Retry",
     run: async (_, report) => {
       const path = `queues/${pathOf(queue)}/retry`;
-      const step = () => send<{ retried: number } & ActionOutcome>(path, { limit: stepTasks });
+      const step = () => send<{ retried: number } & ActionOutcome>(path, { limit: sliceTasks });
       const all = await repeatAction(step, ({ retried }) => retried, report);
       refreshSummary();
       return `${plural(all, "task")} of ${queue} ready again`;
@@ -83,7 +83,7 @@ export function purgeQueue(queue: string, state: string, number: number): void {
     isDangerous: true,
     run: async (_, report) => {
       const path = `queues/${pathOf(queue)}/purge`;
-      const body = { states: [state], limit: stepTasks };
+      const body = { states: [state], limit: sliceTasks };
       const step = () => send<{ purged: number } & ActionOutcome>(path, body);
       const all = await repeatAction(step, ({ purged }) => purged, report);
       refreshSummary();

@@ -17,7 +17,7 @@ import type {
   HistogramSample,
   Metrics,
 } from "../base/effects.ts";
-import { type Steps, scanInSteps } from "../base/fair-scheduler.ts";
+import { type Slices, scanInSlices } from "../base/fair-scheduler.ts";
 
 export interface MetricsRegistry extends Metrics {
   /** Renders the exposition for one scrape. */
@@ -124,7 +124,7 @@ class HistogramFamily {
 type Family =
   | { readonly kind: "counter"; readonly metric: PromCounter; readonly series: Series[] }
   | { readonly kind: "gauge"; readonly metric: PromGauge; readonly series: Series[] }
-  | { readonly kind: "collected"; readonly text: () => Steps<string> }
+  | { readonly kind: "collected"; readonly text: () => Slices<string> }
   | { readonly kind: "histogram"; readonly metric: HistogramFamily };
 
 export function createMetrics(): MetricsRegistry {
@@ -188,11 +188,11 @@ class PromMetrics implements MetricsRegistry {
   ): void {
     assert(!this.families.has(name), "a collected metric is registered once", name);
     const head = `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`;
-    function* text(): Steps<string> {
+    function* text(): Slices<string> {
       const samples = collect();
       yield;
       const rows: string[] = [];
-      yield* scanInSteps(samples, (sample) => rows.push(...linesOf(sample)));
+      yield* scanInSlices(samples, (sample) => rows.push(...linesOf(sample)));
       return rows.length === 0 ? "" : head + rows.slice(0, constants.metricRows).join("");
     }
     this.families.set(name, { kind: "collected", text });
@@ -236,10 +236,10 @@ class PromMetrics implements MetricsRegistry {
     };
     for (const [name, family] of this.families) {
       if (family.kind === "collected") {
-        const steps = family.text();
-        let step = steps.next();
-        for (; !step.done; step = steps.next()) if (isDue()) await pause();
-        collected += step.value;
+        const slices = family.text();
+        let slice = slices.next();
+        for (; !slice.done; slice = slices.next()) if (isDue()) await pause();
+        collected += slice.value;
       } else {
         refresh(family);
         texts.push(`${await this.registry.getSingleMetricAsString(name)}\n`);

@@ -5,7 +5,7 @@
 
 import { DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
-import { finishSteps, firstByName, type Steps } from "../base/fair-scheduler.ts";
+import { finishSlices, firstByName, type Slices } from "../base/fair-scheduler.ts";
 import { TenantCounts } from "./pools.ts";
 import { u48String } from "./state/keys.ts";
 import type { State } from "./state/state.ts";
@@ -67,7 +67,7 @@ export class NamedSet<T extends NamedObject> {
   }
 
   /** Returns the first objects of a tenant whose names sort after `after`. */
-  page(bounds: { tenant: string; after: string; limit: number }): Steps<T[]> {
+  page(bounds: { tenant: string; after: string; limit: number }): Slices<T[]> {
     const nameOf = ({ tenant, name }: T) => (tenant === bounds.tenant ? name : "");
     return firstByName(this.byKey.values(), nameOf, bounds);
   }
@@ -94,7 +94,7 @@ export class NamedSet<T extends NamedObject> {
       return dueMs <= state.counters.timeMs ? u48String(dueMs) + one.key : "";
     };
     const bounds = { after: "", limit: budget.left };
-    for (const one of finishSteps(firstByName(this.byKey.values(), rankOf, bounds))) {
+    for (const one of finishSlices(firstByName(this.byKey.values(), rankOf, bounds))) {
       handle(one, budget);
       if (--budget.left <= 0) return;
     }

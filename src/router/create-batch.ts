@@ -9,7 +9,7 @@ import { assert } from "../base/assert.ts";
 import { asBuffer, ByteWriter } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../base/errors.ts";
-import type { WorkStep } from "../base/fair-scheduler.ts";
+import type { WorkSlice } from "../base/fair-scheduler.ts";
 import { homeShardOfKey, requiredShardOf } from "../base/task/home-shard.ts";
 import {
   blockKeyBytes,
@@ -38,7 +38,7 @@ import type { ShardTarget } from "./remote/remote-shard.ts";
 import {
   type Hashing,
   hashRequest,
-  hashStepBytes,
+  hashSliceBytes,
   keyedTaskId,
   requestHash,
 } from "./request-hash.ts";
@@ -64,11 +64,11 @@ export interface CreateDeps {
 /** What `encodeTaskRecord` reserves for a record besides its payload and metadata, in bytes. */
 const recordHeadBytes = 48;
 /**
- * The work done in one step of sending: a number of groups (about 10 µs each), and roughly a number
+ * The work done in one slice of sending: a number of groups (about 10 µs each), and roughly a number
  * of bytes (hashing a payload takes 2 to 7 µs per KiB).
  */
 const stepGroups = 32;
-const stepBytes = hashStepBytes;
+const sliceBytes = hashSliceBytes;
 
 const mixedRunError = new QueueError(
   "invalid_argument",
@@ -91,7 +91,7 @@ class Group {
   /** The id that the client chose for its first task (`TaskToCreate.runId`), or null. */
   runId: Uint8Array | null = null;
   /**
-   * The request hash, precomputed in steps if the records are large and the request is repeatable.
+   * The request hash, precomputed in slices if the records are large and the request is repeatable.
    */
   hash: string | null = null;
   /** The encoded task fields that the state machine interprets, or null. */
@@ -288,11 +288,11 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 
   send(runId: Uint8Array | null, done: (results: CreateResults) => void): void {
-    const step = this.sendInSteps(runId, done);
-    while (!step());
+    const slice = this.sendInSlices(runId, done);
+    while (!slice());
   }
 
-  sendInSteps(runId: Uint8Array | null, done: (results: CreateResults) => void): WorkStep {
+  sendInSlices(runId: Uint8Array | null, done: (results: CreateResults) => void): WorkSlice {
     const results = new CreateResultColumns(this.count, this.rejected);
     const { metrics } = this.deps;
     const startedMs = this.deps.nowMs();
@@ -305,24 +305,24 @@ export class CreateBatchBuilder implements CreateBatch {
     });
     const invalid = runId && this.validateRunId(runId);
     const shouldForward = !invalid && this.shouldForward(runId);
-    const step = this.createSender({ runId, invalid, shouldForward }, results, wait);
+    const slice = this.createSender({ runId, invalid, shouldForward }, results, wait);
     const { idempotentIds, deferredSends, routes } = this.deps;
     const { tenant, queues } = this;
     const rights = this.access?.lookUp(routes) ?? null;
     const hasKeys = this.hasKeys && !invalid;
-    if (!rights && !hasKeys) return step;
+    if (!rights && !hasKeys) return slice;
     const keyed = [...(this.idempotent?.values() ?? [])].filter(({ key }) => key !== "");
     // A batch that is not forwarded is either redirected, or this node leads all shards.
     const ids = shouldForward ? idempotentIds.lookUp(tenant, keyed) : null;
-    const isDeferred = deferredSends.defer({ tenant, queues, hasKeys, rights, ids, step });
-    return isDeferred ? () => true : step;
+    const isDeferred = deferredSends.defer({ tenant, queues, hasKeys, rights, ids, slice });
+    return isDeferred ? () => true : slice;
   }
 
   private createSender(
     { runId, invalid, shouldForward }: SendPlan,
     results: CreateResultColumns,
     wait: Countdown,
-  ): WorkStep {
+  ): WorkSlice {
     const { groups } = this;
     let sent = 0;
     let hashing: Hashing<string> | null = null;
@@ -332,9 +332,9 @@ export class CreateBatchBuilder implements CreateBatch {
         if (runId === null && groups[sent]?.runId === null) this.splitAtQuota(sent);
         const group = groups[sent] as Group;
         bytes += group.writer.length;
-        if (bytes > stepBytes && bytes > group.writer.length) return false;
+        if (bytes > sliceBytes && bytes > group.writer.length) return false;
         const isRepeatable = (runId ?? group.runId ?? group.idempotent) !== null;
-        if (isRepeatable && group.writer.length > stepBytes && !invalid) {
+        if (isRepeatable && group.writer.length > sliceBytes && !invalid) {
           hashing ??= hashOf(group);
           const { done, value } = hashing.next();
           if (!done) return false;

@@ -3,7 +3,7 @@
  * they pass two queues: that of their token's rights, and then that of their tenant. A lookup of rights
  * lasts long while a shard is unavailable, and holds up only the first.
  */
-import type { FairScheduler, WorkStep } from "../base/fair-scheduler.ts";
+import type { FairScheduler, WorkSlice } from "../base/fair-scheduler.ts";
 
 export interface DeferredSend {
   readonly tenant: string;
@@ -13,7 +13,7 @@ export interface DeferredSend {
   /** The pending lookups of the token's rights, and of idempotency keys. Neither rejects. */
   readonly rights: Promise<void> | null;
   readonly ids: Promise<void> | null;
-  readonly step: WorkStep;
+  readonly slice: WorkSlice;
 }
 
 export class DeferredSends {
@@ -25,10 +25,10 @@ export class DeferredSends {
     this.scheduler = scheduler;
   }
 
-  /** Runs the steps later. Returns false if there is nothing to wait for: the caller then runs them. */
-  defer({ tenant, queues, hasKeys, rights, ids, step }: DeferredSend): boolean {
+  /** Runs the slices later. Returns false if there is nothing to wait for: the caller then runs them. */
+  defer({ tenant, queues, hasKeys, rights, ids, slice }: DeferredSend): boolean {
     if (!rights && !ids && this.last.size === 0) return false;
-    const send = () => this.run(tenant, step);
+    const send = () => this.run(tenant, slice);
     if (!hasKeys) return rights?.then(send) !== undefined;
     const inTenant = () => this.enqueue(tenant, ids, send);
     const token = queues && [tenant, ...queues, ""].join("\0");
@@ -53,10 +53,10 @@ export class DeferredSends {
     return sent;
   }
 
-  private run(tenant: string, step: WorkStep): Promise<void> {
+  private run(tenant: string, slice: WorkSlice): Promise<void> {
     return new Promise((resolve) => {
-      this.scheduler.run(tenant, step, () => {
-        const isDone = step();
+      this.scheduler.run(tenant, slice, () => {
+        const isDone = slice();
         if (isDone) resolve();
         return isDone;
       });

@@ -49,7 +49,7 @@ export function hashJson(bytes: Uint8Array, from: number, to: number): JsonHash 
 }
 
 /** Like `hashJson`, but hashes about `stepBytes` at a time, or one longer string. */
-export function* hashJsonInSteps(
+export function* hashJsonInSlices(
   bytes: Uint8Array,
   stepBytes: number,
 ): Generator<undefined, JsonHash | null, undefined> {

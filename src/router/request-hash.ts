@@ -17,18 +17,18 @@ import {
   RecordCursor,
   type RecordHeader,
 } from "../queue/state/task-record.ts";
-import { hashJson, hashJsonInSteps, type JsonHash } from "./json-hash.ts";
+import { hashJson, hashJsonInSlices, type JsonHash } from "./json-hash.ts";
 
 const hashBytes = 16;
 
 /** The size up to which a request is hashed at once, and of a step of a larger one. */
-export const hashStepBytes = 64 * KiB;
+export const hashSliceBytes = 64 * KiB;
 
 /** Shorter parts of a large request are collected, because each update of a digest has a fixed cost. */
 const uncopiedBytesMin = 8 * KiB;
 
 /** Collects the input of one synchronous digest. */
-const scratch = new ByteWriter(2 * hashStepBytes);
+const scratch = new ByteWriter(2 * hashSliceBytes);
 const viewed = scratch.buffer;
 /** Views of `scratch` by length, because creating one costs a third of a short digest. */
 const views = Array.from({ length: 256 }, (_, length) => viewed.subarray(0, length));
@@ -83,7 +83,7 @@ export type Hashing<T> = Generator<undefined, T, undefined>;
 
 /**
  * Returns the 16-byte request hash as a latin1 string.
- * @param records - the task records of the request, at most `hashStepBytes`
+ * @param records - the task records of the request, at most `hashSliceBytes`
  * @param asJson - compares payloads as JSON values (idempotency keys) instead of as bytes (run ids,
  *   where the same client resends the same frame)
  */
@@ -114,7 +114,7 @@ export function* hashRequest(
   priority: number,
   records: Buffer,
   asJson: boolean,
-  stepBytes = hashStepBytes,
+  stepBytes = hashSliceBytes,
 ): Hashing<string> {
   const digest = createHash("sha256");
   const out = new ByteWriter(KiB);
@@ -123,7 +123,7 @@ export function* hashRequest(
   for (const cursor = new ComparedCursor(records); cursor.at < cursor.end; ) {
     cursor.next();
     const payload = records.subarray(cursor.payloadFrom, cursor.payloadTo);
-    const json = asJson ? yield* hashJsonInSteps(payload, stepBytes) : null;
+    const json = asJson ? yield* hashJsonInSlices(payload, stepBytes) : null;
     const isCopied = json !== null || payload.length < uncopiedBytesMin;
     if (isCopied) putCompared(out, cursor, json);
     else encodeRecordHeader(out, cursor.header(), payload.length);

@@ -10,7 +10,7 @@
 
 import type { NodeBudget } from "../base/constants/budget.ts";
 import type { QueueError } from "../base/errors.ts";
-import type { FairScheduler, WorkStep } from "../base/fair-scheduler.ts";
+import type { FairScheduler, WorkSlice } from "../base/fair-scheduler.ts";
 import type { RequestBudget } from "../base/request-budget.ts";
 import type { TaskException } from "../base/task/exception.ts";
 import type { Grant } from "../base/task/grant.ts";
@@ -62,8 +62,8 @@ export interface CreateBatch {
    * @param runId - the 16-byte id that the client chose for the first task, or null
    */
   send(runId: Uint8Array | null, done: (results: CreateResults) => void): void;
-  /** Like `send`, but returns a step function to call until it returns true. */
-  sendInSteps(runId: Uint8Array | null, done: (results: CreateResults) => void): WorkStep;
+  /** Like `send`, but returns a slice function to call until it returns true. */
+  sendInSlices(runId: Uint8Array | null, done: (results: CreateResults) => void): WorkSlice;
 }
 
 /** Results in the order of `add`. Every acknowledged task is committed and durable. */

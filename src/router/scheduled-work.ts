@@ -1,14 +1,14 @@
 /** Per-tenant fairness for asynchronous work. */
-import type { FairScheduler, Steps } from "../base/fair-scheduler.ts";
+import type { FairScheduler, Slices } from "../base/fair-scheduler.ts";
 
 /**
- * Runs steps in the tenant's time slices, beginning at once if the current slice has time left.
+ * Runs steps in the tenant's quanta, beginning at once if the current quantum has time left.
  * @param tenant - "" for the node's own work
  */
-export function runInSteps<Result>(
+export function runSliced<Result>(
   scheduler: FairScheduler,
   tenant: string,
-  steps: Steps<Result>,
+  steps: Slices<Result>,
 ): Promise<Result> {
   return new Promise((resolve, reject) => {
     scheduler.runQuietly(tenant, steps, () => {
@@ -24,17 +24,17 @@ export function runInSteps<Result>(
   });
 }
 
-/** Runs steps in a tenant's time slices. */
-export type StepRunner = <Result>(tenant: string, steps: Steps<Result>) => Promise<Result>;
+/** Runs steps in a tenant's quanta. */
+export type SliceRunner = <Result>(tenant: string, steps: Slices<Result>) => Promise<Result>;
 
-/** Runs the first step at once, and only the others in time slices. For work that is mostly small. */
-export function runInStepsIfLong<Result>(
-  inSteps: StepRunner,
+/** Runs the first step at once, and only the others in quanta. For work that is mostly small. */
+export function runSlicedIfLong<Result>(
+  inSlices: SliceRunner,
   tenant: string,
-  steps: Steps<Result>,
+  steps: Slices<Result>,
 ): Result | Promise<Result> {
   const { done, value } = steps.next();
-  return done ? value : inSteps(tenant, steps);
+  return done ? value : inSlices(tenant, steps);
 }
 
 interface TenantSlots {

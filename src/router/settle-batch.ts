@@ -61,7 +61,7 @@ class Step {
   get isFull(): boolean {
     if (this.exceptions !== null && this.exceptions.size >= exceptionsMax) return true;
     const bytes = this.writer.bytes + this.columnBytes;
-    return this.items.length >= constants.stepTasks || bytes >= constants.draftBytes;
+    return this.items.length >= constants.sliceTasks || bytes >= constants.draftBytes;
   }
 
   /** Returns the command for some of its items. */

@@ -1,7 +1,7 @@
 /** Submits commands to shards and queries them, for every operation outside the hot path. */
 
 import { QueueError } from "../base/errors.ts";
-import type { Steps } from "../base/fair-scheduler.ts";
+import type { Slices } from "../base/fair-scheduler.ts";
 import { homeShardOfQueue } from "../base/task/home-shard.ts";
 import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
 import {
@@ -19,7 +19,7 @@ import type { TopicWatch, TopicWatches, WaitOptions } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
 
 /** The parts of the router that the client uses. */
-interface ShardClientDeps extends Pick<ShardData, "inSteps"> {
+interface ShardClientDeps extends Pick<ShardData, "inSlices"> {
   readonly routes: ShardRoutes;
   readonly watches: TopicWatches;
   readonly writes: WriteTracker | null;
@@ -127,9 +127,9 @@ export class ShardClient {
     return this.submit(shard, command, { isInternal: true }).catch(ignoreQueueError);
   }
 
-  /** Runs steps in a tenant's time slices. @param tenant - "" for the node's own work */
-  inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
-    return this.router.inSteps(tenant, steps);
+  /** Runs slices in a tenant's time slices. @param tenant - "" for the node's own work */
+  inSlices<Result>(tenant: string, slices: Slices<Result>): Promise<Result> {
+    return this.router.inSlices(tenant, slices);
   }
 
   /** Runs a linearizable query on one shard. */
@@ -189,7 +189,7 @@ export class ShardClient {
     if (routes.leads(shard)) return routes.reads(shard).query(query, args);
     const remote = routes.remote(shard);
     if (!remote) throw routes.notLeader(shard);
-    return remoteReads(remote, this.inSteps.bind(this)).query(query, args);
+    return remoteReads(remote, this.inSlices.bind(this)).query(query, args);
   }
 
   /** Runs a linearizable query on every shard, and returns the results by shard number. */

@@ -9,7 +9,7 @@ import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
 import type { QueueError } from "../base/errors.ts";
-import { FairScheduler, type Steps, type TimeShares } from "../base/fair-scheduler.ts";
+import { FairScheduler, type Slices, type TimeShares } from "../base/fair-scheduler.ts";
 import { RequestBudget } from "../base/request-budget.ts";
 import type { Grant } from "../base/task/grant.ts";
 import { formatTaskId, writeTaskId } from "../base/task/id.ts";
@@ -52,7 +52,7 @@ import type {
 } from "./router.ts";
 import { CatchUpTracker, healthOf, leaderName } from "./router-health.ts";
 import { type RouterMetrics, silentRouterMetrics } from "./router-metrics.ts";
-import { runInSteps, type StepRunner } from "./scheduled-work.ts";
+import { runSliced, type SliceRunner } from "./scheduled-work.ts";
 import { SettleBatchBuilder } from "./settle-batch.ts";
 import { QueueFinder } from "./settle-guard.ts";
 import { ShardClient } from "./shard-client.ts";
@@ -146,9 +146,9 @@ export class ShardRouter implements Router, ShardListener {
     });
     this.shardCount = deps.shards.length;
     this.metrics = deps.metrics ?? silentRouterMetrics;
-    const inSteps: StepRunner = (tenant, steps) => runInSteps(this.scheduler, tenant, steps);
+    const inSlices: SliceRunner = (tenant, steps) => runSliced(this.scheduler, tenant, steps);
     this.routes = new ShardRoutes({
-      inSteps,
+      inSlices,
       registry: deps.registry,
       shards: deps.shards,
       cluster: deps.cluster ?? null,
@@ -157,7 +157,7 @@ export class ShardRouter implements Router, ShardListener {
     this.idempotentIds = new IdempotentIds(this.routes, timers);
     this.deferredSends = new DeferredSends(this.scheduler);
     this.watches = new TopicWatches(clock, timers, buffers.watchedElections, this.isLowOnMemory);
-    this.queryServer = new QueryServer(deps.queries ?? [], inSteps, this.watches);
+    this.queryServer = new QueryServer(deps.queries ?? [], inSlices, this.watches);
     this.reads = new TaskReads({
       waitsMax: buffers.waitingReads,
       routes: this.routes,
@@ -336,7 +336,7 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   /** Sends the demand for these queues, by tenant, to the leaders of the shards. */
-  *publishDemand(findQueues: Steps<ReadonlyMap<string, ReadonlySet<string>>>): Steps<void> {
+  *publishDemand(findQueues: Slices<ReadonlyMap<string, ReadonlySet<string>>>): Slices<void> {
     const { cluster, nodeId } = this.deps;
     if (!cluster) return;
     const queues = yield* findQueues;
@@ -357,8 +357,8 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   /** Runs steps in a tenant's time slices. @param tenant - "" for the node's own work */
-  inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
-    return runInSteps(this.scheduler, tenant, steps);
+  inSlices<Result>(tenant: string, steps: Slices<Result>): Promise<Result> {
+    return runSliced(this.scheduler, tenant, steps);
   }
 
   get shares(): TimeShares {

@@ -12,7 +12,7 @@ import type { Shard } from "../shard/shard-port.ts";
 import { remoteReads } from "./remote/remote-queries.ts";
 import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
 import type { RpcCallback, RpcClient } from "./remote/rpc-client.ts";
-import type { StepRunner } from "./scheduled-work.ts";
+import type { SliceRunner } from "./scheduled-work.ts";
 
 /** This node's view of the other nodes. */
 export interface ClusterView {
@@ -66,7 +66,7 @@ export interface RoutesDeps {
   readonly shards: readonly (Shard | null)[];
   /** Null on a standalone node. */
   readonly cluster: ClusterView | null;
-  readonly inSteps: StepRunner;
+  readonly inSlices: SliceRunner;
 }
 
 /** A busy shard's turn for new tasks ends after this many bytes, or after about 64 small creates. */
@@ -252,7 +252,7 @@ export class ShardRoutes {
     if (!replica) {
       const remote = this.remote(shard);
       if (!remote) throw this.notLeader(shard);
-      return remoteReads(remote, this.deps.inSteps);
+      return remoteReads(remote, this.deps.inSlices);
     }
     // A replica that is dropped or replaced closes its store, so its outcome means nothing.
     const run = async <Result>(call: (reads: ShardReads) => Promise<Result>): Promise<Result> => {

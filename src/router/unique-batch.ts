@@ -8,7 +8,7 @@ import { assert } from "../base/assert.ts";
 import { asBuffer, ByteWriter, latin1Bytes } from "../base/bytes.ts";
 import { constants, KiB } from "../base/constants/index.ts";
 import { errorCodes, QueueError } from "../base/errors.ts";
-import type { WorkStep } from "../base/fair-scheduler.ts";
+import type { WorkSlice } from "../base/fair-scheduler.ts";
 import { blockKeyBytes, runIdOfBlock, shardOfTaskId, writeTaskId } from "../base/task/id.ts";
 import { rulesIn, taskKeyIn } from "../base/task/metadata.ts";
 import { ownerIn } from "../base/task/owner.ts";
@@ -134,13 +134,13 @@ export class UniqueBatch implements CreateBatch {
   }
 
   send(runId: Uint8Array | null, done: (results: CreateResults) => void): void {
-    const step = this.sendInSteps(runId, done);
+    const step = this.sendInSlices(runId, done);
     while (!step());
   }
 
-  sendInSteps(runId: Uint8Array | null, done: (results: CreateResults) => void): WorkStep {
+  sendInSlices(runId: Uint8Array | null, done: (results: CreateResults) => void): WorkSlice {
     const { deps, creates, others } = this;
-    if (creates.length === 0) return others.sendInSteps(runId, done);
+    if (creates.length === 0) return others.sendInSlices(runId, done);
     const startedMs = deps.nowMs();
     const results = new UniqueResults(this.count, deps.shardCount, () => {
       deps.metrics.create.tasks.add(results.accepted);
@@ -159,7 +159,7 @@ export class UniqueBatch implements CreateBatch {
     const sendUniques = this.createSender(runId, results);
     if (others.count === 0) return sendUniques;
     results.wait.add();
-    const sendOthers = others.sendInSteps(null, (own) => results.merge(own, creates));
+    const sendOthers = others.sendInSlices(null, (own) => results.merge(own, creates));
     let areOthersSent = false;
     return () => {
       areOthersSent ||= sendOthers();
@@ -167,7 +167,7 @@ export class UniqueBatch implements CreateBatch {
     };
   }
 
-  private createSender(runId: Uint8Array | null, results: UniqueResults): WorkStep {
+  private createSender(runId: Uint8Array | null, results: UniqueResults): WorkSlice {
     const { deps, creates } = this;
     const shards = creates.map(({ shard }) => shard);
     const shouldForward = deps.routes.shouldForward(shards, this.forwardPolicy);

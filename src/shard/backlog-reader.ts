@@ -27,7 +27,7 @@ const readRowsMax = 1024;
 /** The maximum number of reads in flight for claims. Node's thread pool has four threads. */
 const readsMax = 3;
 /** The retention rows whose blocks are kept in memory ahead of their removal. */
-const expiredRows = 2 * constants.stepTasks;
+const expiredRows = 2 * constants.sliceTasks;
 
 export interface BacklogHost extends Pick<ShardData, "state" | "kv" | "records"> {
   /** Only a leader delivers tasks, and so needs their records. */

@@ -204,5 +204,5 @@ const expireJob: LeaderJob = {
   freesSpace: true,
   watches: () => null,
   wait: (state, { queueMs }) => nextExpiryMs(state) - queueMs,
-  command: () => ({ kind: "expire", limit: constants.stepTasks }) as const,
+  command: () => ({ kind: "expire", limit: constants.sliceTasks }) as const,
 };

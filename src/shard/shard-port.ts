@@ -44,7 +44,7 @@ export type { PendingTasksOf } from "./pending-tasks.ts";
 import type { JoinerClocks } from "./wall-clocks.ts";
 
 /** One replica of a shard. */
-export interface Shard extends Pick<ShardData, "inSteps"> {
+export interface Shard extends Pick<ShardData, "inSlices"> {
   readonly id: ShardId;
   readonly shardCount: number;
   /** Whether this replica is the leader and is serving requests. */
@@ -240,7 +240,7 @@ export interface ShardOptions {
  * The events that a shard reports to the node. Except for `beforeEntry` and `openTicket`, they are
  * delivered after each round of applying, never synchronously from a call to the shard.
  */
-export interface ShardListener extends Partial<Pick<ShardData, "inSteps">> {
+export interface ShardListener extends Partial<Pick<ShardData, "inSlices">> {
   /** Is charged for each command, and decides whose commands must wait. */
   readonly shares?: TimeShares;
   /**

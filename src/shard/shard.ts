@@ -12,7 +12,7 @@ import { defaultBudget, type ShardBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import { QueueError } from "../base/errors.ts";
-import { finishSteps, type Steps } from "../base/fair-scheduler.ts";
+import { finishSlices, type Slices } from "../base/fair-scheduler.ts";
 import { createBlockKeySource } from "../base/task/id.ts";
 import { EntryWriter } from "../queue/command-codec.ts";
 import { hasBacklog } from "../queue/commands/claim.ts";
@@ -187,8 +187,8 @@ export class LiveShard implements Shard, ShardData {
     if (this.serving) this.timekeeper.tick();
   }
 
-  async inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
-    return this.listener?.inSteps?.(tenant, steps) ?? finishSteps(steps);
+  async inSlices<Result>(tenant: string, slices: Slices<Result>): Promise<Result> {
+    return this.listener?.inSlices?.(tenant, slices) ?? finishSlices(slices);
   }
 
   private proposerQuotas(): TenantQuotas {
@@ -610,7 +610,7 @@ export class LiveShard implements Shard, ShardData {
   private prepareToServe(): "now" | "an applied entry" | "a tick" {
     const { raft } = this.consensus;
     const { term } = raft;
-    // Logging a step of the clock processes queued messages, which may end the leadership.
+    // Logging a slice of the clock processes queued messages, which may end the leadership.
     if (!this.timekeeper.begin() || raft.role !== "leader" || raft.term !== term) return "a tick";
     return this.tokens.begin() ? "an applied entry" : this.levels.begin();
   }

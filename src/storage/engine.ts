@@ -7,7 +7,7 @@
  */
 
 import type { Clock, Logger, Timers } from "../base/effects.ts";
-import type { Steps } from "../base/fair-scheduler.ts";
+import type { Slices } from "../base/fair-scheduler.ts";
 import type { FilterOptions } from "./filtered-kv.ts";
 import type { JournalOptions } from "./journal.ts";
 import type { Kv } from "./kv.ts";
@@ -74,7 +74,7 @@ export interface StorageEngine extends StoreCopier {
    */
   parts(path: string): readonly StorePart[];
   /** Verifies every byte of a part. @throws StorageError corrupt; missing if it is gone; io */
-  check(part: StorePart): Steps<void>;
+  check(part: StorePart): Slices<void>;
   /**
    * @param path - the damaged store, which must not be open and is not modified
    * @param copyPath - where to put a copy: on the same disk, with enough free space

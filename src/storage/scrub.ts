@@ -6,13 +6,13 @@
 
 import { constants } from "../base/constants/index.ts";
 import type { Clock, TimerHandle, Timers } from "../base/effects.ts";
-import type { Steps } from "../base/fair-scheduler.ts";
+import type { Slices } from "../base/fair-scheduler.ts";
 import type { StorageEngine, StorePart } from "./engine.ts";
 import { StorageError } from "./kv.ts";
 
 /**
  * Verifies the newest tables of a closed store.
- * @param yieldToLoop - awaited after each step, so that other shards keep running during a
+ * @param yieldToLoop - awaited after each slice, so that other shards keep running during a
  *   snapshot install
  * @throws StorageError corrupt
  */
@@ -89,13 +89,13 @@ class Scrubber implements Scrub {
       this.startRound(Math.max(0, constants.scrubRoundMs - tookMs));
       return;
     }
-    this.check(this.steps(part));
+    this.check(this.slices(part));
   }
 
-  /** Runs one step per event-loop iteration, and then pauses in proportion to the part's size. */
-  private check(steps: Steps<number>): void {
-    const { done, value: size } = steps.next();
-    if (!done) this.sleep(1, () => this.check(steps));
+  /** Runs one slice per event-loop iteration, and then pauses in proportion to the part's size. */
+  private check(slices: Slices<number>): void {
+    const { done, value: size } = slices.next();
+    if (!done) this.sleep(1, () => this.check(slices));
     else if (size >= 0) {
       this.bytes += size;
       this.sleep((size / constants.scrubBytesPerSecond) * 1000 + 1, () => this.next());
@@ -103,7 +103,7 @@ class Scrubber implements Scrub {
   }
 
   /** Returns the part's size; 0 if the store has deleted it; -1 if it is damaged. */
-  private *steps(part: StorePart): Steps<number> {
+  private *slices(part: StorePart): Slices<number> {
     const { engine, onCorrupt } = this.deps;
     try {
       yield* engine.check(part);

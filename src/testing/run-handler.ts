@@ -30,8 +30,8 @@ export interface RunHandlerOptions extends StepOptions {
     | undefined;
   /** What the handlers in the definition's `after` have returned, by name. */
   readonly results?: Readonly<Record<string, unknown>> | undefined;
-  /** The handler's `signal`. By default it is never aborted. */
-  readonly signal?: AbortSignal | undefined;
+  /** The handler's `abortSignal`. By default it is never aborted. */
+  readonly abortSignal?: AbortSignal | undefined;
   /** The handler's `client`, such as that of a test server. Without it, any use is an error. */
   readonly client?: Client | undefined;
   /** The handler's `logger`. By default, nothing is printed. */
@@ -53,7 +53,7 @@ const optionNames = namesOf<RunHandlerOptions>()([
   "maxAttempts",
   "task",
   "results",
-  "signal",
+  "abortSignal",
   "client",
   "logger",
   "steps",
@@ -125,7 +125,7 @@ async function run(
     ...reporter,
   };
   const base: TaskContext = {
-    signal: options.signal ?? new AbortController().signal,
+    abortSignal: options.abortSignal ?? new AbortController().signal,
     logger: withChild(options.logger ?? silentLogger),
     heartbeat: async () => undefined,
     setCost: () => undefined,
@@ -133,7 +133,7 @@ async function run(
   };
   const context = extendContext(base, task, client);
   context.results = stored(options.results ?? {}) as typeof context.results;
-  const returned = await new MemorySteps(task.id, base.signal, options, steps).run((step) => {
+  const returned = await new MemorySteps(task.id, base.abortSignal, options, steps).run((step) => {
     context.step = step;
     return runDefinition(definition, task.json(), context);
   });

@@ -76,10 +76,10 @@ await client.tasks.enqueueMany([{ queue, payload: {} }, { queue: "r", payload: 1
 await client.tasks.enqueue("q", 1, { priority: "high" }); // wrong
 client.createWorker({
   queues: [queue],
-  handler: (task, { signal }) => {
+  handler: (task, { abortSignal }) => {
     const value: unknown = task.json();
     const { to } = task.json(); // wrong
-    return { value, queue: task.queue.length, signal: signal.aborted };
+    return { value, queue: task.queue.length, signal: abortSignal.aborted };
   },
 });
 const handler: TaskHandler = (task: WorkerTask) => task.id;

@@ -126,7 +126,7 @@ test("a repeated key returns the same task, and a conflict for a different reque
 
 test("a handler is notified when its task is canceled", async () => {
   const reason = new Promise((resolve, reject) => {
-    work("cancel", async (task, { signal }) => {
+    work("cancel", async (task, { abortSignal: signal }) => {
       const notified = new Promise((notified) => signal.addEventListener("abort", notified));
       await http.tasks.cancel(task.id);
       await notified;
@@ -145,7 +145,7 @@ test("another worker gets a stopped worker's tasks at once", async () => {
   const running = new Promise<void>((resolve) => {
     begun = resolve;
   });
-  const first = await work("stop", (_, { signal }) => {
+  const first = await work("stop", (_, { abortSignal: signal }) => {
     begun();
     return new Promise((resolve) => signal.addEventListener("abort", () => resolve(null)));
   });
@@ -175,7 +175,7 @@ test("no task is lost when handlers block the event loop for longer than the pin
       while (performance.now() < endMs);
       if (++starts === count) resolve();
     };
-    work("stand", handler, { concurrency: 1, prefetch: count, batch: count })
+    work("stand", handler, { concurrency: 1, prefetch: count, claimSize: count })
       .then((worker) => {
         worker.on("disconnected", ({ error }) => losses.push(error.message));
         worker.on("lost", ({ task }) => losses.push(task.id));

@@ -142,7 +142,7 @@ describe("one node", () => {
     const stop = new AbortController();
     const watching = (async () => {
       const { signal } = stop;
-      for await (const { value } of http.elections.watch(String(lock), { signal }))
+      for await (const { value } of http.elections.watch(String(lock), { abortSignal: signal }))
         values.push(value);
     })().catch(() => undefined);
     void a.start();

@@ -185,7 +185,7 @@ test("a worker gets the tasks of all processes once, within a limit, and is noti
   const signals = new Map<string, AbortSignal>();
   await work(node.endpoints[0], {
     queues: ["long"],
-    handler: ({ id }, { signal }) => {
+    handler: ({ id }, { abortSignal: signal }) => {
       signals.set(id, signal);
       return new Promise((resolve) => signal.addEventListener("abort", () => resolve(null)));
     },

@@ -196,12 +196,12 @@ describe("retention by count", () => {
 
   test("a leader job removes what exceeds the budget of a command, also after a restart", async () => {
     const shard = await Shard.open({ singleShard });
-    const blocks = Math.ceil(constants.stepTasks / 256) + 1;
+    const blocks = Math.ceil(constants.sliceTasks / 256) + 1;
     for (let i = 0; i < blocks; i++)
       await shard.add({ count: 256, finishedAs: taskState.completed });
     const newest = await shard.add({ finishedAs: taskState.completed });
     await shard.setQueue(queue, { singleShard, maxCompleted: 1 });
-    equal(sectionCounts(shard.queue).completed, 256 * blocks + 1 - constants.stepTasks);
+    equal(sectionCounts(shard.queue).completed, 256 * blocks + 1 - constants.sliceTasks);
     await shard.restart();
     const { leaderJob } = trimFinishedModule;
     const now = { queueMs: shard.now, wallMs: shard.now };

@@ -66,10 +66,10 @@ it("one expire step touches at most its limit, however deep the backlog is", asy
   await engine.crash(false);
   let woken = 0;
   for (let more = true; more; ) {
-    const ops: Op[] = [{ kind: "expire", limit: constants.stepTasks }];
+    const ops: Op[] = [{ kind: "expire", limit: constants.sliceTasks }];
     const [outcome] = await engine.run(start + 5000, ops);
     assert.ok(outcome?.kind === "expired");
-    assert.ok(outcome.count <= constants.stepTasks, `${outcome.count}`);
+    assert.ok(outcome.count <= constants.sliceTasks, `${outcome.count}`);
     woken += outcome.count;
     more = outcome.more;
     engine.checkpoint();

@@ -4,7 +4,7 @@
  */
 
 import { QueueError } from "../../src/base/errors.ts";
-import { finishSteps, type Steps } from "../../src/base/fair-scheduler.ts";
+import { finishSlices, type Slices } from "../../src/base/fair-scheduler.ts";
 import { Allocator } from "../../src/features/limits/jobs.ts";
 import { type AllocationView, viewAllocations } from "../../src/features/limits/queries.ts";
 import type { Command } from "../../src/queue/registry.ts";
@@ -75,7 +75,7 @@ export class MultiShardEnv {
       shards: new ShardClient({
         routes,
         admission: admitAll,
-        inSteps: async (_: string, steps: Steps<unknown>) => finishSteps(steps),
+        inSlices: async (_: string, slices: Slices<unknown>) => finishSlices(slices),
       } as unknown as ShardRouter),
       clock,
       timers: {} as never,
@@ -93,7 +93,7 @@ export class MultiShardEnv {
     const { state } = this.engines[shard] as Engine;
     const views = this.views[shard] as (readonly AllocationView[])[];
     views.unshift(
-      JSON.parse(JSON.stringify(finishSteps(viewAllocations(state)))) as AllocationView[],
+      JSON.parse(JSON.stringify(finishSlices(viewAllocations(state)))) as AllocationView[],
     );
     views.length = Math.min(views.length, oldViews);
     return views[this.isGood ? 0 : this.below(views.length)] ?? [];

@@ -2,7 +2,7 @@
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
-import { finishSteps, type Steps } from "../../src/base/fair-scheduler.ts";
+import { finishSlices, type Slices } from "../../src/base/fair-scheduler.ts";
 import type { LimitRule } from "../../src/base/limit-rules.ts";
 import { homeShardOfKey } from "../../src/base/task/home-shard.ts";
 import { parkingModule } from "../../src/features/limits/parking/commands.ts";
@@ -239,8 +239,8 @@ describe("with more keys than stay in memory", () => {
     await mailing.restart();
     const { state, kv } = mailing.engine;
     equal(state.order.residentCount, 100);
-    const inSteps = async <T>(_: string, steps: Steps<T>) => finishSteps(steps);
-    const shard = { state, kv, inSteps, id: 0, shardCount: 1 } as unknown as ShardData;
+    const inSlices = async <T>(_: string, slices: Slices<T>) => finishSlices(slices);
+    const shard = { state, kv, inSlices, id: 0, shardCount: 1 } as unknown as ShardData;
     const page = await runQuery(shard, blockedKeysQuery, {
       tenant,
       queue,

@@ -1,7 +1,7 @@
 /** Reads the sections of a single-shard queue from an engine, with the server's queries. */
 
 import type { QueueTaskRecord } from "../../src/api/generated/types.ts";
-import type { Steps } from "../../src/base/fair-scheduler.ts";
+import type { Slices } from "../../src/base/fair-scheduler.ts";
 import {
   type SectionCursor,
   type SectionPageArgs,
@@ -19,14 +19,14 @@ import type { Engine } from "./engine.ts";
 
 /** It has no record reader, which lists of ids do not need. */
 function shardOf({ state, kv }: Engine): ShardData {
-  async function inSteps<Result>(_tenant: string, steps: Steps<Result>): Promise<Result> {
+  async function inSlices<Result>(_tenant: string, slices: Slices<Result>): Promise<Result> {
     for (;;) {
-      const step = steps.next();
-      if (step.done) return step.value;
+      const slice = slices.next();
+      if (slice.done) return slice.value;
     }
   }
   const now = () => state.counters.timeMs;
-  return { id: 0, shardCount: 1, state, kv, now, inSteps } as unknown as ShardData;
+  return { id: 0, shardCount: 1, state, kv, now, inSlices } as unknown as ShardData;
 }
 
 /** Reads all pages. */

@@ -3,7 +3,7 @@
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { test } from "node:test";
 import { QueueError } from "../../src/base/errors.ts";
-import { finishSteps } from "../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../src/base/fair-scheduler.ts";
 import { absentETag, limitETag, queueSettingsETag } from "../../src/base/settings-etag.ts";
 import { LimitService } from "../../src/features/limits/service.ts";
 import { limitersOf } from "../../src/features/limits/state.ts";
@@ -39,7 +39,7 @@ class Cluster {
   private applying: Promise<unknown> = Promise.resolve();
 
   private constructor() {
-    const inSteps: ShardData["inSteps"] = async (_, steps) => finishSteps(steps);
+    const inSlices: ShardData["inSlices"] = async (_, steps) => finishSlices(steps);
     const routes = {
       shardCount: 4,
       registry: moduleRegistry,
@@ -49,7 +49,7 @@ class Cluster {
         query: async (query: Query, args: unknown) => {
           const { engine, now } = this.shards[shard] as Driver;
           return runQuery(
-            { state: engine.state, now: () => now, inSteps } as ShardData,
+            { state: engine.state, now: () => now, inSlices } as ShardData,
             query,
             args,
           );
@@ -64,7 +64,7 @@ class Cluster {
       }),
     };
     const admission = admitAll;
-    this.client = new ShardClient({ routes, admission, inSteps } as unknown as ShardRouter);
+    this.client = new ShardClient({ routes, admission, inSlices } as unknown as ShardRouter);
     this.limits = new LimitService(this.client);
   }
 

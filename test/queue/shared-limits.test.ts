@@ -5,7 +5,7 @@
 
 import { equal, ok } from "node:assert/strict";
 import { test } from "node:test";
-import { finishSteps } from "../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../src/base/fair-scheduler.ts";
 import type { LimitSettings } from "../../src/base/limit-rules.ts";
 import { Ledger, type Permits } from "../../src/features/limits/allocation/state.ts";
 import { homeOfLimit } from "../../src/features/limits/limiter.ts";
@@ -118,7 +118,7 @@ async function twoShards(): Promise<MultiShardEnv> {
 test("a late allocation does not restore permits that the shard has returned", async () => {
   const env = await twoShards();
   for (let i = 0; i < 10; i++) await env.allocate();
-  const [view] = finishSteps(viewAllocations((env.engines[0] as Engine).state));
+  const [view] = finishSlices(viewAllocations((env.engines[0] as Engine).state));
   ok(view && view.allocation.tasks > 0);
   const { id, version, tasks, permits } = view.allocation;
   await env.create(1, 4);

@@ -110,7 +110,7 @@ export class JsonReader extends JsonScanner {
    * @returns a step function that returns the body, or null while it is incomplete, and throws like
    *   `parse`
    */
-  parseInSteps(
+  parseInSlices(
     bytes: Buffer,
     shape: BodyShape,
     stepBytes: number,

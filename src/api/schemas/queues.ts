@@ -345,7 +345,7 @@ export const changeTasksBody = strictObject({
   limit: Optional(
     apiField.integer("Maximum number of tasks in this request; default: the maximum", {
       minimum: 1,
-      maximum: constants.stepTasks,
+      maximum: constants.sliceTasks,
     }),
   ),
   cursor: Optional(

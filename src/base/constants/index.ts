@@ -143,8 +143,8 @@ export const constants = {
    * iteration.
    */
   queuesPerIteration: 200,
-  /** Tasks that one logged step may touch. Limits the duration of one apply. */
-  stepTasks: 1000,
+  /** Tasks that one logged slice of an operation may touch. Limits the duration of one apply. */
+  sliceTasks: 1000,
   /** Commands per log entry. The lease token has 12 bits for the position. */
   entryCommands: 4096,
   /** Bytes of one log entry, unless one command is larger. */

@@ -24,13 +24,13 @@ export const scheduleConstants = {
   /** How far a backfill may end after the leader's clock, because the client's may be ahead. */
   scheduleBackfillSkewMs: 5000,
   /**
-   * Tasks that schedules create per step: 15 µs each, or 80 µs if each needs its own block. Client
-   * creates wait for a step, so steps start small. Each step is a disk write, however, so small
-   * steps are slow overall. Once tasks are `scheduleRampDelayMs` overdue, steps grow by one task
+   * Tasks that schedules create per slice: 15 µs each, or 80 µs if each needs its own block. Client
+   * creates wait for a slice, so slices start small. Each slice is a disk write, however, so small
+   * slices are slow overall. Once tasks are `scheduleRampDelayMs` overdue, slices grow by one task
    * per ms.
    */
-  scheduleStepTasksMin: 20,
-  scheduleStepTasks: 200,
+  scheduleSliceTasksMin: 20,
+  scheduleSliceTasks: 200,
   scheduleRampDelayMs: 700,
   /** A run counts as one more task for this many payload bytes, and for this many tracked runs. */
   scheduleTaskBytes: 8 * KiB,
@@ -38,12 +38,12 @@ export const scheduleConstants = {
   /** A run that starts another block counts as this many more tasks. */
   scheduleBlockTasks: 2,
   /** Steps of the calendar after which a command leaves further next-run times to the next one. */
-  scheduleStepTimes: 10,
+  scheduleSliceTimes: 10,
   /**
    * Steps of the calendar after which the plan of one schedule is deferred. Such plans continue one
-   * after another, `scheduleStepTimes` steps at a time, with a pause in between.
+   * after another, `scheduleSliceTimes` steps at a time, with a pause in between.
    */
-  schedulePlanSteps: 50,
+  schedulePlanSlices: 50,
   schedulePlanPauseMs: 4,
   /** Schedules whose unfinished previous run the leader polls at once. */
   scheduleOverlapPolls: 500,
@@ -120,7 +120,7 @@ export const scheduleConstants = {
    * create.
    */
   copyTargets: 8,
-  /** Blocks, and approximate payload bytes, that one step copies to dead-letter queues. */
+  /** Blocks, and approximate payload bytes, that one slice copies to dead-letter queues. */
   deadLetterBlocks: 64,
   deadLetterBytes: 4 * 1024 * 1024,
   /** Blocks with pending dead-letter copies whose keys a shard keeps in memory, at about 100 bytes each. */

@@ -7,16 +7,16 @@ const MiB = 1024 * KiB;
 
 export const tenancyConstants = {
   /**
-   * Time slice for large requests (base/fair-scheduler.ts) per event-loop iteration: when one of
+   * The quantum, or time for large requests (base/fair-scheduler.ts) per event-loop iteration: when one of
    * several active tenants has such work, and when more than one does. A small request needs about
    * four iterations and waits this long in each.
    */
-  sliceStepMs: 0.2,
-  sliceMs: 1.5,
-  /** The time slice when only one tenant is active. */
-  sliceSingleTenantMs: 4,
+  shortQuantumMs: 0.2,
+  quantumMs: 1.5,
+  /** The quantum when only one tenant is active. */
+  singleTenantQuantumMs: 4,
   /**
-   * The share of the time that a heavy tenant's steps and commands get while a light tenant is active.
+   * The share of the time that a heavy tenant's slices and commands get while a light tenant is active.
    * Its network I/O, checkpoints and garbage collection take about as much again.
    */
   heavyShare: 1 / 3,
@@ -30,8 +30,8 @@ export const tenancyConstants = {
   pausePollMs: 1,
   /** Tenants whose use of time is remembered. Beyond this, all start again without debt. */
   chargedTenants: 4096,
-  /** Items in memory that one step of a scan visits. */
-  scanStepItems: 256,
+  /** Items in memory that one slice of a scan visits. */
+  scanSliceItems: 256,
   /** Iterations with work from only one tenant after which the others count as inactive. */
   sharedIterations: 1024,
   /**

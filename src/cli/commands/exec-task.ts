@@ -63,7 +63,7 @@ const terminatedExits: readonly ShellExit[] = ["SIGTERM", "SIGINT", 143, 130];
 export async function execTask(
   session: CliSession,
   options: ExecOptions,
-  { task, signal }: { readonly task: WorkerTask; readonly signal: TaskContext["signal"] },
+  { task, signal }: { readonly task: WorkerTask; readonly signal: TaskContext["abortSignal"] },
 ): Promise<Uint8Array | undefined> {
   const env = { ...inheritedEnvironment(session.terminal.env, options), ...environmentOf(task) };
   const command = await ShellCommand.start(session, options.command, env).catch((error) => {

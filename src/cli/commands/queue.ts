@@ -71,7 +71,7 @@ export async function runQueue(
 }
 
 /** Maximum tasks per request. */
-const stepTasks = 100_000;
+const sliceTasks = 100_000;
 
 /** Repeats a retry or purge until no matching task is left, with a progress bar. */
 async function runBulkAction(
@@ -100,7 +100,7 @@ async function runBulkAction(
   let rejected: number | undefined;
   try {
     for (let more = true; more && count < limit; ) {
-      const step = Math.min(stepTasks, limit - count);
+      const step = Math.min(sliceTasks, limit - count);
       const filter = { ...(ids.length > 0 && { ids }), limit: step };
       const done = await (verb === "retry"
         ? client.queues.retry(queue, { ...queueFlags.retry.read(flags), ...filter })

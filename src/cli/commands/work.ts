@@ -196,7 +196,7 @@ class WorkRun {
     if (this.taken >= tasksMax) this.end();
     const fromMs = clock.monotonicMs();
     try {
-      const result = await execTask(this.session, exec, { task, signal: context.signal });
+      const result = await execTask(this.session, exec, { task, signal: context.abortSignal });
       this.report(task, { event: "completed", ms: clock.monotonicMs() - fromMs });
       return result;
     } catch (error) {
@@ -207,7 +207,7 @@ class WorkRun {
         await this.session.sleep(constants.clientSignalWaitMs, this.signaled.signal);
       }
       const report = () => this.report(task, { event: this.eventOf(error, context), ms, reason });
-      if (this.eventOf(error, context) !== "retry" || context.signal.aborted) report();
+      if (this.eventOf(error, context) !== "retry" || context.abortSignal.aborted) report();
       else void this.afterFailureDelay(report);
       throw error;
     } finally {
@@ -225,7 +225,7 @@ class WorkRun {
     this.watchIdle();
   }
 
-  private eventOf(error: unknown, { signal }: TaskContext): string {
+  private eventOf(error: unknown, { abortSignal: signal }: TaskContext): string {
     if (error instanceof FailTask) return "failed";
     if (error instanceof PostponeTask) return "postponed";
     const isLate = (signal.reason as QuorumQError | undefined)?.code === "timeout";

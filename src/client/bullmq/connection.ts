@@ -40,13 +40,17 @@ class RetryingRequester extends HttpRequester {
     if (this.state === "closed") throw connectionClosed();
     const waiting: WaitingRequest = { abort: new AbortController() };
     const { signal } = waiting.abort;
-    const forward = () => waiting.abort.abort(options.signal?.reason);
-    options.signal?.throwIfAborted();
-    options.signal?.addEventListener("abort", forward);
+    const forward = () => waiting.abort.abort(options.abortSignal?.reason);
+    options.abortSignal?.throwIfAborted();
+    options.abortSignal?.addEventListener("abort", forward);
     this.waiting.add(waiting);
     if (this.state !== "open") this.limit(waiting);
     try {
-      for (let call: CallOptions = { ...options, signal }; ; call = { signal }) {
+      for (
+        let call: CallOptions = { ...options, abortSignal: signal };
+        ;
+        call = { abortSignal: signal }
+      ) {
         try {
           const observed = { ...request, observer: this.observer };
           const response = await super.exchange(observed, call);
@@ -62,7 +66,7 @@ class RetryingRequester extends HttpRequester {
     } finally {
       this.waiting.delete(waiting);
       waiting.timer?.cancel();
-      options.signal?.removeEventListener("abort", forward);
+      options.abortSignal?.removeEventListener("abort", forward);
     }
   }
 
@@ -160,7 +164,7 @@ export class Connection {
     signal?: AbortSignal,
   ): Promise<Body> {
     await this.declare();
-    return call(this.http, this.queue, query, { signal });
+    return call(this.http, this.queue, query, { abortSignal: signal });
   }
 
   /** Runs operations that are not expected to fail. @throws QuorumQError if they do */

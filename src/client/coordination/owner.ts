@@ -94,7 +94,7 @@ const offersOf = new WeakMap<LeaseSession, ResourceOffers>();
  * const owner = client.groups.createOwner({
  *   group: "outbox",
  *   resources: ["part-0", "part-1", "part-2", "part-3"],
- *   onAcquire: (part, signal, token) => forward(part, { signal, token }),
+ *   onAcquire: (part, abortSignal, token) => forward(part, { abortSignal, token }),
  * });
  * owner.start();
  * process.once("SIGTERM", () => owner.stop());

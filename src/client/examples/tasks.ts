@@ -24,11 +24,11 @@ export const thumbnail = defineTask({
   options: { timeLimitSeconds: "1m" },
   async handler(
     payload: { readonly image: string; readonly width?: number },
-    { signal, progress },
+    { abortSignal, progress },
   ) {
     for (let part = 1; part <= 3; part++) {
       // Aborted when the task is canceled, its lease is lost, or the worker must stop.
-      signal.throwIfAborted();
+      abortSignal.throwIfAborted();
       await new Promise((resolve) => setImmediate(resolve));
       progress(part / 3);
     }

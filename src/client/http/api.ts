@@ -50,22 +50,22 @@ function formatTimes(name: string, value: unknown): unknown {
 
 /**
  * Checks the options of a call.
- * @param names - all options besides `timeoutMs` and `signal`
+ * @param names - all options besides `timeoutMs` and `abortSignal`
  * @throws QuorumQError invalid_argument
  */
 export function splitOptions(
   given: CallOptions | undefined,
   names: readonly string[],
 ): CallInput<Record<string, unknown>> {
-  const known = new Set([...names, "timeoutMs", "signal"]);
-  const { timeoutMs, signal, ...fields } = checkOptions<CallOptions>(given, known);
+  const known = new Set([...names, "timeoutMs", "abortSignal"]);
+  const { timeoutMs, abortSignal, ...fields } = checkOptions<CallOptions>(given, known);
   if (timeoutMs !== undefined && !(typeof timeoutMs === "number" && timeoutMs >= 0)) {
     throw invalidArgument("timeoutMs: must be a number, 0 or more");
   }
-  return { fields, call: { timeoutMs, signal } };
+  return { fields, call: { timeoutMs, abortSignal } };
 }
 
-/** Checks the options of a call that has no others than `timeoutMs` and `signal`. */
+/** Checks the options of a call that has no others than `timeoutMs` and `abortSignal`. */
 export function callOf(given: CallOptions | undefined): CallInput {
   return splitOptions(given, []);
 }

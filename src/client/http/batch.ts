@@ -97,7 +97,7 @@ async function requestPart<T>(
     if (isUntouched && clock.monotonicMs() + pauseMs >= retryDeadlineMs)
       throw timeoutError(outcomes[0]);
     if (pending.length === 0 || clock.monotonicMs() + pauseMs >= deadlineMs) break;
-    await requester.pause(pauseMs, options.signal);
+    await requester.pause(pauseMs, options.abortSignal);
   }
   return outcomes;
 }

@@ -20,13 +20,16 @@ export async function* followEvents(
   path: string,
   { fields, call }: CallInput,
 ): AsyncGenerator<{ readonly kind: string; readonly data: unknown }> {
-  const { signal, end } = calls.beginWait(call.signal);
+  const { signal, end } = calls.beginWait(call.abortSignal);
   const { clock, random } = http.effects;
   try {
     let after: string | undefined;
     for (let round = 0; ; round++) {
       const openedMs = clock.monotonicMs();
-      const body = await http.open(withQuery(path, { ...fields, after }), { ...call, signal });
+      const body = await http.open(withQuery(path, { ...fields, after }), {
+        ...call,
+        abortSignal: signal,
+      });
       for await (const { id, event, data } of readEvents(http, body, signal)) {
         after = id ?? after;
         if (event !== undefined) yield { kind: event, data: JSON.parse(data) };

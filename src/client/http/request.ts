@@ -205,7 +205,7 @@ export class HttpRequester {
         if (!isConflict(error) && !isConflict((error as Error | null)?.cause)) throw error;
         const pauseMs = backoffMs(round, this.effects.random);
         if (this.clock.monotonicMs() + pauseMs >= deadlineMs) throw error;
-        await this.pause(pauseMs, options.signal);
+        await this.pause(pauseMs, options.abortSignal);
       }
     }
   }
@@ -221,8 +221,11 @@ export class HttpRequester {
     let isInDoubt = false;
     for (let attempts = 0; this.clock.monotonicMs() < deadlineMs; attempts++) {
       request.observer?.onAttempt();
-      const result = await this.attempt(attempts, request, { deadlineMs, signal: options.signal });
-      options.signal?.throwIfAborted();
+      const result = await this.attempt(attempts, request, {
+        deadlineMs,
+        signal: options.abortSignal,
+      });
+      options.abortSignal?.throwIfAborted();
       if (result.kind === "responded" && result.status >= 200 && result.status < 300) {
         if (result.base !== "") this.preferred = result.base;
         const discovery = this.sender.discoverAt(result.base);
@@ -248,7 +251,7 @@ export class HttpRequester {
         waits ? retryAfterOf(result, last) : 0,
       );
       if (this.clock.monotonicMs() + pauseMs >= retryDeadlineMs) break;
-      await this.pause(pauseMs, options.signal);
+      await this.pause(pauseMs, options.abortSignal);
     }
     const cause = { cause: last };
     if (isInDoubt) {
@@ -261,7 +264,7 @@ export class HttpRequester {
   /** Sends one GET to one node and returns any result. @throws the signal's reason */
   async getFrom(base: string | null, path: string, options: CallOptions): Promise<HttpAttempt> {
     const { sender } = this;
-    const { signal } = options;
+    const { abortSignal: signal } = options;
     const request = { method: "GET", path, endMs: this.deadlineOf(options), signal } as const;
     const result = await (base === null
       ? sender.attempt(this.preferred ?? sender.endpoints[0] ?? "", request)

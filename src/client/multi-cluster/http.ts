@@ -81,10 +81,13 @@ export class ClusterRouter {
   }
 
   private async signal(...[task, name, payload, options]: Parameters<TaskAccess["signal"]>) {
-    const { timeoutMs, signal } = options ?? {};
+    const { timeoutMs, abortSignal: signal } = options ?? {};
     const { id } =
       typeof task === "object"
-        ? await this.tasks.getByIdempotencyKey(task?.idempotencyKey, { timeoutMs, signal })
+        ? await this.tasks.getByIdempotencyKey(task?.idempotencyKey, {
+            timeoutMs,
+            abortSignal: signal,
+          })
         : { id: task };
     return (await this.locate(id, options)).tasks.signal(id, name, payload, options);
   }
@@ -97,7 +100,7 @@ export class ClusterRouter {
   private async claimMany(given: Parameters<LeaseCalls["claimMany"]>[0]) {
     const { fields, call } = inputOf("claimTasks", given);
     const options = { ...fields, ...call };
-    const { waitSeconds = 0, signal } = options;
+    const { waitSeconds = 0, abortSignal: signal } = options;
     const { clock } = this.effects;
     const waitEndMs = clock.monotonicMs() + waitSeconds * 1000;
     const endMs = this.deadlineOf(options) + waitSeconds * 1000;
@@ -196,7 +199,7 @@ export class ClusterRouter {
   ) {
     const { stop, signal } = stoppable(options);
     const polls = members.map(async (member) => {
-      const tasks = await this.claimAt(member, { ...options, signal });
+      const tasks = await this.claimAt(member, { ...options, abortSignal: signal });
       if (!tasks?.length) throw new Error("no work");
       return tasks;
     });
@@ -204,7 +207,7 @@ export class ClusterRouter {
     // Nodes grant nothing to an aborted claim. Tasks that arrived at the same time are returned;
     // if that fails, their leases expire.
     stop.abort();
-    options.signal?.throwIfAborted();
+    options.abortSignal?.throwIfAborted();
     for (const poll of polls) {
       const surplus = poll.then((tasks) => (tasks === first ? [] : tasks));
       surplus
@@ -217,8 +220,8 @@ export class ClusterRouter {
   }
 
   private async locate(id: string, options: CallOptions | undefined) {
-    const { timeoutMs, signal } = options ?? {};
-    if (!this.locations.has(id)) await this.getTask(id, { timeoutMs, signal });
+    const { timeoutMs, abortSignal: signal } = options ?? {};
+    if (!this.locations.has(id)) await this.getTask(id, { timeoutMs, abortSignal: signal });
     return this.locations.get(id) as HttpMember;
   }
 
@@ -229,7 +232,7 @@ export class ClusterRouter {
   ): Promise<TaskDetailsRecord> {
     const { fields, call } = inputOf("getTask", options);
     const { stop, signal } = stoppable(call);
-    const own = { ...fields, ...call, signal };
+    const own = { ...fields, ...call, abortSignal: signal };
     const reads = this.members.map(async (one) => this.remember(one, await read(one.tasks, own)));
     try {
       return await Promise.any(reads);
@@ -254,7 +257,7 @@ export class ClusterRouter {
 }
 
 /** Returns a signal that is aborted by either the caller's signal or `stop`. */
-function stoppable({ signal }: CallOptions) {
+function stoppable({ abortSignal: signal }: CallOptions) {
   const stop = new AbortController();
   const abort = () => stop.abort(signal?.reason);
   if (signal?.aborted) abort();

@@ -72,9 +72,9 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements T
     convert: (task: Enqueued) => Value,
     queue: string,
     payload: unknown,
-    options: EnqueueCallOptions & { readonly signal?: unknown } = {},
+    options: EnqueueCallOptions & { readonly abortSignal?: unknown } = {},
   ): Promise<Value> {
-    const { timeoutMs, signal: _signal, ...own } = options;
+    const { timeoutMs, abortSignal: _abortSignal, ...own } = options;
     const outcomes = await this.enqueueBatch([{ ...own, queue, payload }], { timeoutMs });
     const { kind: _, ...task } = onlyCreated(outcomes);
     return convert(task);

@@ -158,12 +158,12 @@ function failingIfRejected<Outcome extends EnqueueResult<BoundTask | UntypedTask
 }
 
 async function waitForBatch({ http, calls }: Api, id: string, options: CallOptions | undefined) {
-  const { timeoutMs = Number.POSITIVE_INFINITY, signal: own } = callOf(options).call;
+  const { timeoutMs = Number.POSITIVE_INFINITY, abortSignal: own } = callOf(options).call;
   const { timers, random, testServer } = http.effects;
   const waitSeconds = constants.clientPollSeconds;
   const fields = { waitSeconds };
   const poll = async (signal: AbortSignal): Promise<types.BatchRecord> => {
-    const call = { timeoutMs: Number.POSITIVE_INFINITY, signal };
+    const call = { timeoutMs: Number.POSITIVE_INFINITY, abortSignal: signal };
     for (;;) {
       const batch = await http.call(
         "getBatch",

@@ -110,7 +110,7 @@ export interface ClusterCalls {
   /** Returns the progress of `startCompaction`. */
   getCompaction(options?: CallOptions): Promise<types.CompactionRecord>;
   /**
-   * Returns a backup as a tar archive, which `quorumq restore` reads. `timeoutMs` and `signal` apply
+   * Returns a backup as a tar archive, which `quorumq restore` reads. `timeoutMs` and `abortSignal` apply
    * until the stream starts. The stream fails if the connection breaks; cancel it to stop early.
    * @example await pipeline(await client.cluster.backup(), createWriteStream("backup.tar"));
    */

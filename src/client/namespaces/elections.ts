@@ -25,7 +25,7 @@ export interface ElectionAdmin {
   get(election: string, options?: CallOptions): Promise<types.ElectionRecord>;
   /** Lists the tenant's elections by name, 1000 per page by default. */
   list(options?: types.ListElectionsRequest & CallOptions): Listing<types.ElectionRecord>;
-  /** Yields the election's current state, then each change, until `options.signal` is aborted. */
+  /** Yields the election's current state, then each change, until `options.abortSignal` is aborted. */
   watch(election: string, options?: CallOptions): AsyncIterable<types.ElectionRecord>;
   /**
    * Sends a payload to the election's holder. It is stored until a handler has processed it.
@@ -110,12 +110,17 @@ async function* watchElection(
 ) {
   const { call } = callOf(options);
   let version: number | undefined;
-  while (call.signal?.aborted !== true) {
+  while (call.abortSignal?.aborted !== true) {
     const waitSeconds = version === undefined ? undefined : constants.electionWaitSecondsMax;
     const fields: object = { waitSeconds, version };
     const serverMs: number = (waitSeconds ?? 0) * 1000;
-    const current = await calls.wait(call.signal, (signal) =>
-      http.call("getElection", [name], { fields, call: { ...call, signal } }, { serverMs }),
+    const current = await calls.wait(call.abortSignal, (signal) =>
+      http.call(
+        "getElection",
+        [name],
+        { fields, call: { ...call, abortSignal: signal } },
+        { serverMs },
+      ),
     );
     if (current.version === version) continue;
     version = current.version;

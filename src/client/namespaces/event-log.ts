@@ -48,15 +48,15 @@ export function createEventLogCalls(api: Api): EventLogCalls {
   return {
     async readEventLog(queue, options) {
       const { fields, call } = inputOf("readEventLog", options);
-      return calls.wait(call.signal, (signal) =>
-        readEventPage(http, queue, fields, { ...call, signal }),
+      return calls.wait(call.abortSignal, (signal) =>
+        readEventPage(http, queue, fields, { ...call, abortSignal: signal }),
       );
     },
     async *followEventLog(queue, options) {
       const { fields, call } = splitOptions(options, ["after", "operation", "onTruncated"]);
-      const { signal, end } = calls.beginWait(call.signal);
+      const { signal, end } = calls.beginWait(call.abortSignal);
       try {
-        yield* followEventLog(http, queue, fields, { ...call, signal });
+        yield* followEventLog(http, queue, fields, { ...call, abortSignal: signal });
       } finally {
         end();
       }
@@ -64,8 +64,8 @@ export function createEventLogCalls(api: Api): EventLogCalls {
     listValues: (queue, options) => api.list("listValues", "values", [queue], options),
     async waitUntilClaimable(queue, options) {
       const { fields, call } = inputOf("waitUntilClaimable", options);
-      return calls.wait(call.signal, (signal) =>
-        waitUntilClaimable(http, queue, fields, { ...call, signal }),
+      return calls.wait(call.abortSignal, (signal) =>
+        waitUntilClaimable(http, queue, fields, { ...call, abortSignal: signal }),
       );
     },
   };

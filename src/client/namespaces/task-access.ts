@@ -180,7 +180,7 @@ async function waitForResult(
     // A node that shuts down ends its long polls early, so the rest of the wait goes to another.
     for (let round = 0; ; round++) {
       const waitSeconds = Math.floor(leftMs / 1000);
-      const input = { fields: { ...fields, waitSeconds }, call: { ...call, signal } };
+      const input = { fields: { ...fields, waitSeconds }, call: { ...call, abortSignal: signal } };
       const serverMs = waitSeconds * 1000;
       const found = await http.call("getResult", [id], input, { serverMs });
       leftMs = endMs - clock.monotonicMs();
@@ -190,7 +190,7 @@ async function waitForResult(
       leftMs = Math.max(0, endMs - clock.monotonicMs());
     }
   };
-  return calls.wait(call.signal, (signal, abort) =>
+  return calls.wait(call.abortSignal, (signal, abort) =>
     poll(signal).finally(leftMs > 0 ? testServer?.trackResultWait(id, abort) : undefined),
   );
 }

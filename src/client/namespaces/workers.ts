@@ -109,8 +109,8 @@ export function createWorkerCalls(api: Api): WorkerCalls {
     { fields, call }: CallInput<{ readonly waitSeconds?: number | undefined }>,
   ) => {
     const overrides = { changes: false, serverMs: (fields.waitSeconds ?? 0) * 1000 };
-    return api.calls.wait(call.signal, (signal) =>
-      api.http.call(id, [], { fields, call: { ...call, signal } }, overrides),
+    return api.calls.wait(call.abortSignal, (signal) =>
+      api.http.call(id, [], { fields, call: { ...call, abortSignal: signal } }, overrides),
     );
   };
   return {

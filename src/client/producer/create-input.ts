@@ -80,7 +80,7 @@ export const taskOptionNames = namesOf<TaskOptions>()([
 export const enqueueOptionNames: ReadonlySet<string> = new Set([
   ...taskOptionNames,
   "timeoutMs",
-  "signal",
+  "abortSignal",
 ]);
 /** The names in an item of a batch. */
 export const itemOptionNames: ReadonlySet<string> = new Set([

@@ -60,7 +60,7 @@ export async function* enqueueStream<Item>(
       }
       try {
         const { done, value } = await pull;
-        if (done !== true) options.signal?.throwIfAborted();
+        if (done !== true) options.abortSignal?.throwIfAborted();
         if (done === true) isExhausted = true;
         else await submit(value);
       } catch (error) {

@@ -161,7 +161,7 @@ class HttpFrame implements SentFrame, RequestObserver {
   /** @throws QuorumQError if the whole batch has failed */
   private async request(items: readonly BatchItem[]): Promise<Outcomes> {
     const valid = items.filter(({ body }) => body !== null);
-    const options = { timeoutMs: Number.POSITIVE_INFINITY, signal: this.abort.signal };
+    const options = { timeoutMs: Number.POSITIVE_INFINITY, abortSignal: this.abort.signal };
     const batch = {
       path: "/v1/tasks/bulk",
       name: "tasks",

@@ -40,8 +40,8 @@ export interface StepContext {
    * external system can use it to ignore a repeated call. Characters beyond ASCII are percent-encoded.
    */
   readonly idempotencyKey: string;
-  /** The handler's `signal`. */
-  readonly signal: AbortSignal;
+  /** The handler's `abortSignal`. */
+  readonly abortSignal: AbortSignal;
 }
 
 export interface WaitForOptions<Payload = unknown> {
@@ -87,7 +87,7 @@ export interface StepVariable<Value> {
  * or `finally` block runs. The handler starts again when the wait has ended.
  *
  * Using a name twice, or calling a step inside `run`, fails the task permanently, even if the
- * handler catches the error. Once the handler's `signal` is aborted, calls reject with its reason.
+ * handler catches the error. Once the handler's `abortSignal` is aborted, calls reject with its reason.
  */
 export interface StepCalls {
   /**

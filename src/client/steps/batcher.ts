@@ -127,7 +127,10 @@ export class StepBatcher {
       const { signal } = this.closing;
       signal.throwIfAborted();
       const request = { ...kind, path: "/v1/tasks/steps", body };
-      const results = requiredArray(await this.http.request(request, { signal }), "results");
+      const results = requiredArray(
+        await this.http.request(request, { abortSignal: signal }),
+        "results",
+      );
       return bodies.map((_, i) => resultOf(results[i]));
     } catch (thrown) {
       const error = asQuorumQError(thrown);

@@ -126,7 +126,7 @@ class RunContext implements StepContext {
   }
 
   /** A getter, because an AbortSignal costs more than the rest of a step. */
-  get signal(): AbortSignal {
+  get abortSignal(): AbortSignal {
     return this.#link.signal();
   }
 }

@@ -148,8 +148,8 @@ class Enqueuer {
   /** Not async, because applications make one such call per task, and each Promise counts. */
   enqueue(kind: TaskKind, payload: unknown, options?: NewTaskOptions & CallOptions) {
     try {
-      options?.signal?.throwIfAborted();
-      return orAborted(this.start(kind, payload, options ?? undefined), options?.signal);
+      options?.abortSignal?.throwIfAborted();
+      return orAborted(this.start(kind, payload, options ?? undefined), options?.abortSignal);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -202,8 +202,8 @@ class Enqueuer {
     let isIterated = false;
     const collect = async (): Promise<readonly EnqueueResult[]> => {
       const { call } = callOf(options);
-      call.signal?.throwIfAborted();
-      if (Array.isArray(tasks)) return orAborted(this.sendArray(tasks, call), call.signal);
+      call.abortSignal?.throwIfAborted();
+      if (Array.isArray(tasks)) return orAborted(this.sendArray(tasks, call), call.abortSignal);
       const results: EnqueueResult[] = [];
       if (isIterated) throw invalidArgument("enqueueMany: either await it or iterate over it");
       for await (const result of this.sendStream(tasks, options)) results.push(result);

@@ -80,7 +80,7 @@ export class ClientTaskHandle implements TaskHandle {
   }
 
   async result(options?: CallOptions): Promise<unknown> {
-    const { timeoutMs, signal } = callOf(options).call;
+    const { timeoutMs, abortSignal: signal } = callOf(options).call;
     const { calls, timers } = this.#owner;
     const wait = calls.beginWait(signal);
     const expire = () => {
@@ -99,7 +99,7 @@ export class ClientTaskHandle implements TaskHandle {
   /** Polls through any outage, until the signal is aborted. */
   private async awaitResult(signal: AbortSignal): Promise<unknown> {
     const waitSeconds = constants.clientPollSeconds;
-    const options = { waitSeconds, timeoutMs: Number.POSITIVE_INFINITY, signal };
+    const options = { waitSeconds, timeoutMs: Number.POSITIVE_INFINITY, abortSignal: signal };
     for (;;) {
       const { task, result } = await this.#owner.tasks.getResult(this.id, options);
       if (result === null) continue;

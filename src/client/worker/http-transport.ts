@@ -160,7 +160,7 @@ export class HttpTransport implements WorkerTransport {
       throw new QuorumQError("timeout", error.message, { cause: error });
     };
     const observer = { onAttempt: () => undefined, onFailure };
-    return http.request({ ...spec, observer }, { signal });
+    return http.request({ ...spec, observer }, { abortSignal: signal });
   }
 
   receipt(): void {
@@ -187,7 +187,7 @@ export class HttpTransport implements WorkerTransport {
     const batch = { path: "/v1/tasks/bulk/results", name: "results", bodies };
     const request = { ...batch, read: () => undefined, isRepeatable: () => true };
     try {
-      return await requestBatch(this.http, { signal }, request);
+      return await requestBatch(this.http, { abortSignal: signal }, request);
     } catch (thrown) {
       const error = rejectionOf(thrown);
       if (error.code !== "invalid_argument" || bodies.length === 1) return bodies.map(() => error);

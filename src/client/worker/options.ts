@@ -15,7 +15,7 @@ export const workerOptionNames = [
   "handler",
   "concurrency",
   "prefetch",
-  "batch",
+  "claimSize",
   "leaseSeconds",
   "timeLimitSeconds",
   "workerId",
@@ -38,7 +38,7 @@ export interface WorkerOptions {
    */
   readonly prefetch?: number | undefined;
   /** The maximum number of tasks per claim, 1..1000. Defaults to 100. */
-  readonly batch?: number | undefined;
+  readonly claimSize?: number | undefined;
   /**
    * The lease duration in seconds, 1..86,400. A disconnected worker keeps working until the lease
    * expires, and the tasks of a dead worker are redelivered then. Choose a lease longer than any

@@ -63,7 +63,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly stepHost: StepHost;
   private readonly concurrency: number;
   private readonly capacity: number;
-  private readonly batch: number;
+  private readonly claimSize: number;
   private readonly failureDelayMs: number;
   /** Waiting and running tasks, by id. */
   private readonly live = new Map<string, LeasedTask>();
@@ -126,7 +126,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       [1, 2000],
     );
     this.capacity = this.concurrency + checkRange("prefetch", options.prefetch ?? 0, [0, 1000]);
-    this.batch = checkRange("batch", options.batch ?? 100, [1, constants.claimTasks]);
+    this.claimSize = checkRange("claimSize", options.claimSize ?? 100, [1, constants.claimTasks]);
     const delays = [0, constants.clientSignalWaitMs] as const;
     this.failureDelayMs = checkRange("failureDelayMs", options.failureDelayMs ?? 0, delays);
     const lease = [constants.leaseSecondsMin, constants.leaseSecondsMax] as const;
@@ -690,7 +690,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       (prefetches && this.unbufferedLeft === 0 ? this.capacity : this.concurrency) - taken;
     const holdable = constants.clientHeldTasks - this.settler.size - this.live.size;
     const share = this.shared?.share ?? free;
-    const count = Math.min(free, this.batch, holdable, share);
+    const count = Math.min(free, this.claimSize, holdable, share);
     if (count <= 0) return;
     this.isReadyPending = true;
     this.requested = count;

@@ -79,7 +79,7 @@ export function createTaskContext(held: ContextTask, parent: ClientLogger): Task
       deferSuspension(context, held.heartbeat(extendSeconds)),
     [partsKey]: getParts,
   };
-  Object.defineProperty(context, "signal", signal);
+  Object.defineProperty(context, "abortSignal", signal);
   Object.defineProperty(context, "logger", logger);
   Object.defineProperty(context, "trace", trace);
   return context as TaskContext;

@@ -78,7 +78,7 @@ export interface TaskContext {
    * `lease_lost`, `timeout` (the time limit was exceeded), `closed` (the worker is stopping and
    * the grace period has ended) or `suspended` (the task waits for a step).
    */
-  readonly signal: AbortSignal;
+  readonly abortSignal: AbortSignal;
   /**
    * Renews the lease now. The worker also does this automatically after every third of the lease.
    * @param extendSeconds - the new duration from now, 1..86,400; defaults to the full lease.

@@ -24,7 +24,7 @@ import { usePolling } from "../polling.ts";
 import { count, plural } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import type { QueueJson, TaskJson } from "../pure/types.ts";
-import { type ActionOutcome, repeatAction, stepTasks } from "../queue-actions.tsx";
+import { type ActionOutcome, repeatAction, sliceTasks } from "../queue-actions.tsx";
 import { findById } from "../task-search.ts";
 
 /** The API's name for the queue in which each delivery is a task. */
@@ -93,7 +93,7 @@ function retryAll(failed: number, reload: () => void): void {
     action: "Retry",
     run: async (_, report) => {
       const path = `queues/${pathOf(calls)}/retry`;
-      const step = () => send<{ retried: number } & ActionOutcome>(path, { limit: stepTasks });
+      const step = () => send<{ retried: number } & ActionOutcome>(path, { limit: sliceTasks });
       const all = await repeatAction(step, ({ retried }) => retried, report);
       reload();
       return `${plural(all, "call")} queued for retry`;

@@ -146,8 +146,8 @@ export class InitialLeases {
     this.deps.held.forEachInitialLease(frame, (id, token, fullMs) =>
       all.push({ id, token, fullMs }),
     );
-    for (let at = 0; at < all.length; at += constants.stepTasks) {
-      this.send(all.slice(at, at + constants.stepTasks));
+    for (let at = 0; at < all.length; at += constants.sliceTasks) {
+      this.send(all.slice(at, at + constants.sliceTasks));
     }
   }
 

@@ -16,7 +16,7 @@ import type { ProducerClientEvent, ProducerHello } from "../../api/protobuf/even
 import { present } from "../../base/assert.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
-import type { WorkStep } from "../../base/fair-scheduler.ts";
+import type { WorkSlice } from "../../base/fair-scheduler.ts";
 import { inheritedAttempts } from "../../base/task/queue-settings.ts";
 import type { CreateBatch, CreateResults } from "../../router/router.ts";
 import { findCreateDenial } from "./field-rights.ts";
@@ -32,9 +32,9 @@ const mergedCreates = 256;
  * Bytes of single creates above which sending is time-sliced. Hashing this much takes about 2 ms.
  */
 const inlineBytes = 256 * KiB;
-/** Tasks acknowledged per step: about 100 µs. */
-const stepTasks = 256;
-/** Tasks decoded per step. One with all fields takes 100 µs on a slow machine. */
+/** Tasks acknowledged per slice: about 100 µs. */
+const sliceTasks = 256;
+/** Tasks decoded per slice. One with all fields takes 100 µs on a slow machine. */
 const stepReads = 16;
 const runIdBytes = 16;
 /** Substituted for an empty payload, because workers parse payloads as JSON. */
@@ -47,8 +47,8 @@ const noResults = {
   error: () => undefined,
 };
 
-/** Processes a frame in short steps. After it yields "suspend", it must arrange for `resume`. */
-type FrameSteps<Result = void> = Generator<"suspend" | undefined, Result, void>;
+/** Processes a frame in short slices. After it yields "suspend", it must arrange for `resume`. */
+type FrameSlices<Result = void> = Generator<"suspend" | undefined, Result, void>;
 
 export class ProducerHandler {
   readonly core: StreamCore<ProducerClientEvent>;
@@ -60,7 +60,7 @@ export class ProducerHandler {
   private singlesBatch: CreateBatch | null = null;
   private singlesBytes = 0;
   /** The frames that have not been sent to the router completely, in order. */
-  private readonly backlog: { readonly frame: CreateFrame; readonly steps: FrameSteps }[] = [];
+  private readonly backlog: { readonly frame: CreateFrame; readonly slices: FrameSlices }[] = [];
 
   constructor(deps: StreamDeps, context: StreamContext<ProducerClientEvent>) {
     this.deps = deps;
@@ -132,8 +132,8 @@ export class ProducerHandler {
       // A run id applies to a whole batch, so this create needs its own.
       this.flushSingles();
       this.core.received(frame);
-      const step = this.sendFrame(frame, this.batchOf(frame));
-      while (!step());
+      const slice = this.sendFrame(frame, this.batchOf(frame));
+      while (!slice());
       return;
     }
     this.singlesBatch ??= this.newBatch();
@@ -146,10 +146,10 @@ export class ProducerHandler {
   }
 
   /** Sends a single create that had to wait for the scheduler. */
-  private *sendOne(frame: CreateFrame): FrameSteps {
+  private *sendOne(frame: CreateFrame): FrameSlices {
     frame.next();
-    const step = this.sendFrame(frame, this.batchOf(frame));
-    while (!step()) yield;
+    const slice = this.sendFrame(frame, this.batchOf(frame));
+    while (!slice()) yield;
   }
 
   private flushSingles(): void {
@@ -161,15 +161,15 @@ export class ProducerHandler {
     this.singlesBatch = null;
     this.singlesBytes = 0;
     const sinceMs = this.core.nowMs();
-    const step = batch.sendInSteps(null, (results) => {
+    const slice = batch.sendInSlices(null, (results) => {
       for (const [i, frame] of frames.entries()) {
         this.core.write(encodeCreateAcks(frame, results, i));
       }
       this.maybeRedirect(results);
       this.core.acknowledged(frames, sinceMs);
     });
-    if (bytes > inlineBytes) this.deps.router.scheduler.run(this.tenant, this, step);
-    else while (!step());
+    if (bytes > inlineBytes) this.deps.router.scheduler.run(this.tenant, this, slice);
+    else while (!slice());
   }
 
   private receiveBatch(frame: CreateFrame): void {
@@ -198,23 +198,23 @@ export class ProducerHandler {
     this.core.received(frame);
     // The limits on frames suffice for the usual single block.
     const blocks = batch.blocks > 1 ? this.tenantFlow.reserveBlocks(batch.blocks) : null;
-    const step = this.sendFrame(frame, batch, () => blocks?.reduceTo(0));
-    while (!step());
+    const slice = this.sendFrame(frame, batch, () => blocks?.reduceTo(0));
+    while (!slice());
   }
 
-  /** Processes a frame in time-sliced steps, preserving the order of the client's frames. */
-  private process(frame: CreateFrame, steps: FrameSteps): void {
-    if (this.backlog.push({ frame, steps }) === 1) this.resume();
+  /** Processes a frame in time-sliced slices, preserving the order of the client's frames. */
+  private process(frame: CreateFrame, slices: FrameSlices): void {
+    if (this.backlog.push({ frame, slices }) === 1) this.resume();
   }
 
   private readonly resume = (): void =>
-    this.deps.router.scheduler.run(this.tenant, this, () => this.step());
+    this.deps.router.scheduler.run(this.tenant, this, () => this.slice());
 
   /** Returns true when the backlog is empty, or its first frame waits. */
-  private step(): boolean {
-    const { frame, steps } = present(this.backlog[0], "a frame is being processed");
+  private slice(): boolean {
+    const { frame, slices } = present(this.backlog[0], "a frame is being processed");
     try {
-      const { done, value } = this.core.isClosed ? steps.return() : steps.next();
+      const { done, value } = this.core.isClosed ? slices.return() : slices.next();
       if (!done) return value === "suspend";
     } catch (error) {
       this.core.fail(error);
@@ -228,7 +228,7 @@ export class ProducerHandler {
    * Decodes and sends a batch. If its tasks form many blocks, for example because each has its own
    * queue or key, it is sent in parts, each after the results of the previous one.
    */
-  private *readBatch(frame: CreateFrame): FrameSteps {
+  private *readBatch(frame: CreateFrame): FrameSlices {
     const blocks = this.tenantFlow.reserveBlocks(Math.min(frame.count, constants.grpcPartBlocks));
     let isSent = false;
     try {
@@ -241,8 +241,8 @@ export class ProducerHandler {
       if (!(yield* this.readPart(frame, batch, nowMs)))
         return yield* this.sendParts(frame, batch, nowMs);
       blocks.reduceTo(batch.blocks);
-      const step = this.sendFrame(frame, batch, () => blocks.reduceTo(0));
-      while (!step()) yield;
+      const slice = this.sendFrame(frame, batch, () => blocks.reduceTo(0));
+      while (!slice()) yield;
       isSent = true;
     } finally {
       if (!isSent) blocks.reduceTo(0);
@@ -250,7 +250,7 @@ export class ProducerHandler {
   }
 
   /** Returns true at the end of the frame, and false if the batch is full. */
-  private *readPart(frame: CreateFrame, batch: CreateBatch, nowMs: number): FrameSteps<boolean> {
+  private *readPart(frame: CreateFrame, batch: CreateBatch, nowMs: number): FrameSlices<boolean> {
     for (let i = 1; frame.next(); i++) {
       this.addTask(batch, frame, nowMs);
       if (batch.blocks >= constants.grpcPartBlocks) return false;
@@ -259,7 +259,7 @@ export class ProducerHandler {
     return true;
   }
 
-  private *sendParts(frame: CreateFrame, first: CreateBatch, nowMs: number): FrameSteps {
+  private *sendParts(frame: CreateFrame, first: CreateBatch, nowMs: number): FrameSlices {
     const sinceMs = this.core.nowMs();
     // A malformed task or a run id, which may come last, rejects the whole frame.
     const rewind = frame.mark();
@@ -270,8 +270,8 @@ export class ProducerHandler {
       frame.runId === null ? first : this.rejectedBatch(frame, "at most 256 tasks of one queue");
     for (;;) {
       const results = yield* this.sendPart(batch);
-      for (let at = 0; at < results.count; at += stepTasks) {
-        merged.append(results, at, Math.min(at + stepTasks, results.count));
+      for (let at = 0; at < results.count; at += sliceTasks) {
+        merged.append(results, at, Math.min(at + sliceTasks, results.count));
         yield;
       }
       if (merged.count === frame.count) return this.acknowledge(frame, merged, sinceMs);
@@ -280,13 +280,13 @@ export class ProducerHandler {
     }
   }
 
-  private *sendPart(batch: CreateBatch): FrameSteps<CreateResults> {
+  private *sendPart(batch: CreateBatch): FrameSlices<CreateResults> {
     const part = { results: null as CreateResults | null, isSuspended: false };
-    const step = batch.sendInSteps(null, (results) => {
+    const slice = batch.sendInSlices(null, (results) => {
       part.results = results;
       if (part.isSuspended) this.deps.timers.soon(this.resume);
     });
-    while (!step()) yield;
+    while (!slice()) yield;
     part.isSuspended = part.results === null;
     if (part.isSuspended) yield "suspend";
     return present(part.results, "the results resume the frame");
@@ -315,11 +315,11 @@ export class ProducerHandler {
     else batch.add(this.draft, nullPayload, 0, nullPayload.length);
   }
 
-  private sendFrame(frame: CreateFrame, batch: CreateBatch, onResults?: () => void): WorkStep {
+  private sendFrame(frame: CreateFrame, batch: CreateBatch, onResults?: () => void): WorkSlice {
     const sinceMs = this.core.nowMs();
     const isInvalid = frame.runId !== null && frame.runId.length !== runIdBytes;
     const checked = isInvalid ? this.rejectedBatch(frame, `${runIdBytes} bytes`) : batch;
-    return checked.sendInSteps(isInvalid ? null : frame.runId, (results) => {
+    return checked.sendInSlices(isInvalid ? null : frame.runId, (results) => {
       onResults?.();
       this.acknowledge(frame, results, sinceMs);
     });
@@ -327,16 +327,16 @@ export class ProducerHandler {
 
   private acknowledge(frame: CreateFrame, results: CreateColumns, sinceMs: number): void {
     const acks = new CreateAckWriter(frame, results);
-    const step = (): boolean => {
-      const isDone = acks.write(stepTasks);
+    const slice = (): boolean => {
+      const isDone = acks.write(sliceTasks);
       if (isDone || acks.isFull) this.core.write(acks.take());
       if (!isDone) return false;
       this.maybeRedirect(results);
       this.core.acknowledged([frame], sinceMs);
       return true;
     };
-    // Most batches finish in one step and need no scheduling.
-    if (!step()) this.deps.router.scheduler.run(this.tenant, results, step);
+    // Most batches finish in one slice and need no scheduling.
+    if (!slice()) this.deps.router.scheduler.run(this.tenant, results, slice);
   }
 
   private rejectedBatch(frame: CreateFrame, rule: string): CreateBatch {

@@ -505,7 +505,7 @@ export class WorkerHandler {
     let batch = this.deps.router.settleBatch(this.tenant, this.workerId);
     this.held.forEach((ids, at, token) => {
       batch.release(ids, at, token);
-      if (batch.count < constants.stepTasks) return;
+      if (batch.count < constants.sliceTasks) return;
       batch.send(ignoreResults);
       batch = this.deps.router.settleBatch(this.tenant, this.workerId);
     });

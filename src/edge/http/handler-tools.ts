@@ -5,8 +5,8 @@ import { toQueueError } from "../../api/wire-errors.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import type { LogFields } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
-import { runInSteps } from "../../router/scheduled-work.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
+import { runSliced } from "../../router/scheduled-work.ts";
 import { isDisconnected, tooManyBodies, tryHoldBody } from "./context.ts";
 import { clampOrDefault } from "./fields.ts";
 import { offHeap } from "./response-batch.ts";
@@ -14,8 +14,11 @@ import { type HttpCall, JsonText } from "./route.ts";
 import { fieldError } from "./validation.ts";
 
 /** Runs work whose size the client controls in its tenant's time slices. */
-export function inSteps<Result>({ deps, tenant }: HttpCall, steps: Steps<Result>): Promise<Result> {
-  return runInSteps(deps.router.scheduler, tenant, steps);
+export function inSlices<Result>(
+  { deps, tenant }: HttpCall,
+  steps: Slices<Result>,
+): Promise<Result> {
+  return runSliced(deps.router.scheduler, tenant, steps);
 }
 
 /**
@@ -46,7 +49,7 @@ const chunkChars = 64 * KiB;
  * Serializes a response body, with one step per item of its lists. An item that is a `JsonText` is
  * copied.
  */
-export function* serializeBody(body: object): Steps<JsonText> {
+export function* serializeBody(body: object): Slices<JsonText> {
   if (Array.isArray(body)) return new JsonText(JSON.stringify(body));
   const chunks: Buffer[] = [];
   let text = "{";

@@ -18,7 +18,7 @@ import { present } from "../../base/assert.ts";
 import { noRate } from "../../base/client-rate-limiter.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import type { WorkStep } from "../../base/fair-scheduler.ts";
+import type { WorkSlice } from "../../base/fair-scheduler.ts";
 import { WriteTracker } from "../../router/write-tracker.ts";
 import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
 import { withCodeqNames } from "./codeq/hooks.ts";
@@ -33,7 +33,7 @@ import {
   tooManyBodies,
   tryHoldBody,
 } from "./context.ts";
-import { inSteps, serializeBody } from "./handler-tools.ts";
+import { inSlices, serializeBody } from "./handler-tools.ts";
 import { authenticateLink } from "./links.ts";
 import {
   type HttpCall,
@@ -47,8 +47,8 @@ import {
 import { TaskSerializer } from "./task-json.ts";
 import { dropEmpty, fieldError, parseQuery, rejectQuery } from "./validation.ts";
 
-/** Bodies up to this size are parsed at once, larger ones in steps of this size (200 µs at most). */
-const parseStepBytes = 16 * KiB;
+/** Bodies up to this size are parsed at once, larger ones in slices of this size (200 µs at most). */
+const parseSliceBytes = 16 * KiB;
 
 const noQuery = {};
 
@@ -177,7 +177,7 @@ export async function handleCall(
     call.deps.router.scheduler.recordActivity(call.tenant);
     const body = (await handle?.(call)) as object | undefined;
     const isFinal = body === undefined || body instanceof JsonText;
-    const json = isFinal ? body : await inSteps(call, serializeBody(body));
+    const json = isFinal ? body : await inSlices(call, serializeBody(body));
     if (isDisconnected(reply)) return;
     // The response to a write is not dropped.
     const droppableBytes = call.writes?.mayHaveWritten ? 0 : (json?.text.length ?? 0);
@@ -276,19 +276,19 @@ function bodyParser(
       request.body = {};
       return done();
     }
-    if (bytes.length <= parseStepBytes) {
+    if (bytes.length <= parseSliceBytes) {
       accept(request, reader.parse(bytes, shape));
       return done();
     }
     if (!tryHoldBody(context, request, reply, bytes.length)) throw tooManyBodies;
     let parseNext: (() => Record<string, unknown> | null) | null = null;
-    const step = (): boolean => {
-      parseNext ??= reader.parseInSteps(bytes, shape, parseStepBytes);
+    const slice = (): boolean => {
+      parseNext ??= reader.parseInSlices(bytes, shape, parseSliceBytes);
       const body = parseNext();
       if (body !== null) accept(request, body);
       return body !== null;
     };
-    const start = () => runInSlices(context, request, step, done);
+    const start = () => runInSlices(context, request, slice, done);
     if (isBatch) limitBatches(context, request, reply, start);
     else start();
   };
@@ -320,16 +320,16 @@ function limitBatches(
   });
 }
 
-/** Repeats `step` in the tenant's time slices until it returns true. */
+/** Repeats `slice` in the tenant's time slices until it returns true. */
 function runInSlices(
   { deps }: HttpContext,
   { identity, raw }: FastifyRequest,
-  step: WorkStep,
+  slice: WorkSlice,
   done: (error?: Error) => void,
 ): void {
   deps.router.scheduler.run(identity?.tenant ?? "", raw.socket, () => {
     try {
-      if (!step()) return false;
+      if (!slice()) return false;
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
       done(error);
@@ -341,21 +341,21 @@ function runInSlices(
 }
 
 /**
- * Runs `step` once the request's token can be checked. That is immediately, except for the first
+ * Runs `slice` once the request's token can be checked. That is immediately, except for the first
  * use of a signed token, whose signature is verified asynchronously.
  */
 export function whenTokenReady(
   { deps }: HttpContext,
   request: FastifyRequest,
   done: (error?: Error) => void,
-  step: (token: string | null) => void,
+  slice: (token: string | null) => void,
 ): void {
   const token = tokenOf(request);
   const verification = deps.authenticator.prepare(token, request.raw.socket);
   if (verification === null) {
-    step(token);
+    slice(token);
     done();
-  } else verification.then(() => step(token)).then(() => done(), done);
+  } else verification.then(() => slice(token)).then(() => done(), done);
 }
 
 /** Returns whether the token of a long-lived request still has the rights that it started with. */

@@ -2,8 +2,8 @@
 
 import { asBuffer } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
-import { firstByName, mapInSteps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
+import { firstByName, mapInSlices } from "../../base/fair-scheduler.ts";
 import { splitResult } from "../../base/task/artifacts.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
@@ -71,7 +71,7 @@ export const batchRecordsQuery: Query<
 > = {
   name: "batchRecords",
   run: (shard, { keys }) =>
-    mapInSteps(keys, (key) => {
+    mapInSlices(keys, (key) => {
       const { records, revision } = batchesOf(shard.state);
       const record = records.byKey.get(key);
       return { revision: revision, record: record ? viewOf(shard, record) : null };
@@ -88,7 +88,7 @@ export const batchPageQuery: Query<
     const nameOf = ({ tenant, name, row: { state } }: StoredBatch) =>
       tenant === args.tenant && state !== "deleted" && state === (args.state ?? state) ? name : "";
     const page = yield* firstByName(batchesOf(shard.state).records.byKey.values(), nameOf, args);
-    return yield* mapInSteps(page, (record) => viewOf(shard, record));
+    return yield* mapInSlices(page, (record) => viewOf(shard, record));
   },
 };
 
@@ -110,7 +110,7 @@ export interface BatchShardView {
 export const batchPartsQuery: Query<BatchKeysArgs, BatchShardView[]> = {
   name: "batchParts",
   run: ({ state }, { keys, allowed }) =>
-    mapInSteps(keys, (key) => {
+    mapInSlices(keys, (key) => {
       const batches = batchesOf(state);
       const [found, fence] = [batches.parts.get(key), batches.fenceOf(key)];
       if (!found) return { fence, part: null };
@@ -163,7 +163,7 @@ export const batchResultsQuery: Query<BatchResultsArgs, BatchResultsPart> = {
     let rest = after === "" ? [] : [after];
     for (let i = 0; i < constants.batchResultWindows; i++) {
       const { keys, isLast } = await blockKeysAfter(shard, batchBlocksPrefix(key), after);
-      if (await shard.inSteps(args.tenant, page.add([...rest, ...keys]))) break;
+      if (await shard.inSlices(args.tenant, page.add([...rest, ...keys]))) break;
       if (isLast) return page.end();
       [after, rest] = [keys.at(-1) ?? after, []];
     }
@@ -207,12 +207,12 @@ class ResultsPage {
   }
 
   /** Adds the selected tasks of the blocks. Returns whether the page is full. */
-  *add(keys: readonly string[]): Steps<boolean> {
+  *add(keys: readonly string[]): Slices<boolean> {
     const { args, part } = this;
     for (const key of keys) {
       const isResumed = key === args.after.slice(0, -1);
       let offset = isResumed ? args.after.charCodeAt(key.length) + 1 : 0;
-      // The block may change between two steps, so each step reads it again.
+      // The block may change between two slices, so each slice reads it again.
       for (let block = this.find(key); block && offset < block.count; block = this.find(key)) {
         const end = Math.min(block.count, offset + 64);
         for (; offset < end; offset++) {

@@ -3,7 +3,7 @@ import type Type from "typebox";
 import { apiField, deletedSchema, emptyBody, naming } from "../../api/schemas/common.ts";
 import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { mapInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskOptions } from "../../base/task/fields.ts";
 import { formatTaskId } from "../../base/task/id.ts";
@@ -21,7 +21,7 @@ import {
   validateNewTask,
   waitSecondsParameter,
 } from "../../edge/http/fields.ts";
-import { inSteps, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { inSlices, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
 import { encodeTaskRecord } from "../../queue/state/task-record.ts";
 import type { BatchAction, FollowUpTask } from "./commands.ts";
@@ -124,8 +124,8 @@ export const batchRoutes = [
           call.service.results(callerOf(call), id, state, range),
         ),
       );
-      const items = mapInSteps(page.results, (result) => resultJson(call, result));
-      const results = (await inSteps(call, items)).join();
+      const items = mapInSlices(page.results, (result) => resultJson(call, result));
+      const results = (await inSlices(call, items)).join();
       const rest = cursor.cursor === undefined ? "" : `,"cursor":"${cursor.cursor}"`;
       return new JsonText(`{"results":[${results}]${rest}}`);
     },

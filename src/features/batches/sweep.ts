@@ -56,7 +56,7 @@ interface SweepPlan {
 function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
   const { row } = part;
   const isFailedOnly = given === failedOnly;
-  const limit = isFailedOnly ? constants.stepTasks : given;
+  const limit = isFailedOnly ? constants.sliceTasks : given;
   const isAhead = isFailedOnly && row.failedCursor >= row.cursor;
   const [cursor, cursorOffset] = isAhead ? [row.failedCursor, 0] : [row.cursor, row.cursorOffset];
   const prefix = batchBlocksPrefix(part.key);
@@ -83,7 +83,7 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
     scanned += block?.count ?? 0;
     const isFull =
       selected >= limit ||
-      scanned >= scannedPerTask * constants.stepTasks ||
+      scanned >= scannedPerTask * constants.sliceTasks ||
       i + 1 === constants.batchWindowBlocks;
     if (isFull || missing?.length === loadedBlocksMax) return { missing, groups, cursor: key };
   }
@@ -209,7 +209,7 @@ function footprintOfSweep(state: State, part: BatchPart, admission?: JobAdmissio
     !sweepsFailedOnly(part, admission) &&
     (part.countOf(sweptStates.retry & ~(1 << taskState.failed)) > 0 ||
       batchesOf(state).queuesOf(part.key).some(hasCopies));
-  const tasks = Math.min(part.countOf(sweptStates.retry), constants.stepTasks, free);
+  const tasks = Math.min(part.countOf(sweptStates.retry), constants.sliceTasks, free);
   return { tasks: isCounted ? Math.max(tasks, 1) : 0, queues: [], bytes: 1 };
 }
 
@@ -244,7 +244,7 @@ export const sweepJob: LeaderJob<SweepBatchCommand> = {
     const footprint = footprintOfSweep(state, part, admission);
     const limit = sweepsFailedOnly(part, admission)
       ? failedOnly
-      : footprint.tasks || constants.stepTasks;
+      : footprint.tasks || constants.sliceTasks;
     admission?.admit(parseNamedKey(part.key).tenant, footprint);
     return { kind: "sweepBatch", key: part.key, actionId: part.row.actionId, limit };
   },

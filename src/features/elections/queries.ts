@@ -1,5 +1,5 @@
 /** Queries on elections. Arguments and results are JSON, so property names are wire names. */
-import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
+import { mapInSlices, type Slices } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
 import { pagePart, type Query } from "../../shard/queries/query.ts";
 import { type Election, electionsOf, findElection, type StoredNotification } from "./state.ts";
@@ -46,14 +46,14 @@ export interface NotificationsArgs {
 }
 
 /** Returns the selected elections, omitting unused ones. */
-function* viewElections(state: State, args: ElectionsArgs): Steps<ElectionView[]> {
+function* viewElections(state: State, args: ElectionsArgs): Slices<ElectionView[]> {
   const { tenant } = args;
   const view = (election: Election) => viewOf(state, election);
   if (args.kind === "named") {
     const named = [...new Set(args.names)].flatMap(
       (name) => findElection(state, tenant, name) ?? [],
     );
-    return yield* mapInSteps(named, view);
+    return yield* mapInSlices(named, view);
   }
   return yield* pagePart(yield* electionsOf(state).page(args), view, electionViewBytes);
 }

@@ -3,13 +3,13 @@
 import { apiField, emptyBody } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { mapInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { identityInAny, inRequestOrder } from "../../edge/http/authorize.ts";
 import { fieldTooLarge, pathParameter, ttlMsOf } from "../../edge/http/fields.ts";
 import {
   audited,
-  inSteps,
+  inSlices,
   limitOf,
   limitParameter,
   longPoll,
@@ -124,7 +124,7 @@ export const electionRoutes = [
       );
       const waitMs = (body.waitSeconds ?? 0) * 1000;
       const changed = await longPoll(call, waitMs, (wait) => service.watch(tenant, known, wait));
-      const encoding = mapInSteps(changed, ({ newNotifications, ...view }) => {
+      const encoding = mapInSlices(changed, ({ newNotifications, ...view }) => {
         const response = electionResponse(view);
         if (newNotifications.length === 0) return response;
         const head = JSON.stringify(response).slice(0, -1);
@@ -132,7 +132,7 @@ export const electionRoutes = [
           `${head},"newNotifications":[${newNotifications.map(notificationJson)}]}`,
         );
       });
-      return inSteps(call, serializeBody({ elections: await inSteps(call, encoding) }));
+      return inSlices(call, serializeBody({ elections: await inSlices(call, encoding) }));
     },
   }),
   route({

@@ -3,7 +3,7 @@
  * pools from saving up for a costly task that no worker is about to take.
  */
 import { constants } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import type { DemandOf } from "../../router/claims/demand.ts";
 import { type Job, type JobDeps, startPeriodicJob } from "../../router/periodic-job.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
@@ -28,9 +28,9 @@ export function startDemandJob(deps: JobDeps & { readonly router: ShardRouter })
       const replicas =
         any && limitersOf(any.state).limits.size === 0 ? [any] : shards.routes.replicas();
       if (replicas[0]) {
-        const steps = router.publishDemand(limitedQueues(limitersOf(replicas[0].state)));
+        const slices = router.publishDemand(limitedQueues(limitersOf(replicas[0].state)));
         // Waiting for a time slice must not lengthen the pause, or reports would expire.
-        if (!steps.next().done) await awaitIo(shards.inSteps("", steps));
+        if (!slices.next().done) await awaitIo(shards.inSlices("", slices));
       }
       for (const { id, leads, state } of replicas) {
         if (!leads || limitersOf(state).saving.size === 0 || busy.has(id)) continue;
@@ -47,14 +47,14 @@ export function startDemandJob(deps: JobDeps & { readonly router: ShardRouter })
   return { ...job, runsDuringDrain: true };
 }
 
-function* limitedQueues({ limits }: ShardLimiters): Steps<Map<string, Set<string>>> {
+function* limitedQueues({ limits }: ShardLimiters): Slices<Map<string, Set<string>>> {
   const queues = new Map<string, Set<string>>();
   let visited = 0;
   for (const { tenant, limiters } of limits.values()) {
     const names = queues.get(tenant) ?? new Set<string>();
     for (const { queue } of limiters) {
       names.add(queue.name);
-      if (++visited % constants.scanStepItems === 0) yield;
+      if (++visited % constants.scanSliceItems === 0) yield;
     }
     if (names.size > 0) queues.set(tenant, names);
   }

@@ -5,7 +5,7 @@
  * repeated: the next round starts from the actual state.
  */
 
-import { mapInSteps, scanInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices, scanInSlices } from "../../base/fair-scheduler.ts";
 import type { Command } from "../../queue/registry.ts";
 import type { DemandOf } from "../../router/claims/demand.ts";
 import {
@@ -71,7 +71,7 @@ export class Allocator {
     // The routine rotation of a contended key among shards does not speed up the next round.
     const routine: Promise<void>[] = [];
     for (const shard of led) {
-      const planning = mapInSteps(all[shard] ?? [], ([key, view]) => {
+      const planning = mapInSlices(all[shard] ?? [], ([key, view]) => {
         const home = homeOfLimit(view.tenant, view.name, routes.shardCount);
         const views = all.map((seen) => seen && (seen.get(key) ?? null));
         if (home === shard) changes.push(...this.allocate(shard, view, views, isFull));
@@ -82,7 +82,7 @@ export class Allocator {
         const submitted = commands.map((one) => this.submit(one.shard, one.command));
         (isChanging ? changes : routine).push(...submitted);
       });
-      await this.deps.shards.inSteps("", planning);
+      await this.deps.shards.inSlices("", planning);
     }
     await awaitIo(Promise.all([...changes, ...routine]));
     if (changes.length > 0) this.deps.activity?.record(activityTopics.limits);
@@ -110,10 +110,10 @@ export class Allocator {
       .catch(ignoreQueueError);
     const byKey = new Map<string, AllocationView>();
     if (!views?.length) return views && byKey;
-    const indexing = scanInSteps(views, (view) =>
+    const indexing = scanInSlices(views, (view) =>
       byKey.set(limitKey(view.tenant, view.name), view),
     );
-    await this.deps.shards.inSteps("", indexing);
+    await this.deps.shards.inSlices("", indexing);
     return byKey;
   }
 
@@ -197,7 +197,7 @@ export class Allocator {
   /** Removes a shard's copy of a limit that its home shard no longer has. */
   private async removeStray(shard: number, home: number, view: AllocationView): Promise<void> {
     const { tenant, name, allocation } = view;
-    // The round awaits this call only after its last step, so it must not reject earlier.
+    // The round awaits this call only after its last slice, so it must not reject earlier.
     const there = await this.deps.shards
       .query(home, allocationsQuery, null)
       .catch(ignoreQueueError);

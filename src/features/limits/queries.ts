@@ -1,7 +1,7 @@
 /** Queries on limits. Arguments and results are JSON, so property names are wire names. */
 
 import { field, jsonOf } from "../../base/codec.ts";
-import { firstByName, mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
+import { firstByName, mapInSlices, type Slices } from "../../base/fair-scheduler.ts";
 import type { LimitRule, LimitSettings } from "../../base/limit-rules.ts";
 import { interleaveTenants } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
@@ -57,7 +57,7 @@ export interface AllocationView extends ShardDemand {
 }
 
 /** Each view is consistent, but the views of two limits may be from different moments. */
-export function* viewAllocations(state: State): Steps<AllocationView[]> {
+export function* viewAllocations(state: State): Slices<AllocationView[]> {
   const { counters } = state;
   const views: AllocationView[] = [];
   for (const limit of limitersOf(state).limits.values()) {
@@ -126,7 +126,7 @@ export type LimitsArgs =
 /** The queues, and the keys, that a view shows. */
 const namesShown = { after: "", limit: 1000 } as const;
 
-function* viewLimits(state: State, args: LimitsArgs): Steps<LimitView[]> {
+function* viewLimits(state: State, args: LimitsArgs): Slices<LimitView[]> {
   const { tenant } = args;
   const { limits } = limitersOf(state);
   if ("name" in args) {
@@ -146,7 +146,7 @@ export function limitViewBytes({ queues, keys }: LimitView): number {
   return bytes;
 }
 
-function* viewOf(state: State, limit: Limit, key: string | null): Steps<LimitView> {
+function* viewOf(state: State, limit: Limit, key: string | null): Slices<LimitView> {
   const { name, settings, all, limiters, keys } = limit;
   const queues = yield* firstByName(limiters, ({ queue }) => queue.name, namesShown);
   const overriddenKey = (pool: PermitPool) => (pool.override === null ? "" : (pool.key ?? ""));
@@ -154,7 +154,7 @@ function* viewOf(state: State, limit: Limit, key: string | null): Steps<LimitVie
     key === null
       ? yield* firstByName(keys.values(), overriddenKey, namesShown)
       : [limitersOf(state).peekPool(limit, key)];
-  const keyViews = yield* mapInSteps(requested, (pool) => keyView(state, pool, key ?? ""));
+  const keyViews = yield* mapInSlices(requested, (pool) => keyView(state, pool, key ?? ""));
   let running = 0;
   for (const { queue } of limiters) running += queue.occupied;
   return {

@@ -1,7 +1,7 @@
 /** HTTP routes of concurrency and rate limits. */
 
 import { apiField, deletedSchema, naming, plain } from "../../api/schemas/common.ts";
-import { mapInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices } from "../../base/fair-scheduler.ts";
 import {
   fieldsOfLimit,
   keyFieldOf,
@@ -14,7 +14,7 @@ import { formatTime } from "../../base/rfc3339.ts";
 import { limitETag } from "../../base/settings-etag.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { pathParameter, rejectDotSegment } from "../../edge/http/fields.ts";
-import { audited, inSteps, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { audited, inSlices, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../../edge/http/preconditions.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import { fieldError } from "../../edge/http/validation.ts";
@@ -78,7 +78,7 @@ export const limitRoutes = [
     async handle(call) {
       const { service, tenant } = call;
       const [page, cursor] = await paginate(call, "limits", (range) => service.list(tenant, range));
-      return { limits: await inSteps(call, mapInSteps(page.limits, limitResponse)), ...cursor };
+      return { limits: await inSlices(call, mapInSlices(page.limits, limitResponse)), ...cursor };
     },
   }),
   route({

@@ -2,7 +2,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { mapInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices } from "../../base/fair-scheduler.ts";
 import { type LimitRule, type LimitSettings, permitsOf } from "../../base/limit-rules.ts";
 import type { Precondition } from "../../base/settings-etag.ts";
 import { changeAllShards, changeOneShard } from "../../router/settings-delivery.ts";
@@ -109,12 +109,12 @@ export class LimitService {
     // Every shard has every limit.
     const all = await this.shards.queryAll(limitsQuery, pageArgs(tenant, page));
     const byName = all.map((views) => new Map(views.map((view) => [view.name, view])));
-    const joining = mapInSteps(all[0] ?? [], (first) => {
+    const joining = mapInSlices(all[0] ?? [], (first) => {
       const views = byName.flatMap((own) => own.get(first.name) ?? []);
       // The page must end before any shard's part does.
       return { view: joinViews(first, views), bytes: Math.max(...views.map(limitViewBytes)) };
     });
-    const found = await this.shards.inSteps(tenant, joining);
+    const found = await this.shards.inSlices(tenant, joining);
     const { items, next } = mergePage(
       [found],
       page,

@@ -1,4 +1,4 @@
-import { firstByName, mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
+import { firstByName, mapInSlices, type Slices } from "../../base/fair-scheduler.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import type { FailureReason } from "../../base/task/state.ts";
 import { col, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
@@ -30,7 +30,7 @@ export const blockedKeysQuery: Query<PageArgs & { readonly queue: string }, Bloc
     const queue = shard.state.findQueue(args.tenant, args.queue);
     if (!queue) return [];
     const stored = await readBlockedIds(shard, { ...args, queueId: queue.id });
-    return shard.inSteps(args.tenant, viewPage(shard, queue, stored, args));
+    return shard.inSlices(args.tenant, viewPage(shard, queue, stored, args));
   },
 };
 
@@ -40,12 +40,12 @@ function* viewPage(
   queue: Queue,
   storedIds: readonly string[],
   page: PageArgs,
-): Steps<BlockedKeyView[]> {
+): Slices<BlockedKeyView[]> {
   const order = keyOrderOf(shard.state);
-  const stored = yield* mapInSteps(storedIds, (id) => order.readStored(id) ?? []);
+  const stored = yield* mapInSlices(storedIds, (id) => order.readStored(id) ?? []);
   const blocked = [...order.blocked(queue), ...stored.flat().filter(({ isBlocked }) => isBlocked)];
   const found = yield* firstByName(blocked, ({ key }) => key, page);
-  return (yield* mapInSteps(found, (ordered) => viewOf(shard, ordered) ?? [])).flat();
+  return (yield* mapInSlices(found, (ordered) => viewOf(shard, ordered) ?? [])).flat();
 }
 
 /** Reads the ids of at least a page of the blocked keys that are not resident. */

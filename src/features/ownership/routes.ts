@@ -2,11 +2,11 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { mapInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { inRequestOrder } from "../../edge/http/authorize.ts";
 import { pathParameter, ttlMsOf } from "../../edge/http/fields.ts";
-import { audited, inSteps, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { audited, inSlices, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import {
   assignmentsSchema,
@@ -58,8 +58,10 @@ export const ownershipRoutes = [
         member,
         outcome,
       }));
-      const members = mapInSteps(all, ({ member, outcome }) => assignmentResponse(member, outcome));
-      return { members: await inSteps(call, members) };
+      const members = mapInSlices(all, ({ member, outcome }) =>
+        assignmentResponse(member, outcome),
+      );
+      return { members: await inSlices(call, members) };
     },
   }),
   route({
@@ -129,7 +131,7 @@ export const ownershipRoutes = [
     async handle(call) {
       const view = await call.service.read(call.tenant, requestedGroup(call));
       const { memberList, resourceList, ...summary } = view;
-      const resources = mapInSteps(
+      const resources = mapInSlices(
         resourceList,
         ({ resource, owner, token, sinceMs, isPaused }) => ({
           resource,
@@ -141,7 +143,7 @@ export const ownershipRoutes = [
       return {
         ...summary,
         memberList: memberList.map(({ version: _, ...member }) => member),
-        resourceList: await inSteps(call, resources),
+        resourceList: await inSlices(call, resources),
       };
     },
   }),

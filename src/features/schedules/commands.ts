@@ -236,7 +236,7 @@ const moveSchedules: CommandType<MoveSchedulesCommand, DoneResult> = {
   },
   decode(input) {
     const [wallMs, rules, count] = [input.u48(), input.latin1(), input.varint()];
-    const moves = Array.from({ length: Math.min(count, constants.stepTasks) }, () =>
+    const moves = Array.from({ length: Math.min(count, constants.sliceTasks) }, () =>
       decodeMove(input),
     );
     return { kind: "moveSchedules", wallMs, rules, moves };
@@ -279,7 +279,7 @@ function decodeMove(input: ByteReader): ScheduleMove {
   const name = input.latin1();
   const revision = input.varint();
   const expectedMs = input.u48();
-  const runs = new Array<number>(Math.min(input.varint(), constants.stepTasks));
+  const runs = new Array<number>(Math.min(input.varint(), constants.sliceTasks));
   for (let i = 0; i < runs.length; i++) runs[i] = input.u48();
   const lastMs = input.u48();
   const nextMs = input.u48();

@@ -1,7 +1,7 @@
 /** Reports schedules that do not run although they are due. */
 import { formatAge } from "../../base/age.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import type { HealthWarning } from "../../base/health-warning.ts";
 import type { State } from "../../queue/state/state.ts";
 import { schedulesOf, unplanned } from "./state.ts";
@@ -11,7 +11,7 @@ const lateMs = 30_000;
 /** The most schedules that are reported per shard, since one cause may delay thousands. */
 const lateSchedulesMax = 10;
 
-export function* findScheduleProblems(state: State, wallMs: number): Steps<HealthWarning[]> {
+export function* findScheduleProblems(state: State, wallMs: number): Slices<HealthWarning[]> {
   return [...findBlockedSchedules(state), ...(yield* findLateSchedules(state, wallMs))];
 }
 
@@ -29,12 +29,12 @@ function findBlockedSchedules(state: State): HealthWarning[] {
 }
 
 /** Paused and blocked schedules, and those that wait for their previous run, are not late. */
-export function* findLateSchedules(state: State, wallMs: number): Steps<HealthWarning[]> {
+export function* findLateSchedules(state: State, wallMs: number): Slices<HealthWarning[]> {
   const found: HealthWarning[] = [];
   const schedules = schedulesOf(state);
   let visited = 0;
   for (const schedule of schedules.all()) {
-    if (++visited % constants.scanStepItems === 0) yield;
+    if (++visited % constants.scanSliceItems === 0) yield;
     const { definition, nextMs, isPaused, isHeld } = schedule;
     const byMs = wallMs - nextMs - definition.shiftMs;
     if (isPaused || isHeld || nextMs <= unplanned || byMs < lateMs) continue;

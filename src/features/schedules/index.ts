@@ -19,7 +19,7 @@ export const schedulesFeature: Feature<ScheduleService> = {
   async checkHealth({ shards }) {
     const led = shards.routes.replicas().filter(({ leads }) => leads);
     const scans = led.map((shard) =>
-      shards.inSteps("", findScheduleProblems(shard.state, shard.wallMs())),
+      shards.inSlices("", findScheduleProblems(shard.state, shard.wallMs())),
     );
     return (await Promise.all(scans)).flat();
   },

@@ -345,7 +345,7 @@ export const waitingRunsJob: LeaderJob<StartWaitingRunsCommand> = {
       // `wait` defers it.
       if (admission.capacity(schedule) === 0) break;
       admission.admit(schedule, 1);
-      if (schedules.push(schedule.definition) === constants.scheduleStepTasksMin) break;
+      if (schedules.push(schedule.definition) === constants.scheduleSliceTasksMin) break;
     }
     return { kind: "startWaitingRuns", schedules };
   },

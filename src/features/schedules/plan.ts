@@ -1,12 +1,12 @@
 /**
- * The leader's planning: which runs of a schedule are due, and when the next one is. Only this step
+ * The leader's planning: which runs of a schedule are due, and when the next one is. Only this slice
  * consults the calendar. The command carries the results to the replicas.
  */
 
 import type { Calendar } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import type { LeaderTime } from "../../queue/module.ts";
 import type { RunAdmission } from "./blocking.ts";
 import {
@@ -30,18 +30,18 @@ export function planScheduleMoves(
   const { wallMs } = now;
   const moves: ScheduleMove[] = [];
   const unknown: Schedule[] = [];
-  const computedMax = calendar.computed + constants.scheduleStepTimes;
-  const tasksMax = stepTasks(wallMs - (due.first?.dueMs ?? wallMs));
+  const computedMax = calendar.computed + constants.scheduleSliceTimes;
+  const tasksMax = sliceTasks(wallMs - (due.first?.dueMs ?? wallMs));
   let tasks = 0;
   let visited = 0;
   let previous: Schedule | null = null;
   // Schedules stay in the heap until the command is applied, because it may fail.
   for (const schedule of due.upTo(wallMs)) {
-    if (tasks >= tasksMax || visited++ >= constants.stepTasks) break;
+    if (tasks >= tasksMax || visited++ >= constants.sliceTasks) break;
     // Computing next times has a budget. Schedules with due tasks come first in the heap.
     const needsPlanning = schedule.nextMs === unplanned || schedule.rules !== calendar.rules;
     // The missed-run policy needs the calendar for those too.
-    const spareSteps = needsPlanning ? 0 : constants.scheduleStepTimes;
+    const spareSteps = needsPlanning ? 0 : constants.scheduleSliceTimes;
     if (calendar.computed >= computedMax + spareSteps) break;
     const weight = weightOf(schedule);
     const capacity = Math.min(Math.ceil((tasksMax - tasks) / weight), admission.capacity(schedule));
@@ -84,7 +84,7 @@ function planOrDefer(
   slowMoves.delete(schedule);
   if (finished && (context.capacity > 0 || finished.runs.length === 0)) return finished;
   if (slowPlans.has(schedule)) return null;
-  const move = advance(planMove(schedule, context), constants.schedulePlanSteps);
+  const move = advance(planMove(schedule, context), constants.schedulePlanSlices);
   // It starts again, because thousands of suspended plans would hold too much memory.
   if (move === undefined) slowPlans.set(schedule, planMove(schedule, context));
   return move ?? null;
@@ -99,7 +99,7 @@ export function continueSlowPlans(schedules: Schedules, { queueMs, wallMs }: Lea
   for (const [schedule, plan] of slowPlans) {
     if (queueMs < schedules.slowPlansMs) return schedules.slowPlansMs - queueMs;
     schedules.slowPlansMs = queueMs + constants.schedulePlanPauseMs;
-    const move = advance(plan, constants.scheduleStepTimes);
+    const move = advance(plan, constants.scheduleSliceTimes);
     if (move !== undefined) slowPlans.delete(schedule);
     if (move) {
       slowMoves.set(schedule, move);
@@ -110,17 +110,17 @@ export function continueSlowPlans(schedules: Schedules, { queueMs, wallMs }: Lea
   return Number.POSITIVE_INFINITY;
 }
 
-/** Runs up to `count` steps. Returns the result, or undefined if more are needed. */
-function advance<Result>(steps: Steps<Result>, count: number): Result | undefined {
+/** Runs up to `count` slices. Returns the result, or undefined if more are needed. */
+function advance<Result>(slices: Slices<Result>, count: number): Result | undefined {
   for (let i = 0; i < count; i++) {
-    const { done, value } = steps.next();
+    const { done, value } = slices.next();
     if (done) return value;
   }
   return undefined;
 }
 
 /** Returns a schedule's first time after `afterMs`, or `exhausted`. */
-export function* nextTime(schedule: Schedule, calendar: Calendar, afterMs: number): Steps<number> {
+export function* nextTime(schedule: Schedule, calendar: Calendar, afterMs: number): Slices<number> {
   let next = yield* nextOfTimings(schedule, calendar, afterMs);
   for (const pause of schedule.pastPauses) {
     const isSkipped = next > pause.afterMs && next <= pause.untilMs;
@@ -129,7 +129,7 @@ export function* nextTime(schedule: Schedule, calendar: Calendar, afterMs: numbe
   return next;
 }
 
-function* nextOfTimings(schedule: Schedule, calendar: Calendar, afterMs: number): Steps<number> {
+function* nextOfTimings(schedule: Schedule, calendar: Calendar, afterMs: number): Slices<number> {
   let fromMs = afterMs;
   for (const { when, untilMs } of schedule.formerTimings) {
     if (fromMs >= untilMs) continue;
@@ -141,9 +141,9 @@ function* nextOfTimings(schedule: Schedule, calendar: Calendar, afterMs: number)
 }
 
 /** Returns the task limit of one command, which grows with the lag of the first due schedule. */
-function stepTasks(lateMs: number): number {
+function sliceTasks(lateMs: number): number {
   const more = Math.max(0, Math.floor(lateMs - constants.scheduleRampDelayMs));
-  return Math.min(constants.scheduleStepTasksMin + more, constants.scheduleStepTasks);
+  return Math.min(constants.scheduleSliceTasksMin + more, constants.scheduleSliceTasks);
 }
 
 interface PlanContext {
@@ -159,7 +159,7 @@ interface PlanContext {
  * Returns null if this node's rules lack the schedule's time zone. The schedule is retried later
  * and does not block the others.
  */
-function* planMove(schedule: Schedule, context: PlanContext): Steps<ScheduleMove | null> {
+function* planMove(schedule: Schedule, context: PlanContext): Slices<ScheduleMove | null> {
   try {
     return yield* new Planner(schedule, context).move();
   } catch (error) {
@@ -183,7 +183,7 @@ class Planner {
     this.nextMs = schedule.nextMs;
   }
 
-  *move(): Steps<ScheduleMove> {
+  *move(): Slices<ScheduleMove> {
     const { schedule, context } = this;
     const { definition, revision, nextMs: expectedMs } = schedule;
     const hasOtherRules = schedule.rules !== context.calendar.rules && !schedule.isHeld;
@@ -194,7 +194,7 @@ class Planner {
     return { tenant, name, revision, expectedMs, runs, lastMs, nextMs, isMissed };
   }
 
-  private *addDueRuns(nowMs: number): Steps<void> {
+  private *addDueRuns(nowMs: number): Slices<void> {
     const { schedule } = this;
     const { definition } = schedule;
     if (schedule.isHeld) yield* this.addRun();
@@ -207,7 +207,7 @@ class Planner {
     yield* this.addRunsUntil(nowMs);
   }
 
-  private *addRunsUntil(timeMs: number): Steps<void> {
+  private *addRunsUntil(timeMs: number): Slices<void> {
     const { capacity } = this.context;
     while (this.nextMs > unplanned && this.nextMs <= timeMs && this.runs.length < capacity) {
       yield* this.addRun();
@@ -215,7 +215,7 @@ class Planner {
   }
 
   /** Adds a run for the next time, and advances. */
-  private *addRun(): Steps<void> {
+  private *addRun(): Slices<void> {
     const { calendar, computedMax } = this.context;
     // Most moves have one run, and a push to an empty array reserves room for sixteen more.
     if (this.runs.length === 0) this.runs = [this.nextMs];
@@ -226,7 +226,7 @@ class Planner {
   }
 
   /** Applies the missed-run policy to overdue times, as after a long outage or a clock jump. */
-  private *handleMissed(nowMs: number): Steps<void> {
+  private *handleMissed(nowMs: number): Slices<void> {
     const { missed, missedMs } = this.schedule.definition;
     const lateMs = nowMs - constants.scheduleLateMs;
     if (this.nextMs <= unplanned || this.nextMs >= lateMs) return;
@@ -239,7 +239,7 @@ class Planner {
     yield* this.addRun();
   }
 
-  private *skipBefore(timeMs: number): Steps<void> {
+  private *skipBefore(timeMs: number): Slices<void> {
     if (this.nextMs <= unplanned || this.nextMs >= timeMs) return;
     this.isMissed = true;
     this.lastMs = timeMs - 1;
@@ -247,7 +247,7 @@ class Planner {
   }
 
   /** Returns the last scheduled time before `endMs`. Requires `nextMs < endMs`. */
-  private *newestBefore(endMs: number): Steps<number> {
+  private *newestBefore(endMs: number): Slices<number> {
     let low = this.nextMs;
     const second = yield* this.after(low);
     if (second === exhausted || second >= endMs) return low;
@@ -260,7 +260,7 @@ class Planner {
     return low;
   }
 
-  private after(timeMs: number): Steps<number> {
+  private after(timeMs: number): Slices<number> {
     return nextTime(this.schedule, this.context.calendar, timeMs);
   }
 }

@@ -5,7 +5,7 @@ import { ByteWriter } from "../../base/bytes.ts";
 import type { ScheduleSpec } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { mapInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskOptions } from "../../base/task/fields.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
@@ -22,7 +22,7 @@ import {
   timeFieldMs,
   validateNewTask,
 } from "../../edge/http/fields.ts";
-import { inSteps, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
+import { inSlices, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { fieldMembers } from "../../edge/http/task-json.ts";
 import {
@@ -100,11 +100,11 @@ export const scheduleRoutes = [
         service.list(tenant, range),
       );
       const allowed = page.schedules.filter(({ queue }) => identity.mayUse(queue));
-      const schedules = await inSteps(
+      const schedules = await inSlices(
         call,
-        mapInSteps(allowed, (view) => scheduleJson(call, view)),
+        mapInSlices(allowed, (view) => scheduleJson(call, view)),
       );
-      return inSteps(call, serializeBody({ schedules, ...next }));
+      return inSlices(call, serializeBody({ schedules, ...next }));
     },
   }),
   route({
@@ -131,7 +131,7 @@ export const scheduleRoutes = [
       const { service, deps, body } = call;
       const { from, count = 5 } = body;
       const fromMs = from === undefined ? deps.clock.wallMs() : timeFieldMs("from", from, 0);
-      const times = await inSteps(call, service.times(specOf(body), { fromMs, count }));
+      const times = await inSlices(call, service.times(specOf(body), { fromMs, count }));
       return { times: times.map(formatTime) };
     },
   }),
@@ -287,7 +287,7 @@ async function backfill(call: ScheduleCall<Type.Static<typeof backfillBody>>) {
   const count = constants.scheduleBackfill;
   const toMs = timeFieldMs("to", body.to, 0);
   if (toMs < fromMs) throw new QueueError("invalid_argument", "to: must not be before from");
-  const times = await inSteps(call, service.times(view.when, { fromMs: fromMs - 1, toMs, count }));
+  const times = await inSlices(call, service.times(view.when, { fromMs: fromMs - 1, toMs, count }));
   const runs = await service.backfill(view, times, body.overlap ?? view.overlap, toMs);
   const last = times[count - 1];
   const next = last !== undefined && last < toMs && { next: formatTime(last + 1) };

@@ -7,7 +7,7 @@ import { ByteReader, type ByteWriter } from "../../base/bytes.ts";
 import type { Calendar, ScheduleSpec } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
+import { mapInSlices, type Slices } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import {
   backfillKeyPrefix,
@@ -125,7 +125,7 @@ export class ScheduleService {
   async set(tenant: string, schedule: NewSchedule): Promise<ScheduleView> {
     const { calendar, clock, shards } = this.deps;
     const { name, spreadMs } = schedule;
-    const when = await shards.inSteps(tenant, calendar.normalize(schedule.when));
+    const when = await shards.inSlices(tenant, calendar.normalize(schedule.when));
     // The leader replaces this with its own clock, as it does in the other commands.
     const fromMs = clock.wallMs();
     const shiftMs = Math.floor(spreadFraction(tenant, name) * spreadMs);
@@ -149,7 +149,7 @@ export class ScheduleService {
       limit: 0,
     });
     if (!rows) throw new QueueError("not_found", errors.not_found);
-    const view = await this.deps.shards.inSteps(tenant, this.view(rows, shard));
+    const view = await this.deps.shards.inSlices(tenant, this.view(rows, shard));
     return (await this.withBlockedReasons(tenant, [view]))[0] as ScheduleView;
   }
 
@@ -163,7 +163,7 @@ export class ScheduleService {
           shard,
           name: nameOfDefinition(rows.definition),
         });
-        return shards.inSteps(tenant, mapInSteps(part, named));
+        return shards.inSlices(tenant, mapInSlices(part, named));
       }),
     );
     const { items, next } = mergePage(
@@ -172,7 +172,7 @@ export class ScheduleService {
       ({ name }) => name,
       ({ rows }) => scheduleRowBytes(rows),
     );
-    const views = await shards.inSteps(tenant, this.views(items));
+    const views = await shards.inSlices(tenant, this.views(items));
     return { schedules: await this.withBlockedReasons(tenant, views), next };
   }
 
@@ -196,7 +196,7 @@ export class ScheduleService {
     });
   }
 
-  private *views(items: readonly { rows: ScheduleRows; shard: number }[]): Steps<ScheduleView[]> {
+  private *views(items: readonly { rows: ScheduleRows; shard: number }[]): Slices<ScheduleView[]> {
     const views: ScheduleView[] = [];
     for (const { rows, shard } of items) {
       views.push(yield* this.view(rows, shard));
@@ -237,19 +237,19 @@ export class ScheduleService {
     const { tenant, name, record } = view;
     const shard = this.shardOf(tenant, name);
     const { shardCount } = this.deps.shards.routes;
-    const keying = mapInSteps(times, (atMs) => {
+    const keying = mapInSlices(times, (atMs) => {
       const id = keyedIdIn(keyedTaskId(tenant, backfillKey(view, atMs)), shard, shardCount);
       return { atMs, key: id.toString("latin1") };
     });
-    const runs = await this.deps.shards.inSteps(tenant, keying);
+    const runs = await this.deps.shards.inSlices(tenant, keying);
     // With the other policies, a command creates at most one task.
     const fitting = Math.ceil(constants.scheduleBackfillBytes / record.length);
-    const step =
+    const slice =
       overlap === "allow" ? Math.min(fitting, constants.scheduleBackfillTasks) : runs.length;
     const views: RequestedRunView[] = [];
     // Even a range without times is sent, because only the leader can tell whether it is past.
     do {
-      const backfill = runs.splice(0, step);
+      const backfill = runs.splice(0, slice);
       const bytes = record.length * (overlap === "allow" ? backfill.length : 1);
       const request = { tenant, name, overlap, toMs: Math.max(0, toMs), backfill };
       views.push(...(await this.requestRuns(request, bytes)));
@@ -279,7 +279,7 @@ export class ScheduleService {
   }
 
   /** See `timesOf`. */
-  times(when: ScheduleSpec | string, bounds: TimesBounds): Steps<number[]> {
+  times(when: ScheduleSpec | string, bounds: TimesBounds): Slices<number[]> {
     return timesOf(this.deps.calendar, when, bounds);
   }
 
@@ -297,7 +297,7 @@ export class ScheduleService {
     return shardOfTaskId(idOf(tenant, name), 0, this.deps.shards.routes.shardCount);
   }
 
-  private *view(rows: ScheduleRows, shard: number): Steps<ScheduleView> {
+  private *view(rows: ScheduleRows, shard: number): Slices<ScheduleView> {
     const schedule = new Schedule(decodeDefinition(new ByteReader(rows.definition)));
     readRunProgress(schedule, new ByteReader(rows.progress));
     const { definition, incarnation, isPaused, isHeld, runCount } = schedule;
@@ -344,7 +344,7 @@ export function* timesOf(
   calendar: Calendar,
   when: ScheduleSpec | string,
   { fromMs, toMs = Number.POSITIVE_INFINITY, count }: TimesBounds,
-): Steps<number[]> {
+): Slices<number[]> {
   const text = typeof when === "string" ? when : yield* calendar.normalize(when);
   const times: number[] = [];
   while (times.length < count) {

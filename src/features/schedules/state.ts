@@ -8,7 +8,7 @@
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { enumOf, field, listOf, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { type Pool, type PoolLedger, stringBytes } from "../../queue/pools.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
 import type { State } from "../../queue/state/state.ts";
@@ -115,7 +115,7 @@ export class Schedule implements DueItem {
   pastPauses = noRanges;
   /** A few ranges that contain every time for which a task was created (rewind.ts). */
   covered = noRanges;
-  /** The values of `lastMs` before the latest steps back of the clock (rewind.ts). */
+  /** The values of `lastMs` before the latest slices back of the clock (rewind.ts). */
   rewoundFrom = noPositions;
   /** All scheduled times up to and including this one have been processed. */
   lastMs = 0;
@@ -228,7 +228,7 @@ export class Schedules {
   /** The version of the time-zone rules against which this replica last checked the next times. */
   comparedRules = "";
   /** The leader's plans that take too long for one command, oldest first, and their results. */
-  readonly slowPlans = new Map<Schedule, Steps<ScheduleMove | null>>();
+  readonly slowPlans = new Map<Schedule, Slices<ScheduleMove | null>>();
   readonly slowMoves = new Map<Schedule, ScheduleMove>();
   /** The queue time at which the oldest of them continues. */
   slowPlansMs = 0;

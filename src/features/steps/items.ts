@@ -4,7 +4,7 @@ import type { RawJson } from "../../api/json/reader.ts";
 import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { pickTaskOptions } from "../../base/task/fields.ts";
 import { blockKeyLength, parseTaskId, shardOfTask, taskIdBytes } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
@@ -53,7 +53,7 @@ const id = Buffer.alloc(taskIdBytes);
 export function* parseStepItems(
   call: HttpCall<unknown, { readonly items: readonly unknown[] }>,
   outcomes: StepItemOutcome[],
-): Steps<Map<number, ShardItems>> {
+): Slices<Map<number, ShardItems>> {
   const byShard = new Map<number, ShardItems>();
   const { items } = call.body;
   for (let index = 0; index < items.length; index++) {

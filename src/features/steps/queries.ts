@@ -2,7 +2,7 @@
 
 import { listOf, nullable, recordOf } from "../../base/codec.ts";
 import type { QueueError } from "../../base/errors.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
 import type { Query } from "../../shard/queries/query.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
@@ -44,7 +44,7 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
       steps: listOf(entryCodec),
     }),
   ),
-  *run(shard, { tenant, allowed: queues, tasks, bytesMax }): Steps<LoadedSteps[]> {
+  *run(shard, { tenant, allowed: queues, tasks, bytesMax }): Slices<LoadedSteps[]> {
     const allowed = queues && new Set(queues);
     const loaded: LoadedSteps[] = [];
     let bytes = 0;

@@ -5,11 +5,11 @@ import { exampleClaimedTask, exampleTask, taskSchema } from "../../api/schemas/t
 import { itemErrorJson } from "../../api/wire-errors.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { contentBytesOf } from "../../base/task/grant.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { fieldTooLarge, pathParameter, pathTaskId, requestedId } from "../../edge/http/fields.ts";
-import { audited, heldJson, inSteps } from "../../edge/http/handler-tools.ts";
+import { audited, heldJson, inSlices } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { findByKeyedId, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
 import { fieldError } from "../../edge/http/validation.ts";
@@ -63,11 +63,11 @@ export const stepRoutes = [
     response: [200, stepResultsSchema, "One entry per item"],
     async handle(call) {
       const outcomes = new Array<StepItemOutcome>(call.body.items.length).fill(undefined);
-      const byShard = await inSteps(call, parseStepItems(call, outcomes));
+      const byShard = await inSlices(call, parseStepItems(call, outcomes));
       await call.service.run(call.identity, byShard, outcomes, call.deps.clock.wallMs());
       const error = sharedError(outcomes);
       if (error) throw error;
-      return inSteps(call, resultsJson(call, outcomes));
+      return inSlices(call, resultsJson(call, outcomes));
     },
   }),
   route({
@@ -76,7 +76,7 @@ export const stepRoutes = [
     summary: "Get a task's steps and signals",
     role: "any",
     response: [200, taskStepsSchema, "The steps and signals, without large values"],
-    handle: async (call) => inSteps(call, entriesJson(call, await readEntries(call))),
+    handle: async (call) => inSlices(call, entriesJson(call, await readEntries(call))),
   }),
   route({
     id: "getTaskStep",
@@ -174,7 +174,7 @@ function sharedError(outcomes: readonly StepItemOutcome[]): QueueError | null {
   return isShared ? first : null;
 }
 
-function* resultsJson(call: HttpCall, outcomes: readonly StepItemOutcome[]): Steps<JsonText> {
+function* resultsJson(call: HttpCall, outcomes: readonly StepItemOutcome[]): Slices<JsonText> {
   const parts = new Array<string>(outcomes.length).fill("{}");
   for (const [i, outcome] of outcomes.entries()) {
     if (outcome === undefined) continue;
@@ -186,7 +186,7 @@ function* resultsJson(call: HttpCall, outcomes: readonly StepItemOutcome[]): Ste
   return new JsonText(`{"results":[${parts.join()}]}`);
 }
 
-function* entriesJson(call: HttpCall, entries: readonly StepEntry[]): Steps<JsonText> {
+function* entriesJson(call: HttpCall, entries: readonly StepEntry[]): Slices<JsonText> {
   const waits = entries.filter(({ kind }) => kind === entryKind.wait);
   const consumers = new Map(waits.map(({ link, name }) => [link, name]));
   const steps: string[] = [];

@@ -5,7 +5,7 @@ import { isDisconnected, originOfRequest } from "../../edge/http/context.ts";
 import { requestedQueue, requestedWaitMs, waitSecondsParameter } from "../../edge/http/fields.ts";
 import {
   heldJson,
-  inSteps,
+  inSlices,
   limitOf,
   limitParameter,
   longPoll,
@@ -58,7 +58,7 @@ export const eventLogRoutes = [
       const [{ values }, cursor] = await paginate(call, list, (page) =>
         call.service.query(valuePageQuery, { ...name, ...page, prefix }),
       );
-      return inSteps(call, serializeBody({ values, ...cursor }));
+      return inSlices(call, serializeBody({ values, ...cursor }));
     },
   }),
   queueRoute({

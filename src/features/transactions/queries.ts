@@ -3,7 +3,7 @@ import { JsonReader } from "../../api/json/reader.ts";
 import { latin1Bytes } from "../../base/bytes.ts";
 import { field, listOf, nullable } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { TaskSerializer } from "../../edge/http/task-json.ts";
 import { col, type TaskBlock } from "../../queue/state/block.ts";
@@ -74,7 +74,7 @@ export async function readQueueTasks(
     if (read !== null) bytes += sizeOf(read) + (leaseToken === undefined ? read.error.length : 0);
     if (bytes > bytesMax) break;
   }
-  return reads.length === 0 ? [] : shard.inSteps(tenant, serializeTasks(shard, args, reads));
+  return reads.length === 0 ? [] : shard.inSlices(tenant, serializeTasks(shard, args, reads));
 }
 
 /** Returns null if the task is not entirely in memory. */
@@ -107,7 +107,7 @@ function* serializeTasks(
   shard: ShardData,
   { addresses, view }: QueueTasksArgs,
   reads: readonly (TaskRead | null)[],
-): Steps<(string | null)[]> {
+): Slices<(string | null)[]> {
   const texts: (string | null)[] = [];
   for (const [i, read] of reads.entries()) {
     if (read === null) texts.push(null);

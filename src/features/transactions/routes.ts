@@ -4,11 +4,11 @@ import { queueSettingsSchema } from "../../api/schemas/queues.ts";
 import { itemErrorJson } from "../../api/wire-errors.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { pickQueueSettings } from "../../base/task/queue-settings.ts";
 import { originOfRequest } from "../../edge/http/context.ts";
 import { requestedQueue } from "../../edge/http/fields.ts";
-import { audited, holdResponse, inSteps } from "../../edge/http/handler-tools.ts";
+import { audited, holdResponse, inSlices } from "../../edge/http/handler-tools.ts";
 import { editQueueSettings } from "../../edge/http/queue-settings.ts";
 import { JsonText } from "../../edge/http/route.ts";
 import { settingsResponse } from "../../edge/http/routes/queues.ts";
@@ -116,7 +116,7 @@ async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBo
   const converter = new RequestConverter(call, name);
   const denial = body.claim && converter.denialOf("codeq:claim", "claim");
   const claim = body.claim && !denial ? converter.claim(body.claim) : null;
-  const transactions = await inSteps(call, convertAll(converter, body.transactions));
+  const transactions = await inSlices(call, convertAll(converter, body.transactions));
   const worker = claim && { tenant: name.tenant, queues: [name.queue], workerId: claim.workerId };
   // The claim does not wait, so the worker counts as connected from now on for a while.
   if (worker) call.deps.workers.claimStarted(worker, () => originOfRequest(call.request))(false);
@@ -136,7 +136,7 @@ async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBo
 function* convertAll(
   converter: RequestConverter,
   values: readonly unknown[],
-): Steps<LoggedTransaction[]> {
+): Slices<LoggedTransaction[]> {
   const transactions: LoggedTransaction[] = [];
   let [operations, conditions] = [0, 0];
   for (const value of values) {

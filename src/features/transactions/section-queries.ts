@@ -2,7 +2,7 @@
 
 import { field, listOf, nullable, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { prefixes, readU64, readyPrefixChars } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import type { Query, ShardData } from "../../shard/queries/query.ts";
@@ -82,7 +82,7 @@ function addressOf(shard: ShardData, { key, value }: SectionEntry): TaskAddress 
 function* locate(
   shard: ShardData,
   entries: readonly SectionEntry[],
-): Steps<(TaskAddress & { readonly position: string })[]> {
+): Slices<(TaskAddress & { readonly position: string })[]> {
   const located = [];
   for (const entry of entries) {
     const address = addressOf(shard, entry);
@@ -101,7 +101,7 @@ export const sectionPageQuery: Query<SectionPageArgs, SectionPageView> = {
   async run(shard, args) {
     const queue = requireSingleShardQueue(shard.state, args);
     const { entries, next } = await findEntries(shard, queue, args);
-    const addresses = await shard.inSteps(args.tenant, locate(shard, entries));
+    const addresses = await shard.inSlices(args.tenant, locate(shard, entries));
     const texts = await readQueueTasks(shard, { ...args, addresses });
     const cut = texts.length < addresses.length ? addresses[texts.length - 1] : undefined;
     return {

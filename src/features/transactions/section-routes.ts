@@ -5,7 +5,7 @@ import { isDisconnected } from "../../edge/http/context.ts";
 import { choiceOf, requestedQueue, timeFieldMs } from "../../edge/http/fields.ts";
 import {
   cursorPosition,
-  inSteps,
+  inSlices,
   limitOf,
   pageQuery,
   serializeBody,
@@ -100,7 +100,7 @@ export const sectionRoutes = [
         page.next && Buffer.from(u48String(page.next.offset) + page.next.after, "latin1");
       const cursor = next ? context.cursors.encode(scope, next) : undefined;
       const tasks = page.tasks.map((text) => new JsonText(text));
-      return inSteps(call, serializeBody({ tasks, cursor }));
+      return inSlices(call, serializeBody({ tasks, cursor }));
     },
   }),
   queueRoute({

@@ -109,7 +109,7 @@ const followUp: FollowUp = {
     }
     const { tasks, queues } = pendingRemovals(state);
     for (const { block, offset } of tasks.splice(0)) removeUnlessExempt(state, block, offset);
-    let budget: number = constants.stepTasks;
+    let budget: number = constants.sliceTasks;
     for (const queue of queues) budget = trim(state, queue, budget);
     queues.clear();
   },
@@ -127,7 +127,7 @@ const trimFinished: CommandType<TrimFinishedCommand, DoneResult> = {
   result: doneCodec,
   apply(state, { queueId }) {
     const queue = state.queues.get(queueId);
-    if (queue?.index) trim(state, queue, constants.stepTasks);
+    if (queue?.index) trim(state, queue, constants.sliceTasks);
     else untrimmedQueues(state).delete(queueId);
     return doneResult;
   },

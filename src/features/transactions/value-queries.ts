@@ -1,6 +1,6 @@
 /** Reads of a queue's values. */
 import { constants } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { endOfPrefix, keyBytes } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import { rowKeysIn } from "../../queue/state/row-range.ts";
@@ -30,7 +30,7 @@ function* viewValues(
   shard: ShardData,
   queue: Queue | undefined,
   keys: readonly string[],
-): Steps<(ValueView | null)[]> {
+): Slices<(ValueView | null)[]> {
   const views: (ValueView | null)[] = [];
   for (let bytes = 0; views.length < keys.length && bytes < constants.listBytes; ) {
     const view = queue ? viewValue(shard, queue, keys[views.length] as string) : null;
@@ -70,7 +70,7 @@ export const valuePageQuery: Query<ValuePageArgs, ValuePageView> = {
     const queue = requireSingleShardQueue(shard.state, args);
     const candidates = await listKeys(shard, queue, args);
     const keys = candidates.slice(0, args.limit);
-    const views = await shard.inSteps(args.tenant, viewValues(shard, queue, keys));
+    const views = await shard.inSlices(args.tenant, viewValues(shard, queue, keys));
     return {
       values: views.filter((view) => view !== null),
       next:

@@ -5,7 +5,7 @@
 
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { mapInSteps, oneStep, type Steps } from "../../base/fair-scheduler.ts";
+import { mapInSlices, oneSlice, type Slices } from "../../base/fair-scheduler.ts";
 import {
   type DependencyResult,
   encodeDependencyResults,
@@ -99,7 +99,7 @@ async function readWorkflows(
   { tenant, key, withDetails = false, after, limit }: WorkflowsArgs,
 ): Promise<WorkflowView[]> {
   if (key !== undefined)
-    return shard.inSteps(tenant, readWorkflow(shard, workflowId(tenant, key), withDetails));
+    return shard.inSlices(tenant, readWorkflow(shard, workflowId(tenant, key), withDetails));
   const { rows } = await progressAfter(shard, workflowId(tenant, after), limit);
   return readSummaries(shard, tenant, [...rows.keys()]);
 }
@@ -115,11 +115,11 @@ async function readSummaries(
     return workflow ? [viewOf(shard, workflow)] : [];
   };
   const part = pagePart(ids, view, ([one]) => (one ? workflowViewBytes(one) : 0));
-  return (await shard.inSteps(tenant, part)).flat();
+  return (await shard.inSlices(tenant, part)).flat();
 }
 
-/** Copies the states in one step, so that they are consistent, and formats the tasks afterwards. */
-function* readWorkflow(shard: ShardData, id: string, withDetails: boolean): Steps<WorkflowView[]> {
+/** Copies the states in one slice, so that they are consistent, and formats the tasks afterwards. */
+function* readWorkflow(shard: ShardData, id: string, withDetails: boolean): Slices<WorkflowView[]> {
   const workflow = findWorkflow(shard, id);
   if (!workflow) return [];
   const view = viewOf(shard, workflow);
@@ -133,7 +133,7 @@ function* readWorkflow(shard: ShardData, id: string, withDetails: boolean): Step
     const block = withDetails && blocks[blockIndex];
     return block ? readDetails(shard, failures, block, offset) : {};
   };
-  const list = yield* mapInSteps(members, ({ member, state, after }) => ({
+  const list = yield* mapInSlices(members, ({ member, state, after }) => ({
     name: member.name,
     taskId: idOf(shard, workflow, member),
     queue: workflow.blocks[member.blockIndex]?.queue ?? "",
@@ -245,7 +245,7 @@ async function findWorkflows(
   let isExact = false;
   for (let scanned = 0; scanned < rowsMax && !isExact; scanned += windowRows) {
     const { rows, isAll } = await progressAfter(shard, from, windowRows);
-    await shard.inSteps(tenant, mapInSteps(rows, examine));
+    await shard.inSlices(tenant, mapInSlices(rows, examine));
     isExact = isAll || (order === "id" && first.sorted().length === limit);
   }
   const timeChars = timeOf(order, 0).length;
@@ -367,8 +367,8 @@ class ResultReader {
       const member = this.workflow.members[before];
       if (!member) continue;
       // A claim may include ten tasks with 1,999 dependencies each.
-      const reading = oneStep(() => this.read(member));
-      const read = await this.shard.inSteps(this.workflow.tenant, reading);
+      const reading = oneSlice(() => this.read(member));
+      const read = await this.shard.inSlices(this.workflow.tenant, reading);
       const { taskId, state, result, error, isPurged } = read;
       const size = (result?.length ?? 0) + Buffer.byteLength(error);
       const isLeftOut = size > left;

@@ -3,7 +3,7 @@ import type Type from "typebox";
 import { apiField, emptyBody, naming, plain } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
+import { mapInSlices, type Slices } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskOptions } from "../../base/task/fields.ts";
 import { formatTaskId } from "../../base/task/id.ts";
@@ -19,7 +19,7 @@ import {
   rejectDotSegment,
   validateNewTask,
 } from "../../edge/http/fields.ts";
-import { inSteps, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { inSlices, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { checkNamedFields } from "../../edge/http/named-fields.ts";
 import { type HttpCall, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
 import { fieldError, parseItem } from "../../edge/http/validation.ts";
@@ -91,7 +91,7 @@ export const workflowRoutes = [
         withinMs: Math.ceil(deadlineSeconds * 1000),
         keepMs: retentionSeconds * 1000,
       };
-      const tasks = await inSteps(call, toItems(call, key));
+      const tasks = await inSlices(call, toItems(call, key));
       const duplicate = await service.create(tenant, { key, options, tasks });
       const view = await service.get(tenant, key, duplicate);
       if (!isVisible(call, view)) {
@@ -133,7 +133,7 @@ export const workflowRoutes = [
     async handle(call) {
       const { service, tenant } = call;
       const { key, queues, list = [] } = await readExtensible(call);
-      const items = await inSteps(call, toItems(call, key));
+      const items = await inSlices(call, toItems(call, key));
       checkWorkerTasks(call, queues, items);
       const access = accessOf(call, items);
       const denial = findDenial(access, {
@@ -250,8 +250,8 @@ function workflowNotFound(): QueueError {
 function toItems(
   call: WorkflowCall<{ tasks: unknown[] }>,
   workflowId: string,
-): Steps<WorkflowTaskInput[]> {
-  return mapInSteps(call.body.tasks, (value, i) => {
+): Slices<WorkflowTaskInput[]> {
+  return mapInSlices(call.body.tasks, (value, i) => {
     const path = `tasks[${i}]`;
     const task = parseItem<Type.Static<typeof workflowTaskBody>>(call, value, path);
     validateNewTask(call, task, path);
@@ -293,7 +293,7 @@ async function workflowResponse(
   call: HttpCall,
   view: WorkflowView,
 ): Promise<ResponseOf<typeof workflowSchema>> {
-  const tasks = mapInSteps(view.list ?? [], (task) => {
+  const tasks = mapInSlices(view.list ?? [], (task) => {
     const {
       name,
       taskId,
@@ -320,5 +320,5 @@ async function workflowResponse(
       ...(error !== "" && { error }),
     };
   });
-  return { ...summaryOf(view), tasks: await inSteps(call, tasks) };
+  return { ...summaryOf(view), tasks: await inSlices(call, tasks) };
 }

@@ -3,7 +3,7 @@
 import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, QueueError } from "../../base/errors.ts";
-import { mapInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices } from "../../base/fair-scheduler.ts";
 import { shardOfTaskId } from "../../base/task/id.ts";
 import { encodeTaskRecord } from "../../queue/state/task-record.ts";
 import { keyedTaskId } from "../../router/request-hash.ts";
@@ -31,7 +31,7 @@ export type { WorkflowView } from "./queries.ts";
 /** A workflow task as the edge provides it. */
 export interface WorkflowTaskInput extends Omit<NewWorkflowTask, "record"> {
   readonly maxAttempts: number;
-  /** The encoded task fields (base/task/fields.ts), including `workflow` and `step`. */
+  /** The encoded task fields (base/task/fields.ts), including `workflow` and `slice`. */
   readonly metadata: Buffer;
   /** The payload is bytes[from..to). */
   readonly payload: { readonly bytes: Uint8Array; readonly from: number; readonly to: number };
@@ -71,7 +71,7 @@ export class WorkflowService {
       tenant,
       key,
       options,
-      tasks: await this.shards.inSteps(tenant, mapInSteps(tasks, withRecord)),
+      tasks: await this.shards.inSlices(tenant, mapInSlices(tasks, withRecord)),
     } as const;
     return (await this.submit(tenant, key, command, encodedTaskBytes(command.tasks))).isDuplicate;
   }
@@ -87,7 +87,7 @@ export class WorkflowService {
     access: WorkflowAccess,
   ): Promise<void> {
     checkSize(items, this.bytesMax);
-    const tasks = await this.shards.inSteps(tenant, mapInSteps(items, withRecord));
+    const tasks = await this.shards.inSlices(tenant, mapInSlices(items, withRecord));
     const command = { kind: "extendWorkflow", tenant, key, tasks } as const;
     const isRestricted = access.queues !== null || access.cancelQueues !== null;
     const sent = isRestricted ? { ...command, access } : command;

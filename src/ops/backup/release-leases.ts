@@ -93,7 +93,7 @@ async function releaseAll(shard: Shard): Promise<RestoredShard> {
 async function releaseQueue(shard: Shard, tenant: string, queue: string): Promise<number> {
   const filter = { tenant, queue, states: maskOf(["leased"]), tag: null };
   let released = 0;
-  const leased = listInIdOrder(shard, filter, constants.stepTasks);
+  const leased = listInIdOrder(shard, filter, constants.sliceTasks);
   for await (const page of readTaskPages(shard, filter.tenant, leased)) {
     const writer = new SettleGroupWriter();
     for (const { id, task } of page) if (task) writer.release(id, 0, task.leaseToken);

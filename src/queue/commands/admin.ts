@@ -144,7 +144,7 @@ const leaderJob: LeaderJob<ExpireCommand> = {
   admission: "settle",
   watches: ({ revoked }) => revoked,
   wait: ({ revoked }, { queueMs }) => revoked.nextMs - queueMs,
-  command: () => ({ kind: "expire", limit: constants.stepTasks }),
+  command: () => ({ kind: "expire", limit: constants.sliceTasks }),
 };
 
 export const adminModule = {

@@ -30,7 +30,7 @@ const dropQueues: CommandType<DropQueuesCommand, DoneResult> = {
     for (const id of ids) out.u32(id);
   },
   decode(input) {
-    const ids = Array.from({ length: Math.min(input.varint(), constants.stepTasks) }, () =>
+    const ids = Array.from({ length: Math.min(input.varint(), constants.sliceTasks) }, () =>
       input.u32(),
     );
     return { kind: "dropQueues", ids };
@@ -61,7 +61,7 @@ const leaderJob: LeaderJob<DropQueuesCommand> = {
 function idleQueueIds(state: State, nowMs: number): number[] {
   const ids: number[] = [];
   for (const [queue, since] of state.emptySince) {
-    if (since + constants.emptyQueueMs > nowMs || ids.length === constants.stepTasks) break;
+    if (since + constants.emptyQueueMs > nowMs || ids.length === constants.sliceTasks) break;
     ids.push(queue.id);
   }
   return ids;

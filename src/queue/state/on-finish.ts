@@ -3,7 +3,7 @@
  * queue. A task without rules in a queue without settings has neither.
  */
 import { constants } from "../../base/constants/index.ts";
-import { col, type TaskBlock, taskState } from "./block.ts";
+import { col, isDeadLetter, type TaskBlock, taskState } from "./block.ts";
 import { followUpPrefixes } from "./keys.ts";
 import type { State } from "./state.ts";
 
@@ -60,8 +60,11 @@ export function pendingOffsets(state: State, key: string): Uint8Array | undefine
   return isComplete && !window.has(key) ? undefined : state.readRow(deadLetterPrefix + key);
 }
 
-function recordDeadLetter(state: State, { key, queue }: TaskBlock, offset: number): void {
+function recordDeadLetter(state: State, block: TaskBlock, offset: number): void {
+  const { key, queue } = block;
   if (queue.settings?.deadLetterQueue === undefined) return;
+  // For codeQ's topics, a task with a FAILED result is not a dead letter.
+  if (queue.settings.topic !== undefined && !isDeadLetter(block, offset)) return;
   const known = pendingOffsets(state, key);
   if (known?.includes(offset)) return;
   if (!known) pendingDeadLetters(state).add(key);

@@ -1,6 +1,6 @@
 /**
  * Implements `Admin` by querying all shards and merging the results by id or name. Actions on many
- * tasks are logged in sequential steps of at most `constants.stepTasks`, so that other work can run
+ * tasks are logged in sequential steps of at most `constants.sliceTasks`, so that other work can run
  * between them.
  */
 
@@ -379,7 +379,7 @@ export class AdminRouter implements Admin {
     for (let after: string | null = ""; after !== null && count < max && !signal.aborted; ) {
       const bounds = {
         after,
-        limit: Math.min(max - count, constants.stepTasks),
+        limit: Math.min(max - count, constants.sliceTasks),
         rows: constants.listRowsExamined,
       };
       const scan: Scan = await source.query(scanQuery, { filter, bounds });
@@ -475,7 +475,7 @@ export class AdminRouter implements Admin {
     for (const source of await this.linearizableReaders()) {
       let from: string | null = "";
       while (from !== null && count < selection.limit && !selection.signal.aborted) {
-        const limit = Math.min(selection.limit - count, constants.stepTasks);
+        const limit = Math.min(selection.limit - count, constants.sliceTasks);
         const bounds = { beforeMs: selection.beforeMs, limit };
         const found: Retained = await source.query(retainedQuery, { tenant, from, ...bounds });
         for (const [queue, ids] of found.byQueue) {

@@ -1,6 +1,6 @@
 /**
  * Bulk actions on the tasks that match a filter. The caller counts them first, then changes them
- * with one call per step of at most `constants.stepTasks`, so it can show progress and stop.
+ * with one call per step of at most `constants.sliceTasks`, so it can show progress and stop.
  */
 
 import { constants } from "../../base/constants/index.ts";
@@ -38,14 +38,14 @@ export type BulkAction =
   /** The priority is from 0 to 9. */
   | { readonly kind: "priority"; readonly priority: number };
 
-export interface BulkStep {
+export interface BulkSlice {
   readonly action: BulkAction;
   readonly filter: BulkFilter;
   /** Task ids of 16 bytes each, or null for the tasks that match the filter. */
   readonly ids: readonly Buffer[] | null;
   /** The `next` of the previous step, or null for the first step. */
   readonly after: Buffer | null;
-  /** From 1 to `constants.stepTasks`. */
+  /** From 1 to `constants.sliceTasks`. */
   readonly limit: number;
 }
 
@@ -95,7 +95,7 @@ export class BulkRouter {
   }
 
   /** Runs one step. `next` is the cursor of the following step, or null after the last. */
-  async change(tenant: string, step: BulkStep): Promise<{ changed: number; next: Buffer | null }> {
+  async change(tenant: string, step: BulkSlice): Promise<{ changed: number; next: Buffer | null }> {
     if (step.ids) {
       const changed = await this.changeAll(tenant, step, this.groupByShard(step.ids));
       return { changed, next: null };
@@ -115,7 +115,7 @@ export class BulkRouter {
 
   private async changeAll(
     tenant: string,
-    { action, filter }: BulkStep,
+    { action, filter }: BulkSlice,
     chosen: readonly Omit<Selection, "next">[],
   ): Promise<number> {
     let changed = 0;
@@ -143,7 +143,7 @@ export class BulkRouter {
   }
 
   /** Finds the next matching tasks of one shard. The first byte of a cursor is the shard number. */
-  private async findNext(tenant: string, { filter, after, limit }: BulkStep): Promise<Selection> {
+  private async findNext(tenant: string, { filter, after, limit }: BulkSlice): Promise<Selection> {
     const { routes } = this;
     const shard = after?.[0] ?? 0;
     const reads = routes.reads(shard);

@@ -213,7 +213,7 @@ export class LiveEventPoller {
     const isVisible = (name: string) =>
       (only === null || only === name) && allowed?.has(name) !== false;
     const search = feed.since(subscriber.change, isVisible, queuesAtOnce);
-    const event = await this.deps.router.inSteps(tenant, search);
+    const event = await this.deps.router.inSlices(tenant, search);
     for (const [name, change] of event.changes) {
       if (!listener.isReady()) return;
       const view = views.get(name) ?? this.deps.admin.queue(tenant, name, "stale");

@@ -14,7 +14,7 @@ import {
 } from "../../base/cluster-problems.ts";
 import { encodeJson } from "../../base/codec.ts";
 import type { Timers } from "../../base/effects.ts";
-import { scanInSteps } from "../../base/fair-scheduler.ts";
+import { scanInSlices } from "../../base/fair-scheduler.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
 import { queueCountsQuery, totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
 import { failureKind, recentFailuresQuery } from "../../shard/queries/failing-queues.ts";
@@ -174,9 +174,9 @@ export class OverviewRouter {
     };
     for (const shard of routes.replicas()) {
       const queues = shard.tenant(tenant)?.queues.values() ?? [];
-      await shard.inSteps(
+      await shard.inSlices(
         tenant,
-        scanInSteps(queues, ({ name, leased }) => add(name, leased)),
+        scanInSlices(queues, ({ name, leased }) => add(name, leased)),
       );
     }
     for (const { queue, leased } of (await readRemoteLoads(routes, tenant)).flat())

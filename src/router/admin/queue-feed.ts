@@ -5,7 +5,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import type { Random } from "../../base/effects.ts";
-import { type Steps, scanInSteps } from "../../base/fair-scheduler.ts";
+import { type Slices, scanInSlices } from "../../base/fair-scheduler.ts";
 import type { ShardData } from "../../shard/queries/query.ts";
 import { digestOf, type QueueLoad, queueLoadsQuery } from "../../shard/queries/queue-loads.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
@@ -13,7 +13,7 @@ import type { ShardRoutes } from "../shard-routes.ts";
 export interface FeedDeps {
   readonly routes: ShardRoutes;
   readonly random: Random;
-  readonly router: Pick<ShardData, "inSteps">;
+  readonly router: Pick<ShardData, "inSlices">;
 }
 
 interface Known {
@@ -80,7 +80,7 @@ export class QueueFeed {
   }
 
   private visit<Item>(items: Iterable<Item>, visit: (item: Item) => void): Promise<void> {
-    return this.deps.router.inSteps(this.tenant, scanInSteps(items, visit));
+    return this.deps.router.inSlices(this.tenant, scanInSlices(items, visit));
   }
 
   /**
@@ -92,7 +92,7 @@ export class QueueFeed {
     change: number,
     isVisible: (name: string) => boolean,
     max: number,
-  ): Steps<{ changes: readonly (readonly [name: string, change: number])[]; until: number }> {
+  ): Slices<{ changes: readonly (readonly [name: string, change: number])[]; until: number }> {
     const changes: [string, number][] = [];
     if (change === this.change) return { changes, until: change };
     let visited = 0;
@@ -100,7 +100,7 @@ export class QueueFeed {
       if (known.change > change && isVisible(name) && changes.push([name, known.change]) === max) {
         return { changes, until: known.change };
       }
-      if (++visited % constants.scanStepItems === 0) yield;
+      if (++visited % constants.scanSliceItems === 0) yield;
     }
     return { changes, until: this.change };
   }

@@ -6,7 +6,7 @@
  */
 import type { StoreId } from "../../base/brand.ts";
 import { DecodeError } from "../../base/bytes.ts";
-import { type Steps, scanInSteps } from "../../base/fair-scheduler.ts";
+import { type Slices, scanInSlices } from "../../base/fair-scheduler.ts";
 import type { PeerRequest, RpcCallback } from "../remote/rpc-client.ts";
 import type { ClaimRequest } from "../router.ts";
 import { tasksWantedBy } from "./wait-lists.ts";
@@ -180,9 +180,9 @@ export class ClaimDemand {
     peers: () => Iterable<StoreId>,
     send: SendReport,
     asks = false,
-  ): Steps<void> {
+  ): Slices<void> {
     const found: [string, number, number][] = [];
-    yield* scanInSteps(namesOf(queues), ([tenant, name]) => {
+    yield* scanInSlices(namesOf(queues), ([tenant, name]) => {
       const { waiting, idleMs } = this.local(tenant, name, this.deps.nowMs(), true);
       if (idleMs <= rememberMs) found.push([demandKey(tenant, name), waiting, Math.ceil(idleMs)]);
     });

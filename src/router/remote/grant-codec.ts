@@ -63,7 +63,7 @@ export function decodeGrants(body: Buffer): {
   const input = new ByteReader(body);
   const index = input.u64();
   const count = input.varint();
-  if (count > constants.stepTasks) throw new DecodeError(`${count} grants`);
+  if (count > constants.sliceTasks) throw new DecodeError(`${count} grants`);
   if (count > 0)
     return { index, grants: Array.from({ length: count }, () => readGrant(input, body)) };
   const suspectQueue = input.latin1();

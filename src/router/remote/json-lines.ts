@@ -1,13 +1,13 @@
 /** JSON lists that are encoded and parsed line by line, so that long ones do not block the node. */
 import { decodeJson, encodeJson } from "../../base/codec.ts";
 import { KiB } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 
 /** The length from which a line of a JSON list ends. */
 const lineChars = 64 * KiB;
 
-/** Like `encodeJson`, but breaks a long list into lines after a comma, with one step per line. */
-export function* encodeJsonInSteps(value: unknown): Steps<Buffer> {
+/** Like `encodeJson`, but breaks a long list into lines after a comma, with one slice per line. */
+export function* encodeJsonInSlices(value: unknown): Slices<Buffer> {
   if (!Array.isArray(value)) return encodeJson(value);
   const lines: Buffer[] = [];
   let line = "[";
@@ -24,10 +24,10 @@ export function* encodeJsonInSteps(value: unknown): Steps<Buffer> {
 }
 
 /**
- * Like `decodeJson`, with one step per line. `JSON.stringify` never writes a line break.
+ * Like `decodeJson`, with one slice per line. `JSON.stringify` never writes a line break.
  * @throws DecodeError
  */
-export function* decodeJsonInSteps<T>(body: Buffer): Steps<T> {
+export function* decodeJsonInSlices<T>(body: Buffer): Slices<T> {
   if (!body.includes(10)) return decodeJson<T>(body);
   const items: unknown[] = [];
   // The first line starts after the opening bracket. Each ends with a comma or the closing one.

@@ -13,15 +13,15 @@ import {
   type WaitingQuery,
 } from "../../shard/queries/query.ts";
 import type { TaskRead } from "../../shard/queries/task-reads.ts";
-import { runInStepsIfLong, type StepRunner } from "../scheduled-work.ts";
+import { runSlicedIfLong, type SliceRunner } from "../scheduled-work.ts";
 import type { TopicWatches, WaitOptions } from "../watches.ts";
-import { decodeJsonInSteps, encodeJsonInSteps } from "./json-lines.ts";
+import { decodeJsonInSlices, encodeJsonInSlices } from "./json-lines.ts";
 import type { RemoteShard } from "./remote-shard.ts";
 import type { PeerRequest } from "./rpc-client.ts";
 import { rpcKinds } from "./rpc-codec.ts";
 
 /** Returns the reads of a shard on another node. */
-export function remoteReads(remote: RemoteShard, inSteps: StepRunner): ShardReads {
+export function remoteReads(remote: RemoteShard, inSlices: SliceRunner): ShardReads {
   return {
     id: remote.id,
     // The other node runs a barrier before every query.
@@ -30,7 +30,7 @@ export function remoteReads(remote: RemoteShard, inSteps: StepRunner): ShardRead
       remote.request(rpcKinds.query, encodeQuery(query, args), (body) =>
         query.result
           ? query.result.read(new ByteReader(body))
-          : runInStepsIfLong(inSteps, tenantOfQuery(args), decodeJsonInSteps<Result>(body)),
+          : runSlicedIfLong(inSlices, tenantOfQuery(args), decodeJsonInSlices<Result>(body)),
       ),
   };
 }
@@ -64,13 +64,13 @@ function encodeQuery({ name, args: codec = jsonOf() }: Query, args: unknown): Bu
 /** Serves the queries of other nodes. */
 export class QueryServer {
   private readonly queries = new Map<string, Query>();
-  private readonly inSteps: StepRunner;
+  private readonly inSlices: SliceRunner;
   private readonly watches: TopicWatches | undefined;
 
   /** @param watches - without them, a `WaitingQuery` responds at once */
-  constructor(featureQueries: readonly Query[], inSteps: StepRunner, watches?: TopicWatches) {
+  constructor(featureQueries: readonly Query[], inSlices: SliceRunner, watches?: TopicWatches) {
     this.watches = watches;
-    this.inSteps = inSteps;
+    this.inSlices = inSlices;
     for (const query of [...coreQueries, ...featureQueries]) {
       assert(!this.queries.has(query.name), "query names are unique", query.name);
       this.queries.set(query.name, query);
@@ -87,7 +87,7 @@ export class QueryServer {
     respond(request, async () => {
       const result = await this.run(reads, query, args);
       if (query.result) return encodeWith(query.result, result);
-      return runInStepsIfLong(this.inSteps, tenantOfQuery(args), encodeJsonInSteps(result));
+      return runSlicedIfLong(this.inSlices, tenantOfQuery(args), encodeJsonInSlices(result));
     });
   }
 

@@ -1,6 +1,6 @@
 /** Groups a shard's newest tasks by the fingerprint of their error. */
 
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { FailureReader } from "./failures.ts";
 import type { ErrorSummary } from "./fingerprint.ts";
@@ -44,7 +44,7 @@ async function readErrorGroups(
   const failures = new FailureReader(shard);
   const groups = new Map<string, ErrorGroupView>();
   let isExact = true;
-  function* add(tasks: readonly PositionedTask[]): Steps<void> {
+  function* add(tasks: readonly PositionedTask[]): Slices<void> {
     for (const { block, offset } of tasks) {
       yield;
       const failure = failures.read(block, offset);
@@ -67,7 +67,7 @@ async function readErrorGroups(
   for (let left = rows; left >= 0; ) {
     const tasks = await walk.next();
     if (tasks === null) break;
-    await shard.inSteps(filter.tenant, add(tasks.slice(0, left)));
+    await shard.inSlices(filter.tenant, add(tasks.slice(0, left)));
     left -= tasks.length;
     if (left < 0) isExact = false;
   }

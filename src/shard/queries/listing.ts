@@ -8,7 +8,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { oneStep, type Steps } from "../../base/fair-scheduler.ts";
+import { oneSlice, type Slices } from "../../base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { hasTag } from "../../base/task/metadata.ts";
 import type { FailureReason } from "../../base/task/state.ts";
@@ -197,18 +197,21 @@ export class TaskMatcher {
   async select(block: TaskBlock, candidates: () => TaskRef[]): Promise<TaskRef[]> {
     const { shard, text } = this;
     const tenant = block.queue.tenant.name;
-    const refs = await shard.inSteps(tenant, this.matchIdAndError(block, candidates));
+    const refs = await shard.inSlices(tenant, this.matchIdAndError(block, candidates));
     if (this.tag === null && text === null) return refs;
     const records = refs.length > 0 ? await this.recordsOf(block) : undefined;
     if (!records) return [];
     const matches: TaskRef[] = [];
-    for (const { ref, isFound } of await shard.inSteps(tenant, this.search(block, records, refs))) {
+    for (const { ref, isFound } of await shard.inSlices(
+      tenant,
+      this.search(block, records, refs),
+    )) {
       if (isFound || (await this.hasError(block, ref, text ?? ""))) matches.push(ref);
     }
     return matches;
   }
 
-  private *matchIdAndError(block: TaskBlock, candidates: () => TaskRef[]): Steps<TaskRef[]> {
+  private *matchIdAndError(block: TaskBlock, candidates: () => TaskRef[]): Slices<TaskRef[]> {
     const { shortId, errorFingerprint, failureReason } = this.more;
     const refs = candidates().filter(
       (ref) =>
@@ -231,7 +234,7 @@ export class TaskMatcher {
     block: TaskBlock,
     records: Buffer,
     refs: readonly TaskRef[],
-  ): Steps<{ readonly ref: TaskRef; readonly isFound: boolean }[]> {
+  ): Slices<{ readonly ref: TaskRef; readonly isFound: boolean }[]> {
     const { tag, text } = this;
     const cursor = new RecordCursor(records);
     const tagged = [];
@@ -252,8 +255,8 @@ export class TaskMatcher {
     const reference = block.get(col.RESULT, offset);
     if (reference === 0) return false;
     this.bytesLeft -= outcomeBytes;
-    const reading = oneStep(() => readOutcome(this.shard, reference));
-    const outcome = await this.shard.inSteps(block.queue.tenant.name, reading);
+    const reading = oneSlice(() => readOutcome(this.shard, reference));
+    const outcome = await this.shard.inSlices(block.queue.tenant.name, reading);
     return outcome?.error.includes(text) === true;
   }
 

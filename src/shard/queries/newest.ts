@@ -3,7 +3,7 @@
  * otherwise by creation time. It merges the sources of newest-sources.ts, which defines positions.
  */
 
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { readU48, u48String } from "../../queue/state/keys.ts";
@@ -182,11 +182,11 @@ export class NewestWalk {
       source.floor = done ? endOfList : value.floor;
       if (!done) candidates.push(value);
     }
-    await this.shard.inSteps(this.wanted.tenant.name, this.add(candidates));
+    await this.shard.inSlices(this.wanted.tenant.name, this.add(candidates));
     return candidates.length;
   }
 
-  private *add(candidates: readonly ListCandidate[]): Steps<void> {
+  private *add(candidates: readonly ListCandidate[]): Slices<void> {
     let block: TaskBlock | undefined;
     for (const { blockKey, offset } of candidates) {
       if (blockKey === null) continue;

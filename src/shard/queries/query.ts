@@ -6,7 +6,7 @@
 import type { ShardId } from "../../base/brand.ts";
 import type { Codec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
 import type { Kv } from "../../storage/kv.ts";
 import type { RecordReader } from "../record-reader.ts";
@@ -21,7 +21,7 @@ export interface ShardData {
   /** Returns the leader time, in ms since the epoch. */
   now(): number;
   /** Runs steps in a tenant's time slices, for work that also awaits the store. */
-  inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result>;
+  inSlices<Result>(tenant: string, steps: Slices<Result>): Promise<Result>;
 }
 
 export interface Query<Args = unknown, Result = unknown> {
@@ -33,9 +33,9 @@ export interface Query<Args = unknown, Result = unknown> {
   readonly result?: Codec<Result>;
   /**
    * Starts in a time slice of the tenant in `args`, if any. A query whose work grows with the state
-   * must be a generator, or use `ShardData.inSteps`.
+   * must be a generator, or use `ShardData.inSlices`.
    */
-  run(shard: ShardData, args: Args): Result | Promise<Result> | Steps<Result>;
+  run(shard: ShardData, args: Args): Result | Promise<Result> | Slices<Result>;
 }
 
 /** A query whose caller can wait for a result (`ShardClient.queryWaiting`). Its arguments are JSON. */
@@ -52,11 +52,11 @@ export async function runQuery<Args, Result>(
   query: Query<Args, Result>,
   args: Args,
 ): Promise<Result> {
-  function* steps(): Steps<Result | Promise<Result>> {
+  function* steps(): Slices<Result | Promise<Result>> {
     const result = query.run(shard, args);
-    return isSteps<Result>(result) ? yield* result : result;
+    return isSlices<Result>(result) ? yield* result : result;
   }
-  return shard.inSteps(tenantOfQuery(args), steps());
+  return shard.inSlices(tenantOfQuery(args), steps());
 }
 
 /** Returns the tenant in whose time slices a query with these arguments runs, or "". */
@@ -64,7 +64,7 @@ export function tenantOfQuery(args: unknown): string {
   return (args as { tenant?: string } | null)?.tenant ?? "";
 }
 
-function isSteps<Result>(value: unknown): value is Steps<Result> {
+function isSlices<Result>(value: unknown): value is Slices<Result> {
   return (value as { [Symbol.toStringTag]?: string } | null)?.[Symbol.toStringTag] === "Generator";
 }
 
@@ -101,14 +101,14 @@ export function pageLength<T>(
  */
 export function* pagePart<Item, View>(
   items: readonly Item[],
-  viewOf: (item: Item) => View | Steps<View>,
+  viewOf: (item: Item) => View | Slices<View>,
   bytesOf: (view: View) => number = () => 0,
-): Steps<View[]> {
+): Slices<View[]> {
   const views: View[] = [];
   let bytes = 0;
   for (const item of items) {
     const result = viewOf(item);
-    const view = isSteps<View>(result) ? yield* result : result;
+    const view = isSlices<View>(result) ? yield* result : result;
     views.push(view);
     if (bytes >= constants.listBytes) break;
     bytes += bytesOf(view);

@@ -1,6 +1,6 @@
 /** The counts and ages of a shard's queues. */
 
-import { finishSteps, firstByName } from "../../base/fair-scheduler.ts";
+import { finishSlices, firstByName } from "../../base/fair-scheduler.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
 import { pauseEndOf } from "../../queue/commands/timed-pause.ts";
 import type { RecentAttempts } from "../../queue/state/activity.ts";
@@ -82,7 +82,7 @@ export const suspendedKeysShown = 100;
 
 /** Selects instead of sorting, since there may be 100,000. */
 function firstKeys(keys: readonly string[]): string[] {
-  return finishSteps(firstByName(keys, String, { after: "", limit: suspendedKeysShown }));
+  return finishSlices(firstByName(keys, String, { after: "", limit: suspendedKeysShown }));
 }
 
 function suspensionOf(

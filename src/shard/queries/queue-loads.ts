@@ -1,5 +1,5 @@
 /** The counts and rates of many queues at once, for nodes that watch a shard without a replica. */
-import { scanInSteps } from "../../base/fair-scheduler.ts";
+import { scanInSlices } from "../../base/fair-scheduler.ts";
 import { systemTenant } from "../../base/webhooks.ts";
 import type { Query } from "./query.ts";
 import type { QueueState } from "./queue-counts.ts";
@@ -26,7 +26,7 @@ export const queueLoadsQuery: Query<{ readonly tenant: string }, readonly QueueL
     const { tenants, queues, rates } = shard.state;
     const loads: QueueLoad[] = [];
     const all = tenant === "" ? queues : tenants.get(tenant)?.queues;
-    yield* scanInSteps(all?.values() ?? [], (queue) => {
+    yield* scanInSlices(all?.values() ?? [], (queue) => {
       const { readyTotal: ready, leased, name } = queue;
       const load = {
         tenant: queue.tenant.name,

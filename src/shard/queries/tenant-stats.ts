@@ -3,7 +3,7 @@
  * from a bounded number of rows. They are sent between nodes as JSON, so property names are wire
  * names.
  */
-import { mapInSteps, type Steps, scanInSteps } from "../../base/fair-scheduler.ts";
+import { mapInSlices, type Slices, scanInSlices } from "../../base/fair-scheduler.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { prefixes, readU48, u48String } from "../../queue/state/keys.ts";
@@ -97,9 +97,9 @@ const maxLeaseMs = 86_400_000;
 export function* readTotals(
   shard: ShardData,
   { tenant, allowed }: TenantStatsArgs,
-): Steps<TenantTotals> {
+): Slices<TenantTotals> {
   const sums = new Sums(shard);
-  yield* scanInSteps(queuesOf(shard, tenant, allowed), (queue) => sums.add(queue));
+  yield* scanInSlices(queuesOf(shard, tenant, allowed), (queue) => sums.add(queue));
   return sums.totals();
 }
 
@@ -223,21 +223,21 @@ export async function readWorkers(
   let isAll = false;
   for (let rows = 0; rows < maxRows && !isAll; ) {
     const found = await readKeys(shard, from, lt);
-    const steps = mapInSteps(found.keys, (key) => {
+    const slices = mapInSlices(found.keys, (key) => {
       const block = findBlock(shard, key.slice(7));
       if (block && mayShow(block.queue)) addHeld(shard, block, readU48(key, 1), workers);
     });
-    await shard.inSteps(tenant, steps);
+    await shard.inSlices(tenant, slices);
     rows += Math.max(1, found.keys.size);
     from = found.end;
     isAll = found.isAll;
   }
-  const shown = mapInSteps(workers, ([worker, { tasks, oldest }]) => ({
+  const shown = mapInSlices(workers, ([worker, { tasks, oldest }]) => ({
     worker,
     tasks,
     oldest: longestHeld(oldest),
   }));
-  return { workers: await shard.inSteps(tenant, shown), isAll };
+  return { workers: await shard.inSlices(tenant, shown), isAll };
 }
 
 function addHeld(

@@ -15,7 +15,7 @@
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { crc32c } from "../../base/crc32c.ts";
-import type { Steps } from "../../base/fair-scheduler.ts";
+import type { Slices } from "../../base/fair-scheduler.ts";
 import type { StorePart } from "../engine.ts";
 import type { Files } from "../files.ts";
 import { StorageError } from "../kv.ts";
@@ -41,17 +41,17 @@ export function tableParts(files: Files, path: string): readonly StorePart[] {
   });
 }
 
-/** The bytes that one step checksums, in about half a millisecond. */
+/** The bytes that one slice checksums, in about half a millisecond. */
 const stepBytes = 256 * KiB;
 
 /**
- * Reads one table (about 1 ms per MiB from memory) and verifies every byte of it. A small table takes one step.
+ * Reads one table (about 1 ms per MiB from memory) and verifies every byte of it. A small table takes one slice.
  * @throws StorageError corrupt; missing if it is gone; io
  */
-export function* checkTable(files: Files, path: string): Steps<void> {
+export function* checkTable(files: Files, path: string): Slices<void> {
   const size = files.sizeSync(path);
   if (size < footerBytes || size > constants.tableCheckBytes) throw corrupt(path, `${size} bytes`);
-  // Read at once, because a snapshot may replace the file between two steps.
+  // Read at once, because a snapshot may replace the file between two slices.
   const table = files.readSync(path, 0, size);
   if (!table.subarray(-tableMagic.length).equals(tableMagic)) throw corrupt(path, "footer");
   try {
@@ -66,7 +66,7 @@ export function* checkTable(files: Files, path: string): Steps<void> {
 }
 
 /** Verifies all blocks and that they are contiguous. Returns the end of the last one. */
-function* checkBlocks(path: string, table: Buffer, footer: ByteReader): Steps<number> {
+function* checkBlocks(path: string, table: Buffer, footer: ByteReader): Slices<number> {
   const meta = readBlockHandle(footer);
   const index = readBlockHandle(footer);
   const dataEnd = yield* checkListed(path, table, yield* checkBlock(path, table, index), 0);
@@ -80,7 +80,7 @@ function* checkBlocks(path: string, table: Buffer, footer: ByteReader): Steps<nu
 /**
  * Verifies the blocks listed in an index block, starting at `from`. Returns the end of the last.
  */
-function* checkListed(path: string, table: Buffer, list: Buffer, from: number): Steps<number> {
+function* checkListed(path: string, table: Buffer, list: Buffer, from: number): Slices<number> {
   if (list.length < 4) throw corrupt(path, "list of blocks");
   const restarts = list.readUInt32LE(list.length - 4);
   const entries = new ByteReader(list, 0, Math.max(0, list.length - 4 - 4 * restarts));
@@ -111,11 +111,11 @@ export function readBlockHandle(reader: ByteReader): BlockHandle {
 }
 
 /** Verifies the checksum of a block and returns its contents. */
-function* checkBlock(path: string, table: Buffer, { at, size }: BlockHandle): Steps<Buffer> {
+function* checkBlock(path: string, table: Buffer, { at, size }: BlockHandle): Slices<Buffer> {
   const end = at + size;
   if (end + trailerBytes > table.length) throw corrupt(path, `block at ${at}: ${size} bytes`);
   let crc = 0;
-  // A step ends at each multiple of `stepBytes` in the file, however large the blocks are.
+  // A slice ends at each multiple of `stepBytes` in the file, however large the blocks are.
   for (let from = at; from <= end; ) {
     const to = Math.min(from - (from % stepBytes) + stepBytes, end + 1);
     crc = crc32c(table, from, to, crc);

@@ -27,7 +27,12 @@ async function wakes(cluster: Cluster, { queues, workers }: Client, cause: () =>
   const workerId = `waiter-${performance.now()}`;
   assert.equal(await queues.waitUntilClaimable("q", { maxLeased: 1 }), false);
   // A wait that missed its wake-up would still see the task at its end, but exceeds the signal.
-  const options = { maxLeased: 1, workerId, waitSeconds: 60, signal: AbortSignal.timeout(45_000) };
+  const options = {
+    maxLeased: 1,
+    workerId,
+    waitSeconds: 60,
+    abortSignal: AbortSignal.timeout(45_000),
+  };
   const wait = queues.waitUntilClaimable("q", options);
   await cluster.until("a waiting worker", async () => {
     for await (const worker of workers.list()) if (worker.workerId === workerId) return true;

@@ -136,7 +136,7 @@ test("a purged task's key is free only once its handler has ended", async (t) =>
   const second = await http.tasks.enqueue("deployments", "second", { fairnessKey: "site-7" });
   const worker = createClient({ grpc: endpoints }).createWorker({
     queues: ["deployments"],
-    async handler(task, { signal }) {
+    async handler(task, { abortSignal: signal }) {
       events.push(`${task.json()} starts`);
       if (task.id !== first.id) return;
       await Promise.all([

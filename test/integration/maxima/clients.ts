@@ -196,7 +196,7 @@ export const workers = {
     const worker = createClient({ grpc: target.grpc }).createWorker({
       queues,
       concurrency: 1000,
-      batch: 1000,
+      claimSize: 1000,
       handler(task) {
         for (const line of log) task.log(line);
         return result;

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, describe, it } from "node:test";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import { StorageError } from "../../../src/storage/kv.ts";
 import { createLevelKv } from "../../../src/storage/level/level-kv.ts";
 import { checkStoreLog } from "../../../src/storage/level/store-log.ts";
@@ -51,7 +51,7 @@ describe("bit rot", () => {
       tableParts(files, path).map((part) => part.path),
       [table],
     );
-    finishSteps(checkTable(files, table));
+    finishSlices(checkTable(files, table));
     const whole = readFileSync(table);
     const flips = 200;
     let noticed = 0;
@@ -59,7 +59,7 @@ describe("bit rot", () => {
       const bytes = Buffer.from(whole);
       flip(bytes, Math.floor(((n + 0.5) / flips) * whole.length * 8));
       writeFileSync(table, bytes);
-      assert.throws(() => finishSteps(checkTable(files, table)), code("corrupt"), `flip ${n}`);
+      assert.throws(() => finishSlices(checkTable(files, table)), code("corrupt"), `flip ${n}`);
       if ((await readAll(path)) === undefined) noticed++;
     }
     assert.ok(noticed >= flips * 0.8, `reads noticed ${noticed} of ${flips}`);
@@ -74,11 +74,11 @@ describe("bit rot", () => {
       const bytes = Buffer.from(whole);
       flip(bytes, bit);
       writeFileSync(table, bytes);
-      assert.throws(() => finishSteps(checkTable(files, table)), code("corrupt"), `bit ${bit}`);
+      assert.throws(() => finishSlices(checkTable(files, table)), code("corrupt"), `bit ${bit}`);
     }
     for (const size of [0, 47, 4096, whole.length - 1]) {
       writeFileSync(table, whole.subarray(0, size));
-      assert.throws(() => finishSteps(checkTable(files, table)), code("corrupt"), `${size} bytes`);
+      assert.throws(() => finishSlices(checkTable(files, table)), code("corrupt"), `${size} bytes`);
     }
   });
 });

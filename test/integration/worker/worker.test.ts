@@ -129,7 +129,10 @@ for (const transport of ["grpc", "http"] as const) {
 
     test("aborts a canceled task", async () => {
       const queues = [named("cancel")];
-      const worker = await work({ queues, handler: (_, { signal }) => untilAborted(signal) });
+      const worker = await work({
+        queues,
+        handler: (_, { abortSignal: signal }) => untilAborted(signal),
+      });
       const [started, canceled] = [next(worker, "started"), next(worker, "canceled")];
       const handle = await client.tasks.enqueue(named("cancel"), 1);
       await started;
@@ -144,7 +147,7 @@ for (const transport of ["grpc", "http"] as const) {
       const renewed = new Promise<void>((resolve, reject) => {
         const worker = client.createWorker({
           queues,
-          async handler({ id }, { heartbeat, signal }) {
+          async handler({ id }, { heartbeat, abortSignal: signal }) {
             await heartbeat();
             const { leaseUntil = "", createdAt } = await client.tasks.get(id);
             hours = Math.round((Date.parse(leaseUntil) - Date.parse(createdAt)) / 3_600_000);

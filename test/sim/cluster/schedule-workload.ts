@@ -5,7 +5,7 @@
 
 import { type ShardId, toShardId } from "../../../src/base/brand.ts";
 import { QueueError } from "../../../src/base/errors.ts";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import { formatTaskId } from "../../../src/base/task/id.ts";
 import { decodeMetadata } from "../../../src/base/task/metadata.ts";
 import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
@@ -40,7 +40,7 @@ export class ScheduleWorkload {
     // A one-hour clock jump makes all runs of that hour due.
     const { faults, wrongClocks } = sim.scenario;
     this.everyMs = faults.has("jump") || (wrongClocks?.byMs ?? 0) < 0 ? 120_000 : 1_000;
-    this.when = finishSteps(simCalendar().normalize({ everySeconds: this.everyMs / 1000 }));
+    this.when = finishSlices(simCalendar().normalize({ everySeconds: this.everyMs / 1000 }));
   }
 
   start(): void {

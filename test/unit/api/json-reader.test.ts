@@ -14,15 +14,15 @@ const shape: BodyShape = {
 
 function parse(text: string | Buffer, with_: BodyShape = shape): Record<string, unknown> {
   const bytes = Buffer.from(text as string);
-  const inSteps = outcome(() => {
-    const step = reader.parseInSteps(bytes, with_, 1);
+  const inSlices = outcome(() => {
+    const slice = reader.parseInSlices(bytes, with_, 1);
     for (;;) {
-      const body = step();
+      const body = slice();
       if (body !== null) return body;
     }
   });
   const atOnce = outcome(() => reader.parse(bytes, with_));
-  assert.deepEqual(inSteps, atOnce, "the smallest steps make no difference");
+  assert.deepEqual(inSlices, atOnce, "the smallest slices make no difference");
   if (atOnce instanceof Error) throw atOnce;
   return atOnce;
 }
@@ -294,15 +294,15 @@ test("90,000 keys in one object cost as much as in 1,000 objects", () => {
   );
 });
 
-test("a large body is parsed in steps of the given size, interleaved with other bodies", () => {
+test("a large body is parsed in slices of the given size, interleaved with other bodies", () => {
   const numbers = Array(100_000).fill(12).join();
   const deep = `${"[".repeat(60)}${numbers}${"]".repeat(60)}`;
   const tasks = Array(900).fill('{"payload":{"a":[1,{"b":"some text"}]},"name":"a"}').join();
   for (const text of [`{"payload":${deep}}`, `{"x":[${numbers}]}`, `{"tasks":[${tasks}]}`]) {
-    const step = reader.parseInSteps(Buffer.from(text), shape, 1000);
+    const slice = reader.parseInSlices(Buffer.from(text), shape, 1000);
     let count = 1;
-    for (; step() === null; count++) assert.deepEqual(reader.parse(Buffer.from("{}"), shape), {});
-    assert.ok(count > text.length / 1100, `${count} steps for ${text.length} bytes`);
+    for (; slice() === null; count++) assert.deepEqual(reader.parse(Buffer.from("{}"), shape), {});
+    assert.ok(count > text.length / 1100, `${count} slices for ${text.length} bytes`);
   }
 });
 

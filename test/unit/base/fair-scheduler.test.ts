@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { FairScheduler, TimeShares, type WorkStep } from "../../../src/base/fair-scheduler.ts";
+import { FairScheduler, TimeShares, type WorkSlice } from "../../../src/base/fair-scheduler.ts";
 
-/** A clock that only work advances, and an event loop that the test steps. */
+/** A clock that only work advances, and an event loop that the test slices. */
 function loop() {
   let nowMs = 0;
   let soon: (() => void)[] = [];
@@ -20,9 +20,9 @@ function loop() {
       },
     },
   });
-  /** Work of `steps` steps that take `ms` each. */
-  const work = (steps: number, ms: number, done: () => void): WorkStep => {
-    let left = steps;
+  /** Work of `slices` slices that take `ms` each. */
+  const work = (slices: number, ms: number, done: () => void): WorkSlice => {
+    let left = slices;
     return () => {
       nowMs += ms;
       if (--left > 0) return false;
@@ -54,7 +54,7 @@ test("small work runs at once", () => {
   assert.ok(isQuiet());
 });
 
-test("no event-loop iteration exceeds its time slice by more than one step", () => {
+test("no event-loop iteration exceeds its time slice by more than one slice", () => {
   const { turns: scheduler, work, turn: iterate } = loop();
   let done = 0;
   for (const tenant of ["a", "b", "c"]) {
@@ -64,10 +64,10 @@ test("no event-loop iteration exceeds its time slice by more than one step", () 
       work(1000, 0.1, () => done++),
     );
   }
-  while (done < 3) assert.ok(iterate() <= constants.sliceMs + constants.sliceStepMs + 0.1);
+  while (done < 3) assert.ok(iterate() <= constants.quantumMs + constants.shortQuantumMs + 0.1);
 });
 
-test("a small request waits for no more than one step of each other tenant", () => {
+test("a small request waits for no more than one slice of each other tenant", () => {
   const { turns: scheduler, work, turn: iterate } = loop();
   for (let i = 0; i < 50; i++)
     scheduler.run(
@@ -107,11 +107,11 @@ test("the work of one client keeps its order", () => {
   const { turns: scheduler, work, turn: iterate, isQuiet } = loop();
   const client = {};
   const done: number[] = [];
-  for (const [i, steps] of [100, 1, 30, 1].entries()) {
+  for (const [i, slices] of [100, 1, 30, 1].entries()) {
     scheduler.run(
       "a",
       client,
-      work(steps, 0.1, () => done.push(i)),
+      work(slices, 0.1, () => done.push(i)),
     );
   }
   assert.ok(scheduler.hasPending("a", client));
@@ -120,15 +120,15 @@ test("the work of one client keeps its order", () => {
   assert.equal(scheduler.hasPending("a", client), false);
 });
 
-test("two floods get equal time, however long their steps are", () => {
+test("two floods get equal time, however long their slices are", () => {
   const { turns: scheduler, work, turn: iterate } = loop();
   let ofA = 0;
   let ofB = 0;
   const long = work(1e6, 0.4, () => undefined);
   const short = work(1e6, 0.01, () => undefined);
-  const counted = (step: WorkStep, add: () => void) => () => {
+  const counted = (slice: WorkSlice, add: () => void) => () => {
     add();
-    return step();
+    return slice();
   };
   scheduler.run(
     "a",
@@ -153,12 +153,12 @@ test("a single tenant gets longer slices until another one becomes active", () =
   assert.ok(!scheduler.canRunInline("a", client), "behind its own work");
   assert.ok(scheduler.canRunInline("a", {}));
   iterate();
-  assert.ok(iterate() >= constants.sliceSingleTenantMs - 0.1);
+  assert.ok(iterate() >= constants.singleTenantQuantumMs - 0.1);
   scheduler.recordActivity("b");
   assert.ok(!scheduler.canRunInline("a", {}));
-  assert.ok(iterate() <= 2 * constants.sliceStepMs + 0.1);
+  assert.ok(iterate() <= 2 * constants.shortQuantumMs + 0.1);
   for (let i = 0; i < constants.sharedIterations; i++) iterate();
-  assert.ok(iterate() >= constants.sliceSingleTenantMs - 0.1);
+  assert.ok(iterate() >= constants.singleTenantQuantumMs - 0.1);
 });
 
 /** Time shares on a clock that only work and waiting advance. */
@@ -221,15 +221,15 @@ test("a pause is bounded, however long the work before it", () => {
   assert.ok(!shares.isPaused("heavy"));
 });
 
-test("paused steps continue when the light tenant stays away", () => {
+test("paused slices continue when the light tenant stays away", () => {
   const { turns: scheduler, work, turn: iterate } = loop();
   let isDone = false;
-  const steps = work(2, 30, () => {
+  const slices = work(2, 30, () => {
     isDone = true;
   });
   scheduler.recordActivity("heavy");
   for (let i = 0; i < 2; i++) scheduler.recordActivity("light");
-  scheduler.run("heavy", {}, steps);
+  scheduler.run("heavy", {}, slices);
   scheduler.recordActivity("light");
   assert.equal(iterate(), 0);
   for (let i = 0; i < 3 * constants.lightActiveMs; i++) iterate();

@@ -2,27 +2,27 @@
 import { deepEqual, equal } from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import type { WorkStep } from "../../../src/base/fair-scheduler.ts";
+import type { WorkSlice } from "../../../src/base/fair-scheduler.ts";
 import { type DeferredSend, DeferredSends } from "../../../src/router/deferred-sends.ts";
 
 function setUp() {
-  const [sent, scheduled] = [[] as string[], [] as WorkStep[]];
-  const sends = new DeferredSends({ run: (_tenant, _client, step) => void scheduled.push(step) });
+  const [sent, scheduled] = [[] as string[], [] as WorkSlice[]];
+  const sends = new DeferredSends({ run: (_tenant, _client, slice) => void scheduled.push(slice) });
   let release = (): void => undefined;
   const lookup = new Promise<void>((resolve) => {
     release = resolve;
   });
-  /** Each send takes two steps. */
+  /** Each send takes two slices. */
   const defer = (name: string, more: Partial<DeferredSend> = {}) => {
-    const step = () => sent.push(name) > sent.indexOf(name) + 1;
+    const slice = () => sent.push(name) > sent.indexOf(name) + 1;
     const usual = { tenant: "t", queues: null, hasKeys: true, rights: null, ids: null };
-    return sends.defer({ ...usual, step, ...more });
+    return sends.defer({ ...usual, slice, ...more });
   };
-  /** Runs the scheduled steps in turn, and returns the names of all that have run. */
+  /** Runs the scheduled slices in turn, and returns the names of all that have run. */
   const drain = async () => {
     for (await nextTurn(); scheduled.length > 0; await nextTurn()) {
-      const step = scheduled.shift() as WorkStep;
-      if (!step()) scheduled.push(step);
+      const slice = scheduled.shift() as WorkSlice;
+      if (!slice()) scheduled.push(slice);
     }
     return sent.join("");
   };

@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
 import { ZoneRules } from "../../../src/features/schedules/calendar/zone-rules.ts";
 import { packedZones } from "./zones.ts";
@@ -32,7 +32,7 @@ test("the bundled time-zone rules match the fixture's", () => {
 for (const [timeZone, changes] of Object.entries(fixture.changes)) {
   test(`run times match the fixture in ${timeZone}`, () => {
     for (const [i, cron] of fixture.crons.entries()) {
-      const when = finishSteps(
+      const when = finishSlices(
         calendar.normalize({
           cron,
           timeZone,
@@ -44,7 +44,7 @@ for (const [timeZone, changes] of Object.entries(fixture.changes)) {
         const change = Date.parse(text);
         const found: number[] = [];
         for (let at = change - 180 * minute; ; ) {
-          at = finishSteps(calendar.next(when, at));
+          at = finishSlices(calendar.next(when, at));
           if (at > change + 240 * minute) break;
           found.push((at - change) / minute);
         }

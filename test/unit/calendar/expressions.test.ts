@@ -8,7 +8,7 @@ import { readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import type { ScheduleSpec } from "../../../src/base/calendar.ts";
 import { QueueError } from "../../../src/base/errors.ts";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
 import { ZoneRules } from "../../../src/features/schedules/calendar/zone-rules.ts";
 import { timesOf } from "../../../src/features/schedules/service.ts";
@@ -25,7 +25,7 @@ const newYork = { startAt: "1997-09-02T09:00:00-04:00", timeZone: "America/New_Y
 /** Returns the message with which a specification is rejected, or null. */
 function rejectionOf(spec: ScheduleSpec): string | null {
   try {
-    finishSteps(calendar.normalize(spec));
+    finishSlices(calendar.normalize(spec));
     return null;
   } catch (error) {
     assert.ok(error instanceof QueueError && error.code === "invalid_argument", String(error));
@@ -59,7 +59,7 @@ function specOf([dialect, text]: Row): ScheduleSpec {
 }
 
 const firstTimes = (when: string, count: number) =>
-  finishSteps(timesOf(calendar, when, { fromMs: 0, count })).map((ms) =>
+  finishSlices(timesOf(calendar, when, { fromMs: 0, count })).map((ms) =>
     new Date(ms).toISOString().slice(0, 16),
   );
 
@@ -67,8 +67,8 @@ for (const dialect of new Set(rows.map(([name]) => name))) {
   test(`expressions for ${dialect} or their translations have the same times`, () => {
     const fromMs = dialect === "rrule" ? 0 : Date.parse("2003-12-30T10:07:13Z");
     for (const row of rows.filter(([name]) => name === dialect)) {
-      const times = finishSteps(
-        timesOf(calendar, finishSteps(calendar.normalize(specOf(row))), { fromMs, count: 12 }),
+      const times = finishSlices(
+        timesOf(calendar, finishSlices(calendar.normalize(specOf(row))), { fromMs, count: 12 }),
       );
       const gaps = times.map((ms, i) => (ms - (times[i - 1] ?? 0)) / 1000);
       assert.deepEqual(gaps, row[2], row[1]);
@@ -119,22 +119,22 @@ describe("a recurrence rule", () => {
 
   test("reads UNTIL as an instant, a local time or a whole local day", () => {
     assert.equal(
-      lastOf(finishSteps(calendar.normalize(until("19970904T125959Z")))),
+      lastOf(finishSlices(calendar.normalize(until("19970904T125959Z")))),
       "1997-09-03T13:00",
     );
     assert.equal(
-      lastOf(finishSteps(calendar.normalize(until("19970904T130000Z")))),
+      lastOf(finishSlices(calendar.normalize(until("19970904T130000Z")))),
       "1997-09-04T13:00",
     );
     assert.equal(
-      lastOf(finishSteps(calendar.normalize(until("19970904T090000")))),
+      lastOf(finishSlices(calendar.normalize(until("19970904T090000")))),
       "1997-09-04T13:00",
     );
-    assert.equal(lastOf(finishSteps(calendar.normalize(until("19970904")))), "1997-09-04T13:00");
+    assert.equal(lastOf(finishSlices(calendar.normalize(until("19970904")))), "1997-09-04T13:00");
   });
 
   test("combines numbered and plain weekdays", () => {
-    const when = finishSteps(
+    const when = finishSlices(
       calendar.normalize({ rrule: "FREQ=MONTHLY;BYDAY=1TU,FR", ...newYork }),
     );
     assert.deepEqual(firstTimes(when, 3), [
@@ -146,13 +146,13 @@ describe("a recurrence rule", () => {
 
   test("numbers the weeks at the turn of the year as ISO 8601 does", () => {
     const rule = { rrule: "FREQ=YEARLY;BYWEEKNO=53;BYDAY=SA", startAt: "2021-06-01T00:00:00Z" };
-    assert.deepEqual(firstTimes(finishSteps(calendar.normalize(rule)), 1), ["2027-01-02T00:00"]);
+    assert.deepEqual(firstTimes(finishSlices(calendar.normalize(rule)), 1), ["2027-01-02T00:00"]);
   });
 
   test("counts all its times however sparse they are", () => {
     const rrule = "FREQ=DAILY;BYMONTH=2;BYMONTHDAY=29;COUNT=1000";
     const times = firstTimes(
-      finishSteps(calendar.normalize({ rrule, startAt: newYork.startAt })),
+      finishSlices(calendar.normalize({ rrule, startAt: newYork.startAt })),
       2000,
     );
     assert.deepEqual([times.length, times.at(-1)], [1000, "6120-02-29T13:00"]);

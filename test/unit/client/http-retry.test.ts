@@ -255,7 +255,7 @@ test("a signal cancels a call, also between attempts", async () => {
   const silent = await listen(() => undefined);
   const stop = new AbortController();
   const call = httpClient(silent.url).tasks.get(taskId, {
-    signal: stop.signal,
+    abortSignal: stop.signal,
   });
   stop.abort(reason);
   await assert.rejects(call, reason);
@@ -266,7 +266,7 @@ test("a signal cancels a call, also between attempts", async () => {
     setImmediate(() => later.abort(reason));
   });
   const waiting = httpClient(endless.url, { timeoutMs: 10_000_000 });
-  await assert.rejects(waiting.tasks.get(taskId, { signal: later.signal }), reason);
+  await assert.rejects(waiting.tasks.get(taskId, { abortSignal: later.signal }), reason);
 });
 
 test("the node that responded last is tried first", async () => {

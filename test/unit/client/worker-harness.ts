@@ -75,7 +75,7 @@ export function manualHandler() {
       return waiting.length;
     },
     open,
-    handler: (_task: unknown, { signal }: { signal: AbortSignal }) =>
+    handler: (_task: unknown, { abortSignal: signal }: { abortSignal: AbortSignal }) =>
       new Promise<void>((resolve) => {
         signal.addEventListener("abort", () => aborted.push(signal.reason));
         waiting.push(resolve);

@@ -364,7 +364,12 @@ test("start fails when the server rejects the token, and can be called again", a
 test("options out of range are rejected", () => {
   const handler = () => undefined;
   const unset = [process.env["QUORUMQ_NO_SUCH_VARIABLE"]] as string[];
-  const options = [{ concurrency: 0 }, { batch: 1001 }, { leaseSeconds: 0.5 }, { queues: unset }];
+  const options = [
+    { concurrency: 0 },
+    { claimSize: 1001 },
+    { leaseSeconds: 0.5 },
+    { queues: unset },
+  ];
   for (const wrong of options) {
     assert.throws(
       () => createClient({ grpc: endpoint }).createWorker({ handler, ...wrong }),

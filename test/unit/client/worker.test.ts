@@ -214,7 +214,8 @@ test("a handler's context keeps its properties when it is copied or extended", a
       new Proxy(context, {}),
     ];
     return copies.map(
-      ({ signal, logger }) => signal === context.signal && logger === context.logger,
+      ({ abortSignal: signal, logger }) =>
+        signal === context.abortSignal && logger === context.logger,
     );
   });
   server.addTask("mail", "1");

@@ -135,7 +135,7 @@ export class ScriptedRouter implements Router {
       },
       addRejected: (error) => tasks.push(error),
       send: (runId, done) => this.send(tasks, runId, done),
-      sendInSteps: (runId, done) => () => {
+      sendInSlices: (runId, done) => () => {
         this.send(tasks, runId, done);
         return true;
       },

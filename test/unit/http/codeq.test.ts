@@ -204,7 +204,7 @@ describe("every row of the table", () => {
         const text = translator().translate(response);
         assert.deepEqual(JSON.parse(text), codeq, route.endpoint);
         const parts: string[] = [];
-        Array.from(translator().translateInSteps(response, (part) => parts.push(part)));
+        Array.from(translator().translateInSlices(response, (part) => parts.push(part)));
         assert.equal(parts.join(""), text);
       }
     }

@@ -67,7 +67,7 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     kind: fc.constant("settle" as const),
     tenant,
     workerId: worker,
-    count: fc.nat({ max: constants.stepTasks }),
+    count: fc.nat({ max: constants.sliceTasks }),
     groups: bytes(300),
   }),
   plain({ kind: fc.constant("cancel" as const), tenant, key, offset: fc.nat({ max: 255 }) }),

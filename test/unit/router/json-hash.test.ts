@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { hashJson, hashJsonInSteps, type JsonHash } from "../../../src/router/json-hash.ts";
+import { hashJson, hashJsonInSlices, type JsonHash } from "../../../src/router/json-hash.ts";
 import { iterations, timeLimit } from "../../prerequisites.ts";
 
 /** Hashes in steps, and checks that hashing at once ignores the bytes around the value. */
 function hashBytes(bytes: Buffer, stepBytes: number): string | null {
   const textOf = (hash: JsonHash | null) => hash && `${hash.a} ${hash.b}`;
-  const steps = hashJsonInSteps(bytes, stepBytes);
+  const steps = hashJsonInSlices(bytes, stepBytes);
   let step = steps.next();
   while (!step.done) step = steps.next();
   for (const around of bytes.length < 1000 ? ['"', "0", "e", ".", "]", "}", ","] : []) {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import { mergePage, type PageBounds, pageArgs } from "../../../src/router/shard-client.ts";
 import { pagePart } from "../../../src/shard/queries/query.ts";
 import { createSeededRandom } from "../../sim/seeded-random.ts";
@@ -21,7 +21,7 @@ test("pages that end early because of their size neither skip nor repeat an item
       const page: PageBounds = { after, limit: 1 + (seed % 10) };
       const parts = [0, 1, 2].map((shard) => {
         const own = items.filter((item) => item.shard === shard && item.name > page.after);
-        return finishSteps(
+        return finishSlices(
           pagePart(own.slice(0, pageArgs("acme", page).limit), (item) => item, bytesOf),
         );
       });

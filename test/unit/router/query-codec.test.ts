@@ -13,7 +13,7 @@ import {
 } from "../../../src/router/remote/remote-queries.ts";
 import type { RemoteShard } from "../../../src/router/remote/remote-shard.ts";
 import type { PeerRequest } from "../../../src/router/remote/rpc-client.ts";
-import type { StepRunner } from "../../../src/router/scheduled-work.ts";
+import type { SliceRunner } from "../../../src/router/scheduled-work.ts";
 import { coreQueries, tasksQuery } from "../../../src/shard/queries/core-queries.ts";
 import type { Query, ShardReads } from "../../../src/shard/queries/query.ts";
 import type { TaskRead } from "../../../src/shard/queries/task-reads.ts";
@@ -50,14 +50,14 @@ const task: TaskRead = {
 };
 
 let slicedSteps = 0;
-const inSteps: StepRunner = async (_, steps) => {
+const inSlices: SliceRunner = async (_, steps) => {
   for (;;) {
     const { done, value } = steps.next();
     if (done) return value;
     slicedSteps++;
   }
 };
-const server = new QueryServer(featureQueries, inSteps);
+const server = new QueryServer(featureQueries, inSlices);
 
 /** Returns a remote shard whose requests go to `serve`, and the hex of the messages exchanged. */
 function connect(serve: (request: PeerRequest) => void) {
@@ -81,7 +81,7 @@ async function exchange(query: Query, args: unknown, result: unknown) {
   };
   const reads = { barrier: async () => undefined, query: run } as unknown as ShardReads;
   const { remote, messages } = connect((request) => server.serve(reads, request));
-  return { decoded: await remoteReads(remote, inSteps).query(query, args), messages };
+  return { decoded: await remoteReads(remote, inSlices).query(query, args), messages };
 }
 
 const tenant = "t";

@@ -4,9 +4,9 @@ import { after, before, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
 import {
   FairScheduler,
-  finishSteps,
+  finishSlices,
   firstByName,
-  type Steps,
+  type Slices,
 } from "../../../src/base/fair-scheduler.ts";
 import { serializeBody } from "../../../src/edge/http/handler-tools.ts";
 import { JsonText } from "../../../src/edge/http/route.ts";
@@ -14,7 +14,7 @@ import { ElectionService } from "../../../src/features/elections/service.ts";
 import { LimitService } from "../../../src/features/limits/service.ts";
 import { OwnershipService } from "../../../src/features/ownership/service.ts";
 import { createClock } from "../../../src/platform/system.ts";
-import { runInSteps } from "../../../src/router/scheduled-work.ts";
+import { runSliced } from "../../../src/router/scheduled-work.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
 import { Shards, skipTime } from "./shards.ts";
 
@@ -28,7 +28,7 @@ let stepCount = 0;
 before(async () => {
   await node.open(2);
   shards = new ShardClient(node.router);
-  node.router.inSteps = async <Result>(_: string, steps: Steps<Result>) => {
+  node.router.inSlices = async <Result>(_: string, steps: Slices<Result>) => {
     for (;;) {
       const { done, value } = steps.next();
       stepCount++;
@@ -51,14 +51,14 @@ test("concurrent generators share one time slice per iteration", async () => {
     clock: { monotonicMs: () => nowMs, wallMs: () => nowMs },
     timers: { soon: (callback) => soon.push(callback), after: () => assert.fail() },
   });
-  function* work(result: number): Steps<number> {
+  function* work(result: number): Slices<number> {
     for (let i = 0; i < 20; i++, nowMs++) yield;
     if (result === 0) throw new Error("failed");
     return result;
   }
-  const all = Promise.allSettled(times(10, (i) => runInSteps(scheduler, tenant, work(i))));
+  const all = Promise.allSettled(times(10, (i) => runSliced(scheduler, tenant, work(i))));
   for (let fromMs = 0; soon.length > 0; soon.shift()?.()) {
-    assert.ok(nowMs - fromMs <= constants.sliceSingleTenantMs + 1);
+    assert.ok(nowMs - fromMs <= constants.singleTenantQuantumMs + 1);
     fromMs = nowMs;
   }
   const results = (await all).map((one) => (one.status === "fulfilled" ? one.value : "failed"));
@@ -69,7 +69,7 @@ test("the first names are found in any order of the input", () => {
   const names = times(2_000, (i) => String(10_000 + i));
   const shuffled = names.map((_, i) => names[(i * 7919) % names.length] as string);
   for (const input of [names, names.toReversed(), [...shuffled, ...shuffled]]) {
-    const found = finishSteps(firstByName(input, String, { after: "10004", limit: 100 }));
+    const found = finishSlices(firstByName(input, String, { after: "10004", limit: 100 }));
     assert.deepEqual(found, names.slice(5, 105));
   }
 });
@@ -77,9 +77,9 @@ test("the first names are found in any order of the input", () => {
 test("a body is serialized item by item, to the same text as at once", () => {
   const body = { a: undefined, items: times(3_000, (i) => ({ i, text: "ü".repeat(50) })), b: [] };
   assert.ok([...serializeBody(body)].length >= 3_000);
-  assert.equal(String(finishSteps(serializeBody(body)).text), JSON.stringify(body));
+  assert.equal(String(finishSlices(serializeBody(body)).text), JSON.stringify(body));
   const raw = { items: [new JsonText("1.0"), null], cursor: "c" };
-  assert.equal(finishSteps(serializeBody(raw)).text, '{"items":[1.0,null],"cursor":"c"}');
+  assert.equal(finishSlices(serializeBody(raw)).text, '{"items":[1.0,null],"cursor":"c"}');
 });
 
 test("a search takes a step per task, and a list of queues one per few hundred names", async () => {
@@ -91,7 +91,7 @@ test("a search takes a step per task, and a list of queues one per few hundred n
   const search = () => node.admin.list(tenant, { ...query, more: { text: "absent" } });
   assert.ok((await countSteps(search)) >= 1_000);
   const list = () => node.admin.queues(tenant, { after: "z", limit: 1 });
-  assert.ok((await countSteps(list)) >= 1_000 / constants.scanStepItems);
+  assert.ok((await countSteps(list)) >= 1_000 / constants.scanSliceItems);
 });
 
 test("a page of limits ends at its size, and the next one continues there", async (t) => {

@@ -2,7 +2,7 @@
 import { deepEqual, equal } from "node:assert/strict";
 import { test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import type { LimitSettings } from "../../../src/base/limit-rules.ts";
 import type { PeerRequest } from "../../../src/router/remote/rpc-client.ts";
 import { WaitersHarness } from "./waiters-harness.ts";
@@ -82,7 +82,7 @@ test("a claim yields to a worker on another node, but not for long", () => {
   const other = begin(9);
   other.wait("b", 2);
   const queues = new Map([[tenant, new Set(["a", "b"])]]);
-  finishSteps(
+  finishSlices(
     other.h.waiters.demand.publish(
       "n2",
       queues,

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { defaultTenantQuotas, type TenantQuotas } from "../../../src/base/constants/tenancy.ts";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import { scheduleModule } from "../../../src/features/schedules/commands.ts";
 import { findScheduleProblems } from "../../../src/features/schedules/health.ts";
 import { schedulePositions } from "../../../src/features/schedules/rewind.ts";
@@ -83,7 +83,7 @@ for (const missed of ["skip", "once", "all"] as const) {
     harness.tick("12:01:00");
     harness.admission.setSpaceLevel("no_creates");
     for (const time of ["12:02:00", "12:03:00", "12:05:00"]) assert.equal(harness.tick(time), 0);
-    const [warning, ...others] = finishSteps(findScheduleProblems(harness.state, at("12:05:00")));
+    const [warning, ...others] = finishSlices(findScheduleProblems(harness.state, at("12:05:00")));
     assert.deepEqual([warning?.kind, warning?.about, others], ["blocked_schedule", "t/q", []]);
     assert.match(warning?.text ?? "", /disk reserve/);
     harness.admission.setSpaceLevel("ok");

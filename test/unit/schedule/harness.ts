@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { toLogIndex } from "../../../src/base/brand.ts";
 import { ByteReader } from "../../../src/base/bytes.ts";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import { parseTime } from "../../../src/base/rfc3339.ts";
 import { decodeMetadata } from "../../../src/base/task/metadata.ts";
 import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
@@ -60,7 +60,7 @@ export class Harness {
     const identity = {
       tenant: "t",
       name: "s",
-      when: finishSteps(calendar.normalize(when)),
+      when: finishSlices(calendar.normalize(when)),
       shiftMs: 0,
       spreadMs: 0,
     };

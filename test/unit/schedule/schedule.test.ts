@@ -5,7 +5,7 @@
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { finishSteps } from "../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../src/base/fair-scheduler.ts";
 import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
 import { ZoneRules } from "../../../src/features/schedules/calendar/zone-rules.ts";
 import { scheduleModule } from "../../../src/features/schedules/commands.ts";
@@ -29,7 +29,7 @@ describe("a schedule", () => {
     const harness = new Harness();
     harness.set({});
     harness.runLeaderJob("12:00:31");
-    const late = (time: string) => finishSteps(findLateSchedules(harness.state, at(time))).length;
+    const late = (time: string) => finishSlices(findLateSchedules(harness.state, at(time))).length;
     assert.deepEqual([late("12:01:10"), late("12:01:40")], [0, 1]);
     harness.runLeaderJob("12:01:40");
     assert.equal(late("12:01:40"), 0);
@@ -190,7 +190,7 @@ describe("a schedule", () => {
       const record = recordsOf([{ payload: "p", max: 3, delayMs: 0, runAtMs: 0 }]);
       const policies = { overlap: "allow", missed: "once", missedMs: 1e9, maxRuns: 0 } as const;
       for (let i = 0; i < 1000; i++) {
-        const when = finishSteps(
+        const when = finishSlices(
           calendar.normalize({ cron: "0 13 * * *", timeZone: "Europe/Paris" }),
         );
         const identity = { tenant: "t", name: `s${i}`, when, shiftMs: 0, spreadMs: 0, ...policies };

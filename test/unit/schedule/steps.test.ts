@@ -56,7 +56,7 @@ function poll(harness: Harness, wallMs: number, isDone: () => boolean): number {
   return most;
 }
 
-const stepsMax = constants.schedulePlanSteps + 4 * constants.scheduleStepTimes;
+const stepsMax = constants.schedulePlanSlices + 4 * constants.scheduleSliceTimes;
 
 test("a slow plan is set aside, and other schedules run meanwhile", () => {
   const harness = new Harness();

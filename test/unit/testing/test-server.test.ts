@@ -136,7 +136,7 @@ describe("advance", () => {
     const hang = defineTask({
       name: "hang",
       options: { timeLimitSeconds: "1m", maxAttempts: 1 },
-      handler: async (_, { signal }) => {
+      handler: async (_, { abortSignal: signal }) => {
         await once(signal, "abort");
         aborted.push(server.elapsedMs());
         signal.throwIfAborted();

@@ -52,10 +52,10 @@ async function listAll({ engine, now }: Driver, prefix: string, limit: number): 
     state: engine.state,
     kv: engine.kv,
     now: () => now,
-    async inSteps(_tenant, steps) {
-      for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
+    async inSlices(_tenant, slices) {
+      for (let slice = slices.next(); ; slice = slices.next()) if (slice.done) return slice.value;
     },
-  } as Pick<ShardData, "inSteps"> as ShardData;
+  } as Pick<ShardData, "inSlices"> as ShardData;
   const keys: string[] = [];
   for (let after: string | null = ""; after !== null; ) {
     const args = { tenant, queue: "q", prefix, after, limit };
@@ -86,7 +86,7 @@ test("a revision is never reused: not after a deletion, a restart or a restore",
   driver.engine.check();
 });
 
-test("an expired value is absent at once, and its rows go in bounded steps", async () => {
+test("an expired value is absent at once, and its rows go in bounded slices", async () => {
   const driver = await start();
   for (let i = 0; i < constants.sweepRows + 1; i++) put(driver, `k${i}`, "v", 10);
   put(driver, "renewed", "v", 10);

@@ -14,7 +14,7 @@ export interface CallOptions {
    * Aborts the call, which then rejects with the signal's reason. A request that was already sent
    * may still take effect.
    */
-  readonly signal?: AbortSignal | undefined;
+  readonly abortSignal?: AbortSignal | undefined;
 }
 
 /** Options of a call that reads a task. */

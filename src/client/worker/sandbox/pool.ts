@@ -47,7 +47,7 @@ export class SandboxPool {
     limit?.restart();
     let outcome: unknown;
     try {
-      context.signal.throwIfAborted();
+      context.abortSignal.throwIfAborted();
       outcome = await sandbox.run(context);
     } finally {
       this.release(sandbox);

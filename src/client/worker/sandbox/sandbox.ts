@@ -81,7 +81,7 @@ export class Sandbox {
   /** Runs one task. If its signal is aborted, the sandbox is killed unless the handler ends soon. */
   async run(context: OpenContext): Promise<unknown> {
     if (this.end !== null) throw this.end.error;
-    const { signal, results, trace } = context;
+    const { abortSignal: signal, results, trace } = context;
     const { json: _json, progress: _progress, log: _log, payload, ...task } = context.task;
     const run = ++this.runs;
     let timer: TimerHandle | undefined;

@@ -137,7 +137,7 @@ class SandboxedRun {
       trace,
       progress,
       log,
-      signal: this.abort.signal,
+      abortSignal: this.abort.signal,
       logger: this.loggerWith({}),
       setCost: (cost: number) => this.send({ kind: "cost", cost: Number(cost) }),
       heartbeat: (extension?: Duration) => {

@@ -3,12 +3,12 @@
  * authorized, so schemas, rights and handlers see only native names. A response is translated last.
  */
 import type { FastifyReply, RouteOptions } from "fastify";
-import { runInSteps } from "../../../router/scheduled-work.ts";
+import { runSliced } from "../../../router/scheduled-work.ts";
 import type { HttpContext } from "../context.ts";
 import type { RouteHooks } from "../route.ts";
 import { type CodeqOperation, parameterSpellings, type Spellings } from "./operations.ts";
 import { translateError, translateRequest } from "./requests.ts";
-import { ResponseTranslator, translationStepChars } from "./responses.ts";
+import { ResponseTranslator, translationSliceChars } from "./responses.ts";
 
 type Done = (error: Error | null, payload?: unknown) => void;
 
@@ -56,18 +56,18 @@ function translateResponse(
   done: Done,
 ): void {
   const { response, translateFailure } = rules;
-  if (json.length <= translationStepChars) {
+  if (json.length <= translationSliceChars) {
     done(null, new ResponseTranslator(json.toString(), translateFailure).translate(response));
     return;
   }
   // Latin-1 keeps the bytes as they are, and needs no decoding.
   const encoding = Buffer.isBuffer(json) ? "latin1" : "utf8";
   const parts: Buffer[] = [];
-  const steps = new ResponseTranslator(json.toString(encoding), translateFailure).translateInSteps(
+  const steps = new ResponseTranslator(json.toString(encoding), translateFailure).translateInSlices(
     response,
     (part) => parts.push(Buffer.from(part, encoding)),
   );
-  runInSteps(deps.router.scheduler, request.identity?.tenant ?? "", steps).then(
+  runSliced(deps.router.scheduler, request.identity?.tenant ?? "", steps).then(
     () => done(null, Buffer.concat(parts)),
     done,
   );

@@ -4,7 +4,7 @@
  * only inside and around such values.
  */
 import { KiB } from "../../../base/constants/index.ts";
-import type { Steps } from "../../../base/fair-scheduler.ts";
+import type { Slices } from "../../../base/fair-scheduler.ts";
 import type { Spelling, Spellings } from "./operations.ts";
 
 const quote = 34;
@@ -15,8 +15,8 @@ const closeBracket = 93;
 const openBrace = 123;
 const closeBrace = 125;
 
-/** The length of text that one step translates, in under a millisecond. */
-export const translationStepChars = 64 * KiB;
+/** The length of text that one slice translates, in under a millisecond. */
+export const translationSliceChars = 64 * KiB;
 
 /** Translates one JSON object. */
 export class ResponseTranslator {
@@ -39,8 +39,8 @@ export class ResponseTranslator {
   }
 
   /** Like `translate`, but passes the result to `emit` in parts, and yields after each. */
-  *translateInSteps(names: Spellings, emit: (part: string) => void): Steps<void> {
-    let pauseAt = translationStepChars;
+  *translateInSlices(names: Spellings, emit: (part: string) => void): Slices<void> {
+    let pauseAt = translationSliceChars;
     for (this.at++; this.hasNext(); ) {
       const row = this.name(names);
       if (!row?.fields || this.text.charCodeAt(this.at) !== openBracket) {
@@ -51,7 +51,7 @@ export class ResponseTranslator {
         this.object(row.fields);
         if (this.at < pauseAt) continue;
         emit(this.take());
-        pauseAt = this.at + translationStepChars;
+        pauseAt = this.at + translationSliceChars;
         yield;
       }
     }

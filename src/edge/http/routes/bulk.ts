@@ -181,7 +181,7 @@ function changeTasks(call: HttpCall<unknown, ChangeBody>) {
   const filter = filterOf(call, isGroup ? ["failed"] : defaultStates[action]);
   const scope = [tenant, "change", JSON.stringify([action, filter, [...(filter.allowed ?? [])]])];
   const after = cursorPosition(call, scope, body.cursor);
-  const limit = clampOrDefault(body.limit, constants.stepTasks, constants.stepTasks);
+  const limit = clampOrDefault(body.limit, constants.sliceTasks, constants.sliceTasks);
   const change = { action: actionOf(call), filter, ids, after, limit };
   return runQueueAction(call, `${action} tasks`, body.queue, async () => {
     const { changed, next } = await call.deps.bulk.change(tenant, change);

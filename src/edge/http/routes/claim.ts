@@ -6,7 +6,7 @@ import { claimTaskBody, claimTasksBody, taskListSchema } from "../../../api/sche
 import type { Identity } from "../../../auth/authenticator.ts";
 import { constants, KiB } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
-import type { Steps } from "../../../base/fair-scheduler.ts";
+import type { Slices } from "../../../base/fair-scheduler.ts";
 import type { Grant } from "../../../base/task/grant.ts";
 import { payloadBytesOf } from "../../../base/task/grant.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
@@ -24,7 +24,7 @@ import type { TaskSerializer } from "../task-json.ts";
 
 const defaultBatchCount = 10;
 
-/** The length of JSON that one step serializes, in under a millisecond. */
+/** The length of JSON that one slice serializes, in under a millisecond. */
 const stepChars = 64 * KiB;
 
 const route = routeFactory(routeTags.workers);
@@ -117,7 +117,7 @@ function sendTasks(call: HttpCall, grants: readonly Grant[], isBatch: boolean): 
     return;
   }
   const serializer = serializeTasks(call.json, grants, isBatch);
-  const step = (): boolean => {
+  const slice = (): boolean => {
     if (isDisconnected(reply)) {
       for (const grant of grants) release(deps, grant);
       return true;
@@ -129,7 +129,7 @@ function sendTasks(call: HttpCall, grants: readonly Grant[], isBatch: boolean): 
     return true;
   };
   // Most responses are short and need no time slice of their own.
-  if (!step()) deps.router.scheduler.run(call.tenant, request.raw.socket, step);
+  if (!slice()) deps.router.scheduler.run(call.tenant, request.raw.socket, slice);
 }
 
 function recordHolder({ deps, request }: HttpCall, grants: readonly Grant[]): void {
@@ -142,14 +142,14 @@ function recordHolder({ deps, request }: HttpCall, grants: readonly Grant[]): vo
 }
 
 /**
- * Serializes the response. It yields between steps, because every payload is validated as JSON, and
- * each step encodes its own part.
+ * Serializes the response. It yields between slices, because every payload is validated as JSON, and
+ * each slice encodes its own part.
  */
 function* serializeTasks(
   json: TaskSerializer,
   grants: readonly Grant[],
   isBatch: boolean,
-): Steps<string | Buffer> {
+): Slices<string | Buffer> {
   const chunks: Buffer[] = [];
   let text = isBatch ? '{"tasks":[' : "";
   let comma = "";

@@ -12,7 +12,7 @@ import {
 import { itemErrorJson, toQueueError } from "../../../api/wire-errors.ts";
 import { constants } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
-import type { Steps, WorkStep } from "../../../base/fair-scheduler.ts";
+import type { Slices, WorkSlice } from "../../../base/fair-scheduler.ts";
 import { externalIdRule, pickTaskFields } from "../../../base/task/fields.ts";
 import { contentBytesOf } from "../../../base/task/grant.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
@@ -38,7 +38,7 @@ import {
   validateNewTask,
   wholeBatchError,
 } from "../fields.ts";
-import { holdResponse, inSteps } from "../handler-tools.ts";
+import { holdResponse, inSlices } from "../handler-tools.ts";
 import { type HttpCall, routeFactory, routeTags } from "../route.ts";
 import { fieldError, fieldPath, parseItem } from "../validation.ts";
 
@@ -95,7 +95,7 @@ export function respondToCreate(
   const { payload } = body;
   const batch = deps.router.createBatch(tenant, "ifConcerned", call.identity.queues);
   batch.add(task, payload.bytes, payload.from, payload.to);
-  const step = batch.sendInSteps(null, (results) => {
+  const slice = batch.sendInSlices(null, (results) => {
     const error = results.error(0);
     if (error !== undefined) {
       sendError(context, call, error);
@@ -108,11 +108,11 @@ export function respondToCreate(
       );
     }
   });
-  // One step suffices unless the payload is large and has to be hashed.
-  if (!step()) deps.router.scheduler.run(tenant, call.request.raw.socket, step);
+  // One slice suffices unless the payload is large and has to be hashed.
+  if (!slice()) deps.router.scheduler.run(tenant, call.request.raw.socket, slice);
 }
 
-/** Number of batch items that one step validates or serializes, in about 200 µs. */
+/** Number of batch items that one slice validates or serializes, in about 200 µs. */
 const stepItems = 16;
 
 /** A valid item of a batch, or the reason why it was rejected. */
@@ -133,7 +133,7 @@ function createTasks(call: HttpCall<unknown, Type.Static<typeof createTasksBody>
       (thrown) => sendError(context, call, toQueueError(thrown)),
     );
   };
-  let send: WorkStep | null = null;
+  let send: WorkSlice | null = null;
   deps.router.scheduler.run(tenant, call.request.raw.socket, () => {
     if (send !== null) return send();
     for (const value of body.tasks.slice(items.length, items.length + stepItems)) {
@@ -142,7 +142,7 @@ function createTasks(call: HttpCall<unknown, Type.Static<typeof createTasksBody>
       if (item instanceof QueueError) batch.addRejected(item);
       else batch.add(item.task, item.payload.bytes, item.payload.from, item.payload.to);
     }
-    if (items.length === body.tasks.length) send = batch.sendInSteps(null, respond);
+    if (items.length === body.tasks.length) send = batch.sendInSlices(null, respond);
     return false;
   });
 }
@@ -162,7 +162,7 @@ async function serializeResults(
   items: readonly Item[],
   results: CreateResults,
 ): Promise<Buffer> {
-  /** By chunk, the steps that read its stored tasks. */
+  /** By chunk, the slices that read its stored tasks. */
   const reads: (() => Promise<void>)[][] = [];
   const stored = { bytes: 0 };
   const add = (item: Item, i: number, parts: string[], own: (() => Promise<void>)[]) => {
@@ -181,9 +181,9 @@ async function serializeResults(
       });
     }
   };
-  // Each step encodes its own chunk. Strings would all have to be joined and encoded in the last.
+  // Each slice encodes its own chunk. Strings would all have to be joined and encoded in the last.
   const chunks: (Buffer | string[])[] = [];
-  function* encodeChunks(): Steps<void> {
+  function* encodeChunks(): Slices<void> {
     for (let from = 0; from < items.length; from += stepItems) {
       const parts: string[] = [];
       const own: (() => Promise<void>)[] = [];
@@ -195,7 +195,7 @@ async function serializeResults(
       yield;
     }
   }
-  await inSteps(call, encodeChunks());
+  await inSlices(call, encodeChunks());
   // The size of a duplicate is that of its request, but a unique key's task can have any size.
   const rounds = results.outcomes ? reads : [reads.flat()];
   for (const round of rounds) await Promise.all(round.map((read) => read()));

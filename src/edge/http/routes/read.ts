@@ -15,7 +15,7 @@ import {
 } from "../../../api/schemas/tasks.ts";
 import { constants } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
-import { mapInSteps } from "../../../base/fair-scheduler.ts";
+import { mapInSlices } from "../../../base/fair-scheduler.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
 import { findInvalidField, taskFields } from "../../../base/task/fields.ts";
 import { contentBytesOf } from "../../../base/task/grant.ts";
@@ -44,7 +44,7 @@ import {
   cursorPosition,
   heldJson,
   holdResponse,
-  inSteps,
+  inSlices,
   limitOf,
   limitParameter,
   longPoll,
@@ -357,9 +357,9 @@ async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery
   });
 
   const toJson = (task: TaskView) => new JsonText(call.json.listed(task, Number(payloadBytes)));
-  const tasks = await inSteps(call, mapInSteps(page.tasks, toJson));
+  const tasks = await inSlices(call, mapInSlices(page.tasks, toJson));
   const cursor = page.next ? call.context.cursors.encode(scope, page.next) : undefined;
-  return inSteps(call, serializeBody({ tasks, cursor, isExact: page.isExact }));
+  return inSlices(call, serializeBody({ tasks, cursor, isExact: page.isExact }));
 }
 
 async function listTaskErrors(call: HttpCall<unknown, unknown, keyof typeof errorsQuery>) {

@@ -3,7 +3,7 @@
  * (zone-rules.ts), and applies the schedule's policy to times that a clock change skips or repeats.
  */
 import type { Calendar, ScheduleSpec } from "../../../base/calendar.ts";
-import { oneStep, type Steps } from "../../../base/fair-scheduler.ts";
+import { oneSlice, type Slices } from "../../../base/fair-scheduler.ts";
 import { formatTime, parseTime } from "../../../base/rfc3339.ts";
 import { rejectForeignSyntax } from "./foreign-syntax.ts";
 import {
@@ -22,7 +22,7 @@ const timetablesMax = 1024;
 /** A sequence of instants, in ms since 1970. */
 interface Timetable {
   /** Returns the first instant after `after`, or 0 if there is none. */
-  next(after: number): Steps<number>;
+  next(after: number): Slices<number>;
 }
 
 /** A timetable with its last result, which is valid for any time in [after, next). */
@@ -47,7 +47,7 @@ export class ZoneCalendar implements Calendar {
     return this.zones.version;
   }
 
-  *normalize(when: ScheduleSpec): Steps<string> {
+  *normalize(when: ScheduleSpec): Slices<string> {
     const given = (["cron", "rrule", "everySeconds", "times"] as const).filter(
       (name) => when[name] !== undefined,
     );
@@ -94,7 +94,7 @@ export class ZoneCalendar implements Calendar {
     return text;
   }
 
-  *next(text: string, afterMs: number): Steps<number> {
+  *next(text: string, afterMs: number): Slices<number> {
     const cached = this.tableOf(text);
     if (cached.after <= afterMs && (afterMs < cached.next || cached.next === 0)) return cached.next;
     const search = cached.table.next(afterMs);
@@ -141,7 +141,7 @@ export class ZoneCalendar implements Calendar {
     if (everySeconds !== undefined) return fixedIntervals(everySeconds * 1000, startMs ?? 0);
     if (times !== undefined) {
       const sorted = sortedTimes(times);
-      return { next: (after) => oneStep(() => sorted.find((time) => time > after) ?? 0) };
+      return { next: (after) => oneSlice(() => sorted.find((time) => time > after) ?? 0) };
     }
     const zone = this.zones.zone(timeZone);
     const local = localTimes(when, zone, startMs);
@@ -216,7 +216,7 @@ class ZonedTimes implements Timetable {
     this.runsOnce = repeatedTime === "once";
   }
 
-  *next(after: number): Steps<number> {
+  *next(after: number): Slices<number> {
     const { ends, offsets } = this.zone;
     let from = after;
     let [asked, next] = [0, 0];

@@ -5,14 +5,14 @@
  */
 import { CronDate, CronPattern } from "croner";
 import { QueueError } from "../../../base/errors.ts";
-import { oneStep, type Steps } from "../../../base/fair-scheduler.ts";
+import { oneSlice, type Slices } from "../../../base/fair-scheduler.ts";
 
 /** A sequence of local times, in ms as if local time were UTC. */
 export interface LocalTimes {
   /** Whether no hours are specified, so that it follows elapsed time rather than the wall clock. */
   readonly isEveryHour: boolean;
   /** Returns the first time after `after`, or 0 if none is found. */
-  next(after: number): Steps<number>;
+  next(after: number): Slices<number>;
 }
 
 // biome-ignore lint/style/noRestrictedGlobals: used for calendar arithmetic, never as a clock
@@ -50,7 +50,7 @@ export function parseCron(text: string): LocalTimes {
  * include every kind of year; the library would search a thousand, for up to 200 ms.
  * @throws QueueError invalid_argument
  */
-export function* checkCronHasDay(text: string): Steps<void> {
+export function* checkCronHasDay(text: string): Slices<void> {
   const fields = text.trim().split(/\s+/u);
   if (fields.length < 5) return;
   for (let year = 1972; year < 2000; year++) {
@@ -76,7 +76,7 @@ function compile(expression: string): CronPattern {
 /** Counts from a fixed start, so that setting a schedule again does not postpone its runs. */
 export function fixedIntervals(everyMs: number, start: number): Pick<LocalTimes, "next"> {
   return {
-    next: (after) => oneStep(() => start + (Math.floor((after - start) / everyMs) + 1) * everyMs),
+    next: (after) => oneSlice(() => start + (Math.floor((after - start) / everyMs) + 1) * everyMs),
   };
 }
 

@@ -6,7 +6,7 @@
  * one admitted day to the next. The Gregorian calendar repeats after 400 years, so a search that
  * has covered one cycle of periods proves that the rule has no further time.
  */
-import type { Steps } from "../../../base/fair-scheduler.ts";
+import type { Slices } from "../../../base/fair-scheduler.ts";
 import { parseTime } from "../../../base/rfc3339.ts";
 import { DateOf, fixedIntervals, invalidSpec, type LocalTimes } from "./local-times.ts";
 
@@ -310,7 +310,7 @@ class RuleTimes {
     this.firstPeriod = this.periodOf(startDay);
   }
 
-  *next(after: number): Steps<number> {
+  *next(after: number): Slices<number> {
     const { interval, days } = this;
     if (this.setPositions?.length === 0) return 0;
     let day = Math.floor(after / dayMs);

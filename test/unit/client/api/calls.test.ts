@@ -120,7 +120,7 @@ test("a signal stops a streamed enqueueMany, also if its reason is a QuorumQErro
       yield { queue: "mail", payload: i };
     }
   }
-  const outcomes = client.tasks.enqueueMany(tasks(), { signal: abort.signal });
+  const outcomes = client.tasks.enqueueMany(tasks(), { abortSignal: abort.signal });
   await assert.rejects(async () => await outcomes, { code: "canceled" });
   assert.equal(received.length, 2);
 });

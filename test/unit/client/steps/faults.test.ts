@@ -104,7 +104,7 @@ test("a cancel rejects running steps, waits and later calls with its code", asyn
 test("a stopping worker stores the step that is running, and starts no other", async (t) => {
   const { open, opened } = gate();
   const { worker, handle, client, drain } = await startTask(t, async ({ step }) => {
-    await step.run("a", ({ signal }) => {
+    await step.run("a", ({ abortSignal: signal }) => {
       open();
       return new Promise((resolve) => signal.addEventListener("abort", () => resolve(1)));
     });

@@ -156,7 +156,7 @@ test("a step that starts while another is running is not taken for a nested one"
 describe("waits", () => {
   test("a suspension uses no attempt, aborts the signal, and runs no catch or finally", async (t) => {
     const trail: unknown[] = [];
-    const handler = async ({ step, signal, log }: HandlerContext) => {
+    const handler = async ({ step, abortSignal: signal, log }: HandlerContext) => {
       signal.addEventListener("abort", () => trail.push(signal.reason.code));
       try {
         log("before");

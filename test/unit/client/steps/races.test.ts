@@ -126,7 +126,7 @@ describe("a loser inside an async function", () => {
     const warning = new Promise((resolve) => {
       t.mock.method(process, "emitWarning", resolve);
     });
-    const { drain } = await startTask(t, async ({ step, signal }) => {
+    const { drain } = await startTask(t, async ({ step, abortSignal: signal }) => {
       await race(step);
       await new Promise((resolve) => signal.addEventListener("abort", resolve));
     });

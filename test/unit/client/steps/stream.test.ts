@@ -32,7 +32,7 @@ async function start(t: TestContext, handler: UntypedWorkerOptions["handler"]) {
 test("a handler with steps starts again under a new lease, and loads them again", async (t) => {
   const running = gate();
   const { server, sent } = await start(t, ({ attempt }, { step }) =>
-    step.run("a", ({ signal }) => {
+    step.run("a", ({ abortSignal: signal }) => {
       running.open();
       return attempt > 1 || once(signal, "abort").then(() => false);
     }),

@@ -2,12 +2,12 @@
 import type {
   BulkActions,
   BulkFilter,
-  BulkStep,
+  BulkSlice,
 } from "../../../../src/router/admin/bulk-actions.ts";
 
 export class FakeBulkActions implements BulkActions {
   readonly filters: BulkFilter[] = [];
-  readonly steps: BulkStep[] = [];
+  readonly steps: BulkSlice[] = [];
   next: Buffer | null = null;
 
   count(_tenant: string, filter: BulkFilter) {
@@ -15,7 +15,7 @@ export class FakeBulkActions implements BulkActions {
     return Promise.resolve({ count: 7, isExact: true });
   }
 
-  change(_tenant: string, step: BulkStep) {
+  change(_tenant: string, step: BulkSlice) {
     this.steps.push(step);
     return Promise.resolve({ changed: 3, next: this.next });
   }

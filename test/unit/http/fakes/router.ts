@@ -108,7 +108,7 @@ export class FakeRouter implements Router {
       send: (_runId, done) => {
         setImmediate(() => done(this.toCreateResults(items)));
       },
-      sendInSteps: (_runId, done) => () => {
+      sendInSlices: (_runId, done) => () => {
         setImmediate(() => done(this.toCreateResults(items)));
         return true;
       },

@@ -2,7 +2,7 @@
 
 import { ByteWriter } from "../../../../src/base/bytes.ts";
 import { QueueError } from "../../../../src/base/errors.ts";
-import { finishSteps } from "../../../../src/base/fair-scheduler.ts";
+import { finishSlices } from "../../../../src/base/fair-scheduler.ts";
 import { ZoneCalendar } from "../../../../src/features/schedules/calendar/calendar.ts";
 import { ZoneRules } from "../../../../src/features/schedules/calendar/zone-rules.ts";
 import {
@@ -41,7 +41,7 @@ export class FakeSchedules implements Pick<ScheduleService, keyof ScheduleServic
 
   async set(tenant: string, schedule: NewSchedule): Promise<ScheduleView> {
     this.sets.push(schedule);
-    const when = finishSteps(calendar.normalize(schedule.when));
+    const when = finishSlices(calendar.normalize(schedule.when));
     const progress = { isPaused: false, isHeld: false, nextMs: run.atMs, runCount: 1, runs: [run] };
     return {
       ...schedule,
