@@ -48,6 +48,10 @@ test("the policy of a topic is enforced", async () => {
   assert.equal(result.status, 200);
   const stats = await send("GET", "/admin/queues/payments");
   assert.equal(stats.body.dlq, 1, "a permanent failure is not in codeQ's dead-letter queue");
+  await create(1);
+  const third = await claim("payments", 5);
+  await send("POST", `/tasks/${third.body.id}/nack`, {});
+  assert.deepEqual((await claim("payments-dlq", 5)).body.tags, [third.body.id], "nor is it copied");
   server.signal("SIGTERM");
   await server.ended;
   directory.remove();

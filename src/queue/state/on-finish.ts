@@ -3,6 +3,7 @@
  * queue. A task without rules in a queue without settings has neither.
  */
 import { constants } from "../../base/constants/index.ts";
+import type { TopicSettings } from "../../base/topics.ts";
 import { col, isDeadLetter, type TaskBlock, taskState } from "./block.ts";
 import { followUpPrefixes } from "./keys.ts";
 import type { State } from "./state.ts";
@@ -61,10 +62,11 @@ export function pendingOffsets(state: State, key: string): Uint8Array | undefine
 }
 
 function recordDeadLetter(state: State, block: TaskBlock, offset: number): void {
-  const { key, queue } = block;
-  if (queue.settings?.deadLetterQueue === undefined) return;
+  const { key } = block;
+  const settings: TopicSettings | null = block.queue.settings;
+  if (settings?.deadLetterQueue === undefined) return;
   // For codeQ's topics, a task with a FAILED result is not a dead letter.
-  if (queue.settings.topic !== undefined && !isDeadLetter(block, offset)) return;
+  if (settings.topic !== undefined && !isDeadLetter(block, offset)) return;
   const known = pendingOffsets(state, key);
   if (known?.includes(offset)) return;
   if (!known) pendingDeadLetters(state).add(key);
