@@ -24,5 +24,10 @@ export const failureReasons = ["out_of_attempts", "permanent", "crashed"] as con
 
 export type FailureReason = (typeof failureReasons)[number];
 
+/** Returns the number by which commands and blocks name a reason, from 1; 0 for none. */
+export function failureReasonNumber(reason: FailureReason | undefined): number {
+  return reason === undefined ? 0 : failureReasons.indexOf(reason) + 1;
+}
+
 /** The `waitsFor` of a task that an ordered queue holds back. No limit can have this name. */
 export const waitsForEarlierTask = "earlier task";

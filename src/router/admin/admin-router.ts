@@ -17,11 +17,10 @@ import {
   pickQueueSettings,
   type QueueSettings,
 } from "../../base/task/queue-settings.ts";
-import { taskStates } from "../../base/task/state.ts";
+import { failureReasonNumber, taskStates } from "../../base/task/state.ts";
 import { finalStates } from "../../base/webhooks.ts";
 import { anyFinishTime } from "../../queue/command.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
-import { failureReason } from "../../queue/state/block.ts";
 import {
   compactionQuery,
   queueCountsQuery,
@@ -123,7 +122,7 @@ interface Sweep {
 
 /** Returns the fields of a command that check the selection again when it is applied. */
 function filterOf({ states, failureReason: reason }: TaskSelection) {
-  return { states: maskOf(states), failureReason: reason ? failureReason[reason] : 0 };
+  return { states: maskOf(states), failureReason: failureReasonNumber(reason) };
 }
 
 export class AdminRouter implements Admin {

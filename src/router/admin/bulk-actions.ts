@@ -7,9 +7,9 @@ import { constants } from "../../base/constants/index.ts";
 import type { Effects } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { TaskState } from "../../base/task/state.ts";
+import { failureReasonNumber } from "../../base/task/state.ts";
 import { anyFinishTime } from "../../queue/command.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
-import { failureReason } from "../../queue/state/block.ts";
 import { scanQuery, tasksQuery } from "../../shard/queries/core-queries.ts";
 import type { Scan, SearchFilter, TaskRef } from "../../shard/queries/listing.ts";
 import type { ShardReads } from "../../shard/queries/query.ts";
@@ -204,7 +204,7 @@ export class BulkRouter {
     const { shards } = this.deps;
     const run = async (command: Command) => countOf(await submitStep(shards, shard, command));
     const tasks = { tenant, queue, ids: Buffer.from(refs.map(({ id }) => id).join(""), "latin1") };
-    const reason = more.failureReason ? failureReason[more.failureReason] : 0;
+    const reason = failureReasonNumber(more.failureReason);
     switch (action.kind) {
       case "retry":
         return run({
