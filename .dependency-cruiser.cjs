@@ -7,79 +7,84 @@
  */
 
 /** The schemas of the HTTP API. Clients know them only through api/generated/. */
-const schemas = ["api/schemas/", "features/[^/]+/[a-z-]*schema\\.ts"];
-const edge = ["api/", "auth/", "router/"];
-const belowFeatures = "(?!node/|features/|client/|testing/|cli/|dashboard/|main)";
+const schemas = ["common/api/schemas/", "server/features/[^/]+/[a-z-]*schema\\.ts"];
+const edge = ["common/api/", "server/auth/", "server/router/"];
+const belowFeatures = "(common|engine|server)/(?!node/|features/)";
 
 /**
  * What each folder may import besides itself and base/: other `src` paths, Node's `core` modules
  * (all of them if absent), and the `npm` packages that are not listed in `adapters`.
  */
 const layers = {
-  base: { core: [] },
-  raft: { core: [] },
-  queue: { core: [] },
-  storage: { core: ["fs", "fs/promises", "path", "zlib"] },
-  transport: { core: ["events", "net", "tls", "crypto"] },
-  shard: { src: ["raft/", "queue/", "storage/", "transport/"], core: [] },
-  router: {
+  "common/base": { core: [] },
+  "engine/raft": { core: [] },
+  "engine/queue": { core: [] },
+  "engine/storage": { core: ["fs", "fs/promises", "path", "zlib"] },
+  "engine/transport": { core: ["events", "net", "tls", "crypto"] },
+  "engine/shard": { src: ["engine/raft/", "engine/queue/", "engine/storage/", "engine/transport/"], core: [] },
+  "server/router": {
     src: [
-      "shard/(queries/|shard-port|grants|proposer)",
-      "queue/(command|command-codec|registry|commands/settle-groups|state/task-(record|exceptions))\\.ts",
-      "transport/transport\\.ts",
+      "engine/shard/(queries/|shard-port|grants|proposer)",
+      "engine/queue/(command|command-codec|registry|commands/settle-groups|state/task-(record|exceptions))\\.ts",
+      "engine/transport/transport\\.ts",
       // The admission step reads what commands declare, and what the state is charged.
-      "queue/(module|footprint|pools|commands/create|state/queue|state/state)\\.ts",
-      "storage/free-space\\.ts",
+      "engine/queue/(module|footprint|pools|commands/create|state/queue|state/state)\\.ts",
+      "engine/storage/free-space\\.ts",
       // The delivery job reads whether the settings log is empty.
-      "queue/commands/settings-log\\.ts",
+      "engine/queue/commands/settings-log\\.ts",
     ],
     core: ["buffer", "crypto"],
   },
-  auth: { core: ["crypto", "tls"], npm: ["jose"] },
-  api: { core: ["buffer", "crypto"], npm: ["typebox"] },
-  "edge/http": {
+  "server/auth": { core: ["crypto", "tls"], npm: ["jose"] },
+  "common/api": { core: ["buffer", "crypto"], npm: ["typebox"] },
+  "server/edge/http": {
     src: edge,
     core: ["buffer", "http", "net", "stream", "tls"],
     npm: ["@fastify/ajv-compiler", "fastify", "typebox"],
   },
-  "edge/grpc": { src: edge, core: ["events", "net"], npm: ["@grpc/grpc-js", "@grpc/proto-loader"] },
-  platform: { npm: ["@opentelemetry/api"] },
-  "object-store": { src: ["platform/outbound\\.ts"] },
-  config: { src: ["auth/", "platform/", "storage/(kv|node-files|store-directory)\\.ts"] },
-  cluster: {
+  "server/edge/grpc": { src: edge, core: ["events", "net"], npm: ["@grpc/grpc-js", "@grpc/proto-loader"] },
+  "common/platform": { npm: ["@opentelemetry/api"] },
+  "server/config": { src: ["server/auth/", "common/platform/", "engine/storage/(kv|node-files|store-directory)\\.ts"] },
+  "server/cluster": {
     src: [
-      "(config|edge/grpc|platform|router|shard|storage|transport)/",
-      "ops/(backup|recover)/",
+      "common/platform/",
+      "engine/(shard|storage|transport)/",
+      "server/(config|edge/grpc|router)/",
+      "server/ops/(backup|recover)/",
       // Placement compares the membership of a group with its assignment.
-      "raft/(types|conf-change)\\.ts",
+      "engine/raft/(types|conf-change)\\.ts",
     ],
   },
-  monitoring: {
+  "server/monitoring": {
     src: [
-      "(cluster|config|edge/grpc|platform|queue|router|shard|storage|transport)/",
+      "common/platform/",
+      "engine/(queue|shard|storage|transport)/",
+      "server/(cluster|config|edge/grpc|router)/",
     ],
   },
   // Offline tools open a store the way a node does, with the modules of all features.
-  ops: {
+  "server/ops": {
     src: [
       belowFeatures,
-      "node/(features|node-tls|open-replica)\\.ts",
-      "features/ordering/queries\\.ts",
-      "features/transactions/(ranks|section-queries)\\.ts",
+      "server/node/(features|node-tls|open-replica)\\.ts",
+      "server/features/ordering/queries\\.ts",
+      "server/features/transactions/(ranks|section-queries)\\.ts",
     ],
   },
-  features: { src: [belowFeatures], core: ["crypto", "net"], npm: ["fastify", "typebox"] },
-  node: { src: ["(?!client/|testing/|cli/|dashboard/|main)"] },
-  client: { src: ["api/(?!schemas/)"], npm: ["bullmq", "@grpc/grpc-js", "@opentelemetry/api", "@standard-schema/spec", "eventsource-parser"] },
+  "server/features": { src: [belowFeatures], core: ["crypto", "net"], npm: ["fastify", "typebox"] },
+  "server/node": { src: ["(common|engine|server)/"] },
+  clients: { src: ["common/api/(?!schemas/)"], npm: ["bullmq", "@grpc/grpc-js", "@opentelemetry/api", "@standard-schema/spec", "eventsource-parser"] },
+  // The examples import the published package.
+  examples: {},
   // Runs a node and its clients in one process.
   testing: { src: ["(?!cli/|dashboard/|main)"], npm: ["fastify"] },
   cli: {
-    src: ["api/(?!schemas/)", "client/", "object-store/", "platform/(directories|package|system)\\.ts"],
+    src: ["common/api/(?!schemas/)", "clients/", "common/platform/object-store/", "common/platform/(directories|package|system)\\.ts"],
     npm: ["commander", "@bomb.sh/tab"],
   },
   // Runs in a browser, as a client of the public HTTP API.
   dashboard: {
-    src: ["api/generated/types\\.ts"],
+    src: ["common/api/generated/types\\.ts"],
     core: [],
     npm: [
       "@preact/signals",
@@ -95,22 +100,22 @@ const layers = {
 
 /** Packages that only one file may import, by that file. */
 const adapters = {
-  "auth/sign-in.ts": ["oauth4webapi"],
+  "server/auth/sign-in.ts": ["oauth4webapi"],
   "cli/commands/certs.ts": ["@peculiar/x509", "reflect-metadata"],
   "cli/commands/top.ts": ["log-update"],
   "cli/import/redis.ts": ["ioredis"],
   "cli/output.ts": ["cli-table3"],
   "cli/progress.ts": ["cli-progress"],
-  "config/sources.ts": ["yaml"],
-  "features/schedules/calendar/local-times.ts": ["croner"],
-  "features/schedules/calendar/zone-rules-file.ts": ["moment-timezone"],
-  "object-store/object-store.ts": ["aws4fetch"],
-  "ops/backup/archive.ts": ["tar-stream"],
-  "platform/exposition-data.ts": ["@opentelemetry/sdk-metrics"],
-  "platform/logger.ts": ["pino"],
-  "platform/metrics.ts": ["prom-client"],
-  "platform/native-crc32c.ts": ["@node-rs/crc32"],
-  "platform/telemetry.ts": [
+  "server/config/sources.ts": ["yaml"],
+  "server/features/schedules/calendar/local-times.ts": ["croner"],
+  "server/features/schedules/calendar/zone-rules-file.ts": ["moment-timezone"],
+  "common/platform/object-store/object-store.ts": ["aws4fetch"],
+  "server/ops/backup/archive.ts": ["tar-stream"],
+  "common/platform/exposition-data.ts": ["@opentelemetry/sdk-metrics"],
+  "common/platform/logger.ts": ["pino"],
+  "common/platform/metrics.ts": ["prom-client"],
+  "common/platform/native-crc32c.ts": ["@node-rs/crc32"],
+  "common/platform/telemetry.ts": [
     "@opentelemetry/exporter-metrics-otlp-grpc",
     "@opentelemetry/exporter-metrics-otlp-proto",
     "@opentelemetry/exporter-trace-otlp-grpc",
@@ -118,7 +123,7 @@ const adapters = {
     "@opentelemetry/resources",
     "@opentelemetry/sdk-trace",
   ],
-  "storage/level/level-kv.ts": ["classic-level"],
+  "engine/storage/level/level-kv.ts": ["classic-level"],
 };
 
 /** The other features that a feature may import. */
@@ -134,15 +139,15 @@ const featureDependencies = {
 
 /** The files of a feature that run outside the state machine. All others are pure. */
 const impureFeatureFiles = [
-  "features/[^/]+\\.ts",
-  "features/[^/]+/(index|queries|service|jobs|metrics|schema|[^/]*routes)\\.ts",
-  "features/limits/(demand-job|allocation/(key-allocator|planner))\\.ts",
-  "features/transactions/([^/]+-(queries|schema)|settings-rules)\\.ts",
-  "features/batches/reconcile\\.ts",
-  "features/placement/(admin|report)\\.ts",
-  "features/steps/(items|json)\\.ts",
-  "features/transactions/(calls|section-scan|request|submission)\\.ts",
-  "features/(schedules/calendar/|webhooks/delivery/)",
+  "server/features/[^/]+\\.ts",
+  "server/features/[^/]+/(index|queries|service|jobs|metrics|schema|[^/]*routes)\\.ts",
+  "server/features/limits/(demand-job|allocation/(key-allocator|planner))\\.ts",
+  "server/features/transactions/([^/]+-(queries|schema)|settings-rules)\\.ts",
+  "server/features/batches/reconcile\\.ts",
+  "server/features/placement/(admin|report)\\.ts",
+  "server/features/steps/(items|json)\\.ts",
+  "server/features/transactions/(calls|section-scan|request|submission)\\.ts",
+  "server/features/(schedules/calendar/|webhooks/delivery/)",
 ];
 
 const inSrc = (...paths) => paths.map((path) => `^src/${path}`);
@@ -152,7 +157,7 @@ const rule = (name, from, to) => ({ name, severity: "error", from, to });
 /** Returns the rules that limit a folder to its entry in `layers`. */
 function layerRules([folder, { src = [], core, npm = [] }]) {
   const from = { path: inSrc(`${folder}/`) };
-  const allowed = inSrc("base/", `${folder}/`, ...src);
+  const allowed = inSrc("common/base/", `${folder}/`, ...src);
   const packages = packagePaths([...npm, ...Object.values(adapters).flat()]);
   const rules = [
     rule(`${folder}-layer`, from, { path: "^src/", pathNot: allowed }),
@@ -170,12 +175,12 @@ function restrict(name, targets, importers) {
 
 /** Returns a rule that the features which `from` matches import no others than `allowed`. */
 function featureRule(from, allowed) {
-  const own = inSrc(`features/(${["$1", ...allowed].join("|")})/`);
-  return rule("undeclared-feature-dependency", from, { path: "^src/features/[^/]+/", pathNot: own });
+  const own = inSrc(`server/features/(${["$1", ...allowed].join("|")})/`);
+  return rule("undeclared-feature-dependency", from, { path: "^src/server/features/[^/]+/", pathNot: own });
 }
 
-const dependentFeatures = inSrc(`features/(${Object.keys(featureDependencies).join("|")})/`);
-const pureFeatureFiles = { path: "^src/features/", pathNot: inSrc(...impureFeatureFiles) };
+const dependentFeatures = inSrc(`server/features/(${Object.keys(featureDependencies).join("|")})/`);
+const pureFeatureFiles = { path: "^src/server/features/", pathNot: inSrc(...impureFeatureFiles) };
 
 module.exports = {
   forbidden: [
@@ -184,61 +189,61 @@ module.exports = {
       restrict("package-outside-its-adapter", packagePaths(names), [file]),
     ),
 
-    featureRule({ path: "^src/features/([^/]+)/", pathNot: dependentFeatures }, []),
+    featureRule({ path: "^src/server/features/([^/]+)/", pathNot: dependentFeatures }, []),
     ...Object.entries(featureDependencies).map(([name, allowed]) =>
-      featureRule({ path: `^src/features/(${name})/` }, allowed),
+      featureRule({ path: `^src/server/features/(${name})/` }, allowed),
     ),
     rule("state-and-commands-are-pure", pureFeatureFiles, {
-      pathNot: inSrc("base/", "queue/", "features/"),
+      pathNot: inSrc("common/base/", "engine/queue/", "server/features/"),
     }),
     rule("state-and-commands-are-pure", pureFeatureFiles, { path: inSrc(...impureFeatureFiles) }),
     rule(
       "schemas-are-portable",
       { path: inSrc(...schemas) },
-      { path: "^src/", pathNot: inSrc("base/", "api/", ...schemas) },
+      { path: "^src/", pathNot: inSrc("common/base/", "common/api/", ...schemas) },
     ),
     rule(
       "node-knows-features-through-the-list",
-      { path: "^src/node/", pathNot: "^src/node/features\\.ts" },
-      { path: "^src/features/[^/]+/" },
+      { path: "^src/server/node/", pathNot: "^src/server/node/features\\.ts" },
+      { path: "^src/server/features/[^/]+/" },
     ),
 
     restrict(
       "shard-internals",
-      inSrc("shard/(shard|record-reader|applier|replication/(consensus|membership))\\.ts"),
-      ["shard/"],
+      inSrc("engine/shard/(shard|record-reader|applier|replication/(consensus|membership))\\.ts"),
+      ["engine/shard/"],
     ),
-    restrict("storage-engine-internals", inSrc("storage/level/"), [
-      "storage/(level/|default-engine\\.ts)",
+    restrict("storage-engine-internals", inSrc("engine/storage/level/"), [
+      "engine/storage/(level/|default-engine\\.ts)",
     ]),
     rule(
       "transport-opens-sockets-in-one-file",
-      { path: "^src/transport/", pathNot: "^src/transport/sockets\\.ts" },
+      { path: "^src/engine/transport/", pathNot: "^src/engine/transport/sockets\\.ts" },
       { path: "^(node:)?net$" },
     ),
     rule(
       "main-only-starts-commands",
       { path: "^src/main\\.cts" },
-      { pathNot: [...inSrc("(node|platform|cli|config|ops)/"), "^(node:)?process$"] },
+      { pathNot: [...inSrc("server/(node|config|ops)/", "common/platform/", "cli/"), "^(node:)?process$"] },
     ),
     rule("nothing-imports-main", {}, { path: "^src/main" }),
     rule(
       "examples-use-the-published-package",
-      { path: "^src/client/examples/" },
-      { path: "^(src|node_modules)/", pathNot: "^src/client/examples/" },
+      { path: "^src/examples/scripts/" },
+      { path: "^(src|node_modules)/", pathNot: "^src/examples/scripts/" },
     ),
     restrict("folder-missing-from-layers", ".", [`(${Object.keys(layers).join("|")})/`, "main"]),
     rule(
       "simulator-does-no-io",
       // These files ask git for the commit, or start the simulator.
       { path: "^test/sim/", pathNot: "^test/sim/((cluster/)?main|commit-number|seeds)\\.ts$" },
-      { path: ["^src/(main|platform|edge)", "^(node:)?(fs|net|http|timers|child_process)"] },
+      { path: ["^src/(main|common/platform|server/edge)", "^(node:)?(fs|net|http|timers|child_process)"] },
     ),
     rule("src-does-not-import-tests", { path: "^src/" }, { path: "^(test|bench)/" }),
     rule("no-cycles", {}, { circular: true }),
-    // The dashboard loads early.ts as a separate script, the build selects the files in client/web,
+    // The dashboard loads early.ts as a separate script, the build selects the files in clients/typescript/web,
     // and the examples import only the package.
-    rule("no-orphans", { orphan: true, path: "^src/", pathNot: "^src/(dashboard/early\\.ts|client/(web|examples)/)" }, {}),
+    rule("no-orphans", { orphan: true, path: "^src/", pathNot: "^src/(dashboard/early\\.ts|clients/typescript/web/|examples/)" }, {}),
     // The packages of bench/ may be absent. Its own type check resolves its imports.
     rule("resolvable", { pathNot: "^bench/" }, { couldNotResolve: true }),
   ],

@@ -9,7 +9,7 @@
  */
 import assert from "node:assert/strict";
 import { parseArgs } from "node:util";
-import type * as Sdk from "../src/client/index.ts";
+import type * as Sdk from "../src/clients/typescript/index.ts";
 import { ClusterProcess } from "./cluster-process.ts";
 import { freePort } from "./free-port.ts";
 import { cpuMs } from "./measure/process-usage.ts";

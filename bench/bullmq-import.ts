@@ -11,7 +11,7 @@ import { parseArgs } from "node:util";
 import * as six from "bullmq";
 import * as five from "bullmq5";
 import { Redis } from "ioredis";
-import type * as Backend from "../src/client/bullmq/index.ts";
+import type * as Backend from "../src/clients/bullmq/index.ts";
 import { cpuMs, UsageSampler } from "./measure/process-usage.ts";
 import { sleep } from "./measure/sleep.ts";
 import { NodeProcess } from "./node-process.ts";

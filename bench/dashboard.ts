@@ -9,8 +9,8 @@
 import { readFileSync } from "node:fs";
 import { Agent, get } from "node:http";
 import type { Browser, Page } from "playwright-core";
-import { type Client, createClient } from "../src/client/index.ts";
-import { parseProcStatus } from "../src/platform/process-metrics.ts";
+import { type Client, createClient } from "../src/clients/typescript/index.ts";
+import { parseProcStatus } from "../src/common/platform/process-metrics.ts";
 import { openBrowser, openPages } from "./browser.ts";
 import { buildLoad } from "./load-build.ts";
 import { runLoad } from "./load-process.ts";

@@ -7,7 +7,7 @@
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { TaskException } from "../src/base/task/exception.ts";
+import type { TaskException } from "../src/common/base/task/exception.ts";
 
 const url = process.argv[2] ?? "http://127.0.0.1:8080";
 const token = process.env["QUORUMQ_TOKEN"];

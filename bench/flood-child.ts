@@ -2,11 +2,14 @@
 
 import { connect as connectHttp2 } from "node:http2";
 import { connect } from "node:net";
-import { encodeProducerHello, encodeWorkerHello } from "../src/api/protobuf/control-messages.ts";
-import { encodeReady } from "../src/api/protobuf/ready-coder.ts";
-import { producerService, workerService } from "../src/api/protobuf/services.ts";
-import { encodeHeartbeat } from "../src/api/protobuf/settle-coder.ts";
-import { encodeCreateBatch } from "../test/unit/proto/encoders.ts";
+import {
+  encodeProducerHello,
+  encodeWorkerHello,
+} from "../src/common/api/protobuf/control-messages.ts";
+import { encodeReady } from "../src/common/api/protobuf/ready-coder.ts";
+import { producerService, workerService } from "../src/common/api/protobuf/services.ts";
+import { encodeHeartbeat } from "../src/common/api/protobuf/settle-coder.ts";
+import { encodeCreateBatch } from "../test/unit/common/api/protobuf/encoders.ts";
 import type { Target } from "./load/protocol.ts";
 
 /**

@@ -10,8 +10,8 @@
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { parseArgs } from "node:util";
-import type * as Sdk from "../src/client/index.ts";
-import { parseProcStatus } from "../src/platform/process-metrics.ts";
+import type * as Sdk from "../src/clients/typescript/index.ts";
+import { parseProcStatus } from "../src/common/platform/process-metrics.ts";
 import { ClusterProcess } from "./cluster-process.ts";
 import { freePort } from "./free-port.ts";
 import { importSdk } from "./load/sdk.ts";

@@ -6,7 +6,7 @@
 import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { parseArgs } from "node:util";
-import type * as Sdk from "../src/client/index.ts";
+import type * as Sdk from "../src/clients/typescript/index.ts";
 import { freePort } from "./free-port.ts";
 import { UsageSampler } from "./measure/process-usage.ts";
 import { sleep } from "./measure/sleep.ts";

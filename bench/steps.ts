@@ -8,7 +8,7 @@
  */
 import { readFileSync } from "node:fs";
 import { parseArgs } from "node:util";
-import type * as Sdk from "../src/client/index.ts";
+import type * as Sdk from "../src/clients/typescript/index.ts";
 import { freePort } from "./free-port.ts";
 import { cpuMs } from "./measure/process-usage.ts";
 import { sleep } from "./measure/sleep.ts";

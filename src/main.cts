@@ -10,42 +10,47 @@
 /** Threads for store I/O and DNS lookups. libuv's default is 4. */
 const poolThreads = "8";
 
-const loadRegistry = async () => (await import("./node/features.ts")).moduleRegistry;
+const loadRegistry = async () => (await import("./server/node/features.ts")).moduleRegistry;
 
 /** Loaded on demand, so that neither the CLI nor the server loads the other's code. */
 const local = [
   {
     name: "serve",
     description: "run a node",
-    run: async (argv: readonly string[]) => (await import("./node/serve.ts")).runServe(argv),
+    run: async (argv: readonly string[]) => (await import("./server/node/serve.ts")).runServe(argv),
   },
   {
     name: "dev",
     description: "run a local cluster for development",
-    run: async (argv: readonly string[]) => (await import("./node/dev/command.ts")).runDev(argv),
+    run: async (argv: readonly string[]) =>
+      (await import("./server/node/dev/command.ts")).runDev(argv),
   },
   {
     name: "config",
     description: "print the effective configuration and the origin of each value",
-    run: async (argv: readonly string[]) => (await import("./config/command.ts")).runConfig(argv),
+    run: async (argv: readonly string[]) =>
+      (await import("./server/config/command.ts")).runConfig(argv),
   },
   {
     name: "recover",
     description: "recover a damaged store, or a cluster that has lost its quorum",
     run: async (argv: readonly string[]) =>
-      (await import("./ops/recover/command.ts")).runRecover(argv, await loadRegistry()),
+      (await import("./server/ops/recover/command.ts")).runRecover(argv, await loadRegistry()),
   },
   {
     name: "restore",
     description: "create a node's data directory from a backup",
     run: async (argv: readonly string[]) =>
-      (await import("./ops/backup/restore-command.ts")).runRestore(argv, await loadRegistry()),
+      (await import("./server/ops/backup/restore-command.ts")).runRestore(
+        argv,
+        await loadRegistry(),
+      ),
   },
   {
     name: "doctor",
     description: "check the configuration and the machine, and suggest fixes",
     run: async (argv: readonly string[]) =>
-      (await import("./ops/doctor/doctor.ts")).runDoctor(argv),
+      (await import("./server/ops/doctor/doctor.ts")).runDoctor(argv),
   },
 ];
 
@@ -73,28 +78,28 @@ async function main(): Promise<void> {
   const argv = process.argv.slice(2);
   // Internal: a node that `dev` has spawned.
   if (argv[0] === "serve-dev") {
-    (await import("./node/dev/command.ts")).exitWithParent();
+    (await import("./server/node/dev/command.ts")).exitWithParent();
     argv[0] = "serve";
   }
   const named = local.find(({ name }) => name === argv[0]);
   const isVerify = argv[0] === "backup" && argv[1] === "verify";
   if (named !== undefined || isVerify) {
     // Loaded in advance: after the error, the process may be unable to open a file.
-    report = (await import("./config/exit-code.ts")).reportError;
+    report = (await import("./server/config/exit-code.ts")).reportError;
     // A node and the client commands have their own handlers.
     if (named?.name !== "serve") process.on("uncaughtException", exitWith);
   }
   if (named !== undefined || isVerify || argv[0] === "serve-shard") {
-    await (await import("./platform/native-crc32c.ts")).loadNativeCrc32c();
+    await (await import("./common/platform/native-crc32c.ts")).loadNativeCrc32c();
   }
   if (isVerify) {
-    return (await import("./ops/backup/restore-command.ts")).runRestore(
+    return (await import("./server/ops/backup/restore-command.ts")).runRestore(
       [...argv.slice(2), "--check"],
       await loadRegistry(),
     );
   }
   // Internal: spawned by `serve`.
-  if (argv[0] === "serve-shard") return (await import("./node/serve.ts")).runShardProcess();
+  if (argv[0] === "serve-shard") return (await import("./server/node/serve.ts")).runShardProcess();
   // These commands' flags are configuration keys, so they bypass the CLI's parser.
   if (named !== undefined) return named.run(argv.slice(1));
   const { runCli } = await import("./cli/main.ts");

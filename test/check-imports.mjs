@@ -71,6 +71,6 @@ function sourcesOf(folder) {
   return names
     .filter((name) => /\.(ts|tsx|cts|mjs)$/.test(name) && !name.includes("node_modules"))
     .map((name) => join(folder, name))
-    .filter((path) => !path.startsWith("src/client/example-")) // packages of their own
+    .filter((path) => !/^src\/examples\/(nestjs|service)\//.test(path)) // packages of their own
     .sort();
 }

@@ -1,5 +1,5 @@
 /**
- * Conventions that the linter cannot check: pure code, the size of folders, unique exported names,
+ * Conventions that the linter cannot check: pure code, unique exported names,
  * and that the documentation lists exactly the routes, errors, metrics and settings of the code.
  */
 
@@ -8,14 +8,14 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { assertConstants, constants } from "../src/base/constants/index.ts";
-import { errorCodes } from "../src/base/errors.ts";
-import { parseConfig } from "../src/config/config.ts";
-import { configKeyNames, envName } from "../src/config/keys.ts";
-import { nonKeyVariables } from "../src/config/sources.ts";
-import { allRoutes } from "../src/edge/http/routes/index.ts";
-import { features } from "../src/node/features.ts";
-import { operations } from "../src/queue/transition.ts";
+import { assertConstants, constants } from "../src/common/base/constants/index.ts";
+import { errorCodes } from "../src/common/base/errors.ts";
+import { operations } from "../src/engine/queue/transition.ts";
+import { parseConfig } from "../src/server/config/config.ts";
+import { configKeyNames, envName } from "../src/server/config/keys.ts";
+import { nonKeyVariables } from "../src/server/config/sources.ts";
+import { allRoutes } from "../src/server/edge/http/routes/index.ts";
+import { features } from "../src/server/node/features.ts";
 import { markdownFiles } from "./markdown.ts";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
@@ -29,7 +29,7 @@ interface Source {
 
 const sources = ["src", "test", "bench"].flatMap(sourcesOf);
 /** The example applications are packages of their own. */
-const inSrc = sources.filter(({ path }) => /^src\/(?!client\/example-)/.test(path));
+const inSrc = sources.filter(({ path }) => /^src\/(?!examples\/(nestjs|service)\/)/.test(path));
 
 function sourcesOf(folder: string): Source[] {
   if (!existsSync(join(root, folder))) return [];
@@ -76,13 +76,14 @@ const docs = ["features", "reference", "operations"]
 
 /** Returns the core, each feature's state and commands, and the feature files that they import. */
 function pureSources(): Set<Source> {
-  const roots = /^src\/((base|raft|queue)\/|features\/[^/]+\/(state|commands|module)[./])/;
+  const roots =
+    /^src\/((common\/base|engine\/raft|engine\/queue)\/|server\/features\/[^/]+\/(state|commands|module)[./])/;
   const pure = new Set(inSrc.filter(({ path }) => roots.test(path)));
   const byPath = new Map(inSrc.map((source) => [source.path, source]));
   for (const { path, code } of pure) {
     for (const specifier of captures(code, /^import (?!type )[^;]*?"(\.[^"]+)";$/gm)) {
       const imported = byPath.get(posix.join(path, "..", specifier));
-      if (imported?.path.startsWith("src/features/")) pure.add(imported);
+      if (imported?.path.startsWith("src/server/features/")) pure.add(imported);
     }
   }
   return pure;
@@ -95,7 +96,7 @@ describe("code", () => {
       /\/base\/(constants\/|errors\.ts|task\/(fields|home-shard|metadata|owner|queue-settings|references)\.ts)/;
     const names = /workflow|single.?shard|batchId|"batch"|batch_closed|eventLog|maxCompleted/gi;
     const files = inSrc.filter(({ path }) => core.test(path) && !tables.test(path));
-    assert.ok(files.some(({ path }) => path.endsWith("queue/transition.ts")));
+    assert.ok(files.some(({ path }) => path.endsWith("engine/queue/transition.ts")));
     const found = files.flatMap(({ path, code }) =>
       (code.match(names) ?? []).map((name) => `${path}: ${name}`),
     );
@@ -104,7 +105,7 @@ describe("code", () => {
 
   test("the core and the features' state machines are deterministic and synchronous", () => {
     const pure = [...pureSources()];
-    assert.ok(pure.some(({ path }) => path.startsWith("src/features/")));
+    assert.ok(pure.some(({ path }) => path.startsWith("src/server/features/")));
     const banned = /Math\.random|\basync\b|\bawait\b|\bPromise\b|localeCompare|["']node:/;
     const impure = pure.filter(({ code }) => banned.test(code)).map(({ path }) => path);
     assert.deepEqual(impure, []);
@@ -114,7 +115,7 @@ describe("code", () => {
     const declaration =
       /^export (?:declare |async |abstract )*(?:const|let|function\*?|class|interface|type) (\w+)/gm;
     // The files of the SDK's web build replace others, and so have the same exports.
-    const originals = inSrc.filter(({ path }) => !path.startsWith("src/client/web/"));
+    const originals = inSrc.filter(({ path }) => !path.startsWith("src/clients/typescript/web/"));
     const declared = originals.flatMap(({ path, code }) =>
       // Overloads, or a value and its type, share a name within one file.
       [...new Set(captures(code, declaration))].map((name) => [name, path] as const),
@@ -129,15 +130,19 @@ describe("code", () => {
   test("only Transition and offline tools write a task's state", () => {
     const writersOf = (pattern: RegExp) =>
       inSrc
-        .filter(({ path, code }) => !path.startsWith("src/shard/rebuild/") && pattern.test(code))
+        .filter(
+          ({ path, code }) => !path.startsWith("src/engine/shard/rebuild/") && pattern.test(code),
+        )
         .map(({ path }) => path)
         .sort();
-    assert.deepEqual(writersOf(/\.set\w*\(\s*(\w+,\s*)?col\.STATE/), ["src/queue/transition.ts"]);
+    assert.deepEqual(writersOf(/\.set\w*\(\s*(\w+,\s*)?col\.STATE/), [
+      "src/engine/queue/transition.ts",
+    ]);
     // Only the setters, the decoder and the hot path of Transition index the columns directly.
     assert.deepEqual(
       writersOf(/\bcolumns(\[.*\] [-+]?= |\.fill\()/).filter((path) => !/dashboard/.test(path)),
       ["state/block-codec", "state/block", "state/state", "transition"].map(
-        (name) => `src/queue/${name}.ts`,
+        (name) => `src/engine/queue/${name}.ts`,
       ),
     );
   });
@@ -152,7 +157,7 @@ describe("code", () => {
   });
 
   test("random numbers come from an injected source", () => {
-    const adapters = ["src/platform/system.ts", "src/client/system.ts"];
+    const adapters = ["src/common/platform/system.ts", "src/clients/typescript/system.ts"];
     for (const { path, code } of inSrc) {
       if (!adapters.includes(path)) assert.doesNotMatch(code, /Math\.random/, path);
     }
@@ -186,11 +191,11 @@ describe("code", () => {
     const ports = [
       {
         suite: "contract/kv-suite.ts",
-        form: /^(src\/storage\/level|test\/sim)\/(level|memory)-kv\.ts$/,
+        form: /^(src\/engine\/storage\/level|test\/sim)\/(level|memory)-kv\.ts$/,
       },
       {
         suite: "contract/files-suite.ts",
-        form: /^(src\/storage|test\/sim)\/(node|memory)-files\.ts$/,
+        form: /^(src\/engine\/storage|test\/sim)\/(node|memory)-files\.ts$/,
       },
     ];
     for (const { suite, form } of ports) {
@@ -409,12 +414,15 @@ describe("bugs of other implementations", () => {
   });
 
   test("every transcript of a bug is in its row", () => {
-    const names = readdirSync(join(root, "test/raft/testdata"));
+    const names = readdirSync(join(root, "test/unit/engine/raft/testdata"));
     assert.ok(names.length >= 40);
     for (const name of names) {
       for (const [, id] of name.matchAll(/(?<![a-z])b(\d\d)_/g)) {
         const where = rows.get(Number(id)) ?? "";
-        assert.ok(filesOf(where).includes(`raft/testdata/${name}`), `${name} in the row of B${id}`);
+        assert.ok(
+          filesOf(where).includes(`unit/engine/raft/testdata/${name}`),
+          `${name} in the row of B${id}`,
+        );
       }
     }
   });

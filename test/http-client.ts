@@ -4,7 +4,7 @@ import {
   type ClientOptions,
   createClient,
   type ServerUrl,
-} from "../src/client/index.ts";
+} from "../src/clients/typescript/index.ts";
 
 /** Creates a client that uses only HTTP, and does not fail over to nodes that `url` omits. */
 export function httpClient(url: ServerUrl, options?: ClientOptions): Client {

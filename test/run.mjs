@@ -59,6 +59,10 @@ const alone = /\/(attacks|election-faults|partitions)\.test/;
 const processWide =
   /process\.(env\[.*\] =|memoryUsage|on\(|once\()|setGlobal|setFlagsFromString|\bmock\./;
 
+/** The start of a path whose unit tests share a process: one folder of src, or of test. */
+const folderOfProcess =
+  /^test(\/unit(\/(common|engine|server|clients))?(\/(edge|features))?)?(\/[^/]+(?=\/))?/;
+
 /** One process more than there are cores, because many unit tests wait for sockets. */
 const unitConcurrency = Math.min(availableParallelism() + 1, 8);
 /** Time after which a hanging test process is killed. */
@@ -84,7 +88,7 @@ async function runUnit(files) {
   const groups = new Map();
   for (const file of files) {
     const isIsolated = processWide.test(readFileSync(file, "utf8"));
-    const name = isIsolated ? file : /^test(\/unit)?(\/[^/]+(?=\/))?/.exec(file)[0];
+    const name = isIsolated ? file : folderOfProcess.exec(file)[0];
     groups.set(name, [...(groups.get(name) ?? []), file]);
   }
   const weight = ([name, members]) => (name === "test/sim" ? files.length : members.length);

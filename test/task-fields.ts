@@ -1,4 +1,4 @@
-/** Example values for every task field (src/base/task/fields.ts). */
+/** Example values for every task field (src/common/base/task/fields.ts). */
 import fc from "fast-check";
 import {
   protoNameOf,
@@ -7,7 +7,7 @@ import {
   type TaskFieldValue,
   taskFieldList,
   taskFieldOf,
-} from "../src/base/task/fields.ts";
+} from "../src/common/base/task/fields.ts";
 
 /** A valid value for each field. */
 export const exampleFields: TaskFields = Object.fromEntries(

@@ -2,8 +2,8 @@
  * The client is loaded from dist, so that the benchmark measures the code that users run. Its types
  * come from src.
  */
-import type { createProducerStream } from "../../src/client/producer/producer-stream.ts";
-import type { createWorkerStream } from "../../src/client/worker/worker-stream.ts";
+import type { createProducerStream } from "../../src/clients/typescript/producer/producer-stream.ts";
+import type { createWorkerStream } from "../../src/clients/typescript/worker/worker-stream.ts";
 import { distFolder } from "../paths.ts";
 
 export interface ClientBuild {

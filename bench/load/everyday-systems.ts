@@ -67,7 +67,10 @@ async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Pr
       }),
     async unfinished() {
       const queues = await Promise.all(names.map((name) => http.queues.get(name)));
-      return queues.reduce((sum, one) => sum + one.ready + one.delayed + one.leased + one.failed, 0);
+      return queues.reduce(
+        (sum, one) => sum + one.ready + one.delayed + one.leased + one.failed,
+        0,
+      );
     },
     ...(shape.batch && protobufClient(node, queueOf(0), shape.batch)),
   };

@@ -3,8 +3,11 @@
  * preallocated payloads, so sending a task only writes its number and allocates nothing.
  */
 
-import { parseTaskId, shardOfTaskId, taskIdBytes } from "../../src/base/task/id.ts";
-import type { FrameOutcome, ProducerStream } from "../../src/client/producer/producer-stream.ts";
+import type {
+  FrameOutcome,
+  ProducerStream,
+} from "../../src/clients/typescript/producer/producer-stream.ts";
+import { parseTaskId, shardOfTaskId, taskIdBytes } from "../../src/common/base/task/id.ts";
 import type { ClientBuild } from "./client-build.ts";
 import type { Meter } from "./meter.ts";
 import { createPayload, setNumber } from "./payload.ts";

@@ -1,5 +1,5 @@
 /** The SDK's plain calls, from the build that is being measured. */
-import type * as Sdk from "../../src/client/index.ts";
+import type * as Sdk from "../../src/clients/typescript/index.ts";
 import { distFolder } from "../paths.ts";
 import type { Target } from "./protocol.ts";
 

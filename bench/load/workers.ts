@@ -6,7 +6,7 @@ import type {
   ResultAckFrame,
   TaskFrame,
   WorkerStream,
-} from "../../src/client/worker/worker-stream.ts";
+} from "../../src/clients/typescript/worker/worker-stream.ts";
 import type { ClientBuild } from "./client-build.ts";
 import type { Meter } from "./meter.ts";
 import { numberOf } from "./payload.ts";

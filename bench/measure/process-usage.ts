@@ -1,6 +1,6 @@
 /** CPU and memory of another process, from /proc (proc(5)); Linux only. */
 import { existsSync, readFileSync } from "node:fs";
-import { parseProcStatus } from "../../src/platform/process-metrics.ts";
+import { parseProcStatus } from "../../src/common/platform/process-metrics.ts";
 
 /** Duration of a USER_HZ tick. USER_HZ is 100 on every Linux that Node supports. */
 const msPerTick = 10;

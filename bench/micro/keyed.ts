@@ -5,10 +5,10 @@
  *   npx tsx bench/micro/keyed.ts [rounds]
  */
 
-import { JsonReader } from "../../src/api/json/reader.ts";
-import { ByteWriter } from "../../src/base/bytes.ts";
-import { encodeTaskRecord } from "../../src/queue/state/task-record.ts";
-import { keyedTaskId, requestHash } from "../../src/router/request-hash.ts";
+import { JsonReader } from "../../src/common/api/json/reader.ts";
+import { ByteWriter } from "../../src/common/base/bytes.ts";
+import { encodeTaskRecord } from "../../src/engine/queue/state/task-record.ts";
+import { keyedTaskId, requestHash } from "../../src/server/router/request-hash.ts";
 
 const MiB = 1024 * 1024;
 const rounds = Number(process.argv[2] ?? 30);

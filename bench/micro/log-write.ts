@@ -7,7 +7,7 @@
 import { constants, mkdtempSync, rmSync, writeSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import { createLevelKv } from "../../src/storage/level/level-kv.ts";
+import { createLevelKv } from "../../src/engine/storage/level/level-kv.ts";
 import { median } from "../measurement.ts";
 
 const rounds = 9;

@@ -11,7 +11,7 @@ import { fdatasyncSync, openSync, readFileSync, rmSync, writeSync } from "node:f
 import { connect, createServer } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import type { createClient } from "../../src/client/index.ts";
+import type { createClient } from "../../src/clients/typescript/index.ts";
 import { median } from "../measurement.ts";
 import { NodeProcess } from "../node-process.ts";
 import { distFolder } from "../paths.ts";

@@ -4,18 +4,18 @@
  *
  *   npx tsx bench/micro/queue.ts [rounds] [blocks per round] [tasks per frame]
  */
-import { toLogIndex } from "../../src/base/brand.ts";
-import { ByteWriter } from "../../src/base/bytes.ts";
-import { createBlockKeySource, writeTaskId } from "../../src/base/task/id.ts";
-import { moduleRegistry } from "../../src/node/features.ts";
-import { Applier, beginEntry } from "../../src/queue/apply.ts";
-import type { ClaimResult } from "../../src/queue/command.ts";
-import { EntryReader, EntryWriter } from "../../src/queue/command-codec.ts";
-import { SettleGroupWriter } from "../../src/queue/commands/settle-groups.ts";
-import type { Command, CommandResult } from "../../src/queue/registry.ts";
-import { encodeTaskRecord } from "../../src/queue/state/task-record.ts";
-import { putCheckpoint } from "../../src/shard/checkpoint.ts";
-import type { KvBatch } from "../../src/storage/kv.ts";
+import { toLogIndex } from "../../src/common/base/brand.ts";
+import { ByteWriter } from "../../src/common/base/bytes.ts";
+import { createBlockKeySource, writeTaskId } from "../../src/common/base/task/id.ts";
+import { Applier, beginEntry } from "../../src/engine/queue/apply.ts";
+import type { ClaimResult } from "../../src/engine/queue/command.ts";
+import { EntryReader, EntryWriter } from "../../src/engine/queue/command-codec.ts";
+import { SettleGroupWriter } from "../../src/engine/queue/commands/settle-groups.ts";
+import type { Command, CommandResult } from "../../src/engine/queue/registry.ts";
+import { encodeTaskRecord } from "../../src/engine/queue/state/task-record.ts";
+import { putCheckpoint } from "../../src/engine/shard/checkpoint.ts";
+import type { KvBatch } from "../../src/engine/storage/kv.ts";
+import { moduleRegistry } from "../../src/server/node/features.ts";
 
 const [rounds = 400, blocks = 10, frame = 128] = process.argv.slice(2).map(Number);
 const payload = Buffer.alloc(100, 120);

@@ -6,12 +6,16 @@
  *   npx tsx bench/micro/transport.ts [seconds per size]
  */
 
-import { toStoreId } from "../../src/base/brand.ts";
-import type { Logger } from "../../src/base/effects.ts";
-import { localLevels } from "../../src/base/feature-level.ts";
-import { createClock, createRandom, createTimers } from "../../src/platform/system.ts";
-import { createTcpTransport } from "../../src/transport/tcp-transport.ts";
-import type { NodeIdentity, Transport, TransportListener } from "../../src/transport/transport.ts";
+import { toStoreId } from "../../src/common/base/brand.ts";
+import type { Logger } from "../../src/common/base/effects.ts";
+import { localLevels } from "../../src/common/base/feature-level.ts";
+import { createClock, createRandom, createTimers } from "../../src/common/platform/system.ts";
+import { createTcpTransport } from "../../src/engine/transport/tcp-transport.ts";
+import type {
+  NodeIdentity,
+  Transport,
+  TransportListener,
+} from "../../src/engine/transport/transport.ts";
 import { freePort } from "../free-port.ts";
 
 const sizes = [30, 200, 2_000, 20_000, 250_000];

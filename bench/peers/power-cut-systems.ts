@@ -4,7 +4,7 @@
  */
 import { connect, type Socket } from "node:net";
 import { Queue } from "bullmq";
-import { type Client, createClient } from "../../src/client/index.ts";
+import { type Client, createClient } from "../../src/clients/typescript/index.ts";
 import { freePort } from "../free-port.ts";
 import { NodeProcess } from "../node-process.ts";
 import { Daemon } from "./daemon.ts";

@@ -8,8 +8,8 @@
  * at a time, and one filled in batches.
  */
 
-import type { createClient } from "../../src/client/index.ts";
-import type { createProducerStream } from "../../src/client/producer/producer-stream.ts";
+import type { createClient } from "../../src/clients/typescript/index.ts";
+import type { createProducerStream } from "../../src/clients/typescript/producer/producer-stream.ts";
 import { UsageSampler } from "../measure/process-usage.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";

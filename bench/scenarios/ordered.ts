@@ -2,7 +2,7 @@
  * Measures the cost of strict order per key. The same queue is alternately ordered and unordered. In
  * each slice it is filled with tasks of 1,000 keys, and then drained by an SDK worker.
  */
-import type { createClient } from "../../src/client/index.ts";
+import type { createClient } from "../../src/clients/typescript/index.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";
 import { distFolder } from "../paths.ts";

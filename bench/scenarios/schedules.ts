@@ -1,5 +1,5 @@
 /** Measures bursts of many schedules that are due at the same time. */
-import type { createClient } from "../../src/client/index.ts";
+import type { createClient } from "../../src/clients/typescript/index.ts";
 import { sleep } from "../measure/sleep.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";

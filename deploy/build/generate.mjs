@@ -1,5 +1,5 @@
 /**
- * Generates src/api/generated/ from the OpenAPI document. The SDK, the CLI and the dashboard know
+ * Generates src/common/api/generated/ from the OpenAPI document. The SDK, the CLI and the dashboard know
  * the HTTP API only through these files:
  *
  *   types.ts        a `Record` interface per response object, a `Request` interface per operation
@@ -15,14 +15,14 @@ import { build } from "esbuild";
 import { root } from "./layout.mjs";
 import { renderApi } from "./render-api.mjs";
 
-const folder = join(root, "src/api/generated");
+const folder = join(root, "src/common/api/generated");
 
 /** Bundles the routes, because loading their files one by one takes several times as long. */
 async function loadDocument() {
   const contents = `
-    import { createOpenApi } from "./src/edge/http/openapi.ts";
-    import { allRoutes } from "./src/edge/http/routes/index.ts";
-    import { features } from "./src/node/features.ts";
+    import { createOpenApi } from "./src/server/edge/http/openapi.ts";
+    import { allRoutes } from "./src/server/edge/http/routes/index.ts";
+    import { features } from "./src/server/node/features.ts";
     export const text = createOpenApi(allRoutes(features), "");`;
   const { outputFiles } = await build({
     stdin: { contents, resolveDir: root },

@@ -9,10 +9,10 @@ export const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf
 
 export const entries = {
   main: "src/main.cts",
-  sdk: "src/client/index.ts",
-  webSdk: "src/client/web/index.ts",
-  bullmq: "src/client/bullmq/index.ts",
-  examples: "src/client/examples",
+  sdk: "src/clients/typescript/index.ts",
+  webSdk: "src/clients/typescript/web/index.ts",
+  bullmq: "src/clients/bullmq/index.ts",
+  examples: "src/examples/scripts",
   testKit: "src/testing/index.ts",
   testNode: "src/testing/node/test-node.ts",
 };

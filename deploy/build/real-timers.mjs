@@ -10,4 +10,4 @@ export {
   realSetImmediate as setImmediate,
   realSetInterval as setInterval,
   realSetTimeout as setTimeout,
-} from "../../src/client/real-time.ts";
+} from "../../src/clients/typescript/real-time.ts";

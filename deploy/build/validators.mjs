@@ -4,7 +4,7 @@ import { tsImport } from "tsx/esm/api";
 
 let compiled;
 
-/** Returns an esbuild plugin that generates the content of src/edge/http/built-validators.ts. */
+/** Returns an esbuild plugin that generates the content of src/server/edge/http/built-validators.ts. */
 const pluginFor = (loaderOf) => ({
   name: "built-validators",
   setup({ onLoad }) {
@@ -32,9 +32,11 @@ export const quotedValidators = pluginFor((code) => {
 /** Returns the JSON of each schema, and the CommonJS module that Ajv writes for it. */
 async function compileAll() {
   const load = (path) => tsImport(`../../${path}`, import.meta.url);
-  const { features } = await load("src/node/features.ts");
-  const { allRoutes } = await load("src/edge/http/routes/index.ts");
-  const { requestSchemasOf, validatorOptions } = await load("src/edge/http/schema-compiler.ts");
+  const { features } = await load("src/server/node/features.ts");
+  const { allRoutes } = await load("src/server/edge/http/routes/index.ts");
+  const { requestSchemasOf, validatorOptions } = await load(
+    "src/server/edge/http/schema-compiler.ts",
+  );
   const validators = [];
   const storeFunction = ({ text }, code) => validators.push({ text, code });
   const createCompiler = StandaloneValidator({ readMode: false, storeFunction });

@@ -1,5 +1,5 @@
 /**
- * Builds dist/client/web.js, the SDK for runtimes without Node's modules. A file in src/client/web/
+ * Builds dist/client/web.js, the SDK for runtimes without Node's modules. A file in src/clients/typescript/web/
  * replaces the SDK's file of the same name. An import of a Node module fails the build.
  */
 import { readdirSync } from "node:fs";

@@ -4,7 +4,7 @@
     python -m grpc_tools.protoc -I proto --python_out=. --grpc_python_out=. producerpb.proto workerpb.proto
     PYTHONPATH=. python proto/examples/cycle.py 127.0.0.1:9092
 
-This shows the protocol. Applications should use the client in src/client/python.
+This shows the protocol. Applications should use the client in src/clients/python.
 """
 
 import json

@@ -12,15 +12,15 @@ import {
 import { join } from "node:path";
 import type { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
-import type { Timers } from "../base/effects.ts";
-import { ObjectStore } from "../object-store/object-store.ts";
+import type { Timers } from "../common/base/effects.ts";
+import { ObjectStore } from "../common/platform/object-store/object-store.ts";
 import {
   isObjectUrl,
   type ObjectLocation,
   type ObjectStoreSettings,
   objectStoreSettings,
   parseObjectUrl,
-} from "../object-store/settings.ts";
+} from "../common/platform/object-store/settings.ts";
 import { CliError, cliExitCodes, usageError } from "./exit-codes.ts";
 import type { CliSession } from "./session.ts";
 import type { Terminal } from "./terminal.ts";

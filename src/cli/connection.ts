@@ -6,8 +6,8 @@
  */
 import { readFileSync, statSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
-import { type ClientTls, TlsLoader } from "../client/tls.ts";
-import type { TokenSource } from "../client/token.ts";
+import { type ClientTls, TlsLoader } from "../clients/typescript/tls.ts";
+import type { TokenSource } from "../clients/typescript/token.ts";
 import { CliError, cliExitCodes, inputError, usageError } from "./exit-codes.ts";
 import { parseSeconds } from "./flags.ts";
 import { readToken, runForToken } from "./inputs.ts";

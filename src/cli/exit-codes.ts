@@ -1,6 +1,7 @@
 /** Exit codes of the client commands. They follow sysexits(3) where it has a matching code. */
-import { explainError, type SystemErrorKind, systemErrorOf } from "../base/system-errors.ts";
-import type { ClientErrorCode } from "../client/errors.ts";
+
+import type { ClientErrorCode } from "../clients/typescript/errors.ts";
+import { explainError, type SystemErrorKind, systemErrorOf } from "../common/base/system-errors.ts";
 
 export const cliExitCodes = {
   ok: 0,

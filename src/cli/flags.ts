@@ -1,5 +1,5 @@
 /** Parsers for the values of flags and arguments. Each returns undefined for an absent flag. */
-import { parseDuration } from "../base/task/duration.ts";
+import { parseDuration } from "../common/base/task/duration.ts";
 import { dataError, usageError } from "./exit-codes.ts";
 
 export interface FlagRange {

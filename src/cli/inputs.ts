@@ -2,7 +2,7 @@
 import { isUtf8 } from "node:buffer";
 import { exec } from "node:child_process";
 import { closeSync, fstatSync, openSync, readSync, statSync } from "node:fs";
-import { constants } from "../base/constants/index.ts";
+import { constants } from "../common/base/constants/index.ts";
 import { CliError, cliExitCodes, dataError, inputError } from "./exit-codes.ts";
 import { printable, type Terminal } from "./terminal.ts";
 

@@ -1,5 +1,5 @@
 /** Entry point of the client commands. */
-import { packageVersion } from "../platform/package.ts";
+import { packageVersion } from "../common/platform/package.ts";
 import { Output } from "./output.ts";
 import { isJson, runProgram } from "./program.ts";
 import type { LocalCommand } from "./register/local.ts";

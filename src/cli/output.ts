@@ -3,8 +3,8 @@
  * output, or one per line for long-running commands. Otherwise they are tables and lines of text.
  */
 import Table from "cli-table3";
-import { QuorumQError } from "../client/errors.ts";
-import { compactJson } from "../client/http/json-source.ts";
+import { QuorumQError } from "../clients/typescript/errors.ts";
+import { compactJson } from "../clients/typescript/http/json-source.ts";
 import { CliError, cliExitCodes, environmentError, exitCodeOfCode } from "./exit-codes.ts";
 import { printable, printableJson, type Terminal } from "./terminal.ts";
 

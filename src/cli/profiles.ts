@@ -18,9 +18,9 @@ import {
 } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
-import { explainError } from "../base/system-errors.ts";
-import { withoutNulls } from "../client/check-options.ts";
-import { makeDirectories } from "../platform/directories.ts";
+import { withoutNulls } from "../clients/typescript/check-options.ts";
+import { explainError } from "../common/base/system-errors.ts";
+import { makeDirectories } from "../common/platform/directories.ts";
 import { CliError, cliExitCodes, usageError } from "./exit-codes.ts";
 
 export interface Profile {

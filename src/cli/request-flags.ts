@@ -3,9 +3,9 @@
  * the API's schemas, so a new field becomes a flag without a change here.
  */
 import { Option } from "commander";
-import { requestFields } from "../api/generated/fields.ts";
-import type { Operations } from "../api/generated/operations.ts";
-import type { RequestField } from "../api/operation.ts";
+import { requestFields } from "../common/api/generated/fields.ts";
+import type { Operations } from "../common/api/generated/operations.ts";
+import type { RequestField } from "../common/api/operation.ts";
 import { dataError } from "./exit-codes.ts";
 import { parseChoice, parseCount, parseNumber, parseSeconds, parseTimeFlag } from "./flags.ts";
 import { jsonBytes } from "./inputs.ts";

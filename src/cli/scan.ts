@@ -1,5 +1,5 @@
 /** Reads a list that the server may have cut short. */
-import type { Page } from "../client/http/listing.ts";
+import type { Page } from "../clients/typescript/http/listing.ts";
 import type { Terminal } from "./terminal.ts";
 
 /** Yields the items of all pages, and prints a note if the server's bounded scan has missed some. */

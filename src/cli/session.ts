@@ -1,13 +1,13 @@
 /** The context of one command: terminal, output and clients. */
 
-import type { Client, MultiClusterClient } from "../client/client.ts";
-import { createClient } from "../client/create-client.ts";
-import { QuorumQError } from "../client/errors.ts";
-import type { ConnectOptions } from "../client/grpc/connect.ts";
-import { createGrpcFinder } from "../client/grpc/discovery.ts";
-import { HttpRequester } from "../client/http/request.ts";
-import { type ClientEffects, createClientEffects } from "../client/system.ts";
-import { type ClientTls, TlsLoader } from "../client/tls.ts";
+import type { Client, MultiClusterClient } from "../clients/typescript/client.ts";
+import { createClient } from "../clients/typescript/create-client.ts";
+import { QuorumQError } from "../clients/typescript/errors.ts";
+import type { ConnectOptions } from "../clients/typescript/grpc/connect.ts";
+import { createGrpcFinder } from "../clients/typescript/grpc/discovery.ts";
+import { HttpRequester } from "../clients/typescript/http/request.ts";
+import { type ClientEffects, createClientEffects } from "../clients/typescript/system.ts";
+import { type ClientTls, TlsLoader } from "../clients/typescript/tls.ts";
 import {
   type CliConnection,
   type ConnectionFlags,

@@ -1,7 +1,7 @@
 /** The standard streams, environment and signals of the process, as commands use them. */
 import { styleText } from "node:util";
-import { explainError } from "../base/system-errors.ts";
-import { createClock } from "../platform/system.ts";
+import { explainError } from "../common/base/system-errors.ts";
+import { createClock } from "../common/platform/system.ts";
 import { cliExitCodes } from "./exit-codes.ts";
 
 export type Style = "bold" | "dim" | "green" | "yellow" | "red" | "cyan";

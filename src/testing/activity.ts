@@ -1,6 +1,10 @@
 /** Tracks the handlers that are running in the workers of a test server's clients. */
-import { realClearTimeout, realMonotonicMs, realSetTimeout } from "../client/real-time.ts";
-import type { RunningHandler } from "../client/system.ts";
+import {
+  realClearTimeout,
+  realMonotonicMs,
+  realSetTimeout,
+} from "../clients/typescript/real-time.ts";
+import type { RunningHandler } from "../clients/typescript/system.ts";
 
 export class HandlerActivity {
   private readonly running = new Set<RunningHandler>();

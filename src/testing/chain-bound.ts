@@ -3,7 +3,7 @@
  * the length of the chain is estimated in generations. One ends when its tasks have started, and the
  * handlers of the previous one have ended. The next one consists of the tasks that are waiting then.
  */
-import type { RunningHandler } from "../client/system.ts";
+import type { RunningHandler } from "../clients/typescript/system.ts";
 import type { TestNode } from "./node/test-node.ts";
 
 /** The average size of a generation that is allowed. It stops a chain that grows exponentially. */

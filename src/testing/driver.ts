@@ -2,8 +2,8 @@
  * Moves a test server through time. At each instant it lets the node and all handlers finish, and
  * then jumps to the next instant at which something is due.
  */
-import { QuorumQError } from "../client/index.ts";
-import type { RunningHandler } from "../client/system.ts";
+import { QuorumQError } from "../clients/typescript/index.ts";
+import type { RunningHandler } from "../clients/typescript/system.ts";
 import { HandlerActivity } from "./activity.ts";
 import { ChainBound } from "./chain-bound.ts";
 import { ClaimBarrier } from "./claim-barrier.ts";

@@ -7,8 +7,8 @@
  * @module
  */
 
-import { sdkVersion } from "../client/index.ts";
-import { sdkVersion as ownVersion } from "../client/version.ts";
+import { sdkVersion } from "../clients/typescript/index.ts";
+import { sdkVersion as ownVersion } from "../clients/typescript/version.ts";
 
 // The build takes the first from the application's `quorumq`, and bundles the second. The kit relies
 // on the SDK's internals, and a peer range cannot require the same version without stopping installs.

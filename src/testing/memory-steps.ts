@@ -1,18 +1,18 @@
 /** The steps of `runHandler`. They are kept in memory, and waits end without a suspension. */
-import { describeThrown } from "../client/error-text.ts";
-import { invalidArgument } from "../client/errors.ts";
-import { jsonOfValue } from "../client/http/encode.ts";
-import type { StepCalls } from "../client/steps/api.ts";
-import { StepExecution } from "../client/steps/execution.ts";
-import { HandlerSteps } from "../client/steps/handler-steps.ts";
+import { describeThrown } from "../clients/typescript/error-text.ts";
+import { invalidArgument } from "../clients/typescript/errors.ts";
+import { jsonOfValue } from "../clients/typescript/http/encode.ts";
+import type { StepCalls } from "../clients/typescript/steps/api.ts";
+import { StepExecution } from "../clients/typescript/steps/execution.ts";
+import { HandlerSteps } from "../clients/typescript/steps/handler-steps.ts";
 import type {
   StepKind,
   StepLink,
   StepOp,
   StoredOutcome,
   StoredStep,
-} from "../client/steps/link.ts";
-import { createClientEffects } from "../client/system.ts";
+} from "../clients/typescript/steps/link.ts";
+import { createClientEffects } from "../clients/typescript/system.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 /** An item of `POST /tasks/steps`. */

@@ -1,11 +1,12 @@
 /** The options of a test server. */
-import { type Duration, durationRule, parseDuration } from "../base/task/duration.ts";
+
 import {
   type Client,
   type ClientOptions,
   QuorumQError,
   type TaskDefinition,
-} from "../client/index.ts";
+} from "../clients/typescript/index.ts";
+import { type Duration, durationRule, parseDuration } from "../common/base/task/duration.ts";
 
 /** The groups of settings that make sense without a disk, sockets and other nodes. */
 const settingGroups = ["defaults", "retention", "limits", "tenants", "webhooks"] as const;

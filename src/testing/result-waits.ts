@@ -3,8 +3,8 @@
  * server. If the task is then still waiting, and the test moves no time either, the wait fails with
  * the reason.
  */
-import { type Client, QuorumQError } from "../client/index.ts";
-import { realClearTimeout, realSetTimeout } from "../client/real-time.ts";
+import { type Client, QuorumQError } from "../clients/typescript/index.ts";
+import { realClearTimeout, realSetTimeout } from "../clients/typescript/real-time.ts";
 
 export interface ResultWaitsDeps {
   readonly idleMs: number;

@@ -1,21 +1,22 @@
 /** Calls one handler as a worker would, but without a server. */
-import { type TaskFieldValues, taskFields } from "../base/task/fields.ts";
-import { checkOptions, namesOf } from "../client/check-options.ts";
-import { invalidArgument } from "../client/errors.ts";
-import { jsonOfValue } from "../client/http/encode.ts";
+
+import { checkOptions, namesOf } from "../clients/typescript/check-options.ts";
+import { invalidArgument } from "../clients/typescript/errors.ts";
+import { jsonOfValue } from "../clients/typescript/http/encode.ts";
 import type {
   ApplicationLogger,
   Client,
   TaskDefinition,
   TaskPayloadOf,
   TaskResultOf,
-} from "../client/index.ts";
-import { silentLogger, withChild } from "../client/logger.ts";
-import { isTaskDefinition } from "../client/tasks/definition.ts";
-import { parseWith } from "../client/tasks/validate.ts";
-import { runDefinition } from "../client/worker/definition-handler.ts";
-import { extendContext } from "../client/worker/handler-context.ts";
-import type { TaskContext, WorkerTask } from "../client/worker/worker-task.ts";
+} from "../clients/typescript/index.ts";
+import { silentLogger, withChild } from "../clients/typescript/logger.ts";
+import { isTaskDefinition } from "../clients/typescript/tasks/definition.ts";
+import { parseWith } from "../clients/typescript/tasks/validate.ts";
+import { runDefinition } from "../clients/typescript/worker/definition-handler.ts";
+import { extendContext } from "../clients/typescript/worker/handler-context.ts";
+import type { TaskContext, WorkerTask } from "../clients/typescript/worker/worker-task.ts";
+import { type TaskFieldValues, taskFields } from "../common/base/task/fields.ts";
 import { MemorySteps } from "./memory-steps.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 

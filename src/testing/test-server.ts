@@ -1,9 +1,7 @@
 /** A real node in the test's own process, with its client and its worker. */
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Server, type Socket } from "node:net";
-import type { Random } from "../base/effects.ts";
-import type { Duration } from "../base/task/duration.ts";
-import { checkOptions } from "../client/check-options.ts";
+import { checkOptions } from "../clients/typescript/check-options.ts";
 import {
   type Client,
   createClient,
@@ -13,9 +11,15 @@ import {
   type TaskRecord,
   type TaskRecordOf,
   type TaskState,
-} from "../client/index.ts";
-import { realWallMs } from "../client/real-time.ts";
-import { type ClientEffects, type TestServerLink, testServerEffects } from "../client/system.ts";
+} from "../clients/typescript/index.ts";
+import { realWallMs } from "../clients/typescript/real-time.ts";
+import {
+  type ClientEffects,
+  type TestServerLink,
+  testServerEffects,
+} from "../clients/typescript/system.ts";
+import type { Random } from "../common/base/effects.ts";
+import type { Duration } from "../common/base/task/duration.ts";
 import { Driver } from "./driver.ts";
 import { TestNode, type TestNodeOptions } from "./node/test-node.ts";
 import {

@@ -5,13 +5,14 @@
  * day take minutes. So its timers do not determine where time stops: an overdue one fires once at
  * the next stop, as in a process that was suspended. The node reports what is really due instead.
  */
-import type { Clock, TimerHandle, Timers } from "../base/effects.ts";
+
 import {
   realClearTimeout,
   realMonotonicMs,
   realSetImmediate,
   realSetTimeout,
-} from "../client/real-time.ts";
+} from "../clients/typescript/real-time.ts";
+import type { Clock, TimerHandle, Timers } from "../common/base/effects.ts";
 
 interface VirtualTimer {
   readonly atMs: number;

@@ -1,7 +1,7 @@
 /** The contract of `Files`. Runs against the real file system and the virtual disk. */
 import assert from "node:assert/strict";
 import { afterEach, describe, it } from "node:test";
-import { type Files, replaceFileSync } from "../../src/storage/files.ts";
+import { type Files, replaceFileSync } from "../../src/engine/storage/files.ts";
 import { code } from "./kv-suite.ts";
 
 export interface FilesHarness {

@@ -5,8 +5,13 @@
 import assert from "node:assert/strict";
 import { afterEach, describe, it } from "node:test";
 import fc from "fast-check";
-import { InvariantError } from "../../src/base/assert.ts";
-import { type Kv, type KvRow, StorageError, type StorageErrorCode } from "../../src/storage/kv.ts";
+import { InvariantError } from "../../src/common/base/assert.ts";
+import {
+  type Kv,
+  type KvRow,
+  StorageError,
+  type StorageErrorCode,
+} from "../../src/engine/storage/kv.ts";
 
 export interface KvHarness {
   /** Opens the harness's store. Every call opens the same store. */

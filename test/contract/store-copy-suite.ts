@@ -2,9 +2,9 @@
 
 import { deepEqual, equal } from "node:assert/strict";
 import { describe, it } from "node:test";
-import { createGroupCommit } from "../../src/storage/group-commit.ts";
-import type { Kv } from "../../src/storage/kv.ts";
-import type { StoreCopier, StoreCopy } from "../../src/storage/store-copy.ts";
+import { createGroupCommit } from "../../src/engine/storage/group-commit.ts";
+import type { Kv } from "../../src/engine/storage/kv.ts";
+import type { StoreCopier, StoreCopy } from "../../src/engine/storage/store-copy.ts";
 
 export interface StoreCopyHarness {
   readonly copier: StoreCopier;

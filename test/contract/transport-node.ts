@@ -1,6 +1,6 @@
 /** Helpers for the transport contract: nodes that record the events of their transports. */
 import assert from "node:assert/strict";
-import { type StoreId, toStoreId } from "../../src/base/brand.ts";
+import { type StoreId, toStoreId } from "../../src/common/base/brand.ts";
 import type {
   Channel,
   NodeAddress,
@@ -8,7 +8,7 @@ import type {
   RejectionReason,
   Transport,
   TransportListener,
-} from "../../src/transport/transport.ts";
+} from "../../src/engine/transport/transport.ts";
 
 export interface NodeNames {
   readonly nodeId: string;

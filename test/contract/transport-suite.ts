@@ -4,14 +4,14 @@
  */
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { InvariantError } from "../../src/base/assert.ts";
+import { InvariantError } from "../../src/common/base/assert.ts";
 import {
   channels,
   frameBodyBytesMax,
   frameTypeMax,
   nodeGroup,
   waitingBytesMax,
-} from "../../src/transport/transport.ts";
+} from "../../src/engine/transport/transport.ts";
 import {
   ClusterNode,
   clusterIds,

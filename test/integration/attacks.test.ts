@@ -5,12 +5,12 @@
  */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { toStoreId } from "../../src/base/brand.ts";
-import { localLevels } from "../../src/base/feature-level.ts";
-import { parseTaskId } from "../../src/base/task/id.ts";
-import { features } from "../../src/node/features.ts";
+import { toStoreId } from "../../src/common/base/brand.ts";
+import { localLevels } from "../../src/common/base/feature-level.ts";
+import { parseTaskId } from "../../src/common/base/task/id.ts";
+import { features } from "../../src/server/node/features.ts";
 import { isNightly, timeLimit } from "../prerequisites.ts";
-import { RawNode } from "../unit/transport/raw-node.ts";
+import { RawNode } from "../unit/engine/transport/raw-node.ts";
 import { createFrames, newQueues, resultFrames, sized } from "./attacks/hostile-frames.ts";
 import { coreLoads, featureLoads, type Load, repeat } from "./attacks/loads.ts";
 import {

@@ -1,5 +1,5 @@
 /** Workers behind a load balancer that closes every connection after a fixed age, as many do. */
-import { createClient } from "../../src/client/index.ts";
+import { createClient } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { FaultProxy } from "./fault-proxy.ts";
 import type { Server } from "./process.ts";

@@ -3,9 +3,9 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { allRoutes } from "../../src/edge/http/routes/index.ts";
-import { requestSchemasOf } from "../../src/edge/http/schema-compiler.ts";
-import { features } from "../../src/node/features.ts";
+import { allRoutes } from "../../src/server/edge/http/routes/index.ts";
+import { requestSchemasOf } from "../../src/server/edge/http/schema-compiler.ts";
+import { features } from "../../src/server/node/features.ts";
 
 test("the build has a validator for each body", () => {
   const program = readFileSync(new URL("../../dist/server/node-serve.js", import.meta.url), "utf8");

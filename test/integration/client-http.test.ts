@@ -1,7 +1,7 @@
 /** The SDK's calls over HTTP, with the built server as a process. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { type Client, QuorumQError } from "../../src/client/index.ts";
+import { type Client, QuorumQError } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 

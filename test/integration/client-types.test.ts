@@ -17,7 +17,7 @@ after(() => rmSync(directory, { recursive: true }));
 const head = `
 import {
   createClient, type TaskHandler, type WorkerTask,
-} from ${JSON.stringify(join(root, "src/client/index.ts"))};
+} from ${JSON.stringify(join(root, "src/clients/typescript/index.ts"))};
 const client = createClient();
 `;
 

@@ -1,7 +1,6 @@
 /** The SDK as an application uses it, with the built server as a process. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { constants } from "../../src/base/constants/index.ts";
 import {
   type Client,
   createClient,
@@ -14,7 +13,8 @@ import {
   type Worker,
   type WorkerOptions,
   type WorkerStream,
-} from "../../src/client/index.ts";
+} from "../../src/clients/typescript/index.ts";
+import { constants } from "../../src/common/base/constants/index.ts";
 import { httpClient } from "../http-client.ts";
 import { freePorts, makeDirectory, type Server, startServer } from "./process.ts";
 

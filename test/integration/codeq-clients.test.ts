@@ -12,7 +12,7 @@ import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
-import { makeKey, sign } from "../unit/auth/issuer.ts";
+import { makeKey, sign } from "../unit/server/auth/issuer.ts";
 import { launchServer, makeDirectory, runQuorumq, type Server } from "./process.ts";
 
 interface Reply {

@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { mkdtempSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { join } from "node:path";
-import { type ClientTls, createClient } from "../../src/client/index.ts";
+import { type ClientTls, createClient } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { optional } from "../prerequisites.ts";
 import { read } from "./deploy.ts";

@@ -26,7 +26,7 @@ import { entry, makeDirectory, startServer } from "./process.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const guide = join(root, "src/docs/guide");
-const example = join(root, "src/client/example-service");
+const example = join(root, "src/examples/service");
 const directory = makeDirectory();
 const project = directory.path;
 after(() => directory.remove());

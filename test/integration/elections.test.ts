@@ -5,7 +5,7 @@ import {
   createLeaderElector,
   type LeaderElector,
   type LeaderElectorOptions,
-} from "../../src/client/index.ts";
+} from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { reaching, startCli } from "./cli/run.ts";

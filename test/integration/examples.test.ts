@@ -1,4 +1,4 @@
-/** Runs every program in src/client/examples as its first lines describe, with a server. */
+/** Runs every program in src/examples/scripts as its first lines describe, with a server. */
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -7,18 +7,18 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import type { Client } from "../../src/client/index.ts";
+import type { Client } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { needsPostgres, startPostgres } from "./postgres.ts";
 import { type Env, makeDirectory, type Server, startServer } from "./process.ts";
 
 const examples = fileURLToPath(new URL("../../dist/client/examples", import.meta.url));
-const sources = fileURLToPath(new URL("../../src/client/examples", import.meta.url));
+const sources = fileURLToPath(new URL("../../src/examples/scripts", import.meta.url));
 /** Modules that the examples share. */
 const parts = ["tasks.ts"];
 const taken = new Set<string>();
 
-describe("src/client/examples", () => {
+describe("src/examples/scripts", () => {
   const directory = makeDirectory();
   let server: Server;
   let http: Client;

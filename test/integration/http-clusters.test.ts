@@ -7,7 +7,7 @@ import {
   type MultiClusterClient,
   QuorumQError,
   type TaskHandle,
-} from "../../src/client/index.ts";
+} from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";

@@ -13,7 +13,7 @@ import {
   createWorkerStream,
   type ProducerStream,
   type WorkerStream,
-} from "../../src/client/index.ts";
+} from "../../src/clients/typescript/index.ts";
 import { isNightly, timeLimit } from "../prerequisites.ts";
 import { freePorts, type Server, startServer } from "./process.ts";
 

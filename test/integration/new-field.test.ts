@@ -31,7 +31,7 @@ before(async () => {
     cpSync(join(root, name), join(copy, name), { recursive: true });
   }
   symlinkSync(join(root, "node_modules"), join(copy, "node_modules"));
-  const path = join(copy, "src/features/schedules/schema.ts");
+  const path = join(copy, "src/server/features/schedules/schema.ts");
   const start = "export const setScheduleBody = strictObject({";
   const field = `warmUpSeconds: Optional(integer("${description}", { minimum: 1, maximum: 600 })),`;
   writeFileSync(path, readFileSync(path, "utf8").replace(start, start + field));
@@ -44,7 +44,7 @@ before(async () => {
 after(() => rmSync(copy, { recursive: true }));
 
 test("the SDK's types have the field", async () => {
-  const program = `import type { ScheduleOptions } from "./src/client/namespaces/schedules.ts";
+  const program = `import type { ScheduleOptions } from "./src/clients/typescript/namespaces/schedules.ts";
     export const valid: ScheduleOptions = { warmUpSeconds: "5m" };
     // @ts-expect-error
     export const invalid: ScheduleOptions = { warmUpSeconds: true };`;

@@ -4,10 +4,10 @@
  * pair would not work, because nodes exchange their addresses and would soon bypass the proxy.
  */
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
-import { ByteReader } from "../../src/base/bytes.ts";
-import { constants } from "../../src/base/constants/index.ts";
-import { FrameDecoder } from "../../src/transport/frame.ts";
-import { transportFrames } from "../../src/transport/handshake.ts";
+import { ByteReader } from "../../src/common/base/bytes.ts";
+import { constants } from "../../src/common/base/constants/index.ts";
+import { FrameDecoder } from "../../src/engine/transport/frame.ts";
+import { transportFrames } from "../../src/engine/transport/handshake.ts";
 import type { FaultProxy } from "./fault-proxy.ts";
 
 export class NodeGateway {

@@ -5,8 +5,11 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { after, before, test } from "node:test";
 import S3rver from "s3rver";
-import { ObjectStore, ObjectStoreError } from "../../src/object-store/object-store.ts";
-import { createTimers } from "../../src/platform/system.ts";
+import {
+  ObjectStore,
+  ObjectStoreError,
+} from "../../src/common/platform/object-store/object-store.ts";
+import { createTimers } from "../../src/common/platform/system.ts";
 import { makeDirectory, runQuorumq, type Server, startServer } from "./process.ts";
 
 const bucket = "backups";

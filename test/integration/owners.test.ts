@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
-import { createOwner, type Owner, type OwnerOptions } from "../../src/client/index.ts";
+import { createOwner, type Owner, type OwnerOptions } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";

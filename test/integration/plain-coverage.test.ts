@@ -19,7 +19,7 @@ const protoFolder = fileURLToPath(new URL("../../proto", import.meta.url));
 
 /** Files that serve only tasks or queues with some option. */
 const optionalFiles = [
-  /^features\//,
+  /^server\/features\//,
   /closed-queues|dead-letters|timed-pause|on-finish/,
   /steps|owner-access/,
 ];
@@ -29,12 +29,12 @@ inspector.connect();
 await inspector.post("Profiler.enable");
 // V8 counts calls only in functions that it compiles from now on, so the node is imported later.
 await inspector.post("Profiler.startPreciseCoverage", { callCount: true });
-const { parseConfig } = await import("../../src/config/config.ts");
-const { createSystemFiles } = await import("../../src/config/system-files.ts");
-const { QueueNode } = await import("../../src/node/node.ts");
-const { createSystemHost } = await import("../../src/node/system-host.ts");
-const { createMetrics } = await import("../../src/platform/metrics.ts");
-const { createRandom } = await import("../../src/platform/system.ts");
+const { parseConfig } = await import("../../src/server/config/config.ts");
+const { createSystemFiles } = await import("../../src/server/config/system-files.ts");
+const { QueueNode } = await import("../../src/server/node/node.ts");
+const { createSystemHost } = await import("../../src/server/node/system-host.ts");
+const { createMetrics } = await import("../../src/common/platform/metrics.ts");
+const { createRandom } = await import("../../src/common/platform/system.ts");
 const { VirtualClock } = await import("../../src/testing/virtual-time.ts");
 
 const clock = new VirtualClock(Date.now());
@@ -173,7 +173,7 @@ for (const [name, open] of Object.entries({ HTTP: openHttp, gRPC: openGrpc })) {
     for (const [operation, files] of executed) t.diagnostic(`${operation}: ${files.length} files`);
     for (const [operation, files] of executed) {
       assert.ok(
-        files.includes("queue/transition.ts"),
+        files.includes("engine/queue/transition.ts"),
         `the coverage of a ${operation} is recorded`,
       );
       assert.deepEqual(
@@ -194,9 +194,9 @@ test("a create with a fairness key executes only the limiters of all features", 
   const files = await takeExecutedFiles();
   t.diagnostic(`${files.length} files`);
   const optional = files.filter((file) => optionalFiles.some((pattern) => pattern.test(file)));
-  assert.ok(optional.includes("features/limits/state.ts"));
+  assert.ok(optional.includes("server/features/limits/state.ts"));
   assert.deepEqual(
-    optional.filter((file) => !/^features\/(limits\/|breakers\/state\.ts)/.test(file)),
+    optional.filter((file) => !/^server\/features\/(limits\/|breakers\/state\.ts)/.test(file)),
     [],
   );
 });

@@ -14,7 +14,7 @@ import {
   createOwner,
   type LeaderElector,
   type Owner,
-} from "../../src/client/index.ts";
+} from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { program, requires } from "../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";

@@ -18,14 +18,14 @@ import { fileURLToPath } from "node:url";
 import * as grpc from "@grpc/grpc-js";
 import { type AnyDefinition, loadSync } from "@grpc/proto-loader";
 import type { JWK } from "jose";
-import type { Reference } from "../../src/base/task/references.ts";
-import { codeqOperations } from "../../src/edge/http/codeq/operations.ts";
-import { eachItem, type NamedField } from "../../src/edge/http/named-fields.ts";
-import type { HttpRoute } from "../../src/edge/http/route.ts";
-import { allRoutes } from "../../src/edge/http/routes/index.ts";
-import { features } from "../../src/node/features.ts";
-import { makeKey, sign, type TestKey } from "../unit/auth/issuer.ts";
-import { requestUnder, withCodeqNames } from "../unit/http/fakes/codeq-client.ts";
+import type { Reference } from "../../src/common/base/task/references.ts";
+import { codeqOperations } from "../../src/server/edge/http/codeq/operations.ts";
+import { eachItem, type NamedField } from "../../src/server/edge/http/named-fields.ts";
+import type { HttpRoute } from "../../src/server/edge/http/route.ts";
+import { allRoutes } from "../../src/server/edge/http/routes/index.ts";
+import { features } from "../../src/server/node/features.ts";
+import { makeKey, sign, type TestKey } from "../unit/server/auth/issuer.ts";
+import { requestUnder, withCodeqNames } from "../unit/server/edge/http/fakes/codeq-client.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
 const roles = ["producer", "worker", "admin", "operator", "monitor"];
@@ -555,7 +555,7 @@ describe("each field that names something", () => {
       for (const { route, location, field } of namedFields) {
         // A new workflow has no tasks but those of the request.
         if (route.id === "createWorkflow" && field.reference === "workflowTask") continue;
-        // These need a single-shard queue; see unit/transactions/rights.test.ts.
+        // These need a single-shard queue; see unit/server/features/transactions/rights.test.ts.
         const isOfTransactions = route.id === "runTransactions" || route.id === "readQueue";
         if (isOfTransactions && location !== "path") continue;
         if (!isRead(prefix, route, location, field.path)) continue;

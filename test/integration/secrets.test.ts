@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { createClient, type Worker } from "../../src/client/index.ts";
+import { createClient, type Worker } from "../../src/clients/typescript/index.ts";
 import { canary, makeDirectory, runQuorumq, type Server, startServer } from "./process.ts";
 
 const long = "x".repeat(32);

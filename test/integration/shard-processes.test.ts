@@ -4,8 +4,12 @@ import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { afterEach, beforeEach, test } from "node:test";
-import { homeShardOfKey } from "../../src/base/task/home-shard.ts";
-import { type Client, createClient, type WorkerOptions } from "../../src/client/index.ts";
+import {
+  type Client,
+  createClient,
+  type WorkerOptions,
+} from "../../src/clients/typescript/index.ts";
+import { homeShardOfKey } from "../../src/common/base/task/home-shard.ts";
 import { program, requires } from "../prerequisites.ts";
 import { createFeatureState } from "./feature-state.ts";
 import { launchServer, makeDirectory, runQuorumq, startServer } from "./process.ts";

@@ -1,7 +1,11 @@
 /** A node with a process for each of three shards, and a way to reach each of its processes. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { type Client, type ConnectOptions, createClient } from "../../src/client/index.ts";
+import {
+  type Client,
+  type ConnectOptions,
+  createClient,
+} from "../../src/clients/typescript/index.ts";
 import { type Env, freePort, freePorts, type Server, startServer } from "./process.ts";
 
 export const shards = 3;

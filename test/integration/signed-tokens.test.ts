@@ -5,9 +5,9 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { createClient } from "../../src/client/index.ts";
+import { createClient } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
-import { makeKey, sign } from "../unit/auth/issuer.ts";
+import { makeKey, sign } from "../unit/server/auth/issuer.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
 const directory = makeDirectory();

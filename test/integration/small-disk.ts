@@ -3,7 +3,7 @@ import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync } from "node:fs";
 import { rm, statfs } from "node:fs/promises";
-import { MiB } from "../../src/base/constants/index.ts";
+import { MiB } from "../../src/common/base/constants/index.ts";
 import { type Env, makeDirectory } from "./process.ts";
 
 export class SmallDisk {

@@ -8,7 +8,7 @@ import { connect, type Socket } from "node:net";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import { callOn, framed } from "../unit/grpc/raw-http2.ts";
+import { callOn, framed } from "../unit/server/edge/grpc/raw-http2.ts";
 import { sized } from "./attacks/hostile-frames.ts";
 import { fetchJson, RawStream, request, targetEnv, tokens } from "./attacks/target.ts";
 import { Cluster } from "./cluster/cluster.ts";

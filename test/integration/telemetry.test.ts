@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { createClient } from "../../src/client/index.ts";
+import { createClient } from "../../src/clients/typescript/index.ts";
 import { DocumentBlocks } from "./document-blocks.ts";
 import { OtlpReceiver } from "./otlp-receiver.ts";
 import { type Env, makeDirectory, type Server, startServer } from "./process.ts";

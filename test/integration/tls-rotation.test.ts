@@ -3,8 +3,12 @@ import assert from "node:assert/strict";
 import { copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { createClient, createLeaderElector, type TlsSource } from "../../src/client/index.ts";
-import { TlsLoader } from "../../src/client/tls.ts";
+import {
+  createClient,
+  createLeaderElector,
+  type TlsSource,
+} from "../../src/clients/typescript/index.ts";
+import { TlsLoader } from "../../src/clients/typescript/tls.ts";
 import { httpClient } from "../http-client.ts";
 import { runCli, startCli } from "./cli/run.ts";
 import { freePorts, launchServer, makeDirectory, type Ports, runQuorumq } from "./process.ts";

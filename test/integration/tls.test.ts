@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { type Client, type ClientTls, createClient } from "../../src/client/index.ts";
+import { type Client, type ClientTls, createClient } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import {
   type Env,

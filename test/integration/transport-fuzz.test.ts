@@ -4,18 +4,18 @@
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { constants, MiB } from "../../src/base/constants/index.ts";
-import { nodeGroup } from "../../src/transport/transport.ts";
+import { constants, MiB } from "../../src/common/base/constants/index.ts";
+import { nodeGroup } from "../../src/engine/transport/transport.ts";
 import { ClusterNode, clusterIds } from "../contract/transport-node.ts";
 import { isNightly } from "../prerequisites.ts";
 import { Stream } from "../sim/random.ts";
-import { encodeFrame, RawNode } from "../unit/transport/raw-node.ts";
+import { encodeFrame, RawNode } from "../unit/engine/transport/raw-node.ts";
 import {
   createTcpHarness,
   identityOf,
   settle,
   type TcpHarness,
-} from "../unit/transport/tcp-environment.ts";
+} from "../unit/engine/transport/tcp-environment.ts";
 
 const wanted = Number(process.env["FRAMES"] ?? (isNightly ? 1_000_000 : 20_000));
 const seed = Number(process.env["SEED"] ?? 7);

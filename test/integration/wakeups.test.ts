@@ -1,7 +1,7 @@
 /** A claim that waits at one node gets a task that becomes claimable at another, with no producer. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createClient } from "../../src/client/index.ts";
+import { createClient } from "../../src/clients/typescript/index.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster/cluster.ts";
 
 let cluster: Cluster;

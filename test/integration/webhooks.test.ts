@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { createHmac } from "node:crypto";
 import { test } from "node:test";
-import { createClient } from "../../src/client/index.ts";
+import { createClient } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { runCli } from "./cli/run.ts";

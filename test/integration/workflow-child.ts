@@ -3,7 +3,7 @@
  * result of its dependencies plus one. Prints `ran <name> <lease token> <dependencies> <completed
  * dependencies>`.
  */
-import { createClient } from "../../src/client/index.ts";
+import { createClient } from "../../src/clients/typescript/index.ts";
 
 const [, , endpoints = "", queue = ""] = process.argv;
 const worker = createClient({ grpc: endpoints }).createWorker({

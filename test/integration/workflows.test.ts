@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import type { TaskOutcome } from "../../src/client/index.ts";
+import type { TaskOutcome } from "../../src/clients/typescript/index.ts";
 import {
   type ClaimedTaskRecord,
   type Client,
@@ -14,7 +14,7 @@ import {
   type Worker,
   type WorkflowConfig,
   type WorkflowRecord,
-} from "../../src/client/index.ts";
+} from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { makeDirectory, runQuorumq, type Server, startServer } from "./process.ts";
 

@@ -7,7 +7,7 @@ export const recoveryBugs: readonly Planted[] = [
   {
     id: "RS1",
     what: "a restored node serves beside the cluster that it came from",
-    file: "src/cluster/split-brain.ts",
+    file: "src/server/cluster/split-brain.ts",
     find: 'soleBootstrap && this.isOnlyVoter() ? this.checkPeers(soleBootstrap) : "";',
     put: '"" as string;',
     test,
@@ -16,7 +16,7 @@ export const recoveryBugs: readonly Planted[] = [
   {
     id: "RS2",
     what: "after a restore, the third node is refused once the second has joined",
-    file: "src/cluster/cluster.ts",
+    file: "src/server/cluster/cluster.ts",
     find: "isAlone ? this.options.peers : this.splitBrain.awaited()",
     put: "isAlone ? this.options.peers : []",
     test,
@@ -25,7 +25,7 @@ export const recoveryBugs: readonly Planted[] = [
   {
     id: "RS3",
     what: "a resource that was released after the backup stays owned",
-    file: "src/features/ownership/commands.ts",
+    file: "src/server/features/ownership/commands.ts",
     find: "  historyLost: revokeAll,\n",
     put: "",
     test,
@@ -34,7 +34,7 @@ export const recoveryBugs: readonly Planted[] = [
   {
     id: "RS4",
     what: "a second restore of one backup gives the same tokens as the first",
-    file: "src/shard/rebuild/token-floor.ts",
+    file: "src/engine/shard/rebuild/token-floor.ts",
     find: "Math.max(byClock, last.position + margin, named);",
     put: "Math.max(last.position + marginEntries, named);",
     test,
@@ -43,7 +43,7 @@ export const recoveryBugs: readonly Planted[] = [
   {
     id: "AD1",
     what: "a member that has moved is not dialed at its configured address",
-    file: "src/cluster/cluster.ts",
+    file: "src/server/cluster/cluster.ts",
     find: "const sources = [...members, ...this.options.peers];",
     put: "const sources = members;",
     test: "test/integration/cluster/addresses.test.ts",

@@ -1,7 +1,7 @@
 /** Lost wake-ups: a claim waits although it could get a task. */
 import type { Planted } from "./planted.ts";
 
-const file = "src/router/claims/waiters.ts";
+const file = "src/server/router/claims/waiters.ts";
 
 export const wakeupBugs: readonly Planted[] = [
   {
@@ -24,12 +24,12 @@ export const wakeupBugs: readonly Planted[] = [
     file,
     find: "      const error = this.deps.notLeader(request);\n",
     put: "      const error = this.stopped;\n",
-    test: "test/unit/router/wakeups.test.ts",
+    test: "test/unit/server/router/wakeups.test.ts",
   },
   {
     id: "Y4",
     what: "a follower wakes no claims for the tasks that become ready",
-    file: "src/router/shard-router.ts",
+    file: "src/server/router/shard-router.ts",
     find: '    const isServed = shard.leads || this.routes.shouldForward([], "ifLeading");\n',
     put: "    const isServed = shard.leads;\n",
   },

@@ -1,15 +1,15 @@
 /** Bugs that lose or duplicate webhook deliveries and dead letters. */
 import type { Planted } from "./planted.ts";
 
-const test = "test/queue/webhooks.test.ts";
-const deadLetterTest = "test/queue/dead-letters.test.ts";
+const test = "test/unit/engine/queue/webhooks.test.ts";
+const deadLetterTest = "test/unit/engine/queue/dead-letters.test.ts";
 
 export const webhookBugs: readonly Planted[] = [
   {
     test,
     id: "H1",
     what: "a task whose last lease expires triggers no webhook",
-    file: "src/queue/transition.ts",
+    file: "src/engine/queue/transition.ts",
     find: "    if (!operation.isImport) onTaskFinished(state, block, offset);\n",
     put: "    if (!operation.isImport && operation !== operations.leaseExpiry) onTaskFinished(state, block, offset);\n",
   },
@@ -17,7 +17,7 @@ export const webhookBugs: readonly Planted[] = [
     test,
     id: "H2",
     what: "tasks that finished earlier are reported again",
-    file: "src/features/webhooks/commands.ts",
+    file: "src/server/features/webhooks/commands.ts",
     find: "state.finishedTasks.splice(0)",
     put: "state.finishedTasks",
   },
@@ -25,7 +25,7 @@ export const webhookBugs: readonly Planted[] = [
     test,
     id: "H3",
     what: "webhook deliveries of one command overwrite each other",
-    file: "src/queue/commands/create.ts",
+    file: "src/engine/queue/commands/create.ts",
     find: "counters.derivedBlocks++",
     put: "counters.derivedBlocks",
   },
@@ -33,7 +33,7 @@ export const webhookBugs: readonly Planted[] = [
     test: deadLetterTest,
     id: "H4",
     what: "a retried task is still forwarded as a dead letter",
-    file: "src/queue/commands/dead-letters.ts",
+    file: "src/engine/queue/commands/dead-letters.ts",
     find: "block?.get(col.STATE, offset) === taskState.failed",
     put: "block?.get(col.STATE, offset) !== taskState.removed",
   },
@@ -41,14 +41,14 @@ export const webhookBugs: readonly Planted[] = [
     test: deadLetterTest,
     id: "H5",
     what: "a restart loses dead letters that were not yet forwarded",
-    file: "src/queue/state/on-finish.ts",
+    file: "src/engine/queue/state/on-finish.ts",
     find: "  state.overlay.replace(deadLetterPrefix + key, Buffer.from(offsets));\n",
     put: "",
   },
   {
     id: "H6",
     what: "a canceled task triggers no webhook",
-    file: "src/queue/transition.ts",
+    file: "src/engine/queue/transition.ts",
     find: "    if (!operation.isImport) onTaskFinished(state, block, offset);\n",
     put: "    if (!operation.isImport && to !== canceled) onTaskFinished(state, block, offset);\n",
     world: "node",
@@ -56,7 +56,7 @@ export const webhookBugs: readonly Planted[] = [
   {
     id: "H7",
     what: "a task that expires before it starts triggers two webhooks",
-    file: "src/queue/transition.ts",
+    file: "src/engine/queue/transition.ts",
     find: "    if (!operation.isImport) onTaskFinished(state, block, offset);\n",
     put: "    if (!operation.isImport) onTaskFinished(state, block, offset);\n    if (to === expired) onTaskFinished(state, block, offset);\n",
     world: "node",

@@ -3,8 +3,8 @@
  * the processes that use it. After each event all microtasks are drained, so the heap alone decides
  * the order.
  */
-import { assert } from "../../src/base/assert.ts";
-import type { Clock, TimerHandle, Timers } from "../../src/base/effects.ts";
+import { assert } from "../../src/common/base/assert.ts";
+import type { Clock, TimerHandle, Timers } from "../../src/common/base/effects.ts";
 
 interface Event {
   readonly atUs: number;

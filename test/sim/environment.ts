@@ -1,10 +1,10 @@
 /** The environment that the clients of a run share: services, pending requests and checkers. */
-import { shardOfTaskId } from "../../src/base/task/id.ts";
-import type { LimitService } from "../../src/features/limits/service.ts";
-import type { Settings } from "../../src/queue/command.ts";
-import type { Admin } from "../../src/router/admin/admin.ts";
-import type { BulkActions } from "../../src/router/admin/bulk-actions.ts";
-import type { Router } from "../../src/router/router.ts";
+import { shardOfTaskId } from "../../src/common/base/task/id.ts";
+import type { Settings } from "../../src/engine/queue/command.ts";
+import type { LimitService } from "../../src/server/features/limits/service.ts";
+import type { Admin } from "../../src/server/router/admin/admin.ts";
+import type { BulkActions } from "../../src/server/router/admin/bulk-actions.ts";
+import type { Router } from "../../src/server/router/router.ts";
 import type { History } from "./checkers/history.ts";
 import type { ShardOracle } from "./checkers/shard-oracle.ts";
 import type { VirtualTime } from "./clock.ts";

@@ -5,14 +5,14 @@
  * from, to) intervals of a resource must never overlap.
  */
 import assert from "node:assert/strict";
-import { toLogIndex } from "../../src/base/brand.ts";
-import type { Clock } from "../../src/base/effects.ts";
-import { LocalLease } from "../../src/client/coordination/local-lease.ts";
-import { moduleRegistry } from "../../src/node/features.ts";
-import { Applier, beginEntry } from "../../src/queue/apply.ts";
-import { anchorTerm } from "../../src/queue/commands/time-anchor.ts";
-import type { Command, CommandResult } from "../../src/queue/registry.ts";
-import { createLeaderClock, type LeaderClock } from "../../src/shard/leader-clock.ts";
+import { LocalLease } from "../../src/clients/typescript/coordination/local-lease.ts";
+import { toLogIndex } from "../../src/common/base/brand.ts";
+import type { Clock } from "../../src/common/base/effects.ts";
+import { Applier, beginEntry } from "../../src/engine/queue/apply.ts";
+import { anchorTerm } from "../../src/engine/queue/commands/time-anchor.ts";
+import type { Command, CommandResult } from "../../src/engine/queue/registry.ts";
+import { createLeaderClock, type LeaderClock } from "../../src/engine/shard/leader-clock.ts";
+import { moduleRegistry } from "../../src/server/node/features.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "./clock.ts";
 import { Stream } from "./random.ts";
 
@@ -90,7 +90,7 @@ export class LeaseEnvironment {
 
   /**
    * Makes a replica the leader, with the steps that a shard takes before it serves
-   * (shard/shard.ts).
+   * (engine/shard/shard.ts).
    */
   private elect(number: number): void {
     const { clock } = this.replicas[number] as { clock: LeaderClock };

@@ -1,8 +1,11 @@
 /** Simulates the leases of one election and one ownership group (lease-environment.ts). */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type ClockReading, readClocks } from "../../src/client/coordination/local-lease.ts";
-import type { Holding } from "../../src/features/ownership/owners.ts";
+import {
+  type ClockReading,
+  readClocks,
+} from "../../src/clients/typescript/coordination/local-lease.ts";
+import type { Holding } from "../../src/server/features/ownership/owners.ts";
 import { iterations } from "../prerequisites.ts";
 import { LeaseClient, LeaseEnvironment, leaseMs } from "./lease-environment.ts";
 

@@ -1,7 +1,7 @@
 /** Implements `Files` on a virtual disk. */
-import { assert } from "../../src/base/assert.ts";
-import type { Files, FilesystemStats, SlotFileHandle } from "../../src/storage/files.ts";
-import { StorageError } from "../../src/storage/kv.ts";
+import { assert } from "../../src/common/base/assert.ts";
+import type { Files, FilesystemStats, SlotFileHandle } from "../../src/engine/storage/files.ts";
+import { StorageError } from "../../src/engine/storage/kv.ts";
 import { newDirectory, newFile, type VirtualDisk, type VirtualFile } from "./virtual-disk.ts";
 
 export function createMemoryFiles(disk: VirtualDisk): Files {

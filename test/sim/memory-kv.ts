@@ -3,7 +3,7 @@
  * see the state at the time of the call. A crash invalidates every handle, and pending calls never
  * complete.
  */
-import { assert } from "../../src/base/assert.ts";
+import { assert } from "../../src/common/base/assert.ts";
 import {
   type KvBatch,
   type KvKeyRange,
@@ -11,8 +11,8 @@ import {
   type KvRow,
   type ScannableKv,
   StorageError,
-} from "../../src/storage/kv.ts";
-import { readRecord, recordOverhead, writeRecord } from "../../src/storage/record.ts";
+} from "../../src/engine/storage/kv.ts";
+import { readRecord, recordOverhead, writeRecord } from "../../src/engine/storage/record.ts";
 import { newDirectory, type VirtualDisk } from "./virtual-disk.ts";
 import type { StoredOp, VirtualStore } from "./virtual-store.ts";
 

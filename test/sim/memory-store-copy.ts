@@ -1,9 +1,9 @@
 /** Implements `StoreCopier` on a virtual disk. A copy is one file with the journal and all rows. */
-import { assert } from "../../src/base/assert.ts";
-import { ByteReader, ByteWriter } from "../../src/base/bytes.ts";
-import { journalBytes } from "../../src/storage/journal.ts";
-import { journalName } from "../../src/storage/journal-format.ts";
-import type { StoreCopier, StoreInstall } from "../../src/storage/store-copy.ts";
+import { assert } from "../../src/common/base/assert.ts";
+import { ByteReader, ByteWriter } from "../../src/common/base/bytes.ts";
+import { journalBytes } from "../../src/engine/storage/journal.ts";
+import { journalName } from "../../src/engine/storage/journal-format.ts";
+import type { StoreCopier, StoreInstall } from "../../src/engine/storage/store-copy.ts";
 import { createMemoryFiles } from "./memory-files.ts";
 import { newDirectory, newFile, type VirtualDisk } from "./virtual-disk.ts";
 import type { StoredOp } from "./virtual-store.ts";

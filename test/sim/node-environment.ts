@@ -2,7 +2,7 @@
  * The environment of a standalone node. With durability `interval`, a response may be sent before
  * its entries are durable.
  */
-import { assert } from "../../src/base/assert.ts";
+import { assert } from "../../src/common/base/assert.ts";
 import type { NodeOracle } from "./checkers/node-oracle.ts";
 import { Environment, type EnvironmentOptions, type Service } from "./environment.ts";
 import type { SimNode } from "./node.ts";

@@ -6,24 +6,24 @@
  * is `failed` if the store does not pass its startup checks.
  */
 
-import { toShardId } from "../../src/base/brand.ts";
-import type { LogFields, Logger } from "../../src/base/effects.ts";
-import { localLevels } from "../../src/base/feature-level.ts";
-import { standaloneLevels } from "../../src/cluster/feature-levels.ts";
-import { LimitService } from "../../src/features/limits/service.ts";
-import { moduleRegistry, settingsChecks } from "../../src/node/features.ts";
-import { AdminRouter } from "../../src/router/admin/admin-router.ts";
-import { BulkRouter } from "../../src/router/admin/bulk-actions.ts";
-import { ShardClient } from "../../src/router/shard-client.ts";
-import { ShardRouter } from "../../src/router/shard-router.ts";
-import { LiveShard } from "../../src/shard/shard.ts";
-import type { ShardDeps, ShardOptions } from "../../src/shard/shard-port.ts";
-import { createFenceFile } from "../../src/storage/fence-file.ts";
-import { createGroupCommit } from "../../src/storage/group-commit.ts";
-import { type Kv, StorageError } from "../../src/storage/kv.ts";
-import { checkStoreLog } from "../../src/storage/level/store-log.ts";
-import { type DataDirectory, openDataDirectory } from "../../src/storage/store-directory.ts";
-import { createVoteFile } from "../../src/storage/vote-file.ts";
+import { toShardId } from "../../src/common/base/brand.ts";
+import type { LogFields, Logger } from "../../src/common/base/effects.ts";
+import { localLevels } from "../../src/common/base/feature-level.ts";
+import { LiveShard } from "../../src/engine/shard/shard.ts";
+import type { ShardDeps, ShardOptions } from "../../src/engine/shard/shard-port.ts";
+import { createFenceFile } from "../../src/engine/storage/fence-file.ts";
+import { createGroupCommit } from "../../src/engine/storage/group-commit.ts";
+import { type Kv, StorageError } from "../../src/engine/storage/kv.ts";
+import { checkStoreLog } from "../../src/engine/storage/level/store-log.ts";
+import { type DataDirectory, openDataDirectory } from "../../src/engine/storage/store-directory.ts";
+import { createVoteFile } from "../../src/engine/storage/vote-file.ts";
+import { standaloneLevels } from "../../src/server/cluster/feature-levels.ts";
+import { LimitService } from "../../src/server/features/limits/service.ts";
+import { moduleRegistry, settingsChecks } from "../../src/server/node/features.ts";
+import { AdminRouter } from "../../src/server/router/admin/admin-router.ts";
+import { BulkRouter } from "../../src/server/router/admin/bulk-actions.ts";
+import { ShardClient } from "../../src/server/router/shard-client.ts";
+import { ShardRouter } from "../../src/server/router/shard-router.ts";
 import type { ShardOracle } from "./checkers/shard-oracle.ts";
 import { type MachineClock, ProcessTime } from "./clock.ts";
 import type { Service } from "./environment.ts";

@@ -3,13 +3,13 @@
  * the drain phase it cancels tasks with long delays and resumes paused queues.
  */
 
-import { errorCodes, QueueError } from "../../src/base/errors.ts";
-import type { LimitRule } from "../../src/base/limit-rules.ts";
-import { formatTaskId } from "../../src/base/task/id.ts";
-import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
-import { taskState } from "../../src/queue/state/block.ts";
-import type { TaskView } from "../../src/router/router.ts";
-import type { ModelTask } from "../queue/model/model.ts";
+import { errorCodes, QueueError } from "../../src/common/base/errors.ts";
+import type { LimitRule } from "../../src/common/base/limit-rules.ts";
+import { formatTaskId } from "../../src/common/base/task/id.ts";
+import type { QueueSettings } from "../../src/common/base/task/queue-settings.ts";
+import { taskState } from "../../src/engine/queue/state/block.ts";
+import type { TaskView } from "../../src/server/router/router.ts";
+import type { ModelTask } from "../unit/engine/queue/model/model.ts";
 import { formatView, isRejection } from "./checkers/responses.ts";
 import { formatName, type ShardOracle, type Watch } from "./checkers/shard-oracle.ts";
 import type { Environment, Service } from "./environment.ts";

@@ -2,12 +2,16 @@
  * A client that creates tasks: immediate, delayed, with run ids, and with duplicate or conflicting
  * idempotency keys.
  */
-import { codeOfNumber } from "../../src/base/errors.ts";
-import type { TaskFields } from "../../src/base/task/fields.ts";
-import { type BlockKeySource, createBlockKeySource, formatTaskId } from "../../src/base/task/id.ts";
-import { encodeMetadata } from "../../src/base/task/metadata.ts";
-import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
-import type { CreateResults, TaskToCreate } from "../../src/router/router.ts";
+import { codeOfNumber } from "../../src/common/base/errors.ts";
+import type { TaskFields } from "../../src/common/base/task/fields.ts";
+import {
+  type BlockKeySource,
+  createBlockKeySource,
+  formatTaskId,
+} from "../../src/common/base/task/id.ts";
+import { encodeMetadata } from "../../src/common/base/task/metadata.ts";
+import type { QueueSettings } from "../../src/common/base/task/queue-settings.ts";
+import type { CreateResults, TaskToCreate } from "../../src/server/router/router.ts";
 import { checkCreated, isRejection, isUnknown, type SentTask } from "./checkers/responses.ts";
 import type { Environment, Service } from "./environment.ts";
 import type { Stream } from "./random.ts";

@@ -2,7 +2,7 @@
  * Independent random streams, one per concern, so that disabling one fault does not change the
  * other draws.
  */
-import type { Random } from "../../src/base/effects.ts";
+import type { Random } from "../../src/common/base/effects.ts";
 import { createSeededRandom } from "./seeded-random.ts";
 
 export class Stream {

@@ -1,4 +1,4 @@
-import type { Kv } from "../../src/storage/kv.ts";
+import type { Kv } from "../../src/engine/storage/kv.ts";
 
 /** Reads a whole store to verify every record's checksum, as a real node does at startup. */
 export async function readAll(kv: Kv): Promise<void> {

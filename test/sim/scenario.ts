@@ -2,10 +2,10 @@
  * The parameters derived from a seed: fault kinds, fault frequency, and node and client settings.
  * Each fault kind is enabled independently (swarm testing), so some runs have only one.
  */
-import type { constants } from "../../src/base/constants/index.ts";
-import { backoffPolicies } from "../../src/base/task/backoff-policies.ts";
-import type { Settings } from "../../src/queue/command.ts";
-import type { ReadAhead } from "../../src/shard/prefetch.ts";
+import type { constants } from "../../src/common/base/constants/index.ts";
+import { backoffPolicies } from "../../src/common/base/task/backoff-policies.ts";
+import type { Settings } from "../../src/engine/queue/command.ts";
+import type { ReadAhead } from "../../src/engine/shard/prefetch.ts";
 import type { ClientScenario } from "./environment.ts";
 import { Stream } from "./random.ts";
 

@@ -1,5 +1,5 @@
 /** Seeded random numbers for tests: xoshiro128** (Blackman and Vigna), 32 bits per step. */
-import type { Random } from "../../src/base/effects.ts";
+import type { Random } from "../../src/common/base/effects.ts";
 
 export function createSeededRandom(seed: number): Random {
   const state = new Uint32Array(4);

@@ -5,11 +5,11 @@
  *   3. Restart: the state must survive a graceful restart.
  *   4. Corruption: the node must fail to start on a corrupt store.
  */
-import { constants } from "../../src/base/constants/index.ts";
-import { moduleRegistry } from "../../src/node/features.ts";
-import { EntryReader } from "../../src/queue/command-codec.ts";
-import { taskState } from "../../src/queue/state/block.ts";
-import { prefixes, readU64 } from "../../src/queue/state/keys.ts";
+import { constants } from "../../src/common/base/constants/index.ts";
+import { EntryReader } from "../../src/engine/queue/command-codec.ts";
+import { taskState } from "../../src/engine/queue/state/block.ts";
+import { prefixes, readU64 } from "../../src/engine/queue/state/keys.ts";
+import { moduleRegistry } from "../../src/server/node/features.ts";
 import { History } from "./checkers/history.ts";
 import { LeaderTimeChecker } from "./checkers/leader-time.ts";
 import { nameOf } from "./checkers/log-ops.ts";

@@ -1,6 +1,6 @@
 /** Observes the log entries that a store writes. */
-import { prefixes, readU64 } from "../../src/queue/state/keys.ts";
-import type { Kv, KvBatch, KvRange, KvRow } from "../../src/storage/kv.ts";
+import { prefixes, readU64 } from "../../src/engine/queue/state/keys.ts";
+import type { Kv, KvBatch, KvRange, KvRow } from "../../src/engine/storage/kv.ts";
 import type { LogRow } from "./checkers/shard-oracle.ts";
 
 export interface LogTap {

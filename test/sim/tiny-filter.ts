@@ -1,4 +1,4 @@
-import type { FilterOptions } from "../../src/storage/filtered-kv.ts";
+import type { FilterOptions } from "../../src/engine/storage/filtered-kv.ts";
 
 const ignore = () => undefined;
 

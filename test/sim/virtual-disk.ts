@@ -5,7 +5,7 @@
  *
  * All randomness comes from `unit` and all delays from `schedule`, so a seed is deterministic.
  */
-import { StorageError } from "../../src/storage/kv.ts";
+import { StorageError } from "../../src/engine/storage/kv.ts";
 import { flipBit } from "./flip-bit.ts";
 import { VirtualStore } from "./virtual-store.ts";
 

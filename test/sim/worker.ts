@@ -2,9 +2,14 @@
  * A client that claims and settles tasks: on time or late, with a current or stale token, twice, or
  * never. Every claim and settle has a unique worker id, which identifies it in the log.
  */
-import { errorCodes } from "../../src/base/errors.ts";
-import { formatTaskId } from "../../src/base/task/id.ts";
-import type { ClaimOutcome, Grant, SettleBatch, SettleResults } from "../../src/router/router.ts";
+import { errorCodes } from "../../src/common/base/errors.ts";
+import { formatTaskId } from "../../src/common/base/task/id.ts";
+import type {
+  ClaimOutcome,
+  Grant,
+  SettleBatch,
+  SettleResults,
+} from "../../src/server/router/router.ts";
 import {
   checkGrants,
   checkSettled,

@@ -2,10 +2,10 @@
 import { Readable, Transform } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { constants, createGzip } from "node:zlib";
-import { systemErrorOf } from "../../base/system-errors.ts";
-import { fetchNode } from "../../client/http/direct-fetch.ts";
-import { parseResponse } from "../../client/http/json-source.ts";
-import { errorOfBody } from "../../client/http/request.ts";
+import { fetchNode } from "../../clients/typescript/http/direct-fetch.ts";
+import { parseResponse } from "../../clients/typescript/http/json-source.ts";
+import { errorOfBody } from "../../clients/typescript/http/request.ts";
+import { systemErrorOf } from "../../common/base/system-errors.ts";
 import { type BackupDestination, backupDestination } from "../backup-destinations.ts";
 import { tokenText } from "../connection.ts";
 import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";

@@ -1,9 +1,9 @@
 /** `quorumq batch`: manages batches. */
 
-import type { BatchRecord, BatchResultRecord } from "../../api/generated/types.ts";
-import { QuorumQError } from "../../client/errors.ts";
-import { compactJson } from "../../client/http/json-source.ts";
-import type { BatchConfig, BatchHandle } from "../../client/namespaces/batches.ts";
+import { QuorumQError } from "../../clients/typescript/errors.ts";
+import { compactJson } from "../../clients/typescript/http/json-source.ts";
+import type { BatchConfig, BatchHandle } from "../../clients/typescript/namespaces/batches.ts";
+import type { BatchRecord, BatchResultRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseSeconds } from "../flags.ts";
 import { type Cell, valueCell } from "../output.ts";

@@ -4,14 +4,17 @@
  */
 
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
-import { constants } from "../../base/constants/index.ts";
-import { QuorumQError } from "../../client/errors.ts";
-import type { ConnectOptions } from "../../client/grpc/connect.ts";
+import { QuorumQError } from "../../clients/typescript/errors.ts";
+import type { ConnectOptions } from "../../clients/typescript/grpc/connect.ts";
 import {
   createProducerStream,
   type ProducerStream,
-} from "../../client/producer/producer-stream.ts";
-import { createWorkerStream, type WorkerStream } from "../../client/worker/worker-stream.ts";
+} from "../../clients/typescript/producer/producer-stream.ts";
+import {
+  createWorkerStream,
+  type WorkerStream,
+} from "../../clients/typescript/worker/worker-stream.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseCount, parseSeconds } from "../flags.ts";
 import { createProgress } from "../progress.ts";

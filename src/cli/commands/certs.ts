@@ -24,7 +24,7 @@ import {
   X509Certificate,
   X509CertificateGenerator,
 } from "@peculiar/x509";
-import { makeDirectories } from "../../platform/directories.ts";
+import { makeDirectories } from "../../common/platform/directories.ts";
 import { cliExitCodes, dataError, usageError } from "../exit-codes.ts";
 import { parseCount } from "../flags.ts";
 import type { CliSession } from "../session.ts";

@@ -1,5 +1,5 @@
 /** `quorumq compact`: frees the disk space of deleted data. */
-import type { Client } from "../../client/client.ts";
+import type { Client } from "../../clients/typescript/client.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 

@@ -9,8 +9,11 @@
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import type { Writable } from "node:stream";
-import { constants } from "../../base/constants/index.ts";
-import type { LeaderElector, LeadershipChange } from "../../client/coordination/leader-elector.ts";
+import type {
+  LeaderElector,
+  LeadershipChange,
+} from "../../clients/typescript/coordination/leader-elector.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { inheritedEnvironment } from "../child-environment.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseQueue, parseSeconds } from "../flags.ts";

@@ -1,6 +1,6 @@
 /** `quorumq election`: lists elections, deposes holders and retries notifications. */
 
-import type { ElectionRecord } from "../../api/generated/types.ts";
+import type { ElectionRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
 import type { Cell } from "../output.ts";

@@ -2,11 +2,12 @@
  * `quorumq enqueue --lines`: sends lines in batches, with a limited number in flight, and counts
  * the outcomes. Transient errors such as a failover or an overloaded server are retried.
  */
-import { constants } from "../../base/constants/index.ts";
-import type { Client } from "../../client/client.ts";
-import { type ClientErrorCode, QuorumQError } from "../../client/errors.ts";
-import type { NewTaskOptions } from "../../client/tasks/definition.ts";
-import type { EnqueueResult } from "../../client/tasks/enqueue.ts";
+
+import type { Client } from "../../clients/typescript/client.ts";
+import { type ClientErrorCode, QuorumQError } from "../../clients/typescript/errors.ts";
+import type { NewTaskOptions } from "../../clients/typescript/tasks/definition.ts";
+import type { EnqueueResult } from "../../clients/typescript/tasks/enqueue.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { CliError, dataError } from "../exit-codes.ts";
 import { jsonBytes } from "../inputs.ts";
 import type { CliSession } from "../session.ts";

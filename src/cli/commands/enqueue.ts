@@ -5,7 +5,7 @@
 import { createReadStream } from "node:fs";
 import { stat } from "node:fs/promises";
 import { createInterface } from "node:readline";
-import type { NewTaskOptions } from "../../client/tasks/definition.ts";
+import type { NewTaskOptions } from "../../clients/typescript/tasks/definition.ts";
 import { cliExitCodes, inputError, usageError } from "../exit-codes.ts";
 import { parseQueue, parseSeconds } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";

@@ -1,7 +1,7 @@
 /** Formats the exceptions of a task's attempts. */
 
-import type { TaskDetailsRecord } from "../../api/generated/types.ts";
-import type { ExceptionCause, TaskException } from "../../base/task/exception.ts";
+import type { TaskDetailsRecord } from "../../common/api/generated/types.ts";
+import type { ExceptionCause, TaskException } from "../../common/base/task/exception.ts";
 import { printable } from "../terminal.ts";
 
 /** Returns the class, message, stack and causes of each attempt. Repeated ones are printed once. */

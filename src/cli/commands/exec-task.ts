@@ -14,10 +14,10 @@
 
 import type { ChildProcess } from "node:child_process";
 import { StringDecoder } from "node:string_decoder";
-import { constants } from "../../base/constants/index.ts";
-import { explainError } from "../../base/system-errors.ts";
-import { FailTask, PostponeTask, type QuorumQError } from "../../client/errors.ts";
-import type { TaskContext, WorkerTask } from "../../client/worker/worker-task.ts";
+import { FailTask, PostponeTask, type QuorumQError } from "../../clients/typescript/errors.ts";
+import type { TaskContext, WorkerTask } from "../../clients/typescript/worker/worker-task.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import { explainError } from "../../common/base/system-errors.ts";
 import { inheritedEnvironment } from "../child-environment.ts";
 import type { CliSession } from "../session.ts";
 import { ShellCommand, type ShellExit } from "./shell-command.ts";

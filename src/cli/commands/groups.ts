@@ -1,6 +1,6 @@
 /** `quorumq group`: shows ownership groups and edits their resources. */
 
-import type { GroupRecord } from "../../api/generated/types.ts";
+import type { GroupRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
 import type { CliSession } from "../session.ts";

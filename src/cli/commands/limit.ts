@@ -1,8 +1,8 @@
 /** `quorumq limit`: manages concurrency and rate limits. */
 
-import type { LimitKeyRecord, LimitRecord } from "../../api/generated/types.ts";
+import type { LimitKeyRecord, LimitRecord } from "../../common/api/generated/types.ts";
 
-import { type LimitRule, limitOfFields } from "../../base/limit-rules.ts";
+import { type LimitRule, limitOfFields } from "../../common/base/limit-rules.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";
 import { requestFlags } from "../request-flags.ts";

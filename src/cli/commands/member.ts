@@ -1,8 +1,8 @@
 /** `quorumq member`, `leader` and `clock`: the operator's changes to a cluster. */
 
-import type { MembershipRecord, PlacementRecord } from "../../api/generated/types.ts";
-import type { Client } from "../../client/client.ts";
-import { QuorumQError } from "../../client/errors.ts";
+import type { Client } from "../../clients/typescript/client.ts";
+import { QuorumQError } from "../../clients/typescript/errors.ts";
+import type { MembershipRecord, PlacementRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";

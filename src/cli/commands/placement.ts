@@ -1,7 +1,7 @@
 /** `quorumq placement`: shows, changes and waits for the placement of shards on nodes. */
 
-import type * as types from "../../api/generated/types.ts";
-import { QuorumQError } from "../../client/errors.ts";
+import { QuorumQError } from "../../clients/typescript/errors.ts";
+import type * as types from "../../common/api/generated/types.ts";
 import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseSeconds } from "../flags.ts";
 import type { Cell } from "../output.ts";

@@ -1,7 +1,7 @@
 /** `quorumq queue close` and `queue open`. Closing shows the remaining work. */
 
-import type { QueueRecord } from "../../api/generated/types.ts";
-import type { Client } from "../../client/client.ts";
+import type { Client } from "../../clients/typescript/client.ts";
+import type { QueueRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseQueue, parseSeconds } from "../flags.ts";
 import { createProgress } from "../progress.ts";

@@ -1,6 +1,6 @@
 /** `quorumq queue settings` and `queue set`. */
 
-import type { QueueSettingsRecord } from "../../api/generated/types.ts";
+import type { QueueSettingsRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
 import { requestFlags } from "../request-flags.ts";

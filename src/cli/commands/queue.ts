@@ -1,13 +1,13 @@
 /** `quorumq queue`: inspects and manages queues. */
 
+import type { QueueCalls } from "../../clients/typescript/namespaces/queues.ts";
 import type {
   PurgeQueueRequest,
   QueueEventRecord,
   QueueRecord,
   RetryTasksRequest,
-} from "../../api/generated/types.ts";
-import { formatAge } from "../../base/age.ts";
-import type { QueueCalls } from "../../client/namespaces/queues.ts";
+} from "../../common/api/generated/types.ts";
+import { formatAge } from "../../common/base/age.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseQueue } from "../flags.ts";
 import { type Cell, valueCell } from "../output.ts";

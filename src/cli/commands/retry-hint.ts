@@ -3,10 +3,10 @@
  * a hint users assume that it will run.
  */
 
-import type { TaskRecord } from "../../api/generated/types.ts";
-import type { TaskState } from "../../base/task/state.ts";
-import type { Client } from "../../client/client.ts";
-import { QuorumQError } from "../../client/errors.ts";
+import type { Client } from "../../clients/typescript/client.ts";
+import { QuorumQError } from "../../clients/typescript/errors.ts";
+import type { TaskRecord } from "../../common/api/generated/types.ts";
+import type { TaskState } from "../../common/base/task/state.ts";
 
 /**
  * Timeout for reading a duplicate's state. It is short because the create has already succeeded.

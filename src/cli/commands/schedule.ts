@@ -1,11 +1,11 @@
 /** `quorumq schedule`: manages schedules. */
 
+import { scheduledTaskNames } from "../../clients/typescript/namespaces/schedules.ts";
 import type {
   RequestedRunRecord,
   ScheduleRecord,
   ScheduleRunRecord,
-} from "../../api/generated/types.ts";
-import { scheduledTaskNames } from "../../client/namespaces/schedules.ts";
+} from "../../common/api/generated/types.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
 import { jsonBytes } from "../inputs.ts";

@@ -1,11 +1,12 @@
 /** `quorumq status`: nodes, shards, leaders and lag on one page. */
 
+import type { Client } from "../../clients/typescript/client.ts";
 import type {
   ClusterNodeRecord,
   RaftGroupRecord,
   RaftStatusRecord,
-} from "../../api/generated/types.ts";
-import { formatAge } from "../../base/age.ts";
+} from "../../common/api/generated/types.ts";
+import { formatAge } from "../../common/base/age.ts";
 import {
   compareTimeZones,
   findClusterProblems,
@@ -13,8 +14,7 @@ import {
   isDrained,
   leaderViews,
   type NodeView,
-} from "../../base/cluster-problems.ts";
-import type { Client } from "../../client/client.ts";
+} from "../../common/base/cluster-problems.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";

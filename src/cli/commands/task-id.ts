@@ -1,5 +1,5 @@
 /** Resolves the short ids that the dashboard shows, wherever a command takes a task id. */
-import type { Client } from "../../client/client.ts";
+import type { Client } from "../../clients/typescript/client.ts";
 import { CliError, cliExitCodes, dataError, usageError } from "../exit-codes.ts";
 
 const shortIdPattern = /^[0-9a-f]{8,12}$/iu;

@@ -1,8 +1,11 @@
 /** `quorumq task steps`, `task signal` and `task retry`. */
 
-import type { SignalRecord, StepRecord, TaskStepsRecord } from "../../api/generated/types.ts";
-
-import { compactJson } from "../../client/http/json-source.ts";
+import { compactJson } from "../../clients/typescript/http/json-source.ts";
+import type {
+  SignalRecord,
+  StepRecord,
+  TaskStepsRecord,
+} from "../../common/api/generated/types.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
 import { type Cell, type Output, valueCell } from "../output.ts";

@@ -1,15 +1,14 @@
 /** `quorumq task`: inspects, updates and cancels tasks. */
 
+import type { Client } from "../../clients/typescript/client.ts";
+import { compactJson } from "../../clients/typescript/http/json-source.ts";
 import type {
   TaskDetailsRecord,
   TaskRecord,
   WorkerConnectionRecord,
-} from "../../api/generated/types.ts";
-
-import { pickTaskFields, taskFieldList } from "../../base/task/fields.ts";
-import { shortTaskId } from "../../base/task/id.ts";
-import type { Client } from "../../client/client.ts";
-import { compactJson } from "../../client/http/json-source.ts";
+} from "../../common/api/generated/types.ts";
+import { pickTaskFields, taskFieldList } from "../../common/base/task/fields.ts";
+import { shortTaskId } from "../../common/base/task/id.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseSeconds } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";

@@ -1,11 +1,11 @@
 /** Samples the data that `top` shows: nodes, their metrics, and queues. */
 
-import type { ClusterNodeRecord, QueueRecord } from "../../api/generated/types.ts";
-import { TopQueues } from "../../base/top-queues.ts";
-import type { Client } from "../../client/client.ts";
-import { QuorumQError } from "../../client/errors.ts";
-import { fetchText } from "../../client/http/direct-fetch.ts";
-import type { ClientTls } from "../../client/tls.ts";
+import type { Client } from "../../clients/typescript/client.ts";
+import { QuorumQError } from "../../clients/typescript/errors.ts";
+import { fetchText } from "../../clients/typescript/http/direct-fetch.ts";
+import type { ClientTls } from "../../clients/typescript/tls.ts";
+import type { ClusterNodeRecord, QueueRecord } from "../../common/api/generated/types.ts";
+import { TopQueues } from "../../common/base/top-queues.ts";
 import { tokenText } from "../connection.ts";
 import { Exposition, quantileBetween } from "../exposition.ts";
 import type { CliSession } from "../session.ts";
@@ -32,7 +32,7 @@ export interface NodeLoad {
 export interface TopSample {
   readonly at: string;
   readonly nodes: readonly NodeLoad[];
-  /** Ordered by importance: failed tasks, age, then depth (base/top-queues.ts). */
+  /** Ordered by importance: failed tasks, age, then depth (common/base/top-queues.ts). */
   readonly queues: readonly QueueRecord[];
   /** Explains missing or stale data, if any. */
   readonly note: string | undefined;

@@ -1,8 +1,8 @@
 /** Waits for a task to finish, for `enqueue --wait` and `task result`. */
 
-import type { ResultRecord, TaskRecord } from "../../api/generated/types.ts";
-import type { Client } from "../../client/client.ts";
-import { compactJson } from "../../client/http/json-source.ts";
+import type { Client } from "../../clients/typescript/client.ts";
+import { compactJson } from "../../clients/typescript/http/json-source.ts";
+import type { ResultRecord, TaskRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";

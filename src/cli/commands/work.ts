@@ -8,10 +8,10 @@
  * an attempt that fails after a signal, or shortly before it, is not counted.
  */
 import { once, setMaxListeners } from "node:events";
-import { constants } from "../../base/constants/index.ts";
-import { FailTask, PostponeTask, type QuorumQError } from "../../client/errors.ts";
-import type { Worker } from "../../client/worker/options.ts";
-import type { TaskContext, WorkerTask } from "../../client/worker/worker-task.ts";
+import { FailTask, PostponeTask, type QuorumQError } from "../../clients/typescript/errors.ts";
+import type { Worker } from "../../clients/typescript/worker/options.ts";
+import type { TaskContext, WorkerTask } from "../../clients/typescript/worker/worker-task.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseQueue, parseSeconds } from "../flags.ts";
 import type { CliSession } from "../session.ts";

@@ -1,12 +1,12 @@
 /** `quorumq workflow`: manages workflows. */
 
+import type { WorkflowTasks } from "../../clients/typescript/namespaces/workflows.ts";
 import type {
   WorkflowMemberRecord,
   WorkflowRecord,
   WorkflowSummaryRecord,
-} from "../../api/generated/types.ts";
-import { formatAge } from "../../base/age.ts";
-import type { WorkflowTasks } from "../../client/namespaces/workflows.ts";
+} from "../../common/api/generated/types.ts";
+import { formatAge } from "../../common/base/age.ts";
 import { cliExitCodes, dataError } from "../exit-codes.ts";
 import { parseChoice } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";

@@ -1,8 +1,8 @@
 /** `quorumq import bullmq`: copies or moves BullMQ's queues from Redis. */
 import { setMaxListeners } from "node:events";
-import { constants } from "../../base/constants/index.ts";
-import { defaultPrefix } from "../../client/bullmq/job-codec.ts";
-import { HttpRequester } from "../../client/http/request.ts";
+import { defaultPrefix } from "../../clients/bullmq/job-codec.ts";
+import { HttpRequester } from "../../clients/typescript/http/request.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseSeconds } from "../flags.ts";
 import { createProgress } from "../progress.ts";

@@ -1,7 +1,5 @@
 /** Converts what BullMQ 5 and 6 store in Redis to the records of the `quorumq/bullmq` backend. */
 import { createHash } from "node:crypto";
-import { constants } from "../../base/constants/index.ts";
-import { taskFields } from "../../base/task/fields.ts";
 import {
   type JobOptions,
   type JobPlacement,
@@ -10,7 +8,9 @@ import {
   schedulerJobId,
   storedTracesOf,
   toVisibleAscii,
-} from "../../client/bullmq/job-codec.ts";
+} from "../../clients/bullmq/job-codec.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import { taskFields } from "../../common/base/task/fields.ts";
 import { type JobCounts, type RedisEntry, type RedisHash, scoresPerMs } from "./source.ts";
 
 export interface ImportItem {

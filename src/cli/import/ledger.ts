@@ -7,12 +7,12 @@
  * 3. If another importer has written since step 1, that transaction fails, and it starts again.
  */
 import { randomUUID } from "node:crypto";
-import type { TransactionResultRecord } from "../../api/generated/types.ts";
-import { constants } from "../../base/constants/index.ts";
-import { valueKeys } from "../../client/bullmq/job-codec.ts";
-import { isErrorCode, QuorumQError } from "../../client/errors.ts";
-import type { Condition } from "../../client/http/types/transactions.ts";
-import type { QueueSession } from "../../client/transactions/session.ts";
+import { valueKeys } from "../../clients/bullmq/job-codec.ts";
+import { isErrorCode, QuorumQError } from "../../clients/typescript/errors.ts";
+import type { Condition } from "../../clients/typescript/http/types/transactions.ts";
+import type { QueueSession } from "../../clients/typescript/transactions/session.ts";
+import type { TransactionResultRecord } from "../../common/api/generated/types.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { CliError, cliExitCodes } from "../exit-codes.ts";
 import type { EntryRejection, RedisHash, RedisStatus } from "./source.ts";
 

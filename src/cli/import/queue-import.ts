@@ -6,18 +6,19 @@
  * 2. Transactions create the tasks, and record in the ledger how much of the batch is done.
  * 3. A script deletes the batch.
  */
-import { constants } from "../../base/constants/index.ts";
+
 import {
   putDeduplicationKey,
   putMeta,
   queueDeclaration,
   queueNameOf,
   valueKeys,
-} from "../../client/bullmq/job-codec.ts";
-import { QuorumQError } from "../../client/errors.ts";
-import type { HttpRequester } from "../../client/http/request.ts";
-import { readValuePage } from "../../client/transactions/event-log.ts";
-import { QueueSession } from "../../client/transactions/session.ts";
+} from "../../clients/bullmq/job-codec.ts";
+import { QuorumQError } from "../../clients/typescript/errors.ts";
+import type { HttpRequester } from "../../clients/typescript/http/request.ts";
+import { readValuePage } from "../../clients/typescript/transactions/event-log.ts";
+import { QueueSession } from "../../clients/typescript/transactions/session.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { CliError, cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { Cluster, Redis, type RedisOptions } from "ioredis";
-import { constants } from "../../base/constants/index.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { CliError, cliExitCodes, inputError, usageError } from "../exit-codes.ts";
 import { readToken } from "../inputs.ts";
 import type { CliSession } from "../session.ts";

@@ -1,5 +1,5 @@
 /** What an import has done with each queue, and its text for a terminal. */
-import { constants } from "../../base/constants/index.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import type { Output } from "../output.ts";
 import { printable } from "../terminal.ts";
 import { countEntry, type EntryOutcome, isShortened } from "./convert.ts";

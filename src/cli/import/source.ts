@@ -1,6 +1,6 @@
 /** BullMQ's queues in Redis, read by their keys: its getters hide what another version has written. */
 import { randomUUID } from "node:crypto";
-import { constants } from "../../base/constants/index.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import type { RedisConnection } from "./redis.ts";
 import { isQueueMetaScript, releaseScript, scanScript, statusScript } from "./scripts.ts";
 

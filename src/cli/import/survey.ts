@@ -1,9 +1,13 @@
 /** Reads a whole queue in Redis without changing it, for a dry run or the final comparison. */
 
-import { JsonReader } from "../../api/json/reader.ts";
-import { constants } from "../../base/constants/index.ts";
-import { taskFields } from "../../base/task/fields.ts";
-import { createOperationJson, queueNameOf, toVisibleAscii } from "../../client/bullmq/job-codec.ts";
+import {
+  createOperationJson,
+  queueNameOf,
+  toVisibleAscii,
+} from "../../clients/bullmq/job-codec.ts";
+import { JsonReader } from "../../common/api/json/reader.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import { taskFields } from "../../common/base/task/fields.ts";
 import { convertEntry, type ImportItem, reasonOfRejection } from "./convert.ts";
 import { NamedJobs, type QueueReport, type QueueTally } from "./report.ts";
 import type {

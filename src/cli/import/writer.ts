@@ -1,8 +1,5 @@
 /** Writes one batch from Redis to a queue, in as few transactions as its size allows. */
 
-import type { TransactionResultRecord } from "../../api/generated/types.ts";
-import { constants } from "../../base/constants/index.ts";
-import type { ErrorCode } from "../../base/errors.ts";
 import {
   createOperationJson,
   jobIdOf,
@@ -11,10 +8,13 @@ import {
   referenceOf,
   toVisibleAscii,
   valueKeys,
-} from "../../client/bullmq/job-codec.ts";
-import { QuorumQError } from "../../client/errors.ts";
-import type { Condition } from "../../client/http/types/transactions.ts";
-import type { QueueSession } from "../../client/transactions/session.ts";
+} from "../../clients/bullmq/job-codec.ts";
+import { QuorumQError } from "../../clients/typescript/errors.ts";
+import type { Condition } from "../../clients/typescript/http/types/transactions.ts";
+import type { QueueSession } from "../../clients/typescript/transactions/session.ts";
+import type { TransactionResultRecord } from "../../common/api/generated/types.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import type { ErrorCode } from "../../common/base/errors.ts";
 import {
   convertEntry,
   type EntryOutcome,

@@ -1,7 +1,7 @@
 /** The errors page: tasks whose last attempt failed, grouped by equal errors, newest first. */
 import { CircleCheck } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import type { TaskException } from "../../base/task/exception.ts";
+import type { TaskException } from "../../common/base/task/exception.ts";
 import { call, hasRole, pathOf } from "../api.ts";
 import { changeMatches, changes } from "../match-actions.ts";
 import { filterBy, route } from "../navigation.ts";

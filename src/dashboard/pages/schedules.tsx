@@ -1,7 +1,7 @@
 /** The schedule pages: next run times, and the outcome of recent runs. */
 import { CalendarClock } from "lucide-preact";
 import { useMemo } from "preact/hooks";
-import { shortTaskId } from "../../base/task/id.ts";
+import { shortTaskId } from "../../common/base/task/id.ts";
 import { call, hasRole, pathOf, send } from "../api.ts";
 import { navigate } from "../navigation.ts";
 import {

@@ -1,7 +1,7 @@
 /** The page of one task: timeline, steps, payload and result. */
 
 import { useState } from "preact/hooks";
-import { shortTaskId } from "../../base/task/id.ts";
+import { shortTaskId } from "../../common/base/task/id.ts";
 import { call, hasRole, link, pathOf, send } from "../api.ts";
 import { useEvents } from "../events.ts";
 import { changeOrder } from "../order-actions.tsx";

@@ -2,8 +2,8 @@
 import { type LucideIcon, SearchX } from "lucide-preact";
 import { type ComponentChildren, Fragment } from "preact";
 import { useEffect } from "preact/hooks";
-import { shortTaskId } from "../../base/task/id.ts";
-import type { FailureReason } from "../../base/task/state.ts";
+import { shortTaskId } from "../../common/base/task/id.ts";
+import type { FailureReason } from "../../common/base/task/state.ts";
 import { hasRole } from "../api.ts";
 import type { ApiError } from "../api-error.ts";
 import { exactTime, localTime, nameParts, plannedTime, relative } from "../pure/format.ts";

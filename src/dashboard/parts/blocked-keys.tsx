@@ -1,5 +1,5 @@
 /** The fairness keys of an ordered queue that a failed task blocks, with the ways to unblock them. */
-import type { FailureReason } from "../../base/task/state.ts";
+import type { FailureReason } from "../../common/base/task/state.ts";
 import { call, pathOf, send } from "../api.ts";
 import { usePolling } from "../polling.ts";
 import { count } from "../pure/format.ts";

@@ -1,6 +1,6 @@
 /** An error with its class, message, stack and causes. All of its content is untrusted. */
 
-import type { TaskException } from "../../base/task/exception.ts";
+import type { TaskException } from "../../common/base/task/exception.ts";
 import { exceptionText, stackLines } from "../pure/stack.ts";
 import { Words } from "./basic.tsx";
 import { CopyButton } from "./tree.tsx";

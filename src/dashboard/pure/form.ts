@@ -1,5 +1,5 @@
 /** Converts between the values of API fields and the texts of form fields. */
-import { durationRule, parseDuration } from "../../base/task/duration.ts";
+import { durationRule, parseDuration } from "../../common/base/task/duration.ts";
 import { ApiError } from "../api-error.ts";
 import { editableTime, parseZonedTime } from "./zones.ts";
 

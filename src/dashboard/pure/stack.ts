@@ -1,5 +1,5 @@
 /** Classifies the lines of a stack trace, in the formats of JavaScript, Python and Java. */
-import type { ExceptionCause, TaskException } from "../../base/task/exception.ts";
+import type { ExceptionCause, TaskException } from "../../common/base/task/exception.ts";
 
 export interface StackLine {
   /** `origin` is the innermost frame of the application; `text` is not a frame. */

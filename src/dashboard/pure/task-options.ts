@@ -1,5 +1,5 @@
 /** The form fields for options of tasks. */
-import { backoffPolicies } from "../../base/task/backoff-policies.ts";
+import { backoffPolicies } from "../../common/base/task/backoff-policies.ts";
 import type { FormField } from "./form.ts";
 
 /** What every new task has. */

@@ -1,5 +1,5 @@
 /** The responses of the HTTP API, and the parts of them that the dashboard uses. */
-import type * as api from "../../api/generated/types.ts";
+import type * as api from "../../common/api/generated/types.ts";
 
 export type IdentityJson = api.IdentityRecord;
 export type ClusterNodeJson = api.ClusterNodeRecord;

@@ -1,18 +1,18 @@
 /**
  * Serves the SDK's requests without a socket. It runs the hooks and handlers that the routes
- * register (edge/http/routing.ts), and stands in only for Fastify, which takes several times as long
+ * register (server/edge/http/routing.ts), and stands in only for Fastify, which takes several times as long
  * to start as the rest of the node. A route is registered when it is first used.
  */
 import { EventEmitter } from "node:events";
 import { parse as parseQueryString } from "node:querystring";
 import type { FastifyInstance, FastifyReply, FastifyRequest, RouteOptions } from "fastify";
-import { QueueError } from "../../base/errors.ts";
-import { type HttpContext, requestFields } from "../../edge/http/context.ts";
-import { sendThrown } from "../../edge/http/error-handler.ts";
-import { type HttpRouteGroup, pathsOf } from "../../edge/http/route.ts";
-import { addRoutes } from "../../edge/http/routing.ts";
-import { createValidators } from "../../edge/http/schema-compiler.ts";
-import { type SchemaViolation, toValidationError } from "../../edge/http/validation.ts";
+import { QueueError } from "../../common/base/errors.ts";
+import { type HttpContext, requestFields } from "../../server/edge/http/context.ts";
+import { sendThrown } from "../../server/edge/http/error-handler.ts";
+import { type HttpRouteGroup, pathsOf } from "../../server/edge/http/route.ts";
+import { addRoutes } from "../../server/edge/http/routing.ts";
+import { createValidators } from "../../server/edge/http/schema-compiler.ts";
+import { type SchemaViolation, toValidationError } from "../../server/edge/http/validation.ts";
 
 export interface DirectRequest {
   readonly method: string;

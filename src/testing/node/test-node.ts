@@ -1,22 +1,26 @@
 /**
- * The node of a test server: node/node.ts with a store in memory, the test's clock, and no log,
+ * The node of a test server: server/node/node.ts with a store in memory, the test's clock, and no log,
  * metrics or gRPC. The build makes this a bundle of its own, which knows nothing of the SDK.
  */
 import type { Socket } from "node:net";
-import type { Clock, Logger, Random, Timers } from "../../base/effects.ts";
-import { QueueError } from "../../base/errors.ts";
-import { systemTenant } from "../../base/webhooks.ts";
-import { type Config, parseConfig } from "../../config/config.ts";
-import type { ConfigFiles } from "../../config/sources.ts";
-import { createHttpContext, type HttpDeps, type HttpOptions } from "../../edge/http/context.ts";
-import { coreRoutes } from "../../edge/http/routes/index.ts";
-import { createHttpServer, type HttpServer } from "../../edge/http/server.ts";
-import { features } from "../../node/features.ts";
-import { createHttpDeps, type HttpListeners, httpOptionsOf } from "../../node/http-edge.ts";
-import { QueueNode } from "../../node/node.ts";
-import type { MetricsRegistry } from "../../platform/metrics.ts";
-import { createTimers } from "../../platform/system.ts";
-import type { Shard } from "../../shard/shard-port.ts";
+import type { Clock, Logger, Random, Timers } from "../../common/base/effects.ts";
+import { QueueError } from "../../common/base/errors.ts";
+import { systemTenant } from "../../common/base/webhooks.ts";
+import type { MetricsRegistry } from "../../common/platform/metrics.ts";
+import { createTimers } from "../../common/platform/system.ts";
+import type { Shard } from "../../engine/shard/shard-port.ts";
+import { type Config, parseConfig } from "../../server/config/config.ts";
+import type { ConfigFiles } from "../../server/config/sources.ts";
+import {
+  createHttpContext,
+  type HttpDeps,
+  type HttpOptions,
+} from "../../server/edge/http/context.ts";
+import { coreRoutes } from "../../server/edge/http/routes/index.ts";
+import { createHttpServer, type HttpServer } from "../../server/edge/http/server.ts";
+import { features } from "../../server/node/features.ts";
+import { createHttpDeps, type HttpListeners, httpOptionsOf } from "../../server/node/http-edge.ts";
+import { QueueNode } from "../../server/node/node.ts";
 import { DirectApi, type DirectRequest, type DirectResponse } from "./direct-api.ts";
 import { createVolatileEngine, VolatileFiles } from "./volatile-store.ts";
 

@@ -2,11 +2,17 @@
  * Files and stores in memory, which last as long as the test server. Unlike the simulator's, they
  * model neither delays nor faults.
  */
-import { assert } from "../../base/assert.ts";
-import type { StorageEngine } from "../../storage/engine.ts";
-import type { Files, SlotFileHandle } from "../../storage/files.ts";
-import { type Kv, type KvBatch, type KvRange, type KvRow, StorageError } from "../../storage/kv.ts";
-import { recordOverhead } from "../../storage/record.ts";
+import { assert } from "../../common/base/assert.ts";
+import type { StorageEngine } from "../../engine/storage/engine.ts";
+import type { Files, SlotFileHandle } from "../../engine/storage/files.ts";
+import {
+  type Kv,
+  type KvBatch,
+  type KvRange,
+  type KvRow,
+  StorageError,
+} from "../../engine/storage/kv.ts";
+import { recordOverhead } from "../../engine/storage/record.ts";
 import { SortedRows } from "./sorted-rows.ts";
 
 /** A file's content, or the rows of the store in a directory. */

@@ -453,7 +453,7 @@ const transactions: Load = {
   },
 };
 
-/** Keyed by the names in src/node/features.ts. */
+/** Keyed by the names in src/server/node/features.ts. */
 export const featureLoads: Readonly<Record<string, Load>> = {
   limits,
   breakers,

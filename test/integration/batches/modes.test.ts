@@ -2,7 +2,12 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { type TestContext, test } from "node:test";
-import { type Client, createClient, defineTask, FailTask } from "../../../src/client/index.ts";
+import {
+  type Client,
+  createClient,
+  defineTask,
+  FailTask,
+} from "../../../src/clients/typescript/index.ts";
 import { Cluster, type ClusterSetup } from "../cluster/cluster.ts";
 import { makeDirectory, runQuorumq, startServer } from "../process.ts";
 import { startMultiProcess } from "../shard-processes.ts";

@@ -22,9 +22,9 @@ import {
   Worker,
   type WorkerOptions,
 } from "bullmq";
-import type { Connection, RawTransaction } from "../../../src/client/bullmq/connection.ts";
-import { createBackendFactory, type GroupRules } from "../../../src/client/bullmq/index.ts";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import type { Connection, RawTransaction } from "../../../src/clients/bullmq/connection.ts";
+import { createBackendFactory, type GroupRules } from "../../../src/clients/bullmq/index.ts";
+import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
 const directory = makeDirectory();

@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { randomInt } from "node:crypto";
 import { test } from "node:test";
 import { createRedisBackend } from "bullmq";
-import { createBackendFactory } from "../../../src/client/bullmq/index.ts";
+import { createBackendFactory } from "../../../src/clients/bullmq/index.ts";
 import { isNightly, redisServer, requires } from "../../prerequisites.ts";
 import { makeDirectory, startServer } from "../process.ts";
 import {

@@ -1,4 +1,4 @@
-/** Runs src/client/example-nestjs against three nodes, and kills the leader under it. */
+/** Runs src/examples/nestjs against three nodes, and kills the leader under it. */
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -12,7 +12,7 @@ import { Cluster } from "../cluster/cluster.ts";
 import { makeDirectory } from "../process.ts";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
-const example = join(root, "src/client/example-nestjs");
+const example = join(root, "src/examples/nestjs");
 const mails = 200;
 const requestsInFlight = 10;
 const project = makeDirectory();

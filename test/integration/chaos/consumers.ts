@@ -6,7 +6,7 @@ import {
   createOwner,
   type Worker,
   type WorkerTask,
-} from "../../../src/client/index.ts";
+} from "../../../src/clients/typescript/index.ts";
 import { type Delivery, leaseMs, locks, queues, type Term } from "./history.ts";
 import { Loops } from "./loops.ts";
 import type { Dice } from "./plan.ts";

@@ -1,5 +1,9 @@
 /** The producers of a chaos run, one per feature. Together they create about 12 tasks per second. */
-import { type Client, createClient, type QuorumQError } from "../../../src/client/index.ts";
+import {
+  type Client,
+  createClient,
+  type QuorumQError,
+} from "../../../src/clients/typescript/index.ts";
 import { type NewTask, queues } from "./history.ts";
 import { Loops } from "./loops.ts";
 import type { Dice } from "./plan.ts";

@@ -1,7 +1,7 @@
 /** The command line with a cluster: nodes, members, leaders, and a node that is down. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { type CliEnd, runCli } from "./run.ts";

@@ -8,8 +8,12 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { pickTaskFields, type TaskFields, taskFieldList } from "../../../src/base/task/fields.ts";
 import { flagOf } from "../../../src/cli/request-flags.ts";
+import {
+  pickTaskFields,
+  type TaskFields,
+  taskFieldList,
+} from "../../../src/common/base/task/fields.ts";
 import { exampleFields, exampleOf } from "../../task-fields.ts";
 import { freePorts, makeDirectory, portsEnv, type Server, startServer } from "../process.ts";
 import { reaching, runCli, startCli, startOnTerminal } from "./run.ts";

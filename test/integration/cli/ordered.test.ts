@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import type { Client } from "../../../src/client/index.ts";
+import type { Client } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { reaching, runCli } from "./run.ts";

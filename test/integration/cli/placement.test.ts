@@ -1,7 +1,7 @@
 /** The commands of docs/operations/placement.md, with a cluster of three replicas per shard. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import type { PlacementRecord } from "../../../src/client/index.ts";
+import type { PlacementRecord } from "../../../src/clients/typescript/index.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
 import { runCli } from "./run.ts";

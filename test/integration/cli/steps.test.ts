@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { type Client, createClient, FailTask } from "../../../src/client/index.ts";
+import { type Client, createClient, FailTask } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { assertHas, runInProcess } from "./in-process.ts";
 import { reaching } from "./run.ts";

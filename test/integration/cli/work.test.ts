@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { constants } from "../../../src/base/constants/index.ts";
+import { constants } from "../../../src/common/base/constants/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { type RunningCli, reaching, runCli, startCli } from "./run.ts";
 

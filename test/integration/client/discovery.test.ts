@@ -5,7 +5,11 @@ import { createServer as createHttp2Server } from "node:http2";
 import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
-import { type Client, type ClientOptions, createClient } from "../../../src/client/index.ts";
+import {
+  type Client,
+  type ClientOptions,
+  createClient,
+} from "../../../src/clients/typescript/index.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { freePort, freePorts, makeDirectory, type Server, startServer } from "../process.ts";
 import { startProxy } from "./proxy.ts";

@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, startServer } from "../process.ts";
 
 const root = new URL("../../..", import.meta.url);

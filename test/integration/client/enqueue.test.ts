@@ -12,7 +12,7 @@ import {
   createClient,
   defineTask,
   TaskFailedError,
-} from "../../../src/client/index.ts";
+} from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { startProxy } from "./proxy.ts";
 

@@ -1,6 +1,6 @@
 /** Calls every route of every feature through the SDK, for a tenant that has no data yet. */
 import assert from "node:assert/strict";
-import { type Client, defineTask } from "../../../src/client/index.ts";
+import { type Client, defineTask } from "../../../src/clients/typescript/index.ts";
 
 async function firstOf<Item>(items: AsyncIterable<Item>): Promise<Item | undefined> {
   for await (const item of items) return item;

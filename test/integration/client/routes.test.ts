@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, startServer } from "../process.ts";
 import { featureCalls, rejected } from "./feature-calls.ts";
 import { startProxy } from "./proxy.ts";

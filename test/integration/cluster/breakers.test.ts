@@ -1,7 +1,7 @@
 /** A queue has one circuit breaker across all shards and nodes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ClaimedTaskRecord } from "../../../src/client/index.ts";
+import type { ClaimedTaskRecord } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { Cluster } from "./cluster.ts";
 

@@ -1,8 +1,8 @@
 /** The disk space of removed tasks comes back on every node. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { MiB } from "../../../src/base/constants/index.ts";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
+import { MiB } from "../../../src/common/base/constants/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { runCli } from "../cli/run.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";

@@ -1,7 +1,7 @@
 /** Following a single-shard queue from other nodes than its leader. */
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 import { changePlacement, shardsOnDisk, untilSettled } from "./placement.ts";
 

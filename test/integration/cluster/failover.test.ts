@@ -1,7 +1,7 @@
 /** R1, R2, R3, R11, R12, R28 of the catalogue of process faults. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { isNightly, timeLimit } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";

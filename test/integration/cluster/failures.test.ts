@@ -1,7 +1,7 @@
 /** Exceptions, counts and idle workers on real nodes: in a cluster, and with a process per shard. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory } from "../process.ts";
 import { startMultiProcess, until } from "../shard-processes.ts";
 import { Cluster } from "./cluster.ts";

@@ -1,7 +1,7 @@
 /** Workers and producers of a cluster whose nodes each hold only some of the shards. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { type Client, createClient, defineTask } from "../../../src/client/index.ts";
+import { type Client, createClient, defineTask } from "../../../src/clients/typescript/index.ts";
 import { removeMember } from "./admin.ts";
 import { Cluster } from "./cluster.ts";
 

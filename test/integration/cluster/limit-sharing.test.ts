@@ -1,7 +1,7 @@
 /** Queues whose workers use different nodes share a limit by priority, and then in turn. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { Cluster } from "./cluster.ts";
 

@@ -1,7 +1,7 @@
 /** Checks the guarantees of limits against a log kept by the workers, across leader changes. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { Cluster, type ClusterSetup } from "./cluster.ts";
 
@@ -71,7 +71,7 @@ test("a rate of 100 per second is reached and never exceeded while the leaders o
   }
   const counted = starts.filter((at) => at >= fromMs && at < fromMs + 10_000).length;
   // Workers count tasks on arrival, and a busy machine delivers some late, in bursts. The server's
-  // grants are exact, which the model in test/queue/ verifies.
+  // grants are exact, which the model in test/unit/engine/queue/ verifies.
   assert.ok(counted >= 750 && counted <= 1060, `${counted} in 10 s`);
   const max = Math.max(
     ...starts.map((from) => starts.filter((at) => at >= from && at < from + 1000).length),

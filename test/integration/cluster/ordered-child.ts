@@ -3,7 +3,7 @@
  * token> <ok | failed>` to the log for each attempt, before it settles. A tenth of the attempts fail.
  */
 import { appendFileSync } from "node:fs";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 
 const [, , endpoints = "", log = ""] = process.argv;
 let attempts = 0;

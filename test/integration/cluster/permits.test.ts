@@ -2,8 +2,11 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, test } from "node:test";
-import { type Client, createClient, QuorumQError } from "../../../src/client/index.ts";
-import { type Claim, createWorkerStream } from "../../../src/client/worker/worker-stream.ts";
+import { type Client, createClient, QuorumQError } from "../../../src/clients/typescript/index.ts";
+import {
+  type Claim,
+  createWorkerStream,
+} from "../../../src/clients/typescript/worker/worker-stream.ts";
 import { httpClient } from "../../http-client.ts";
 import { until } from "../shard-processes.ts";
 import { Cluster } from "./cluster.ts";

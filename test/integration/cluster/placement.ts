@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { existsSync, readdirSync } from "node:fs";
 import type { Static } from "typebox";
-import type { placementSchema } from "../../../src/features/placement/schema.ts";
+import type { placementSchema } from "../../../src/server/features/placement/schema.ts";
 import type { Env } from "../process.ts";
 import { addMember } from "./admin.ts";
 import type { Cluster, ClusterNode } from "./cluster.ts";

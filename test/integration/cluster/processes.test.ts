@@ -1,7 +1,7 @@
 /** The members of a Raft cluster run their shards in several processes. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { present } from "../../../src/base/assert.ts";
+import { present } from "../../../src/common/base/assert.ts";
 import { childrenOf, runs } from "../shard-processes.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { SdkLoad } from "./sdk-load.ts";

@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
 import { featureCalls } from "../client/feature-calls.ts";
 import { makeDirectory } from "../process.ts";
 import { Cluster } from "./cluster.ts";

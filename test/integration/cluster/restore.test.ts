@@ -1,7 +1,7 @@
 /** Restores beside a running cluster, on several nodes, and repeatedly. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { runQuorumq } from "../process.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { isEven, shardsOnDisk, untilSettled } from "./placement.ts";

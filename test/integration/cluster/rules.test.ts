@@ -1,7 +1,7 @@
 /** Settings of queues and rules of tasks, in a cluster whose leaders are killed and whose nodes restart. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { Cluster } from "./cluster.ts";
 

@@ -4,7 +4,12 @@
  * nodes; only its duration may change.
  */
 import assert from "node:assert/strict";
-import { type Client, createClient, QuorumQError, type Worker } from "../../../src/client/index.ts";
+import {
+  type Client,
+  createClient,
+  QuorumQError,
+  type Worker,
+} from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import type { Cluster } from "./cluster.ts";
 

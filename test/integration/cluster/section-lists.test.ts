@@ -1,7 +1,7 @@
 /** Lists of a single-shard queue, through the node that has its shard and through one that lacks it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { Cluster } from "./cluster.ts";
 
 test("every node lists a single-shard queue in order", async (t) => {

@@ -1,17 +1,17 @@
 /**
- * Sends every task field (src/base/task/fields.ts) through an unreplicated cluster. Fields are
+ * Sends every task field (src/common/base/task/fields.ts) through an unreplicated cluster. Fields are
  * written and read over HTTP and gRPC, at the node that owns the task and at another one.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
+import { createClient, type Worker } from "../../../src/clients/typescript/index.ts";
 import {
   fieldValuesOf,
   pickTaskFields,
   type TaskFieldValues as TaskFields,
   taskFieldList,
   taskFields,
-} from "../../../src/base/task/fields.ts";
-import { createClient, type Worker } from "../../../src/client/index.ts";
+} from "../../../src/common/base/task/fields.ts";
 import { httpClient } from "../../http-client.ts";
 import { exampleOf, serverFields } from "../../task-fields.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";

@@ -1,8 +1,8 @@
 /** Sessions on a cluster with four shards, through the death of their queue's leader. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
+import { homeShardOfQueue } from "../../../src/common/base/task/home-shard.ts";
 import { Cluster } from "./cluster.ts";
 
 const rounds = 10;

@@ -5,7 +5,7 @@
 
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import { newestFeatureLevel } from "../../../src/common/base/feature-level.ts";
 import type { Env } from "../process.ts";
 import { votersAre } from "./admin.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";

@@ -5,7 +5,7 @@
  */
 import { once } from "node:events";
 import { createInterface } from "node:readline";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 
 const [, , endpoints = "", workerId = "", leaseSeconds = ""] = process.argv;
 const lines = createInterface({ input: process.stdin });

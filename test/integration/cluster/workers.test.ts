@@ -3,7 +3,7 @@
  */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { timeLimit } from "../../prerequisites.ts";
 import { type Child, Cleanup, lineOf, startChild } from "../storage-probes/machine.ts";
 import { Cluster } from "./cluster.ts";

@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { shortTaskId } from "../../../src/base/task/id.ts";
+import { shortTaskId } from "../../../src/common/base/task/id.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { findViolations, goTo, needsBrowser, openBrowser, openPage, press } from "./browser.ts";
 

@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { shortTaskId } from "../../../src/base/task/id.ts";
+import { shortTaskId } from "../../../src/common/base/task/id.ts";
 import { isNightly } from "../../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { WebhookReceiver } from "../webhook-receiver.ts";

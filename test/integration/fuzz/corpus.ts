@@ -2,11 +2,11 @@
 
 import type { MethodDefinition } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
-import { codeqOperations } from "../../../src/edge/http/codeq/operations.ts";
-import { pathsOf } from "../../../src/edge/http/route.ts";
-import { allRoutes } from "../../../src/edge/http/routes/index.ts";
-import { features } from "../../../src/node/features.ts";
-import { withCodeqNames } from "../../unit/http/fakes/codeq-client.ts";
+import { codeqOperations } from "../../../src/server/edge/http/codeq/operations.ts";
+import { pathsOf } from "../../../src/server/edge/http/route.ts";
+import { allRoutes } from "../../../src/server/edge/http/routes/index.ts";
+import { features } from "../../../src/server/node/features.ts";
+import { withCodeqNames } from "../../unit/server/edge/http/fakes/codeq-client.ts";
 
 const id = "01890a5d-ac96-774b-bcce-b30209900000";
 

@@ -4,9 +4,9 @@
  */
 
 import { loadSync, type MessageTypeDefinition } from "@grpc/proto-loader";
-import { createOpenApi } from "../../../src/edge/http/openapi.ts";
-import { allRoutes } from "../../../src/edge/http/routes/index.ts";
-import { features } from "../../../src/node/features.ts";
+import { createOpenApi } from "../../../src/server/edge/http/openapi.ts";
+import { allRoutes } from "../../../src/server/edge/http/routes/index.ts";
+import { features } from "../../../src/server/node/features.ts";
 import { sized, varint } from "../attacks/hostile-frames.ts";
 import { changesMembership } from "./corpus.ts";
 import type { Prng } from "./mutate.ts";

@@ -1,5 +1,5 @@
 /** Small random changes to bytes; the same seed gives the same changes. */
-import type { Random } from "../../../src/base/effects.ts";
+import type { Random } from "../../../src/common/base/effects.ts";
 import { createSeededRandom } from "../../sim/seeded-random.ts";
 
 export class Prng {

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { parseTaskId } from "../../../src/base/task/id.ts";
+import { parseTaskId } from "../../../src/common/base/task/id.ts";
 import {
   createFrames,
   fieldFrames,

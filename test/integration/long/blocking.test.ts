@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
 const program = fileURLToPath(new URL("blocking-child.mjs", import.meta.url));

@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { after, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { requires } from "../../prerequisites.ts";
 import { DocumentBlocks } from "../document-blocks.ts";

@@ -8,7 +8,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { createLeaderElector } from "../../../src/client/index.ts";
+import { createLeaderElector } from "../../../src/clients/typescript/index.ts";
 import { until } from "../electors.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 

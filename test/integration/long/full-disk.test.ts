@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { mountPermission, requires } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { Ledger } from "../cluster/ledger.ts";

@@ -8,7 +8,7 @@ import { mkdirSync, readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { promisify } from "node:util";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { requires } from "../../prerequisites.ts";
 import { envOf, helm, render, specOf, token, writeSecrets } from "../helm.ts";
 import {

@@ -9,7 +9,7 @@ import { once } from "node:events";
 import { readFileSync, rmSync, statSync } from "node:fs";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { requires } from "../../prerequisites.ts";
 import { reaching } from "../cli/run.ts";
 import { type Env, entry, launchServer, makeDirectory, type Server } from "../process.ts";

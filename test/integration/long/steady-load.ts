@@ -1,5 +1,5 @@
 /** A steady load: each client creates a task, waits for the response, pauses and repeats. */
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 
 const clientCount = 8;

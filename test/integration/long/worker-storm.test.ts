@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { FaultProxy } from "../fault-proxy.ts";

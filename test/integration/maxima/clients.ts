@@ -9,7 +9,7 @@ import {
   createClient,
   type TaskOutcomes,
   type UntypedTask,
-} from "../../../src/client/index.ts";
+} from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 
 export interface Target {

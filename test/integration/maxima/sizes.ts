@@ -1,7 +1,7 @@
 /** Payloads and results of exactly a configured `limits.payloadBytes`, on every path. */
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { runCli, startCli } from "../cli/run.ts";
 import { WebhookReceiver } from "../webhook-receiver.ts";
 import { assertRejected, producers, send, type Target, workers } from "./clients.ts";

@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { UntypedTask } from "../../../src/client/index.ts";
+import type { UntypedTask } from "../../../src/clients/typescript/index.ts";
 import { runCli, startCli } from "../cli/run.ts";
 import {
   assertRejected,

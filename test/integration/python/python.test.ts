@@ -1,5 +1,5 @@
 /**
- * The Python client (src/client/python): its checks, the unittest modules of this folder, and the
+ * The Python client (src/clients/python): its checks, the unittest modules of this folder, and the
  * examples of its reference. Installs the packages of requirements.txt from PyPI.
  */
 import assert from "node:assert/strict";
@@ -9,8 +9,8 @@ import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, describe, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { errorCodes } from "../../../src/base/errors.ts";
-import { createClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
+import { errorCodes } from "../../../src/common/base/errors.ts";
 import { program, requires } from "../../prerequisites.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
@@ -18,7 +18,7 @@ import { type Env, makeDirectory, runQuorumq, type Server, startServer } from ".
 
 const here = fileURLToPath(new URL(".", import.meta.url));
 const root = join(here, "../../..");
-const source = join(root, "src/client/python");
+const source = join(root, "src/clients/python");
 const page = "src/docs/reference/python.md";
 const blocks = new DocumentBlocks(page);
 const directory = makeDirectory();

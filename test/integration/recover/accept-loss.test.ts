@@ -14,7 +14,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { logFault } from "../../../src/storage/level/torn-write.ts";
+import { logFault } from "../../../src/engine/storage/level/torn-write.ts";
 import { isNightly } from "../../prerequisites.ts";
 import { type Ended, type Env, launchServer, runQuorumq, startServer } from "../process.ts";
 import { filler, Tasks } from "./tasks.ts";

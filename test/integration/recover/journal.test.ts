@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { initFenceFile } from "../../../src/storage/fence-file.ts";
-import { createNodeFiles } from "../../../src/storage/node-files.ts";
+import { initFenceFile } from "../../../src/engine/storage/fence-file.ts";
+import { createNodeFiles } from "../../../src/engine/storage/node-files.ts";
 import {
   type Env,
   freePorts,

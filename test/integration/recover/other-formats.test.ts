@@ -5,11 +5,11 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, statSync } from "node
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
-import { stateKey } from "../../../src/shard/checkpoint.ts";
-import { createLevelKv } from "../../../src/storage/level/level-kv.ts";
-import { createNodeFiles } from "../../../src/storage/node-files.ts";
-import { writeSealedFile } from "../../../src/storage/sealed-file.ts";
+import { newestFeatureLevel } from "../../../src/common/base/feature-level.ts";
+import { stateKey } from "../../../src/engine/shard/checkpoint.ts";
+import { createLevelKv } from "../../../src/engine/storage/level/level-kv.ts";
+import { createNodeFiles } from "../../../src/engine/storage/node-files.ts";
+import { writeSealedFile } from "../../../src/engine/storage/sealed-file.ts";
 import { makeDirectory, runQuorumq, startServer } from "../process.ts";
 
 const directory = makeDirectory();

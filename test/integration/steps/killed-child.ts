@@ -4,7 +4,7 @@
  */
 import { openSync, writeSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
-import { createClient, defineTask } from "../../../src/client/index.ts";
+import { createClient, defineTask } from "../../../src/clients/typescript/index.ts";
 
 const [, , urls = "", path = ""] = process.argv;
 const journal = openSync(path, "a");

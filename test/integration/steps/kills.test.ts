@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { createClient, type TaskHandle } from "../../../src/client/index.ts";
+import { createClient, type TaskHandle } from "../../../src/clients/typescript/index.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { startChild } from "../storage-probes/machine.ts";
 

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import type { Body } from "../../unit/steps/harness.ts";
+import type { Body } from "../../unit/server/features/steps/harness.ts";
 import { Tenant } from "../attacks/tenant.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 

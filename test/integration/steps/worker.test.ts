@@ -7,7 +7,7 @@ import {
   createClient,
   defineTask,
   type TaskDefinition,
-} from "../../../src/client/index.ts";
+} from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
 const sandboxed: Record<string, TaskDefinition> = await import(

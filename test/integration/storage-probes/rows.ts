@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { ClassicLevel } from "classic-level";
-import type { Kv, KvRow } from "../../../src/storage/kv.ts";
+import type { Kv, KvRow } from "../../../src/engine/storage/kv.ts";
 
 export const all = { gte: Buffer.alloc(0), lt: Buffer.alloc(8, 255), limit: 1_000_000 };
 

@@ -2,7 +2,7 @@
  * Opens a store, truncates its tables while they are mapped, and reads: SIGBUS ends the process.
  */
 import { truncateSync } from "node:fs";
-import { createLevelKv } from "../../../src/storage/level/level-kv.ts";
+import { createLevelKv } from "../../../src/engine/storage/level/level-kv.ts";
 import { all, rowKey, storeFiles } from "./rows.ts";
 
 const [path = ""] = process.argv.slice(2);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { afterEach, it } from "node:test";
-import { createLevelKv } from "../../../src/storage/level/level-kv.ts";
+import { createLevelKv } from "../../../src/engine/storage/level/level-kv.ts";
 import { Cleanup, makeDirectory, startChild } from "./machine.ts";
 import { compact, writeRows } from "./rows.ts";
 

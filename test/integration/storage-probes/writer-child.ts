@@ -5,9 +5,9 @@
  *     writer-child <store> <rows> <bytes>
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { createGroupCommit } from "../../../src/storage/group-commit.ts";
-import { StorageError } from "../../../src/storage/kv.ts";
-import { createLevelKv } from "../../../src/storage/level/level-kv.ts";
+import { createGroupCommit } from "../../../src/engine/storage/group-commit.ts";
+import { StorageError } from "../../../src/engine/storage/kv.ts";
+import { createLevelKv } from "../../../src/engine/storage/level/level-kv.ts";
 import { rowKey, rowValue } from "./rows.ts";
 
 const [path = "", rows = "0", bytes = "100"] = process.argv.slice(2);

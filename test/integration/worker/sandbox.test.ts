@@ -14,7 +14,7 @@ import {
   createClient,
   type TaskDefinition,
   type Worker,
-} from "../../../src/client/index.ts";
+} from "../../../src/clients/typescript/index.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 

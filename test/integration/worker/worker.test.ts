@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, describe, test } from "node:test";
 import { z } from "zod";
-import type { WorkerEvents } from "../../../src/client/events.ts";
+import type { WorkerEvents } from "../../../src/clients/typescript/events.ts";
 import {
   type Client,
   type ClientWorkerOptions,
@@ -12,7 +12,7 @@ import {
   PostponeTask,
   RetryTask,
   type Worker,
-} from "../../../src/client/index.ts";
+} from "../../../src/clients/typescript/index.ts";
 import { freePorts, makeDirectory, type Server, startServer } from "../process.ts";
 
 const directory = makeDirectory();

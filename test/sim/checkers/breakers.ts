@@ -3,9 +3,9 @@
  * the configured number of consecutive failures, at most one newly started task runs at a time
  * until one succeeds.
  */
-import { taskState } from "../../../src/queue/state/block.ts";
-import type { Model } from "../../queue/model/model.ts";
-import type { Outcome, SettleItem, TaskName } from "../../queue/ops.ts";
+import { taskState } from "../../../src/engine/queue/state/block.ts";
+import type { Model } from "../../unit/engine/queue/model/model.ts";
+import type { Outcome, SettleItem, TaskName } from "../../unit/engine/queue/ops.ts";
 import { must } from "../violation.ts";
 
 /** Failures older than this are forgotten. */

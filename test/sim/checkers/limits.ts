@@ -3,9 +3,9 @@
  * never exceeds a limit's concurrency, and no period has more starts than the rate plus one smaller
  * burst.
  */
-import { taskState } from "../../../src/queue/state/block.ts";
-import type { Model, ModelTask } from "../../queue/model/model.ts";
-import type { TaskName } from "../../queue/ops.ts";
+import { taskState } from "../../../src/engine/queue/state/block.ts";
+import type { Model, ModelTask } from "../../unit/engine/queue/model/model.ts";
+import type { TaskName } from "../../unit/engine/queue/ops.ts";
 import { must } from "../violation.ts";
 
 interface Start {

@@ -1,15 +1,15 @@
 /**
- * Converts logged commands to operations of the reference model; the inverse of test/queue/ops.ts.
+ * Converts logged commands to operations of the reference model; the inverse of test/unit/engine/queue/ops.ts.
  */
 
-import { taskIdBytes, taskIdVersion } from "../../../src/base/task/id.ts";
-import { decodeMetadata } from "../../../src/base/task/metadata.ts";
-import type { CreateCommand, SettleCommand } from "../../../src/queue/command.ts";
-import { settleOps } from "../../../src/queue/command.ts";
-import { SettleGroupReader } from "../../../src/queue/commands/settle-groups.ts";
-import type { Command } from "../../../src/queue/registry.ts";
-import { RecordCursor } from "../../../src/queue/state/task-record.ts";
-import type { Op, SettleItem, SettleOp, TaskName, TaskSpec } from "../../queue/ops.ts";
+import { taskIdBytes, taskIdVersion } from "../../../src/common/base/task/id.ts";
+import { decodeMetadata } from "../../../src/common/base/task/metadata.ts";
+import type { CreateCommand, SettleCommand } from "../../../src/engine/queue/command.ts";
+import { settleOps } from "../../../src/engine/queue/command.ts";
+import { SettleGroupReader } from "../../../src/engine/queue/commands/settle-groups.ts";
+import type { Command } from "../../../src/engine/queue/registry.ts";
+import { RecordCursor } from "../../../src/engine/queue/state/task-record.ts";
+import type { Op, SettleItem, SettleOp, TaskName, TaskSpec } from "../../unit/engine/queue/ops.ts";
 
 const opNames = new Map(
   Object.entries(settleOps).map(([name, number]) => [number as number, name as SettleOp]),

@@ -2,9 +2,9 @@
  * The oracle of a standalone node. Tracks which entries reached the disk by observing the written
  * batches, and checks the recovered log against them after a crash.
  */
-import { toShardId } from "../../../src/base/brand.ts";
-import { keyBytes, prefixes, readU64 } from "../../../src/queue/state/keys.ts";
-import { readRecord } from "../../../src/storage/record.ts";
+import { toShardId } from "../../../src/common/base/brand.ts";
+import { keyBytes, prefixes, readU64 } from "../../../src/engine/queue/state/keys.ts";
+import { readRecord } from "../../../src/engine/storage/record.ts";
 import type { SortedRows } from "../../../src/testing/node/sorted-rows.ts";
 import { must } from "../violation.ts";
 import { type LogRow, ShardOracle } from "./shard-oracle.ts";

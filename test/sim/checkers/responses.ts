@@ -1,15 +1,15 @@
 /** Checks every response against the outcome that the oracle derives from the durable log. */
-import { errorCodes } from "../../../src/base/errors.ts";
-import { formatTaskId } from "../../../src/base/task/id.ts";
-import { keyedTaskId } from "../../../src/router/request-hash.ts";
+import { errorCodes } from "../../../src/common/base/errors.ts";
+import { formatTaskId } from "../../../src/common/base/task/id.ts";
+import { keyedTaskId } from "../../../src/server/router/request-hash.ts";
 import type {
   CreateResults,
   Grant,
   SettleResults,
   TaskToCreate,
   TaskView,
-} from "../../../src/router/router.ts";
-import type { Grant as LoggedGrant } from "../../queue/ops.ts";
+} from "../../../src/server/router/router.ts";
+import type { Grant as LoggedGrant } from "../../unit/engine/queue/ops.ts";
 import type { Environment } from "../environment.ts";
 import { must } from "../violation.ts";
 import { nameOf } from "./log-ops.ts";

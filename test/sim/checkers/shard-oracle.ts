@@ -3,16 +3,16 @@
  * of each command. Every response to a client must agree with these outcomes.
  */
 
-import type { ShardId } from "../../../src/base/brand.ts";
-import { ByteReader } from "../../../src/base/bytes.ts";
-import { writeTaskId } from "../../../src/base/task/id.ts";
-import { moduleRegistry } from "../../../src/node/features.ts";
-import { EntryReader } from "../../../src/queue/command-codec.ts";
-import type { Command } from "../../../src/queue/registry.ts";
-import { taskState } from "../../../src/queue/state/block.ts";
-import { readU64 } from "../../../src/queue/state/keys.ts";
-import { Model, type ModelTask } from "../../queue/model/model.ts";
-import type { Grant, Op, Outcome, TaskName } from "../../queue/ops.ts";
+import type { ShardId } from "../../../src/common/base/brand.ts";
+import { ByteReader } from "../../../src/common/base/bytes.ts";
+import { writeTaskId } from "../../../src/common/base/task/id.ts";
+import { EntryReader } from "../../../src/engine/queue/command-codec.ts";
+import type { Command } from "../../../src/engine/queue/registry.ts";
+import { taskState } from "../../../src/engine/queue/state/block.ts";
+import { readU64 } from "../../../src/engine/queue/state/keys.ts";
+import { moduleRegistry } from "../../../src/server/node/features.ts";
+import { Model, type ModelTask } from "../../unit/engine/queue/model/model.ts";
+import type { Grant, Op, Outcome, TaskName } from "../../unit/engine/queue/ops.ts";
 import { must } from "../violation.ts";
 import { BreakerChecker } from "./breakers.ts";
 import { LimitChecker } from "./limits.ts";

@@ -1,18 +1,18 @@
 /**
  * Compares the shard's state with the reference model, task by task, and with the shard's own rows.
  */
-import { formatTaskId, taskIdBytes, writeTaskId } from "../../../src/base/task/id.ts";
-import { systemTenant } from "../../../src/base/webhooks.ts";
-import { moduleRegistry } from "../../../src/node/features.ts";
-import { checkInvariants, exportRows } from "../../../src/queue/invariants.ts";
-import { col, type TaskBlock, taskState } from "../../../src/queue/state/block.ts";
-import { decodeBlock } from "../../../src/queue/state/block-codec.ts";
-import { keyBytes, prefixes } from "../../../src/queue/state/keys.ts";
-import type { State } from "../../../src/queue/state/state.ts";
-import { RecordCursor } from "../../../src/queue/state/task-record.ts";
-import { readRecord } from "../../../src/storage/record.ts";
+import { formatTaskId, taskIdBytes, writeTaskId } from "../../../src/common/base/task/id.ts";
+import { systemTenant } from "../../../src/common/base/webhooks.ts";
+import { checkInvariants, exportRows } from "../../../src/engine/queue/invariants.ts";
+import { col, type TaskBlock, taskState } from "../../../src/engine/queue/state/block.ts";
+import { decodeBlock } from "../../../src/engine/queue/state/block-codec.ts";
+import { keyBytes, prefixes } from "../../../src/engine/queue/state/keys.ts";
+import type { State } from "../../../src/engine/queue/state/state.ts";
+import { RecordCursor } from "../../../src/engine/queue/state/task-record.ts";
+import { readRecord } from "../../../src/engine/storage/record.ts";
+import { moduleRegistry } from "../../../src/server/node/features.ts";
 import type { SortedRows } from "../../../src/testing/node/sorted-rows.ts";
-import type { Model, ModelTask } from "../../queue/model/model.ts";
+import type { Model, ModelTask } from "../../unit/engine/queue/model/model.ts";
 import { must } from "../violation.ts";
 
 const names = Object.keys(taskState);

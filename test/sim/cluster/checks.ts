@@ -1,12 +1,12 @@
 /** Safety checks on the responses that clients receive, and on the state of replicas. */
-import type { ShardId } from "../../../src/base/brand.ts";
-import { moduleRegistry } from "../../../src/node/features.ts";
-import { exportRows } from "../../../src/queue/invariants.ts";
-import { prefixes } from "../../../src/queue/state/keys.ts";
-import { NO_ONE } from "../../../src/raft/types.ts";
-import { decodeStateRow, stateKey } from "../../../src/shard/checkpoint.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
-import { readRecord } from "../../../src/storage/record.ts";
+import type { ShardId } from "../../../src/common/base/brand.ts";
+import { exportRows } from "../../../src/engine/queue/invariants.ts";
+import { prefixes } from "../../../src/engine/queue/state/keys.ts";
+import { NO_ONE } from "../../../src/engine/raft/types.ts";
+import { decodeStateRow, stateKey } from "../../../src/engine/shard/checkpoint.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
+import { readRecord } from "../../../src/engine/storage/record.ts";
+import { moduleRegistry } from "../../../src/server/node/features.ts";
 import { valuesOf } from "../checkers/state.ts";
 import { must } from "../violation.ts";
 import { nextLevel, nextRegistry } from "./next-release.ts";

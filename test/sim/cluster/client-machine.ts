@@ -2,12 +2,13 @@
  * The machine of a client that holds a lease. It may be paused or suspended, and its wall clock may
  * jump.
  */
-import type { Clock } from "../../../src/base/effects.ts";
+
 import {
   type ClockReading,
   LocalLease,
   readClocks,
-} from "../../../src/client/coordination/local-lease.ts";
+} from "../../../src/clients/typescript/coordination/local-lease.ts";
+import type { Clock } from "../../../src/common/base/effects.ts";
 import { MachineClock, ProcessTime } from "../clock.ts";
 import { Stream } from "../random.ts";
 import type { ClusterSim } from "./cluster-sim.ts";

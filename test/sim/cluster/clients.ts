@@ -1,8 +1,8 @@
 /** Producers and workers of a simulated cluster. Each request goes through a random node. */
-import { errorCodes, QueueError } from "../../../src/base/errors.ts";
-import { formatTaskId } from "../../../src/base/task/id.ts";
-import type { Grant } from "../../../src/router/router.ts";
-import type { ShardRouter } from "../../../src/router/shard-router.ts";
+import { errorCodes, QueueError } from "../../../src/common/base/errors.ts";
+import { formatTaskId } from "../../../src/common/base/task/id.ts";
+import type { Grant } from "../../../src/server/router/router.ts";
+import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import type { ClusterSim } from "./cluster-sim.ts";

@@ -2,8 +2,9 @@
  * Wrong clocks at startup and their correction, and the checks of the shards' wall time: one node's
  * clock is never believed, and a majority's is followed within a minute.
  */
-import { schedulesOf } from "../../../src/features/schedules/state.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
+
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
+import { schedulesOf } from "../../../src/server/features/schedules/state.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import type { ClusterSim } from "./cluster-sim.ts";

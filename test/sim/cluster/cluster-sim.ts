@@ -5,11 +5,11 @@
  * and their replicas are compared.
  */
 
-import { type ShardId, toShardId } from "../../../src/base/brand.ts";
-import { constants } from "../../../src/base/constants/index.ts";
-import type { ShardRouter } from "../../../src/router/shard-router.ts";
-import { shardFrames } from "../../../src/shard/replication/replica-frames.ts";
-import type { NodeAddress } from "../../../src/transport/transport.ts";
+import { type ShardId, toShardId } from "../../../src/common/base/brand.ts";
+import { constants } from "../../../src/common/base/constants/index.ts";
+import { shardFrames } from "../../../src/engine/shard/replication/replica-frames.ts";
+import type { NodeAddress } from "../../../src/engine/transport/transport.ts";
+import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { VirtualTime } from "../clock.ts";
 import type { Figures } from "../play.ts";
 import { Stream } from "../random.ts";

@@ -3,7 +3,7 @@
  * frames are transmitted one at a time at the link's bandwidth, and arrive in order.
  */
 
-import type { Channel } from "../../../src/transport/transport.ts";
+import type { Channel } from "../../../src/engine/transport/transport.ts";
 import type { VirtualTime } from "../clock.ts";
 import type { SimTransport } from "./sim-transport.ts";
 

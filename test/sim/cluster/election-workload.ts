@@ -2,10 +2,10 @@
  * Election workload: candidates that behave like the SDK's, each on its own machine and using any
  * node. At most one of them may believe that it holds the election.
  */
-import { QueueError } from "../../../src/base/errors.ts";
-import { ElectionService } from "../../../src/features/elections/service.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
-import type { ShardRouter } from "../../../src/router/shard-router.ts";
+import { QueueError } from "../../../src/common/base/errors.ts";
+import { ElectionService } from "../../../src/server/features/elections/service.ts";
+import { ShardClient } from "../../../src/server/router/shard-client.ts";
+import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { must } from "../violation.ts";
 import { ClientMachine } from "./client-machine.ts";
 import { sendRequest } from "./clients.ts";

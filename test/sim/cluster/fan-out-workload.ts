@@ -3,8 +3,8 @@
  * is created once, however often a create is retried. No worker claims the tasks, so the counts are
  * exact.
  */
-import { encodeMetadata } from "../../../src/base/task/metadata.ts";
-import { queueCountsQuery } from "../../../src/shard/queries/core-queries.ts";
+import { encodeMetadata } from "../../../src/common/base/task/metadata.ts";
+import { queueCountsQuery } from "../../../src/engine/shard/queries/core-queries.ts";
 import { must } from "../violation.ts";
 import type { ScriptClient } from "./script-client.ts";
 

@@ -4,12 +4,12 @@
  * leader logs a command above its shard's level. A leader raises the level only while every member
  * is connected and has announced support for it.
  */
-import type { ShardId } from "../../../src/base/brand.ts";
-import { EntryReader } from "../../../src/queue/command-codec.ts";
-import type { Command } from "../../../src/queue/registry.ts";
-import type { Entry } from "../../../src/raft/types.ts";
-import type { EntryApplier } from "../../../src/shard/applier.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
+import type { ShardId } from "../../../src/common/base/brand.ts";
+import { EntryReader } from "../../../src/engine/queue/command-codec.ts";
+import type { Command } from "../../../src/engine/queue/registry.ts";
+import type { Entry } from "../../../src/engine/raft/types.ts";
+import type { EntryApplier } from "../../../src/engine/shard/applier.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
 import { must } from "../violation.ts";
 import { nextLevel, nextRegistry } from "./next-release.ts";
 import { coreOf } from "./raft-checker.ts";

@@ -3,13 +3,13 @@
  * network and disk faults, the limit is never exceeded and every task eventually runs. Some tasks
  * fail and trip the queue's circuit breaker, which must not block any shard permanently.
  */
-import { QueueError } from "../../../src/base/errors.ts";
-import { encodeMetadata } from "../../../src/base/task/metadata.ts";
-import { homeOfLimit, limitKey } from "../../../src/features/limits/limiter.ts";
-import { limitersOf } from "../../../src/features/limits/state.ts";
-import type { Command, CommandResult } from "../../../src/queue/registry.ts";
-import type { EntryApplier } from "../../../src/shard/applier.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
+import { QueueError } from "../../../src/common/base/errors.ts";
+import { encodeMetadata } from "../../../src/common/base/task/metadata.ts";
+import type { Command, CommandResult } from "../../../src/engine/queue/registry.ts";
+import type { EntryApplier } from "../../../src/engine/shard/applier.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
+import { homeOfLimit, limitKey } from "../../../src/server/features/limits/limiter.ts";
+import { limitersOf } from "../../../src/server/features/limits/state.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import { sendRequest } from "./clients.ts";

@@ -2,9 +2,9 @@
  * The cluster operator: replaces live or lost nodes, and grows and shrinks the cluster through any
  * node's member service. Makes one change at a time, so that no group loses more than one replica.
  */
-import type { ShardId } from "../../../src/base/brand.ts";
-import type { QueueError } from "../../../src/base/errors.ts";
-import type { MemberService } from "../../../src/cluster/member-service.ts";
+import type { ShardId } from "../../../src/common/base/brand.ts";
+import type { QueueError } from "../../../src/common/base/errors.ts";
+import type { MemberService } from "../../../src/server/cluster/member-service.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import type { ClusterSim } from "./cluster-sim.ts";

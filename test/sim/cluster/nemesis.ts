@@ -1,5 +1,5 @@
 /** Injects the faults of a cluster's scenario during the fault phase. */
-import type { ShardId } from "../../../src/base/brand.ts";
+import type { ShardId } from "../../../src/common/base/brand.ts";
 import { Stream } from "../random.ts";
 import type { ClusterSim } from "./cluster-sim.ts";
 import type { Fault } from "./scenario.ts";

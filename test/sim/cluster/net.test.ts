@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { toStoreId } from "../../../src/base/brand.ts";
-import { localLevels } from "../../../src/base/feature-level.ts";
+import { toStoreId } from "../../../src/common/base/brand.ts";
+import { localLevels } from "../../../src/common/base/feature-level.ts";
 import {
   ClusterNode,
   clusterIds,

@@ -4,9 +4,9 @@
  * immediately. Some runs also drop, duplicate and reorder Raft messages on open connections, which
  * Raft must tolerate.
  */
-import type { StoreId } from "../../../src/base/brand.ts";
-import { nodeFrames, shardFrames } from "../../../src/shard/replication/replica-frames.ts";
-import { type NodeIdentity, nodeGroup } from "../../../src/transport/transport.ts";
+import type { StoreId } from "../../../src/common/base/brand.ts";
+import { nodeFrames, shardFrames } from "../../../src/engine/shard/replication/replica-frames.ts";
+import { type NodeIdentity, nodeGroup } from "../../../src/engine/transport/transport.ts";
 import type { ProcessTime, VirtualTime } from "../clock.ts";
 import type { Stream } from "../random.ts";
 import { Connection, type Frame } from "./connection.ts";

@@ -1,8 +1,8 @@
 /** A release that exists only in the simulator: this one, with a further level and a command of it. */
-import { type NodeLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
-import { features } from "../../../src/node/features.ts";
-import { type CommandType, doneCodec } from "../../../src/queue/module.ts";
-import { type Command, ModuleRegistry } from "../../../src/queue/registry.ts";
+import { type NodeLevels, newestFeatureLevel } from "../../../src/common/base/feature-level.ts";
+import { type CommandType, doneCodec } from "../../../src/engine/queue/module.ts";
+import { type Command, ModuleRegistry } from "../../../src/engine/queue/registry.ts";
+import { features } from "../../../src/server/node/features.ts";
 
 export const nextLevel = newestFeatureLevel + 1;
 export const nextLevels: NodeLevels = { reads: nextLevel, allows: nextLevel };

@@ -1,15 +1,15 @@
 /** Reads a node's disk directly, bypassing its process. */
-import type { ShardId } from "../../../src/base/brand.ts";
+import type { ShardId } from "../../../src/common/base/brand.ts";
 import {
   decodeLogEntry,
   decodeLogStart,
   entryKey,
   logStartKey,
-} from "../../../src/shard/replication/log-store.ts";
-import { journalBytes } from "../../../src/storage/journal.ts";
-import { decodeMark, markKey, readJournal } from "../../../src/storage/journal-format.ts";
-import { readRecord } from "../../../src/storage/record.ts";
-import { createVoteFile, type Vote } from "../../../src/storage/vote-file.ts";
+} from "../../../src/engine/shard/replication/log-store.ts";
+import { journalBytes } from "../../../src/engine/storage/journal.ts";
+import { decodeMark, markKey, readJournal } from "../../../src/engine/storage/journal-format.ts";
+import { readRecord } from "../../../src/engine/storage/record.ts";
+import { createVoteFile, type Vote } from "../../../src/engine/storage/vote-file.ts";
 import { createMemoryFiles } from "../memory-files.ts";
 import { root, type SimNode } from "./sim-node.ts";
 

@@ -5,14 +5,14 @@
  * expires too.
  */
 
-import { codeOfNumber, QueueError } from "../../../src/base/errors.ts";
-import type { Grant } from "../../../src/base/task/grant.ts";
-import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
-import { formatTaskId, shardOfTask } from "../../../src/base/task/id.ts";
-import { encodeMetadata } from "../../../src/base/task/metadata.ts";
-import { anyFinishTime } from "../../../src/queue/command.ts";
-import type { CreateResults, SettleBatch } from "../../../src/router/router.ts";
-import { maskOf } from "../../../src/shard/queries/task-reads.ts";
+import { codeOfNumber, QueueError } from "../../../src/common/base/errors.ts";
+import type { Grant } from "../../../src/common/base/task/grant.ts";
+import { homeShardOfKey } from "../../../src/common/base/task/home-shard.ts";
+import { formatTaskId, shardOfTask } from "../../../src/common/base/task/id.ts";
+import { encodeMetadata } from "../../../src/common/base/task/metadata.ts";
+import { anyFinishTime } from "../../../src/engine/queue/command.ts";
+import { maskOf } from "../../../src/engine/shard/queries/task-reads.ts";
+import type { CreateResults, SettleBatch } from "../../../src/server/router/router.ts";
 import { must } from "../violation.ts";
 import type { ScriptClient } from "./script-client.ts";
 

@@ -3,11 +3,11 @@
  * resources, leave, and rejoin under new ids. At most one of them may believe that it owns a
  * resource.
  */
-import { QueueError } from "../../../src/base/errors.ts";
-import type { Holding } from "../../../src/features/ownership/service.ts";
-import { OwnershipService } from "../../../src/features/ownership/service.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
-import type { ShardRouter } from "../../../src/router/shard-router.ts";
+import { QueueError } from "../../../src/common/base/errors.ts";
+import type { Holding } from "../../../src/server/features/ownership/service.ts";
+import { OwnershipService } from "../../../src/server/features/ownership/service.ts";
+import { ShardClient } from "../../../src/server/router/shard-client.ts";
+import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { must } from "../violation.ts";
 import { ClientMachine } from "./client-machine.ts";
 import { sendRequest } from "./clients.ts";

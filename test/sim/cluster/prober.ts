@@ -2,8 +2,8 @@
  * A client that submits the command of the next feature level to nodes of the next release. It
  * must be rejected with `upgrading` until the level is raised (level-checker.ts).
  */
-import { QueueError } from "../../../src/base/errors.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
+import { QueueError } from "../../../src/common/base/errors.ts";
+import { ShardClient } from "../../../src/server/router/shard-client.ts";
 import { Stream } from "../random.ts";
 import { sendRequest } from "./clients.ts";
 import type { ClusterSim } from "./cluster-sim.ts";

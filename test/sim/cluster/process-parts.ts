@@ -1,11 +1,11 @@
 /** Process-level helpers of a simulated node: logging, shutdown and opening stores. */
-import type { Logger, Random } from "../../../src/base/effects.ts";
-import type { ReplicaHost } from "../../../src/cluster/placement/replica-host.ts";
-import { withFilter } from "../../../src/storage/filtered-kv.ts";
-import { InlineWrites } from "../../../src/storage/inline-writes.ts";
-import { replayJournal } from "../../../src/storage/journal.ts";
-import { withJournal } from "../../../src/storage/journaled-kv.ts";
-import type { Kv, ScannableKv } from "../../../src/storage/kv.ts";
+import type { Logger, Random } from "../../../src/common/base/effects.ts";
+import { withFilter } from "../../../src/engine/storage/filtered-kv.ts";
+import { InlineWrites } from "../../../src/engine/storage/inline-writes.ts";
+import { replayJournal } from "../../../src/engine/storage/journal.ts";
+import { withJournal } from "../../../src/engine/storage/journaled-kv.ts";
+import type { Kv, ScannableKv } from "../../../src/engine/storage/kv.ts";
+import type { ReplicaHost } from "../../../src/server/cluster/placement/replica-host.ts";
 import type { ProcessTime } from "../clock.ts";
 import { createMemoryFiles } from "../memory-files.ts";
 import { createMemoryKv } from "../memory-kv.ts";

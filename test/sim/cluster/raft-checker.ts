@@ -2,21 +2,21 @@
  * Checks the guarantees of consensus (Raft paper, figure 3; thesis 3 and 4) after every event, over
  * all replicas of a group and all their processes.
  */
-import type { LogIndex, ShardId, StoreId } from "../../../src/base/brand.ts";
-import type { RaftCore } from "../../../src/raft/core.ts";
-import type { RaftLog } from "../../../src/raft/log.ts";
+import type { LogIndex, ShardId, StoreId } from "../../../src/common/base/brand.ts";
+import type { RaftCore } from "../../../src/engine/raft/core.ts";
+import type { RaftLog } from "../../../src/engine/raft/log.ts";
 import type {
   ConfState,
   Entry,
   NetworkMessage,
   RaftNode,
   RaftRole,
-} from "../../../src/raft/types.ts";
+} from "../../../src/engine/raft/types.ts";
 import {
   decodeReplicaMessage,
   shardFrames,
-} from "../../../src/shard/replication/replica-frames.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
+} from "../../../src/engine/shard/replication/replica-frames.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
 import { must } from "../violation.ts";
 import { isStored, storedVote } from "./on-disk.ts";
 import type { SimNode } from "./sim-node.ts";

@@ -2,7 +2,7 @@
  * Retry workload: cancels tasks one by one, then retries the instant at which one of them
  * finished. Exactly the tasks that finished at that instant must be ready again.
  */
-import { maskOf } from "../../../src/shard/queries/task-reads.ts";
+import { maskOf } from "../../../src/engine/shard/queries/task-reads.ts";
 import { must } from "../violation.ts";
 import type { ScriptClient } from "./script-client.ts";
 

@@ -4,13 +4,13 @@
  * membership (thesis 4.1 and its errata).
  */
 
-import type { LogIndex } from "../../../src/base/brand.ts";
-import { constants } from "../../../src/base/constants/index.ts";
-import { isVoter } from "../../../src/raft/conf-change.ts";
-import type { RaftCore } from "../../../src/raft/core.ts";
-import type { Progress } from "../../../src/raft/progress.ts";
-import type { ConfState, RaftRole } from "../../../src/raft/types.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
+import type { LogIndex } from "../../../src/common/base/brand.ts";
+import { constants } from "../../../src/common/base/constants/index.ts";
+import { isVoter } from "../../../src/engine/raft/conf-change.ts";
+import type { RaftCore } from "../../../src/engine/raft/core.ts";
+import type { Progress } from "../../../src/engine/raft/progress.ts";
+import type { ConfState, RaftRole } from "../../../src/engine/raft/types.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
 import { must } from "../violation.ts";
 import type { SimNet } from "./net.ts";
 import { coreOf } from "./raft-checker.ts";

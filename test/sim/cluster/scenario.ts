@@ -2,9 +2,9 @@
  * The parameters derived from a seed: cluster size, machines, network and fault kinds. Each has its
  * own random stream, so adding one leaves the others unchanged.
  */
-import { backoffPolicies } from "../../../src/base/task/backoff-policies.ts";
-import type { Settings } from "../../../src/queue/command.ts";
-import type { ReadAhead } from "../../../src/shard/prefetch.ts";
+import { backoffPolicies } from "../../../src/common/base/task/backoff-policies.ts";
+import type { Settings } from "../../../src/engine/queue/command.ts";
+import type { ReadAhead } from "../../../src/engine/shard/prefetch.ts";
 import { Stream } from "../random.ts";
 import type { NetProfile } from "./net.ts";
 

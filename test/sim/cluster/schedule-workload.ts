@@ -3,17 +3,17 @@
  * time gets exactly one task.
  */
 
-import { type ShardId, toShardId } from "../../../src/base/brand.ts";
-import { QueueError } from "../../../src/base/errors.ts";
-import { finishSlices } from "../../../src/base/fair-scheduler.ts";
-import { formatTaskId } from "../../../src/base/task/id.ts";
-import { decodeMetadata } from "../../../src/base/task/metadata.ts";
-import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
-import { ZoneRules } from "../../../src/features/schedules/calendar/zone-rules.ts";
-import { schedulesOf } from "../../../src/features/schedules/state.ts";
-import type { Command } from "../../../src/queue/registry.ts";
-import type { Grant } from "../../../src/router/router.ts";
-import { recordsOf } from "../../queue/ops.ts";
+import { type ShardId, toShardId } from "../../../src/common/base/brand.ts";
+import { QueueError } from "../../../src/common/base/errors.ts";
+import { finishSlices } from "../../../src/common/base/fair-scheduler.ts";
+import { formatTaskId } from "../../../src/common/base/task/id.ts";
+import { decodeMetadata } from "../../../src/common/base/task/metadata.ts";
+import type { Command } from "../../../src/engine/queue/registry.ts";
+import { ZoneCalendar } from "../../../src/server/features/schedules/calendar/calendar.ts";
+import { ZoneRules } from "../../../src/server/features/schedules/calendar/zone-rules.ts";
+import { schedulesOf } from "../../../src/server/features/schedules/state.ts";
+import type { Grant } from "../../../src/server/router/router.ts";
+import { recordsOf } from "../../unit/engine/queue/ops.ts";
 import { must } from "../violation.ts";
 import { sendRequest } from "./clients.ts";
 import type { ClusterSim } from "./cluster-sim.ts";

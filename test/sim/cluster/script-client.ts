@@ -4,17 +4,17 @@
  * checks only what such an attempt cannot change. Scripts check only safety: the end of the run may
  * stop them at any step.
  */
-import { codeOfNumber, QueueError } from "../../../src/base/errors.ts";
+import { codeOfNumber, QueueError } from "../../../src/common/base/errors.ts";
 import {
   type BlockKeySource,
   blockKeyBytes,
   createBlockKeySource,
   writeTaskId,
-} from "../../../src/base/task/id.ts";
-import type { Command, CommandResult } from "../../../src/queue/registry.ts";
-import type { CreateResults, TaskView } from "../../../src/router/router.ts";
-import type { ShardRouter } from "../../../src/router/shard-router.ts";
-import { locateTask } from "../../../src/router/task-reads.ts";
+} from "../../../src/common/base/task/id.ts";
+import type { Command, CommandResult } from "../../../src/engine/queue/registry.ts";
+import type { CreateResults, TaskView } from "../../../src/server/router/router.ts";
+import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
+import { locateTask } from "../../../src/server/router/task-reads.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import { sendRequest } from "./clients.ts";

@@ -7,44 +7,44 @@
  * is `failed` if the store does not pass its startup checks.
  */
 
-import type { StoreId } from "../../../src/base/brand.ts";
-import type { NodeLevels } from "../../../src/base/feature-level.ts";
-import type { MemberService } from "../../../src/cluster/member-service.ts";
-import { Network } from "../../../src/cluster/network.ts";
-import { ReplicaHost } from "../../../src/cluster/placement/replica-host.ts";
-import { startBatchCoordinator } from "../../../src/features/batches/jobs.ts";
-import { startBreakerCoordinator } from "../../../src/features/breakers/jobs.ts";
-import { startDemandJob } from "../../../src/features/limits/demand-job.ts";
-import { startAllocator } from "../../../src/features/limits/jobs.ts";
-import {
-  createPlacementStore,
-  featureQueries,
-  moduleRegistry,
-  shardHooks,
-} from "../../../src/node/features.ts";
-import type { ModuleRegistry } from "../../../src/queue/registry.ts";
-import { startSettingsDelivery } from "../../../src/router/settings-delivery.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
-import { ShardRouter } from "../../../src/router/shard-router.ts";
-import type { LogStart } from "../../../src/shard/replication/log-store.ts";
-import { Replica } from "../../../src/shard/replication/replica.ts";
-import { createReplicaStores } from "../../../src/shard/replication/replica-stores.ts";
-import { Ticker } from "../../../src/shard/replication/ticker.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
-import type { Shard, ShardListener } from "../../../src/shard/shard-port.ts";
-import { readClusterFile } from "../../../src/storage/cluster-file.ts";
-import { generationPath, readCurrent } from "../../../src/storage/current-file.ts";
-import { createGroupCommit } from "../../../src/storage/group-commit.ts";
-import { type Kv, StorageError } from "../../../src/storage/kv.ts";
-import { checkStoreLog } from "../../../src/storage/level/store-log.ts";
+import type { StoreId } from "../../../src/common/base/brand.ts";
+import type { NodeLevels } from "../../../src/common/base/feature-level.ts";
+import type { ModuleRegistry } from "../../../src/engine/queue/registry.ts";
+import type { LogStart } from "../../../src/engine/shard/replication/log-store.ts";
+import { Replica } from "../../../src/engine/shard/replication/replica.ts";
+import { createReplicaStores } from "../../../src/engine/shard/replication/replica-stores.ts";
+import { Ticker } from "../../../src/engine/shard/replication/ticker.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
+import type { Shard, ShardListener } from "../../../src/engine/shard/shard-port.ts";
+import { readClusterFile } from "../../../src/engine/storage/cluster-file.ts";
+import { generationPath, readCurrent } from "../../../src/engine/storage/current-file.ts";
+import { createGroupCommit } from "../../../src/engine/storage/group-commit.ts";
+import { type Kv, StorageError } from "../../../src/engine/storage/kv.ts";
+import { checkStoreLog } from "../../../src/engine/storage/level/store-log.ts";
 import {
   type DataDirectory,
   type DataDirectoryDeps,
   openDataDirectory,
   replicaDirectories,
   type ShardDirectory,
-} from "../../../src/storage/store-directory.ts";
-import type { NodeAddress } from "../../../src/transport/transport.ts";
+} from "../../../src/engine/storage/store-directory.ts";
+import type { NodeAddress } from "../../../src/engine/transport/transport.ts";
+import type { MemberService } from "../../../src/server/cluster/member-service.ts";
+import { Network } from "../../../src/server/cluster/network.ts";
+import { ReplicaHost } from "../../../src/server/cluster/placement/replica-host.ts";
+import { startBatchCoordinator } from "../../../src/server/features/batches/jobs.ts";
+import { startBreakerCoordinator } from "../../../src/server/features/breakers/jobs.ts";
+import { startDemandJob } from "../../../src/server/features/limits/demand-job.ts";
+import { startAllocator } from "../../../src/server/features/limits/jobs.ts";
+import {
+  createPlacementStore,
+  featureQueries,
+  moduleRegistry,
+  shardHooks,
+} from "../../../src/server/node/features.ts";
+import { startSettingsDelivery } from "../../../src/server/router/settings-delivery.ts";
+import { ShardClient } from "../../../src/server/router/shard-client.ts";
+import { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { MachineClock, ProcessTime } from "../clock.ts";
 import { liveShard } from "../live-shard.ts";
 import { createMemoryFiles } from "../memory-files.ts";

@@ -1,6 +1,6 @@
 /** Implements `Transport` in virtual time: one process's end of all its connections. */
-import { assert } from "../../../src/base/assert.ts";
-import type { StoreId } from "../../../src/base/brand.ts";
+import { assert } from "../../../src/common/base/assert.ts";
+import type { StoreId } from "../../../src/common/base/brand.ts";
 import {
   type Channel,
   frameBodyBytesMax,
@@ -14,7 +14,7 @@ import {
   type TransportListener,
   type UnreachablePeer,
   waitingBytesMax,
-} from "../../../src/transport/transport.ts";
+} from "../../../src/engine/transport/transport.ts";
 import type { ProcessTime } from "../clock.ts";
 import type { Connection, Frame } from "./connection.ts";
 import type { SimNet } from "./net.ts";

@@ -2,12 +2,12 @@
  * Compares the states of a shard's replicas while they run. At the same applied index they must be
  * equal, also after a restart or a snapshot, and rows, indexes and counts must agree with each other.
  */
-import { crc32c } from "../../../src/base/crc32c.ts";
-import { isDerivedBlock } from "../../../src/base/task/id.ts";
-import { moduleRegistry } from "../../../src/node/features.ts";
-import { checkInvariants, exportRows } from "../../../src/queue/invariants.ts";
-import type { EntryApplier } from "../../../src/shard/applier.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
+import { crc32c } from "../../../src/common/base/crc32c.ts";
+import { isDerivedBlock } from "../../../src/common/base/task/id.ts";
+import { checkInvariants, exportRows } from "../../../src/engine/queue/invariants.ts";
+import type { EntryApplier } from "../../../src/engine/shard/applier.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
+import { moduleRegistry } from "../../../src/server/node/features.ts";
 import { valuesOf } from "../checkers/state.ts";
 import { must } from "../violation.ts";
 import type { SimNode } from "./sim-node.ts";

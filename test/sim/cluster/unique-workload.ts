@@ -1,7 +1,7 @@
-import { shardOfTask } from "../../../src/base/task/id.ts";
-import type { UniqueRule } from "../../../src/base/task/unique.ts";
-import type { CreateResults } from "../../../src/router/router.ts";
-import { maskOf } from "../../../src/shard/queries/task-reads.ts";
+import { shardOfTask } from "../../../src/common/base/task/id.ts";
+import type { UniqueRule } from "../../../src/common/base/task/unique.ts";
+import { maskOf } from "../../../src/engine/shard/queries/task-reads.ts";
+import type { CreateResults } from "../../../src/server/router/router.ts";
 import { must } from "../violation.ts";
 import type { ScriptClient } from "./script-client.ts";
 

@@ -3,9 +3,9 @@
  * (next-release.ts). Nodes are upgraded and downgraded in any order until the feature level is
  * raised. After that, a node on the previous release is rejected and must be upgraded.
  */
-import { localLevels } from "../../../src/base/feature-level.ts";
-import { UnsupportedFormatError } from "../../../src/base/unsupported-format.ts";
-import { StorageError } from "../../../src/storage/kv.ts";
+import { localLevels } from "../../../src/common/base/feature-level.ts";
+import { UnsupportedFormatError } from "../../../src/common/base/unsupported-format.ts";
+import { StorageError } from "../../../src/engine/storage/kv.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import type { ClusterSim } from "./cluster-sim.ts";

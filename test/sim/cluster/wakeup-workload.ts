@@ -5,11 +5,11 @@
  * During faults, a claim must not be idle beside ready tasks that its node knows of. After them,
  * these workers alone must finish every task.
  */
-import type { ShardId } from "../../../src/base/brand.ts";
-import type { Waiter } from "../../../src/router/claims/waiter.ts";
-import type { Grant } from "../../../src/router/router.ts";
-import type { ShardRouter } from "../../../src/router/shard-router.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
+import type { ShardId } from "../../../src/common/base/brand.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
+import type { Waiter } from "../../../src/server/router/claims/waiter.ts";
+import type { Grant } from "../../../src/server/router/router.ts";
+import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import { sendRequest } from "./clients.ts";

@@ -2,11 +2,14 @@
  * Workflow workload. Despite leader, network and disk faults, no task is delivered before its
  * dependencies have finished, no settled task is redelivered, and no task is skipped.
  */
-import { errorCodes, QueueError } from "../../../src/base/errors.ts";
-import { decodeMetadata, encodeMetadata } from "../../../src/base/task/metadata.ts";
-import { type NewWorkflow, WorkflowService } from "../../../src/features/workflows/service.ts";
-import type { Grant } from "../../../src/router/router.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
+import { errorCodes, QueueError } from "../../../src/common/base/errors.ts";
+import { decodeMetadata, encodeMetadata } from "../../../src/common/base/task/metadata.ts";
+import {
+  type NewWorkflow,
+  WorkflowService,
+} from "../../../src/server/features/workflows/service.ts";
+import type { Grant } from "../../../src/server/router/router.ts";
+import { ShardClient } from "../../../src/server/router/shard-client.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import { sendRequest } from "./clients.ts";

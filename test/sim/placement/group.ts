@@ -3,10 +3,10 @@
  * committed history. A group is ticked only after something has happened to it, and until it has
  * settled. That is what makes 256 groups cheap.
  */
-import type { StoreId } from "../../../src/base/brand.ts";
-import { holdersOf } from "../../../src/cluster/placement/table.ts";
-import type { ConfState, Entry, LogReader } from "../../../src/raft/types.ts";
-import type { LogStart } from "../../../src/shard/replication/log-store.ts";
+import type { StoreId } from "../../../src/common/base/brand.ts";
+import type { ConfState, Entry, LogReader } from "../../../src/engine/raft/types.ts";
+import type { LogStart } from "../../../src/engine/shard/replication/log-store.ts";
+import { holdersOf } from "../../../src/server/cluster/placement/table.ts";
 import { must } from "../violation.ts";
 import type { SimReplica, SimShard } from "./replica.ts";
 import type { PlacementWorld } from "./world.ts";

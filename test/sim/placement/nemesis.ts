@@ -1,5 +1,5 @@
 /** Faults and operator actions. They come in bursts, and mostly hit the nodes of a running move. */
-import { QueueError } from "../../../src/base/errors.ts";
+import { QueueError } from "../../../src/common/base/errors.ts";
 import {
   addNode,
   drainNode,
@@ -9,8 +9,8 @@ import {
   setPaused,
   setReplicas,
   undrainNode,
-} from "../../../src/cluster/placement/edits.ts";
-import { holdersOf, type PlacementTable } from "../../../src/cluster/placement/table.ts";
+} from "../../../src/server/cluster/placement/edits.ts";
+import { holdersOf, type PlacementTable } from "../../../src/server/cluster/placement/table.ts";
 import type { SimNode, SimProcess } from "./node.ts";
 import type { PlacementWorld } from "./world.ts";
 

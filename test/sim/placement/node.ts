@@ -1,20 +1,23 @@
 /** A machine, and its process with the real controller, reconciler and replica host. */
-import { type ShardId, type StoreId, toStoreId } from "../../../src/base/brand.ts";
-import type { Logger, Timers } from "../../../src/base/effects.ts";
-import { QueueError } from "../../../src/base/errors.ts";
+import { type ShardId, type StoreId, toStoreId } from "../../../src/common/base/brand.ts";
+import type { Logger, Timers } from "../../../src/common/base/effects.ts";
+import { QueueError } from "../../../src/common/base/errors.ts";
+import type { Replica } from "../../../src/engine/shard/replication/replica.ts";
+import type { Shard, ShardListener } from "../../../src/engine/shard/shard-port.ts";
+import type { Tombstone } from "../../../src/engine/storage/replica-file.ts";
+import type {
+  ReplicaDirectories,
+  ShardDirectory,
+} from "../../../src/engine/storage/store-directory.ts";
 import type {
   ClusterMap,
   NodeAnnouncement,
   PlacementStore,
-} from "../../../src/cluster/placement/cluster-map.ts";
-import { startPlacementController } from "../../../src/cluster/placement/controller.ts";
-import { Reconciler } from "../../../src/cluster/placement/reconciler.ts";
-import { ReplicaHost } from "../../../src/cluster/placement/replica-host.ts";
-import type { PlacementTable } from "../../../src/cluster/placement/table.ts";
-import type { Replica } from "../../../src/shard/replication/replica.ts";
-import type { Shard, ShardListener } from "../../../src/shard/shard-port.ts";
-import type { Tombstone } from "../../../src/storage/replica-file.ts";
-import type { ReplicaDirectories, ShardDirectory } from "../../../src/storage/store-directory.ts";
+} from "../../../src/server/cluster/placement/cluster-map.ts";
+import { startPlacementController } from "../../../src/server/cluster/placement/controller.ts";
+import { Reconciler } from "../../../src/server/cluster/placement/reconciler.ts";
+import { ReplicaHost } from "../../../src/server/cluster/placement/replica-host.ts";
+import type { PlacementTable } from "../../../src/server/cluster/placement/table.ts";
 import { MachineClock, ProcessTime } from "../clock.ts";
 import type { SimGroup } from "./group.ts";
 import { ReplicaDisk, SimReplica, type SimShard } from "./replica.ts";

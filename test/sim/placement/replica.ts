@@ -3,10 +3,9 @@
  * state machine holds only the placement table. As in a node, a snapshot is the leader's last
  * checkpoint, from which the receiver restarts.
  */
-import { type LogIndex, type StoreId, toLogIndex, toTerm } from "../../../src/base/brand.ts";
-import { constants } from "../../../src/base/constants/index.ts";
-import type { PlacementTable } from "../../../src/cluster/placement/table.ts";
-import { createRaftNode } from "../../../src/raft/raft.ts";
+import { type LogIndex, type StoreId, toLogIndex, toTerm } from "../../../src/common/base/brand.ts";
+import { constants } from "../../../src/common/base/constants/index.ts";
+import { createRaftNode } from "../../../src/engine/raft/raft.ts";
 import {
   type Entry,
   type MemberChange,
@@ -14,14 +13,15 @@ import {
   type RaftMessage,
   type RaftNode,
   type SnapshotMeta,
-} from "../../../src/raft/types.ts";
-import { mostUpToDateVoter } from "../../../src/shard/replication/disk-stall.ts";
-import type { LogStart } from "../../../src/shard/replication/log-store.ts";
-import type { GroupMembers } from "../../../src/shard/replication/members.ts";
-import { MembershipProposer } from "../../../src/shard/replication/membership.ts";
-import { ReadBarrier } from "../../../src/shard/replication/read-barrier.ts";
-import type { Tombstone } from "../../../src/storage/replica-file.ts";
-import { MemoryLog } from "../../raft/memory-log.ts";
+} from "../../../src/engine/raft/types.ts";
+import { mostUpToDateVoter } from "../../../src/engine/shard/replication/disk-stall.ts";
+import type { LogStart } from "../../../src/engine/shard/replication/log-store.ts";
+import type { GroupMembers } from "../../../src/engine/shard/replication/members.ts";
+import { MembershipProposer } from "../../../src/engine/shard/replication/membership.ts";
+import { ReadBarrier } from "../../../src/engine/shard/replication/read-barrier.ts";
+import type { Tombstone } from "../../../src/engine/storage/replica-file.ts";
+import type { PlacementTable } from "../../../src/server/cluster/placement/table.ts";
+import { MemoryLog } from "../../unit/engine/raft/memory-log.ts";
 import { electionTicks, type SimGroup, tickMs } from "./group.ts";
 import type { SimProcess } from "./node.ts";
 

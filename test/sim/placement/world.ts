@@ -3,15 +3,15 @@
  * host and Raft are real; storage, the queue and the transport are models. After 30 minutes of
  * faults and operator actions, the cluster must converge by itself.
  */
-import type { StoreId } from "../../../src/base/brand.ts";
-import { initialTable, planMoves } from "../../../src/cluster/placement/planner.ts";
+import type { StoreId } from "../../../src/common/base/brand.ts";
+import { bootstrapLogStart } from "../../../src/engine/shard/recovery.ts";
+import { initialTable, planMoves } from "../../../src/server/cluster/placement/planner.ts";
 import {
   holdersOf,
   type PlacementTable,
   type ShardAssignment,
-} from "../../../src/cluster/placement/table.ts";
-import { invalidFieldOf } from "../../../src/cluster/placement/table-codec.ts";
-import { bootstrapLogStart } from "../../../src/shard/recovery.ts";
+} from "../../../src/server/cluster/placement/table.ts";
+import { invalidFieldOf } from "../../../src/server/cluster/placement/table-codec.ts";
 import { VirtualTime } from "../clock.ts";
 import type { Figures } from "../play.ts";
 import { Stream } from "../random.ts";

@@ -1,5 +1,5 @@
 /** The event log of a single-shard queue has each task's operations, once and in order. */
-import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
+import { homeShardOfQueue } from "../../../src/common/base/task/home-shard.ts";
 import { specTenant } from "../product/http-api.ts";
 import { type Call, Difference, type Feature } from "./model.ts";
 import { isQueued, type Task } from "./task.ts";

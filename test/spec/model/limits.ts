@@ -1,5 +1,5 @@
 /** limits.md: named limits on concurrency and rate, overall and for each key. */
-import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
+import { homeShardOfQueue } from "../../../src/common/base/task/home-shard.ts";
 import { specTenant } from "../product/http-api.ts";
 import { type Call, type Feature, type Hold, type Model, mayWait, mustWait } from "./model.ts";
 import { Overrides } from "./overrides.ts";

@@ -1,5 +1,5 @@
 /** ordering.md: in an ordered queue, the tasks of a key run one at a time, in order. */
-import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
+import { homeShardOfKey } from "../../../src/common/base/task/home-shard.ts";
 import { type Call, type Feature, mustWait } from "./model.ts";
 import { running } from "./running.ts";
 import { isUnfinished, type Task } from "./task.ts";

@@ -1,5 +1,5 @@
 /** queues.md, "Single-shard queues": where their tasks are, their order, and who may feed them. */
-import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
+import { homeShardOfQueue } from "../../../src/common/base/task/home-shard.ts";
 import { specTenant } from "../product/http-api.ts";
 import { Difference, type Feature } from "./model.ts";
 import type { QueueSettings, Task } from "./task.ts";

@@ -1,20 +1,20 @@
 /** What the HTTP handlers and the features' jobs need around a router, without a real process. */
-import { present } from "../../../src/base/assert.ts";
-import type { Effects, Metrics } from "../../../src/base/effects.ts";
-import { localLevels } from "../../../src/base/feature-level.ts";
+import { present } from "../../../src/common/base/assert.ts";
+import type { Effects, Metrics } from "../../../src/common/base/effects.ts";
+import { localLevels } from "../../../src/common/base/feature-level.ts";
 import {
   createHttpContext,
   forwardingContext,
   type HttpContext,
   type HttpDeps,
-} from "../../../src/edge/http/context.ts";
-import type { FeatureContext } from "../../../src/features/feature.ts";
-import { features } from "../../../src/node/features.ts";
-import { createPorts } from "../../../src/node/ports.ts";
-import { TaskHistoryRouter } from "../../../src/router/admin/task-history.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
-import type { ShardRouter } from "../../../src/router/shard-router.ts";
-import { filesOf, parse } from "../../unit/config/sources.ts";
+} from "../../../src/server/edge/http/context.ts";
+import type { FeatureContext } from "../../../src/server/features/feature.ts";
+import { features } from "../../../src/server/node/features.ts";
+import { createPorts } from "../../../src/server/node/ports.ts";
+import { TaskHistoryRouter } from "../../../src/server/router/admin/task-history.ts";
+import { ShardClient } from "../../../src/server/router/shard-client.ts";
+import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
+import { filesOf, parse } from "../../unit/server/config/sources.ts";
 import { specIdentity } from "./http-api.ts";
 
 const { config } = parse({

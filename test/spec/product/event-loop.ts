@@ -2,7 +2,7 @@
  * Virtual time in whole milliseconds. Unlike the simulator's clock, it can run one instant to its
  * end and then stop, which is when the product is compared with the model.
  */
-import type { Clock, TimerHandle, Timers } from "../../../src/base/effects.ts";
+import type { Clock, TimerHandle, Timers } from "../../../src/common/base/effects.ts";
 import { epochMs } from "../protocol.ts";
 
 interface Timer {

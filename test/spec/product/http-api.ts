@@ -3,19 +3,26 @@
  * server does it. By default, the caller has all rights in one tenant.
  */
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { forDialect } from "../../../src/api/schemas/common.ts";
-import { toQueueError } from "../../../src/api/wire-errors.ts";
-import type { Identity } from "../../../src/auth/authenticator.ts";
-import { present } from "../../../src/base/assert.ts";
-import { noRate } from "../../../src/base/client-rate-limiter.ts";
-import { type HttpContext, sendError } from "../../../src/edge/http/context.ts";
-import type { HttpCall, HttpRoute } from "../../../src/edge/http/route.ts";
-import { coreRoutes } from "../../../src/edge/http/routes/index.ts";
-import { bodyShapeOf, handleCall, respondIfAuthorized } from "../../../src/edge/http/routing.ts";
-import { createValidators } from "../../../src/edge/http/schema-compiler.ts";
-import { TaskSerializer } from "../../../src/edge/http/task-json.ts";
-import { type SchemaViolation, toValidationError } from "../../../src/edge/http/validation.ts";
-import { features } from "../../../src/node/features.ts";
+import { forDialect } from "../../../src/common/api/schemas/common.ts";
+import { toQueueError } from "../../../src/common/api/wire-errors.ts";
+import { present } from "../../../src/common/base/assert.ts";
+import { noRate } from "../../../src/common/base/client-rate-limiter.ts";
+import type { Identity } from "../../../src/server/auth/authenticator.ts";
+import { type HttpContext, sendError } from "../../../src/server/edge/http/context.ts";
+import type { HttpCall, HttpRoute } from "../../../src/server/edge/http/route.ts";
+import { coreRoutes } from "../../../src/server/edge/http/routes/index.ts";
+import {
+  bodyShapeOf,
+  handleCall,
+  respondIfAuthorized,
+} from "../../../src/server/edge/http/routing.ts";
+import { createValidators } from "../../../src/server/edge/http/schema-compiler.ts";
+import { TaskSerializer } from "../../../src/server/edge/http/task-json.ts";
+import {
+  type SchemaViolation,
+  toValidationError,
+} from "../../../src/server/edge/http/validation.ts";
+import { features } from "../../../src/server/node/features.ts";
 import type { ApiRequest, ApiResponse } from "../protocol.ts";
 
 export const specTenant = "acme";

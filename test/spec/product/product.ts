@@ -3,25 +3,25 @@
  * handlers, on virtual time and an in-memory disk. The disk is infinitely fast, so a request and
  * all that follows from it happen at one instant.
  */
-import { present } from "../../../src/base/assert.ts";
-import type { Effects } from "../../../src/base/effects.ts";
-import { localLevels } from "../../../src/base/feature-level.ts";
-import { standaloneLevels } from "../../../src/cluster/feature-levels.ts";
-import type { HttpContext } from "../../../src/edge/http/context.ts";
+import { present } from "../../../src/common/base/assert.ts";
+import type { Effects } from "../../../src/common/base/effects.ts";
+import { localLevels } from "../../../src/common/base/feature-level.ts";
+import { defaultSettings } from "../../../src/engine/queue/state/state.ts";
+import { LiveShard } from "../../../src/engine/shard/shard.ts";
+import { createFenceFile } from "../../../src/engine/storage/fence-file.ts";
+import { createGroupCommit } from "../../../src/engine/storage/group-commit.ts";
+import { openDataDirectory } from "../../../src/engine/storage/store-directory.ts";
+import { createVoteFile } from "../../../src/engine/storage/vote-file.ts";
+import { standaloneLevels } from "../../../src/server/cluster/feature-levels.ts";
+import type { HttpContext } from "../../../src/server/edge/http/context.ts";
 import {
   featureQueries,
   features,
   moduleRegistry,
   shardHooks,
-} from "../../../src/node/features.ts";
-import { defaultSettings } from "../../../src/queue/state/state.ts";
-import type { Admin } from "../../../src/router/admin/admin.ts";
-import { ShardRouter } from "../../../src/router/shard-router.ts";
-import { LiveShard } from "../../../src/shard/shard.ts";
-import { createFenceFile } from "../../../src/storage/fence-file.ts";
-import { createGroupCommit } from "../../../src/storage/group-commit.ts";
-import { openDataDirectory } from "../../../src/storage/store-directory.ts";
-import { createVoteFile } from "../../../src/storage/vote-file.ts";
+} from "../../../src/server/node/features.ts";
+import type { Admin } from "../../../src/server/router/admin/admin.ts";
+import { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { metrics as commitMetrics, quiet } from "../../sim/cluster/process-parts.ts";
 import { createMemoryFiles } from "../../sim/memory-files.ts";
 import { createMemoryKv } from "../../sim/memory-kv.ts";

@@ -2,13 +2,18 @@
  * Lists a shard's tasks with the functions behind `GET /tasks`. That happens after every step, so
  * the parts of a task that never change are read only once.
  */
-import { present } from "../../../src/base/assert.ts";
-import { decodeMetadata } from "../../../src/base/task/metadata.ts";
-import { scanQuery } from "../../../src/shard/queries/core-queries.ts";
-import { formatRef, scanTasks, type TaskRef } from "../../../src/shard/queries/listing.ts";
-import type { ShardData } from "../../../src/shard/queries/query.ts";
-import { findBlock, headOf, maskOf, readTask } from "../../../src/shard/queries/task-reads.ts";
-import type { LiveShard } from "../../../src/shard/shard.ts";
+import { present } from "../../../src/common/base/assert.ts";
+import { decodeMetadata } from "../../../src/common/base/task/metadata.ts";
+import { scanQuery } from "../../../src/engine/shard/queries/core-queries.ts";
+import { formatRef, scanTasks, type TaskRef } from "../../../src/engine/shard/queries/listing.ts";
+import type { ShardData } from "../../../src/engine/shard/queries/query.ts";
+import {
+  findBlock,
+  headOf,
+  maskOf,
+  readTask,
+} from "../../../src/engine/shard/queries/task-reads.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
 import { epochMs, type ListedTask, timeOf } from "../protocol.ts";
 import { specTenant } from "./http-api.ts";
 

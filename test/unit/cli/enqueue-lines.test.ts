@@ -5,8 +5,8 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { LineSender } from "../../../src/cli/commands/enqueue-lines.ts";
 import type { CliSession } from "../../../src/cli/session.ts";
-import type { Client } from "../../../src/client/client.ts";
-import { type ClientErrorCode, QuorumQError } from "../../../src/client/errors.ts";
+import type { Client } from "../../../src/clients/typescript/client.ts";
+import { type ClientErrorCode, QuorumQError } from "../../../src/clients/typescript/errors.ts";
 
 interface Sent {
   readonly payload: Buffer;

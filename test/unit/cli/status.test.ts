@@ -1,14 +1,17 @@
 /** Tests the problems that `status` reports, and their suggested fixes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ClusterNodeRecord, RaftGroupRecord } from "../../../src/api/generated/types.ts";
+import type {
+  ClusterNodeRecord,
+  RaftGroupRecord,
+} from "../../../src/common/api/generated/types.ts";
 import {
   compareTimeZones,
   findClusterProblems,
   findPartitions,
   isDrained,
   noShardReason,
-} from "../../../src/base/cluster-problems.ts";
+} from "../../../src/common/base/cluster-problems.ts";
 
 const node = (id: string, reachable: boolean) => ({ id, reachable }) as ClusterNodeRecord;
 const nodes = [node("n1", true), node("n2", true), node("n3", true)];

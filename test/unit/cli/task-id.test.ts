@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { resolveTaskId } from "../../../src/cli/commands/task-id.ts";
-import type { Client } from "../../../src/client/client.ts";
+import type { Client } from "../../../src/clients/typescript/client.ts";
 
 function clientWith(count: number): Client {
   async function* list() {

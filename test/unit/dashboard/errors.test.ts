@@ -23,7 +23,7 @@ describe("stack traces", () => {
       "    at parse (C:\\app\\node_modules\\zod\\parse.js:3:9)",
       "    at render (file:///app/src/mail.ts:12:7)",
       "    at node:internal/main:1:2",
-      "    at async handler (/app/src/node:s.ts:30:1)",
+      "    at async handler (/app/src/server/node:s.ts:30:1)",
     );
     assert.deepEqual(found, ["library", "library", "library", "origin", "library", "application"]);
   });

@@ -9,7 +9,7 @@ import {
   scheduleTexts,
 } from "../../../src/dashboard/pure/schedule-form.ts";
 import { editableTime, parseZonedTime, zonedTime } from "../../../src/dashboard/pure/zones.ts";
-import { scheduleSchema, setScheduleBody } from "../../../src/features/schedules/schema.ts";
+import { scheduleSchema, setScheduleBody } from "../../../src/server/features/schedules/schema.ts";
 
 const payload = '{"b": 1.0,\r\n "2":"\\u00e9}\\"", "1":[9007199254740993,{"payload":0}]}';
 const definition = {

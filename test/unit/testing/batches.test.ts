@@ -2,11 +2,16 @@
 import { deepEqual, equal, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { z } from "zod";
-import { type Client, createClient, defineTask, FailTask } from "../../../src/client/index.ts";
+import {
+  type Client,
+  createClient,
+  defineTask,
+  FailTask,
+} from "../../../src/clients/typescript/index.ts";
 import { createTestServer, type TestServerOptions } from "../../../src/testing/index.ts";
 
 async function start(t: TestContext, options: TestServerOptions = {}) {
-  const seen = { reports: [] as unknown[],  };
+  const seen = { reports: [] as unknown[] };
   const double = defineTask({
     name: "double",
     payload: z.number(),

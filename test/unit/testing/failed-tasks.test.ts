@@ -1,7 +1,7 @@
 /** The state `failed` with its three reasons, through a whole node on virtual time. */
 import { deepEqual, equal, match, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
-import { type FailureReason, failureReasons } from "../../../src/base/task/state.ts";
+import { type FailureReason, failureReasons } from "../../../src/common/base/task/state.ts";
 import { createTestServer, type TestServerOptions } from "../../../src/testing/index.ts";
 
 const queue = "q";

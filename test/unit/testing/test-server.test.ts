@@ -4,7 +4,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { describe, type TestContext, test } from "node:test";
 import { z } from "zod";
-import { createClient, defineTask, FailTask } from "../../../src/client/index.ts";
+import { createClient, defineTask, FailTask } from "../../../src/clients/typescript/index.ts";
 import {
   createTestServer,
   runHandler,

@@ -1,8 +1,8 @@
 /** Lets a script call the handlers of the HTTP API on the simulated nodes. */
-import { present } from "../../../../src/base/assert.ts";
-import { type ErrorCode, QueueError } from "../../../../src/base/errors.ts";
-import type { ShardRouter } from "../../../../src/router/shard-router.ts";
-import { queueCountsQuery } from "../../../../src/shard/queries/core-queries.ts";
+import { present } from "../../../../src/common/base/assert.ts";
+import { type ErrorCode, QueueError } from "../../../../src/common/base/errors.ts";
+import { queueCountsQuery } from "../../../../src/engine/shard/queries/core-queries.ts";
+import type { ShardRouter } from "../../../../src/server/router/shard-router.ts";
 import { type Contexts, createContexts, metrics } from "../../../spec/product/contexts.ts";
 import { sendRequest, specIdentity } from "../../../spec/product/http-api.ts";
 import type { ApiRequest, ApiResponse } from "../../../spec/protocol.ts";

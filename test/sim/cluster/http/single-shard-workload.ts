@@ -1,7 +1,10 @@
-import type { QueueTaskRecord, SectionPageRecord } from "../../../../src/api/generated/types.ts";
-import { homeShardOfQueue } from "../../../../src/base/task/home-shard.ts";
-import { formatTaskId } from "../../../../src/base/task/id.ts";
-import { encodeMetadata } from "../../../../src/base/task/metadata.ts";
+import type {
+  QueueTaskRecord,
+  SectionPageRecord,
+} from "../../../../src/common/api/generated/types.ts";
+import { homeShardOfQueue } from "../../../../src/common/base/task/home-shard.ts";
+import { formatTaskId } from "../../../../src/common/base/task/id.ts";
+import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import { must } from "../../violation.ts";
 import type { ScriptClient } from "../script-client.ts";
 import { ApiClient } from "./api-client.ts";

@@ -1,0 +1,162 @@
+/**
+ * BullMQ's deduplication. A value maps each deduplication id to the job that holds it, and every
+ * change is a transaction on the condition that the value and that job are as they were read.
+ */
+import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generated/types.ts";
+import type { Transaction, TransactionOperation } from "../typescript/http/types/transactions.ts";
+import { type Connection, inSameState, type RawTransaction, unchanged } from "./connection.ts";
+import { errorOfResult } from "./errors.ts";
+import { publish } from "./events.ts";
+import {
+  createOperationJson,
+  type DeduplicationOptions,
+  delayFieldsOf,
+  hasFinished,
+  type JobRecord,
+  placementOf,
+  putDeduplicationKey,
+  referenceOf,
+  valueKeys,
+} from "./job-codec.ts";
+
+interface Holder {
+  readonly key: QueueValueRecord | null;
+  readonly task: QueueTaskRecord | null;
+}
+
+/** What an add does, and the id that it returns. */
+interface Outcome {
+  readonly operations: RawTransaction["operations"];
+  readonly jobId: string;
+}
+
+async function readHolder(connection: Connection, id: string): Promise<Holder> {
+  const key = await connection.readValue(valueKeys.deduplication(id));
+  return { key, task: key && (await connection.readTask(key.value)) };
+}
+
+/** Native workers and operators finish and remove jobs without deleting their keys. */
+function isHeld(holder: Holder): holder is Holder & { readonly key: QueueValueRecord } {
+  const { key, task } = holder;
+  return key !== null && (key.ttlMs !== undefined || (task !== null && !hasFinished(task)));
+}
+
+export async function readDeduplicationJobId(connection: Connection, id: string) {
+  const holder = await readHolder(connection, id);
+  return isHeld(holder) ? holder.key.value : null;
+}
+
+/** @returns the id of the job that holds the deduplication id, or null if the job's id is taken */
+export async function addDeduplicated(
+  connection: Connection,
+  job: JobRecord,
+): Promise<string | null> {
+  const options = job.opts.deduplication as DeduplicationOptions;
+  // The first attempt assumes that the id is free, which saves two reads if it is.
+  let holder: Holder = { key: null, task: null };
+  for (;;) {
+    const { operations, jobId } = planAdd(job, options, holder, connection.clockOffsetMs);
+    const conditions = [
+      inSameState(job.id, null),
+      unchanged(valueKeys.deduplication(options.id), holder.key),
+      ...(holder.key ? [inSameState(holder.key.value, holder.task)] : []),
+    ];
+    const result = await connection.transact({ conditions, operations });
+    if (result.code === undefined) return jobId;
+    if (result.code !== "precondition_failed" || result.condition === undefined) {
+      throw errorOfResult(result);
+    }
+    if (result.condition === 0) return null;
+    holder = await readHolder(connection, options.id);
+  }
+}
+
+function planAdd(
+  job: JobRecord,
+  options: DeduplicationOptions,
+  holder: Holder,
+  clockOffsetMs: number,
+): Outcome {
+  const { id, ttl = 0, extend, keepLastIfActive } = options;
+  const create = () => createOperationJson(job, placementOf(job, clockOffsetMs));
+  const dropNext = { op: "delete", key: valueKeys.deduplicationNext(id) } as const;
+  const event = (jobId: string, deduplicatedJobId: string) =>
+    publish({ event: "deduplicated", jobId, deduplicationId: id, deduplicatedJobId });
+  if (!isHeld(holder)) {
+    const operations = [hold(options, job.id), create(), ...(holder.key ? [dropNext] : [])];
+    return { operations, jobId: job.id };
+  }
+  const jobId = holder.key.value;
+  const state = holder.task?.state;
+  if (options.replace && state === "delayed") {
+    const keepsTtl = !keepLastIfActive && !extend && ttl > 0;
+    const put = keepsTtl
+      ? ({ op: "put", key: holder.key.key, value: job.id, keepTtl: true } as const)
+      : hold(options, job.id);
+    const remove = { op: "remove", ...referenceOf(jobId) } as const;
+    return { operations: [remove, event(job.id, jobId), dropNext, put, create()], jobId: job.id };
+  }
+  if (keepLastIfActive && state === "leased") {
+    const next = { op: "put", key: dropNext.key, value: JSON.stringify(job) } as const;
+    return { operations: [next, putDeduplicationKey(id, jobId), event(jobId, job.id)], jobId };
+  }
+  // Redis has no event for a job that cannot be replaced, but the conditions must still be checked.
+  if (options.replace) return { operations: [], jobId };
+  const operations = [event(jobId, job.id)];
+  if (extend && ttl > 0) operations.push(hold(options, jobId));
+  // A job that its ordered group holds back has no due time.
+  if (options.reschedule && state === "delayed" && holder.task?.runAt !== undefined) {
+    const delay = job.opts.delay ?? 0;
+    const { placement, attributes } = delayFieldsOf(job.timestamp, delay, clockOffsetMs);
+    const reference = referenceOf(jobId);
+    operations.push({ op: "update", ...reference, attributes });
+    operations.push({ op: "reschedule", ...reference, ...placement });
+  }
+  return { operations, jobId };
+}
+
+function hold({ id, ttl, keepLastIfActive }: DeduplicationOptions, jobId: string) {
+  return putDeduplicationKey(id, jobId, keepLastIfActive ? 0 : ttl);
+}
+
+/**
+ * Returns what must happen together with the end of a job that has a deduplication id: the id is
+ * freed unless it has a `ttl`, and a job that `keepLastIfActive` has deferred is added.
+ */
+export async function planFinish(
+  connection: Connection,
+  id: string,
+  jobId: string,
+): Promise<RawTransaction> {
+  const keys = [valueKeys.deduplication(id), valueKeys.deduplicationNext(id)] as const;
+  const [key, next] = (await connection.session.read({ keys })).values;
+  const conditions: NonNullable<Transaction["conditions"]>[number][] = [unchanged(keys[1], next)];
+  const operations: (TransactionOperation | string)[] = [];
+  if (key?.value === jobId && key.ttlMs === undefined) {
+    conditions.push(unchanged(keys[0], key));
+    operations.push({ op: "delete", key: keys[0] });
+  }
+  if (next) {
+    const job: JobRecord = { ...JSON.parse(next.value), timestamp: Date.now() };
+    const existing = await connection.readTask(job.id);
+    conditions.push(inSameState(job.id, existing));
+    operations.push({ op: "delete", key: keys[1] });
+    if (existing === null) {
+      operations.push(hold(job.opts.deduplication ?? { id }, job.id));
+      operations.push(createOperationJson(job, placementOf(job, connection.clockOffsetMs)));
+    }
+  }
+  return { conditions, operations };
+}
+
+/** Frees a deduplication id, with or without a `ttl`, if the job that holds it has been removed. */
+export function freeAfterRemoval(id: string, jobId: string): Transaction {
+  const key = valueKeys.deduplication(id);
+  return {
+    conditions: [inSameState(jobId, null), { key, value: jobId }],
+    operations: [
+      { op: "delete", key },
+      { op: "delete", key: valueKeys.deduplicationNext(id) },
+    ],
+  };
+}

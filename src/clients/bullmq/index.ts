@@ -1,0 +1,47 @@
+/**
+ * `quorumq/bullmq`: runs the classes of BullMQ 6 on QuorumQ. See docs/guide/bullmq.md.
+ * @module
+ */
+import type { BackendFactory, IQueueBackend } from "bullmq";
+import { checkOptions } from "../typescript/check-options.ts";
+import { parseUrls } from "../typescript/http/send.ts";
+import type { HttpClientOptions } from "../typescript/http/types/client.ts";
+import { type BullOptions, QueueBackend } from "./backend.ts";
+import type { GroupRules } from "./groups.ts";
+
+export type { GroupRules };
+
+/** How the backend reaches the server. */
+export type BackendOptions = Pick<HttpClientOptions, "token" | "tls" | "discover">;
+
+/**
+ * Returns a factory for BullMQ's `setDefaultBackendFactory`, or for the last argument of its
+ * constructors. Their option `connection` is then ignored.
+ *
+ * @param endpoints - the base URLs of the nodes, as "http://host:port", in an array or separated by
+ *   commas
+ * @throws QuorumQError invalid_argument
+ */
+export function createBackendFactory(
+  endpoints: string | readonly string[],
+  options: BackendOptions = {},
+): BackendFactory<IQueueBackend, unknown> {
+  checkOptions(options, optionNames);
+  const urls = parseUrls(endpoints);
+  const server = { ...options, endpoints: urls, discover: options.discover ?? true };
+  return (name, owner, { withBlockingConnection = false } = {}) =>
+    new QueueBackend(server, name, owner as BullOptions, withBlockingConnection);
+}
+
+const optionNames = new Set(["token", "tls", "discover"]);
+
+declare module "bullmq" {
+  interface BaseJobOptions {
+    /** The job's group. Groups take turns, and the queue's `GroupRules` apply to each separately. */
+    group?: { id: string | number };
+  }
+  interface QueueBaseOptions<ConnectionOptionsType> {
+    /** For a `Worker` or a `Queue`: the rules that apply to each of the queue's groups. */
+    group?: GroupRules;
+  }
+}

@@ -1,0 +1,124 @@
+/** BullMQ's settings of a queue, its pause and its rate limit. */
+
+import type { QueueValueRecord } from "../../common/api/generated/types.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import { pickQueueSettings, type QueueSettings } from "../../common/base/task/queue-settings.ts";
+import { QuorumQError } from "../typescript/errors.ts";
+import { operationPath } from "../typescript/http/encode.ts";
+import { type Connection, unchanged } from "./connection.ts";
+import { publish } from "./events.ts";
+import { putMeta, type QueueMeta, queueDeclaration, valueKeys } from "./job-codec.ts";
+
+const eventLogSizeField = "opts.maxLenEvents";
+
+export function parseMeta(value: QueueValueRecord | null | undefined): QueueMeta {
+  return value ? JSON.parse(value.value) : {};
+}
+
+export async function readMeta({ session }: Connection): Promise<Record<string, string>> {
+  const { values, paused } = await session.read({ keys: [valueKeys.meta] });
+  return { ...parseMeta(values[0]), ...(paused && { paused: "1" }) };
+}
+
+/**
+ * Sets fields, or removes those that are undefined.
+ * @returns the number of fields that were added or removed
+ */
+export async function changeMeta(
+  connection: Connection,
+  changes: Readonly<Record<string, string | number | undefined>>,
+): Promise<number> {
+  for (;;) {
+    const value = await connection.readValue(valueKeys.meta);
+    const before = parseMeta(value);
+    const after = { ...before };
+    for (const [field, next] of Object.entries(changes)) {
+      if (next === undefined) delete after[field];
+      else after[field] = `${next}`;
+    }
+    const sizeOf = (meta: QueueMeta) =>
+      eventLogSizeOf(Number(meta[eventLogSizeField] ?? queueDeclaration.eventLogSize));
+    // The field is stored only once it applies, so that the next process tries again.
+    if (sizeOf(after) !== sizeOf(before) && !(await resizeEventLog(connection, sizeOf(after)))) {
+      after[eventLogSizeField] = `${sizeOf(before)}`;
+    }
+    if (JSON.stringify(after) === JSON.stringify(before)) return 0;
+    const conditions = [unchanged(valueKeys.meta, value)];
+    if (!(await connection.attempt({ conditions, operations: [putMeta(after)] }))) continue;
+    return Math.abs(Object.keys(after).length - Object.keys(before).length);
+  }
+}
+
+/** @returns false if it is denied. That is emitted as an error, because `Queue` ignores a rejection. */
+async function resizeEventLog(connection: Connection, eventLogSize: number): Promise<boolean> {
+  const { http, queue } = connection;
+  // Any role can read the settings in this way.
+  const settings = await http.call("declareQueue", [queue], { fields: queueDeclaration });
+  if ((settings as QueueSettings).eventLogSize === eventLogSize) return true;
+  try {
+    await changeSettings(connection, () => ({ eventLogSize }));
+    return true;
+  } catch (error) {
+    if (!(error instanceof QuorumQError && error.code === "permission_denied")) throw error;
+    const text = `streams.events.maxLen cannot be changed to ${eventLogSize}: ${error.message}`;
+    http.onError?.(new QuorumQError(error.code, text, { cause: error }));
+    return false;
+  }
+}
+
+/** Brings `streams.events.maxLen` into the range of the setting `eventLogSize`. */
+export function eventLogSizeOf(maxLen: number): number {
+  return Math.min(Math.max(Math.ceil(maxLen) || 1, 1), constants.eventLogSizeMax);
+}
+
+/** Changes some of the queue's settings. It needs the role `admin`, unless they are so already. */
+export async function changeSettings(
+  connection: Connection,
+  change: (current: QueueSettings) => QueueSettings,
+): Promise<void> {
+  await connection.declare();
+  // Any role may declare the queue again, which returns its settings.
+  const declared = await connection.http.call("declareQueue", [connection.queue], {
+    fields: queueDeclaration,
+  });
+  const before = pickQueueSettings(declared as object) ?? {};
+  if (JSON.stringify({ ...before, ...change(before) }) === JSON.stringify(before)) return;
+  await connection.http.update(operationPath("setQueue", [connection.queue]), async (body) => {
+    const current = pickQueueSettings(body ?? {}) ?? {};
+    return { ...current, ...change(current) };
+  });
+}
+
+export async function pauseOrResume(connection: Connection, isPaused: boolean): Promise<void> {
+  await connection.declare();
+  await connection.http.call(isPaused ? "pauseQueue" : "resumeQueue", [connection.queue]);
+  await connection.run(publish({ event: isPaused ? "paused" : "resumed" }));
+}
+
+export async function isMaxed({ session }: Connection): Promise<boolean> {
+  const { values, counts } = await session.read({ keys: [valueKeys.meta] });
+  return counts.leased >= Number(parseMeta(values[0])["concurrency"]);
+}
+
+/** Uses up the window of the rate limit for this long. */
+export async function setRateLimit(connection: Connection, durationMs: number): Promise<void> {
+  const value = `${Number.MAX_SAFE_INTEGER}`;
+  await connection.run({ op: "put", key: valueKeys.limiter, value, ttlSeconds: durationMs / 1000 });
+}
+
+/**
+ * Returns the ms until the window ends if it is used up, and otherwise 0. Without a maximum, it returns
+ * the window's remaining time, or -2 if there is no window.
+ */
+export async function readRateLimitTtl({ session }: Connection, maxJobs?: number): Promise<number> {
+  const { values } = await session.read({ keys: [valueKeys.limiter, valueKeys.meta] });
+  const [window, meta] = values;
+  const max = maxJobs || parseMeta(meta)["max"];
+  if (max === undefined) return window?.ttlMs ?? -2;
+  return window && Number(window.value) >= Number(max) ? (window.ttlMs ?? 0) : 0;
+}
+
+/** @returns 1 if the value existed, otherwise 0 */
+export async function deleteKey(connection: Connection, key: string): Promise<number> {
+  return (await connection.run({ op: "delete", key })).outputs?.[0]?.count ?? 0;
+}

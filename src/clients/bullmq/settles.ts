@@ -1,0 +1,304 @@
+/** Moves active jobs to another state, and fetches the next job in the same round trip. */
+import type { KeepJobs, MoveToDelayedOpts, WorkerOptions } from "bullmq";
+import { constants } from "../../common/base/constants/index.ts";
+import { wellFormed } from "../typescript/error-text.ts";
+import { QuorumQError } from "../typescript/errors.ts";
+import type { JsonObject, TransactionOperation } from "../typescript/http/types/transactions.ts";
+import type { JobClaims, NextJob } from "./claims.ts";
+import { type Connection, isClockFaked, type RawTransaction } from "./connection.ts";
+import { planFinish } from "./deduplication.ts";
+import { connectionClosed, isConnectionClosed } from "./errors.ts";
+import { publish } from "./events.ts";
+import {
+  attributesOf,
+  delayFieldsOf,
+  processedByOf,
+  referenceOf,
+  storedReasonOf,
+  storedTracesOf,
+  valueKeys,
+  workerIdOf,
+} from "./job-codec.ts";
+import { errorOfLock, type Lock, type Locks, proofOf } from "./locks.ts";
+import { JobMetrics } from "./metrics.ts";
+import { AgeRetention } from "./removal.ts";
+
+/** The error of an attempt, as BullMQ passes it. */
+export interface FailureFields {
+  readonly failedReason?: string | undefined;
+  readonly stacktrace?: string | undefined;
+}
+
+export type Finish = {
+  readonly jobId: string;
+  readonly token: string;
+  readonly fetchNext: boolean;
+  /** The job's `removeOnComplete` or `removeOnFail`. */
+  readonly remove: boolean | number | KeepJobs | undefined;
+} & (
+  | { readonly state: "completed"; readonly result: unknown }
+  | { readonly state: "failed"; readonly failure: FailureFields }
+);
+
+export interface FinishedJob {
+  readonly result: NextJob | [];
+  readonly finishedOn: number;
+}
+
+interface Settled {
+  readonly next: NextJob | [];
+  /** The output of the last operation. */
+  readonly count: number | undefined;
+}
+
+/**
+ * Redis adds this event when a job finishes and leaves the queue with nothing to do. Delayed jobs count
+ * only if the worker asks for its next job.
+ */
+function drained(fetchesNext: boolean): RawTransaction {
+  return {
+    conditions: [{ atMost: { ready: 0, leased: 0, ...(fetchesNext && { delayed: 0 }) } }],
+    operations: [publish({ event: "drained" })],
+  };
+}
+
+export class Settles {
+  private readonly connection: Connection;
+  private readonly locks: Locks;
+  private readonly claims: JobClaims;
+  private readonly options: Partial<WorkerOptions>;
+  private readonly metrics: JobMetrics;
+  private readonly retention: AgeRetention;
+  /** By job id, the tokens of the completions that an outage has interrupted. */
+  private readonly interrupted = new Map<string, string>();
+
+  constructor(
+    connection: Connection,
+    locks: Locks,
+    claims: JobClaims,
+    options: Partial<WorkerOptions>,
+  ) {
+    this.connection = connection;
+    this.locks = locks;
+    this.claims = claims;
+    this.options = options;
+    this.metrics = new JobMetrics(connection);
+    this.retention = new AgeRetention(connection);
+  }
+
+  finish(finish: Finish): Promise<FinishedJob> {
+    const { jobId, token, state } = finish;
+    if (state === "failed") return this.sendFinish(finish);
+    this.interrupted.delete(jobId);
+    return this.sendFinish(finish).catch((error: unknown) => {
+      if (isConnectionClosed(error)) {
+        if (this.interrupted.size === constants.bullmqHeldJobs) this.interrupted.clear();
+        this.interrupted.set(jobId, token);
+      }
+      throw error;
+    });
+  }
+
+  /** A closing worker reports an interrupted completion as the job's failure, which it is not. */
+  private checkNotCompleted(jobId: string, token: string): void {
+    if (this.interrupted.get(jobId) !== token) return;
+    this.interrupted.delete(jobId);
+    throw connectionClosed();
+  }
+
+  private async sendFinish(finish: Finish): Promise<FinishedJob> {
+    const { jobId, token, state } = finish;
+    const command = "moveToFinished";
+    this.checkNotCompleted(jobId, token);
+    const finishedOn = Date.now();
+    const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
+    const keep = this.keepOf(finish);
+    const own = finishOperations(finish, lock, keep.count, finishedOn);
+    const dataPoints = this.options.metrics?.maxDataPoints;
+    const counting = dataPoints
+      ? [{ op: "increment", key: valueKeys.finishedCount(state), by: 1 } as const]
+      : [];
+    const id = attributesOf(lock.task).opts?.deduplication?.id;
+    const send = (plan?: RawTransaction) => {
+      const operations = [...(plan?.operations ?? []), ...own, ...counting];
+      const transaction = { conditions: plan?.conditions, operations };
+      return this.send(jobId, command, transaction, finish.fetchNext ? token : null);
+    };
+    const settled = await (id === undefined ? send() : this.sendDeduplicated(id, jobId, send));
+    // The job has finished, so neither of these may fail it. The next job catches up on both.
+    const { onError = ignore } = this.connection.http;
+    if (dataPoints) {
+      await this.metrics.record(state, settled?.count ?? 0, finishedOn, dataPoints).catch(onError);
+    }
+    if (keep.age !== undefined && keep.count !== 0) {
+      await this.retention.apply(state, keep.age, keep.limit, finishedOn)?.catch(onError);
+    }
+    return { result: settled?.next ?? [], finishedOn };
+  }
+
+  /** Finishes a job that has a deduplication id, even if the server rejects the job that follows it. */
+  private async sendDeduplicated(
+    id: string,
+    jobId: string,
+    send: (plan?: RawTransaction) => Promise<Settled | null>,
+  ): Promise<Settled | null> {
+    const { connection } = this;
+    try {
+      for (;;) {
+        const settled = await send(await planFinish(connection, id, jobId));
+        if (settled !== null) return settled;
+      }
+    } catch (error) {
+      if (!(error instanceof QuorumQError)) throw error;
+    }
+    const settled = await send();
+    // The job's end may have made room. If not, the next add with this id replaces the deferred job.
+    await planFinish(connection, id, jobId)
+      .then((plan) => connection.attempt(plan))
+      .catch(connection.http.onError ?? ignore);
+    return settled;
+  }
+
+  private keepOf({ remove, state }: Finish): { count?: number; age?: number; limit?: number } {
+    const { removeOnComplete, removeOnFail } = this.options;
+    const rule = remove ?? (state === "completed" ? removeOnComplete : removeOnFail) ?? false;
+    if (typeof rule === "object") return rule;
+    return rule === false ? {} : { count: rule === true ? 0 : rule };
+  }
+
+  /** Delays a job: after a failed attempt, or with `skipAttempt` at the handler's request. */
+  async delay(
+    jobId: string,
+    token: string,
+    time: { readonly timestamp: number; readonly delay: number },
+    { skipAttempt, fieldsToUpdate = {}, fetchNext }: MoveToDelayedOpts,
+  ): Promise<NextJob | []> {
+    const command = "moveToDelayed";
+    this.checkNotCompleted(jobId, token);
+    const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
+    const { clockOffsetMs } = this.connection;
+    const { placement, attributes } = delayFieldsOf(time.timestamp, time.delay, clockOffsetMs);
+    const operations = requeue(jobId, lock, skipAttempt ? null : fieldsToUpdate, {
+      placement,
+      attributes,
+    });
+    const next = (await this.send(jobId, command, { operations }, fetchNext ? token : null))?.next;
+    return next?.[0] ? next : [];
+  }
+
+  /** Queues a job again at once after a failed attempt. */
+  async retry(jobId: string, token: string, lifo: boolean, failure: FailureFields): Promise<void> {
+    const command = "retryJob";
+    this.checkNotCompleted(jobId, token);
+    const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
+    const placement = { front: Boolean(lifo) && !lock.task.rank };
+    const operations = requeue(jobId, lock, failure, { placement });
+    await this.send(jobId, command, { operations }, null);
+  }
+
+  /** Returns a job to the front of the queue without using an attempt. */
+  async release(jobId: string, token: string): Promise<void> {
+    const command = "moveJobFromActiveToWait";
+    const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
+    const operations = requeue(jobId, lock, null, { placement: { front: true } });
+    await this.send(jobId, command, { operations }, null);
+  }
+
+  /**
+   * @param nextToken - the token for the next job, if one is wanted
+   * @returns null if a condition failed
+   */
+  private async send(
+    jobId: string,
+    command: string,
+    transaction: RawTransaction,
+    nextToken: string | null,
+  ): Promise<Settled | null> {
+    const { connection, claims } = this;
+    const sent = connection.transact(transaction);
+    this.locks.delete(jobId);
+    if (command === "moveToFinished" && this.locks.size === 0) {
+      connection.transact(drained(nextToken !== null)).catch(ignore);
+    }
+    const batch = nextToken === null ? null : claims.join(workerIdOf(nextToken, this.options.name));
+    let isSettled = false;
+    let next: Settled["next"] = [];
+    let result: Awaited<typeof sent>;
+    try {
+      result = await sent;
+      isSettled = result.code === undefined;
+    } finally {
+      if (batch) {
+        await batch.done;
+        next = claims.take(batch, isSettled ? nextToken : null);
+      }
+    }
+    if (isSettled) return { next, count: result.outputs?.at(-1)?.count };
+    if (result.condition !== undefined && result.code === "precondition_failed") return null;
+    throw errorOfLock(result, jobId, command);
+  }
+}
+
+const ignore = () => undefined;
+
+function finishOperations(
+  finish: Finish,
+  lock: Lock,
+  count: number | undefined,
+  finishedOn: number,
+): TransactionOperation[] {
+  const reference = referenceOf(finish.jobId);
+  const keepCount = count !== undefined && count >= 0 ? Math.floor(count) : undefined;
+  const common = { ...reference, ...proofOf(lock), ...(keepCount !== undefined && { keepCount }) };
+  let attributes: JsonObject | undefined;
+  if (isClockFaked()) attributes = { fakeTimes: { processedOn: lock.processedOn, finishedOn } };
+  let operation: TransactionOperation;
+  if (finish.state === "completed") {
+    operation = { op: "complete", ...common, result: finish.result };
+  } else {
+    const failure = describeFailure(finish.failure);
+    const { priorAttempts = 0, opts } = attributesOf(lock.task);
+    const attemptsMade = priorAttempts + lock.task.attempts;
+    const isExhausted = attemptsMade >= (opts?.attempts ?? lock.task.maxAttempts);
+    const eventData = isExhausted ? { attemptsMade } : {};
+    operation = { op: "fail", ...common, ...failure.fields, eventData };
+    attributes = { ...attributes, ...failure.attributes, deferredFailure: null };
+  }
+  if (attributes === undefined || keepCount === 0) return [operation];
+  return [{ op: "update", ...reference, attributes }, operation];
+}
+
+/** Queues a job again. Without a failure its attempt is refunded, but it still counts as started. */
+function requeue(
+  jobId: string,
+  lock: Lock,
+  failure: FailureFields | null,
+  change: { readonly placement: object; readonly attributes?: JsonObject },
+): TransactionOperation[] {
+  const reference = referenceOf(jobId);
+  const common = { ...reference, ...proofOf(lock), ...change.placement };
+  const described = failure && describeFailure(failure);
+  const priorStarts = (attributesOf(lock.task).priorStarts ?? 0) + 1;
+  const attributes = {
+    processedBy: processedByOf(lock.task),
+    ...change.attributes,
+    ...(described?.attributes ?? { priorStarts }),
+  };
+  return [
+    { op: "update", ...reference, attributes },
+    described ? { op: "nack", ...common, ...described.fields } : { op: "release", ...common },
+  ];
+}
+
+function describeFailure({ failedReason, stacktrace }: FailureFields) {
+  const error = wellFormed(`${failedReason ?? ""}`.slice(0, errorChars));
+  const traces = stacktrace === undefined ? undefined : storedTracesOf(stacktrace);
+  const stack = traces?.at(-1);
+  return {
+    fields: { error, ...(stack && { exception: { message: error, stack: wellFormed(stack) } }) },
+    attributes: { failedReason: storedReasonOf(error), stacktrace: traces },
+  };
+}
+
+/** Keeps an error within `constants.errorBytes`, whatever its characters. */
+const errorChars = 256 * 1024;

@@ -1,0 +1,395 @@
+/** Sends an HTTP request with retries: endpoints in round robin, backoff, and one deadline. */
+
+import { type Operations, operations } from "../../../common/api/generated/operations.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import { errorOfAck, isErrorCode, mixedClustersError, QuorumQError } from "../errors.ts";
+import {
+  abortableSleep,
+  backoffMs,
+  decideRetry,
+  defaultCallTimeoutMs,
+  errorAfterDoubt,
+  isAmbiguous,
+} from "../retry.ts";
+import { type ClientEffects, createClientEffects } from "../system.ts";
+import { operationPath, withQuery } from "./encode.ts";
+import { jsonField, optionalString } from "./json-source.ts";
+import {
+  type AttemptRequest,
+  type HttpAttempt,
+  HttpSender,
+  parseUrls,
+  type RequestMethod,
+} from "./send.ts";
+import type { HttpClientOptions } from "./types/client.ts";
+import type { CallOptions } from "./types/common.ts";
+
+export interface RequestSpec {
+  readonly method: RequestMethod;
+  /** The absolute path, including the query. */
+  readonly path: string;
+  /** The JSON body, if any. */
+  readonly body?: string | undefined;
+  readonly headers?: AttemptRequest["headers"];
+  /**
+   * Whether the request is safe to execute twice. If not, it fails with `unknown_outcome` instead
+   * of being retried when it may have been executed.
+   */
+  readonly isRepeatable: boolean;
+  /** Whether the request changes state, so that its outcome is unknown after a timeout. */
+  readonly changes: boolean;
+  /** Whether a retry's `lease_lost` is reported as it is, because a first success cannot cause it. */
+  readonly keepsLeaseLost?: boolean | undefined;
+  /** How long the server may wait or work before it responds, in ms. Defaults to 0. */
+  readonly serverMs?: number | undefined;
+  readonly isStream?: boolean | undefined;
+  readonly observer?: RequestObserver | undefined;
+}
+
+/** Follows the attempts of a request, for a caller that may abandon it at any time. */
+export interface RequestObserver {
+  onAttempt(): void;
+  /** @param isInDoubt - whether any attempt so far may have taken effect */
+  onFailure(error: QuorumQError, isInDoubt: boolean): void;
+}
+
+export type RequestOverrides = Partial<
+  Pick<RequestSpec, "body" | "isRepeatable" | "changes" | "keepsLeaseLost" | "serverMs">
+>;
+
+export type OperationId = keyof Operations;
+
+/** The record with which an operation responds. */
+export type RecordOf<Id extends OperationId> = Operations[Id]["response"];
+
+/** The options of a call, divided into the fields of its request and the options of every call. */
+export interface CallInput<Fields = object> {
+  readonly fields: Fields;
+  readonly call: CallOptions;
+}
+
+/** Sends the requests of one client, preferring the node that responded last. */
+export class HttpRequester {
+  readonly effects: ClientEffects;
+  private readonly sender: HttpSender;
+  private readonly timeoutMs: number;
+  private readonly retryMs: number | undefined;
+  /** The base URL that responded last, or null if it is unknown or has failed. */
+  private preferred: string | null = null;
+  /** Result of the one-time endpoint check: the error that fails every call, or null. */
+  private mismatch: Promise<QuorumQError | null> | undefined;
+
+  /**
+   * @param retryMs - how long a call that had no effect is retried before another cluster may be
+   *   tried; by default until its deadline
+   * @throws QuorumQError invalid_argument
+   */
+  constructor(options: HttpClientOptions, retryMs?: number) {
+    const urls = parseUrls(options?.endpoints);
+    this.effects = options.effects ?? createClientEffects();
+    this.sender = new HttpSender(
+      this.effects,
+      urls,
+      options.token ?? "",
+      options.tls,
+      options.discover,
+    );
+    this.timeoutMs = options.timeoutMs ?? defaultCallTimeoutMs;
+    this.retryMs = retryMs;
+  }
+
+  get clock(): ClientEffects["clock"] {
+    return this.effects.clock;
+  }
+
+  /**
+   * Calls an operation. By default a request is safe to repeat, and changes state unless it is a GET.
+   * @param parameters - the values of the path's parameters, in order
+   * @param overrides - its `body`, which is JSON, replaces the fields
+   * @throws QuorumQError as for `request`; internal if the response is not a node's
+   */
+  async call<Id extends OperationId>(
+    id: Id,
+    parameters: readonly string[],
+    { fields = {}, call = {} }: Partial<CallInput> = {},
+    overrides: RequestOverrides = {},
+  ): Promise<RecordOf<Id>> {
+    const { method, hasBody } = operations[id];
+    const path = operationPath(id, parameters);
+    const input = hasBody
+      ? { path, body: overrides.body ?? JSON.stringify(fields) }
+      : { path: withQuery(path, fields) };
+    const defaults = { method, isRepeatable: true, changes: method !== "GET" };
+    const { status, body } = await this.exchange({ ...defaults, ...overrides, ...input }, call);
+    if (status === 204 || (typeof body === "object" && body !== null)) return body as RecordOf<Id>;
+    throw new QuorumQError("internal", `${path}: the response is not a JSON object`);
+  }
+
+  get directory(): HttpSender["directory"] {
+    return this.sender.directory;
+  }
+
+  /** The configured base URLs, followed by the discovered ones. */
+  get endpoints(): readonly string[] {
+    return this.sender.endpoints;
+  }
+
+  /** Brings `directory` up to date. @throws QuorumQError if no node responds */
+  async readNodes(): Promise<void> {
+    const { sender } = this;
+    this.mismatch ??= this.checkEndpoints();
+    // Without a list, calls use HTTP and fail with the mismatch.
+    if ((await this.mismatch) !== null) return;
+    if (this.directory.ageMs < constants.clientReachMs || (await this.directory.refresh())) return;
+    throw errorOfAttempt(sender.nodesFailure ?? { kind: "unsent", cause: "no node responded" });
+  }
+
+  /**
+   * Sends a GET with retries, and returns the body as a stream.
+   * @param isSlow - whether the node may take the call's whole time limit to respond
+   */
+  async open(path: string, options: CallOptions, { isSlow = false } = {}) {
+    const request = { method: "GET", path, changes: false, isStream: true } as const;
+    const body = await this.request({ ...request, isRepeatable: !isSlow }, options);
+    return body as ReadableStream<Uint8Array>;
+  }
+
+  /** Returns the deadline of a call that starts now, in monotonic ms. */
+  deadlineOf(options: CallOptions, serverMs = 0): number {
+    return this.clock.monotonicMs() + (options.timeoutMs ?? this.timeoutMs) + serverMs;
+  }
+
+  /** Returns until when a call that starts now is retried if it had no effect, in monotonic ms. */
+  retryDeadlineOf(serverMs = 0): number {
+    return this.clock.monotonicMs() + (this.retryMs ?? Number.POSITIVE_INFINITY) + serverMs;
+  }
+
+  /**
+   * @returns the parsed body of a 2xx response
+   * @throws QuorumQError with the server's code; `timeout` if the deadline passed and the request
+   *   had no effect, `unknown_outcome` if it may have had one; or the signal's reason
+   */
+  async request(request: RequestSpec, options: CallOptions): Promise<unknown> {
+    return (await this.exchange(request, options)).body;
+  }
+
+  /**
+   * Reads an object, and writes the result of `change` unless the object has changed meanwhile. If
+   * it has, starts over.
+   * @param change - receives null if the object does not exist
+   * @returns the parsed body of the response to the write
+   */
+  async update(
+    path: string,
+    change: (current: unknown) => Promise<object>,
+    options: CallOptions = {},
+  ): Promise<unknown> {
+    const deadlineMs = this.deadlineOf(options);
+    const send = (spec: Pick<RequestSpec, "method" | "body" | "headers" | "changes">) => {
+      const timeoutMs = deadlineMs - this.clock.monotonicMs();
+      return this.exchange({ ...spec, path, isRepeatable: true }, { ...options, timeoutMs });
+    };
+    const write = async (current: unknown, headers: RequestSpec["headers"]) => {
+      const body = JSON.stringify(await change(current));
+      return (await send({ method: "PUT", body, headers, changes: true })).body;
+    };
+    for (let round = 0; ; round++) {
+      const read = await send({ method: "GET", changes: false }).catch(nullIfNotFound);
+      try {
+        // A cluster that is being upgraded sends no ETag.
+        if (read)
+          return await write(read.body, read.etag === null ? {} : { "if-match": read.etag });
+        return await write(null, { "if-none-match": "*" });
+      } catch (error) {
+        // The conflict may be with this call's own first attempt, which `change` must tolerate.
+        if (!isConflict(error) && !isConflict((error as Error | null)?.cause)) throw error;
+        const pauseMs = backoffMs(round, this.effects.random);
+        if (this.clock.monotonicMs() + pauseMs >= deadlineMs) throw error;
+        await this.pause(pauseMs, options.abortSignal);
+      }
+    }
+  }
+
+  /** Like `request`, but also returns the ETag and whether an earlier attempt may have been applied. */
+  async exchange(request: RequestSpec, options: CallOptions) {
+    const deadlineMs = this.deadlineOf(options, request.serverMs);
+    const retryDeadlineMs = Math.min(deadlineMs, this.retryDeadlineOf(request.serverMs));
+    this.mismatch ??= this.checkEndpoints();
+    const mismatch = await this.mismatch;
+    if (mismatch !== null) throw mismatch;
+    let last: QuorumQError | undefined;
+    let isInDoubt = false;
+    for (let attempts = 0; this.clock.monotonicMs() < deadlineMs; attempts++) {
+      request.observer?.onAttempt();
+      const result = await this.attempt(attempts, request, {
+        deadlineMs,
+        signal: options.abortSignal,
+      });
+      options.abortSignal?.throwIfAborted();
+      if (result.kind === "responded" && result.status >= 200 && result.status < 300) {
+        if (result.base !== "") this.preferred = result.base;
+        const discovery = this.sender.discoverAt(result.base);
+        if (discovery !== undefined) await discovery;
+        return { ...result, isInDoubt };
+      }
+      last = errorOfAttempt(result);
+      isInDoubt ||= request.changes && isAmbiguous(last.code);
+      request.observer?.onFailure(last, isInDoubt);
+      const { isRepeatable } = request;
+      const next = decideRetry({ code: last.code, attempts: attempts + 1, isRepeatable });
+      if (next === "give up") {
+        const isKept = last.code === "lease_lost" && request.keepsLeaseLost;
+        throw isInDoubt && !isKept ? errorAfterDoubt(last) : last;
+      }
+      this.preferred = null;
+      const round = Math.floor(attempts / this.sender.endpoints.length);
+      // A node that sends a request elsewhere means at once. A proxy means all that is behind it.
+      const isLastEndpoint = (attempts + 1) % this.sender.endpoints.length === 0;
+      const waits = next === "later" || (isLastEndpoint && isFromProxy(result));
+      const pauseMs = Math.max(
+        backoffMs(round, this.effects.random),
+        waits ? retryAfterOf(result, last) : 0,
+      );
+      if (this.clock.monotonicMs() + pauseMs >= retryDeadlineMs) break;
+      await this.pause(pauseMs, options.abortSignal);
+    }
+    const cause = { cause: last };
+    if (isInDoubt) {
+      const message = `no response in time, the request may have taken effect: ${last?.message ?? ""}`;
+      throw new QuorumQError("unknown_outcome", message, cause);
+    }
+    throw new QuorumQError("timeout", `no response in time: ${last?.message ?? ""}`, cause);
+  }
+
+  /** Sends one GET to one node and returns any result. @throws the signal's reason */
+  async getFrom(base: string | null, path: string, options: CallOptions): Promise<HttpAttempt> {
+    const { sender } = this;
+    const { abortSignal: signal } = options;
+    const request = { method: "GET", path, endMs: this.deadlineOf(options), signal } as const;
+    const result = await (base === null
+      ? sender.attempt(this.preferred ?? sender.endpoints[0] ?? "", request)
+      : sender.attemptAt(base, request));
+    signal?.throwIfAborted();
+    return result;
+  }
+
+  /** @throws the signal's reason */
+  pause(delayMs: number, signal: AbortSignal | undefined): Promise<void> {
+    return abortableSleep(this.effects.timers, delayMs, signal);
+  }
+
+  /**
+   * Checks that all endpoints belong to one cluster. Otherwise tasks could sit unnoticed in a
+   * cluster that is never contacted again. Endpoints that do not respond quickly are ignored.
+   * @returns an error if they belong to different clusters
+   */
+  private async checkEndpoints(): Promise<QuorumQError | null> {
+    const endpoints = this.sender.configured;
+    if (endpoints.length < 2) return null;
+    const endMs = this.clock.monotonicMs() + constants.clientIdentifyMs;
+    const request = { method: "GET", path: "/v1/cluster/nodes", endMs } as const;
+    const ids = await Promise.all(
+      endpoints.map(async (endpoint) => {
+        const result = await this.sender.attempt(endpoint, request);
+        return result.kind === "responded" ? optionalString(result.body, "clusterId") : undefined;
+      }),
+    );
+    const known = ids.find((id) => id !== undefined);
+    const other = ids.findIndex((id) => id !== undefined && id !== known);
+    if (other < 0) return null;
+    return mixedClustersError(endpoints[ids.indexOf(known)], endpoints[other]);
+  }
+
+  private attempt(
+    attempts: number,
+    request: RequestSpec,
+    bounds: { readonly deadlineMs: number; readonly signal: AbortSignal | undefined },
+  ): Promise<HttpAttempt> {
+    const { sender } = this;
+    const base = this.preferred ?? sender.endpointOf(attempts);
+    // If the request is safe to repeat, a hung node is abandoned in favor of another.
+    const { serverMs = 0 } = request;
+    const attemptMs = constants.clientAckMs + serverMs;
+    const hasOthers = sender.endpoints.length > 1 || this.retryMs !== undefined;
+    const mayMove = request.isRepeatable && hasOthers;
+    const probeAfterMs = mayMove ? constants.clientProbeMs + serverMs : undefined;
+    const endMs = request.isRepeatable
+      ? Math.min(bounds.deadlineMs, this.clock.monotonicMs() + attemptMs)
+      : bounds.deadlineMs;
+    const { method, path, body, headers, isStream } = request;
+    return sender.attempt(base, {
+      method,
+      path,
+      body,
+      headers,
+      endMs,
+      probeAfterMs,
+      isStream,
+      signal: bounds.signal,
+    });
+  }
+}
+
+function isConflict(error: unknown): boolean {
+  return error instanceof QuorumQError && error.code === "precondition_failed";
+}
+
+function nullIfNotFound(error: unknown): null {
+  if (error instanceof QuorumQError && error.code === "not_found") return null;
+  throw error;
+}
+
+/** Returns whether a response lacks the error code that every node sends. */
+function isFromProxy(result: HttpAttempt): boolean {
+  const code = result.kind === "responded" ? jsonField(result.body, "code") : undefined;
+  return typeof code !== "string" || !isErrorCode(code);
+}
+
+/** Returns the Retry-After delay, except during an election, which takes less than a second. */
+function retryAfterOf(result: HttpAttempt, { code }: QuorumQError): number {
+  return result.kind === "responded" && code !== "no_leader" ? result.retryAfterMs : 0;
+}
+
+/** Converts an attempt without a 2xx response into an error. */
+export function errorOfAttempt(result: HttpAttempt): QuorumQError {
+  if (result.kind === "responded") {
+    const { status, body, base } = result;
+    const mayNeedTls = status === 400 && body === null && base.startsWith("http:");
+    const error = `HTTP 400 from ${base}; if that port uses TLS, the URL must start with https://`;
+    return errorOfBody(status, mayNeedTls ? { error } : body);
+  }
+  const { cause, kind } = result;
+  const message = cause instanceof Error ? cause.message : String(cause);
+  return new QuorumQError(kind === "unsent" ? "draining" : "unknown_outcome", message, { cause });
+}
+
+/** Converts an error body, or a failed item of a batch, into an error. */
+export function errorOfBody(status: number, body: unknown): QuorumQError {
+  const code = jsonField(body, "code");
+  const message = jsonField(body, "error");
+  const known = typeof code === "string" && isErrorCode(code) ? code : codeOfStatus(status);
+  return errorOfAck({
+    code: known,
+    message: typeof message === "string" ? message : `HTTP ${status}`,
+    field: optionalString(body, "field"),
+    requestId: optionalString(body, "requestId"),
+  });
+}
+
+/** Maps the status of a response that did not come from a node, typically a proxy's. */
+function codeOfStatus(status: number): string {
+  return statusCodes[status] ?? (status >= 500 ? "internal" : "invalid_argument");
+}
+
+const statusCodes: Readonly<Record<number, string>> = {
+  307: "not_leader",
+  401: "unauthenticated",
+  403: "permission_denied",
+  404: "not_found",
+  413: "payload_too_large",
+  429: "rate_limited",
+  503: "draining",
+  // The node may have received the request; the proxy only saw no response.
+  502: "unknown_outcome",
+  504: "unknown_outcome",
+};

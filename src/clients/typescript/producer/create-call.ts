@@ -1,0 +1,374 @@
+/** A producer's calls in progress, and the queue of tasks that wait for a frame. */
+
+import { constants } from "../../../common/base/constants/index.ts";
+import type { UniqueOutcome } from "../../../common/base/task/unique.ts";
+import type { QuorumQError } from "../errors.ts";
+import type { SentFrame, StreamPart } from "./create-frame.ts";
+import { type EncodedOptions, keyedGroup } from "./create-input.ts";
+import { RenewedMap } from "./renewed-map.ts";
+
+/** A created task. */
+export interface Enqueued {
+  readonly id: string;
+  /** The name of the cluster that holds the task, if the producer uses several. */
+  readonly cluster?: string | undefined;
+  /** True if the task already existed: under this idempotency key, or as the unique key's holder. */
+  readonly duplicate: boolean;
+  /** What the create did, if it had a `uniqueKey`. */
+  readonly outcome?: UniqueOutcome | undefined;
+}
+
+/** The outcome for one task of a batch. */
+export type EnqueueOutcome =
+  | {
+      readonly kind: "created";
+      readonly id: string;
+      /** True if the task already existed: under this idempotency key, or as the unique key's holder. */
+      readonly duplicate: boolean;
+      /** What the create did, if it had a `uniqueKey`. */
+      readonly outcome?: UniqueOutcome;
+      /** The name of the cluster that holds the task, if the producer uses several. */
+      readonly cluster?: string;
+    }
+  | { readonly kind: "refused"; readonly error: QuorumQError };
+
+type Reject = (error: QuorumQError) => void;
+
+/** One enqueue call. Its tasks may be spread over several frames. */
+export abstract class CreateCall {
+  readonly deadlineMs: number;
+  private readonly reject: Reject;
+  /** The unacknowledged frames that carry its tasks. */
+  frames: readonly PendingFrame[] = [];
+  /** Number and size of its tasks that are not yet in a frame. */
+  waitingTasks = 0;
+  waitingBytes = 0;
+  isFinished = false;
+  /** Whether any of its tasks has an idempotency key or a unique key. */
+  isKeyed = false;
+  /** Its neighbors in `PendingCalls`. */
+  older: CreateCall | null = null;
+  newer: CreateCall | null = null;
+
+  constructor(deadlineMs: number, reject: Reject) {
+    this.deadlineMs = deadlineMs;
+    this.reject = reject;
+  }
+
+  /** Whether any of its tasks has an outcome. */
+  abstract readonly hasOutcomes: boolean;
+
+  /**
+   * Records that the task at `index` was created.
+   * @returns whether this was the last outcome, which finishes the call
+   */
+  abstract created(index: number, id: string, duplicate: boolean, outcome?: UniqueOutcome): boolean;
+
+  /** Records that the task at `index` was rejected. Returns the same as `created`. */
+  abstract rejected(index: number, error: QuorumQError): boolean;
+
+  /** Fails the whole call. */
+  fail(error: QuorumQError): void {
+    this.isFinished = true;
+    this.reject(error);
+  }
+}
+
+/** A call for a single task, the common case. It needs no outcome object besides the Promise. */
+export class CreateOne<Value> extends CreateCall {
+  readonly hasOutcomes = false;
+  private readonly convert: (task: Enqueued) => Value;
+  private readonly resolve: (value: Value) => void;
+
+  constructor(
+    deadlineMs: number,
+    convert: (task: Enqueued) => Value,
+    resolve: (value: Value) => void,
+    reject: Reject,
+  ) {
+    super(deadlineMs, reject);
+    this.convert = convert;
+    this.resolve = resolve;
+  }
+
+  created(_index: number, id: string, duplicate: boolean, outcome?: UniqueOutcome): boolean {
+    this.isFinished = true;
+    this.resolve(this.convert(outcome ? { id, duplicate, outcome } : { id, duplicate }));
+    return true;
+  }
+
+  rejected(_index: number, error: QuorumQError): boolean {
+    this.fail(error);
+    return true;
+  }
+}
+
+/** A call for several tasks, each with its own outcome. */
+export class CreateMany extends CreateCall {
+  private readonly outcomes: EnqueueOutcome[];
+  private readonly resolve: (outcomes: readonly EnqueueOutcome[]) => void;
+  private left: number;
+
+  constructor(
+    count: number,
+    deadlineMs: number,
+    resolve: (outcomes: readonly EnqueueOutcome[]) => void,
+    reject: Reject,
+  ) {
+    super(deadlineMs, reject);
+    this.outcomes = new Array<EnqueueOutcome>(count);
+    this.left = count;
+    this.resolve = resolve;
+  }
+
+  get hasOutcomes(): boolean {
+    return this.left < this.outcomes.length;
+  }
+
+  created(index: number, id: string, duplicate: boolean, outcome?: UniqueOutcome): boolean {
+    const kind = "created";
+    return this.record(index, outcome ? { kind, id, duplicate, outcome } : { kind, id, duplicate });
+  }
+
+  rejected(index: number, error: QuorumQError): boolean {
+    return this.record(index, { kind: "refused", error });
+  }
+
+  private record(index: number, outcome: EnqueueOutcome): boolean {
+    this.outcomes[index] = outcome;
+    if (--this.left > 0) return false;
+    this.isFinished = true;
+    this.resolve(this.outcomes);
+    return true;
+  }
+}
+
+/** Tasks of one call that share their options: payloads[from..from+count). */
+export class CallPart implements StreamPart {
+  readonly call: CreateCall;
+  readonly options: EncodedOptions;
+  readonly fields: Uint8Array;
+  readonly payloads: readonly Uint8Array[];
+  readonly isJson: boolean;
+  from = 0;
+  count: number;
+  /** Index of its first task within the call. */
+  index: number;
+
+  constructor(
+    call: CreateCall,
+    options: EncodedOptions,
+    payloads: readonly Uint8Array[],
+    index = 0,
+    isJson = false,
+  ) {
+    this.call = call;
+    this.options = options;
+    this.fields = options.fields;
+    this.payloads = payloads;
+    this.isJson = isJson;
+    this.count = payloads.length;
+    this.index = index;
+  }
+
+  /** Splits off the first `count` tasks. Returns the part itself if that is all of them. */
+  take(count: number): CallPart {
+    if (count === this.count) return this;
+    const taken = new CallPart(this.call, this.options, this.payloads, this.index, this.isJson);
+    taken.from = this.from;
+    taken.count = count;
+    this.from += count;
+    this.index += count;
+    this.count -= count;
+    return taken;
+  }
+}
+
+/** A frame and the calls whose tasks it carries. */
+export interface PendingFrame {
+  readonly parts: readonly CallPart[];
+  /** Whether all of its tasks have an idempotency key. */
+  readonly isKeyed: boolean;
+  sent: SentFrame | null;
+}
+
+/** Parts that may be sent in any order of their groups. */
+interface Round {
+  readonly groups: Map<string, CallPart[]>;
+  /** The last queued part of each task key. All parts of a key are in its group. */
+  readonly lastOfKey: Map<string, CallPart>;
+}
+
+/**
+ * Queued parts, grouped by what may share a frame: one queue and priority, or keyed tasks. Groups
+ * are served in round robin, so that one busy queue does not hold up the others.
+ *
+ * The tasks of one `key` are stored in call order, which ordered queues rely on. A part that cannot
+ * join the group of its key's earlier parts starts a new round. And a key has only one frame in
+ * flight, because a frame that is sent again would follow those that were accepted meanwhile.
+ */
+export class WaitingParts {
+  tasks = 0;
+  bytes = 0;
+  private readonly rounds: Round[] = [];
+  /** The frame in flight of each task key. */
+  private readonly inFlight = new RenewedMap<string, PendingFrame>();
+
+  add(part: CallPart): void {
+    const { call, options, payloads } = part;
+    const { groups } = this.roundFor(part);
+    const group = groups.get(options.group);
+    if (group === undefined) groups.set(options.group, [part]);
+    else group.push(part);
+    let bytes = 0;
+    for (const payload of payloads) bytes += payload.length;
+    this.tasks += payloads.length;
+    this.bytes += bytes;
+    call.waitingTasks += payloads.length;
+    call.waitingBytes += bytes;
+  }
+
+  /** Stops counting the queued tasks of a finished call. */
+  release(call: CreateCall): void {
+    this.tasks -= call.waitingTasks;
+    this.bytes -= call.waitingBytes;
+    call.waitingTasks = 0;
+    call.waitingBytes = 0;
+  }
+
+  private roundFor(part: CallPart): Round {
+    const { group, orderKey } = part.options;
+    let round = orderKey === "" ? this.rounds[0] : this.rounds.at(-1);
+    if (round === undefined || (round.lastOfKey.get(orderKey)?.options.group ?? group) !== group) {
+      round = { groups: new Map(), lastOfKey: new Map() };
+      this.rounds.push(round);
+    }
+    if (orderKey !== "") round.lastOfKey.set(orderKey, part);
+    return round;
+  }
+
+  /** Takes the next frame's worth of tasks in call order, or returns null if none can be sent. */
+  take(): PendingFrame | null {
+    for (let round = this.rounds[0]; round !== undefined; round = this.rounds[0]) {
+      const { groups } = round;
+      let left = groups.size;
+      for (const [name, group] of groups) {
+        if (left-- === 0) break;
+        groups.delete(name);
+        const frame = this.fill(group, round);
+        // Reinserting moves the group to the back, because a Map iterates in insertion order.
+        if (group.length > 0) groups.set(name, group);
+        if (frame !== null) return frame;
+      }
+      if (groups.size > 0) return null;
+      this.rounds.shift();
+    }
+    return null;
+  }
+
+  /** Lets the next tasks of the frame's keys be sent, once it is acknowledged or abandoned. */
+  frameEnded(frame: PendingFrame): void {
+    if (this.inFlight.size === 0) return;
+    for (const { options } of frame.parts) {
+      if (this.inFlight.get(options.orderKey) === frame) this.inFlight.delete(options.orderKey);
+    }
+  }
+
+  private fill(group: CallPart[], { lastOfKey }: Round): PendingFrame | null {
+    const parts: CallPart[] = [];
+    const capacity: FrameCapacity = {
+      tasks: constants.blockTasks,
+      bytes: constants.clientFrameBytes,
+    };
+    let done = 0;
+    for (const part of group) {
+      const { orderKey } = part.options;
+      if (!part.call.isFinished) {
+        if (orderKey !== "" && this.inFlight.get(orderKey)) break;
+        const taken = this.takeFrom(part, capacity);
+        if (taken !== null) parts.push(taken);
+        if (taken !== part) break;
+      }
+      if (orderKey !== "" && lastOfKey.get(orderKey) === part) lastOfKey.delete(orderKey);
+      done++;
+    }
+    if (done === group.length) group.length = 0;
+    else group.splice(0, done);
+    const [first] = parts;
+    if (first === undefined) return null;
+    const isKeyed = first.options.group === keyedGroup;
+    const frame: PendingFrame = { parts, isKeyed, sent: null };
+    // One array is shared by all calls that have no other frame, which is nearly all of them.
+    const alone = [frame];
+    for (const { call, options } of parts) {
+      if (options.orderKey !== "") this.inFlight.set(options.orderKey, frame);
+      if (call.frames.length === 0) call.frames = alone;
+      else if (!call.frames.includes(frame)) call.frames = [...call.frames, frame];
+    }
+    return frame;
+  }
+
+  private takeFrom(part: CallPart, capacity: FrameCapacity): CallPart | null {
+    const { call, payloads, from } = part;
+    let count = 0;
+    let bytes = 0;
+    // Each task of a frame repeats the fields, of which only the attributes can be large.
+    const { task, fields } = part.options;
+    const fieldBytes = task.fields?.attributes === undefined ? 0 : fields.length;
+    while (count < part.count && capacity.tasks > 0) {
+      const size = (payloads[from + count] as Uint8Array).length;
+      // A task that exceeds the frame size by itself gets a frame of its own.
+      if (size + fieldBytes > capacity.bytes && capacity.tasks < constants.blockTasks) break;
+      count++;
+      capacity.tasks--;
+      capacity.bytes -= size + fieldBytes;
+      bytes += size;
+    }
+    this.tasks -= count;
+    this.bytes -= bytes;
+    call.waitingTasks -= count;
+    call.waitingBytes -= bytes;
+    return count === 0 ? null : part.take(count);
+  }
+}
+
+/** The remaining capacity of a frame. */
+interface FrameCapacity {
+  tasks: number;
+  bytes: number;
+}
+
+export class PendingCalls {
+  size = 0;
+  private first: CreateCall | null = null;
+  private last: CreateCall | null = null;
+
+  /** @param call - must not be in a list */
+  add(call: CreateCall): void {
+    call.older = this.last;
+    if (this.last === null) this.first = call;
+    else this.last.newer = call;
+    this.last = call;
+    this.size++;
+  }
+
+  /** Removes a call. Does nothing if it was already removed. */
+  delete(call: CreateCall): void {
+    const { older, newer } = call;
+    if (older === null && this.first !== call) return;
+    if (older === null) this.first = newer;
+    else older.newer = newer;
+    if (newer === null) this.last = older;
+    else newer.older = older;
+    call.older = null;
+    call.newer = null;
+    this.size--;
+  }
+
+  /** Returns a copy, so that calls may finish while the caller iterates. */
+  all(): CreateCall[] {
+    const calls: CreateCall[] = [];
+    for (let call = this.first; call !== null; call = call.newer) calls.push(call);
+    return calls;
+  }
+}

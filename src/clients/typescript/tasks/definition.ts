@@ -1,0 +1,129 @@
+/** The types of task definitions, which `defineTask` creates. */
+
+import type { StandardSchemaV1 } from "@standard-schema/spec";
+import type { Duration } from "../../../common/base/task/duration.ts";
+import type { TaskOptions } from "../producer/create-input.ts";
+
+/** Lets every option whose name ends in `Seconds` also be a string such as `"5m"`. */
+export type WithDurations<Options> = {
+  readonly [Name in keyof Options]: Name extends `${string}Seconds`
+    ? Duration | undefined
+    : Options[Name];
+};
+
+/** A dependency: the name of a task, optionally with the action to take if that task fails. */
+export type TaskBefore<Name extends string = string> =
+  | Name
+  | {
+      readonly name: Name;
+      /** `cancel` the dependent task (the default), `run` it anyway, or `fail` the workflow. */
+      readonly onFailure: "cancel" | "run" | "fail";
+    };
+
+/** Like `NoInfer`, which needs TypeScript 5.4. */
+export type Uninferred<Type> = [Type][Type extends unknown ? 0 : never];
+
+/** The options of a new task. Omitted options take the queue's or the server's default. */
+export interface NewTaskOptions extends WithDurations<TaskOptions> {}
+
+/** The definitions whose results a task needs, by their names in the workflow. */
+export type Dependencies = Readonly<Record<string, TaskDefinition>>;
+
+/** The dependencies of a task that has none. */
+export type NoDependencies = Record<never, never>;
+
+/** Runs a handler in isolation from the worker and its other tasks. */
+export interface SandboxOptions {
+  /** Whether the handler runs in a worker thread or in a child process. */
+  readonly kind: "thread" | "process";
+  /** The URL or absolute path of a module that exports the definition: `import.meta.url`. */
+  readonly module: string | URL;
+  /**
+   * The limit of the JavaScript heap in MiB. A process is also killed when its resident memory has
+   * grown by 128 MiB more than that. Defaults to the limit of Node.js.
+   */
+  readonly memoryMb?: number | undefined;
+  /** Its environment variables, besides a few that configure the runtime, such as `PATH`. */
+  readonly env?: Readonly<Record<string, string | undefined>> | undefined;
+}
+
+/**
+ * A kind of task: its queue, schemas, default options and handler.
+ * @typeParam Input - the payload that producers pass
+ * @typeParam Result - the value of `handle.result()`
+ */
+export interface TaskDefinition<
+  Input = unknown,
+  Result = unknown,
+  After extends object = NoDependencies,
+> {
+  /** The name of its queue. */
+  readonly name: string;
+  readonly payload: StandardSchemaV1 | undefined;
+  readonly result: StandardSchemaV1 | undefined;
+  readonly options:
+    | NewTaskOptions
+    | ((payload: never) => NewTaskOptions | PromiseLike<NewTaskOptions>)
+    | undefined;
+  readonly after: Dependencies;
+  readonly sandbox: SandboxOptions | undefined;
+  readonly handler: ((payload: never, context: never) => unknown) | undefined;
+  /** Carries the types. It is absent at run time. */
+  readonly "~types"?: { readonly input: Input; readonly result: Result; readonly after: After };
+  /**
+   * Describes one task for `enqueueMany`, a schedule or a workflow. The call that receives it
+   * validates the payload.
+   * @param options - they override the definition's; `after` adds dependencies in a workflow
+   */
+  with<const Names extends string = never>(
+    payload: Input,
+    options?: NewTaskOptions & { readonly after?: readonly TaskBefore<Names>[] | undefined },
+  ): BoundTask<Input, Result, After, Uninferred<Names>>;
+}
+
+/** A definition with the payload and options of one task. See `TaskDefinition.with`. */
+export interface BoundTask<
+  Input = unknown,
+  Result = unknown,
+  After extends object = NoDependencies,
+  Names extends string = string,
+> {
+  readonly definition: TaskDefinition<Input, Result, After>;
+  readonly payload: Input;
+  readonly options:
+    | (NewTaskOptions & { readonly after?: readonly TaskBefore<Names>[] | undefined })
+    | undefined;
+}
+
+/** A task without a definition. */
+export interface UntypedTask extends NewTaskOptions {
+  readonly queue: string;
+  /** Any JSON value except null, or bytes. */
+  readonly payload: unknown;
+}
+
+/** Rejects, at compile time, a definition that can only run in a workflow. */
+export type Independent<After> = keyof After extends never
+  ? unknown
+  : { readonly "a task with `after` must be part of a workflow": never };
+
+/** The payload that producers pass to a definition. */
+export type TaskPayloadOf<Definition extends TaskDefinition> = NonNullable<
+  Definition["~types"]
+>["input"];
+
+/** The result of a definition's tasks. */
+export type TaskResultOf<Definition> = Definition extends TaskDefinition
+  ? NonNullable<Definition["~types"]>["result"]
+  : never;
+
+/** The results of a task's dependencies, by name. */
+export type ResultsOf<After extends Dependencies> = {
+  readonly [Name in keyof After]: TaskResultOf<After[Name]>;
+};
+
+/** Recognizes a definition, also one from another copy of this package. */
+export function isTaskDefinition(value: unknown): value is TaskDefinition {
+  const given = value as Partial<TaskDefinition> | null | undefined;
+  return typeof given?.name === "string" && typeof given.with === "function";
+}

@@ -1,0 +1,133 @@
+/** The handle through which a producer follows one task. */
+
+import type {
+  SignalSentRecord,
+  TaskDetailsRecord,
+  TaskRecord,
+} from "../../../common/api/generated/types.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import type { UniqueOutcome } from "../../../common/base/task/unique.ts";
+import { QuorumQError, TaskFailedError } from "../errors.ts";
+import { base64Bytes } from "../host.ts";
+import { callOf, type OpenCalls } from "../http/api.ts";
+import type { CallOptions } from "../http/types/common.ts";
+import type { SignalOptions, TaskAccess, TaskUpdate } from "../namespaces/task-access.ts";
+import type { Enqueued } from "../producer/create-call.ts";
+import { orAborted } from "../retry.ts";
+import type { ClientEffects } from "../system.ts";
+import type { TaskDefinition } from "./definition.ts";
+import { parseWith } from "./validate.ts";
+
+/** A task record whose payload has a known type. */
+export interface TaskRecordOf<Payload> extends TaskRecord {
+  /** The payload as it was enqueued, before any transformation by its schema. */
+  readonly payload: Payload;
+}
+
+/** A task that exists on the server. Only its `id` is needed to get another handle. */
+export interface TaskHandle<Result = unknown, Payload = unknown> {
+  readonly id: string;
+  readonly queue: string;
+  /** True if the task already existed: under its idempotency key, or as the unique key's holder. */
+  readonly duplicate: boolean;
+  /** What `enqueue` did, if it had a `uniqueKey`. */
+  readonly outcome: UniqueOutcome | undefined;
+  /** The name of the cluster that holds the task, if the client enqueued it on one of several. */
+  readonly cluster: string | undefined;
+  /**
+   * Waits until the task has finished, across retries, and returns its result.
+   * @param options.timeoutMs - limits the whole wait, also during an outage; by default there is no
+   *   limit
+   * @throws TaskFailedError if the task finishes without completing
+   * @throws QuorumQError timeout, not_found once its retention has ended, closed, or
+   *   invalid_argument if the result does not match the schema
+   */
+  result(options?: CallOptions): Promise<Result>;
+  /** Returns the task's current state. @throws QuorumQError, such as not_found */
+  get(options?: CallOptions): Promise<TaskRecordOf<Payload> & TaskDetailsRecord>;
+  /** Cancels the task. @throws QuorumQError, such as already_settled */
+  cancel(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
+  /**
+   * Sends a signal, which ends a `step.waitFor` of the task. See `client.tasks.signal`.
+   * @throws QuorumQError, such as already_settled
+   */
+  signal(name: string, payload?: unknown, options?: SignalOptions): Promise<SignalSentRecord>;
+  /** Yields the task's state and progress now and after each change, until it has finished. */
+  events(options?: CallOptions): AsyncIterable<TaskUpdate>;
+}
+
+/** What a handle needs of its client. */
+export interface HandleOwner {
+  readonly tasks: TaskAccess;
+  readonly calls: OpenCalls;
+  readonly timers: ClientEffects["timers"];
+}
+
+/** One is created for every task, so its methods are on the prototype. */
+export class ClientTaskHandle implements TaskHandle {
+  readonly id: string;
+  readonly queue: string;
+  readonly duplicate: boolean;
+  readonly outcome: UniqueOutcome | undefined;
+  readonly cluster: string | undefined;
+  readonly #owner: HandleOwner;
+  readonly #schema: TaskDefinition["result"];
+
+  constructor(owner: HandleOwner, kind: TaskDefinition | string, task: Enqueued) {
+    this.id = task.id;
+    this.queue = typeof kind === "string" ? kind : kind.name;
+    this.duplicate = task.duplicate;
+    this.outcome = task.outcome;
+    this.cluster = task.cluster;
+    this.#owner = owner;
+    this.#schema = typeof kind === "string" ? undefined : kind.result;
+  }
+
+  async result(options?: CallOptions): Promise<unknown> {
+    const { timeoutMs, abortSignal: signal } = callOf(options).call;
+    const { calls, timers } = this.#owner;
+    const wait = calls.beginWait(signal);
+    const expire = () => {
+      const text = `the task ${this.id} has not finished within ${timeoutMs} ms`;
+      wait.abort(new QuorumQError("timeout", text));
+    };
+    const timer = Number.isFinite(timeoutMs) ? timers.after(timeoutMs as number, expire) : null;
+    try {
+      return await orAborted(this.awaitResult(wait.signal), wait.signal);
+    } finally {
+      timer?.cancel();
+      wait.end();
+    }
+  }
+
+  /** Polls through any outage, until the signal is aborted. */
+  private async awaitResult(signal: AbortSignal): Promise<unknown> {
+    const waitSeconds = constants.clientPollSeconds;
+    const options = { waitSeconds, timeoutMs: Number.POSITIVE_INFINITY, abortSignal: signal };
+    for (;;) {
+      const { task, result } = await this.#owner.tasks.getResult(this.id, options);
+      if (result === null) continue;
+      if (task.state !== "completed") throw new TaskFailedError(task, result.result);
+      const { resultBase64: base64 } = result;
+      // The copy has a buffer of its own, and the same class in every runtime.
+      const value = base64 === undefined ? result.result : new Uint8Array(base64Bytes(base64));
+      return parseWith(this.#schema, "result", value);
+    }
+  }
+
+  get(options?: CallOptions) {
+    return this.#owner.tasks.get(this.id, options) as ReturnType<TaskHandle["get"]>;
+  }
+
+  cancel(options?: CallOptions) {
+    return this.#owner.tasks.cancel(this.id, options) as ReturnType<TaskHandle["cancel"]>;
+  }
+
+  signal(name: string, payload?: unknown, options?: SignalOptions) {
+    return this.#owner.tasks.signal(this.id, name, payload, options);
+  }
+
+  events(options?: CallOptions) {
+    return this.#owner.tasks.events(this.id, options);
+  }
+}

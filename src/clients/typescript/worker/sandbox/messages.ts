@@ -1,0 +1,144 @@
+/** The messages between a worker and its sandboxes, and how errors cross that boundary. */
+import type { Duration } from "../../../../common/base/task/duration.ts";
+import type { ExceptionCause, TaskException } from "../../../../common/base/task/exception.ts";
+import type { ClientErrorCode } from "../../errors.ts";
+import { FailTask, isStoredFailure, PostponeTask, RetryTask } from "../../errors.ts";
+import type { StepOp } from "../../steps/link.ts";
+import { exceptionOf } from "../exception.ts";
+import { encodeResultValue, type TaskContext, type WorkerTask } from "../worker-task.ts";
+
+/** The property of a definition that serves it in a sandbox (serve.ts). */
+export const serveKey = "quorumq.serveSandbox";
+/** The global that marks a sandbox. */
+export const sandboxMark = "quorumq.isSandbox";
+
+export interface ErrorCopy {
+  readonly code: ClientErrorCode;
+  readonly message: string;
+}
+
+/** `run` numbers the tasks of one sandbox, so that a late message does not affect the next task. */
+export type ToSandbox = { readonly run: number } & (
+  | {
+      readonly kind: "run";
+      readonly task: Omit<WorkerTask, "json" | "progress" | "log" | "payload">;
+      readonly payload: Uint8Array;
+      readonly results: Readonly<Record<string, unknown>>;
+      readonly trace: TaskContext["trace"];
+    }
+  | { readonly kind: "abort"; readonly reason: ErrorCopy }
+  | {
+      readonly kind: "response";
+      readonly call: number;
+      readonly value?: unknown;
+      readonly error: ErrorCopy | null;
+    }
+);
+
+export type LoggerMethod = "debug" | "info" | "warn" | "error";
+
+/** What a running handler asks its worker to do. Each gets a `response`. */
+export type WorkerRequest =
+  | { readonly kind: "heartbeat"; readonly extension: Duration | undefined }
+  | { readonly kind: "sendStep"; readonly op: StepOp; readonly fields: string }
+  | { readonly kind: "readStep"; readonly name: string };
+
+/** What a running handler reports. */
+export type HandlerReport =
+  | { readonly kind: "progress"; readonly share: number; readonly text: string }
+  | { readonly kind: "log"; readonly lines: readonly string[] }
+  | {
+      readonly kind: "logger";
+      readonly level: LoggerMethod;
+      readonly fields: object;
+      readonly text: string;
+    }
+  | { readonly kind: "cost"; readonly cost: number }
+  | (WorkerRequest & { readonly call: number })
+  | { readonly kind: "suspended"; readonly names: readonly string[] }
+  | { readonly kind: "returned"; readonly value: ValueCopy }
+  | { readonly kind: "threw"; readonly thrown: ThrownCopy };
+
+export type FromSandbox =
+  | { readonly kind: "ready" }
+  /** The module could not be loaded, or an error was not caught. */
+  | { readonly kind: "crashed"; readonly thrown: ThrownCopy }
+  | (HandlerReport & { readonly run: number });
+
+/** A result: its JSON, its bytes, or undefined for none. */
+export type ValueCopy = string | Uint8Array | undefined;
+
+/** @throws QuorumQError invalid_argument if the value cannot be a result */
+export function copyValue(value: unknown): ValueCopy {
+  const bytes = encodeResultValue(value) ?? undefined;
+  return bytes === value ? bytes : new TextDecoder().decode(bytes);
+}
+
+export function restoreValue(copy: ValueCopy): unknown {
+  return typeof copy === "string" ? JSON.parse(copy) : copy;
+}
+
+export interface ThrownCopy {
+  readonly exception: TaskException;
+  /** The properties that `isShutdownError` and listeners commonly read. */
+  readonly properties?: Readonly<Record<string, string | number>>;
+  readonly effect?:
+    | { readonly kind: "fail"; readonly result: ValueCopy }
+    | { readonly kind: "retry"; readonly delaySeconds: number | undefined }
+    | { readonly kind: "postpone"; readonly delaySeconds: number }
+    | undefined;
+}
+
+/** Never throws. */
+export function copyThrown(thrown: unknown): ThrownCopy {
+  const exception = exceptionOf(thrown);
+  try {
+    const properties = ["code", "signal", "exitCode", "status"]
+      .map((name) => [name, Object(thrown)[name]])
+      .filter(([, value]) => typeof value === "string" || typeof value === "number");
+    return { exception, properties: Object.fromEntries(properties), effect: effectOf(thrown) };
+  } catch {
+    const isFinal = thrown instanceof FailTask;
+    return { exception, effect: isFinal ? { kind: "fail", result: undefined } : undefined };
+  }
+}
+
+function effectOf(thrown: unknown): ThrownCopy["effect"] {
+  if (thrown instanceof FailTask) return { kind: "fail", result: copyValue(thrown.result) };
+  if (isStoredFailure(thrown)) return { kind: "fail", result: undefined };
+  if (thrown instanceof RetryTask) return { kind: "retry", delaySeconds: thrown.delaySeconds };
+  if (!(thrown instanceof PostponeTask)) return undefined;
+  return { kind: "postpone", delaySeconds: thrown.delaySeconds };
+}
+
+/** Returns an error with the original's name, message, stack, causes and effect on the task. */
+export function restoreThrown({ exception, properties, effect }: ThrownCopy): Error {
+  const { message = "", causes = [] } = exception;
+  const cause = causes.reduceRight<Error | undefined>(
+    (inner, one) => withOrigin(new Error(one.message, inner && { cause: inner }), one),
+    undefined,
+  );
+  return Object.assign(withOrigin(createError(effect, message, cause), exception), properties);
+}
+
+function createError(effect: ThrownCopy["effect"], message: string, cause: Error | undefined) {
+  switch (effect?.kind) {
+    case "fail":
+      return new FailTask(message, { result: restoreValue(effect.result), cause });
+    case "retry": {
+      const { delaySeconds } = effect;
+      return new RetryTask(
+        message,
+        delaySeconds === undefined ? { cause } : { delaySeconds, cause },
+      );
+    }
+    case "postpone":
+      return new PostponeTask(message, { delaySeconds: effect.delaySeconds, cause });
+    default:
+      return new Error(message, cause && { cause });
+  }
+}
+
+function withOrigin(error: Error, { type = "Error", stack = "" }: ExceptionCause): Error {
+  return Object.assign(error, { name: type, stack });
+}

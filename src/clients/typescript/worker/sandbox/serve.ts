@@ -1,0 +1,216 @@
+/**
+ * The inside of a sandbox, which runs the tasks of one definition, one at a time. The definition
+ * carries this function, so a sandbox needs no file of the SDK besides those that its module imports,
+ * and also works in a bundled program.
+ */
+
+import { constants } from "../../../../common/base/constants/index.ts";
+import type { Duration } from "../../../../common/base/task/duration.ts";
+import { LineCollector } from "../../../../common/base/task/progress.ts";
+import { describeThrown, truncateText } from "../../error-text.ts";
+import { invalidArgument, QuorumQError } from "../../errors.ts";
+import type { ClientLogger } from "../../logger.ts";
+import { StepExecution } from "../../steps/execution.ts";
+import { HandlerSteps } from "../../steps/handler-steps.ts";
+import { suspensionReason } from "../../steps/link.ts";
+import { createClientEffects } from "../../system.ts";
+import type { TaskDefinition } from "../../tasks/definition.ts";
+import { runDefinition } from "../definition-handler.ts";
+import { payloadValueOf, unstorableResultError } from "../worker-task.ts";
+import {
+  copyThrown,
+  copyValue,
+  type FromSandbox,
+  type HandlerReport,
+  type LoggerMethod,
+  type ToSandbox,
+  type WorkerRequest,
+} from "./messages.ts";
+
+/** What the bootstrap script (launch.ts) provides. */
+export interface SandboxPort {
+  /** @throws if the message cannot be cloned */
+  send(message: FromSandbox): void;
+  onMessage(listener: (message: ToSandbox) => void): void;
+  onUncaught(listener: (thrown: unknown) => void): void;
+}
+
+export function serveSandbox(definition: TaskDefinition, port: SandboxPort): void {
+  let current: SandboxedRun | null = null;
+  port.onUncaught((thrown) => port.send({ kind: "crashed", thrown: copyThrown(thrown) }));
+  port.onMessage((message) => {
+    if (message.kind === "run") {
+      current = new SandboxedRun(port, message.run);
+      void current.execute(definition, message);
+    } else if (message.run === current?.number) current.receive(message);
+  });
+  port.send({ kind: "ready" });
+}
+
+type WorkerResponse = ToSandbox & { kind: "response" };
+type RunMessage = ToSandbox & { kind: "run" };
+
+class SandboxedRun {
+  readonly number: number;
+  private readonly port: SandboxPort;
+  private readonly effects = createClientEffects();
+  private readonly abort = new AbortController();
+  private readonly requests = new Map<number, (response: WorkerResponse) => void>();
+  private steps: StepExecution | null = null;
+  private calls = 0;
+  private isFinished = false;
+  /** The reports in the current second, and those that were held back beyond the bound. */
+  private window = { endMs: 0, reports: 0 };
+  private heldProgress: HandlerReport | null = null;
+  private readonly heldLines = new LineCollector();
+
+  constructor(port: SandboxPort, number: number) {
+    this.port = port;
+    this.number = number;
+  }
+
+  /** Never rejects. */
+  async execute(definition: TaskDefinition, message: RunMessage): Promise<void> {
+    const context = this.contextOf(message);
+    let end: HandlerReport;
+    try {
+      const value = await runDefinition(definition, payloadValueOf(context.task.payload), context);
+      end = { kind: "returned", value: copyResult(value) };
+    } catch (thrown) {
+      end = { kind: "threw", thrown: copyThrown(thrown) };
+    }
+    const violation = await this.steps?.close(end.kind === "threw");
+    this.finish(violation ? { kind: "threw", thrown: copyThrown(violation) } : end);
+  }
+
+  private finish(end: HandlerReport): void {
+    this.sendHeld();
+    this.send(end);
+    this.isFinished = true;
+  }
+
+  receive(message: Exclude<ToSandbox, { kind: "run" }>): void {
+    if (message.kind === "abort") {
+      this.abort.abort(new QuorumQError(message.reason.code, message.reason.message));
+      this.steps?.abort(this.abort.signal.reason);
+      return;
+    }
+    this.requests.get(message.call)?.(message);
+    this.requests.delete(message.call);
+  }
+
+  private executionOf({ task, trace }: RunMessage): StepExecution {
+    const { signal } = this.abort;
+    this.steps ??= new StepExecution({
+      taskId: task.id,
+      effects: this.effects,
+      signal: () => signal,
+      trace: () => trace,
+      send: (op, fields) => this.request({ kind: "sendStep", op, fields }),
+      read: (name) => this.request({ kind: "readStep", name }),
+      suspend: (names) => {
+        this.abort.abort(suspensionReason());
+        this.finish({ kind: "suspended", names });
+      },
+    });
+    if (signal.aborted) this.steps.abort(signal.reason);
+    return this.steps;
+  }
+
+  private contextOf(message: RunMessage) {
+    const { task, payload: bytes, results, trace } = message;
+    const payload = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    const progress = (share: number, text = "") => {
+      const shown = truncateText(String(text), constants.progressTextChars);
+      this.heldProgress = { kind: "progress", share: Number(share), text: shown };
+      if (this.mayReport()) this.sendHeld();
+    };
+    const log = (line: string) => {
+      const text = typeof line === "string" ? line : describeThrown(line);
+      this.heldLines.add(truncateText(text, constants.taskLogLineChars));
+      if (this.mayReport()) this.sendHeld();
+    };
+    const json = () => (payload.length === 0 ? null : JSON.parse(payload.toString()));
+    return {
+      task: { ...task, payload, json, progress, log },
+      results,
+      trace,
+      progress,
+      log,
+      abortSignal: this.abort.signal,
+      logger: this.loggerWith({}),
+      setCost: (cost: number) => this.send({ kind: "cost", cost: Number(cost) }),
+      heartbeat: (extension?: Duration) => {
+        const renewed = this.request({ kind: "heartbeat", extension });
+        this.steps?.deferSuspension(renewed);
+        return renewed;
+      },
+      step: new HandlerSteps({
+        execution: () => this.executionOf(message),
+        currentExecution: () => this.steps,
+      }),
+      client: new Proxy({}, { get: (_, name) => unavailable(`client.${String(name)}`) }),
+    };
+  }
+
+  private request<Value>(request: WorkerRequest): Promise<Value> {
+    const response = new Promise<Value>((resolve, reject) => {
+      if (this.isFinished) throw new QuorumQError("closed", "the handler has finished");
+      const call = this.calls++;
+      this.requests.set(call, ({ value, error }) =>
+        error ? reject(new QuorumQError(error.code, error.message)) : resolve(value as Value),
+      );
+      this.send({ ...request, call });
+    });
+    // A handler need not await a heartbeat.
+    response.catch(() => undefined);
+    return response;
+  }
+
+  private loggerWith(bound: object): ClientLogger {
+    const at = (level: LoggerMethod) => (given: object | string, text?: string) => {
+      if (!this.mayReport()) return;
+      // Like pino, this also accepts a message without fields.
+      const isText = typeof given === "string";
+      const own = given instanceof Error ? { err: given } : given;
+      const fields = isText ? bound : { ...bound, ...(own as object) };
+      const line = { kind: "logger", level, text: String((isText ? given : text) ?? "") } as const;
+      try {
+        this.send({ ...line, fields });
+      } catch {
+        this.send({ ...line, fields: { fields: describeThrown(fields, 0) } });
+      }
+    };
+    const child = (fields: object) => this.loggerWith({ ...bound, ...fields });
+    return { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error"), child };
+  }
+
+  /** Reports are sent at once, since the handler may never yield, but must not flood the worker. */
+  private mayReport(): boolean {
+    const nowMs = this.effects.clock.monotonicMs();
+    if (nowMs >= this.window.endMs) this.window = { endMs: nowMs + 1000, reports: 0 };
+    return ++this.window.reports <= constants.sandboxReportsPerSecond;
+  }
+
+  private sendHeld(): void {
+    if (this.heldProgress !== null) this.send(this.heldProgress);
+    this.heldProgress = null;
+    if (!this.heldLines.isEmpty) this.send({ kind: "log", lines: this.heldLines.take().log ?? [] });
+  }
+
+  private send(report: HandlerReport): void {
+    if (!this.isFinished) this.port.send({ ...report, run: this.number });
+  }
+}
+
+function copyResult(value: unknown) {
+  try {
+    return copyValue(value);
+  } catch (error) {
+    throw unstorableResultError(error);
+  }
+}
+
+function unavailable(name: string): never {
+  throw invalidArgument(`${name}: not available in a sandbox, which has no token`);
+}

@@ -1,0 +1,349 @@
+/**
+ * Sends settlements and waits for their acks. The results of one event-loop iteration share frames;
+ * nacks and abandons are sent individually. After a lost stream or a retryable error, a settlement
+ * is resent until its lease expires.
+ */
+import type { AckFailure, SettleAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
+import type { ResultInput } from "../../../common/api/protobuf/settle-coder.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import type { TimerHandle } from "../../../common/base/effects.ts";
+import { asQuorumQError } from "../error-text.ts";
+import { errorOfAck, type QuorumQError } from "../errors.ts";
+import { assumedSizeLimits, type SizeLimits, sizeError } from "../grpc/size-limits.ts";
+import { asAmbiguous, backoffMs, decideRetry, isAmbiguous } from "../retry.ts";
+import type { ClientEffects } from "../system.ts";
+import type { LeasedTask, NewLease } from "./leased-task.ts";
+import type { WorkSpans } from "./spans.ts";
+import type { Claim, WorkerTransport } from "./transport.ts";
+import { failureOfResult, isSuspended, plainFailureOf, settlementOfError } from "./worker-task.ts";
+
+/** The final result of a settlement. */
+export interface SettlementResult {
+  /** Null if the settlement is durable, otherwise the permanent error. */
+  readonly error: QuorumQError | null;
+  /** For a nack, the delay in ms until the task is ready again. */
+  readonly delayMs: number;
+  /** For a nack, whether it was the last attempt. */
+  readonly isFailed: boolean;
+}
+
+export interface SettlerEvents {
+  finished(held: LeasedTask, end: SettlementResult): void;
+  /**
+   * This iteration's settlements were written. Anything written now shares their packet and commit.
+   */
+  sent(): void;
+  /** The token lacks permission to settle. Called once until no denied settlement remains. */
+  denied(error: QuorumQError, taskId: string): void;
+  /** The server rejected the task's result or error, so the task is settled without it. */
+  unstorable(error: QuorumQError, taskId: string): void;
+}
+
+export class Settler {
+  private readonly effects: ClientEffects;
+  private readonly stream: WorkerTransport;
+  private readonly events: SettlerEvents;
+  private readonly spans: WorkSpans | null;
+  /** Tasks in the state `settling`, by id. */
+  private readonly settling = new Map<string, LeasedTask>();
+  private unsent: LeasedTask[] = [];
+  /** Tasks that the token lacks permission to settle. */
+  private readonly denied = new Set<LeasedTask>();
+  /** Whether settlements will be written at the end of this event-loop iteration. */
+  isFlushDue = false;
+  private retryTimer: TimerHandle | null = null;
+  /** The largest result that the connected node accepts. */
+  private resultBytes = assumedSizeLimits.payloadBytes;
+
+  constructor(
+    effects: ClientEffects,
+    stream: WorkerTransport,
+    events: SettlerEvents,
+    spans: WorkSpans | null,
+  ) {
+    this.spans = spans;
+    this.effects = effects;
+    this.stream = stream;
+    this.events = events;
+  }
+
+  get size(): number {
+    return this.settling.size;
+  }
+
+  /**
+   * Whether the token lacks permission to settle its claims. The worker then stops claiming,
+   * because the work would be wasted, and resends the pending results until their leases expire.
+   */
+  get isDenied(): boolean {
+    return this.denied.size > 0;
+  }
+
+  /** Adds a task that has a settlement. */
+  add(held: LeasedTask): void {
+    held.state = "settling";
+    this.settling.set(held.task.id, held);
+    this.enqueue(held);
+  }
+
+  /**
+   * Follows the request that suspends a task, which does not travel on the stream. The node of a
+   * stream still counts the lease as held, and a revoked lease keeps its permits. Both end with an
+   * abandon, which the shard rejects.
+   */
+  async followSuspension(held: LeasedTask, request: Promise<unknown>): Promise<void> {
+    const error = await request.then(() => null, asQuorumQError);
+    if (this.settling.get(held.task.id) !== held) return;
+    if (error === null || isLeaseGone(error)) held.settlement = { kind: "abandon", hasLeft: true };
+    else {
+      held.settlement = settlementOfError(error);
+      held.outcome = error;
+    }
+    if (error !== null || this.stream.protocol === "grpc") this.enqueue(held);
+    else this.finish(held, { error: null, delayMs: 0, isFailed: false });
+  }
+
+  /**
+   * Handles a task that is delivered again while its settlement is pending. A result is resent
+   * under the new lease, so that the work is not repeated. After a nack, an abandon or a
+   * suspension, the task runs again.
+   * @returns whether the pending settlement also settles the new claim
+   */
+  onRedelivery(claim: Claim, lease: NewLease): boolean {
+    const held = this.settling.get(claim.id);
+    if (held === undefined) return false;
+    const { kind } = held.settlement ?? { kind: "abandon" };
+    if (kind !== "complete" && kind !== "fail") {
+      this.finish(held, { error: null, delayMs: 0, isFailed: false });
+      return false;
+    }
+    held.adoptClaim(claim, lease);
+    held.isSent = false;
+    this.enqueue(held);
+    return true;
+  }
+
+  /** Resends all settlements on a new stream. */
+  opened(limits: SizeLimits): void {
+    this.resultBytes = limits.payloadBytes;
+    this.stopRetryTimer();
+    this.unsent = [...this.settling.values()];
+    for (const held of this.unsent) {
+      if (held.isSent) held.inDoubt ??= held.settlement;
+      held.isSent = false;
+      held.failures = 0;
+    }
+    this.flush();
+  }
+
+  acked(acks: SettleAcks): void {
+    for (let i = 0; i < acks.count; i++) {
+      const held = this.settling.get(acks.taskIds[i] ?? "");
+      if (!held?.isSent || !held.matchesToken(acks.leaseTokens[i])) continue;
+      const failure = acks.failures[i];
+      const { timeMs: delayMs, isFailed } = acks;
+      if (failure === undefined) this.finish(held, { error: null, delayMs, isFailed });
+      else this.onRejected(held, failure);
+    }
+  }
+
+  /** When the initial lease of an unacknowledged settlement expires, in monotonic ms. */
+  get nextExpiryMs(): number {
+    let expiryMs = Number.POSITIVE_INFINITY;
+    for (const { leaseEndsMs } of this.settling.values())
+      expiryMs = Math.min(expiryMs, leaseEndsMs);
+    return expiryMs;
+  }
+
+  /** Gives up on settlements whose lease has certainly expired. */
+  expire(nowMs: number, error: QuorumQError): void {
+    for (const held of [...this.settling.values()]) {
+      if (held.leaseEndsMs > nowMs) continue;
+      this.fail(held, held.isSent || held.inDoubt !== null ? asAmbiguous(error) : error);
+    }
+  }
+
+  stop(): void {
+    this.stopRetryTimer();
+    for (const { span } of this.settling.values()) span?.settled("closed");
+    this.settling.clear();
+    this.denied.clear();
+    this.unsent = [];
+  }
+
+  private fail(held: LeasedTask, error: QuorumQError): void {
+    this.finish(held, { error, delayMs: 0, isFailed: false });
+  }
+
+  private finish(held: LeasedTask, finish: SettlementResult): void {
+    if (this.settling.get(held.task.id) === held) this.settling.delete(held.task.id);
+    held.state = "done";
+    held.span?.settled(finish.error?.code ?? null);
+    this.denied.delete(held);
+    this.events.finished(held, finish);
+  }
+
+  private onRejected(held: LeasedTask, failure: AckFailure): void {
+    const error = errorOfAck(failure);
+    held.span?.settled(error.code);
+    held.isSent = false;
+    if (isAmbiguous(error.code)) held.inDoubt ??= held.settlement;
+    if (error.code === "permission_denied" && !isSuspended(held.settlement)) {
+      this.deny(held, error);
+      return;
+    }
+    const attempts = held.failures + 1;
+    switch (decideRetry({ code: error.code, attempts, isRepeatable: true })) {
+      case "elsewhere":
+        this.unsent.push(held);
+        this.stream.move(error);
+        return;
+      case "later":
+        this.retryLater(held);
+        return;
+      case "give up":
+        this.onPermanentError(held, error);
+        return;
+    }
+  }
+
+  private retryLater(held: LeasedTask): void {
+    const round = held.failures++;
+    this.unsent.push(held);
+    this.retryTimer ??= this.effects.timers.after(backoffMs(round, this.effects.random), () => {
+      this.retryTimer = null;
+      this.flush();
+    });
+  }
+
+  private deny(held: LeasedTask, error: QuorumQError): void {
+    if (!this.isDenied) this.events.denied(error, held.task.id);
+    this.denied.add(held);
+    this.retryLater(held);
+  }
+
+  private onPermanentError(held: LeasedTask, error: QuorumQError): void {
+    const { settlement } = held;
+    if (settlement?.kind === "nack" && settlement.postpone && !isLeaseGone(error)) {
+      // A cluster in mid-upgrade cannot postpone. Fall back to a nack with the same delay.
+      held.settlement = { ...settlement, postpone: false };
+      held.failures = 0;
+      this.enqueue(held);
+      return;
+    }
+    const hasResult =
+      settlement?.kind === "complete" || (settlement?.kind === "fail" && settlement.result);
+    const isContent = error.code === "invalid_argument" || error.code === "payload_too_large";
+    const plain = isContent && !hasResult ? plainFailureOf(settlement) : null;
+    if (plain !== null) {
+      // Otherwise the task would wait for its lease to expire, and record no error at all.
+      held.settlement = plain;
+      held.failures = 0;
+      this.events.unstorable(error, held.task.id);
+      this.enqueue(held);
+      return;
+    }
+    if (!hasResult || isLeaseGone(error)) {
+      this.fail(held, isConclusive(held, error) ? error : asAmbiguous(error));
+      return;
+    }
+    // The result itself was rejected. The work is done and must not be repeated because of that.
+    if (settlement.kind === "fail") held.settlement = { ...settlement, result: null };
+    else {
+      held.settlement = failureOfResult(error);
+      held.outcome = error;
+      this.events.unstorable(error, held.task.id);
+    }
+    held.failures = 0;
+    this.enqueue(held);
+  }
+
+  private enqueue(held: LeasedTask): void {
+    this.unsent.push(held);
+    if (this.isFlushDue) return;
+    this.isFlushDue = true;
+    this.effects.timers.soon(() => {
+      this.isFlushDue = false;
+      // During a backoff, new settlements wait for the retry.
+      if (this.retryTimer === null) this.flush();
+      this.events.sent();
+    });
+  }
+
+  private flush(): void {
+    if (!this.stream.isOpen) return;
+    const { unsent } = this;
+    this.unsent = [];
+    let results: ResultInput[] = [];
+    let bytes = 0;
+    for (const held of unsent) {
+      if (held.state !== "settling" || held.isSent) continue;
+      if (held.settlement?.kind === "suspend") continue;
+      held.isSent = true;
+      const result = resultOf(held);
+      if (result === null) {
+        this.sendOther(held);
+        continue;
+      }
+      const size = result.result?.length ?? 0;
+      if (size > this.resultBytes) {
+        held.isSent = false;
+        this.onPermanentError(held, sizeError("result_json", size, this.resultBytes));
+        continue;
+      }
+      const isFull =
+        results.length === constants.batchItems || bytes + size > constants.clientFrameBytes;
+      if (isFull && results.length > 0) {
+        this.stream.results(results);
+        results = [];
+        bytes = 0;
+      }
+      results.push(result);
+      bytes += size;
+    }
+    if (results.length > 0) this.stream.results(results);
+    // The abandon after a suspension is meant to be rejected.
+    this.spans?.settling(unsent.filter(({ settlement }) => !isSuspended(settlement)));
+  }
+
+  private sendOther({ claim, settlement }: LeasedTask): void {
+    if (settlement?.kind === "nack") this.stream.nack(claim, settlement);
+    else this.stream.abandon(claim);
+  }
+
+  private stopRetryTimer(): void {
+    this.retryTimer?.cancel();
+    this.retryTimer = null;
+  }
+}
+
+/** Returns whether the error means that there is nothing left to settle. */
+function isLeaseGone({ code }: QuorumQError): boolean {
+  return code === "lease_lost" || code === "not_found" || code === "already_settled";
+}
+
+/**
+ * Returns whether a rejection proves that no attempt has taken effect. A repeated nack gets
+ * `lease_lost` if the first one succeeded, whereas the server accepts a repeated result.
+ */
+function isConclusive(held: LeasedTask, { code }: QuorumQError): boolean {
+  if (held.inDoubt === null) return true;
+  return code === "lease_lost" && held.inDoubt === held.settlement && resultOf(held) !== null;
+}
+
+/** Builds the result without a spread, which would cost more than all the rest of it. */
+function resultOf({ claim, settlement, cost }: LeasedTask): ResultInput | null {
+  const { id: taskId, leaseToken } = claim;
+  switch (settlement?.kind) {
+    case "complete": {
+      const { result } = settlement;
+      return { taskId, leaseToken, cost, status: "COMPLETED", result, error: "" };
+    }
+    case "fail": {
+      const { result, error, exception } = settlement;
+      return { taskId, leaseToken, cost, status: "FAILED", result, error, exception };
+    }
+    default:
+      return null;
+  }
+}

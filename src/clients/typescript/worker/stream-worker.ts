@@ -1,0 +1,769 @@
+/**
+ * The worker behind `createWorker`: it claims tasks, runs the handler for each, settles them and
+ * emits events. One Ready is outstanding at a time, for as many tasks as there are free slots.
+ *
+ * With prefetch, the Ready also asks for tasks to buffer. Tasks of limited queues are granted only
+ * into free slots, and a worker with a full buffer never has one. When the server reports such
+ * tasks, the worker therefore empties its buffer, and claims only into free slots for a while.
+ */
+import type { WireCluster } from "../../../common/api/protobuf/events.ts";
+import type { SettleAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
+import type { ReceivedTask } from "../../../common/api/protobuf/task-coder.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import type { TimerHandle } from "../../../common/base/effects.ts";
+import { Emitter } from "../emitter.ts";
+import { describeThrown } from "../error-text.ts";
+import { QuorumQError } from "../errors.ts";
+import type { WorkerEvents } from "../events.ts";
+import { sizeLimitsOf } from "../grpc/size-limits.ts";
+import { type ClientLogger, warnVisibly } from "../logger.ts";
+import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
+import { StepBatcher } from "../steps/batcher.ts";
+import { suspensionReason } from "../steps/link.ts";
+import type { ClientEffects } from "../system.ts";
+import { exceptionOf } from "./exception.ts";
+import { isFresh, LeaseRenewer } from "./lease-renewer.ts";
+import { isLastAttempt, LeasedTask, type NewLease, type StepHost } from "./leased-task.ts";
+import {
+  checkQueues,
+  checkRange,
+  checkTimeLimit,
+  type Worker,
+  type WorkerOptions,
+} from "./options.ts";
+import { type SettlementResult, Settler, type SettlerEvents } from "./settler.ts";
+import { graceMsOf, isTerminatedChild, type StopOptions } from "./shutdown.ts";
+import { WorkSpans } from "./spans.ts";
+import type { TimeLimit } from "./task-context.ts";
+import type { Claim, DeliveredTasks, WorkerConnection, WorkerTransport } from "./transport.ts";
+import { workerName } from "./worker-name.ts";
+import {
+  completionOf,
+  failureOfResult,
+  isSuspended,
+  settlementOfError,
+  settlementOfTimeout,
+  type TaskSettlement,
+  timeLimitError,
+} from "./worker-task.ts";
+
+export const defaultConcurrency = 10;
+/** The lease that is assumed if a server does not state its length. */
+const assumedLeaseSeconds = 300;
+
+export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
+  private readonly options: WorkerOptions;
+  private readonly shared: SharedSlots | null;
+  private readonly effects: ClientEffects;
+  private readonly logger: ClientLogger;
+  private readonly stream: WorkerTransport;
+  private readonly settler: Settler;
+  private readonly spans: WorkSpans | null;
+  private readonly leases: LeaseRenewer;
+  private readonly stepHost: StepHost;
+  private readonly concurrency: number;
+  private readonly capacity: number;
+  private readonly claimSize: number;
+  private readonly failureDelayMs: number;
+  /** Waiting and running tasks, by id. */
+  private readonly live = new Map<string, LeasedTask>();
+  private waiting: LeasedTask[] = [];
+  /** Tasks, such as last attempts, that start only after a heartbeat has been acknowledged. */
+  private readonly unconfirmed = new Set<LeasedTask>();
+  /** Revoked leases to confirm on the next stream. At most as many as the worker held tasks. */
+  private readonly endedOffline: Claim[] = [];
+  /** Those of `unconfirmed` for which a slot is kept free, because they may be limited. */
+  private readonly slotHolders = new Set<LeasedTask>();
+  private running = 0;
+  /** The number of handlers that were started so far. */
+  private starts = 0;
+  private isReadyPending = false;
+  /** The payload bytes of the tasks started since the last response or yield. */
+  private startedBytes = 0;
+  private isYielding = false;
+  /** Number of tasks that the outstanding Ready requested. A server must not send more. */
+  private requested = 0;
+  private requestedMs = 0;
+  /** The free slots that it declared; 0 if the worker does not prefetch. */
+  private declaredSlots = 0;
+  /** The number of tasks to claim into free slots before the buffer is filled again. */
+  private unbufferedLeft = 0;
+  private isRequestDue = false;
+  private drainTimer: TimerHandle | null = null;
+  /** Whether `drained` was emitted and no task has arrived since. */
+  private isDrained = false;
+  private reconnectTimer: TimerHandle | null = null;
+  private starting: { resolve: () => void; reject: (error: QuorumQError) => void } | null = null;
+  private started: Promise<void> | null = null;
+  private stopping: { readonly promise: Promise<void>; readonly idle: () => void } | null = null;
+  /** The end of the grace period for running handlers, once the worker is stopping. */
+  private grace: { readonly atMs: number; readonly timer: TimerHandle } | null = null;
+  private isGraceOver = false;
+  private isClosed = false;
+  /** Ends the waits of failed handlers for a call of `stop`. At most one per held task. */
+  private readonly stopWaiters = new Set<() => void>();
+
+  /** @param shared - slots shared with the workers of other clusters, or null */
+  constructor(
+    connection: WorkerConnection,
+    options: WorkerOptions,
+    shared: SharedSlots | null = null,
+  ) {
+    super();
+    this.shared = shared;
+    shared?.onFree(() => {
+      this.runWaiting();
+      this.scheduleRequest();
+    });
+    const { effects, logger, tracer } = connection;
+    this.spans = tracer && new WorkSpans(tracer);
+    this.options = options;
+    this.effects = effects;
+    this.logger = logger;
+    this.concurrency = checkRange(
+      "concurrency",
+      options.concurrency ?? defaultConcurrency,
+      [1, 2000],
+    );
+    this.capacity = this.concurrency + checkRange("prefetch", options.prefetch ?? 0, [0, 1000]);
+    this.claimSize = checkRange("claimSize", options.claimSize ?? 100, [1, constants.claimTasks]);
+    const delays = [0, constants.clientSignalWaitMs] as const;
+    this.failureDelayMs = checkRange("failureDelayMs", options.failureDelayMs ?? 0, delays);
+    const lease = [constants.leaseSecondsMin, constants.leaseSecondsMax] as const;
+    checkRange("leaseSeconds", options.leaseSeconds ?? assumedLeaseSeconds, lease);
+    checkTimeLimit(options.timeLimitSeconds);
+    checkQueues(options.queues ?? []);
+    this.stream = this.openStream(connection);
+    const events: SettlerEvents = {
+      finished: (held, end) => this.settled(held, end),
+      sent: () => this.requestTasks(),
+      denied: (error, taskId) => this.report(error, taskId),
+      unstorable: (error, taskId) => this.report(error, taskId),
+    };
+    this.settler = new Settler(effects, this.stream, events, this.spans);
+    const { stream, settler, live } = this;
+    const lose = (held: LeasedTask, reason: QuorumQError): void => this.lose(held, reason);
+    this.leases = new LeaseRenewer({ effects, stream, settler, live, lose });
+    const suspend: StepHost["suspend"] = (held, request) => this.suspend(held, request);
+    this.stepHost = { batcher: new StepBatcher(connection.http), suspend };
+  }
+
+  start(): Promise<void> {
+    if (this.stopping !== null) {
+      return Promise.reject(new QuorumQError("closed", "the worker was stopped"));
+    }
+    this.started ??= new Promise((resolve, reject) => {
+      this.starting = { resolve, reject };
+      this.stream.connect();
+    });
+    return this.started;
+  }
+
+  stop(options: StopOptions = {}): Promise<void> {
+    this.limitGrace(graceMsOf(options));
+    if (this.stopping !== null) return this.stopping.promise;
+    let idle = (): void => undefined;
+    const settled = new Promise<void>((resolve) => {
+      idle = resolve;
+    });
+    const promise = settled.then(() => this.close());
+    this.stopping = { promise, idle };
+    this.stopDrained();
+    this.stream.beginShutdown();
+    for (const end of this.stopWaiters) end();
+    // Avoid an unhandled rejection in a program that calls `stop` without awaiting `start`.
+    this.started?.catch(() => undefined);
+    this.starting?.reject(new QuorumQError("closed", "the worker was stopped"));
+    this.starting = null;
+    for (const held of [...this.waiting.splice(0), ...this.unconfirmed]) {
+      this.settle(held, { kind: "abandon" });
+    }
+    this.unconfirmed.clear();
+    this.slotHolders.clear();
+    this.maybeIdle();
+    return promise;
+  }
+
+  private openStream(connection: WorkerConnection): WorkerTransport {
+    const { queues, leaseSeconds, workerId = workerName() } = this.options;
+    const settings = { queues, leaseSeconds, workerId };
+    return connection.open(settings, {
+      opened: (cluster) => this.opened(cluster),
+      cluster: (nodes) => this.emit("cluster", { nodes }),
+      tasks: (tasks) => this.onTasks(tasks),
+      resultAcks: (acks) => this.settler.acked(acks.decode()),
+      ack: (ack) => this.acked(ack),
+      canceled: (taskId, leaseToken) => this.canceled(taskId, leaseToken),
+      lost: (error) => this.lost(error),
+      paused: (queues) => this.paused(queues),
+      outage: (error) => this.reportOutage(error),
+      refused: (error) => this.onRejected(error),
+    });
+  }
+
+  private limitGrace(graceMs: number): void {
+    const atMs = this.effects.clock.monotonicMs() + graceMs;
+    if (this.isClosed || (this.grace !== null && this.grace.atMs <= atMs)) return;
+    this.grace?.timer.cancel();
+    this.grace = { atMs, timer: this.effects.timers.after(graceMs, () => this.endGrace()) };
+  }
+
+  /**
+   * Ends the grace period by aborting the running handlers. Each task is returned when its handler
+   * ends, so that another worker does not start it, or use its permits, during the cleanup.
+   */
+  private endGrace(): void {
+    this.isGraceOver = true;
+    const reason = new QuorumQError("closed", "the worker is stopping");
+    for (const held of [...this.live.values()]) held.abort(reason);
+    const { timers } = this.effects;
+    let timer = timers.after(constants.clientAbortGraceMs, () => {
+      for (const held of [...this.live.values()]) this.settle(held, { kind: "abandon" });
+      // Tasks still unacknowledged by then are released when the stream closes, or their leases
+      // expire.
+      timer = timers.after(constants.clientStopAckMs, () => this.stopping?.idle());
+    });
+    void this.stopping?.promise.then(() => timer.cancel());
+  }
+
+  private async close(): Promise<void> {
+    this.isClosed = true;
+    this.grace?.timer.cancel();
+    this.leases.stop();
+    this.reconnectTimer?.cancel();
+    if (this.settler.size > 0) {
+      const text = `stopped without an acknowledgement for ${this.settler.size} tasks, which may run again when their leases expire`;
+      this.warn(new QuorumQError("unknown_outcome", text));
+    }
+    this.settler.stop();
+    this.stepHost.batcher.close();
+    await this.stream.close();
+    this.emit("stopped", {});
+  }
+
+  private maybeIdle(): void {
+    if (this.live.size === 0 && this.settler.size === 0) this.stopping?.idle();
+  }
+
+  private opened(cluster: WireCluster): void {
+    this.starting?.resolve();
+    this.starting = null;
+    this.isReadyPending = false;
+    this.settler.opened(sizeLimitsOf(cluster));
+    this.leases.opened();
+    for (const claim of this.endedOffline.splice(0)) this.stream.abandon(claim);
+    this.scheduleRequest();
+    this.emit("connected", { nodeId: cluster.nodeId });
+  }
+
+  private lost(error: QuorumQError): void {
+    this.isReadyPending = false;
+    this.stopDrained();
+    this.leases.lost();
+    this.emit("disconnected", { error });
+    // A change of leader is normal, not an error.
+    if (error.code !== "not_leader") this.report(error, undefined);
+  }
+
+  private reportOutage(error: QuorumQError): void {
+    this.emit("waiting", { error });
+    this.warn(error, this.has("waiting"));
+  }
+
+  /** Reports an error that must be seen even by an application without listeners. */
+  private warn(error: QuorumQError, isReported = false): void {
+    this.report(error, undefined);
+    const hasListener = isReported || this.options.onError !== undefined || this.has("error");
+    warnVisibly(this.logger, error.message, hasListener);
+  }
+
+  /** Reports paused queues. This is not an error, but would otherwise look like an empty queue. */
+  private paused(queues: readonly string[]): void {
+    const error = new QuorumQError("paused", `no tasks are delivered: ${describePaused(queues)}`);
+    this.emit("waiting", { error });
+    warnVisibly(this.logger, error.message, this.has("waiting"));
+  }
+
+  private onRejected(error: QuorumQError): void {
+    this.isReadyPending = false;
+    if (this.starting !== null) {
+      this.starting.reject(error);
+      this.starting = null;
+      this.started = null;
+      return;
+    }
+    this.reportOutage(error);
+    // The worker was accepted before, so the token may just not have reached this node yet.
+    this.reconnectTimer = this.effects.timers.after(constants.clientBackoffMsMax, () => {
+      this.stream.connect();
+    });
+  }
+
+  private onTasks(tasks: DeliveredTasks): void {
+    if ((tasks.count === 0 && !tasks.needsSlots) || tasks.count > this.requested) {
+      const text = `${tasks.count} tasks arrived, but ${this.requested} were requested`;
+      this.stream.move(new QuorumQError("internal", text));
+      return;
+    }
+    this.requested = 0;
+    this.isReadyPending = false;
+    this.startedBytes = 0;
+    this.pausePrefetch(tasks);
+    this.isDrained = false;
+    this.stopDrained();
+    if (tasks.needsReceipt) {
+      this.stream.receipt();
+      this.yieldToSocket();
+    }
+    const confirms = this.stream.protocol === "grpc";
+    let lease: NewLease | undefined;
+    const hasListener = this.has("claimed");
+    for (let i = 0; i < tasks.count; i++) {
+      const task = this.decode(tasks, i);
+      if (task === null) continue;
+      const lengthMs = this.leaseMsOf(task);
+      if (lease?.lengthMs !== lengthMs) lease = this.leases.newLease(lengthMs, this.requestedMs);
+      if (this.adoptRedelivery(task, lease)) continue;
+      const held = new LeasedTask(task, lease);
+      this.live.set(task.id, held);
+      if (this.stopping !== null) this.settle(held, { kind: "abandon" });
+      else if (confirms && isLastAttempt(task)) this.confirm(held, i < this.declaredSlots);
+      else this.waiting.push(held);
+      if (hasListener) this.emit("claimed", { task: held.workerTask });
+    }
+    this.runWaiting();
+    this.scheduleRequest();
+  }
+
+  private leaseMsOf({ fullLeaseMs, fields }: ReceivedTask): number {
+    if (fullLeaseMs > 0) return fullLeaseMs;
+    return (this.options.leaseSeconds ?? fields?.leaseSeconds ?? assumedLeaseSeconds) * 1000;
+  }
+
+  /** Shares the slots between buffered and limited tasks, by pausing for one buffer's worth. */
+  private pausePrefetch({ needsSlots, count }: DeliveredTasks): void {
+    const buffered = this.waiting.length + count - this.declaredSlots;
+    if (!needsSlots) this.unbufferedLeft = 0;
+    else if (this.unbufferedLeft > 0)
+      this.unbufferedLeft = Math.max(0, this.unbufferedLeft - count);
+    else this.unbufferedLeft = Math.max(buffered, constants.clientUnbufferedTasksMin);
+  }
+
+  /**
+   * Decodes a task, or fails its attempt and returns null. A task that no worker can read thus
+   * runs out of attempts, and the others in its frame still run.
+   */
+  private decode(tasks: DeliveredTasks, i: number): ReceivedTask | null {
+    try {
+      return tasks.task(i);
+    } catch (cause) {
+      const claim = tasks.claim(i);
+      const reason = `the worker cannot decode the task: ${describeThrown(cause)}`;
+      this.stream.nack(claim, { delaySeconds: 0, reason, exception: exceptionOf(cause) });
+      this.report(new QuorumQError("internal", reason, { cause }), claim.id);
+      return null;
+    }
+  }
+
+  /**
+   * Adopts the new claim of a task that is already held, so that it does not run twice at once. A
+   * handler with steps starts again instead, because its steps may have changed between the leases.
+   */
+  private adoptRedelivery(task: ReceivedTask, lease: NewLease): boolean {
+    const known = this.live.get(task.id);
+    if (known === undefined) return this.settler.onRedelivery(task, lease);
+    if (known.steps !== null) {
+      this.lose(known, new QuorumQError("lease_lost", "the lease has expired"));
+      return false;
+    }
+    known.adoptClaim(task, lease);
+    if (this.unconfirmed.has(known)) this.leases.extend(known, undefined);
+    return true;
+  }
+
+  /**
+   * Starts the task once the server has confirmed its full lease.
+   * @param holdsSlot - whether a slot is kept free for it, as a task of a limited queue needs
+   */
+  private confirm(held: LeasedTask, holdsSlot: boolean): void {
+    this.unconfirmed.add(held);
+    held.startsAtConfirm = this.starts;
+    if (holdsSlot) this.slotHolders.add(held);
+    held.whenRenewed(() => {
+      if (!this.unconfirmed.delete(held)) return;
+      if (this.slotHolders.delete(held)) this.waiting.unshift(held);
+      else this.waiting.push(held);
+      this.runWaiting();
+    });
+    this.leases.extend(held, undefined);
+  }
+
+  private runWaiting(): void {
+    let isRefreshDue = false;
+    while (this.running + this.slotHolders.size < this.concurrency && !this.isYielding) {
+      const held = this.waiting[0];
+      if (held === undefined) break;
+      const nowMs = this.effects.clock.monotonicMs();
+      if (this.startedBytes >= constants.clientStartBytes) this.yieldToSocket();
+      else if (!this.mayStart(held, nowMs)) {
+        this.confirm(this.waiting.shift() as LeasedTask, true);
+        isRefreshDue = true;
+      } else if (this.shared?.take() === false) break;
+      else this.startHandler(this.waiting.shift() as LeasedTask, nowMs);
+    }
+    if (isRefreshDue) this.leases.refresh(this.effects.clock.monotonicMs());
+  }
+
+  /**
+   * Returns whether the task still has about its full lease. It has not if it waited for long, or
+   * arrived while the event loop was blocked; another worker may even have it by now. A slow
+   * confirmation counts too, unless a handler may have delayed it, or the task would never start.
+   */
+  private mayStart(held: LeasedTask, nowMs: number): boolean {
+    if (isFresh(held, nowMs)) return true;
+    const isRecent = nowMs - held.renewedMs <= constants.clientFreshLeaseMs;
+    return isRecent && held.startsAtConfirm === this.starts;
+  }
+
+  private startHandler(held: LeasedTask, nowMs: number): void {
+    this.startedBytes += held.task.payload.length;
+    held.state = "running";
+    held.startedMs = nowMs;
+    held.hasSlot = true;
+    this.running++;
+    this.starts++;
+    held.untrack = this.effects.testServer?.trackHandler({
+      queue: held.task.queue,
+      taskId: held.task.id,
+      deadlineMs:
+        this.effects.clock.wallMs() +
+        1000 * (this.limitSecondsOf(held) ?? Number.POSITIVE_INFINITY),
+    });
+    void this.run(held);
+  }
+
+  private limitSecondsOf({ task }: LeasedTask): number | undefined {
+    return task.fields?.timeLimitSeconds ?? this.options.timeLimitSeconds;
+  }
+
+  /**
+   * Starts no handler until what was sent has left: a receipt, or settlements, which let the server
+   * prepare the next tasks while large payloads are parsed. Messages are flushed in one iteration
+   * and reach the socket in the next.
+   */
+  private yieldToSocket(): void {
+    if (this.isYielding) return;
+    this.isYielding = true;
+    const { timers } = this.effects;
+    timers.soon(() =>
+      timers.soon(() => {
+        this.isYielding = false;
+        this.startedBytes = 0;
+        this.runWaiting();
+      }),
+    );
+  }
+
+  /** Never rejects: anything that the handler throws becomes the task's outcome. */
+  private async run(held: LeasedTask): Promise<void> {
+    const { options } = this;
+    const span = this.spans?.begin(held.task) ?? null;
+    held.span = span;
+    const context = held.context(this.leases, this.logger, this.stepHost);
+    if (this.has("started")) this.emit("started", { task: held.workerTask });
+    held.timeLimit = this.limitTime(held);
+    let outcome: unknown;
+    let settlement: TaskSettlement | null = null;
+    try {
+      outcome = await (span
+        ? span.run(() => options.handler(held.workerTask, context))
+        : options.handler(held.workerTask, context));
+    } catch (error) {
+      // The timeout is more informative than what the handler threw in response to its signal.
+      const { timeoutError } = held;
+      outcome = timeoutError ?? error;
+      settlement = timeoutError
+        ? settlementOfTimeout(timeoutError, error)
+        : settlementOfError(error);
+    }
+    held.timeLimit?.cancel();
+    const violation = held.steps && (await held.steps.close(settlement !== null));
+    if (violation !== null) [outcome, settlement] = [violation, settlementOfError(violation)];
+    if (settlement?.kind === "nack" && !settlement.postpone && held.timeoutError === null) {
+      const { isShutdownError = isTerminatedChild } = options;
+      if (isShutdownError(outcome)) {
+        if (await this.stopsWithin(constants.clientSignalWaitMs)) settlement = { kind: "abandon" };
+      } else if (this.failureDelayMs > 0 && this.stopping === null && held.state === "running") {
+        this.freeSlot(held, outcome, settlement);
+        this.runWaiting();
+        this.scheduleRequest();
+        const isFree = (await this.stopsWithin(this.failureDelayMs)) && isShutdownError(outcome);
+        if (held.state === "running") this.settle(held, isFree ? { kind: "abandon" } : settlement);
+        return;
+      }
+    }
+    if (settlement !== null) this.releaseSlot(held, outcome, settlement);
+    else this.returned(held, outcome);
+  }
+
+  /** Settles a task that waits for its steps. Its handler never ends, and is garbage collected. */
+  private suspend(held: LeasedTask, request: () => Promise<unknown>): void {
+    held.timeLimit?.cancel();
+    this.releaseSlot(held, undefined, { kind: "suspend" });
+    if (held.settlement?.kind === "suspend") void this.settler.followSuspension(held, request());
+    held.abort(suspensionReason());
+  }
+
+  /** Returns whether the worker is stopping, after waiting briefly for a signal on its way. */
+  private async stopsWithin(waitMs: number): Promise<boolean> {
+    if (this.stopping !== null) return true;
+    await new Promise<void>((resolve) => {
+      const end = (): void => {
+        timer.cancel();
+        this.stopWaiters.delete(end);
+        resolve();
+      };
+      const timer = this.effects.timers.after(waitMs, end);
+      this.stopWaiters.add(end);
+    });
+    return this.stopping !== null;
+  }
+
+  private returned(held: LeasedTask, value: unknown): void {
+    let settlement: TaskSettlement;
+    try {
+      settlement = completionOf(value);
+    } catch (error) {
+      if (!(error instanceof QuorumQError)) throw error;
+      this.report(error, held.task.id);
+      this.releaseSlot(held, error, failureOfResult(error));
+      return;
+    }
+    this.releaseSlot(held, value, settlement);
+  }
+
+  private freeSlot(held: LeasedTask, outcome: unknown, settlement: TaskSettlement): void {
+    held.hasSlot = false;
+    held.untrack?.();
+    held.outcome = outcome;
+    held.span?.end(outcome, settlement);
+    this.running--;
+    this.shared?.release();
+    if (settlement.kind !== "complete") this.logFailure(held, outcome, settlement);
+  }
+
+  /** Logs a failed attempt. An aborted handler's error is only a consequence, and is not logged. */
+  private logFailure({ task, state }: LeasedTask, err: unknown, settlement: TaskSettlement): void {
+    const isRetryable = settlement.kind === "nack" && !settlement.postpone;
+    if (!isRetryable && settlement.kind !== "fail") return;
+    if (state !== "running" || this.isGraceOver) return;
+    const fields = { err, ...logFieldsOf(task) };
+    const reason = describeThrown(err);
+    if (isRetryable && !isLastAttempt(task)) this.logger.warn(fields, `attempt failed: ${reason}`);
+    else this.logger.error(fields, `task failed: ${reason}`);
+  }
+
+  /** Frees the slot of a handler that has finished or was given up on, and settles. Idempotent. */
+  private releaseSlot(held: LeasedTask, outcome: unknown, settlement: TaskSettlement): void {
+    if (!held.hasSlot) return;
+    this.freeSlot(held, outcome, settlement);
+    // A task that was lost, canceled or returned in the meantime must not be settled.
+    if (held.state !== "running") this.confirmRevocation(held);
+    else this.settle(held, this.isGraceOver ? { kind: "abandon" } : settlement);
+    this.runWaiting();
+    this.scheduleRequest();
+  }
+
+  /**
+   * Tells the server that no handler runs under a revoked lease any longer. The server rejects the
+   * abandon and frees the task's permits. If the message is lost, its grace period frees them.
+   */
+  private confirmRevocation({ isRevoked, claim }: LeasedTask): void {
+    if (!isRevoked) return;
+    if (this.stream.isOpen) this.stream.abandon(claim);
+    else this.endedOffline.push(claim);
+  }
+
+  /** Enforces the handler's time limit. Returns null if it has none. */
+  private limitTime(held: LeasedTask): TimeLimit | null {
+    const seconds = this.limitSecondsOf(held);
+    if (seconds === undefined) return null;
+    const { timers } = this.effects;
+    const expire = () => {
+      const error = timeLimitError(seconds);
+      held.timeoutError = error;
+      timer = timers.after(constants.clientAbortGraceMs, () => {
+        this.releaseSlot(held, error, settlementOfTimeout(error, error));
+      });
+      held.abort(error);
+      this.emit("timedOut", { task: held.workerTask, timeLimitSeconds: seconds });
+    };
+    let timer = timers.after(seconds * 1000, expire);
+    const restart = () => {
+      if (held.timeoutError === null) timer = timers.after(seconds * 1000, expire);
+    };
+    const cancel = () => timer.cancel();
+    return { cancel, restart };
+  }
+
+  private settle(held: LeasedTask, settlement: TaskSettlement): void {
+    this.leases.flushProgress(held);
+    this.live.delete(held.task.id);
+    held.settlement = settlement;
+    this.settler.add(held);
+  }
+
+  private settled(held: LeasedTask, end: SettlementResult): void {
+    this.scheduleRequest();
+    this.watchDrained();
+    this.maybeIdle();
+    held.steps?.end();
+    if (end.error === null || isSuspended(held.settlement)) this.emitOutcome(held, end);
+    else {
+      this.emit("lost", { task: held.workerTask, error: end.error });
+      this.report(end.error, held.task.id);
+    }
+  }
+
+  /** Emits the event for a task's outcome. */
+  private emitOutcome(held: LeasedTask, { delayMs, isFailed }: SettlementResult): void {
+    const kind = isSuspended(held.settlement) ? "suspend" : held.settlement?.kind;
+    const hasRun = kind !== "abandon" && held.startedMs > 0;
+    const durationMs = hasRun ? this.effects.clock.monotonicMs() - held.startedMs : 0;
+    const { outcome } = held;
+    switch (kind) {
+      case "complete":
+        if (!this.has("completed")) return;
+        this.emit("completed", { task: held.workerTask, result: outcome, durationMs });
+        return;
+      case "fail":
+        this.emit("failed", {
+          task: held.workerTask,
+          error: outcome,
+          durationMs,
+          failureReason: "permanent",
+        });
+        return;
+      case "suspend":
+        if (this.has("suspended")) this.emit("suspended", { task: held.workerTask, durationMs });
+        return;
+      case "nack": {
+        const end = { task: held.workerTask, error: outcome, durationMs };
+        const isPostponed = held.settlement?.kind === "nack" && held.settlement.postpone;
+        if (isPostponed) this.emit("postponed", { ...end, delayMs });
+        else if (isFailed) this.emit("failed", { ...end, failureReason: "out_of_attempts" });
+        else this.emit("retried", { ...end, delayMs });
+        return;
+      }
+      default:
+        this.emit("abandoned", { task: held.workerTask });
+    }
+  }
+
+  private report(error: QuorumQError, taskId: string | undefined): void {
+    if (taskId !== undefined) {
+      this.logger.warn({ taskId, code: error.code }, `task settlement rejected: ${error.message}`);
+    }
+    this.options.onError?.(error, taskId);
+    this.emit("error", { error, taskId });
+  }
+
+  /** Defers the Ready to the end of this iteration, so that it covers all slots freed in it. */
+  private scheduleRequest(): void {
+    if (this.isRequestDue || this.isReadyPending || this.stopping !== null) return;
+    this.isRequestDue = true;
+    this.effects.timers.soon(() => {
+      this.isRequestDue = false;
+      // If a flush is due, the Ready is sent right after the settlements.
+      if (!this.settler.isFlushDue) this.requestTasks();
+    });
+  }
+
+  private requestTasks(): void {
+    if (this.isReadyPending || this.stopping !== null || !this.stream.isOpen) return;
+    if (this.settler.isDenied) return;
+    // A handler whose task was lost is still running, so it keeps its slot.
+    const taken = this.waiting.length + this.unconfirmed.size + this.running;
+    // An HTTP claim cannot keep the tasks of limited queues out of the buffer.
+    const prefetches = this.capacity > this.concurrency && this.stream.protocol === "grpc";
+    const free =
+      (prefetches && this.unbufferedLeft === 0 ? this.capacity : this.concurrency) - taken;
+    const holdable = constants.clientHeldTasks - this.settler.size - this.live.size;
+    const share = this.shared?.share ?? free;
+    const count = Math.min(free, this.claimSize, holdable, share);
+    if (count <= 0) return;
+    this.isReadyPending = true;
+    this.requested = count;
+    this.requestedMs = this.effects.clock.monotonicMs();
+    this.declaredSlots = prefetches ? Math.min(count, Math.max(0, this.concurrency - taken)) : 0;
+    this.stream.ready(count, prefetches ? this.declaredSlots : undefined);
+    this.watchDrained();
+  }
+
+  /** Emits `drained` after a delay, unless a task arrives first. */
+  private watchDrained(): void {
+    const isIdle = this.isReadyPending && this.running + this.live.size + this.settler.size === 0;
+    if (this.isDrained || !isIdle || this.stopping !== null) return;
+    this.drainTimer ??= this.effects.timers.after(constants.clientDrainedMs, () => {
+      this.drainTimer = null;
+      this.isDrained = true;
+      this.emit("drained", {});
+    });
+  }
+
+  /** Cancels the pending `drained` event, because a task arrived or may have been missed. */
+  private stopDrained(): void {
+    this.drainTimer?.cancel();
+    this.drainTimer = null;
+  }
+
+  private acked(acks: SettleAcks): void {
+    if (acks.kind === "heartbeat_ack") this.leases.acked(acks);
+    else this.settler.acked(acks);
+  }
+
+  private canceled(taskId: string, leaseToken: number): void {
+    const held = this.live.get(taskId);
+    if (held === undefined || held.claim.leaseToken !== leaseToken) return;
+    held.isRevoked = true;
+    this.lose(held, new QuorumQError("canceled", "the task was canceled"));
+  }
+
+  /** Drops a task whose lease was lost or canceled. */
+  private lose(held: LeasedTask, reason: QuorumQError): void {
+    if (held.state === "waiting") this.waiting = this.waiting.filter((other) => other !== held);
+    this.unconfirmed.delete(held);
+    held.state = "done";
+    this.live.delete(held.task.id);
+    if (!held.hasSlot) this.confirmRevocation(held);
+    held.abort(reason);
+    if (this.slotHolders.delete(held)) this.runWaiting();
+    this.scheduleRequest();
+    this.watchDrained();
+    this.maybeIdle();
+    const task = held.workerTask;
+    if (reason.code === "canceled") {
+      this.logger.info(logFieldsOf(held.task), "task canceled");
+      this.emit("canceled", { task });
+    } else {
+      this.logger.warn({ ...logFieldsOf(held.task), err: reason }, `task lost: ${reason.message}`);
+      this.emit("lost", { task, error: reason });
+    }
+  }
+}
+
+function logFieldsOf({ id, queue, attempts }: ReceivedTask): object {
+  return { taskId: id, queue, attempt: attempts };
+}
+
+/** Maximum number of paused queues named in a message. The rest are only counted. */
+const namedQueues = 5;
+
+function describePaused(queues: readonly string[]): string {
+  const more = queues.length - namedQueues;
+  const names = queues.slice(0, namedQueues).join(", ") + (more > 0 ? ` and ${more} more` : "");
+  const hint = "run quorumq queue resume <queue> to resume";
+  return queues.length === 1
+    ? `queue ${names} is paused (${hint})`
+    : `queues ${names} are paused (${hint})`;
+}

@@ -1,0 +1,255 @@
+/**
+ * The core commands and their results; registry.ts has the union of all commands. A command holds
+ * only what the log stores, and `apply` decides its outcome. Bodies with many tasks stay encoded,
+ * and `apply` reads them in place.
+ */
+import type { BackoffPolicy } from "../../common/base/task/backoff-policies.ts";
+import type { TaskBlock } from "./state/block.ts";
+
+/**
+ * The log numbers of the direct commands, which belong to no module. Append-only. Other commands
+ * declare their numbers in their `CommandType` (module.ts).
+ */
+export const directKinds = { create: 1, claim: 2, settle: 3, expire: 4 } as const;
+
+/** Creates one block of tasks with the same queue and priority. */
+export interface CreateCommand {
+  readonly kind: "create";
+  readonly tenant: string;
+  readonly queue: string;
+  readonly priority: number;
+  /** The block key: 14 bytes, or 16 for a task with an idempotency key. */
+  readonly key: Buffer;
+  readonly count: number;
+  /** The 16 bytes that a repeated request must match, as latin1; null if the server chose the id. */
+  readonly requestHash: string | null;
+  /** The concatenated task records (state/task-record.ts). */
+  readonly records: Buffer;
+  /**
+   * The fields that the queue acts on (rules.ts), shared by all tasks of the block and encoded as
+   * in common/base/task/metadata.ts.
+   */
+  readonly rules?: Buffer | null;
+}
+
+/** Leases tasks to a worker. `apply` decides which ones. */
+export interface ClaimCommand {
+  readonly kind: "claim";
+  readonly tenant: string;
+  /** Queue names, or null for all queues of the tenant. */
+  readonly queues: readonly string[] | null;
+  readonly count: number;
+  readonly bytesMax: number;
+  readonly leaseMs: number;
+  readonly workerId: string;
+  /** The worker gave no lease length, so the task's or the queue's own length takes precedence. */
+  readonly usesDefaultLease?: boolean;
+  /**
+   * The number of tasks that a prefetching worker can start at once, and thus the most that it gets
+   * from limited queues. Absent = `count`.
+   */
+  readonly freeSlots?: number | undefined;
+  /** Whether the claim ends at a suspect without taking it. */
+  readonly leavesSuspects?: boolean | undefined;
+}
+
+/** The operations of a settle item. Append-only: they are logged and stored. */
+export const settleOps = {
+  complete: 1,
+  fail: 2,
+  nack: 3,
+  abandon: 4,
+  /** An abandon by the server, for a worker that it could not reach. Never backs off. */
+  release: 5,
+  heartbeat: 6,
+  /** Delays a task without counting the attempt. */
+  postpone: 7,
+} as const;
+
+/**
+ * Ends or extends leases. The body is a list of groups, each with consecutive items that share an
+ * operation, a block and a lease token.
+ *
+ * Group: op u8, key length u8, key, token varint, count varint, bytes varint, items.
+ * Item: offset u8, then by operation:
+ * - complete: result (length + 1 varint, 0 = none; bytes)
+ * - fail: error sized, result as above
+ * - nack, postpone: delay ms + 1 varint (0 = use the backoff policy, nack only), reason sized
+ * - heartbeat: extension ms varint (0 = the claimed length)
+ * - abandon, release: nothing
+ */
+export interface SettleCommand extends OptionalSettleColumns {
+  readonly kind: "settle";
+  readonly tenant: string;
+  readonly workerId: string;
+  /** The number of items in all groups. */
+  readonly count: number;
+  readonly groups: Buffer;
+}
+
+/** Each column has one value per item. A column that no item uses is absent, and is not logged. */
+export interface OptionalSettleColumns {
+  /** The actual cost; 0 = the cost that the task was created with. */
+  readonly costs?: readonly number[] | undefined;
+  /** The encoded exception of a fail or nack (state/task-exceptions.ts); empty = none. */
+  readonly exceptions?: readonly Buffer[] | undefined;
+  /** The encoded progress report of a heartbeat (common/base/task/progress.ts); empty = none. */
+  readonly reports?: readonly Buffer[] | undefined;
+}
+
+export interface CancelCommand {
+  readonly kind: "cancel";
+  readonly tenant: string;
+  readonly key: Buffer;
+  readonly offset: number;
+}
+
+/** Ends the leases, delays and retention periods that are due, for at most `limit` tasks. */
+export interface ExpireCommand {
+  readonly kind: "expire";
+  readonly limit: number;
+}
+
+/** Selects those of the given tasks of a queue that match a filter. */
+export interface SelectingCommand {
+  readonly tenant: string;
+  readonly queue: string;
+  /** 16 bytes per id. */
+  readonly ids: Buffer;
+  /** A bit mask: bit s selects `taskState` value s. */
+  readonly states: number;
+  /** A `failureReason` value, which only failed tasks can match; 0 = any task. */
+  readonly failureReason: number;
+}
+
+/** Reruns the selected tasks that finished within a time range. */
+export interface RetryCommand extends SelectingCommand {
+  readonly kind: "retry";
+  /** Unix times in ms. Both bounds are inclusive. */
+  readonly fromMs: number;
+  readonly toMs: number;
+}
+
+/** The range of a retry that selects tasks regardless of when they finished. */
+export const anyFinishTime = { fromMs: 0, toMs: 2 ** 48 - 1 } as const;
+
+/** Removes the selected tasks. */
+export interface PurgeCommand extends SelectingCommand {
+  readonly kind: "purge";
+}
+
+export interface PauseCommand {
+  readonly kind: "pause";
+  readonly tenant: string;
+  readonly queue: string;
+  readonly paused: boolean;
+  /** The length of the pause in ms; absent = until the queue is resumed. */
+  readonly forMs?: number;
+}
+
+/** The replicated settings that `apply` depends on. A new leader logs its own if they differ. */
+export interface Settings {
+  readonly backoffPolicy: BackoffPolicy;
+  readonly backoffBaseMs: number;
+  readonly backoffMaxMs: number;
+  readonly doneRetentionMs: number;
+  readonly failedRetentionMs: number;
+}
+
+export interface ConfigureCommand {
+  readonly kind: "configure";
+  readonly settings: Settings;
+}
+
+/** Advances lease tokens by 2^24 log indexes, after the tail of the log may have been lost. */
+export interface RaiseTokensCommand {
+  readonly kind: "raiseTokens";
+}
+
+/** In all results, `code` and `codes` hold 0 or the number of an error code (common/base/errors.ts). */
+export interface CreateResult {
+  readonly kind: "created";
+  readonly code: number;
+  /** Whether the same request had already created the block. */
+  readonly duplicate: boolean;
+  readonly createdAt: number;
+  /** By task, the time to which it is delayed, or 0 if it is ready; null if all are ready. */
+  readonly runAt: Float64Array | null;
+}
+
+export interface ClaimResult {
+  readonly kind: "claimed";
+  readonly grants: readonly ClaimedTasks[];
+  /** If the claim took nothing because of `leavesSuspects`, the name of the suspect's queue. */
+  readonly suspectQueue?: string;
+  readonly count: number;
+}
+
+/** The tasks that one claim took from one block. */
+export interface ClaimedTasks {
+  readonly block: TaskBlock;
+  readonly offsets: readonly number[];
+  readonly attempts: readonly number[];
+  readonly leaseToken: number;
+  readonly leaseUntil: number;
+  /** See `Grant.isSuspect`. */
+  readonly isSuspect?: boolean;
+}
+
+export interface SettleResult {
+  readonly kind: "settled";
+  readonly codes: Uint8Array;
+  /**
+   * In ms. nack, postpone: the delay. heartbeat: the new lease end. complete, fail: the finish
+   * time.
+   */
+  readonly times: Float64Array;
+  /** For a nack, 1 if the task had no attempts left and has failed. */
+  readonly exhausted: Uint8Array;
+}
+
+export interface CancelResult {
+  readonly kind: "canceled";
+  readonly code: number;
+  /** The token of the lease that the cancellation ended; 0 = none. */
+  readonly leaseToken: number;
+  readonly workerId: string;
+}
+
+export interface ExpireResult {
+  readonly kind: "expired";
+  readonly count: number;
+  readonly more: boolean;
+}
+
+export interface RetryCommandResult {
+  readonly kind: "retried";
+  readonly count: number;
+  readonly skipped: readonly SkippedTask[];
+}
+
+/** An id of a retry whose task does not run again. */
+export interface SkippedTask {
+  /** The position of the id in the command. */
+  readonly index: number;
+  /** The task's `taskState`; `removed` if the queue has no such task. */
+  readonly state: number;
+  /** Whether the task was selected, but a guard rejected it (guard.ts). */
+  readonly isRejected: boolean;
+}
+
+export interface ChangeCountResult {
+  readonly kind: "changed";
+  readonly count: number;
+}
+
+export interface PurgeResult {
+  readonly kind: "purged";
+  readonly count: number;
+}
+
+export interface PauseResult {
+  readonly kind: "paused";
+  readonly paused: boolean;
+  readonly code: number;
+}

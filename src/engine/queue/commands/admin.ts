@@ -1,0 +1,162 @@
+/**
+ * cancel, purge and pause. Each command does a bounded amount of work, and callers repeat it as
+ * needed.
+ */
+
+import { field, structCodec } from "../../../common/base/codec.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import { errorCodes } from "../../../common/base/errors.ts";
+import type {
+  CancelCommand,
+  CancelResult,
+  ExpireCommand,
+  PauseCommand,
+  PauseResult,
+  PurgeCommand,
+  PurgeResult,
+} from "../command.ts";
+import { footprintOfQueues } from "../footprint.ts";
+import type { CommandType, LeaderJob, QueueModule } from "../module.ts";
+import { queuePool } from "../pools.ts";
+import { cancelReasonOf, col, isFinished, type TaskBlock, taskState } from "../state/block.ts";
+import { queueBytes } from "../state/queue.ts";
+import { revokedLeasePool, revokedLeasePrefix } from "../state/revoked-leases.ts";
+import type { State } from "../state/state.ts";
+import { recordAttempt } from "../state/task-history.ts";
+import { moveTask, operations } from "../transition.ts";
+import { findTasks, matchesFilter, prefetchBlock, prefetchTasks } from "./task-refs.ts";
+import { setQueuePaused } from "./timed-pause.ts";
+
+/** Cancels a task whose block is in memory. */
+export function cancel(state: State, command: Omit<CancelCommand, "kind">): CancelResult {
+  const block = state.block(command.key.toString("latin1"));
+  const { offset } = command;
+  if (!block || offset >= block.count || block.queue.tenant.name !== command.tenant) {
+    return canceled(errorCodes.not_found.number);
+  }
+  return cancelTask(state, block, offset);
+}
+
+/** Cancels a task of a block that is in memory. */
+export function cancelTask(state: State, block: TaskBlock, offset: number): CancelResult {
+  const was = block.get(col.STATE, offset);
+  if (was === taskState.removed) return canceled(errorCodes.not_found.number);
+  if (was === taskState.canceled) {
+    makeCancelFinal(state, block, offset);
+    return canceled(0);
+  }
+  if (isFinished(was)) return canceled(errorCodes.already_settled.number);
+  const token = was === taskState.leased ? block.get(col.TOKEN, offset) : 0;
+  const workerId = block.workerOf(offset);
+  if (token !== 0) recordAttempt(state, block, offset, "canceled", new Uint8Array(0));
+  moveTask(state, operations.cancel, block, offset, taskState.canceled);
+  return { kind: "canceled", code: 0, leaseToken: token, workerId };
+}
+
+/** An owner may revive the tasks that it canceled itself, unless a client has canceled them too. */
+function makeCancelFinal(state: State, block: TaskBlock, offset: number): void {
+  if (!state.ownersOf(block)?.revivesCanceled) return;
+  if (cancelReasonOf(block.get(col.RESULT, offset)) === null) return;
+  state.setResult(block, offset, 0);
+  state.touch(block);
+}
+
+function canceled(code: number): CancelResult {
+  return { kind: "canceled", code, leaseToken: 0, workerId: "" };
+}
+
+function pause(state: State, command: PauseCommand): PauseResult {
+  const queue =
+    state.findQueue(command.tenant, command.queue) ?? state.addQueue(command.tenant, command.queue);
+  setQueuePaused(state, queue, command.paused, command.forMs ?? 0);
+  return { kind: "paused", paused: queue.paused, code: 0 };
+}
+
+function purge(state: State, command: PurgeCommand): PurgeResult {
+  let count = 0;
+  for (const [block, offset] of findTasks(state, command)) {
+    const was = block.get(col.STATE, offset);
+    if (was === taskState.removed || !matchesFilter(command, block, offset)) continue;
+    moveTask(state, operations.purge, block, offset, taskState.removed);
+    count++;
+  }
+  return { kind: "purged", count };
+}
+
+const cancelCommand: CommandType<CancelCommand, CancelResult> = {
+  ...structCodec<CancelCommand>("cancel", {
+    tenant: field.latin1,
+    key: field.sized,
+    offset: field.u8,
+  }),
+  number: 5,
+  admission: "settle",
+  prefetch: (state, { key }) => prefetchBlock(state, key.toString("latin1"), null),
+  apply: cancel,
+  result: structCodec<CancelResult>("canceled", {
+    code: field.u8,
+    leaseToken: field.u64,
+    workerId: field.utf8,
+  }),
+};
+
+const purgeCommand: CommandType<PurgeCommand, PurgeResult> = {
+  ...structCodec<PurgeCommand>("purge", {
+    tenant: field.latin1,
+    queue: field.latin1,
+    states: field.u16,
+    failureReason: field.u8,
+    ids: field.rest,
+  }),
+  number: 7,
+  admission: "settle",
+  prefetch: prefetchTasks,
+  apply: purge,
+  result: structCodec<PurgeResult>("purged", { count: field.varint }),
+};
+
+const pauseCommand: CommandType<PauseCommand, PauseResult> = {
+  kind: "pause",
+  number: 12,
+  admission: (_, { queue }) => footprintOfQueues([queue]),
+  growth: (state, { tenant, queue }) => ({
+    pool: queuePool,
+    bytes: state.findQueue(tenant, queue) ? 0 : queueBytes(queue),
+    isInEveryShard: true,
+  }),
+  encode(out, { tenant, queue, paused, forMs }) {
+    out.latin1(tenant);
+    out.latin1(queue);
+    out.u8(paused ? 1 : 0);
+    out.varint(forMs ?? 0);
+  },
+  decode(input) {
+    const [tenant, queue, paused] = [input.latin1(), input.latin1(), input.u8() === 1];
+    const forMs = input.varint();
+    return { kind: "pause", tenant, queue, paused, ...(forMs > 0 && { forMs }) };
+  },
+  apply: pause,
+  result: structCodec<PauseResult>("paused", { paused: field.bool, code: field.u8 }),
+};
+
+/** Ends the grace periods of revoked leases. Any entry does so, because it advances queue time. */
+const leaderJob: LeaderJob<ExpireCommand> = {
+  admission: "settle",
+  watches: ({ revoked }) => revoked,
+  wait: ({ revoked }, { queueMs }) => revoked.nextMs - queueMs,
+  command: () => ({ kind: "expire", limit: constants.sliceTasks }),
+};
+
+export const adminModule = {
+  commands: [cancelCommand, purgeCommand, pauseCommand],
+  // `recover` drops these rows, and recounts the key queues without them.
+  rows: [
+    {
+      prefix: revokedLeasePrefix,
+      memory: revokedLeasePool,
+      load: ({ revoked }, key, row) => revoked.load(key, row),
+    },
+  ],
+  leaderJob,
+  check: ({ revoked }, rows) => revoked.check(rows),
+} as const satisfies QueueModule;

@@ -1,0 +1,139 @@
+/** Operator commands that give tasks another start time or priority. */
+
+import { field, structCodec } from "../../../common/base/codec.ts";
+import type { ChangeCountResult } from "../command.ts";
+import type { CommandType, QueueModule } from "../module.ts";
+import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
+import type { State } from "../state/state.ts";
+import { stepFlags, stepFlagsOf, suspendedFlags } from "../state/task-steps.ts";
+import { enqueueTasks, operations } from "../transition.ts";
+import type { TaskRefs } from "./task-refs.ts";
+import { findTasks, prefetchTasks } from "./task-refs.ts";
+
+/** The number of tasks that a command changed. */
+const changedCodec = structCodec<ChangeCountResult>("changed", { count: field.varint });
+
+export interface RescheduleCommand extends TaskRefs {
+  readonly kind: "reschedule";
+  /** Unix time in ms. A time in the past makes the tasks ready now. Only 0 ends the sleep of a step. */
+  readonly atMs: number;
+}
+
+const reschedule: CommandType<RescheduleCommand, ChangeCountResult> = {
+  ...structCodec<RescheduleCommand>("reschedule", {
+    tenant: field.latin1,
+    queue: field.latin1,
+    atMs: field.u48,
+    ids: field.rest,
+  }),
+  number: 8,
+  admission: "settle",
+  prefetch: prefetchTasks,
+  apply(state, command) {
+    const atMs = state.dueAt(command.atMs);
+    let count = 0;
+    for (const [block, offset] of findTasks(state, command)) {
+      const flags = stepFlagsOf(block, offset);
+      if (flags & suspendedFlags) {
+        // At another time the task would only suspend again, so its sleep itself must end.
+        if (command.atMs !== 0 || (flags & stepFlags.awaitsSleep) === 0) continue;
+        state.steps.endSleep(block, offset);
+        count++;
+        continue;
+      }
+      if (!canReschedule(state, block, offset, atMs)) continue;
+      enqueueTasks(state, operations.reschedule, block, [offset], atMs);
+      count++;
+    }
+    return { kind: "changed", count };
+  },
+  result: changedCodec,
+};
+
+/**
+ * Returns whether the task is ready or delayed. Tasks that wait for their owner cannot
+ * move.
+ */
+function canReschedule(state: State, block: TaskBlock, offset: number, atMs: number): boolean {
+  const was = block.get(col.STATE, offset);
+  if (was === taskState.delayed) return !isWaiting(block, offset);
+  return was === taskState.ready && state.isFuture(atMs);
+}
+
+export interface SetPriorityCommand extends TaskRefs {
+  readonly kind: "setPriority";
+  /** 0..9 */
+  readonly priority: number;
+}
+
+const setPriority: CommandType<SetPriorityCommand, ChangeCountResult> = {
+  ...structCodec<SetPriorityCommand>("setPriority", {
+    tenant: field.latin1,
+    queue: field.latin1,
+    priority: field.u8,
+    ids: field.rest,
+  }),
+  number: 9,
+  admission: "settle",
+  prefetch: prefetchTasks,
+  apply(state, command) {
+    const { priority } = command;
+    let count = 0;
+    for (const [block, offset] of findTasks(state, command)) {
+      const was = block.get(col.STATE, offset);
+      const isOver = was === taskState.removed || isFinished(was);
+      if (isOver || block.priorityOf(offset) === priority) continue;
+      changePriority(state, block, offset, priority);
+      count++;
+    }
+    return { kind: "changed", count };
+  },
+  result: changedCodec,
+};
+
+/**
+ * A ready task moves to the end of its new list. For any other task the change applies once it is
+ * ready.
+ */
+function changePriority(state: State, block: TaskBlock, offset: number, priority: number): void {
+  reorder(
+    state,
+    block,
+    offset,
+    col.PRIORITY,
+    priority === block.priority ? 0 : priority + 1,
+    false,
+  );
+}
+
+/** Sets a column that determines a task's place among the ready tasks. */
+export function reorder(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  column: number,
+  value: number,
+  isFront: boolean,
+): void {
+  state.touch(block);
+  if (block.get(col.STATE, offset) !== taskState.ready) {
+    state.setOptional(block, column, offset, value);
+    return;
+  }
+  const index = block.queue.index?.isEnabled ? state.index : null;
+  const [before, left] = [block.priorityOf(offset), block.get(col.SEQ, offset)];
+  state.indexOf(block.queue)?.leave(block, offset);
+  state.setOptional(block, column, offset, value);
+  // A ranked task may get its old number again, so that row is removed first.
+  const plainSeq = index ? 0 : state.nextSeq();
+  block.set(col.SEQ, offset, plainSeq);
+  state.leaveReady(block, before, left, 1);
+  const seq = index ? index.nextReadySeq(block, offset, isFront) : plainSeq;
+  block.set(col.SEQ, offset, seq);
+  state.enterReady(block, block.priorityOf(offset), seq, 1);
+  index?.enter(block, offset, null);
+}
+
+export const rescheduleModule = {
+  commands: [reschedule, setPriority],
+} as const satisfies QueueModule;

@@ -1,0 +1,81 @@
+/**
+ * What a command may add to a shard. Commands and leader jobs declare it (module.ts), and the
+ * shard's leader admits or rejects it before logging (server/router/admission.ts).
+ */
+
+import type { QueueError } from "../../common/base/errors.ts";
+import { copyTargetOf } from "../../common/base/task/queue-settings.ts";
+import type { StoreReader } from "./guard.ts";
+import type { State } from "./state/state.ts";
+
+/** An upper bound of what a command adds for its tenant. */
+export interface Footprint {
+  /** The tasks that it creates or makes unfinished. They count against `tenants.tasks`. */
+  readonly tasks: number;
+  /** The queues that it creates unless they exist. They count against `tenants.queues`. */
+  readonly queues: readonly string[];
+  /** The approximate bytes that it stores. More than 0 needs free disk space and memory. */
+  readonly bytes: number;
+  /**
+   * Whether one free task of the quota admits all `tasks`. Only for a single block, or for as
+   * many tasks as `JobAdmission.freeTasks` allowed, which bounds the excess.
+   */
+  readonly mayExceed?: boolean;
+  /**
+   * Returns a tighter bound from the store, such as `noFootprint` for a repeated request. It is called
+   * only before a rejection, so accepted commands do not pay for the reads. With `tasks: Infinity`,
+   * it is called whenever there is a task quota.
+   */
+  refine?(store: StoreReader): Footprint;
+}
+
+export type { StoreReader };
+
+export const noFootprint: Footprint = { tasks: 0, queues: [], bytes: 0 };
+
+/** Returns the footprint of a command that stores an object, such as a schedule, but no task. */
+export function footprintOfBytes(bytes: number): Footprint {
+  return { tasks: 0, queues: [], bytes: Math.max(1, bytes) };
+}
+
+/** Returns the footprint of a command that names queues, and so creates them. */
+export function footprintOfQueues(queues: readonly string[]): Footprint {
+  return { tasks: 0, queues, bytes: 0 };
+}
+
+interface QueueAddress {
+  readonly tenant: string;
+  readonly queue: string;
+}
+
+function copyToOf(state: State, { tenant, queue }: QueueAddress): readonly string[] | undefined {
+  const own = state.tenants.get(tenant);
+  return own?.hasSettings ? own.queues.get(queue)?.settings?.copyTo : undefined;
+}
+
+/** Returns how many tasks each new task of a queue may become, with its `copyTo` copies. */
+export function fanOutOf(state: State, address: QueueAddress): number {
+  return 1 + (copyToOf(state, address)?.length ?? 0);
+}
+
+/** Returns the footprint of `count` new tasks with `bytes` in total, and of their copies. */
+export function footprintOfTasks(
+  state: State,
+  address: QueueAddress,
+  count: number,
+  bytes: number,
+): Footprint {
+  const queues = [address.queue];
+  for (const text of copyToOf(state, address) ?? []) queues.push(copyTargetOf(text).queue);
+  return { tasks: count * queues.length, queues, bytes: bytes * queues.length };
+}
+
+/** Admits the parts of a leader job's command, which may belong to different tenants. */
+export interface JobAdmission {
+  /** Returns why the footprint would be rejected now, or null. */
+  check(tenant: string, footprint: Footprint): QueueError | null;
+  /** Like `check`, and counts an admitted footprint until the job's command has been applied. */
+  admit(tenant: string, footprint: Footprint): QueueError | null;
+  /** Returns how many more tasks the tenant's quota allows; Infinity without a quota. */
+  freeTasks(tenant: string): number;
+}

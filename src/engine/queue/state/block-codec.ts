@@ -1,0 +1,179 @@
+/**
+ * The row format of a block. A column whose values are all equal is stored as one number. The tasks
+ * of most blocks change together, so a row takes about 60 bytes regardless of their number.
+ *
+ *   queue id u32, priority u8, count u16, created u48
+ *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules)
+ *   [column count u8, if there are more than 12]
+ *   record bytes varint, [request hash 16], [rules sized: task-rules.ts]
+ *   workers: count varint, each UTF-8 sized
+ *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
+ *   [records]
+ */
+import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
+import {
+  type ColumnAllocator,
+  columnCount,
+  columnCountMax,
+  TaskBlock,
+  taskState,
+} from "./block.ts";
+import type { Queue } from "./queue.ts";
+import { readRules } from "./task-rules.ts";
+
+const flagHash = 1;
+const flagInline = 2;
+const flagColumns = 4;
+const flagRules = 8;
+const knownFlags = flagHash | flagInline | flagColumns | flagRules;
+/** The columns that every row has. A row with more stores its column count. */
+const baseColumns = 12;
+const modeZero = 0;
+const modeUniform = 1;
+const modeEach = 2;
+
+/** Appends a block's row. Equal blocks produce equal bytes, regardless of their history. */
+export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
+  block.compactWorkers();
+  out.u32(block.queue.id);
+  out.u8(block.priority);
+  out.u16(block.count);
+  out.u48(block.createdAt);
+  const columns = usedColumns(block);
+  const flags = (block.requestHash ? flagHash : 0) | (block.inlineRecords ? flagInline : 0);
+  const more = (columns > baseColumns ? flagColumns : 0) | (block.rules ? flagRules : 0);
+  out.u8(flags | more);
+  if (columns > baseColumns) out.u8(columns);
+  out.varint(block.recordBytes);
+  if (block.requestHash) out.string(block.requestHash);
+  if (block.rules) out.sized(block.rules.bytes);
+  out.varint(block.workers.length);
+  for (const worker of block.workers) out.utf8(worker);
+  for (let c = 0; c < columns; c++) encodeColumn(out, block, c);
+  if (block.inlineRecords) out.bytes(block.inlineRecords);
+}
+
+/** Optional columns are written only if the block uses them. */
+function usedColumns(block: TaskBlock): number {
+  let columns = block.columns.length / block.count;
+  while (columns > baseColumns && isZero(block, columns - 1)) columns--;
+  return columns;
+}
+
+function isZero(block: TaskBlock, column: number): boolean {
+  for (let i = 0; i < block.count; i++) if (block.get(column, i) !== 0) return false;
+  return true;
+}
+
+function encodeColumn(out: ByteWriter, block: TaskBlock, column: number): void {
+  const from = column * block.count;
+  const { columns, count } = block;
+  const first = columns[from] as number;
+  let uniform = true;
+  for (let i = 1; i < count; i++) {
+    if (columns[from + i] !== first) {
+      uniform = false;
+      break;
+    }
+  }
+  if (!uniform) {
+    out.u8(modeEach);
+    out.reserve(8 * count);
+    for (let i = 0; i < count; i++) out.varint(columns[from + i] as number);
+  } else if (first === 0) {
+    out.u8(modeZero);
+  } else {
+    out.u8(modeUniform);
+    out.varint(first);
+  }
+}
+
+/**
+ * Decodes a block's row.
+ * @param allocator - allocates the columns of a block that will stay in memory
+ * @throws DecodeError if the row is malformed
+ */
+export function decodeBlock(
+  key: string,
+  row: Buffer,
+  queueById: (id: number) => Queue | undefined,
+  allocator?: ColumnAllocator,
+): TaskBlock {
+  const input = new ByteReader(row);
+  const queue = queueById(input.u32());
+  if (!queue) throw new DecodeError("block of an unknown queue");
+  const priority = input.u8();
+  const count = input.u16();
+  if (count < 1 || count > 256) throw new DecodeError(`block of ${count} tasks`);
+  const createdAt = input.u48();
+  const flags = input.u8();
+  if ((flags & ~knownFlags) !== 0) throw new UnsupportedFormatError(`block with flags ${flags}`);
+  const stored = flags & flagColumns ? input.u8() : baseColumns;
+  if (stored > columnCountMax) throw new UnsupportedFormatError(`block with ${stored} columns`);
+  const recordBytes = input.varint();
+  const requestHash = flags & flagHash ? input.string(16) : null;
+  const rules = flags & flagRules ? readRules(input.sized()) : null;
+  const workers: string[] = [];
+  const workerCount = input.varint();
+  for (let i = 0; i < workerCount; i++) workers.push(input.utf8());
+  const columns =
+    allocator && stored <= columnCount
+      ? allocator.allocate(count)
+      : new Float64Array(Math.max(columnCount, stored) * count);
+  for (let c = 0; c < stored; c++) decodeColumn(input, columns, c * count, count);
+  const inlineRecords = flags & flagInline ? Buffer.from(input.bytes(input.left)) : null;
+  const block = new TaskBlock({
+    key,
+    count,
+    queue,
+    priority,
+    createdAt,
+    requestHash,
+    rules,
+    columns,
+    inlineRecords,
+    recordBytes,
+  });
+  block.workers = workers;
+  block.live = count - block.countState(taskState.removed);
+  block.saved = true;
+  return block;
+}
+
+/**
+ * Returns the states of a row's tasks as a bit mask. This costs 1% of decoding the block, so
+ * listings use it to skip blocks.
+ */
+export function statesInRow(row: Buffer): number {
+  const input = new ByteReader(row);
+  input.bytes(5);
+  const count = input.u16();
+  input.bytes(6);
+  const flags = input.u8();
+  if (flags & flagColumns) input.u8();
+  input.varint();
+  if (flags & flagHash) input.bytes(16);
+  if (flags & flagRules) input.sized();
+  for (let workers = input.varint(); workers > 0; workers--) input.sized();
+  // The first column is STATE.
+  const mode = input.u8();
+  if (mode === modeZero) return 1;
+  const values = mode === modeUniform ? 1 : count;
+  let states = 0;
+  for (let i = 0; i < values; i++) states |= 1 << input.varint();
+  return states;
+}
+
+function decodeColumn(input: ByteReader, columns: Float64Array, from: number, count: number): void {
+  const mode = input.u8();
+  if (mode === modeZero) return;
+  if (mode === modeUniform) {
+    // For the few tasks of most blocks, a loop is faster than a call of `fill`.
+    const value = input.varint();
+    for (let i = 0; i < count; i++) columns[from + i] = value;
+    return;
+  }
+  if (mode !== modeEach) throw new DecodeError(`column mode ${mode}`);
+  for (let i = 0; i < count; i++) columns[from + i] = input.varint();
+}

@@ -1,0 +1,424 @@
+/**
+ * A block is 1..256 tasks that were created together, with consecutive ids and the same queue and
+ * priority. It is the unit of storage (one row) and of memory, where tasks are columns, not
+ * objects. A task's offset is its index within the block.
+ *
+ * The columns alone determine which index rows a task belongs to. An index row only points to the
+ * block, and exists if and only if some task belongs to it:
+ * - A ready task belongs to the ready row with its SEQ, in the list of its priority.
+ * - A delayed or leased task belongs to the due row (DUE, block).
+ * - A finished task belongs to the retention row (DUE, block).
+ * - A task with a start deadline also belongs to the due row (START_BY, block) until it starts.
+ */
+import { taskIdBytes } from "../../../common/base/task/id.ts";
+import { type FailureReason, failureReasons } from "../../../common/base/task/state.ts";
+import { prefixes, u48String } from "./keys.ts";
+import type { Queue } from "./queue.ts";
+import type { TaskRules } from "./task-rules.ts";
+
+/** Values of the STATE column. Append-only: they are stored. */
+export const taskState = {
+  removed: 0,
+  delayed: 1,
+  ready: 2,
+  leased: 3,
+  completed: 4,
+  failed: 5,
+  canceled: 6,
+  /** No worker started the task before its start deadline. */
+  expired: 7,
+} as const;
+
+/** Values of the FAILURE_REASON column. Append-only: they are stored. */
+export const failureReason = {
+  out_of_attempts: 1,
+  permanent: 2,
+  crashed: 3,
+} as const satisfies Record<FailureReason, number>;
+
+/** The columns, with one number per task. Append-only: they are stored in this order. */
+export const col = {
+  STATE: 0,
+  /** The number of claims, not counting abandoned ones. */
+  ATTEMPTS: 1,
+  MAX_ATTEMPTS: 2,
+  /** The sequence number of a ready task's ready row. */
+  SEQ: 3,
+  /** When the task's delay, lease or retention ends, depending on its state. */
+  DUE: 4,
+  /** The lease token of the last claim; 0 before the first. */
+  TOKEN: 5,
+  /** 1 + index in `workers`; 0 = none. */
+  WORKER: 6,
+  /** 0 = none, 1..3 = a fixed error such as `leaseExpiredResult`, else result row × 256 + item. */
+  RESULT: 7,
+  /** The bytes of the task's record: payload and metadata. */
+  SIZE: 8,
+  UPDATED: 9,
+  /** Consecutive abandons. */
+  ABANDONS: 10,
+  /** The claimed lease length, in ms. */
+  LEASE: 11,
+  /** The time at which the task expires unless a worker has started it; 0 = never. */
+  START_BY: 12,
+  /** Consecutive expired leases (suspects.ts). */
+  CRASHES: 13,
+  /** Which history rows the task has (task-history.ts); 0 = none. */
+  HISTORY: 14,
+  /** 1 + the priority that an operator gave this task; 0 = the block's priority. */
+  PRIORITY: 15,
+  /** 1 if a worker has started the task, but handed it back so that no attempt is counted. */
+  STARTED: 16,
+  /** 1 if a newer task has taken the task's unique key, so that it must not run again. */
+  SUPERSEDED: 17,
+  /** The task's position within its key in an ordered queue (key-order.ts); 0 = none. */
+  POSITION: 18,
+  /** Which rows of steps the task has, and whether it is suspended (task-steps.ts); 0 = none. */
+  STEPS: 19,
+  /** For an indexed task: the task's rank within its priority, smallest first. */
+  RANK: 20,
+  /** For an indexed task: the queue time of the last claim; 0 = none since the last retry. */
+  STARTED_AT: 21,
+  /** For an indexed task: the leases that have expired since the last retry. */
+  EXPIRED_LEASES: 22,
+  /** The task's position in the index of its queue (task-index.ts); 0 = none. */
+  INDEX_POSITION: 23,
+  /** Why a failed task has failed (`failureReason`); 0 in every other state. */
+  FAILURE_REASON: 24,
+} as const;
+
+/** A task that finished in the current command (`State.finishedTasks`). */
+export interface FinishedTask {
+  readonly block: TaskBlock;
+  readonly offset: number;
+}
+
+/** The number of columns that every block has. The optional ones are added on first use. */
+export const columnCount = 12;
+export const columnCountMax = 25;
+
+/** The RESULT of a task whose lease expired. No result row is written for it. */
+export const leaseExpiredResult = 1;
+
+/** The RESULT of a task that its owner canceled because a dependency failed. */
+export const predecessorFailedResult = 2;
+
+/** The RESULT of a task that was canceled with the task that waited for it. */
+export const parentCanceledResult = 3;
+
+/** Returns the error of a task that its owner canceled, given its RESULT; otherwise null. */
+export function cancelReasonOf(reference: number): string | null {
+  if (reference === predecessorFailedResult) return "PREDECESSOR_FAILED";
+  return reference === parentCanceledResult ? "PARENT_CANCELED" : null;
+}
+
+/**
+ * The DUE of a task that its owner keeps waiting, or retains after it has finished. To
+ * the indexes it is an ordinary time, in the year 10889. Its first two bytes sort before those that
+ * end their key ranges.
+ */
+export const never = 0xfffe_ffff_ffff;
+
+/** The DUE of a task that would be ready, but waits for an earlier task of its key. */
+export const untilItsTurn = never - 1;
+
+/** The DUE of a suspended task whose waits no time ends. It is the lowest DUE that is not a time. */
+export const untilResumed = never - 2;
+
+export class TaskBlock {
+  /** The block key as a latin1 string of 14 or 16 characters. */
+  readonly key: string;
+  readonly count: number;
+  readonly queue: Queue;
+  readonly priority: number;
+  readonly createdAt: number;
+  /** The hash of the create request, if that may be repeated. */
+  readonly requestHash: string | null;
+  /** The settings that its tasks override; null = none. */
+  readonly rules: TaskRules | null;
+  /** Column c of task i is columns[c × count + i]. Replaced when optional columns are added. */
+  columns: Float64Array;
+  /** Worker ids that the WORKER column refers to. */
+  workers: string[] = [];
+  /** The task records if they are stored in the block's row; null if they are in a payload row. */
+  inlineRecords: Buffer | null;
+  recordBytes: number;
+  /** The number of tasks that have not been removed. */
+  live: number;
+  /** Whether it has changed since it was last put into a checkpoint. */
+  dirty = false;
+  /** Whether a checkpoint holds or will hold its row. */
+  saved = false;
+  /** The last checkpoint that included it. It is not evicted until that one is durable. */
+  generation = 0;
+  /** `State.blockEpoch` when it entered memory, rounded down. */
+  epoch = 0;
+  /** A cache: a task's offset and the start of its record, from which the next claim continues. */
+  recordOffset = 0;
+  recordAt = 0;
+  /** Counts the updates of its records since it entered memory. Not replicated. */
+  recordUpdates = 0;
+
+  constructor(fields: BlockFields) {
+    this.key = fields.key;
+    this.count = fields.count;
+    this.queue = fields.queue;
+    this.priority = fields.priority;
+    this.createdAt = fields.createdAt;
+    this.requestHash = fields.requestHash;
+    this.rules = fields.rules ?? null;
+    this.columns = fields.columns;
+    this.inlineRecords = fields.inlineRecords;
+    this.recordBytes = fields.recordBytes;
+    this.live = fields.count;
+  }
+
+  get(column: number, offset: number): number {
+    return this.columns[column * this.count + offset] as number;
+  }
+
+  set(column: number, offset: number, value: number): void {
+    this.columns[column * this.count + offset] = value;
+  }
+
+  /**
+   * Whether the key of its payload row starts with its creation time. A version 8 id is random, and
+   * compactions would rewrite payloads under random keys again and again. With inline records, the
+   * row is empty and only serves as an index (time-indexes.ts).
+   */
+  private get hasTimedPayload(): boolean {
+    return this.key.length === taskIdBytes;
+  }
+
+  /** The key of the row with its task records, unless they are inline. */
+  get payloadKey(): string {
+    return prefixes.payload + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
+  }
+
+  get hasPayloadRow(): boolean {
+    return this.inlineRecords === null || this.hasTimedPayload;
+  }
+
+  get hasOptionalColumns(): boolean {
+    return this.columns.length > columnCount * this.count;
+  }
+
+  /** Returns the value of any column; 0 if the block does not have that column. */
+  getOptional(column: number, offset: number): number {
+    return this.columns[column * this.count + offset] ?? 0;
+  }
+
+  /** Returns a task's priority: that of the block, unless an operator changed it. */
+  priorityOf(offset: number): number {
+    const own = this.hasOptionalColumns ? this.getOptional(col.PRIORITY, offset) : 0;
+    return own === 0 ? this.priority : own - 1;
+  }
+
+  /** Returns whether a worker has started the task since it was created or retried. */
+  hasStarted(offset: number): boolean {
+    return this.get(col.ATTEMPTS, offset) > 0 || this.getOptional(col.STARTED, offset) > 0;
+  }
+
+  /** Returns whether the task has a start deadline and no worker has started it. */
+  waitsForStart(offset: number): boolean {
+    const state = this.columns[offset] as number;
+    return (
+      isQueued(state) &&
+      this.getOptional(col.START_BY, offset) > 0 &&
+      this.get(col.ATTEMPTS, offset) === 0
+    );
+  }
+
+  isSuperseded(offset: number): boolean {
+    return this.hasOptionalColumns && this.getOptional(col.SUPERSEDED, offset) === 1;
+  }
+
+  workerOf(offset: number): string {
+    const index = this.get(col.WORKER, offset);
+    return index === 0 ? "" : (this.workers[index - 1] as string);
+  }
+
+  /** Returns the WORKER value for a worker id, 0 for "". Adds the id to `workers` if it is new. */
+  internWorker(workerId: string): number {
+    if (workerId === "") return 0;
+    const at = this.workers.indexOf(workerId);
+    if (at >= 0) return at + 1;
+    if (this.workers.length >= 2 * this.count) this.compactWorkers();
+    // Pushing to an empty array would reserve space for 16 more items.
+    if (this.workers.length === 0) this.workers = [workerId];
+    else this.workers.push(workerId);
+    return this.workers.length;
+  }
+
+  /** Drops unused worker ids, and orders the rest by the offset of their first use. */
+  compactWorkers(): void {
+    const { length } = this.workers;
+    if (length === 0 || (length === 1 && this.get(col.WORKER, 0) === 1)) return;
+    const kept: string[] = [];
+    for (let i = 0; i < this.count; i++) {
+      const worker = this.workerOf(i);
+      if (worker === "") continue;
+      let at = kept.indexOf(worker);
+      if (at < 0) at = kept.push(worker) - 1;
+      this.set(col.WORKER, i, at + 1);
+    }
+    this.workers = kept;
+  }
+
+  /** Counts the tasks that belong to the due row of this time. */
+  countDue(due: number): number {
+    const { columns, count } = this;
+    const dueAt = col.DUE * count;
+    let found = this.hasOptionalColumns ? this.countStartBy(due) : 0;
+    for (let i = 0; i < count; i++) {
+      if (columns[dueAt + i] === due && isPending(columns[i] as number)) found++;
+    }
+    return found;
+  }
+
+  /** Returns `countDue` for every time for which it is not 0. */
+  countsByDue(): ReadonlyMap<number, number> {
+    const counts = new Map<number, number>();
+    const add = (due: number) => counts.set(due, (counts.get(due) ?? 0) + 1);
+    for (let i = 0; i < this.count; i++) {
+      if (isPending(this.get(col.STATE, i))) add(this.get(col.DUE, i));
+      if (this.waitsForStart(i)) add(this.get(col.START_BY, i));
+    }
+    return counts;
+  }
+
+  private countStartBy(due: number): number {
+    let found = 0;
+    for (let i = 0; i < this.count; i++) {
+      if (this.getOptional(col.START_BY, i) === due && this.waitsForStart(i)) found++;
+    }
+    return found;
+  }
+
+  /** Counts the tasks that belong to the retention row of this time, up to `max`. */
+  countRetained(due: number, max = this.count): number {
+    const { columns, count } = this;
+    const dueAt = col.DUE * count;
+    let found = 0;
+    for (let i = 0; i < count && found < max; i++) {
+      if (columns[dueAt + i] === due && (columns[i] as number) >= taskState.completed) found++;
+    }
+    return found;
+  }
+
+  /** Whether no task is delayed, ready or leased. */
+  get isFinished(): boolean {
+    for (let i = this.count - 1; i >= 0; i--) {
+      const state = this.columns[i] as number;
+      if (state !== taskState.removed && !isFinished(state)) return false;
+    }
+    return true;
+  }
+
+  countState(state: number): number {
+    let found = 0;
+    for (let i = 0; i < this.count; i++) if (this.columns[i] === state) found++;
+    return found;
+  }
+
+  /** Counts the tasks that belong to `Queue.deadLetters`. */
+  countDeadLetters(): number {
+    let found = 0;
+    for (let i = 0; i < this.count; i++) if (isDeadLetter(this, i)) found++;
+    return found;
+  }
+
+  /** Returns the first offset ≥ `from` of a task in the ready row `seq`; -1 if there is none. */
+  findReady(seq: number, from: number): number {
+    const { columns, count } = this;
+    const seqAt = col.SEQ * count;
+    for (let i = from; i < count; i++) {
+      if (columns[i] === taskState.ready && columns[seqAt + i] === seq) return i;
+    }
+    return -1;
+  }
+
+  /** The approximate memory use. */
+  get memoryBytes(): number {
+    const rules = this.rules === null ? 0 : 200 + this.rules.bytes.length;
+    return 320 + rules + this.columns.byteLength + (this.inlineRecords?.length ?? 0);
+  }
+}
+
+/** Small blocks share a slab, because each separate array costs a malloc and GC work. */
+const slabTasks = 256;
+const smallBlockTasks = 8;
+
+/** Allocates zeroed columns for blocks. */
+export class ColumnAllocator {
+  private slab = new Float64Array(0);
+  private used = 0;
+
+  allocate(count: number, width = columnCount): Float64Array {
+    const size = width * count;
+    if (count > smallBlockTasks) return new Float64Array(size);
+    if (this.used + size > this.slab.length) {
+      this.slab = new Float64Array(columnCount * slabTasks);
+      this.used = 0;
+    }
+    const columns = this.slab.subarray(this.used, this.used + size);
+    this.used += size;
+    return columns;
+  }
+}
+
+export interface BlockFields {
+  readonly key: string;
+  readonly count: number;
+  readonly queue: Queue;
+  readonly priority: number;
+  readonly createdAt: number;
+  readonly requestHash: string | null;
+  readonly rules?: TaskRules | null;
+  readonly columns: Float64Array;
+  readonly inlineRecords: Buffer | null;
+  readonly recordBytes: number;
+}
+
+/** The finished states other than failed. */
+export const doneStates = [taskState.completed, taskState.canceled, taskState.expired] as const;
+
+/** Returns why a task has failed; null in every other state. */
+export function failureReasonOf(block: TaskBlock, offset: number): FailureReason | null {
+  const reason = block.getOptional(col.FAILURE_REASON, offset);
+  return reason === 0 ? null : (failureReasons[reason - 1] as FailureReason);
+}
+
+/** Returns whether the task is in codeQ's dead-letter queue: it has failed, but not by a result. */
+export function isDeadLetter(block: TaskBlock, offset: number): boolean {
+  const reason = block.getOptional(col.FAILURE_REASON, offset);
+  return reason === failureReason.out_of_attempts || reason === failureReason.crashed;
+}
+
+/**
+ * Returns whether the task waits for other tasks. It is delayed indefinitely, and can be canceled
+ * and purged like any other, but only its owner makes it ready.
+ */
+export function isWaiting(block: TaskBlock, offset: number): boolean {
+  return block.get(col.STATE, offset) === taskState.delayed && block.get(col.DUE, offset) === never;
+}
+
+/** Returns whether only an earlier task of its key keeps the task from being ready. */
+export function isHeld(block: TaskBlock, offset: number): boolean {
+  return block.get(col.DUE, offset) === untilItsTurn;
+}
+
+/** Returns whether the state is delayed or ready. */
+export function isQueued(state: number): boolean {
+  return state === taskState.delayed || state === taskState.ready;
+}
+
+/** Returns whether the state is delayed or leased, which both end at a due time. */
+export function isPending(state: number): boolean {
+  return state === taskState.delayed || state === taskState.leased;
+}
+
+/** Returns whether the state is completed, failed, canceled or expired. */
+export function isFinished(state: number): boolean {
+  return state >= taskState.completed;
+}

@@ -1,0 +1,638 @@
+/**
+ * The queue state of one shard: the part that is in memory, and the changes since the last
+ * checkpoint. It is pure and synchronous. Everything else is in the store, from which the shard
+ * loads what `prefetch` (apply.ts) requests. What happens to be loaded never affects a result.
+ *
+ *   create ──► delayed ──► ready ──claim──► leased ──► completed, failed
+ *                 ▲          ▲                │
+ *                 └──────────┴────────────────┘ nack, abandon, lease expiry
+ *
+ * Finished tasks (completed, failed, canceled, expired) are removed when their retention
+ * ends.
+ */
+
+import { assert } from "../../../common/base/assert.ts";
+import { asBuffer, DecodeError } from "../../../common/base/bytes.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import { firstFeatureLevel } from "../../../common/base/feature-level.ts";
+import { Slab } from "../../../common/base/slab.ts";
+import type { OwnerKind, TaskOwner } from "../../../common/base/task/owner.ts";
+import { needsTaskIndex } from "../../../common/base/task/queue-settings.ts";
+import type { ActiveState } from "../active-state.ts";
+import type { Settings } from "../command.ts";
+import type { RetryGuard } from "../guard.ts";
+import { type KeyOrder, noKeyOrder } from "../key-order.ts";
+import type { LimiterHost, Limiters } from "../limiters.ts";
+import type { TaskObserver } from "../observer.ts";
+import type { Owners } from "../owners.ts";
+import { type ModuleState, PoolLedger, queuePool } from "../pools.ts";
+import { effectiveSettings } from "../rules.ts";
+import type { TaskIndex } from "../task-index.ts";
+import { Activities } from "./activity.ts";
+import {
+  ColumnAllocator,
+  col,
+  columnCountMax,
+  type FinishedTask,
+  isFinished,
+  never,
+  type TaskBlock,
+  taskState,
+} from "./block.ts";
+import { decodeBlock } from "./block-codec.ts";
+import { DueIndex } from "./due-index.ts";
+import { prefixes, u32String, u64String } from "./keys.ts";
+import { Overlay } from "./overlay.ts";
+import { addOverridden } from "./priority-overrides.ts";
+import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
+import { RateMeters } from "./rate-meters.ts";
+import { ReadyList, ReadyWindows } from "./ready-list.ts";
+import { RecentFinishes } from "./recent-finishes.ts";
+import { RevokedLeases } from "./revoked-leases.ts";
+import { noStepHooks, type StepHooks } from "./task-steps.ts";
+import { WallTime, wallDueBase } from "./wall-time.ts";
+
+/** The wall times up to which a module has done its work. */
+export interface WallPositions {
+  /** Returns whether any of them is after `wallMs`. */
+  areAfter(state: State, wallMs: number): boolean;
+  /**
+   * Moves them back to `state.wallMs`, after the wall time was set (commands/wall-clock.ts).
+   * @param isRepair - whether work that was done for future times may be done again
+   */
+  rewind(state: State, isRepair: boolean): void;
+  /** Called after a step forward, which may take back an earlier step back. */
+  stepForward(state: State): void;
+}
+
+/** Events that `apply` reports to its node. They are not part of the state. */
+export interface ApplyEvents {
+  /** Tasks of this queue became ready, or may have become claimable. */
+  readyAdded(queue: Queue): void;
+  /** A claim took tasks of one row of this list. */
+  claimedFrom(list: ReadyList): void;
+  /** Tasks of this block finished. */
+  finished(block: TaskBlock): void;
+  /** A leased task was canceled. */
+  leaseCanceled(block: TaskBlock, offset: number, leaseToken: number, workerId: string): void;
+  /** A module changed something that callers may be waiting for. */
+  changed(topic: string): void;
+}
+
+export const silentEvents: ApplyEvents = {
+  readyAdded: () => undefined,
+  claimedFrom: () => undefined,
+  finished: () => undefined,
+  leaseCanceled: () => undefined,
+  changed: () => undefined,
+};
+
+/** The counters that are stored together in one row. */
+export interface StateCounters {
+  /** Queue time in ms: the leader's time, made monotonic. */
+  timeMs: number;
+  nextSeq: number;
+  nextQueueId: number;
+  /** The number of block keys that the state machine has derived. */
+  derivedBlocks: number;
+  /** Added to the log index in lease tokens. */
+  tokenOffset: number;
+  /** Leaders use no format of a higher level (common/base/feature-level.ts). */
+  featureLevel: number;
+}
+
+const firstCounters: StateCounters = {
+  timeMs: 0,
+  nextSeq: 1,
+  nextQueueId: 1,
+  derivedBlocks: 0,
+  tokenOffset: 0,
+  featureLevel: firstFeatureLevel,
+};
+
+export const defaultSettings: Settings = {
+  backoffPolicy: "exp_full_jitter",
+  backoffBaseMs: 5_000,
+  backoffMaxMs: 900_000,
+  doneRetentionMs: 86_400_000,
+  failedRetentionMs: 14 * 86_400_000,
+};
+
+export class State {
+  settings: Settings = defaultSettings;
+  readonly counters: StateCounters = { ...firstCounters };
+  readonly tenants = new Map<string, Tenant>();
+  readonly queues = new Map<number, Queue>();
+  readonly blocks = new Map<string, TaskBlock>();
+  /** Block keys that the store is known not to have. Cleared after each command. */
+  readonly absent = new Set<string>();
+  /** Rows that were loaded for the current command. */
+  readonly loadedRows = new Map<string, Buffer | undefined>();
+  /** The keys of ranges that were loaded for the current command, by the start of the range. */
+  readonly loadedRanges = new Map<string, readonly string[]>();
+  /**
+   * The keys of the objects whose tasks finished, ran again or were removed (`FollowUp`).
+   * `Applier.runFollowUps` processes them before the next command.
+   */
+  readonly pendingFollowUps = new Set<string>();
+  /** Tasks with a webhook that finished in the current command (on-finish.ts). */
+  readonly finishedTasks: FinishedTask[] = [];
+  /** This shard's number and the number of shards, which determine the last byte of task ids. */
+  home = { shard: 0, shards: 1 };
+  /** The memory that tenants' objects use. `apply` must not read it. */
+  readonly memory = new PoolLedger();
+  /** The bound of each kind of `TenantSlots` (commands/shared-slots.ts). */
+  slotsMax: number = constants.sharedSlots;
+  readonly overlay = new Overlay();
+  readonly columns = new ColumnAllocator();
+  readonly kept = new Slab();
+  readonly wall = new WallTime();
+  /** The modules' positions in wall time. Set once, by the registry. */
+  wallPositions: readonly WallPositions[] = [];
+  /** The due rows in queue time, and those from `wallDueBase` on. */
+  readonly due: DueIndex;
+  readonly wallDue: DueIndex;
+  readonly retention: DueIndex;
+  dirtyBlocks: TaskBlock[] = [];
+  /** The blocks in the running checkpoint. The store may not have them yet. */
+  savingBlocks: readonly TaskBlock[] = [];
+  readonly dirtyQueues = new Set<Queue>();
+  readonly dirtyTenants = new Set<Tenant>();
+  readonly windows = new ReadyWindows();
+  /** Limits, key queues and circuit breakers. */
+  readonly limiters: Limiters;
+  readonly revoked: RevokedLeases = new RevokedLeases(this);
+  /** The modules' guards, which transition.ts consults. */
+  guards: readonly RetryGuard<State>[] = [];
+  /** The modules' `settingsChanged`. Set once, by the registry. */
+  settingsHooks: readonly ((state: State, queue: Queue) => void)[] = [];
+  /** The hooks for queues with `Queue.index`. Set once, by the registry. */
+  index: TaskIndex | null = null;
+  /** The modules' observers. Set once, by the registry. */
+  observers: readonly TaskObserver[] = [];
+  /** The observers by the values of `Queue.observers`. */
+  private readonly observerSets: (readonly TaskObserver[])[] = [[]];
+  /** The keys of ordered queues. Set once, by the registry. */
+  order: KeyOrder = noKeyOrder;
+  /** The hooks of steps and child tasks. Set once, by the registry. */
+  steps: StepHooks = noStepHooks;
+  /** The features whose objects own tasks. Set once, by the registry. */
+  readonly owners = new Map<OwnerKind, Owners>();
+  /** Their `heldQueues`. */
+  readonly heldQueues: NonNullable<Owners["heldQueues"]>[] = [];
+  /**
+   * The names of closed queues (commands/closed-queues.ts); null if there are none, so that a
+   * create pays only one comparison.
+   */
+  closed: Set<string> | null = null;
+  /** Empty queues, with the queue time of their last change. Not replicated. */
+  readonly emptySince = new Map<Queue, number>();
+  /** Not replicated. */
+  readonly rates = new RateMeters();
+  /** Not replicated. */
+  readonly activities = new Activities(constants.activeQueues, this.memory);
+  /** Not replicated. */
+  readonly recentFinishes = new RecentFinishes();
+  /** Event counts since this replica started, for metrics. Not replicated. */
+  readonly tallies = new Map<string, number>();
+  /** Counts the updates of task records, which outdate reads in progress. Not replicated. */
+  recordUpdates = 0;
+  blockBytes = 0;
+  /** Rises by one for each half of the cache that is evicted early (engine/shard/checkpoint.ts). */
+  blockEpoch = 0;
+  /**
+   * The approximate bytes of the dirty blocks' rows. Large blocks count for more than their short
+   * rows, because their columns stay in memory until they are saved.
+   */
+  dirtyBytes = 0;
+  /** The number of tasks in the dirty blocks, all of which a checkpoint encodes. */
+  dirtyTasks = 0;
+  /**
+   * The number of changed rows that will persist, so that delaying a checkpoint cannot save their
+   * write.
+   */
+  lastingRows = 0;
+  events: ApplyEvents = silentEvents;
+  /** Reads a row of the last durable checkpoint. The shard sets it; see `readRow`. */
+  readStored: (key: string) => Uint8Array | undefined = () => undefined;
+  /** What `wake` has received since the leader last scheduled its jobs. Not replicated. */
+  readonly woken = new Set<object>();
+  /** See `activate`. */
+  readonly active: ActiveState[] = [];
+  private readonly parts = new Map<ModuleState<unknown, State>, unknown>();
+
+  /** @param empty - true for a new shard, whose store has no rows */
+  constructor(empty: boolean, createLimiters: (host: LimiterHost) => Limiters) {
+    this.limiters = createLimiters(this);
+    this.due = new DueIndex(prefixes.due, empty, { beforeMs: wallDueBase });
+    this.wallDue = new DueIndex(prefixes.due, empty, { fromMs: wallDueBase });
+    this.retention = new DueIndex(prefixes.retention, empty);
+  }
+
+  /** The wall time of the current entry. */
+  get wallMs(): number {
+    return this.counters.timeMs + this.wall.offsetMs;
+  }
+
+  /** Returns the due time for a wall time that a client has named. `never` stays as it is. */
+  dueAt(wallMs: number): number {
+    return wallMs < wallDueBase ? wallDueBase + wallMs : wallMs;
+  }
+
+  /** Returns whether a due time has yet to be reached. */
+  isFuture(dueMs: number): boolean {
+    return this.wall.queueTimeOfDue(dueMs) > this.counters.timeMs;
+  }
+
+  /** Returns a module's in-memory state, which is built on first use. Wakes the jobs that watch it. */
+  moduleState<T extends object>(part: ModuleState<T, State>): T {
+    if (!this.parts.has(part)) this.parts.set(part, part.create(this.memory, this));
+    const value = this.parts.get(part) as T;
+    this.wake(value);
+    return value;
+  }
+
+  /** Reports that the leader jobs that watch an object may be due earlier (`LeaderJob.watches`). */
+  wake(watched: object): void {
+    this.woken.add(watched);
+  }
+
+  /**
+   * Includes a module's state in every later entry and checkpoint. Call it on first use. Replicas
+   * may do so at different times, so its methods must have no effect while it is unused, and must
+   * not depend on the order in which modules were activated.
+   */
+  activate(part: ActiveState): void {
+    if (!this.active.includes(part)) this.active.push(part);
+  }
+
+  /** Lets the active modules react to the changes of a command. */
+  endCommand(): void {
+    for (const part of this.active) part.endCommand?.();
+  }
+
+  /** Makes the active modules write their changed rows to the overlay. */
+  saveActive(): void {
+    for (const part of this.active) part.beforeCheckpoint?.();
+  }
+
+  tally(what: string): void {
+    this.tallies.set(what, (this.tallies.get(what) ?? 0) + 1);
+  }
+
+  /** Returns the block, if it is in memory. */
+  block(key: string): TaskBlock | undefined {
+    return this.blocks.get(key);
+  }
+
+  /** Returns whether the block is known not to exist, without reading the store. */
+  isKnownAbsent(key: string): boolean {
+    return this.absent.has(key) || this.overlay.get(prefixes.block + key) === null;
+  }
+
+  /** Returns whether `loadedRow` can answer for a key without a prefetch. */
+  isRowLoaded(key: string): boolean {
+    return this.overlay.get(key) !== undefined || this.loadedRows.has(key);
+  }
+
+  /** Returns a row from the overlay or as prefetched; null or undefined if it does not exist. */
+  loadedRow(key: string): Uint8Array | null | undefined {
+    const unsaved = this.overlay.get(key);
+    return unsaved === undefined ? this.loadedRows.get(key) : unsaved;
+  }
+
+  /**
+   * Returns a small row without a prefetch; undefined if it does not exist. It is for the rows of
+   * task keys, which any move of a task may need. The result depends only on the applied commands.
+   */
+  readRow(key: string): Uint8Array | undefined {
+    const unsaved = this.overlay.get(key);
+    return unsaved === undefined ? this.readStored(key) : (unsaved ?? undefined);
+  }
+
+  /** Loads a block without a prefetch, if it exists. That is cheaper for one that usually does not. */
+  loadBlock(key: string): void {
+    const row = this.blocks.has(key) ? undefined : this.readRow(prefixes.block + key);
+    if (row) this.provideBlock(key, asBuffer(row));
+  }
+
+  /** Adds a block that was read from the store; `row` is undefined if the store has none. */
+  provideBlock(key: string, row: Buffer | undefined): void {
+    if (this.blocks.has(key)) return;
+    if (row === undefined) this.absent.add(key);
+    else this.addBlock(decodeBlock(key, row, (id) => this.queues.get(id), this.columns));
+  }
+
+  addBlock(block: TaskBlock): void {
+    const { size } = this.blocks;
+    this.blocks.set(block.key, block);
+    assert(this.blocks.size > size, "one block per key", block.count);
+    block.epoch = this.blockEpoch | 0;
+    this.blockBytes += block.memoryBytes;
+  }
+
+  touch(block: TaskBlock): void {
+    if (block.dirty) return;
+    block.dirty = true;
+    this.dirtyBlocks.push(block);
+    this.dirtyTasks += block.count;
+    this.dirtyBytes += 96 + (block.inlineRecords?.length ?? 0) + block.columns.byteLength / 16;
+  }
+
+  touchQueue(queue: Queue): void {
+    if (queue.dirty) return;
+    queue.dirty = true;
+    this.dirtyQueues.add(queue);
+  }
+
+  touchTenant(tenant: Tenant): void {
+    if (tenant.dirty) return;
+    tenant.dirty = true;
+    this.dirtyTenants.add(tenant);
+  }
+
+  /** Returns for each owner whether it uses a queue in this shard that is not one of `allowed`. */
+  areHidden(tenant: string, owners: readonly TaskOwner[], allowed: readonly string[]): boolean[] {
+    return owners.map(
+      ({ kind, id }) => this.owners.get(kind)?.isHidden?.(tenant, id, allowed) ?? false,
+    );
+  }
+
+  /** Returns the hooks of the block's owner, if it has one. */
+  ownersOf({ rules }: TaskBlock): Owners | undefined {
+    return rules?.owner ? this.owners.get(rules.owner.kind) : undefined;
+  }
+
+  /** Drops a block whose last task was removed, together with its rows. */
+  dropBlock(block: TaskBlock): void {
+    this.ownersOf(block)?.blockDropped?.(block);
+    this.blocks.delete(block.key);
+    this.blockBytes -= block.memoryBytes;
+    // A block that was never saved has no row. The next checkpoint skips it because it has no
+    // tasks.
+    if (block.saved) this.overlay.remove(prefixes.block + block.key);
+    if (block.hasPayloadRow) this.overlay.remove(block.payloadKey);
+  }
+
+  findQueue(tenant: string, name: string): Queue | undefined {
+    return this.tenants.get(tenant)?.queues.get(name);
+  }
+
+  tenant(name: string): Tenant {
+    let tenant = this.tenants.get(name);
+    if (!tenant) {
+      tenant = new Tenant(name);
+      this.tenants.set(name, tenant);
+      this.memory.charge(queuePool, name, tenantBytes);
+    }
+    return tenant;
+  }
+
+  addQueue(tenant: string, name: string): Queue {
+    const queue = new Queue(this.counters.nextQueueId++, this.tenant(tenant), name);
+    this.queues.set(queue.id, queue);
+    queue.tenant.queues.set(name, queue);
+    this.chargeQueue(queue, 1);
+    this.touchQueue(queue);
+    queue.tenant.names.queueChanged(name, 1);
+    return queue;
+  }
+
+  /** Gives a queue the index and the observers that its settings ask for. */
+  attachHooks(queue: Queue): void {
+    if (queue.settings === null && queue.index === null) {
+      queue.observers = 0;
+      return;
+    }
+    if (this.index && needsTaskIndex(queue.settings)) queue.index ??= this.index.open(queue, null);
+    const chosen = this.observers.filter((observer) => observer.observes(queue));
+    queue.observers = chosen.reduce((bits, one) => bits | (1 << this.observers.indexOf(one)), 0);
+    this.observerSets[queue.observers] ??= chosen;
+  }
+
+  observersOf({ observers }: Queue): readonly TaskObserver[] {
+    return this.observerSets[observers] as readonly TaskObserver[];
+  }
+
+  /** Returns the hooks of the queue's index, if it has one. */
+  indexOf({ index }: Queue): TaskIndex | null {
+    return index && this.index;
+  }
+
+  /** Reports that a finished task no longer has to be kept (`TaskObserver.taskReleased`). */
+  releaseTask(block: TaskBlock, offset: number): void {
+    for (const observer of this.observersOf(block.queue)) observer.taskReleased?.(block, offset);
+  }
+
+  /** Charges (1) or releases (-1) the memory of a queue with its current settings. */
+  chargeQueue({ tenant, name, settings }: Queue, sign: 1 | -1): void {
+    this.memory.charge(queuePool, tenant.name, sign * queueBytes(name, settings));
+  }
+
+  /** Drops an empty queue and its row. */
+  dropQueue(queue: Queue): void {
+    this.queues.delete(queue.id);
+    this.chargeQueue(queue, -1);
+    this.activities.forget(queue);
+    queue.tenant.queues.delete(queue.name);
+    while (queue.lists !== null) this.windows.drop(queue.lists);
+    this.dirtyQueues.delete(queue);
+    this.overlay.remove(prefixes.queue + u32String(queue.id));
+    queue.tenant.names.queueChanged(queue.name, -1);
+    if (queue.tenant.queues.size === 0) this.dropTenant(queue.tenant);
+  }
+
+  /** Its cursor no longer matters, because any new queue gets a higher id. */
+  private dropTenant(tenant: Tenant): void {
+    this.tenants.delete(tenant.name);
+    this.dirtyTenants.delete(tenant);
+    this.memory.charge(queuePool, tenant.name, -tenantBytes);
+    this.overlay.remove(prefixes.tenant + tenant.name);
+  }
+
+  /** Records since when a queue is empty. Call it periodically for queues that have changed. */
+  trackEmpty(queue: Queue): void {
+    // Reinsert at the end, so that the first queue is the one that has been empty longest.
+    this.emptySince.delete(queue);
+    if (!queue.isEmpty) return;
+    this.emptySince.set(queue, this.counters.timeMs);
+    this.wake(this.emptySince);
+  }
+
+  /** Adds a queue that was read from the store at startup. */
+  provideQueue(queue: Queue): void {
+    if (this.queues.has(queue.id)) throw new DecodeError(`queue ${queue.id} twice`);
+    this.queues.set(queue.id, queue);
+    queue.tenant.queues.set(queue.name, queue);
+    this.chargeQueue(queue, 1);
+    this.trackEmpty(queue);
+    this.attachHooks(queue);
+    for (let p = 0; p < 10; p++) {
+      if (!queue.paused && (queue.ready[p] as number) > 0) setClaimable(queue, p);
+    }
+    if (queue.settings !== null) this.limiters.settingsChanged(queue);
+  }
+
+  list(queue: Queue, priority: number): ReadyList {
+    let list = queue.listOf(priority);
+    if (!list) {
+      // A list with tasks was evicted or never loaded, and is read from the store and the overlay.
+      const empty = queue.ready[priority] === 0;
+      const packed = queue.takePacked(priority);
+      list = new ReadyList(queue, priority, this.windows, empty);
+      queue.addList(list);
+      if (packed !== "") list.unpack(packed);
+    }
+    list.isUsed = true;
+    return list;
+  }
+
+  /**
+   * Returns the fencing token for the command at this log position. Tokens increase with every
+   * command, across leaders and restarts, and stay below 2^53.
+   */
+  tokenAt(index: number, position: number): number {
+    const token = (index + this.counters.tokenOffset) * constants.entryCommands + position;
+    assert(Number.isSafeInteger(token), "lease token", token);
+    return token;
+  }
+
+  /** Returns the next sequence number. These order ready rows and identify result rows. */
+  nextSeq(): number {
+    return this.counters.nextSeq++;
+  }
+
+  /**
+   * Returns a number that is higher than all earlier ones. Like a lease token, it is also higher than
+   * those of a lost history, because the token offset then rises by more than that history used.
+   */
+  nextRevision(): number {
+    return this.counters.tokenOffset * constants.entryCommands + this.nextSeq();
+  }
+
+  /**
+   * Appends `count` tasks of a block to their queue. Their STATE and SEQ columns must already be
+   * set.
+   */
+  addReady(block: TaskBlock, seq: number, count: number): void {
+    const others = block.hasOptionalColumns ? addOverridden(this, block, seq) : 0;
+    if (count > others) this.enterReady(block, block.priority, seq, count - others);
+  }
+
+  /** Like `addReady`, for tasks that all have this priority. */
+  enterReady(block: TaskBlock, priority: number, seq: number, count: number): void {
+    const { queue } = block;
+    if (block.rules !== null) this.limiters.openKeyQueue(block, priority);
+    this.listOf(block, priority).insert(this.overlay, seq, block.key, this.counters.timeMs);
+    const before = queue.setReady(priority, (queue.ready[priority] as number) + count);
+    if (queue.limiter !== null) this.limiters.readyChanged(block, priority, count);
+    else if (before === 0 && !queue.paused) setClaimable(queue, priority);
+    this.touchQueue(queue);
+    this.events.readyAdded(queue);
+  }
+
+  /**
+   * Records that `count` tasks have left the ready row `seq`. Their columns must already be
+   * updated.
+   * @param priority - the priority of the list that has the row
+   */
+  leaveReady(block: TaskBlock, priority: number, seq: number, count: number): void {
+    const { queue } = block;
+    const left = (queue.ready[priority] as number) - count;
+    assert(left >= 0, "ready count", queue.name, left);
+    queue.setReady(priority, left);
+    if (queue.limiter !== null) this.limiters.readyChanged(block, priority, -count);
+    else if (left === 0 && !queue.paused) clearClaimable(queue, priority);
+    if (block.findReady(seq, 0) < 0) this.listOf(block, priority).remove(this.overlay, seq);
+    this.touchQueue(queue);
+  }
+
+  /**
+   * Moves the only task of a block, which is ready, to the place that another task has left.
+   * @param readyAt - the queue time from which its waiting time counts
+   */
+  takePlace(block: TaskBlock, seq: number, readyAt: number): void {
+    const list = this.listOf(block, block.priorityOf(0));
+    const index = block.getOptional(col.INDEX_POSITION, 0) > 0 ? this.index : null;
+    index?.leave(block, 0);
+    list.insert(this.overlay, seq, block.key, readyAt);
+    list.remove(this.overlay, block.get(col.SEQ, 0));
+    block.set(col.SEQ, 0, seq);
+    index?.enter(block, 0, null);
+  }
+
+  /** Returns the list that holds the block's ready tasks of a priority. */
+  private listOf(block: TaskBlock, priority: number): ReadyList {
+    const { queue } = block;
+    return (queue.limiter && this.limiters.listOf(block, priority)) ?? this.list(queue, priority);
+  }
+
+  /** Records that leases began (count > 0) or ended (count < 0). */
+  addLeased(block: TaskBlock, count: number): void {
+    block.queue.leased += count;
+    if (block.queue.limiter !== null) this.limiters.leasedChanged(block, count);
+    // A claim with `maxLeased` may wait for this.
+    if (count < 0 && block.queue.index?.isEnabled && block.queue.readyTotal > 0) {
+      this.events.readyAdded(block.queue);
+    }
+  }
+
+  /** Sets an optional column, adding the optional columns to the block if needed. */
+  setOptional(block: TaskBlock, column: number, offset: number, value: number): void {
+    const at = column * block.count + offset;
+    if (at >= block.columns.length) {
+      if (value === 0) return;
+      const columns = new Float64Array(columnCountMax * block.count);
+      columns.set(block.columns);
+      if (this.blocks.has(block.key))
+        this.blockBytes += columns.byteLength - block.columns.byteLength;
+      block.columns = columns;
+    }
+    block.columns[at] = value;
+  }
+
+  /** Records that tasks have failed (change > 0) or left that state. Their STATE is set. */
+  failedChanged(block: TaskBlock, change: number): void {
+    block.queue.failed += change;
+    if (block.countState(taskState.failed) !== Math.max(change, 0)) return;
+    const key = prefixes.failed + u32String(block.queue.id) + block.key;
+    if (change > 0) this.overlay.put(key, noValue);
+    else this.overlay.remove(key);
+  }
+
+  /**
+   * Sets a task's RESULT, and removes the result row that it referred to unless another task still
+   * does. The following tasks are checked first, since the next one usually shares the row.
+   */
+  setResult(block: TaskBlock, offset: number, reference: number): void {
+    const before = block.get(col.RESULT, offset);
+    block.set(col.RESULT, offset, reference);
+    if (before < 256) return;
+    const row = Math.floor(before / 256);
+    for (let i = 1; i <= block.count; i++) {
+      if (Math.floor(block.get(col.RESULT, (offset + i) % block.count) / 256) === row) return;
+    }
+    this.overlay.remove(resultKey(row));
+  }
+
+  /**
+   * Returns the end of retention for a task that finishes now in this state. It is rounded up, so
+   * that tasks share retention rows.
+   * @param retentionMs - replaces the retention that the task's settings give it
+   */
+  retentionEnd(block: TaskBlock, state: number, retentionMs?: number): number {
+    assert(isFinished(state), "retention of a finished task", state);
+    if (this.ownersOf(block)?.retains?.(block)) return never;
+    const { failedRetentionMs, doneRetentionMs } = effectiveSettings(this.settings, block);
+    const length =
+      retentionMs ?? (state === taskState.failed ? failedRetentionMs : doneRetentionMs);
+    const step = length >= 3_600_000 ? 60_000 : 1_000;
+    return Math.ceil((this.counters.timeMs + length) / step) * step;
+  }
+}
+
+const noValue = Buffer.alloc(0);
+
+export function resultKey(row: number): string {
+  return prefixes.result + u64String(row);
+}

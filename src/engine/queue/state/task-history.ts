@@ -1,0 +1,288 @@
+/**
+ * A task's history: its attempts (once one has not completed), its progress and its log lines. The
+ * HISTORY column records which rows exist, so that they are removed with the task and cost other
+ * tasks nothing.
+ *
+ * | slot in the key | value                                                                     |
+ * | --------------- | ------------------------------------------------------------------------- |
+ * | 0               | progress: lease token u64, fraction f64, time u48, text                   |
+ * | 1               | log: dropped lines varint, lines varint, then each line with its time u48 |
+ * | 2..21           | attempt: number varint, outcome u8, start u48, end u48, worker, error     |
+ * |                 | and, if it has one, the number of its exception varint                    |
+ * | 22              | exceptions (task-exceptions.ts)                                           |
+ *
+ * The attempt slots are a ring buffer: the 21st attempt replaces the first.
+ */
+
+import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
+import { field, optional } from "../../../common/base/codec.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import type { DecodedProgress, LogLines } from "../../../common/base/task/progress.ts";
+import { col, type TaskBlock } from "./block.ts";
+import { prefixes } from "./keys.ts";
+import type { State } from "./state.ts";
+import { addException } from "./task-exceptions.ts";
+
+/** How an attempt ended. Append-only: they are stored. */
+export const attemptOutcomes = [
+  "completed",
+  "failed",
+  "nacked",
+  "lease_expired",
+  "canceled",
+] as const;
+export type AttemptOutcome = (typeof attemptOutcomes)[number];
+
+export interface StoredAttempt {
+  readonly number: number;
+  readonly outcome: AttemptOutcome;
+  readonly startedMs: number;
+  readonly finishedMs: number;
+  readonly worker: string;
+  readonly error: string;
+  /** The number of its exception in the task's row of exceptions. */
+  readonly exceptionNumber?: number;
+}
+
+export interface StoredProgress {
+  /** The token of the lease under which the progress was reported. */
+  readonly leaseToken: number;
+  readonly share: number;
+  readonly atMs: number;
+  readonly text: string;
+}
+
+export interface StoredLog {
+  readonly dropped: number;
+  readonly lines: readonly { readonly atMs: number; readonly text: string }[];
+}
+
+/** The HISTORY column: these flags, plus `oneAttempt` times the number of recorded attempts. */
+const hasProgress = 1;
+const hasLog = 2;
+const oneAttempt = 4;
+const hasExceptions = 2 ** 40;
+const progressSlot = 0;
+const logSlot = 1;
+const attemptSlot = 2;
+const exceptionsSlot = 22;
+
+function rowKey(block: TaskBlock, offset: number, slot: number): string {
+  return prefixes.history + block.key + String.fromCharCode(offset, slot);
+}
+
+function historyOf(block: TaskBlock, offset: number): number {
+  return block.getOptional(col.HISTORY, offset);
+}
+
+/** Returns the number of attempts that were ever recorded. */
+function recordedAttempts(block: TaskBlock, offset: number): number {
+  return Math.floor((historyOf(block, offset) % hasExceptions) / oneAttempt);
+}
+
+export function exceptionsKey(block: TaskBlock, offset: number): string | null {
+  const isSet = historyOf(block, offset) >= hasExceptions;
+  return isSet ? rowKey(block, offset, exceptionsSlot) : null;
+}
+
+export function progressKey(block: TaskBlock, offset: number): string | null {
+  return historyOf(block, offset) & hasProgress ? rowKey(block, offset, progressSlot) : null;
+}
+
+export function logKey(block: TaskBlock, offset: number): string | null {
+  return historyOf(block, offset) & hasLog ? rowKey(block, offset, logSlot) : null;
+}
+
+/** Returns the row keys of the task's attempts, oldest first. */
+export function attemptKeys(block: TaskBlock, offset: number): string[] {
+  const written = recordedAttempts(block, offset);
+  const kept = Math.min(written, constants.attemptsKept);
+  return Array.from({ length: kept }, (_, i) => {
+    return rowKey(block, offset, attemptSlot + ((written - kept + i) % constants.attemptsKept));
+  });
+}
+
+/** Returns the keys of all history rows of the task. */
+export function historyKeys(block: TaskBlock, offset: number): string[] {
+  if (!block.hasOptionalColumns || historyOf(block, offset) === 0) return [];
+  const first = [progressKey(block, offset), logKey(block, offset), exceptionsKey(block, offset)];
+  return [...first.filter((key) => key !== null), ...attemptKeys(block, offset)];
+}
+
+/** Removes the task's history rows. Call it before the task's columns are cleared. */
+export function dropHistory(state: State, block: TaskBlock, offset: number): void {
+  for (const key of historyKeys(block, offset)) state.overlay.remove(key);
+}
+
+/** Returns whether an attempt was recorded. All later ones are then recorded too. */
+export function hasAttempts(block: TaskBlock, offset: number): boolean {
+  return recordedAttempts(block, offset) > 0;
+}
+
+const exceptionNumberCodec = optional(field.varint);
+
+/**
+ * Records the outcome of a leased task's current attempt.
+ * @param exception - as `encodeException` returns it
+ */
+export function recordAttempt(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  outcome: AttemptOutcome,
+  error: Uint8Array,
+  exception?: Buffer,
+): void {
+  const written = recordedAttempts(block, offset);
+  const out = new ByteWriter(64 + Math.min(error.length, constants.attemptErrorBytes));
+  out.varint(block.get(col.ATTEMPTS, offset));
+  out.u8(attemptOutcomes.indexOf(outcome));
+  out.u48(block.get(col.UPDATED, offset));
+  out.u48(state.counters.timeMs);
+  out.utf8(block.workerOf(offset));
+  out.sized(error.subarray(0, truncatedLength(error, constants.attemptErrorBytes)));
+  exceptionNumberCodec.write(out, exception && recordException(state, block, offset, exception));
+  const key = rowKey(block, offset, attemptSlot + (written % constants.attemptsKept));
+  if (written < constants.attemptsKept) state.overlay.put(key, out.finish());
+  else state.overlay.replace(key, out.finish());
+  state.setOptional(block, col.HISTORY, offset, historyOf(block, offset) + oneAttempt);
+}
+
+/** Returns the number by which the attempt refers to its exception. */
+function recordException(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  exception: Buffer,
+): number {
+  const key = exceptionsKey(block, offset);
+  const before = key === null ? undefined : state.readRow(key);
+  const { number, row } = addException(before, exception, recordedAttempts(block, offset));
+  if (row === null) return number;
+  if (key !== null) state.overlay.replace(key, row);
+  else {
+    state.overlay.put(rowKey(block, offset, exceptionsSlot), row);
+    state.setOptional(block, col.HISTORY, offset, historyOf(block, offset) + hasExceptions);
+  }
+  return number;
+}
+
+/** Returns where to truncate UTF-8 to at most `max` bytes without splitting a character. */
+function truncatedLength(text: Uint8Array, max: number): number {
+  if (text.length <= max) return text.length;
+  let end = max;
+  while (end > 0 && ((text[end] as number) & 0xc0) === 0x80) end--;
+  return end;
+}
+
+/** Records a worker's progress report. @param log - the task's current log row; null = none */
+export function recordProgress(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  { progress, lines }: DecodedProgress,
+  log: Uint8Array | null,
+): void {
+  const now = state.counters.timeMs;
+  if (progress !== null) {
+    const out = new ByteWriter(32 + progress.text.length);
+    out.u64(block.get(col.TOKEN, offset));
+    out.f64(progress.share);
+    out.u48(now);
+    out.utf8(progress.text);
+    putRow(state, block, offset, hasProgress, out.finish());
+  }
+  if (lines.count + lines.dropped > 0) {
+    putRow(state, block, offset, hasLog, appended(log, lines, now));
+  }
+}
+
+/** Appends to a task's log without a prefetch, and keeps its last `keep` lines. Returns their number. */
+export function appendLog(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  lines: LogLines,
+  keep: number,
+): number {
+  const key = logKey(block, offset);
+  if (key === null && lines.count === 0) return 0;
+  const { timeMs } = state.counters;
+  const all = appended((key && state.readRow(key)) || null, lines, timeMs);
+  const row = keep < constants.taskLogLines ? appended(all, noLines, timeMs, keep) : all;
+  putRow(state, block, offset, hasLog, row);
+  const header = new ByteReader(row);
+  header.varint();
+  return header.varint();
+}
+
+const noLines: LogLines = { count: 0, bytes: Buffer.alloc(0), dropped: 0 };
+
+function putRow(state: State, block: TaskBlock, offset: number, flag: number, row: Buffer): void {
+  const key = rowKey(block, offset, flag === hasLog ? logSlot : progressSlot);
+  const before = historyOf(block, offset);
+  state.overlay.replace(key, row);
+  if ((before & flag) !== 0) return;
+  state.setOptional(block, col.HISTORY, offset, before + flag);
+  state.touch(block);
+}
+
+/** Appends lines to a log row, and drops the oldest ones if it gets too large. */
+function appended(
+  log: Uint8Array | null,
+  more: LogLines,
+  atMs: number,
+  linesMax: number = constants.taskLogLines,
+): Buffer {
+  const old = new ByteReader(log && log.length > 0 ? asBuffer(log) : Buffer.of(0, 0));
+  let [dropped, count] = [old.varint(), old.varint()];
+  const timeBytes = 6;
+  const bytesLeft = constants.taskLogBytes - more.bytes.length - timeBytes * more.count;
+  while (count > 0 && (old.left > bytesLeft || count + more.count > linesMax)) {
+    old.skip(timeBytes);
+    old.sized();
+    count--;
+    dropped++;
+  }
+  const out = new ByteWriter(old.left + more.bytes.length + timeBytes * more.count + 16);
+  out.varint(dropped + more.dropped);
+  out.varint(count + more.count);
+  out.bytes(old.bytes(old.left));
+  const lines = new ByteReader(more.bytes);
+  while (lines.left > 0) {
+    out.u48(atMs);
+    out.sized(lines.sized());
+  }
+  return out.finish();
+}
+
+/** @throws DecodeError */
+export function readAttempt(row: Uint8Array): StoredAttempt {
+  const input = new ByteReader(asBuffer(row));
+  const [number, outcome] = [input.varint(), attemptOutcomes[input.u8()] ?? "failed"];
+  const [startedMs, finishedMs] = [input.u48(), input.u48()];
+  const attempt = {
+    number,
+    outcome,
+    startedMs,
+    finishedMs,
+    worker: input.utf8(),
+    error: input.utf8(),
+  };
+  const exceptionNumber = exceptionNumberCodec.read(input);
+  return exceptionNumber === undefined ? attempt : { ...attempt, exceptionNumber };
+}
+
+/** @throws DecodeError */
+export function readTaskProgress(row: Uint8Array): StoredProgress {
+  const input = new ByteReader(asBuffer(row));
+  return { leaseToken: input.u64(), share: input.f64(), atMs: input.u48(), text: input.utf8() };
+}
+
+/** @throws DecodeError */
+export function readLog(row: Uint8Array): StoredLog {
+  const input = new ByteReader(asBuffer(row));
+  const [dropped, count] = [input.varint(), input.varint()];
+  const lines = Array.from({ length: count }, () => ({ atMs: input.u48(), text: input.utf8() }));
+  return { dropped, lines };
+}

@@ -1,0 +1,55 @@
+import { taskIdBytes } from "../../../common/base/task/id.ts";
+import { col, type TaskBlock, taskState } from "./block.ts";
+import { prefixes, readU48, u32String, u48String } from "./keys.ts";
+import type { State } from "./state.ts";
+
+/** How far the time in an id that a client chose may be ahead for its block to count as indexed. */
+export const idTimeAheadMs = 366 * 86_400_000;
+
+const noValue = Buffer.alloc(0);
+
+export function isIndexedByCreation(block: TaskBlock): boolean {
+  if (block.key.length === taskIdBytes) return true;
+  return readU48(block.key, 0) <= block.createdAt + idTimeAheadMs;
+}
+
+/**
+ * Returns the start of the keys of failures. The finish time u48, block key and offset u8 follow.
+ * @param queueId - 0 for the rows of all queues
+ */
+export function failurePrefix(tenant: string, queueId: number): string {
+  return `${prefixes.failure}${tenant}\0${u32String(queueId)}`;
+}
+
+/** Returns the keys of a task's rows in the index of failures. */
+export function failureKeys(block: TaskBlock, offset: number): string[] {
+  if (block.get(col.STATE, offset) !== taskState.failed) return [];
+  const { tenant, id } = block.queue;
+  const task = u48String(block.get(col.UPDATED, offset)) + block.key + String.fromCharCode(offset);
+  return [0, id].map((queueId) => failurePrefix(tenant.name, queueId) + task);
+}
+
+/** Call it when a task has failed, after its columns are updated. */
+export function indexFailure(state: State, block: TaskBlock, offset: number): void {
+  for (const key of failureKeys(block, offset)) state.overlay.put(key, noValue);
+}
+
+/** Call it when a task stops being failed, before its columns change. */
+export function unindexFailure(state: State, block: TaskBlock, offset: number): void {
+  for (const key of failureKeys(block, offset)) state.overlay.remove(key);
+}
+
+/** Returns what a block adds to the counts in its queue's row. */
+export function diagnosticCountsOf(block: TaskBlock) {
+  const unindexed = isIndexedByCreation(block) ? 0 : 1;
+  const untilMs = unindexed > 0 ? block.createdAt : 0;
+  return { completed: block.countState(taskState.completed), unindexed, untilMs };
+}
+
+/** Adds a block that was read from the store to the diagnostic counts of its queue. */
+export function addDiagnosticCounts(block: TaskBlock): void {
+  const { queue } = block;
+  const { completed, unindexed, untilMs } = diagnosticCountsOf(block);
+  queue.completed += completed;
+  queue.addUnindexed(unindexed, untilMs);
+}

@@ -1,0 +1,249 @@
+/**
+ * Schedules checkpoints and evicts cached rows after them. A checkpoint is due after a number of
+ * changed rows, bytes or milliseconds (base/constants). It is written with the next entries, or by
+ * itself if there are none. Only one is in flight, because the overlay has one frozen generation.
+ */
+
+import type { LogIndex } from "../../common/base/brand.ts";
+import { asBuffer, ByteWriter } from "../../common/base/bytes.ts";
+import type { ShardBudget } from "../../common/base/constants/budget.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import type { Effects, GarbageCollector, TimerHandle } from "../../common/base/effects.ts";
+import type { TaskBlock } from "../queue/state/block.ts";
+import { prefixes } from "../queue/state/keys.ts";
+import type { State } from "../queue/state/state.ts";
+import type { KvBatch } from "../storage/kv.ts";
+import { type AppliedPoint, evictBlocks, evictFinished, putCheckpoint } from "./checkpoint.ts";
+import type { PayloadCache } from "./record-reader.ts";
+import type { ShardHooks } from "./shard-port.ts";
+
+export interface CheckpointerDeps extends Pick<Effects, "clock" | "timers"> {
+  readonly state: State;
+  readonly collector?: GarbageCollector | undefined;
+  readonly hooks?: readonly ShardHooks[] | undefined;
+  readonly payloads: PayloadCache;
+  readonly budget: Pick<ShardBudget, "overlayBytes" | "windowBytes">;
+  /** Returns the applied position if the state is at an entry boundary, otherwise null. */
+  readonly boundary: () => AppliedPoint | null;
+  /** Adds the log compaction that the checkpoint allows to its batch. */
+  readonly compactLog: (batch: KvBatch, applied: LogIndex) => void;
+  /** Returns whether the log retains many entries, which a later checkpoint may be able to delete. */
+  readonly isLogLarge: () => boolean;
+  /** Called when a checkpoint is durable. */
+  readonly saved: () => void;
+  /** Resumes applying if it was waiting for a checkpoint. */
+  readonly resume: () => void;
+  /** Starts a batch without new entries, which calls `maybePut`. */
+  readonly writeNow: () => void;
+  /** Returns whether a write of entries is in flight. */
+  readonly isWriting: () => boolean;
+}
+
+/** Ready lists scanned between two clock reads, at most 1 ms. */
+const evictScanBatch = 256;
+/** The time budget for evicting ready lists, ms. */
+const evictMs = 0.5;
+
+export class Checkpointer {
+  /** Whether a checkpoint used most of this event-loop iteration; applying waits for the next. */
+  usedIteration = false;
+  private readonly deps: CheckpointerDeps;
+  private readonly scratch = new ByteWriter(16 * 1024);
+  /** Moving average of the time per row over recent large checkpoints, ms; 0 if unknown. */
+  private msPerOp = 0;
+  private generation = 1;
+  private durableGeneration = 0;
+  /** The blocks of the last durable checkpoint, until the finished ones have been evicted. */
+  private savedBlocks: readonly TaskBlock[] | null = null;
+  private inFlight = false;
+  private firstChangeMs = -1;
+  /** Whether a checkpoint was requested although no row may have changed. */
+  private isRequested = false;
+  private timer: TimerHandle | null = null;
+  private trimTimer: TimerHandle | null = null;
+  private isStopped = false;
+
+  constructor(deps: CheckpointerDeps) {
+    this.deps = deps;
+  }
+
+  /** The approximate size of the rows that are not in a checkpoint yet, bytes. */
+  get unsavedBytes(): number {
+    return this.deps.state.overlay.bytes + this.deps.state.dirtyBytes;
+  }
+
+  /** The number of rows to write. Twenty tasks of a dirty block cost about as much as one row. */
+  private get unsavedOps(): number {
+    const { overlay, dirtyBlocks, dirtyTasks, dirtyQueues, active } = this.deps.state;
+    let rows = overlay.ops + dirtyBlocks.length + dirtyQueues.size;
+    for (const { unsavedRows = 0 } of active) rows += unsavedRows;
+    return rows + dirtyTasks / 20;
+  }
+
+  /**
+   * Whether too much is unsaved while the next checkpoint waits for an in-flight write. Proposing
+   * and applying pause in that case.
+   */
+  get isOverfull(): boolean {
+    if (!this.inFlight && !this.deps.isWriting()) return false;
+    return this.unsavedBytes > this.deps.budget.overlayBytes || this.unsavedOps > this.opsMax;
+  }
+
+  /** The number of rows that can be assembled within a checkpoint's time budget. */
+  private get opsMax(): number {
+    const isSingleTenant = this.deps.state.tenants.size < 2;
+    const max = isSingleTenant ? constants.checkpointOpsSingleTenant : constants.checkpointOps;
+    const putMs = isSingleTenant
+      ? constants.checkpointPutMsSingleTenant
+      : constants.checkpointPutMs;
+    return Math.max(constants.checkpointOpsMin, Math.min(max, putMs / this.msPerOp));
+  }
+
+  /** Evicts cached rows and writes or schedules a checkpoint. Call after each apply slice. */
+  poll(): void {
+    const { state, clock, timers, budget } = this.deps;
+    // Never evict while a command is still loading its blocks, or it might never get all of them.
+    if (this.deps.boundary()) {
+      if (this.savedBlocks) {
+        evictFinished(state, this.savedBlocks, budget.windowBytes, this.durableGeneration);
+        this.savedBlocks = null;
+      }
+      if (state.blockBytes > budget.windowBytes) {
+        evictBlocks(state, budget.windowBytes * 0.9, this.durableGeneration);
+      }
+      if (state.windows.isTight) this.evictLists();
+    }
+    this.scheduleLogTrim();
+    if (this.unsavedOps === 0 && !this.isRequested) return;
+    if (this.firstChangeMs < 0) this.firstChangeMs = clock.monotonicMs();
+    if (this.isReady) {
+      this.deps.writeNow();
+      return;
+    }
+    this.timer ??= timers.after(constants.checkpointMs, () => {
+      this.timer = null;
+      if (this.isDue()) this.deps.writeNow();
+      else this.poll();
+    });
+  }
+
+  /** Evicts ready lists within a time budget, which is ignored when far over the memory limit. */
+  private evictLists(): void {
+    const { clock, state } = this.deps;
+    const { windows } = state;
+    const untilMs = clock.monotonicMs() + evictMs;
+    const isUrgent = () => windows.rows > 2 * windows.rowsMax;
+    do windows.evict(windows.rowsMax, evictScanBatch);
+    while (isUrgent() || (windows.isTight && clock.monotonicMs() < untilMs));
+  }
+
+  /** Call when the last in-flight write completes. Writes a checkpoint that was waiting for it. */
+  written(): void {
+    this.poll();
+    this.deps.resume();
+  }
+
+  /**
+   * Requests a checkpoint even if no row has changed, for example after a membership change. Call
+   * it while applying, so that `poll` follows.
+   */
+  request(): void {
+    this.isRequested = true;
+  }
+
+  /** Whether `poll` would write a checkpoint now. */
+  get isReady(): boolean {
+    return !this.deps.isWriting() && this.isDue();
+  }
+
+  private isDue(): boolean {
+    // There is no boundary inside an entry. The slice that finishes the entry checks again.
+    if (this.inFlight || this.firstChangeMs < 0 || !this.deps.boundary()) return false;
+    const { clock, state } = this.deps;
+    return (
+      this.unsavedOps >= this.opsMax ||
+      state.lastingRows >= constants.checkpointLongLivedRows ||
+      this.unsavedBytes >= constants.checkpointBytes ||
+      clock.monotonicMs() - this.firstChangeMs >= constants.checkpointMs
+    );
+  }
+
+  /**
+   * Adds a checkpoint to the batch if one is due.
+   * @returns a callback for when the batch is durable, or null if no checkpoint was added
+   */
+  maybePut(batch: KvBatch): (() => void) | null {
+    const applied = this.isDue() ? this.deps.boundary() : null;
+    return applied ? this.put(batch, applied) : null;
+  }
+
+  /** Adds the final checkpoint of a clean shutdown, whether or not it is due. */
+  putFinal(batch: KvBatch): void {
+    const applied = this.inFlight ? null : this.deps.boundary();
+    if (applied) this.put(batch, applied);
+  }
+
+  private put(batch: KvBatch, applied: AppliedPoint): () => void {
+    const { state, clock, timers } = this.deps;
+    const fromMs = clock.monotonicMs();
+    const ops = this.unsavedOps;
+    const isSmall =
+      ops < constants.checkpointOpsMin && this.unsavedBytes < constants.checkpointBytes;
+    const generation = this.generation++;
+    this.inFlight = true;
+    this.firstChangeMs = -1;
+    this.isRequested = false;
+    putCheckpoint(state, batch, applied, generation, this.scratch);
+    this.deps.compactLog(batch, applied.index as LogIndex);
+    const tookMs = clock.monotonicMs() - fromMs;
+    if (ops >= constants.checkpointOpsMin) {
+      const before = this.msPerOp || tookMs / ops;
+      this.msPerOp = (3 * before + tookMs / ops) / 4;
+    }
+    if (tookMs > constants.shardYieldMs) {
+      this.usedIteration = true;
+      timers.soon(() => {
+        this.usedIteration = false;
+      });
+    }
+    return () => {
+      this.durable(generation);
+      // Its rows are garbage now. Large checkpoints imply full load, where rare collections are
+      // cheapest.
+      if (isSmall && this.deps.hooks?.some((hook) => hook.prefersEarlyCollection?.(state)))
+        this.deps.collector?.suggest();
+    };
+  }
+
+  private durable(generation: number): void {
+    const { state, payloads } = this.deps;
+    this.inFlight = false;
+    this.durableGeneration = generation;
+    state.overlay.forFrozenPuts(prefixes.payload, (key, records) =>
+      payloads.put(key, asBuffer(records)),
+    );
+    state.overlay.thaw();
+    this.savedBlocks = state.savingBlocks;
+    if (!state.overlay.isFrozen) state.savingBlocks = [];
+    this.deps.saved();
+    this.deps.resume();
+    this.poll();
+  }
+
+  /** Without further changes, the entries that were kept for followers would stay on disk. */
+  private scheduleLogTrim(): void {
+    if (this.trimTimer !== null || this.isStopped || !this.deps.isLogLarge()) return;
+    this.trimTimer = this.deps.timers.after(constants.logTrimMs, () => {
+      this.trimTimer = null;
+      this.request();
+      this.poll();
+    });
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    this.trimTimer?.cancel();
+    this.timer?.cancel();
+    this.timer = null;
+  }
+}

@@ -1,0 +1,119 @@
+/** Builds grants: the claimed tasks as they leave the shard, as columns over one payload buffer. */
+import { putLatin1 } from "../../common/base/bytes.ts";
+import type { Grant } from "../../common/base/task/grant.ts";
+import { blockKeyBytes, taskIdBytes, writeTaskId } from "../../common/base/task/id.ts";
+import type { ClaimedTasks } from "../queue/command.ts";
+import { col } from "../queue/state/block.ts";
+import { RecordCursor } from "../queue/state/task-record.ts";
+import type { ShardData } from "./queries/query.ts";
+import type { PendingGrant, ShardHooks } from "./shard-port.ts";
+
+/** A grant whose records may be added later, once they are loaded. */
+interface GrantDraft extends Grant {
+  payloads: Buffer;
+  readonly payloadFrom: number[];
+  readonly payloadTo: number[];
+  metadata: (Buffer | null)[] | null;
+}
+
+const noRecords = Buffer.alloc(0);
+/** Scratch space for the two lengths of block keys. */
+const generatedKey = Buffer.alloc(blockKeyBytes);
+const keyedKey = Buffer.alloc(taskIdBytes);
+
+/**
+ * Returns the grant of a claim, synchronously if its records are in memory and it needs no
+ * dependency results. The promise resolves to null if the block was removed in the meantime.
+ */
+export function grantOf(
+  shard: ShardData,
+  claimed: ClaimedTasks,
+  workerId: string,
+  hooks?: readonly ShardHooks[],
+): PendingGrant {
+  const draft = draftOf(shard, claimed, workerId);
+  const records = shard.records.tryRead(claimed.block);
+  let grant: PendingGrant = records
+    ? withRecords(draft, claimed, records, true)
+    : grantFromStore(shard, draft, claimed);
+  if (claimed.block.rules === null || hooks === undefined) return grant;
+  for (const { extendGrant } of hooks) if (extendGrant) grant = extendGrant(shard, claimed, grant);
+  return grant;
+}
+
+/** Resolves to null if the block was removed in the meantime. */
+function grantFromStore(shard: ShardData, draft: GrantDraft, claimed: ClaimedTasks): PendingGrant {
+  return shard.records.read(claimed.block).then((records) => {
+    return records ? withRecords(draft, claimed, records, false) : null;
+  });
+}
+
+/** Copies the block's columns, which may change before its records are loaded. */
+function draftOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): GrantDraft {
+  const { block, offsets, attempts } = claimed;
+  const { wall } = shard.state;
+  const count = offsets.length;
+  const key = block.key.length === taskIdBytes ? keyedKey : generatedKey;
+  putLatin1(block.key, key);
+  const ids = Buffer.allocUnsafe(16 * count);
+  const maxAttempts = new Array<number>(count);
+  for (let i = 0; i < count; i++) {
+    const offset = offsets[i] as number;
+    writeTaskId(key, offset, shard.id, shard.shardCount, ids, 16 * i);
+    maxAttempts[i] = block.get(col.MAX_ATTEMPTS, offset);
+  }
+  return {
+    tenant: block.queue.tenant.name,
+    queue: block.queue.name,
+    priority: block.priorityOf(offsets[0] as number),
+    workerId,
+    leaseToken: claimed.leaseToken,
+    leaseUntilMs: wall.of(claimed.leaseUntil),
+    createdAtMs: wall.of(block.createdAt),
+    updatedAtMs: wall.of(block.get(col.UPDATED, offsets[0] as number)),
+    count,
+    isSuspect: claimed.isSuspect === true,
+    ids,
+    attempts,
+    maxAttempts,
+    payloads: noRecords,
+    payloadFrom: new Array<number>(count),
+    payloadTo: new Array<number>(count),
+    metadata: null,
+  };
+}
+
+/**
+ * Scans the records once, relying on the offsets of one claimed ready row being ascending.
+ * @param isCurrent - false if an update may have moved the records since they were read, so that the
+ *   block's cached position does not apply to them
+ */
+function withRecords(
+  grant: GrantDraft,
+  { block, offsets }: ClaimedTasks,
+  records: Buffer,
+  isCurrent: boolean,
+): Grant {
+  const { count, payloadFrom, payloadTo } = grant;
+  const resumes = isCurrent && block.recordOffset <= (offsets[0] as number);
+  const cursor = new RecordCursor(records, resumes ? block.recordAt : 0);
+  let offset = resumes ? block.recordOffset - 1 : -1;
+  for (let i = 0; i < count; i++) {
+    while (offset < (offsets[i] as number)) {
+      cursor.next();
+      offset++;
+    }
+    payloadFrom[i] = cursor.payloadFrom;
+    payloadTo[i] = cursor.payloadTo;
+    const own = cursor.metadata();
+    if (!own) continue;
+    grant.metadata ??= new Array<Buffer | null>(count).fill(null);
+    grant.metadata[i] = own;
+  }
+  if (isCurrent) {
+    block.recordOffset = offset + 1;
+    block.recordAt = cursor.at;
+  }
+  grant.payloads = records;
+  return grant;
+}

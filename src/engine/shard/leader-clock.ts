@@ -1,0 +1,112 @@
+/**
+ * Leader time, the only time that is written to the log. It follows the monotonic clock, so a wall
+ * clock jump expires nothing, and timekeeper.ts slews it by at most 0.5%. On a leader it never goes
+ * backwards.
+ */
+import type { Clock } from "../../common/base/effects.ts";
+
+const slewRate = 0.005;
+/** Offset samples are kept for two windows of this length, ms. Clocks drift over longer periods. */
+const windowMs = 2_000;
+
+export interface LeaderClock {
+  /**
+   * The term of the leader whose time this clock continues; 0 if it started from the wall clock and
+   * has not followed a leader since (engine/queue/commands/time-anchor.ts).
+   */
+  readonly sinceTerm: number;
+  /** Whether it has been set or has followed a leader. Until then it is only an estimate. */
+  readonly isSet: boolean;
+  /** Sets the clock of a leader that has followed no other. */
+  set(timeMs: number): void;
+  /** Gradually moves the clock by `errorMs`, instead of by what is left from the previous call. */
+  slew(errorMs: number): void;
+  /** Records that this replica leads in `term`, which makes this clock authoritative. */
+  becomeLeader(term: number): void;
+  /** Returns integer ms since the Unix epoch. */
+  now(): number;
+  /** Advances the clock to an entry's leader time if that is ahead. */
+  observe(timeMs: number): void;
+  /**
+   * Synchronizes a follower with the time in a leader's message, so that it can continue the
+   * leader's clock after an election even if its own wall clock is wrong. The least delayed message
+   * of the last few seconds determines the offset.
+   * @param term - the leader's term
+   */
+  follow(timeMs: number, term: number): void;
+}
+
+export function createLeaderClock(clock: Clock, estimateMs: number): LeaderClock {
+  let time = estimateMs;
+  let isSet = false;
+  let slewLeft = 0;
+  let monotonic = clock.monotonicMs();
+  const estimator = new OffsetEstimator();
+  let sinceTerm = 0;
+
+  function advance(): void {
+    const now = clock.monotonicMs();
+    const elapsed = now - monotonic;
+    if (elapsed <= 0) return;
+    monotonic = now;
+    const maxSlew = elapsed * slewRate;
+    const slew = Math.max(-maxSlew, Math.min(maxSlew, slewLeft));
+    slewLeft -= slew;
+    time += elapsed + slew;
+  }
+
+  return {
+    get sinceTerm() {
+      return sinceTerm;
+    },
+    get isSet() {
+      return isSet;
+    },
+    set(timeMs) {
+      isSet = true;
+      monotonic = clock.monotonicMs();
+      time = timeMs;
+    },
+    slew(errorMs) {
+      advance();
+      slewLeft = errorMs;
+    },
+    becomeLeader(term) {
+      sinceTerm = term;
+    },
+    now() {
+      advance();
+      return Math.floor(time);
+    },
+    observe(timeMs) {
+      advance();
+      if (timeMs > time) time = timeMs;
+    },
+    follow(timeMs, term) {
+      isSet = true;
+      slewLeft = 0;
+      sinceTerm = term;
+      monotonic = clock.monotonicMs();
+      time = monotonic + estimator.offset(timeMs, term, monotonic);
+    },
+  };
+}
+
+/** Estimates how far another node's clock is ahead of the local monotonic clock. */
+export class OffsetEstimator {
+  private term = 0;
+  private fromMs = 0;
+  private current = Number.NEGATIVE_INFINITY;
+  private previous = Number.NEGATIVE_INFINITY;
+
+  offset(timeMs: number, term: number, nowMs: number): number {
+    const offset = timeMs - nowMs;
+    if (term !== this.term || nowMs - this.fromMs >= windowMs) {
+      this.previous = term === this.term ? this.current : offset;
+      this.current = offset;
+      this.term = term;
+      this.fromMs = nowMs;
+    } else this.current = Math.max(this.current, offset);
+    return Math.max(this.current, this.previous);
+  }
+}

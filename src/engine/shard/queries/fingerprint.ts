@@ -1,0 +1,83 @@
+/**
+ * Decides which errors are the same: those with the same queue, class, innermost application frame,
+ * and message apart from its numbers and ids. Status codes are compared.
+ */
+import { fnvBytes, fnvStart } from "../../../common/base/fnv1a64.ts";
+import type { ExceptionCause } from "../../../common/base/task/exception.ts";
+
+/** The characters of a message that are shown and compared. */
+const messageChars = 512;
+/** Longer lines of a stack are not frames. This also bounds the time of the patterns. */
+const frameChars = 512;
+
+export interface ErrorSummary {
+  /** The error's class, or "". */
+  readonly type: string;
+  readonly message: string;
+  /** The innermost frame outside the runtime and libraries, as `function (file:line)`, or "". */
+  readonly location: string;
+  readonly fingerprint: string;
+}
+
+export function summarizeError(
+  queue: string,
+  { type = "", message = "", stack = "" }: ExceptionCause,
+): ErrorSummary {
+  const shown = message.slice(0, messageChars);
+  const location = locationOf(stack);
+  const parts = Buffer.from(JSON.stringify([queue, type, location, normalize(shown)]));
+  const hash = { hi: 0, lo: 0 };
+  fnvStart(hash);
+  fnvBytes(hash, parts, 0, parts.length);
+  const hex = (word: number) => (word >>> 0).toString(16).padStart(8, "0");
+  const fingerprint = hex(hash.hi) + hex(hash.lo);
+  return { type, message: shown, location, fingerprint };
+}
+
+/** The text before a status code, as in `HTTP/1.1 404`, `"statusCode": 429` or `SMTP error 550`. */
+const statusLabel =
+  /(?:https?(?:\/[\d.]+)?|smtp|ftp|status(?: of)?|code|error|response|responded(?: with)?)[\s"':=([]+$/iu;
+const statusLabelChars = 24;
+
+function isStatusCode(message: string, word: string, at: number): boolean {
+  if (!/^[1-5]\d\d\.?$/u.test(word)) return false;
+  return statusLabel.test(message.slice(Math.max(0, at - statusLabelChars), at));
+}
+
+/** Replaces each word that has a digit or an @ inside: numbers, ids, times and addresses. */
+function normalize(message: string): string {
+  return message.replace(/[\w@.+-]+/gu, (word, at: number) =>
+    /\d|.@/u.test(word) && !isStatusCode(message, word, at) ? "#" : word,
+  );
+}
+
+/** The frames of V8 and the JVM with and without a function, and those of Python, Ruby and Go. */
+const framePatterns = [
+  /^\s+at (?:async )?(?<name>[^(]+?) ?\((?<file>.+?):(?<line>\d+)(?::\d+)?\)/u,
+  /^\s+at (?:async )?(?<file>[^(].*?):(?<line>\d+):\d+$/u,
+  /^[\s|]+File "(?<file>.+)", line (?<line>\d+), in (?<name>.+)$/u,
+  /^\s*(?:from )?(?<file>\S+\.rb):(?<line>\d+):in [`'](?<name>.+)'/u,
+  /^\t(?<file>\S+\.go):(?<line>\d+)/u,
+];
+
+const libraryFile =
+  /^node:|^<|[\\/](?:node_modules|site-packages|dist-packages|gems|lib[\\/]python[\d.]+|pkg[\\/]mod)[\\/]|\/src\/runtime\/.*\.go$/u;
+const libraryFunction = /^(?:java|javax|jdk|sun|kotlin)\./u;
+
+/** Returns the innermost application frame, or else the innermost frame. */
+function locationOf(stack: string): string {
+  const frames = stack.split(/\r?\n/u).flatMap((text): Record<string, string>[] => {
+    if (text.length > frameChars) return [];
+    const frame = framePatterns.map((pattern) => pattern.exec(text)?.groups).find(Boolean);
+    return frame ? [frame] : [];
+  });
+  // Python prints the innermost frame last.
+  if (stack.includes('  File "')) frames.reverse();
+  const own = frames.find(
+    ({ file = "", name = "" }) => !libraryFile.test(file) && !libraryFunction.test(name),
+  );
+  const { name, file, line } = own ?? frames[0] ?? {};
+  if (file === undefined) return "";
+  const place = `${file.replace(/^file:\/\//u, "")}:${line}`;
+  return name === undefined ? place : `${name} (${place})`;
+}

@@ -1,0 +1,116 @@
+/** Reads a task's progress, attempts and log (engine/queue/state/task-history.ts). */
+
+import type { TaskException } from "../../../common/base/task/exception.ts";
+import { col, taskState } from "../../queue/state/block.ts";
+import { keyBytes } from "../../queue/state/keys.ts";
+import { decodeException, readExceptions } from "../../queue/state/task-exceptions.ts";
+import {
+  attemptKeys,
+  exceptionsKey,
+  logKey,
+  progressKey,
+  readAttempt,
+  readLog,
+  readTaskProgress,
+  type StoredAttempt,
+  type StoredLog,
+  type StoredProgress,
+} from "../../queue/state/task-history.ts";
+import type { ShardData } from "./query.ts";
+import { findBlock } from "./task-reads.ts";
+
+export interface TaskHistoryArgs {
+  readonly tenant: string;
+  /** In latin1. */
+  readonly blockKey: string;
+  readonly offset: number;
+  /** Selects the log, or everything else. */
+  readonly part: "log" | "rest";
+}
+
+export interface VersionTagArgs {
+  readonly tenant: string;
+  /** In latin1. */
+  readonly blockKey: string;
+  readonly offset: number;
+}
+
+export interface AttemptView extends Omit<StoredAttempt, "exceptionNumber"> {
+  readonly exception?: TaskException;
+}
+
+export interface TaskHistoryView {
+  /** The progress of the current or last attempt, or null if none was reported. */
+  readonly progress: Omit<StoredProgress, "leaseToken"> | null;
+  /** The latest attempts. Recorded once an attempt has failed to complete. */
+  readonly attempts: readonly AttemptView[];
+  readonly log: StoredLog | null;
+}
+
+/**
+ * Returns a tag that changes whenever the task does and is equal on all replicas; "" if there is no
+ * such task.
+ */
+export function versionTagOf(
+  shard: ShardData,
+  { tenant, blockKey, offset }: VersionTagArgs,
+): string {
+  const block = findBlock(shard, blockKey);
+  if (block?.queue.tenant.name !== tenant || offset >= block.count) return "";
+  const state = block.get(col.STATE, offset);
+  if (state === taskState.removed) return "";
+  const parts = [col.ATTEMPTS, col.TOKEN, col.UPDATED, col.DUE].map((column) =>
+    block.get(column, offset).toString(36),
+  );
+  const steps = block.getOptional(col.STEPS, offset);
+  if (steps > 0) parts.push(steps.toString(36));
+  return [state, ...parts, block.getOptional(col.HISTORY, offset)].join(".");
+}
+
+/** Returns null if the task does not exist or has no history. */
+export async function readTaskHistory(
+  shard: ShardData,
+  { tenant, blockKey, offset, part }: TaskHistoryArgs,
+): Promise<TaskHistoryView | null> {
+  const block = findBlock(shard, blockKey);
+  const isThere = block?.queue.tenant.name === tenant && offset < block.count;
+  if (!isThere || block.getOptional(col.HISTORY, offset) === 0) return null;
+  const token = block.get(col.TOKEN, offset);
+  const row = async (key: string | null): Promise<Uint8Array | null> => {
+    if (key === null) return null;
+    const found = shard.state.overlay.get(key);
+    const bytes = found === undefined ? await shard.kv.get(keyBytes(key)) : found;
+    // A row that was lost with a damaged store is empty.
+    return bytes && bytes.length > 0 ? bytes : null;
+  };
+  const { wall } = shard.state;
+  const atWall = <T extends { readonly atMs: number }>(one: T) => ({
+    ...one,
+    atMs: wall.of(one.atMs),
+  });
+  if (part === "log") {
+    const stored = await row(logKey(block, offset));
+    const log = stored && readLog(stored);
+    return { progress: null, attempts: [], log: log && { ...log, lines: log.lines.map(atWall) } };
+  }
+  const attempts = await Promise.all(attemptKeys(block, offset).map(row));
+  const exceptions = readExceptions(await row(exceptionsKey(block, offset)));
+  const last = await row(progressKey(block, offset));
+  const progress = last && readTaskProgress(last);
+  return {
+    progress: progress?.leaseToken === token ? atWall(progress) : null,
+    attempts: attempts
+      .filter((bytes) => bytes !== null)
+      .map(readAttempt)
+      .map(({ exceptionNumber = -1, ...one }) => {
+        const view = {
+          ...one,
+          startedMs: wall.of(one.startedMs),
+          finishedMs: wall.of(one.finishedMs),
+        };
+        const exception = exceptions.get(exceptionNumber);
+        return exception ? { ...view, exception: decodeException(exception) } : view;
+      }),
+    log: null,
+  };
+}

@@ -1,0 +1,209 @@
+import { asBuffer } from "../../common/base/bytes.ts";
+import { KiB } from "../../common/base/constants/index.ts";
+import { Slab } from "../../common/base/slab.ts";
+import type { TaskBlock } from "../queue/state/block.ts";
+import { isTimedPayloadKey, keyBytes } from "../queue/state/keys.ts";
+import type { State } from "../queue/state/state.ts";
+import type { Kv } from "../storage/kv.ts";
+
+/** Reads up to this size never wait for others. */
+const smallReadBytes = 64 * KiB;
+/** The most synchronous reads in one run of JavaScript, at about 5 µs each. */
+const syncReadsMax = 256;
+/** The overhead of records that were read ahead, which keep their block in memory. */
+const aheadEntryBytes = 800;
+
+/**
+ * Returns whether a payload row is read synchronously and never cached. That applies to the small
+ * row of a single task, which is usually needed once, and costs less to read than to cache.
+ */
+function isReadDirectly(key: string, bytes: number): boolean {
+  return bytes <= 4 * KiB && isTimedPayloadKey(key);
+}
+
+export class RecordReader {
+  readonly cache: PayloadCache;
+  private readonly state: State;
+  private readonly kv: Kv;
+  private readonly readingBytesMax: number;
+  /** The size of the large reads in progress, and those that wait for them, in order. */
+  private readingBytes = 0;
+  private readonly waiting: { readonly bytes: number; start(): void }[] = [];
+  private syncReads = 0;
+  /** Records that were read ahead and not used yet, oldest first. */
+  private readonly ahead = new Map<TaskBlock, Buffer>();
+  private aheadBytes = 0;
+
+  constructor(state: State, kv: Kv, cacheBytes: number) {
+    this.cache = new PayloadCache(cacheBytes);
+    this.readingBytesMax = cacheBytes;
+    this.state = state;
+    this.kv = kv;
+  }
+
+  /** Returns undefined if the caller must wait for `read`. */
+  tryRead(block: TaskBlock): Buffer | undefined {
+    if (block.inlineRecords) return block.inlineRecords;
+    const early = this.takeAhead(block);
+    if (early) return early;
+    const key = block.payloadKey;
+    const unsaved = this.state.overlay.get(key);
+    if (unsaved) return asBuffer(unsaved);
+    if (!isReadDirectly(key, block.recordBytes)) return this.cache.get(key);
+    if (this.syncReads === syncReadsMax) return undefined;
+    if (this.syncReads++ === 0) queueMicrotask(this.resetSyncReads);
+    return this.kv.getSync(keyBytes(key));
+  }
+
+  private takeAhead(block: TaskBlock): Buffer | undefined {
+    const records = this.ahead.get(block);
+    if (!records) return undefined;
+    this.dropAhead(block, records);
+    if (block.recordUpdates > 0) return undefined;
+    // Later claims need the block's other tasks.
+    if (block.count > 1) this.cache.put(block.payloadKey, records);
+    return records;
+  }
+
+  private dropAhead(block: TaskBlock, records: Buffer): void {
+    this.ahead.delete(block);
+    this.aheadBytes -= records.length + aheadEntryBytes;
+  }
+
+  /**
+   * Reads the small records of blocks that are about to be claimed, in one request. They take at
+   * most a quarter of the cache's size, in addition to it.
+   */
+  async readAhead(blocks: readonly TaskBlock[]): Promise<void> {
+    const bytesMax = this.readingBytesMax / 4;
+    const wanted: TaskBlock[] = [];
+    const keys: Buffer[] = [];
+    let bytes = 0;
+    for (const block of blocks) {
+      if (block.inlineRecords || block.recordBytes > smallReadBytes) continue;
+      // `takeAhead` cannot tell whether such records were read before or after the update.
+      if (block.recordUpdates > 0) continue;
+      const key = block.payloadKey;
+      if (this.state.overlay.get(key) !== undefined || this.cache.get(key)) continue;
+      bytes += block.recordBytes + aheadEntryBytes;
+      if (bytes > bytesMax / 2) break;
+      wanted.push(block);
+      keys.push(keyBytes(key));
+    }
+    if (keys.length === 0) return;
+    for (const [i, records] of (await this.kv.getMany(keys)).entries()) {
+      const block = wanted[i] as TaskBlock;
+      if (!records || block.live === 0 || this.ahead.has(block)) continue;
+      this.ahead.set(block, records);
+      this.aheadBytes += records.length + aheadEntryBytes;
+    }
+    for (const [block, records] of this.ahead) {
+      if (this.aheadBytes <= bytesMax) return;
+      this.dropAhead(block, records);
+    }
+  }
+
+  private readonly resetSyncReads = (): void => {
+    this.syncReads = 0;
+  };
+
+  /**
+   * Reads records that are not in memory. Returns undefined if the block no longer exists. Large
+   * reads are queued, because the claims of one log entry can request a gigabyte.
+   */
+  read({ payloadKey: key, recordBytes: bytes }: TaskBlock): Promise<Buffer | undefined> {
+    if (bytes <= smallReadBytes) return this.readNow(key);
+    return new Promise<void>((start) => {
+      this.waiting.push({ bytes, start });
+      this.startReads();
+    })
+      .then(() => this.cache.get(key) ?? this.readNow(key))
+      .finally(() => {
+        this.readingBytes -= bytes;
+        this.startReads();
+      });
+  }
+
+  private startReads(): void {
+    for (let next = this.waiting[0]; next; next = this.waiting[0]) {
+      if (this.readingBytes > 0 && this.readingBytes + next.bytes > this.readingBytesMax) return;
+      this.waiting.shift();
+      this.readingBytes += next.bytes;
+      next.start();
+    }
+  }
+
+  private async readNow(key: string): Promise<Buffer | undefined> {
+    const { overlay, recordUpdates } = this.state;
+    // The records may have been updated while the read was queued, or while it runs.
+    const unsaved = overlay.get(key);
+    if (unsaved) return asBuffer(unsaved);
+    const records = await this.kv.get(keyBytes(key));
+    if (recordUpdates !== this.state.recordUpdates) return records;
+    // An entry that was added meanwhile may belong to a new block with the same id.
+    if (records && !this.cache.get(key)) this.cache.put(key, records);
+    return records;
+  }
+}
+
+/**
+ * A FIFO cache, limited by bytes, of the task records of recent blocks, so that a claim soon after
+ * a create needs no read. It is indexed by the keys of the payload rows.
+ */
+
+/** The overhead of an entry: its key, buffer object and map slot. */
+const entryBytes = 320;
+/** From this size on, an entry is not copied out of its log entry. */
+const sharedBytesMin = 32 * KiB;
+/** The fraction of a full cache that remains after eviction. */
+const lowWatermark = 0.98;
+
+export class PayloadCache {
+  private readonly entries = new Map<string, Buffer>();
+  private readonly kept = new Slab();
+  /** The number of large entries in each underlying buffer. */
+  private readonly slices = new Map<ArrayBufferLike, number>();
+  private readonly bytesMax: number;
+  private bytes = 0;
+
+  constructor(bytesMax: number) {
+    this.bytesMax = bytesMax;
+  }
+
+  get(key: string): Buffer | undefined {
+    return this.entries.get(key);
+  }
+
+  /** Replaces an earlier entry, because a client may use the id of a removed task again. */
+  put(key: string, records: Buffer): void {
+    const earlier = this.entries.get(key);
+    if (earlier) this.delete(key, earlier);
+    if (records.length > this.bytesMax || isReadDirectly(key, records.length)) return;
+    // A slice keeps its whole underlying buffer alive. Large ones usually fill it together.
+    const { buffer, length } = records;
+    const isShared = length >= sharedBytesMin && buffer.byteLength <= this.bytesMax / 8;
+    const kept = !isShared && buffer.byteLength > 2 * length ? this.kept.copy(records) : records;
+    this.entries.set(key, kept);
+    this.bytes += this.charge(kept, 1);
+    if (this.bytes <= this.bytesMax) return;
+    // Evict in bulk, because each new iterator first skips the holes left by deleted entries.
+    for (const [oldestKey, oldest] of this.entries) {
+      if (this.bytes <= this.bytesMax * lowWatermark) return;
+      this.delete(oldestKey, oldest);
+    }
+  }
+
+  private delete(key: string, records: Buffer): void {
+    this.entries.delete(key);
+    this.bytes -= this.charge(records, -1);
+  }
+
+  /** Returns the memory that adding or removing an entry affects. A shared buffer counts once. */
+  private charge({ buffer, length }: Buffer, change: 1 | -1): number {
+    if (length < sharedBytesMin) return length + entryBytes;
+    const before = this.slices.get(buffer) ?? 0;
+    if (before + change === 0) this.slices.delete(buffer);
+    else this.slices.set(buffer, before + change);
+    return (before === 0 || before + change === 0 ? buffer.byteLength : 0) + entryBytes;
+  }
+}

@@ -1,0 +1,312 @@
+/**
+ * One replica of a shard over its whole lifetime. A snapshot from the leader may replace its store;
+ * the shard then restarts from the new store as it would after a crash. Incoming messages are
+ * routed to the current shard object.
+ *
+ *   running → replacing (abandon the old shard, switch to the new store) → running
+ */
+
+import { assert } from "../../../common/base/assert.ts";
+import type { ShardId, StoreId } from "../../../common/base/brand.ts";
+import type { Calendar } from "../../../common/base/calendar.ts";
+import type { Effects, GarbageCollector } from "../../../common/base/effects.ts";
+import type { ModuleRegistry } from "../../queue/registry.ts";
+import type { FenceFile } from "../../storage/fence-file.ts";
+import type { GroupCommit } from "../../storage/group-commit.ts";
+import type { Kv } from "../../storage/kv.ts";
+import type { Tombstone } from "../../storage/replica-file.ts";
+import type { StoreCopier, StoreCopy } from "../../storage/store-copy.ts";
+import type { VoteFile } from "../../storage/vote-file.ts";
+import type { AppliedPoint } from "../checkpoint.ts";
+import type { FeatureLevelSource } from "../feature-level-manager.ts";
+import { LiveShard } from "../shard.ts";
+import type { Shard, ShardDeps, ShardHooks, ShardListener, ShardOptions } from "../shard-port.ts";
+import type { GroupLink, GroupReceiver, KeepaliveReceiver, PeerLink } from "./peer-link.ts";
+import { prepareStore } from "./prepare-store.ts";
+import { type ReplicaMessage, shardFrames } from "./replica-frames.ts";
+import { decodeChunk, decodeOffer, decodeSnapshotResponse } from "./snapshot-frames.ts";
+import { SnapshotReceiver } from "./snapshot-receiver.ts";
+import { type SnapshotPacer, SnapshotSender } from "./snapshot-sender.ts";
+
+/** The open files of a shard's directory. */
+export interface ReplicaStore {
+  readonly kv: Kv;
+  readonly commit: GroupCommit;
+  readonly vote: VoteFile;
+  readonly fence: FenceFile;
+  readonly path: string;
+}
+
+/** A shard's directory with its generations (engine/storage/store-directory.ts). */
+export interface ReplicaStores {
+  /** Opens the current store and its files. */
+  open(): Promise<ReplicaStore>;
+  /** Opens a received store for verification. */
+  openAt(path: string): Promise<Kv>;
+  /** Returns the path of the next generation. */
+  nextPath(): string;
+  /** Durably makes the next generation current. `open` removes the old one. */
+  switchToNext(): void;
+  /** Returns whether the disk has this many free bytes. */
+  hasSpace(bytes: number): boolean;
+}
+
+export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random" | "logger"> {
+  readonly registry: ModuleRegistry;
+  readonly stores: ReplicaStores;
+  readonly copier: StoreCopier;
+  readonly levels?: FeatureLevelSource;
+  readonly ticker?: ShardDeps["ticker"];
+  readonly suspension?: ShardDeps["suspension"];
+  readonly pacer?: SnapshotPacer;
+  readonly calendar?: Calendar | undefined;
+  readonly collector?: GarbageCollector | undefined;
+  readonly hooks?: readonly ShardHooks[] | undefined;
+  readonly latestQueueMs?: ShardDeps["latestQueueMs"];
+  readonly joinerClocks?: ShardDeps["joinerClocks"];
+  readonly isOffline?: ShardDeps["isOffline"];
+  /** Null on a standalone node. */
+  readonly peers: PeerLink | null;
+  readonly onFatal: (error: unknown) => void;
+  /** Called with the new shard object after a snapshot has been installed. */
+  readonly replaced?: (shard: Shard) => void;
+  /** Called when the membership has changed, by a log entry or by a snapshot. */
+  readonly changed?: () => void;
+}
+
+/** The snapshot sender and receiver of a replicated shard. */
+interface SnapshotEndpoints {
+  readonly link: GroupLink;
+  readonly sender: SnapshotSender;
+  readonly receiver: SnapshotReceiver;
+}
+
+export class Replica implements GroupReceiver {
+  readonly id: ShardId;
+  private readonly deps: ReplicaDeps;
+  private readonly options: ShardOptions;
+  private current: { readonly shard: LiveShard; readonly store: ReplicaStore } | null = null;
+  private snapshots: SnapshotEndpoints | null = null;
+  private listener: ShardListener | null = null;
+  private replacing: Promise<void> | null = null;
+  private readonly copies = new Set<StoreCopy>();
+  private closed = false;
+
+  private constructor(deps: ReplicaDeps, options: ShardOptions) {
+    this.id = options.shard;
+    this.deps = deps;
+    this.options = options;
+  }
+
+  /** @throws StorageError corrupt, missing, io */
+  static async open(deps: ReplicaDeps, options: ShardOptions): Promise<Replica> {
+    const replica = new Replica(deps, options);
+    await replica.openShard();
+    return replica;
+  }
+
+  get shard(): Shard {
+    assert(this.current !== null, "an open replica", this.id);
+    return this.current.shard;
+  }
+
+  private async openShard(): Promise<void> {
+    const { deps, options } = this;
+    const { stores, clock, timers, random, logger, peers, onFatal } = deps;
+    const store = await stores.open();
+    const link = peers?.group(this.id);
+    const { kv, commit, vote, fence } = store;
+    const shard = await LiveShard.open(
+      {
+        registry: this.deps.registry,
+        kv,
+        commit,
+        vote,
+        fence,
+        clock,
+        timers,
+        random,
+        logger,
+        onFatal,
+        ...(link && { link }),
+        ...(deps.levels && { levels: deps.levels }),
+        calendar: deps.calendar,
+        collector: deps.collector,
+        hooks: deps.hooks,
+        ticker: deps.ticker,
+        suspension: deps.suspension,
+        membersChanged: () => deps.changed?.(),
+        latestQueueMs: deps.latestQueueMs,
+        joinerClocks: deps.joinerClocks,
+        isOffline: deps.isOffline,
+        sendSnapshot: (to) => this.snapshots?.sender.send(to) ?? false,
+      },
+      options,
+    );
+    this.current = { shard, store };
+    this.snapshots = link ? this.createSnapshotEndpoints(link, store, shard) : null;
+  }
+
+  private createSnapshotEndpoints(
+    link: GroupLink,
+    store: ReplicaStore,
+    shard: LiveShard,
+  ): SnapshotEndpoints {
+    const { copier, timers, random, stores } = this.deps;
+    const logger = this.deps.logger.child({ shard: this.id });
+    const { consensus } = shard;
+    const sender = new SnapshotSender({
+      link,
+      copier,
+      timers,
+      random,
+      logger,
+      commit: store.commit,
+      storePath: store.path,
+      savedPoint: () => consensus.savedPoint,
+      offered: (to, bytes) => consensus.snapshotOffered(to, bytes),
+      pacer: this.deps.pacer,
+      finished: (to, ok) => consensus.snapshotSent(to, ok),
+    });
+    const receiver = new SnapshotReceiver({
+      link,
+      copier,
+      timers,
+      logger,
+      nextPath: () => stores.nextPath(),
+      rejection: (from, _, bytes) => {
+        if (consensus.leaderId !== from) return "the sender is not the leader";
+        return stores.hasSpace(bytes) ? "" : "not enough disk space";
+      },
+      hasEntry: (point) => consensus.hasEntry(point),
+      prepare: (path, point, signal) => this.prepare(path, point, signal),
+      switchStore: () => this.replace(),
+    });
+    return { link, sender, receiver };
+  }
+
+  private async prepare(path: string, point: AppliedPoint, signal: AbortSignal): Promise<void> {
+    const kv = await this.deps.stores.openAt(path);
+    try {
+      await prepareStore(kv, point, this.deps.registry, signal);
+    } finally {
+      await kv.close();
+    }
+  }
+
+  /**
+   * Returns a copy of the store, for a backup, that contains every write acknowledged before the
+   * call. It also works on a follower.
+   * @throws QueueError no_leader; StorageError io
+   */
+  async copyStore(): Promise<StoreCopy> {
+    const { current } = this;
+    assert(current !== null, "an open replica", this.id);
+    const { shard, store } = current;
+    await shard.reads.barrier();
+    // Applied entries have been passed to the writer but may not be on disk yet.
+    await store.commit.drain();
+    return new Promise((resolve, reject) => {
+      store.commit.betweenWrites(() => {
+        try {
+          const copy = this.deps.copier.copy(store.path);
+          const close = () => this.copies.delete(copy) && copy.close();
+          this.copies.add(copy);
+          resolve({ files: copy.files, read: copy.read.bind(copy), close });
+        } catch (error) {
+          reject(error);
+        }
+      });
+    });
+  }
+
+  /** Whether a copy from `copyStore` is open. Its files are in the replica's directory. */
+  get hasOpenCopy(): boolean {
+    return this.copies.size > 0;
+  }
+
+  start(listener: ShardListener): void {
+    this.listener = listener;
+    this.deps.peers?.attach(this.id, this);
+    this.startShard(listener);
+  }
+
+  private startShard(listener: ShardListener): void {
+    assert(this.current !== null, "an open replica", this.id);
+    this.current.shard.start(listener);
+  }
+
+  private replace(): void {
+    this.replacing = this.restartFromSnapshot().catch((error: unknown) => this.deps.onFatal(error));
+  }
+
+  private async restartFromSnapshot(): Promise<void> {
+    const { current, deps, listener } = this;
+    assert(current !== null && listener !== null, "a running replica", this.id);
+    this.snapshots?.sender.stop();
+    this.snapshots = null;
+    await current.shard.abandon();
+    await current.store.kv.close();
+    deps.stores.switchToNext();
+    if (this.closed) return;
+    await this.openShard();
+    deps.replaced?.(this.shard);
+    deps.changed?.();
+    this.startShard(listener);
+  }
+
+  // Incoming messages
+
+  get keepalives(): KeepaliveReceiver | null {
+    return this.current?.shard.consensus ?? null;
+  }
+
+  message(received: ReplicaMessage): void {
+    this.current?.shard.consensus.receive(received);
+  }
+
+  bulk(from: StoreId, type: number, body: Buffer): void {
+    const { snapshots } = this;
+    if (!snapshots) return;
+    if (type === shardFrames.snapshotOffer) snapshots.receiver.onOffer(from, decodeOffer(body));
+    else if (type === shardFrames.snapshotChunk)
+      snapshots.receiver.onChunk(from, decodeChunk(body));
+    else if (type === shardFrames.snapshotResponse) {
+      snapshots.sender.onResponse(from, decodeSnapshotResponse(body));
+    }
+  }
+
+  peerDisconnected(storeId: StoreId, reset: boolean): void {
+    this.current?.shard.consensus.peerDisconnected(storeId, reset);
+    this.snapshots?.sender.peerDisconnected(storeId);
+    this.snapshots?.receiver.peerDisconnected(storeId);
+  }
+
+  private async disconnect(): Promise<void> {
+    this.closed = true;
+    this.deps.peers?.detach(this.id, this);
+    this.snapshots?.sender.stop();
+    await this.snapshots?.receiver.stop();
+    await this.replacing;
+  }
+
+  /**
+   * Stops a replica that is going to be deleted. Waiting commands and reads fail with retryable
+   * errors. Reads in progress can finish until `close`.
+   */
+  async abandon(): Promise<Tombstone> {
+    await this.disconnect();
+    assert(this.current !== null, "an open replica", this.id);
+    await this.current.shard.abandon();
+    return this.current.shard.consensus.tombstone();
+  }
+
+  /** Shuts down cleanly: writes a final checkpoint and closes all files. */
+  async close(): Promise<void> {
+    await this.disconnect();
+    if (!this.current) return;
+    await this.current.shard.close();
+    await this.current.store.kv.close();
+    this.current = null;
+  }
+}

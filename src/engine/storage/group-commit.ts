@@ -1,0 +1,190 @@
+/**
+ * Group commit: the only writer of a store. At most one synced batch is in flight, and operations
+ * that arrive meanwhile form the next batch. There is no timer: on an idle disk a write starts in
+ * the same event-loop iteration.
+ *
+ * States: idle → starting (the batch is written in a microtask) → writing → idle or writing. The
+ * first error is final: it is passed to `onFatal`, and no callback runs afterwards. The in-flight
+ * write may or may not be on disk, so it is neither acknowledged nor rejected.
+ */
+import { assert } from "../../common/base/assert.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import type { Clock, Histogram } from "../../common/base/effects.ts";
+import type { Kv, KvBatch } from "./kv.ts";
+
+export interface GroupCommit {
+  /**
+   * Calls `fill` synchronously with the next batch, and `done` when that batch is durable.
+   * Callbacks run in order. After a failure this does nothing, since the node is about to exit.
+   */
+  add(fill: (batch: KvBatch) => void, done: () => void): void;
+  /** Whether a write is in flight. */
+  readonly busy: boolean;
+  /** The operations and bytes in the next batch, for backpressure. */
+  readonly pendingOps: number;
+  readonly pendingBytes: number;
+  /**
+   * Runs `work` while no write is in flight, so that it can read the store's files consistently. It
+   * never runs after a failure.
+   */
+  betweenWrites(work: () => void): void;
+  /**
+   * Resolves when everything added so far is durable.
+   * @throws the error that was passed to `onFatal`
+   */
+  drain(): Promise<void>;
+}
+
+/** Metrics recorded for each synced batch. */
+export interface GroupCommitMetrics {
+  readonly batchOps: Histogram;
+  readonly batchBytes: Histogram;
+  readonly syncSeconds: Histogram;
+}
+
+export interface GroupCommitDeps {
+  readonly kv: Kv;
+  readonly clock: Clock;
+  readonly metrics: GroupCommitMetrics;
+  /** Called once, with the first error. The process must stop acknowledging and exit. */
+  readonly onFatal: (error: unknown) => void;
+}
+
+export function createGroupCommit(deps: GroupCommitDeps): GroupCommit {
+  return new Writer(deps);
+}
+
+type Done = () => void;
+type State = "idle" | "starting" | "writing" | "failed";
+
+class Writer implements GroupCommit {
+  readonly #deps: GroupCommitDeps;
+  #state: State = "idle";
+  #failure: unknown;
+  #forming: KvBatch | undefined;
+  /** The callbacks of the next batch, and an empty array to reuse for the one after it. */
+  #waiting: Done[] = [];
+  #spare: Done[] = [];
+  #between: (() => void)[] = [];
+  /** The reject functions of pending drains; at most a few, at shutdown. */
+  readonly #rejects = new Set<(error: unknown) => void>();
+
+  constructor(deps: GroupCommitDeps) {
+    this.#deps = deps;
+  }
+
+  get busy(): boolean {
+    return this.#state === "writing";
+  }
+
+  get pendingOps(): number {
+    return this.#forming?.ops ?? 0;
+  }
+
+  get pendingBytes(): number {
+    return this.#forming?.bytes ?? 0;
+  }
+
+  add(fill: (batch: KvBatch) => void, done: Done): void {
+    if (this.#state === "failed") return;
+    try {
+      this.#take(fill, done);
+    } catch (error) {
+      // The operations of one caller reach the disk together or not at all.
+      this.#fail(error);
+      return;
+    }
+    if (this.#state !== "idle") return;
+    this.#state = "starting";
+    // One microtask per idle period, so that all callers of this iteration share the sync.
+    queueMicrotask(() => void this.#loop());
+  }
+
+  betweenWrites(work: () => void): void {
+    if (this.#state === "failed") return;
+    if (this.#state !== "writing") {
+      work();
+      return;
+    }
+    this.#between.push(work);
+  }
+
+  drain(): Promise<void> {
+    if (this.#state === "failed") return Promise.reject(this.#failure);
+    if (this.#state === "idle") return Promise.resolve();
+    return new Promise((resolve, reject) => {
+      this.#rejects.add(reject);
+      this.add(fillNothing, () => {
+        this.#rejects.delete(reject);
+        resolve();
+      });
+    });
+  }
+
+  #take(fill: (batch: KvBatch) => void, done: Done): void {
+    const { length } = this.#waiting;
+    assert(length < constants.groupCommitCallers, "callers of one batch", length);
+    this.#forming ??= this.#deps.kv.batch();
+    fill(this.#forming);
+    const { bytes } = this.#forming;
+    assert(bytes <= constants.groupCommitBytes, "bytes of one batch", bytes);
+    this.#waiting.push(done);
+  }
+
+  /** Writes batch after batch until nothing is waiting. Never rejects. */
+  async #loop(): Promise<void> {
+    if (this.#state === "failed") return;
+    this.#state = "writing";
+    try {
+      while (this.#forming !== undefined) {
+        const batch = this.#forming;
+        const callers = this.#waiting;
+        this.#forming = undefined;
+        this.#waiting = this.#spare;
+        await this.#write(batch);
+        if (this.#hasFailed()) return;
+        for (const done of callers) done();
+        callers.length = 0;
+        this.#spare = callers;
+        for (const work of this.#between.splice(0)) work();
+      }
+      this.#state = "idle";
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  /** Whether a caller's fill failed while the write was in flight. */
+  #hasFailed(): boolean {
+    return this.#state === "failed";
+  }
+
+  async #write(batch: KvBatch): Promise<void> {
+    if (batch.ops === 0) {
+      await batch.discard();
+      return;
+    }
+    const { clock, metrics } = this.#deps;
+    const { ops, bytes } = batch;
+    const startMs = clock.monotonicMs();
+    await batch.write();
+    metrics.syncSeconds.observe((clock.monotonicMs() - startMs) / 1000);
+    metrics.batchOps.observe(ops);
+    metrics.batchBytes.observe(bytes);
+  }
+
+  #fail(error: unknown): void {
+    if (this.#state === "failed") return;
+    this.#state = "failed";
+    this.#failure = error;
+    this.#forming = undefined;
+    this.#waiting = [];
+    for (const reject of this.#rejects) reject(error);
+    this.#rejects.clear();
+    this.#deps.onFatal(error);
+  }
+}
+
+function fillNothing(): void {
+  // A drain adds no operations.
+}

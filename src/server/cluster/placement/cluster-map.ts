@@ -1,0 +1,55 @@
+/** What a node knows about the whole cluster: the placement table, and the status of each node. */
+import type { StoreId } from "../../../common/base/brand.ts";
+import type { PlacementTable } from "./table.ts";
+
+/** A shard that a node leads. */
+export interface LedShard {
+  readonly shard: number;
+  readonly term: number;
+  /** The `ShardAssignment.version` that the group's final membership equals; 0 if it equals none. */
+  readonly reachedVersion: number;
+}
+
+/** What a node announces to its peers, when they connect and whenever it changes. */
+export interface NodeAnnouncement {
+  /** The version of the newest table that the node has. */
+  readonly tableVersion: number;
+  readonly zone: string;
+  /** Whether its disk has no space for another replica. */
+  readonly isDiskFull: boolean;
+  readonly led: readonly LedShard[];
+}
+
+/** Stands for a healthy node that has announced nothing, as in a plan. */
+export const blankAnnouncement: NodeAnnouncement = {
+  tableVersion: 0,
+  zone: "",
+  isDiskFull: false,
+  led: [],
+};
+
+export interface ClusterMap {
+  /** The newest table that this node has seen; null until it has joined. Its version only grows. */
+  readonly table: PlacementTable | null;
+  /** Adopts a committed table if it is newer: stores it durably, and passes it on to the peers. */
+  adopt(table: PlacementTable): void;
+  /** Returns the last announcement of a connected node or of this one, and otherwise null. */
+  announcementOf(storeId: StoreId): NodeAnnouncement | null;
+  /**
+   * Subscribes to changes of the table, of announcements and of connections. Returns a function that
+   * unsubscribes.
+   */
+  onChange(listener: () => void): () => void;
+}
+
+/** The replicated table in shard 0. Methods reject with QueueError: no_leader, upgrading and so on. */
+export interface PlacementStore {
+  /** Reads the table linearizably. Resolves with null if this cluster has not stored one yet. */
+  read(): Promise<PlacementTable | null>;
+  /**
+   * Commits a table with a higher version than the stored one.
+   * @param storedVersion - the version that `read` returned, or 0 for null
+   * @returns false if another change was committed first
+   */
+  write(table: PlacementTable, storedVersion: number): Promise<boolean>;
+}

@@ -1,0 +1,160 @@
+/**
+ * Drives the Raft groups that this node leads to their assignments (membership-step.ts), and
+ * determines which assignment each has reached.
+ *
+ * Former members delete their replicas once an assignment is reached, so no leader may act on an
+ * older one afterwards. Two rules ensure that:
+ * 1. Before its first change in a term, a leader reads the table linearizably.
+ * 2. A leader reports an assignment only if a quorum has confirmed its leadership since it learned
+ *    of that assignment. Every later leader thus reads a table that is at least as new.
+ */
+import type { StoreId } from "../../../common/base/brand.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import type { GroupMembers } from "../../../engine/shard/replication/members.ts";
+import type { Shard, ShardGroup } from "../../../engine/shard/shard-port.ts";
+import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
+import { type LedGroup, nextStep } from "./membership-step.ts";
+import { isListed, type PlacementTable, type ShardAssignment } from "./table.ts";
+
+export interface ReconcilerDeps extends Pick<Effects, "timers" | "logger"> {
+  readonly shards: readonly (Shard | null)[];
+  readonly map: ClusterMap;
+  readonly store: Pick<PlacementStore, "read">;
+  /** Returns whether a peer may take over leadership. */
+  readonly isEligible: (storeId: StoreId) => boolean;
+  /** Called when a shard has reached its assignment. */
+  readonly onReached: () => void;
+}
+
+/** The reconciler's state for one term of one shard. */
+interface Leadership {
+  readonly term: number;
+  /** The version of the table that was read in this term; Infinity until then. */
+  fenceVersion: number;
+  reachedVersion: number;
+  /** The member list at that time. Every membership change replaces this object. */
+  reachedMembers: GroupMembers | null;
+  isBusy: boolean;
+}
+
+export class Reconciler {
+  private readonly deps: ReconcilerDeps;
+  private readonly led = new WeakMap<Shard, Leadership>();
+  private timer: TimerHandle;
+
+  constructor(deps: ReconcilerDeps) {
+    this.deps = deps;
+    this.timer = deps.timers.after(constants.reconcileMs, () => this.tick());
+  }
+
+  /** Returns the `ShardAssignment.version` that a shard led by this node has reached; 0 if none. */
+  reachedVersion(number: number): number {
+    const shard = this.deps.shards[number];
+    return shard?.leads ? this.leadershipOf(shard).reachedVersion : 0;
+  }
+
+  stop(): void {
+    this.timer.cancel();
+  }
+
+  private leadershipOf(shard: Shard): Leadership {
+    const { term } = shard.group;
+    const known = this.led.get(shard);
+    if (known?.term === term) return known;
+    const created = {
+      term,
+      fenceVersion: Infinity,
+      reachedVersion: 0,
+      reachedMembers: null,
+      isBusy: false,
+    };
+    this.led.set(shard, created);
+    return created;
+  }
+
+  private tick(): void {
+    const { timers, shards, map } = this.deps;
+    this.timer = timers.after(constants.reconcileMs, () => this.tick());
+    for (const shard of shards) {
+      const { table } = map;
+      if (!shard?.leads || !table?.version) continue;
+      const state = this.leadershipOf(shard);
+      const assignment = table.shards[shard.id] as ShardAssignment;
+      if (state.isBusy || shard.group.isChanging()) continue;
+      const isUnchanged = state.reachedMembers === shard.group.members;
+      if (isUnchanged && state.reachedVersion === assignment.version) continue;
+      // A store that is about to take over a shard must not add its predecessor.
+      if (!isListed(table, shard.group.selfId)) continue;
+      this.startStep(shard, state, table);
+    }
+  }
+
+  /** Separate from `tick`, in which these closures would cost an allocation per idle shard. */
+  private startStep(shard: Shard, state: Leadership, table: PlacementTable): void {
+    const { logger } = this.deps;
+    state.isBusy = true;
+    this.step(shard, state, table)
+      .catch((error: unknown) => {
+        if (!(error instanceof QueueError)) return shard.fail(error);
+        logger.debug("retrying a placement step", { shard: shard.id, reason: error.message });
+      })
+      .finally(() => {
+        state.isBusy = false;
+      });
+  }
+
+  private async step(shard: Shard, state: Leadership, table: PlacementTable): Promise<void> {
+    const { map, store, logger, onReached } = this.deps;
+    const { group, id } = shard;
+    const assignment = table.shards[id] as ShardAssignment;
+    const step = nextStep(this.viewOf(group, assignment), assignment);
+    if (step.kind === "transfer") group.transferLeadership(step.to);
+    else if (step.kind === "reached") {
+      const { members } = group;
+      // The result is recorded for this term, so it is ignored if leadership has changed meanwhile.
+      await shard.reads.barrier();
+      state.reachedVersion = assignment.version;
+      state.reachedMembers = members;
+      onReached();
+    } else if (step.kind === "change" && table.version < state.fenceVersion) {
+      const stored = await store.read();
+      if (stored === null) return;
+      state.fenceVersion = stored.version;
+      map.adopt(stored);
+    } else if (step.kind === "change") {
+      const { changes } = step;
+      const added = table.nodes.filter(({ storeId }) =>
+        changes.some(({ type, id }) => type === "addLearner" && id === storeId),
+      );
+      const nameOf = (storeId: StoreId) =>
+        table.nodes.find((node) => node.storeId === storeId)?.nodeId ?? storeId;
+      const summary = changes.map(({ type, id }) => `${type} ${nameOf(id)}`).join(", ");
+      logger.info("changing the members of a shard", { shard: id, changes: summary });
+      state.reachedVersion = 0;
+      await group.changeMembers(changes, added);
+    }
+  }
+
+  private viewOf(group: ShardGroup, { version }: ShardAssignment): LedGroup {
+    const { map, isEligible } = this.deps;
+    const { membership, progress, commitIndex } = group.status();
+    const caughtUp = progress.filter(({ id, state, match }) => {
+      if (id === group.selfId) return true;
+      // A node with an older table may be about to drop the replica.
+      if ((map.announcementOf(id)?.tableVersion ?? 0) < version || group.isInactive(id))
+        return false;
+      return state === "replicate" && match + constants.caughtUpEntries >= commitIndex;
+    });
+    const { voters, learners } = membership;
+    const eligible = voters.filter((id) => isEligible(id));
+    return {
+      leader: group.selfId,
+      voters,
+      learners,
+      eligible,
+      caughtUp: caughtUp.map(({ id }) => id),
+    };
+  }
+}

@@ -1,0 +1,94 @@
+/**
+ * The placement table: the nodes of the cluster, and for each shard the nodes that hold it.
+ *
+ * The table states intent, and each shard's Raft membership remains the authority for quorums. A
+ * move has three steps:
+ * 1. The controller changes a shard's assignment, and lists the former members as `leaving`.
+ * 2. The new nodes open empty replicas, and the shard's leader changes the group's membership.
+ * 3. The leader reports that the membership is final, and the controller clears `leaving`. Only then
+ *    do the former members delete their replicas.
+ * Every step is derived from the table alone, so a move resumes after any crash.
+ */
+import type { StoreId } from "../../../common/base/brand.ts";
+import type { GroupMember } from "../../../engine/shard/replication/members.ts";
+
+/** The number of voters of each shard. With "all", every node holds every shard. */
+export type ReplicaCount = 1 | 3 | 5 | "all";
+
+/**
+ * - active: it takes its share of replicas
+ * - draining: an operator has requested that it holds no replica
+ * - removing: like draining, and it leaves the table once it holds none
+ */
+export type PlacementNodeState = "active" | "draining" | "removing";
+
+export interface PlacementNode extends GroupMember {
+  /** The failure domain; "" if the node has none. */
+  readonly zone: string;
+  readonly state: PlacementNodeState;
+  /** Whether it has been unreachable for so long that its replicas are rebuilt elsewhere. */
+  readonly isDead: boolean;
+}
+
+/** Every member of the shard's Raft group is in one of the three lists, which are disjoint. */
+export interface ShardAssignment {
+  /** The table version at which `voters` or `learners` last changed. */
+  readonly version: number;
+  readonly voters: readonly StoreId[];
+  /** Standby replicas: of a node that would make the number of voters even, or hold no shard. */
+  readonly learners: readonly StoreId[];
+  /** Nodes that may still be members, and must keep their replicas. */
+  readonly leaving: readonly StoreId[];
+  /** The members that the current move adds or promotes. Empty if absent. */
+  readonly joining?: readonly StoreId[];
+  /** Whether the group's membership may still differ from `voters` and `learners`. */
+  readonly isMoving: boolean;
+  /** The preferred leader, which is one of `voters`. */
+  readonly leader: StoreId;
+}
+
+export interface PlacementTable {
+  /** A table of another cluster, as in a restored store, is ignored. */
+  readonly clusterId: string;
+  /**
+   * Increases with every change. Version 0 is not stored: each node derives it from its
+   * configuration and its replicas, until shard 0 holds a table.
+   */
+  readonly version: number;
+  readonly replicas: ReplicaCount;
+  /**
+   * Whether no further move starts, except to remove a node or to give a new one its first replica.
+   * Moves in progress finish.
+   */
+  readonly isPaused: boolean;
+  /** Ordered by node id. An id occurs twice while a node replaces its store. */
+  readonly nodes: readonly PlacementNode[];
+  /** By shard number. */
+  readonly shards: readonly ShardAssignment[];
+}
+
+/** Returns the nodes that must keep a replica of the shard. */
+export function holdersOf({ voters, learners, leaving }: ShardAssignment): readonly StoreId[] {
+  return [...voters, ...learners, ...leaving];
+}
+
+/** Returns the voters from before the move in progress, if there is one. */
+export function formerVotersOf({ voters, joining = [], leaving }: ShardAssignment): StoreId[] {
+  return [...without(voters, joining), ...leaving];
+}
+
+export function without(ids: readonly StoreId[], others: readonly StoreId[]): readonly StoreId[] {
+  return ids.filter((id) => !others.includes(id));
+}
+
+/** Returns whether a store is one of the table's nodes. */
+export function isListed({ nodes }: PlacementTable, storeId: StoreId): boolean {
+  return nodes.some((node) => node.storeId === storeId);
+}
+
+/** Returns whether only stores with this node id hold the shard. */
+export function isSoleHolder(table: PlacementTable, shard: number, nodeId: string): boolean {
+  const assignment = table.shards[shard];
+  const isOwn = (id: StoreId) => table.nodes.some((n) => n.storeId === id && n.nodeId === nodeId);
+  return assignment !== undefined && holdersOf(assignment).every(isOwn);
+}

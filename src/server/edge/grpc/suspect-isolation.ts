@@ -1,0 +1,144 @@
+/**
+ * Makes a suspect (engine/queue/suspects.ts) the only task of a worker stream. This is done here because
+ * only the stream knows a worker's leases in all shards, and so that it holds for every client.
+ *
+ * A stream's ordinary claims leave suspects in their queue, and report the one that stopped them.
+ *
+ *   idle ──► emptying ──► running ──► idle
+ *
+ * - emptying: the stream waits for its tasks to end, and then claims the suspect. Meanwhile it
+ *   checks now and then whether the suspect is still there, since any other worker may take it.
+ * - running: the worker has the suspect.
+ *
+ * In both phases the stream claims nothing else.
+ */
+import { constants } from "../../../common/base/constants/index.ts";
+import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
+import type { ClaimRequest, Grant, SuspectLocation } from "../../router/router.ts";
+import { StreamLeases } from "./stream-leases.ts";
+
+export interface IsolationDeps extends Pick<Effects, "clock" | "timers"> {
+  readonly held: StreamLeases;
+  /** Called when the stream may be able to claim. */
+  resume(): void;
+}
+
+type Phase =
+  | { readonly kind: "emptying"; readonly location: SuspectLocation; readonly sinceMs: number }
+  | { readonly kind: "running"; readonly id: Buffer };
+
+/** The interval between two checks doubles from the first of these to the second, in ms. */
+const tickMsMin = 50;
+const tickMsMax = 1000;
+
+export class SuspectIsolation {
+  private readonly deps: IsolationDeps;
+  /** Leases that ended while their handler may still be running. They expire in wall clock time. */
+  private readonly revoked = new StreamLeases();
+  private phase: Phase | null = null;
+  private timer: TimerHandle | null = null;
+  private isCheckDue = false;
+  /** Whether the last claim for a suspect found none. The next one then waits for a tick. */
+  private hasMissed = false;
+  /** Queue time, in which leases expire, minus monotonic time, in ms. */
+  private queueOffsetMs: number;
+
+  constructor(deps: IsolationDeps) {
+    this.deps = deps;
+    this.queueOffsetMs = deps.clock.wallMs() - deps.clock.monotonicMs();
+  }
+
+  get isActive(): boolean {
+    return this.phase !== null;
+  }
+
+  /** Records that a claim stopped at a suspect. */
+  met(location: SuspectLocation): void {
+    if (this.phase !== null) return;
+    this.enter({ kind: "emptying", location, sinceMs: this.deps.clock.monotonicMs() });
+  }
+
+  /** Records that the claim from `nextClaim` found no task, or failed. */
+  missed(): void {
+    this.hasMissed = true;
+    this.stop();
+  }
+
+  /** Records the first grant of a claim. */
+  granted({ isSuspect, ids, updatedAtMs }: Grant): void {
+    this.queueOffsetMs = updatedAtMs - this.deps.clock.monotonicMs();
+    this.hasMissed = false;
+    if (isSuspect) this.enter({ kind: "running", id: ids });
+    else this.stop();
+  }
+
+  /**
+   * Returns the claim to make now for the Ready that met the suspect, or null. It is addressed to
+   * the suspect's shard and queue, because other tasks would make the stream busy again.
+   */
+  nextClaim(request: ClaimRequest): ClaimRequest | null {
+    const { phase } = this;
+    if (phase?.kind !== "emptying" || (this.hasMissed && !this.isCheckDue)) return null;
+    const { clock, held } = this.deps;
+    const isOverdue = clock.monotonicMs() - phase.sinceMs >= constants.suspectWaitMs;
+    const leavesSuspects =
+      !isOverdue && (held.hasLeaseAt(this.queueMs) || this.revoked.hasLeaseAt(clock.wallMs()));
+    if (leavesSuspects && !this.isCheckDue) return null;
+    this.isCheckDue = false;
+    this.hasMissed = false;
+    const { shard, queue } = phase.location;
+    return { ...request, shard, queues: [queue], waitMs: 0, leavesSuspects };
+  }
+
+  /** Ends a held lease, which keeps the stream busy until `confirm` or the end of the grace period. */
+  revoke(id: Uint8Array): void {
+    const { clock, held } = this.deps;
+    const token = held.token(id, 0);
+    if (token === 0) return;
+    held.delete(id, 0);
+    const nowMs = clock.wallMs();
+    this.revoked.set(id, 0, { token, untilMs: nowMs + constants.revocationGraceMs, nowMs });
+  }
+
+  /** Records that the worker has settled a lost lease. Token 0 matches any lease of the task. */
+  confirm(id: Uint8Array, token: number): void {
+    if (token === 0 || token === this.revoked.token(id, 0)) this.revoked.delete(id, 0);
+  }
+
+  /** Advances if possible. Call it whenever a lease of the stream has ended. */
+  check(): void {
+    const { phase, deps } = this;
+    if (phase === null) return;
+    if (phase.kind === "running") {
+      if (deps.held.endMs(phase.id, 0) > this.queueMs) return;
+      if (this.revoked.endMs(phase.id, 0) > deps.clock.wallMs()) return;
+      this.stop();
+    }
+    deps.resume();
+  }
+
+  stop(): void {
+    this.phase = null;
+    this.isCheckDue = false;
+    this.timer?.cancel();
+    this.timer = null;
+  }
+
+  private get queueMs(): number {
+    return this.deps.clock.monotonicMs() + this.queueOffsetMs;
+  }
+
+  private enter(phase: Phase): void {
+    this.stop();
+    this.phase = phase;
+    this.scheduleTick(tickMsMin);
+  }
+
+  private scheduleTick(delayMs: number): void {
+    this.timer = this.deps.timers.after(delayMs, () => {
+      this.scheduleTick(Math.min(2 * delayMs, tickMsMax));
+      this.isCheckDue = true;
+      this.check();
+    });
+  }
+}

@@ -1,0 +1,407 @@
+/**
+ * Registers declared routes (route.ts) with Fastify. A request is authenticated first; then its
+ * body is read and validated, its fields are authorized, and the handler runs. Routes know only
+ * the native names; codeq/ translates those of /v1/codeq.
+ */
+
+import type {
+  FastifyInstance,
+  FastifyReply,
+  FastifyRequest,
+  preValidationHookHandler,
+} from "fastify";
+import type { BodyShape } from "../../../common/api/json/reader.ts";
+import { type Dialect, forDialect } from "../../../common/api/schemas/common.ts";
+import { toQueueError } from "../../../common/api/wire-errors.ts";
+import { present } from "../../../common/base/assert.ts";
+import { noRate } from "../../../common/base/client-rate-limiter.ts";
+import { constants, KiB } from "../../../common/base/constants/index.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import type { WorkSlice } from "../../../common/base/fair-scheduler.ts";
+import type { Identity, RequiredRole, Scope } from "../../auth/authenticator.ts";
+import { WriteTracker } from "../../router/write-tracker.ts";
+import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
+import { withCodeqNames } from "./codeq/hooks.ts";
+import { codeqOperations, rootOperations } from "./codeq/operations.ts";
+import {
+  forwardingContext,
+  type HttpContext,
+  type HttpOptions,
+  isDisconnected,
+  sendError,
+  sendJson,
+  tooManyBodies,
+  tryHoldBody,
+} from "./context.ts";
+import { inSlices, serializeBody } from "./handler-tools.ts";
+import { authenticateLink } from "./links.ts";
+import {
+  type HttpCall,
+  type HttpRoute,
+  type HttpRouteGroup,
+  JsonText,
+  pathsOf,
+  type RouteHooks,
+  type RouteSpec,
+} from "./route.ts";
+import { TaskSerializer } from "./task-json.ts";
+import { dropEmpty, fieldError, parseQuery, rejectQuery } from "./validation.ts";
+
+/** Bodies up to this size are parsed at once, larger ones in slices of this size (200 µs at most). */
+const parseSliceBytes = 16 * KiB;
+
+const noQuery = {};
+
+/** The caller of a route that requires no token. It has no rights. */
+const anonymous: Identity = {
+  tenant: "",
+  subject: "",
+  queues: new Set(),
+  permissions: "",
+  rate: noRate,
+  hasRole: () => false,
+  can: () => false,
+  mayUse: () => false,
+};
+
+export function addRoutes(
+  app: FastifyInstance,
+  context: HttpContext,
+  groups: readonly HttpRouteGroup[],
+): void {
+  const forwarding = forwardingContext(context);
+  const serializers = {
+    v1: new TaskSerializer(context.reader, "v1"),
+    codeq: new TaskSerializer(context.reader, "codeq"),
+  };
+  for (const { name, routes = [] } of groups) {
+    for (const route of routes) {
+      for (const [url, dialect] of pathsOf(route)) {
+        const json = serializers[dialect];
+        addRoute(app, route, { url, dialect, json, name, context, forwarding });
+      }
+    }
+  }
+}
+
+interface Mount {
+  readonly url: string;
+  readonly dialect: Dialect;
+  readonly json: TaskSerializer;
+
+  /** The name of the feature whose service the handlers receive. */
+  readonly name: string;
+  readonly context: HttpContext;
+  readonly forwarding: HttpContext;
+}
+
+function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void {
+  const { dialect, json, context: local, forwarding } = mount;
+  const { role, scope = null, link, body, item } = declared;
+  const [method = ""] = declared.endpoint.split(" ");
+  const route = item ? { ...declared, item: forDialect(item, dialect) } : declared;
+  const respond =
+    declared.respond ?? ((call: HttpCall) => void handleCall(call, declared, mount.name));
+  const localService = local.deps.services[mount.name];
+  const forwardingService = forwarding.deps.services[mount.name];
+  const options: RouteHooks = {
+    method,
+    ...(body && {
+      schema: { body: forDialect(body, dialect) },
+      bodyLimit: bodyLimitOf(route, local.options),
+      preValidation: bodyParser(local, declared, body, dialect),
+    }),
+    onRequest: (request, _reply, done) => {
+      if (role === "none" || (link && authenticateLink(local, request, link))) return done();
+      whenTokenReady(local, request, done, (token) => {
+        authenticateRequest(local, request, token, role, scope);
+        if (body) rejectQuery(request.query, dialect);
+      });
+    },
+    handler: (request, reply) => {
+      const isPublic = role === "none";
+      const identity = isPublic
+        ? anonymous
+        : present(request.identity, "the request is authenticated");
+      const isForwarded = !isPublic && wantsForwarding(request);
+      const context = isForwarded ? forwarding : local;
+      const sent: HttpCall = {
+        context,
+        deps: context.deps,
+        route,
+        identity,
+        tenant: identity.tenant,
+        dialect,
+        json,
+        request,
+        reply,
+        service: isForwarded ? forwardingService : localService,
+        body: request.body,
+        query: body || isPublic ? noQuery : parseQuery(request.query, route, dialect),
+      };
+      if (isPublic) respond(sent);
+      else respondIfAuthorized(sent, respond);
+    },
+  };
+  const operation =
+    dialect === "codeq" &&
+    (codeqOperations[declared.endpoint] ?? rootOperations[declared.endpoint]);
+  app.route({
+    ...(operation ? withCodeqNames(options, operation, local) : options),
+    url: mount.url,
+  });
+}
+
+/** @throws QueueError if the request is rejected without a read */
+export function respondIfAuthorized(sent: HttpCall, respond: (call: HttpCall) => void): void {
+  const call = authorize(sent);
+  const lookup = lookUpObjects(call);
+  if (lookup === null) respond(call);
+  else {
+    lookup
+      .then(() => respond(call))
+      .catch((thrown) => sendError(call.context, call, toQueueError(thrown)));
+  }
+}
+
+/** Runs a route's `handle` and sends the response. @param feature - the name of the route's group */
+export async function handleCall(
+  plain: HttpCall,
+  { endpoint, handle }: HttpRoute,
+  feature: string,
+): Promise<void> {
+  const call = endpoint.startsWith("GET ") ? plain : withTracking(plain, feature);
+  const { reply } = call;
+  try {
+    reply.code(call.route.response[0]);
+    call.deps.router.scheduler.recordActivity(call.tenant);
+    const body = (await handle?.(call)) as object | undefined;
+    const isFinal = body === undefined || body instanceof JsonText;
+    const json = isFinal ? body : await inSlices(call, serializeBody(body));
+    if (isDisconnected(reply)) return;
+    // The response to a write is not dropped.
+    const droppableBytes = call.writes?.mayHaveWritten ? 0 : (json?.text.length ?? 0);
+    if (!tryHoldBody(call.context, call.request, reply, droppableBytes)) throw tooManyBodies;
+    if (json === undefined) reply.send();
+    else sendJson(reply, reply.statusCode, json.text);
+  } catch (thrown) {
+    const error = toQueueError(thrown);
+    if (error.code === "internal" || !isDisconnected(reply)) sendError(call.context, call, error);
+  }
+}
+
+function withTracking(call: HttpCall, feature: string): HttpCall {
+  const writes = new WriteTracker(call.identity.queues);
+  const deps = { ...call.deps, ...call.deps.tracking(writes, feature) };
+  return { ...call, deps, service: deps.services[feature], writes };
+}
+
+/** Returns whether the client wants the request forwarded to the leader instead of redirected. */
+function wantsForwarding(request: FastifyRequest): boolean {
+  const header = request.headers["quorumq-forward"];
+  if (header === undefined) return false;
+  if (header === "yes") return true;
+  throw fieldError("quorumq-forward", "must be yes");
+}
+
+function bodyLimitOf(
+  { bodyBytes = constants.httpEnvelopeBytes, item }: RouteSpec,
+  options: HttpOptions,
+): number {
+  if (typeof bodyBytes === "number") return Math.max(bodyBytes, constants.httpEnvelopeBytes);
+  const errorBytes = constants.jsonCharBytes * constants.errorBytes;
+  const otherBytes = bodyBytes === "result" ? errorBytes : constants.attributesBytes;
+  const itemBytes = options.payloadBytes + otherBytes + constants.httpEnvelopeBytes;
+  return item ? Math.max(itemBytes, options.bodyBytes) : itemBytes;
+}
+
+/** @throws QueueError payload_too_large if a batch of several items exceeds `limits.bodyBytes` */
+function checkBatchSize(body: Record<string, unknown>, bytes: number, { bodyBytes }: HttpOptions) {
+  if (bytes <= bodyBytes) return;
+  if (Object.values(body).every((value) => !Array.isArray(value) || value.length <= 1)) return;
+  const text = `the body is larger than ${bodyBytes} bytes (limits.bodyBytes)`;
+  throw new QueueError("payload_too_large", text);
+}
+
+interface SchemaNode {
+  readonly properties?: Readonly<Record<string, SchemaNode>>;
+  readonly items?: SchemaNode;
+  readonly required?: readonly string[];
+}
+
+/** Returns the fields of an object schema, of its objects, and of the items of its lists. */
+function fieldsOf({ properties = {} }: SchemaNode = {}): [string, SchemaNode][] {
+  return Object.entries(properties).flatMap(([name, node]) => [
+    [name, node],
+    ...fieldsOf(node.items ?? node),
+  ]);
+}
+
+/** Returns how the JSON reader treats the fields of a route's body. */
+export function bodyShapeOf(route: RouteSpec, schema: SchemaNode, dialect: Dialect): BodyShape {
+  const declared = [...fieldsOf(schema), ...fieldsOf(route.item)];
+  const fields = new Set(
+    dialect === "v1" ? declared.map(([name]) => name) : codeqOperations[route.endpoint]?.accepts,
+  );
+  const objectFields = new Set(
+    declared.filter(([, node]) => node.properties).map(([name]) => name),
+  );
+  const rawField = ["result", "payload"].find((name) => fields.has(name)) ?? null;
+  const nestedRawFields = route.nestedRawFields && new Set(route.nestedRawFields);
+  return { fields, rawField, objectFields, nestedRawFields, keepUnknown: dialect === "v1" };
+}
+
+/** Returns the hook that replaces the bytes of a body by the parsed object. */
+function bodyParser(
+  context: HttpContext,
+  route: RouteSpec,
+  schema: SchemaNode,
+  dialect: Dialect,
+): preValidationHookHandler {
+  const { reader } = context;
+  const { required = [], properties } = schema;
+  const requiresBody = route.requiresBody ?? required.length > 0;
+  const isBatch = route.item || required.some((name) => properties?.[name]?.items?.properties);
+  const shape = bodyShapeOf(route, schema, dialect);
+  const isSized = route.item !== undefined && typeof route.bodyBytes === "string";
+  const accept = (request: FastifyRequest, body: Record<string, unknown>): void => {
+    if (isSized) checkBatchSize(body, (request.body as Buffer).length, context.options);
+    if (dialect === "codeq") dropEmpty(body);
+    request.body = body;
+  };
+  return (request, reply, done) => {
+    const bytes = request.body;
+    if (!Buffer.isBuffer(bytes) || bytes.length === 0 || isNull(bytes)) {
+      if (requiresBody) throw new QueueError("invalid_argument", "a JSON body is required");
+      request.body = {};
+      return done();
+    }
+    if (bytes.length <= parseSliceBytes) {
+      accept(request, reader.parse(bytes, shape));
+      return done();
+    }
+    if (!tryHoldBody(context, request, reply, bytes.length)) throw tooManyBodies;
+    let parseNext: (() => Record<string, unknown> | null) | null = null;
+    const slice = (): boolean => {
+      parseNext ??= reader.parseInSlices(bytes, shape, parseSliceBytes);
+      const body = parseNext();
+      if (body !== null) accept(request, body);
+      return body !== null;
+    };
+    const start = () => runInSlices(context, request, slice, done);
+    if (isBatch) limitBatches(context, request, reply, start);
+    else start();
+  };
+}
+
+/** Returns whether a body is `null`, which some libraries send in place of none. */
+function isNull(bytes: Buffer): boolean {
+  return bytes.length <= 6 && bytes.toString("latin1").trim() === "null";
+}
+
+/**
+ * Starts a large batch once few others of its tenant are in progress; until then only its bytes are
+ * held. The objects of 16 concurrent batches of 1,000 tasks survive several garbage collections,
+ * which then take 60 ms each.
+ */
+function limitBatches(
+  { batches }: HttpContext,
+  request: FastifyRequest,
+  reply: FastifyReply,
+  start: () => void,
+): void {
+  void batches.run(request.identity?.tenant ?? "", () => {
+    if (isDisconnected(reply)) return Promise.resolve();
+    return new Promise<void>((resolve) => {
+      request.endBatch = resolve;
+      reply.raw.once("close", resolve);
+      start();
+    });
+  });
+}
+
+/** Repeats `slice` in the tenant's time slices until it returns true. */
+function runInSlices(
+  { deps }: HttpContext,
+  { identity, raw }: FastifyRequest,
+  slice: WorkSlice,
+  done: (error?: Error) => void,
+): void {
+  deps.router.scheduler.run(identity?.tenant ?? "", raw.socket, () => {
+    try {
+      if (!slice()) return false;
+    } catch (error) {
+      if (!(error instanceof QueueError)) throw error;
+      done(error);
+      return true;
+    }
+    done();
+    return true;
+  });
+}
+
+/**
+ * Runs `slice` once the request's token can be checked. That is immediately, except for the first
+ * use of a signed token, whose signature is verified asynchronously.
+ */
+export function whenTokenReady(
+  { deps }: HttpContext,
+  request: FastifyRequest,
+  done: (error?: Error) => void,
+  slice: (token: string | null) => void,
+): void {
+  const token = tokenOf(request);
+  const verification = deps.authenticator.prepare(token, request.raw.socket);
+  if (verification === null) {
+    slice(token);
+    done();
+  } else verification.then(() => slice(token)).then(() => done(), done);
+}
+
+/** Returns whether the token of a long-lived request still has the rights that it started with. */
+export async function isStillAuthorized({ deps, request, route }: HttpCall): Promise<boolean> {
+  if (request.linkUntilMs > 0 || route.role === "none") return true;
+  const token = tokenOf(request);
+  try {
+    await deps.authenticator.prepare(token);
+    const { permissions } = deps.authenticator.authenticate(token, route.role);
+    return permissions === request.identity?.permissions;
+  } catch {
+    return false;
+  }
+}
+
+/** Returns whether the request's token has `role`, and if so sets `request.identity`. */
+export function tryAuthenticate({ context, request }: HttpCall, role: RequiredRole): boolean {
+  try {
+    authenticateRequest(context, request, tokenOf(request), role, null);
+    return true;
+  } catch (thrown) {
+    if (thrown instanceof QueueError) return false;
+    throw thrown;
+  }
+}
+
+/**
+ * Sets `request.identity`.
+ * @throws QueueError unauthenticated, permission_denied, rate_limited
+ */
+function authenticateRequest(
+  context: HttpContext,
+  request: FastifyRequest,
+  token: string | null,
+  role: RequiredRole,
+  scope: Scope | null,
+): void {
+  const { authenticator, rates } = context.deps;
+  const { socket } = request.raw;
+  const bytes = rates ? Number(request.headers["content-length"]) || 0 : 0;
+  rates?.admitAddress(request.ip, bytes);
+  const identity = authenticator.authenticate(token, role, socket);
+  context.deps.connectionTable.of(socket).identify(identity);
+  rates?.admitClient(identity, bytes);
+  if (scope !== null && !identity.can(scope)) {
+    throw new QueueError("permission_denied", `the token has no scope ${scope}`);
+  }
+  request.identity = identity;
+}

@@ -1,0 +1,146 @@
+/**
+ * Relays per-key allocations between shards (key-state.ts): usage and demand to the key's home
+ * shard, which decides, and its allocations back to the other shards.
+ */
+
+import { constants } from "../../../../common/base/constants/index.ts";
+import { homeShardOfKey } from "../../../../common/base/task/home-shard.ts";
+import type { Command } from "../../../../engine/queue/registry.ts";
+import type { AllocationView } from "../queries.ts";
+import type { KeyLedgerView, KeyPartView } from "./key-queries.ts";
+import {
+  type KeyAllocation,
+  type KeyUsageReport,
+  noPermits,
+  type QueueClaims,
+} from "./key-state.ts";
+import { equalPermits, type LedgerEntry, maxPermits } from "./state.ts";
+
+export interface KeyCommands {
+  readonly commands: readonly { readonly shard: number; readonly command: Command }[];
+  /** Whether something is changing, so that the next round should follow soon. */
+  readonly isChanging: boolean;
+}
+
+type Views = readonly (AllocationView | null)[];
+type Named = { readonly key: string };
+
+const emptyEntry: LedgerEntry = { version: 0, target: noPermits, reserved: noPermits };
+
+/**
+ * Plans the commands for the keys of one home shard.
+ * @param views - by shard; null if the shard lacks the limit or did not respond
+ * @param claimsOf - see `AllocateKeysCommand.claims`
+ */
+export function planKeyAllocations(
+  home: number,
+  views: Views,
+  claimsOf: () => QueueClaims | undefined,
+): KeyCommands {
+  const view = views[home];
+  const others = views.map((seen, shard) => (shard === home ? null : partsOfHome(home, seen)));
+  const keys = new Map<string, KeyLedgerView | null>();
+  for (const ledger of view?.keys.ledgers ?? []) keys.set(ledger.key, ledger);
+  for (const parts of others) {
+    for (const key of parts?.keys() ?? []) if (!keys.has(key)) keys.set(key, null);
+  }
+  if (!view || keys.size === 0) return { commands: [], isChanging: false };
+  const reallocate: (Named & { readonly reports: readonly KeyUsageReport[] })[] = [];
+  const updates = views.map((): (Named & KeyAllocation)[] => []);
+  let isChanging = false;
+  for (const [key, ledger] of keys) {
+    const plan = new KeyPlan(ledger);
+    for (const [shard, parts] of others.entries()) {
+      if (!parts) continue;
+      const allocation = plan.add(shard, parts.get(key), views[shard]?.keys.floors[home] ?? 0);
+      if (allocation) updates[shard]?.push({ key, ...allocation });
+    }
+    isChanging ||= plan.isChanging;
+    if (plan.needsReallocation && reallocate.length < constants.allocationKeys)
+      reallocate.push({ key, reports: plan.reports });
+  }
+  const { tenant, name } = view;
+  const commands: { readonly shard: number; readonly command: Command }[] = [];
+  for (const [shard, parts] of updates.entries()) {
+    if (parts.length === 0) continue;
+    // Send allocations before returns: a return voids later allocations of the same version.
+    parts.sort((a, b) => Number(equalPermits(a, noPermits)) - Number(equalPermits(b, noPermits)));
+    const some = parts.slice(0, constants.allocationKeys);
+    commands.push({ shard, command: { kind: "setKeyAllocations", tenant, name, keys: some } });
+  }
+  if (reallocate.length > 0) {
+    const claims = claimsOf();
+    const command = { kind: "allocateKeys", tenant, name, keys: reallocate } as const;
+    commands.push({ shard: home, command: { ...command, ...(claims && { claims }) } });
+  }
+  return { commands, isChanging };
+}
+
+/** Returns a shard's allocations of the keys with this home, or null if it did not respond. */
+function partsOfHome(home: number, seen: AllocationView | null): Map<string, KeyPartView> | null {
+  if (!seen) return null;
+  const { shards } = seen.allocation;
+  const own = seen.keys.parts.filter(({ key }) => homeShardOfKey(key, shards) === home);
+  return new Map(own.map((part) => [part.key, part]));
+}
+
+const unused = { ...noPermits, used: noPermits, waiting: 0, need: 1, isShort: false };
+
+/** Compares one key's ledger with its state in all shards. */
+class KeyPlan {
+  readonly reports: KeyUsageReport[] = [];
+  private readonly ledger: KeyLedgerView | null;
+  private readonly entries: ReadonlyMap<number, LedgerEntry>;
+  /** Whether a shard has yet to apply a change of its allocation. */
+  private isMoving = false;
+  /** Whether the ledger is out of date. */
+  private isChanged = false;
+  private isShort = false;
+  /** Whether another shard has permits or waits for some. */
+  private isUsedElsewhere = false;
+
+  constructor(ledger: KeyLedgerView | null) {
+    this.ledger = ledger;
+    this.entries = new Map(ledger?.entries);
+  }
+
+  /**
+   * Adds one shard's state, and returns the allocation to send to it, if any.
+   * @param seen - undefined if the shard has no allocation of the key, as of version `floor`
+   */
+  add(shard: number, seen: KeyPartView | undefined, floor: number): KeyAllocation | null {
+    const own = seen ?? { ...unused, version: floor };
+    const { version, tasks, permits, used, waiting, need, isShort } = own;
+    const entry = this.entries.get(shard) ?? emptyEntry;
+    if (version < entry.version) {
+      this.isMoving = true;
+      return { version: entry.version, ...entry.target };
+    }
+    const target = { tasks, permits };
+    const reserved = maxPermits(target, used);
+    const isNew = !equalPermits(entry.target, target) || !equalPermits(entry.reserved, reserved);
+    // Most shards do not use the key, and the ledger already knows that.
+    const backlogs = seen?.backlogs ?? [];
+    if (seen || isNew) this.reports.push({ shard, version, target, used, waiting, need, backlogs });
+    this.isChanged ||= isNew;
+    this.isShort ||= isShort;
+    const isIdle = equalPermits(used, noPermits) && waiting === 0;
+    const isFree = equalPermits(reserved, noPermits);
+    this.isUsedElsewhere ||= !isFree || waiting > 0;
+    // Unused permits return to the home shard.
+    if (isIdle && !isFree) this.isChanged = true;
+    // Let the shard drop the key.
+    return seen && isIdle && isFree ? { version, ...noPermits } : null;
+  }
+
+  get isChanging(): boolean {
+    return this.isMoving || this.isChanged || (this.isShort && this.ledger === null);
+  }
+
+  /** Whether the home shard should divide the key's permits again. */
+  get needsReallocation(): boolean {
+    if (this.isMoving) return false;
+    const isOver = this.ledger !== null && !this.isUsedElsewhere;
+    return this.isChanged || this.isShort || this.ledger?.isShort === true || isOver;
+  }
+}

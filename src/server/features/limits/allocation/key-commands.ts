@@ -1,0 +1,140 @@
+/** The commands and rows of per-key permits that several shards share (key-state.ts). */
+import { assert } from "../../../../common/base/assert.ts";
+import { errorCodes } from "../../../../common/base/errors.ts";
+import { windowMsOf } from "../../../../common/base/limit-rules.ts";
+import type { CommandType, QueueModule } from "../../../../engine/queue/module.ts";
+import type { State } from "../../../../engine/queue/state/state.ts";
+import type { LimitResult } from "../commands.ts";
+import { type Limit, limitKey, totalPermitsOf } from "../limiter.ts";
+import { parseStoredJson } from "../rows.ts";
+import { limitersOf } from "../state.ts";
+import { jsonCommand } from "./commands.ts";
+import { keyBacklogsOf } from "./key-queries.ts";
+import type { KeyAllocation, KeyUsageReport, QueueClaims } from "./key-state.ts";
+import {
+  type KeyAllocationRow,
+  keyAllocationPrefix,
+  keyAllocationRow,
+  keyAllocationRowKey,
+  saveKey,
+} from "./rows.ts";
+import { Ledger } from "./state.ts";
+
+interface LimitRef {
+  readonly tenant: string;
+  readonly name: string;
+}
+
+/** Sent to the keys' home shard, which records the usage reports and reallocates. */
+export interface AllocateKeysCommand extends LimitRef {
+  readonly kind: "allocateKeys";
+  readonly keys: readonly { readonly key: string; readonly reports: readonly KeyUsageReport[] }[];
+  /** Without it, all ready tasks count as being claimed. */
+  readonly claims?: QueueClaims;
+}
+
+/** Sent to any other shard, to set its allocations for the keys. */
+export interface SetKeyAllocationsCommand extends LimitRef {
+  readonly kind: "setKeyAllocations";
+  readonly keys: readonly (KeyAllocation & { readonly key: string })[];
+}
+
+function keyCommand<C extends LimitRef & { readonly kind: string }>(
+  kind: C["kind"],
+  number: number,
+  apply: (state: State, limit: Limit, command: C, version: number) => void,
+): CommandType<C, LimitResult> {
+  return jsonCommand<C>(kind, number, (state, command, at) => {
+    const limit = limitersOf(state).limits.get(limitKey(command.tenant, command.name));
+    const isSet = limit?.settings != null;
+    if (isSet) apply(state, limit, command, state.tokenAt(at.index, at.position));
+    return { kind: "limitSet", code: isSet ? 0 : errorCodes.not_found.number };
+  });
+}
+
+const allocateKeys = keyCommand<AllocateKeysCommand>(
+  "allocateKeys",
+  33,
+  (state, limit, { keys, claims: claimed }, version) => {
+    const claims = claimed && new Map(claimed);
+    const { timeMs: nowMs } = state.counters;
+    for (const { key, reports } of keys) {
+      if (limit.keyAllocations.isColocated || limit.keyAllocations.isRemote(key)) continue;
+      const pool = limitersOf(state).findPool(limit, key);
+      const rule = limit.keyRule(key);
+      const used = { tasks: pool?.leased ?? 0, permits: pool?.window.usedAt(nowMs) ?? 0 };
+      const backlogs = keyBacklogsOf(pool);
+      const own = { used, waiting: pool?.waiting ?? 0, need: pool?.need ?? 1, backlogs };
+      limitersOf(state).reallocate(pool, () => {
+        const how = { total: totalPermitsOf(rule), windowMs: windowMsOf(rule), nowMs, claims };
+        limit.keyAllocations.allocate(key, reports, own, version, how);
+      });
+      saveKey(state.overlay, limit, key);
+    }
+  },
+);
+
+const setKeyAllocations = keyCommand<SetKeyAllocationsCommand>(
+  "setKeyAllocations",
+  34,
+  (state, limit, { keys }) => {
+    const { timeMs } = state.counters;
+    for (const { key, version, tasks, permits } of keys) {
+      if (!limit.keyAllocations.isRemote(key)) continue;
+      const pool = limit.keys.get(key);
+      const isUsed = pool !== undefined && pool.leased + pool.window.usedAt(timeMs) > 0;
+      limitersOf(state).reallocate(pool, () => {
+        limit.keyAllocations.accept(key, { version, tasks, permits }, isUsed);
+      });
+      saveKey(state.overlay, limit, key);
+    }
+    saveKey(state.overlay, limit, "");
+  },
+);
+
+export const keyAllocationModule = {
+  commands: [allocateKeys, setKeyAllocations],
+  rows: [
+    {
+      // `recover` drops these rows, which returns all permits to the home shards.
+      prefix: keyAllocationPrefix,
+      memory: { boundedBy: "one per remote key, whose charge includes it" },
+      load(state, rowKey, value) {
+        const [tenant = "", name = "", key = ""] = rowKey.slice(1).split("\0");
+        const limit = limitersOf(state).limit(tenant, name);
+        const row = parseStoredJson<KeyAllocationRow>(value.toString());
+        if ("part" in row) limit.keyAllocations.parts.set(key, row.part);
+        else if ("entries" in row) {
+          limit.keyAllocations.ledgers.set(key, new Ledger(row.entries));
+          if (row.turn) limit.keyAllocations.turns.set(key, row.turn);
+        } else limit.keyAllocations.floors.push(...row.floors);
+        // Do not use `reallocate`. The pool appears to have no permits yet, so it would discard its
+        // recently expired ones. Replicas that did not restart keep them, and would start tasks at
+        // different times.
+        limit.keys.get(key)?.applyRule();
+      },
+    },
+  ],
+  check(state, rows) {
+    let stored = 0;
+    for (const key of rows.keys()) if (key.startsWith(keyAllocationPrefix)) stored++;
+    for (const limit of limitersOf(state).limits.values()) {
+      const { parts, ledgers } = limit.keyAllocations;
+      for (const key of ["", ...parts.keys(), ...ledgers.keys()]) {
+        const row = keyAllocationRow(limit, key);
+        if (row === null) continue;
+        const value = rows.get(keyAllocationRowKey(limit, key)) ?? [];
+        const isSame = Buffer.from(value).toString() === JSON.stringify(row);
+        assert(isSame, "a key allocation matches its row", limit.name, key);
+        stored--;
+      }
+    }
+    assert(stored === 0, "every key allocation row is in use", stored);
+  },
+} as const satisfies QueueModule;
+
+declare module "../../../../engine/queue/registry.ts" {
+  interface RegisteredModules {
+    keyAllocation: typeof keyAllocationModule;
+  }
+}

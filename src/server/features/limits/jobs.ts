@@ -1,0 +1,237 @@
+/**
+ * The allocator, which divides the permits of a limit among the shards (allocation/state.ts). It
+ * runs for the limits whose home shard this node leads. Each round reads every shard's allocation,
+ * usage and demand, and submits the resulting commands. Any command may be lost, delayed or
+ * repeated: the next round starts from the actual state.
+ */
+
+import { mapInSlices, scanInSlices } from "../../../common/base/fair-scheduler.ts";
+import type { Command } from "../../../engine/queue/registry.ts";
+import type { Shard } from "../../../engine/shard/shard-port.ts";
+import type { DemandOf } from "../../router/claims/demand.ts";
+import {
+  type AwaitIo,
+  type Job,
+  type JobDeps,
+  startCrossShardJob,
+} from "../../router/periodic-job.ts";
+import { activityTopics, type ClusterActivity } from "../../router/remote/activity.ts";
+import { ignoreQueueError } from "../../router/shard-client.ts";
+import { planKeyAllocations } from "./allocation/key-allocator.ts";
+import { noPermits, type QueueClaims } from "./allocation/key-state.ts";
+import { planAllocations, type ShardLoad } from "./allocation/planner.ts";
+import {
+  equalPermits,
+  Ledger,
+  maxPermits,
+  type Permits,
+  type UsageReport,
+} from "./allocation/state.ts";
+import { homeOfLimit, limitKey, totalPermitsOf } from "./limiter.ts";
+import { type AllocationView, allocationsQuery } from "./queries.ts";
+import { limitersOf } from "./state.ts";
+
+/** A shard's allocations by tenant and limit name, or null if it did not respond. */
+type ShardAllocations = ReadonlyMap<string, AllocationView> | null;
+
+type Views = readonly (AllocationView | null)[];
+type IsFull = (tenant: string, limit: string) => boolean;
+
+export interface AllocatorDeps extends JobDeps {
+  readonly demandOf: DemandOf;
+  /** If absent, every round reads all shards. */
+  readonly activity?: ClusterActivity;
+}
+
+export function startAllocator(deps: AllocatorDeps): Job {
+  const allocator = new Allocator(deps);
+  return startCrossShardJob(deps, (awaitIo) => allocator.round(awaitIo));
+}
+
+export class Allocator {
+  private readonly deps: AllocatorDeps;
+  /** A version tag of the limits in the shards that this node leads. */
+  private tag = 0;
+
+  constructor(deps: AllocatorDeps) {
+    this.deps = deps;
+  }
+
+  /** Runs one round, and returns whether the next should follow soon. */
+  async round(awaitIo: AwaitIo = (promise) => promise): Promise<boolean> {
+    const { routes, ids } = this.deps.shards;
+    const hasLimits = ({ state }: Shard) => limitersOf(state).limits.size > 0;
+    if (!routes.replicas().some(hasLimits)) return false;
+    const led = ids.filter((shard) => routes.leads(shard));
+    const own = await Promise.all(led.map((shard) => this.read(shard)));
+    if (this.isQuiet(own) || own.every((seen) => !seen?.size)) return false;
+    const all = await awaitIo(Promise.all(ids.map((i) => own[led.indexOf(i)] ?? this.read(i))));
+    const isFull = isFullIn(all);
+    const changes: Promise<void>[] = [];
+    // The routine rotation of a contended key among shards does not speed up the next round.
+    const routine: Promise<void>[] = [];
+    for (const shard of led) {
+      const planning = mapInSlices(all[shard] ?? [], ([key, view]) => {
+        const home = homeOfLimit(view.tenant, view.name, routes.shardCount);
+        const views = all.map((seen) => seen && (seen.get(key) ?? null));
+        if (home === shard) changes.push(...this.allocate(shard, view, views, isFull));
+        else if (all[home]?.has(key) === false) changes.push(this.removeStray(shard, home, view));
+        const { commands, isChanging } = planKeyAllocations(shard, views, () =>
+          this.claimsOf(view, views, isFull),
+        );
+        const submitted = commands.map((one) => this.submit(one.shard, one.command));
+        (isChanging ? changes : routine).push(...submitted);
+      });
+      await this.deps.shards.inSlices("", planning);
+    }
+    await awaitIo(Promise.all([...changes, ...routine]));
+    if (changes.length > 0) this.deps.activity?.record(activityTopics.limits);
+    return changes.length > 0;
+  }
+
+  /** Reports any use or change of this node's allocations, and returns whether no node has one. */
+  private isQuiet(own: readonly ShardAllocations[]): boolean {
+    const { activity } = this.deps;
+    let [tag, isUsed] = [0, false];
+    for (const seen of own) {
+      for (const { allocation, waiting, used, keys } of seen?.values() ?? []) {
+        tag += 1 + allocation.id;
+        isUsed ||= waiting + used.tasks + keys.parts.length + keys.ledgers.length > 0;
+      }
+    }
+    if (isUsed || tag !== this.tag) activity?.record(activityTopics.limits);
+    this.tag = tag;
+    return activity?.isQuiet(activityTopics.limits) === true;
+  }
+
+  private async read(shard: number): Promise<ShardAllocations> {
+    const views = await this.deps.shards
+      .queryStale(shard, allocationsQuery, null)
+      .catch(ignoreQueueError);
+    const byKey = new Map<string, AllocationView>();
+    if (!views?.length) return views && byKey;
+    const indexing = scanInSlices(views, (view) =>
+      byKey.set(limitKey(view.tenant, view.name), view),
+    );
+    await this.deps.shards.inSlices("", indexing);
+    return byKey;
+  }
+
+  /** @param views - by shard; null if the shard lacks the limit or did not respond */
+  private allocate(
+    home: number,
+    view: AllocationView,
+    views: Views,
+    isFull: IsFull,
+  ): Promise<void>[] {
+    const { tenant, name, settings, allocation, entries } = view;
+    const { id, shards } = allocation;
+    const ledger = new Ledger(entries);
+    const changes: Promise<void>[] = [];
+    let isChanging = false;
+    for (const [shard, seen] of views.entries()) {
+      if (seen === null || seen.allocation.id < id) {
+        const command = { kind: "setLimit", tenant, name, settings, shards, id } as const;
+        changes.push(this.submit(shard, command));
+        continue;
+      }
+      // A newer leader has replaced the limit, and this node has not seen it yet.
+      if (seen.allocation.id > id) return [];
+      const known = ledger.entries.get(shard);
+      if (known && seen.allocation.version < known.version) {
+        const { version, target } = known;
+        changes.push(
+          this.submit(shard, { kind: "setAllocation", tenant, name, id, version, ...target }),
+        );
+        continue;
+      }
+      const report = reportOf(shard, seen);
+      isChanging ||=
+        !known || isBeyond(report, known.reserved) || !equalPermits(known.target, report.target);
+      ledger.record(report);
+    }
+    const reports = views.flatMap((seen, shard) =>
+      seen?.allocation.id === id ? reportOf(shard, seen) : [],
+    );
+    const total = totalPermitsOf(settings);
+    const targets = ledger.plan(planAllocations(total, this.loadsOf(view, views, isFull)), total);
+    if (targets.length > 0 || isChanging) {
+      changes.push(
+        this.submit(home, { kind: "allocatePermits", tenant, name, id, reports, targets }),
+      );
+    }
+    return changes;
+  }
+
+  /** Returns the queues of a limit that are being claimed; undefined if that is unknown. */
+  private claimsOf(view: AllocationView, views: Views, isFull: IsFull): QueueClaims | undefined {
+    if (views.some((seen) => seen && !seen.queues)) return undefined;
+    const { tenant } = view;
+    const claims = new Map<string, number>();
+    for (const { keys } of views.filter((seen) => seen !== null)) {
+      for (const { name, limits } of keys.queues ?? []) {
+        const { waiting, idleMs } = this.deps.demandOf(tenant, name);
+        if (Number.isFinite(idleMs) && !limits.some((other) => isFull(tenant, other)))
+          claims.set(name, waiting);
+      }
+    }
+    return [...claims];
+  }
+
+  private loadsOf({ entries }: AllocationView, views: Views, isFull: IsFull): ShardLoad[] {
+    const byShard = new Map(entries);
+    return views.map((view, shard) => {
+      const { target = noPermits, reserved = noPermits } = byShard.get(shard) ?? {};
+      if (!view) return { used: reserved, target, need: 1, queues: [] };
+      const { tenant, used, need, waiting } = view;
+      const all = { ...unnamedQueue, ready: waiting, running: used.tasks, waiting, idleMs: 0 };
+      const queues = view.queues?.map((queue) => ({
+        ...queue,
+        ...this.deps.demandOf(tenant, queue.name),
+        ...(queue.limits.some((name) => isFull(tenant, name)) && { ready: 0 }),
+      }));
+      return { used, target, need, queues: queues ?? [all] };
+    });
+  }
+
+  /** Removes a shard's copy of a limit that its home shard no longer has. */
+  private async removeStray(shard: number, home: number, view: AllocationView): Promise<void> {
+    const { tenant, name, allocation } = view;
+    // The round awaits this call only after its last slice, so it must not reject earlier.
+    const there = await this.deps.shards
+      .query(home, allocationsQuery, null)
+      .catch(ignoreQueueError);
+    if (there?.some((one) => one.tenant === tenant && one.name === name) !== false) return;
+    const gone = { kind: "setLimit", tenant, name, settings: null } as const;
+    await this.submit(shard, { ...gone, shards: allocation.shards, id: allocation.id });
+  }
+
+  /** Submits a command and ignores the outcome, which the next round observes. */
+  private async submit(shard: number, command: Command): Promise<void> {
+    await this.deps.shards.trySubmit(shard, command);
+  }
+}
+
+/** Stands for all queues of a shard that does not list them. They count as being claimed. */
+const unnamedQueue = { name: "", priority: 0, startedMs: 0, cost: 1, limits: [] };
+
+/** Returns whether all shards together leave no permit of a limit free. */
+function isFullIn(all: readonly ShardAllocations[]): IsFull {
+  return (tenant, name) => {
+    const views = all.flatMap((seen) => seen?.get(limitKey(tenant, name)) ?? []);
+    const total = totalPermitsOf(views[0]?.settings ?? {});
+    return (["tasks", "permits"] as const).some(
+      (kind) => views.reduce((sum, { used }) => sum + used[kind], 0) >= total[kind],
+    );
+  };
+}
+
+function reportOf(shard: number, { allocation, used }: AllocationView): UsageReport {
+  const { version, tasks, permits } = allocation;
+  return { shard, version, target: { tasks, permits }, used };
+}
+
+/** Returns whether usage exceeds the ledger, as when a queue with running tasks joins the limit. */
+function isBeyond({ target, used }: UsageReport, reserved: Permits): boolean {
+  return !equalPermits(maxPermits(maxPermits(target, used), reserved), reserved);
+}

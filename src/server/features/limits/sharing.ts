@@ -1,0 +1,106 @@
+/**
+ * Divides a shard's free permits among the queues whose workers wait for them: the highest priority
+ * first, and within a priority the queue that was served longest ago. The result only tells the
+ * router which claims to submit (server/router/claims/turns.ts); `apply` never reads it.
+ */
+import type { Queue } from "../../../engine/queue/state/queue.ts";
+import type { KeyQueue, Limiter, PermitPool } from "./limiter.ts";
+
+/** A queue, or one key of it, that competes for a pool. */
+interface Contender {
+  readonly limiter: Limiter;
+  readonly priority: number;
+  /** The number of tasks at that priority that could start. */
+  readonly open: number;
+  readonly lastToken: number;
+}
+
+/** Returns the highest priority with a count above 0; -1 if there is none. */
+export function topPriority(counts: readonly number[]): number {
+  return counts.findLastIndex((count) => count > 0);
+}
+
+function queueContender(limiter: Limiter): Contender {
+  const priority = topPriority(limiter.open);
+  return { limiter, priority, open: limiter.open[priority] ?? 0, lastToken: limiter.lastToken };
+}
+
+function keyContender({ limiter, priority, available, lastToken }: KeyQueue): Contender {
+  return { limiter, priority, open: limiter.isBlocked ? 0 : available, lastToken };
+}
+
+/** See `QueueLimiter.share`. */
+export function shareOf(limiter: Limiter, wantedOf: (queue: Queue) => number): number {
+  let share = Number.POSITIVE_INFINITY;
+  if (!limiter.limits.some(({ limiters }) => limiters.size > 1)) return share;
+  const own = queueContender(limiter);
+  for (const pool of limiter.pools) {
+    const rivals = rivalsOf(own, pool.limit.limiters, queueContender, wantedOf);
+    share = Math.min(share, shareOfPool(pool, own, rivals));
+  }
+  // A claim takes the next key first. Its other keys are not limited by that key's permits.
+  const [next] = limiter.roundRobins[own.priority]?.values() ?? [];
+  if (!next) return share;
+  for (const pool of next.pools) {
+    const rivals = rivalsOf(own, pool.keyQueues, keyContender, wantedOf);
+    if (shareOfPool(pool, keyContender(next), rivals) === 0) return 0;
+  }
+  return share;
+}
+
+/** Yields the contenders from other queues, with `open` capped by what their claims want. */
+function* rivalsOf<T>(
+  own: Contender,
+  all: Iterable<T>,
+  contenderOf: (item: T) => Contender,
+  wantedOf: (queue: Queue) => number,
+): Iterable<Contender> {
+  for (const item of all) {
+    const rival = contenderOf(item);
+    const { queue } = rival.limiter;
+    if (rival.limiter === own.limiter || rival.open === 0 || queue.paused) continue;
+    const open = Math.min(rival.open, wantedOf(queue));
+    if (open > 0) yield { ...rival, open };
+  }
+}
+
+function isAhead(a: Contender, b: Contender): boolean {
+  const order = b.priority - a.priority || a.lastToken - b.lastToken;
+  return (order || a.limiter.queue.id - b.limiter.queue.id) < 0;
+}
+
+function shareOfPool(pool: PermitPool, own: Contender, contenders: Iterable<Contender>): number {
+  const rivals: Contender[] = [];
+  let ahead = 0;
+  for (const rival of contenders) {
+    // With many queues, most stop here after a few steps.
+    if (isAhead(rival, own) && ++ahead >= pool.free) return 0;
+    rivals.push(rival);
+  }
+  if (rivals.length === 0) return Number.POSITIVE_INFINITY;
+  const byTasks = shareOfFree(pool.tasks - pool.leased, own, rivals, () => 1);
+  const permits = pool.permits - pool.window.total;
+  const byRate = shareOfFree(permits, own, rivals, ({ limiter }) => limiter.lastCost);
+  // The queue's tasks of lower priority compete separately.
+  return Math.min(byTasks, byRate, own.open);
+}
+
+function shareOfFree(
+  free: number,
+  own: Contender,
+  rivals: readonly Contender[],
+  costOf: (contender: Contender) => number,
+): number {
+  if (free === Number.POSITIVE_INFINITY) return free;
+  let left = free;
+  for (const rival of rivals) if (rival.priority > own.priority) left -= rival.open * costOf(rival);
+  const equals = rivals.filter(({ priority }) => priority === own.priority);
+  const part = Math.floor(left / (equals.length + 1));
+  let afterTurns = left;
+  for (const rival of equals) {
+    const cost = costOf(rival);
+    left -= Math.min(rival.open * cost, Math.max(part, cost));
+    if (isAhead(rival, own)) afterTurns -= cost;
+  }
+  return afterTurns > 0 ? Math.max(1, Math.floor(left / costOf(own))) : 0;
+}

@@ -1,0 +1,867 @@
+/**
+ * The limits, limiters and breakers of one shard: the implementation of engine/queue/limiters.ts. Claims
+ * are checked against them in claim-planner.ts.
+ *
+ * Commands only mark what they changed. After each command, `refresh` recomputes what can be
+ * claimed: first pools, then the key queues that use them, then queues. The result therefore
+ * depends on the state alone, not on the order of events.
+ */
+
+import type { LimitSettings } from "../../../common/base/limit-rules.ts";
+import { type QueueSettings, weightsOf } from "../../../common/base/task/queue-settings.ts";
+import type { ActiveState } from "../../../engine/queue/active-state.ts";
+import type {
+  KeyQueueRebuilder,
+  LeaseOutcome,
+  LimiterHost,
+  Limiters,
+  MissingLimit,
+  PermitHolder,
+} from "../../../engine/queue/limiters.ts";
+import { queuePool, remoteKeyPool, TenantCounts, valueBytes } from "../../../engine/queue/pools.ts";
+import { taskKeyOf } from "../../../engine/queue/rules.ts";
+import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
+import { DueHeap } from "../../../engine/queue/state/due-heap.ts";
+import { clearClaimable, type Queue, setClaimable } from "../../../engine/queue/state/queue.ts";
+import type { ReadyList } from "../../../engine/queue/state/ready-list.ts";
+import type { ClaimPlan, QueueWalker } from "../../../engine/queue/state/ready-walker.ts";
+import { breakerRuleOf } from "../breakers/breaker.ts";
+import { Breakers } from "../breakers/state.ts";
+import { dropKeys, recordRunningTasks, saveAllocation, saveKey } from "./allocation/rows.ts";
+import { type Allocation, Ledger } from "./allocation/state.ts";
+import { LimitedClaim } from "./claim-planner.ts";
+import { KeyLock } from "./key-lock.ts";
+import { type KeyOverride, withoutExpired } from "./key-override.ts";
+import {
+  type CostlyTask,
+  compareKeyQueues,
+  costOf,
+  isColocated,
+  KeyQueue,
+  keyQueueName,
+  Limit,
+  Limiter,
+  limitBytes,
+  limiterBytes,
+  limitKey,
+  limitPool,
+  PermitPool,
+  remoteKeyBytes,
+} from "./limiter.ts";
+import { EvictedPools } from "./parking/evicted-pools.ts";
+import { firstKeyQueueId, parkedRowKey } from "./parking/parked-keys.ts";
+import { Parking } from "./parking/parking.ts";
+import { KeyTimers } from "./parking/timers.ts";
+import { KeyQueueRebuild } from "./rebuild.ts";
+import { RoundRobin } from "./round-robin.ts";
+import { type KeyQueueRow, putRow } from "./rows.ts";
+import { shareOf } from "./sharing.ts";
+
+export class ShardLimiters implements Limiters, ActiveState {
+  /** By `limitKey`. */
+  readonly limits = new Map<string, Limit>();
+  /** The limits that have settings. */
+  readonly defined = new TenantCounts();
+  /** The pools that save up rate permits for a costly task. */
+  readonly saving = new Set<PermitPool>();
+  /** The id of the last planned claim. */
+  private plans = 0;
+  private readonly host: LimiterHost;
+  private readonly byQueue = new Map<Queue, Limiter>();
+  private readonly keyQueueIds = new Set<number>();
+  private readonly due = new DueHeap<PermitPool>();
+  readonly breakers: Breakers;
+  readonly timers: KeyTimers;
+  readonly parking: Parking;
+  readonly evictedPools: EvictedPools;
+  /**
+   * Changed since the last `refresh`. They are replaced, because `clear` would allocate in the old
+   * generation after every command.
+   */
+  private pools = new Set<PermitPool>();
+  private keyQueues = new Set<KeyQueue>();
+  private limiters = new Set<Limiter>();
+  /** Changed since the last checkpoint. */
+  private readonly unsaved = new Set<KeyQueue | PermitPool>();
+
+  constructor(host: LimiterHost) {
+    this.host = host;
+    this.breakers = new Breakers(host);
+    this.timers = new KeyTimers(host);
+    this.parking = new Parking(host, this, this.timers);
+    this.evictedPools = new EvictedPools(host, this.timers);
+  }
+
+  get keyQueueCount(): number {
+    return this.keyQueueIds.size;
+  }
+
+  get unsavedRows(): number {
+    return this.unsaved.size + this.breakers.unsavedRows + this.parking.unsavedRows;
+  }
+
+  /** The next queue time at which a pool or breaker is due, in ms; Infinity = none. */
+  get nextMs(): number {
+    return Math.min(this.due.first?.dueMs ?? Number.POSITIVE_INFINITY, this.breakers.nextMs);
+  }
+
+  /** Returns all limiters, in no particular order. */
+  all(): Iterable<Limiter> {
+    return this.byQueue.values();
+  }
+
+  limiterOf(queue: Queue): Limiter | undefined {
+    return this.byQueue.get(queue);
+  }
+
+  private getOrCreate(queue: Queue): Limiter {
+    let limiter = this.byQueue.get(queue);
+    if (!limiter) {
+      this.host.activate(this);
+      limiter = new Limiter(queue, shareOf);
+      this.byQueue.set(queue, limiter);
+      queue.limiter = limiter;
+      this.host.memory.charge(queuePool, queue.tenant.name, limiterBytes);
+    }
+    return limiter;
+  }
+
+  // Task events
+
+  /**
+   * Returns the key queue of a block's tasks; null if no task of that queue and priority has a key.
+   * Leases always count toward the block's priority, even for a task whose priority was changed.
+   */
+  keyQueueOf(block: TaskBlock, priority = block.priority): KeyQueue | null {
+    return this.byQueue.get(block.queue)?.keyQueueOf(priority, taskKeyOf(block)) ?? null;
+  }
+
+  /** Like `keyQueueOf`, but returns an evicted key queue to memory. */
+  private loadKeyQueue(block: TaskBlock, priority: number): KeyQueue | null {
+    const limiter = this.byQueue.get(block.queue);
+    const key = taskKeyOf(block);
+    if (!limiter) return null;
+    return limiter.keyQueueOf(priority, key) ?? this.parking.load(limiter, priority, key) ?? null;
+  }
+
+  listOf(block: TaskBlock, priority: number): ReadyList | null {
+    const keyQueue = this.loadKeyQueue(block, priority);
+    return keyQueue === null || keyQueue.key === "" ? null : keyQueue.list(this.host.windows);
+  }
+
+  listIdOf(block: TaskBlock, priority: number): number {
+    const parked = this.byQueue.get(block.queue)?.parked[priority];
+    return (this.keyQueueOf(block, priority) ?? parked?.find(taskKeyOf(block)) ?? block.queue).id;
+  }
+
+  createWalker(plan: ClaimPlan, queue: Queue, priority: number): QueueWalker {
+    plan.limited ??= new LimitedClaim(this.host, this, ++this.plans);
+    return (plan.limited as LimitedClaim).createWalker(this.getOrCreate(queue), priority);
+  }
+
+  openKeyQueue(block: TaskBlock, priority: number): void {
+    const key = taskKeyOf(block);
+    if (key === "" || this.loadKeyQueue(block, priority)) return;
+    this.addKeyQueue(this.getOrCreate(block.queue), priority, key);
+  }
+
+  private addKeyQueue(limiter: Limiter, priority: number, key: string): KeyQueue {
+    const { queue } = limiter;
+    let roundRobin = limiter.roundRobins[priority] ?? null;
+    if (roundRobin === null) {
+      roundRobin = new RoundRobin();
+      limiter.roundRobins[priority] = roundRobin;
+      // Tasks without a key take part in the round robin too.
+      const unkeyed = new KeyQueue(limiter, priority, "", queue.id);
+      unkeyed.ready = queue.ready[priority] as number;
+      limiter.keyQueues.set(keyQueueName(priority, ""), unkeyed);
+      limiter.available[priority] = 0;
+      this.keyQueues.add(unkeyed);
+    }
+    const keyQueue = new KeyQueue(limiter, priority, key, this.nextKeyQueueId());
+    roundRobin.users++;
+    this.attach(keyQueue);
+    this.parking.touch(keyQueue, true);
+    return keyQueue;
+  }
+
+  /** Adds a key queue to memory. */
+  attach(keyQueue: KeyQueue): void {
+    keyQueue.limiter.keyQueues.set(keyQueueName(keyQueue.priority, keyQueue.key), keyQueue);
+    this.keyQueueIds.add(keyQueue.id);
+    this.join(keyQueue);
+  }
+
+  private nextKeyQueueId(): number {
+    const { host } = this;
+    const seq = host.nextSeq();
+    // Only ids that have wrapped around can meet that of an evicted key queue.
+    const isTaken = (id: number) =>
+      this.keyQueueIds.has(id) || (seq >= firstKeyQueueId && host.readRow(parkedRowKey(id, 0)));
+    let id = firstKeyQueueId + (seq % firstKeyQueueId);
+    while (isTaken(id)) id = id + 1 === 2 * firstKeyQueueId ? firstKeyQueueId : id + 1;
+    return id;
+  }
+
+  readyChanged(block: TaskBlock, priority: number, count: number): void {
+    const limiter = this.byQueue.get(block.queue);
+    if (!limiter) return;
+    const keyQueue = this.loadKeyQueue(block, priority);
+    if (this.saving.size > 0) {
+      for (const pool of [...limiter.pools, ...(keyQueue?.pools ?? [])]) {
+        if (pool.savesFor && isDisplaced(pool.savesFor, block, priority, count))
+          this.stopSaving(pool);
+      }
+    }
+    if (keyQueue === null) {
+      (limiter.available[priority] as number) += count;
+      this.limiters.add(limiter);
+      return;
+    }
+    keyQueue.ready += count;
+    this.keyQueues.add(keyQueue);
+    this.parking.touch(keyQueue);
+  }
+
+  leasedChanged(block: TaskBlock, count: number): void {
+    const limiter = this.byQueue.get(block.queue);
+    if (limiter) this.occupy(limiter, this.keyQueueOf(block), count);
+  }
+
+  revokedChanged({ queue, priority, key }: PermitHolder, count: number): void {
+    const limiter = this.byQueue.get(queue);
+    if (limiter) this.occupy(limiter, limiter.keyQueueOf(priority, key) ?? null, count);
+  }
+
+  /** Takes (count > 0) or returns (count < 0) concurrency permits, overall and for the key. */
+  private occupy(limiter: Limiter, keyQueue: KeyQueue | null, count: number): void {
+    for (const pool of limiter.pools) this.lease(pool, count);
+    if (keyQueue === null || keyQueue.key === "") return;
+    keyQueue.leased += count;
+    if (count < 0) this.parking.touch(keyQueue);
+    for (const other of keyQueue.lock?.keyQueues ?? []) this.keyQueues.add(other);
+    this.keyQueues.add(keyQueue);
+    for (const pool of keyQueue.pools) this.lease(pool, count);
+  }
+
+  private lease(pool: PermitPool, count: number): void {
+    pool.leased += count;
+    this.pools.add(pool);
+  }
+
+  /** Returns the pools from which the block's tasks take permits. */
+  poolsOf(block: TaskBlock): readonly PermitPool[] {
+    const ofQueue = this.byQueue.get(block.queue)?.pools ?? [];
+    const ofKey = this.keyQueueOf(block)?.pools ?? [];
+    return ofKey.length === 0 ? ofQueue : [...ofQueue, ...ofKey];
+  }
+
+  tasksStarted(block: TaskBlock, count: number, leaseToken: number): void {
+    const { timeMs } = this.host.counters;
+    const limiter = this.byQueue.get(block.queue);
+    // The lease counts toward the block's priority, whose key queue may not exist if the task's
+    // priority was changed.
+    if (block.hasOptionalColumns) this.openKeyQueue(block, block.priority);
+    if (limiter && limiter.breakers.size > 0) this.breakers.started(limiter, block, leaseToken);
+    if (limiter && limiter.limits.length > 0) {
+      limiter.lastToken = leaseToken;
+      limiter.lastStartMs = timeMs;
+      limiter.lastCost = costOf(block);
+      const keyQueue = this.keyQueueOf(block);
+      if (keyQueue) keyQueue.lastToken = leaseToken;
+    }
+    for (const pool of this.poolsOf(block)) {
+      if (pool.use(count * costOf(block), timeMs)) this.pools.add(pool);
+    }
+  }
+
+  correctCost(block: TaskBlock, sinceMs: number, cost: number): void {
+    const { timeMs } = this.host.counters;
+    const more = cost - costOf(block);
+    if (more === 0) return;
+    for (const pool of this.poolsOf(block)) {
+      const isRateLimited = more > 0 ? pool.use(more, timeMs) : pool.refund(-more, sinceMs, timeMs);
+      if (isRateLimited) this.pools.add(pool);
+    }
+  }
+
+  leaseEnded(block: TaskBlock, leaseToken: number, attempt: LeaseOutcome): void {
+    const limiter = this.byQueue.get(block.queue);
+    if (limiter && limiter.breakerRule !== null)
+      this.breakers.ended(limiter, block, leaseToken, attempt);
+  }
+
+  /** Records that a claim stopped because this pool had too few permits. */
+  recordShortfall(pool: PermitPool, plan: number, task: CostlyTask): void {
+    const need = pool.shortfallOf(plan);
+    if (need === 0) return;
+    pool.need = need;
+    for (const limiter of need > 1 ? pool.limit.limiters : [])
+      if (limiter.queue.id === task.queueId) limiter.lastCost = need;
+    pool.savesFor = task;
+    this.pools.add(pool);
+  }
+
+  /** Forgets the pool's costly task. If that task is still first, the next claim finds it again. */
+  stopSaving(pool: PermitPool): void {
+    pool.need = 1;
+    pool.savesFor = null;
+    this.pools.add(pool);
+  }
+
+  private stopSavingFor({ id }: Queue): void {
+    for (const pool of this.saving) if (pool.savesFor?.queueId === id) this.stopSaving(pool);
+  }
+
+  /** Moves a key queue that has completed its turn to the end of the round robin. */
+  endTurn(keyQueue: KeyQueue): void {
+    keyQueue.taken = 0;
+    this.keyQueues.add(keyQueue);
+    if (keyQueue.ready > 0) this.parking.enqueue(keyQueue, false);
+  }
+
+  /** See `Parking.unpark`. */
+  unpark(limiter: Limiter, priority: number, count: number): number {
+    const moved = this.parking.unpark(limiter, priority, count);
+    // If all of them are blocked, the claim gets nothing, and another one must continue.
+    this.host.events.readyAdded(limiter.queue);
+    return moved;
+  }
+
+  markChanged(keyQueue: KeyQueue): void {
+    this.keyQueues.add(keyQueue);
+  }
+
+  /** Records that a claim ended during a key queue's turn, after `taken` tasks. */
+  suspendTurn(keyQueue: KeyQueue, taken: number): void {
+    keyQueue.taken = taken;
+    this.keyQueues.add(keyQueue);
+  }
+
+  // Operator settings
+
+  limit(tenant: string, name: string): Limit {
+    const key = limitKey(tenant, name);
+    const known = this.limits.get(key);
+    if (known) return known;
+    this.host.activate(this);
+    const limit = new Limit(tenant, name, this.host.home, this.host.memory);
+    this.limits.set(key, limit);
+    this.host.memory.charge(limitPool, tenant, limitBytes);
+    return limit;
+  }
+
+  /** @param settings - null deletes the limit */
+  setLimit(limit: Limit, settings: LimitSettings | null): void {
+    const { tenant, settings: before } = limit;
+    this.host.memory.charge(limitPool, tenant, valueBytes(settings) - valueBytes(before));
+    this.defined.add(tenant, (settings ? 1 : 0) - (before ? 1 : 0));
+    const isKeyRuleNew =
+      JSON.stringify(limit.settings?.perKey) !== JSON.stringify(settings?.perKey);
+    if (isKeyRuleNew) for (const limiter of limit.limiters) this.parking.unblockAll(limiter);
+    limit.settings = settings;
+    for (const pool of [limit.all, ...limit.keys.values()]) {
+      // Overrides are deleted with their limit, because they could not be removed afterwards.
+      this.setOverride(pool, settings && pool.override);
+    }
+    for (const { queue } of [...limit.limiters]) this.settingsChanged(queue);
+    this.dropLimitIfUnused(limit);
+  }
+
+  /** Calls `change`, which changes this shard's allocation for the pool, and updates the pool. */
+  reallocate(pool: PermitPool | undefined, change: () => void): void {
+    // Expire permits under the old allocation.
+    pool?.expire(this.host.counters.timeMs);
+    change();
+    pool?.applyRule();
+    if (pool) this.pools.add(pool);
+  }
+
+  /** Sets this shard's allocation of a limit. */
+  setAllocation(limit: Limit, allocation: Allocation | null): void {
+    this.reallocate(limit.all, () => {
+      limit.allocation = allocation;
+    });
+  }
+
+  /**
+   * No task starts under a shared limit until its home shard has collected the usage of all shards
+   * and allocated the permits again.
+   */
+  invalidateAllocations(): void {
+    const { overlay } = this.host;
+    for (const limit of this.limits.values()) {
+      for (const key of limit.keyAllocations.parts.keys()) this.returnKeyPermits(limit, key);
+      if (!limit.allocation) continue;
+      limit.ledger = new Ledger();
+      this.setAllocation(limit, { ...limit.allocation, tasks: 0, permits: 0 });
+      saveAllocation(overlay, limit);
+    }
+  }
+
+  /**
+   * Gives up this shard's allocation for remote keys whose rule has changed. Together with what the
+   * other shards have used, it may be more than the new rule allows.
+   */
+  keyRulesChanged(limit: Limit, keys: Iterable<string> = limit.keyAllocations.parts.keys()): void {
+    for (const key of keys) this.returnKeyPermits(limit, key);
+  }
+
+  private returnKeyPermits(limit: Limit, key: string): void {
+    if (!limit.keyAllocations.parts.has(key)) return;
+    this.reallocate(limit.keys.get(key), () => limit.keyAllocations.invalidate(key));
+    saveKey(this.host.overlay, limit, key);
+  }
+
+  private dropLimitIfUnused(limit: Limit): void {
+    const isUsed = limit.settings !== null || limit.limiters.size > 0 || limit.keys.size > 0;
+    if (isUsed || !this.limits.delete(limitKey(limit.tenant, limit.name))) return;
+    this.host.memory.charge(limitPool, limit.tenant, -limitBytes);
+  }
+
+  /** @param override - null removes the key's override */
+  override(limit: Limit, key: string, override: KeyOverride | null): void {
+    this.setOverride(this.poolOf(limit, key), override);
+    // Set order depends on history, and the order of loading decides which keys are parked again.
+    for (const limiter of [...limit.limiters].sort((a, b) => a.queue.id - b.queue.id)) {
+      for (let priority = 0; priority < 10; priority++) this.parking.load(limiter, priority, key);
+    }
+    for (const limiter of [...limit.limiters]) {
+      this.stopSavingFor(limiter.queue);
+      this.relink(limiter.keyQueuesOf(key));
+    }
+  }
+
+  /** Applies the override and the limit's current settings to the pool and its used permits. */
+  private setOverride(pool: PermitPool, override: KeyOverride | null): void {
+    const { timeMs } = this.host.counters;
+    const before = pool.rate;
+    pool.expire(timeMs);
+    pool.override = override;
+    pool.window.retime(before, pool.rate, timeMs);
+    if (pool.savesFor) this.stopSaving(pool);
+    this.pools.add(pool);
+  }
+
+  private poolOf(limit: Limit, key: string): PermitPool {
+    let pool = limit.keys.get(key);
+    if (!pool) {
+      pool = new PermitPool(limit, key);
+      pool.applyRule();
+      limit.keys.set(key, pool);
+      if (limit.remotePools.has(pool))
+        limit.memory.charge(remoteKeyPool, limit.tenant, remoteKeyBytes);
+      if (this.evictedPools.take(pool)) this.pools.add(pool);
+    }
+    return pool;
+  }
+
+  /** Returns a key's pool if it has one, and returns an evicted one to memory. */
+  findPool(limit: Limit, key: string): PermitPool | undefined {
+    const exists = limit.keys.has(key) || this.evictedPools.has(limit, key);
+    return exists ? this.poolOf(limit, key) : undefined;
+  }
+
+  /** Like `findPool`, for queries: it returns a copy of an evicted pool. */
+  peekPool(limit: Limit, key: string): PermitPool | null {
+    if (limit.keys.has(key) || !this.evictedPools.has(limit, key))
+      return limit.keys.get(key) ?? null;
+    const pool = new PermitPool(limit, key);
+    pool.applyRule();
+    this.evictedPools.read(pool);
+    pool.isBlocked = pool.free < 1;
+    return pool;
+  }
+
+  /** Moves an evictable pool to disk. */
+  evictPool(pool: PermitPool): void {
+    pool.expire(this.host.counters.timeMs);
+    if (!pool.window.isEmpty) this.evictedPools.store(pool);
+    if (pool.isSaved) this.host.overlay.remove(pool.rowKey);
+    this.unsaved.delete(pool);
+    this.due.remove(pool);
+    this.dropPool(pool);
+  }
+
+  *missingLimits(): Iterable<MissingLimit> {
+    for (const { name, settings, limiters } of this.limits.values()) {
+      if (settings === null) for (const { queue } of limiters) yield { queue, limit: name };
+    }
+  }
+
+  settingsGrowth(tenant: string, queue: Queue | undefined, settings: QueueSettings): number {
+    const unknown = settings.limits?.filter((name) => !this.limits.has(limitKey(tenant, name)));
+    const isNew = !queue?.limiter && needsLimiter(settings);
+    return (isNew ? limiterBytes : 0) + (unknown?.length ?? 0) * limitBytes;
+  }
+
+  settingsChanged(queue: Queue): void {
+    if (!needsLimiter(queue.settings) && !this.byQueue.has(queue)) return;
+    const names = queue.settings?.limits ?? [];
+    const weights = weightsOf(queue.settings);
+    const rule = breakerRuleOf(queue.settings);
+    const limiter = this.getOrCreate(queue);
+    this.stopSavingFor(queue);
+    limiter.weights = weights;
+    const attached = limiter.limits.map(({ name }) => name);
+    const isSame =
+      JSON.stringify([attached, limiter.breakerRule]) ===
+      JSON.stringify([[...new Set(names)], rule]);
+    if (!isSame) this.parking.unblockAll(limiter);
+    this.breakers.setRule(limiter, rule);
+    this.limiters.add(limiter);
+    const before = limiter.limits;
+    for (const pool of limiter.pools) this.lease(pool, -queue.occupied);
+    for (const limit of before) limit.limiters.delete(limiter);
+    limiter.limits = [...new Set(names)].map((name) => this.limit(queue.tenant.name, name));
+    for (const limit of limiter.limits) limit.limiters.add(limiter);
+    limiter.pools = limiter.limits.map(({ all }) => all).filter((pool) => pool.isBounded);
+    for (const pool of limiter.pools) this.lease(pool, queue.occupied);
+    for (const limit of [...before, ...limiter.limits]) this.updateConfinement(limit);
+    this.relink(limiter.keyQueues.values());
+    for (const limit of before) this.dropLimitIfUnused(limit);
+  }
+
+  /** Moves the permits of a limit's keys between their home shards and that of its queues. */
+  private updateConfinement(limit: Limit): void {
+    const { keyAllocations, remotePools, memory, tenant } = limit;
+    if (keyAllocations.isColocated === isColocated(limit)) return;
+    const { overlay, counters } = this.host;
+    for (const pool of limit.keys.values()) pool.expire(counters.timeMs);
+    keyAllocations.isColocated = !keyAllocations.isColocated;
+    // At startup the queues are loaded first, and must not remove the rows that follow them.
+    const { parts, ledgers, floors } = keyAllocations;
+    if (parts.size + ledgers.size + floors.length > 0) dropKeys(overlay, limit);
+    memory.charge(remoteKeyPool, tenant, -remoteKeyBytes * remotePools.size);
+    remotePools.clear();
+    for (const [key, pool] of limit.keys) {
+      if (keyAllocations.isRemote(key)) remotePools.add(pool);
+      if (remotePools.has(pool) && limit.settings && (pool.leased > 0 || !pool.window.isEmpty)) {
+        keyAllocations.recordRunning(key);
+        saveKey(overlay, limit, key);
+      }
+      pool.applyRule();
+      this.pools.add(pool);
+    }
+    memory.charge(remoteKeyPool, tenant, remoteKeyBytes * remotePools.size);
+    const limiters = [...limit.limiters].sort((a, b) => a.queue.id - b.queue.id);
+    if (limit.settings) for (const limiter of limiters) this.parking.unblockAll(limiter);
+  }
+
+  private relink(keyQueues: Iterable<KeyQueue>): void {
+    for (const keyQueue of keyQueues) {
+      this.leave(keyQueue);
+      this.join(keyQueue);
+      recordRunningTasks(this.host.overlay, keyQueue);
+    }
+  }
+
+  /** Attaches a key queue to the pools of its key. */
+  private join(keyQueue: KeyQueue): void {
+    this.keyQueues.add(keyQueue);
+    if (keyQueue.key === "") return;
+    if (keyQueue.limiter.queue.settings?.ordered === true) attachLock(this.host, keyQueue);
+    const limits = keyQueue.limiter.limits.filter(
+      ({ settings, keys }) => settings?.perKey !== undefined || keys.has(keyQueue.key),
+    );
+    keyQueue.pools = limits.map((limit) => this.poolOf(limit, keyQueue.key));
+    for (const pool of keyQueue.pools) {
+      pool.keyQueues.push(keyQueue);
+      this.lease(pool, keyQueue.leased);
+    }
+  }
+
+  private leave(keyQueue: KeyQueue): void {
+    detachLock(this.host, keyQueue);
+    for (const pool of keyQueue.pools) {
+      pool.keyQueues = pool.keyQueues.filter((other) => other !== keyQueue);
+      this.lease(pool, -keyQueue.leased);
+    }
+    keyQueue.pools = [];
+  }
+
+  pauseChanged(queue: Queue): void {
+    const limiter = this.byQueue.get(queue);
+    if (limiter) this.limiters.add(limiter);
+    this.stopSavingFor(queue);
+  }
+
+  // Derived state
+
+  /** Frees the permits that are due. */
+  beginEntry(): void {
+    const { timeMs } = this.host.counters;
+    for (let pool = this.due.first; pool && pool.dueMs <= timeMs; pool = this.due.first) {
+      this.due.remove(pool);
+      this.pools.add(pool);
+    }
+    this.breakers.advanceTime(({ queue }) => this.byQueue.get(queue));
+    this.endCommand();
+  }
+
+  endCommand(): void {
+    this.host.wake(this);
+    this.refresh();
+  }
+
+  /** Recomputes which tasks can be claimed. */
+  refresh(): void {
+    const changed = this.pools.size + this.keyQueues.size + this.limiters.size;
+    if (changed > 0 || this.breakers.hasChanged) this.refreshAll();
+  }
+
+  /** Returns the key queues that joined or left their round robin. */
+  private refreshAll(): readonly KeyQueue[] {
+    for (const [{ key }, limiter] of this.breakers.refresh()) {
+      this.limiters.add(limiter);
+      for (const keyQueue of limiter.keyQueuesOf(key)) this.keyQueues.add(keyQueue);
+    }
+    for (const pool of this.pools) this.refreshPool(pool);
+    if (this.pools.size > 0) this.pools = new Set();
+    const moved: KeyQueue[] = [];
+    for (const keyQueue of this.keyQueues) {
+      const hadTurn = keyQueue.hasTurn;
+      if (this.refreshKeyQueue(keyQueue) !== hadTurn) moved.push(keyQueue);
+      if (keyQueue.isParked && keyQueue.isEvictable) this.parking.evict(keyQueue);
+    }
+    this.keyQueues = new Set();
+    // Set order depends on history, which differs on a replica that has restarted.
+    if (moved.length > 1) moved.sort(compareKeyQueues);
+    for (const keyQueue of moved) {
+      if (keyQueue.isActive && keyQueue.limiter.roundRobins[keyQueue.priority])
+        this.parking.enqueue(keyQueue, true);
+    }
+    this.parking.parkBlocked();
+    for (const limiter of this.limiters) this.refreshLimiter(limiter);
+    this.limiters = new Set();
+    return moved;
+  }
+
+  private refreshPool(pool: PermitPool): void {
+    const { timeMs } = this.host.counters;
+    const { window, override, key, limit } = pool;
+    pool.expire(timeMs);
+    if (override && override.untilMs > 0 && override.untilMs <= timeMs) {
+      this.setOverride(pool, withoutExpired(override, timeMs));
+      if (key !== null) this.keyRulesChanged(limit, [key]);
+    }
+    const wasBlocked = pool.isBlocked;
+    const isSpent = pool.permits - window.total < pool.need;
+    pool.isBlocked = isSpent || pool.leased >= pool.tasks;
+    if (!pool.isBlocked) pool.need = 1;
+    if (pool.need > 1) this.saving.add(pool);
+    else {
+      pool.savesFor = null;
+      this.saving.delete(pool);
+    }
+    for (const keyQueue of pool.keyQueues) this.keyQueues.add(keyQueue);
+    if (key === null && wasBlocked !== pool.isBlocked) {
+      for (const limiter of limit.limiters) this.limiters.add(limiter);
+    }
+    this.wait(pool, isSpent);
+    this.unsaved.add(pool);
+    this.dropPoolIfIdle(pool);
+  }
+
+  /** Drops the pool of a key that has no tasks, no used permits and no override. */
+  private dropPoolIfIdle(pool: PermitPool): void {
+    const { key, keyQueues, window, override } = pool;
+    if (key === null) return;
+    if (keyQueues.length === 0 && window.isEmpty && !override) this.dropPool(pool);
+    else if (pool.isEvictable) this.evictedPools.idle.add(pool);
+    else this.evictedPools.idle.delete(pool);
+  }
+
+  private dropPool(pool: PermitPool): void {
+    const { key, limit } = pool;
+    this.evictedPools.idle.delete(pool);
+    limit.keys.delete(key ?? "");
+    if (limit.remotePools.delete(pool))
+      limit.memory.charge(remoteKeyPool, limit.tenant, -remoteKeyBytes);
+    this.saving.delete(pool);
+    this.dropLimitIfUnused(limit);
+  }
+
+  private wait(pool: PermitPool, isSpent: boolean): void {
+    const dueMs = pool.nextDueMs(isSpent);
+    if (dueMs === Number.POSITIVE_INFINITY) this.due.remove(pool);
+    else this.due.set(pool, dueMs);
+  }
+
+  /** Returns whether the key queue belongs in the round robin. */
+  private refreshKeyQueue(keyQueue: KeyQueue): boolean {
+    const { limiter, priority, key, isActive } = keyQueue;
+    const roundRobin = limiter.roundRobins[priority] ?? null;
+    // The key queue was dropped together with its round robin.
+    if (roundRobin === null) return keyQueue.hasTurn;
+    this.limiters.add(limiter);
+    this.unsaved.add(keyQueue);
+    let open = isActive ? keyQueue.ready : 0;
+    for (const pool of keyQueue.pools) open = Math.min(open, pool.free);
+    open = Math.min(open, keyQueue.breaker?.free ?? open, keyQueue.lock ? 1 : open);
+    (limiter.available[priority] as number) += open - keyQueue.available;
+    keyQueue.available = open;
+    if (!isActive) this.parking.dequeue(keyQueue);
+    keyQueue.taken = isActive ? keyQueue.taken : 0;
+    if (key !== "" && keyQueue.ready + keyQueue.leased === 0)
+      this.dropKeyQueue(keyQueue, roundRobin);
+    return isActive;
+  }
+
+  private dropKeyQueue(keyQueue: KeyQueue, roundRobin: RoundRobin<KeyQueue>): void {
+    const { limiter, priority } = keyQueue;
+    if (keyQueue.listInMemory) this.host.windows.forget(keyQueue.listInMemory);
+    this.detach(keyQueue);
+    if (--roundRobin.users > 0) return;
+    const unkeyed = limiter.keyQueues.get(keyQueueName(priority, "")) as KeyQueue;
+    this.parking.dequeue(unkeyed);
+    this.detach(unkeyed);
+    limiter.roundRobins[priority] = null;
+    limiter.available[priority] = limiter.queue.ready[priority] as number;
+  }
+
+  /** Removes a key queue without leases from memory, and its row from the store. */
+  detach(keyQueue: KeyQueue): void {
+    keyQueue.limiter.deleteKeyQueue(keyQueue);
+    if (keyQueue.isSaved) this.host.overlay.remove(keyQueue.rowKey);
+    keyQueue.isSaved = false;
+    this.unsaved.delete(keyQueue);
+    detachLock(this.host, keyQueue);
+    for (const pool of keyQueue.pools) {
+      pool.keyQueues = pool.keyQueues.filter((other) => other !== keyQueue);
+      this.dropPoolIfIdle(pool);
+    }
+    keyQueue.pools = [];
+    this.keyQueueIds.delete(keyQueue.id);
+  }
+
+  private refreshLimiter(limiter: Limiter): void {
+    const { queue, open } = limiter;
+    this.parking.measure(limiter);
+    let claimable = 0;
+    if (!queue.paused) {
+      for (let p = 0; p < 10; p++) if ((open[p] as number) > 0) claimable |= 1 << p;
+    }
+    const changed = claimable ^ limiter.claimable;
+    for (let p = 0; p < 10; p++) {
+      if ((changed & (1 << p)) === 0) continue;
+      if (claimable & (1 << p)) setClaimable(queue, p);
+      else clearClaimable(queue, p);
+    }
+    limiter.claimable = claimable;
+    if ((changed & claimable) !== 0) this.host.events.readyAdded(queue);
+    if (!limiter.isIdle) return;
+    queue.limiter = null;
+    this.host.memory.charge(queuePool, queue.tenant.name, -limiterBytes);
+    this.byQueue.delete(queue);
+  }
+
+  // Persistence
+
+  beforeCheckpoint(): void {
+    for (const item of this.unsaved) putRow(this.host.overlay, item);
+    this.unsaved.clear();
+    this.breakers.save();
+    this.parking.save();
+  }
+
+  /** Loads a key queue from its row. */
+  provideKeyQueue(queue: Queue, priority: number, key: string, row: KeyQueueRow): void {
+    const limiter = this.getOrCreate(queue);
+    let roundRobin = limiter.roundRobins[priority] ?? null;
+    if (roundRobin === null) {
+      roundRobin = new RoundRobin();
+      limiter.roundRobins[priority] = roundRobin;
+      limiter.available[priority] = 0;
+    }
+    const keyQueue = new KeyQueue(limiter, priority, key, row.id);
+    keyQueue.isSaved = true;
+    keyQueue.ready = row.ready;
+    keyQueue.leased = row.leased;
+    keyQueue.taken = row.taken;
+    keyQueue.turn = row.turn;
+    keyQueue.isParked = row.isParked;
+    if (row.turn > 0) roundRobin.restore(keyQueue);
+    if (key !== "") {
+      roundRobin.users++;
+      this.attach(keyQueue);
+      return;
+    }
+    limiter.keyQueues.set(keyQueueName(priority, ""), keyQueue);
+    this.keyQueues.add(keyQueue);
+  }
+
+  /** Loads a breaker from its row. */
+  provideBreaker(queue: Queue, key: string, row: Buffer): void {
+    this.breakers.provide(this.getOrCreate(queue), key, row);
+  }
+
+  providePool(limit: Limit, key: string | null): PermitPool {
+    const pool = key === null ? limit.all : this.poolOf(limit, key);
+    pool.isSaved = true;
+    this.pools.add(pool);
+    return pool;
+  }
+
+  loaded(): void {
+    const moved = this.refreshAll();
+    this.unsaved.clear();
+    this.breakers.loaded();
+    // After `recover`, a key queue's position may differ from the one in its row.
+    for (const keyQueue of moved) {
+      if (keyQueue.limiter.keyQueueOf(keyQueue.priority, keyQueue.key)) this.unsaved.add(keyQueue);
+    }
+  }
+
+  createRebuilder(): KeyQueueRebuilder {
+    return new KeyQueueRebuild();
+  }
+}
+
+function needsLimiter(settings: QueueSettings | null): boolean {
+  const hasLimits = (settings?.limits?.length ?? 0) > 0;
+  return hasLimits || weightsOf(settings) !== null || breakerRuleOf(settings) !== null;
+}
+
+/** Returns whether a change of a block's ready tasks removes the task or puts others before it. */
+function isDisplaced(task: CostlyTask, block: TaskBlock, priority: number, count: number): boolean {
+  if (count > 0)
+    return priority > task.priority || (priority === task.priority && overtakes(block, task));
+  return block.key === task.blockKey && block.get(col.SEQ, task.offset) !== task.seq;
+}
+
+/** Returns whether a rank or `front` has put a task of the block before this one in its list. */
+function overtakes(block: TaskBlock, task: CostlyTask): boolean {
+  const { index, id } = block.queue;
+  if (index === null || id !== task.queueId || taskKeyOf(block) !== task.key) return false;
+  for (let i = 0; i < block.count; i++) {
+    const seq = block.get(col.SEQ, i);
+    if (seq > 0 && seq < task.seq) return true;
+  }
+  return false;
+}
+
+function attachLock({ order }: LimiterHost, keyQueue: KeyQueue): void {
+  const { limiter, key } = keyQueue;
+  limiter.locks ??= new Map();
+  const lock = limiter.locks.get(key) ?? new KeyLock();
+  if (lock.keyQueues.length === 0) order.countKey(limiter.queue.id, key, 1);
+  limiter.locks.set(key, lock);
+  lock.keyQueues = [...lock.keyQueues, keyQueue];
+  keyQueue.lock = lock;
+}
+
+function detachLock({ order }: LimiterHost, keyQueue: KeyQueue): void {
+  const { limiter, key, lock } = keyQueue;
+  if (lock === null) return;
+  keyQueue.lock = null;
+  lock.keyQueues = lock.keyQueues.filter((other) => other !== keyQueue);
+  if (lock.keyQueues.length > 0) return;
+  limiter.locks?.delete(key);
+  order.countKey(limiter.queue.id, key, -1);
+}
+
+/** Returns the limiters of a shard's state, with the members that only features use. */
+export function limitersOf(state: { readonly limiters: Limiters }): ShardLimiters {
+  return state.limiters as ShardLimiters;
+}

@@ -1,0 +1,99 @@
+/**
+ * Finds a key's head and makes it ready, after the previous head has left or the queue's settings
+ * have changed. Each run of the follow-up handles one position, and schedules the next if needed.
+ */
+import { asBuffer } from "../../../common/base/bytes.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
+import type { FollowUp } from "../../../engine/queue/module.ts";
+import type { Prefetch } from "../../../engine/queue/prefetch.ts";
+import { taskKeyOf } from "../../../engine/queue/rules.ts";
+import {
+  col,
+  isFinished,
+  isHeld,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
+import { moveTask, operations, Transition } from "../../../engine/queue/transition.ts";
+import {
+  blocksOnFailure,
+  firstAt,
+  keyOrderOf,
+  type OrderedKey,
+  orderPrefixes,
+  positionRowKey,
+} from "./state.ts";
+
+/** Requests the row of the key's first position, and then its block. */
+export function prefetchFirst(state: State, ordered: OrderedKey | undefined): Prefetch[] | null {
+  if (!ordered) return null;
+  if (ordered.firstBlock === "") {
+    const key = positionRowKey(ordered.id, ordered.first);
+    if (!state.isRowLoaded(key)) return [{ kind: "row", key, isSmall: true }];
+    const row = state.loadedRow(key);
+    // `recover` leaves gaps where blocks were lost.
+    if (!row) return null;
+    ordered.firstBlock = asBuffer(row).toString("latin1");
+  }
+  return prefetchBlock(state, ordered.firstBlock, null);
+}
+
+/** Takes a task out of the order. A held task becomes ready, and a finished one can expire. */
+export function releaseTask(
+  state: State,
+  ordered: OrderedKey,
+  block: TaskBlock,
+  offset: number,
+): void {
+  const current = block.get(col.STATE, offset);
+  keyOrderOf(state).clearPosition(ordered, block, offset);
+  const transition = new Transition(state, block);
+  if (isHeld(block, offset)) transition.move(operations.takeTurn, offset, taskState.ready);
+  else if (isFinished(current)) transition.setDue(offset, state.retentionEnd(block, current));
+  transition.commit();
+}
+
+/** Returns the offset of the head among the tasks of the first position; -1 if none is left. */
+function findHead(state: State, ordered: OrderedKey, block: TaskBlock): number {
+  const { queue } = block;
+  for (let i = firstAt(block, ordered.first); i >= 0; i = firstAt(block, ordered.first)) {
+    const hasFinished = isFinished(block.get(col.STATE, i));
+    if (hasFinished ? blocksOnFailure(queue) : queue.settings?.ordered === true) return i;
+    releaseTask(state, ordered, block, i);
+    ordered.steps++;
+  }
+  return -1;
+}
+
+/** A removed task's idempotency key, and thus its block key, may now belong to another key. */
+function firstBlockOf(state: State, ordered: OrderedKey): TaskBlock | undefined {
+  const block = state.block(ordered.firstBlock);
+  const isOwn = block?.queue.id === ordered.queueId && taskKeyOf(block) === ordered.key;
+  return isOwn ? block : undefined;
+}
+
+function advance(state: State, ordered: OrderedKey): void {
+  const order = keyOrderOf(state);
+  const block = firstBlockOf(state, ordered);
+  const head = block ? findHead(state, ordered, block) : -1;
+  if (block && head >= 0) {
+    if (isHeld(block, head)) moveTask(state, operations.takeTurn, block, head, taskState.ready);
+    order.setStatus(ordered, isFinished(block.get(col.STATE, head)) ? "blocked" : "open");
+    return;
+  }
+  order.dropFirst(ordered);
+  if (ordered.first === ordered.next) return;
+  if (++ordered.steps < constants.orderedKeySteps) order.advanceLater(ordered);
+  else order.setStatus(ordered, "behind");
+}
+
+export const advanceFollowUp: FollowUp = {
+  prefix: orderPrefixes.key,
+  prefetch: (state, id) => prefetchFirst(state, keyOrderOf(state).findById(id)),
+  apply(state, id) {
+    const ordered = keyOrderOf(state).findById(id);
+    if (ordered) advance(state, ordered);
+  },
+};

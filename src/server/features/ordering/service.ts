@@ -1,0 +1,58 @@
+/** Lists and unblocks the keys of ordered queues. */
+import { QueueError } from "../../../common/base/errors.ts";
+import { homeShardOfKey } from "../../../common/base/task/home-shard.ts";
+import { formatTaskId, taskIdBytes, writeTaskId } from "../../../common/base/task/id.ts";
+import {
+  mergePage,
+  type NamedPage,
+  type PageBounds,
+  pageArgs,
+  type ShardClient,
+} from "../../router/shard-client.ts";
+import { type BlockedKeyView, blockedKeysQuery } from "./queries.ts";
+
+export class OrderingService {
+  private readonly shards: ShardClient;
+
+  constructor(shards: ShardClient) {
+    this.shards = shards;
+  }
+
+  async blockedKeys(
+    tenant: string,
+    queue: string,
+    page: PageBounds,
+  ): Promise<NamedPage<BlockedKeyView>> {
+    const parts = await this.shards.queryAll(blockedKeysQuery, {
+      ...pageArgs(tenant, page),
+      queue,
+    });
+    return mergePage(parts, page, ({ key }) => key);
+  }
+
+  /**
+   * Lets a blocked key continue.
+   * @returns the id of the task that blocked it
+   * @throws QueueError not_found if the key is not blocked
+   */
+  async skip(tenant: string, queue: string, key: string): Promise<string> {
+    const { ids } = this.shards;
+    const isSingleShard = this.shards.routes.any()?.state.findQueue(tenant, queue)
+      ?.settings?.singleShard;
+    const home = isSingleShard
+      ? this.shards.shardOf(tenant, queue)
+      : homeShardOfKey(key, ids.length);
+    // Tasks of schedules and workflows may be stored elsewhere.
+    for (const shard of [home, ...ids.filter((other) => other !== home)]) {
+      const command = { kind: "skipHead", tenant, queue, key } as const;
+      const { code, blockKey, offset } = await this.shards.submit(shard, command);
+      if (code !== 0) continue;
+      const id = new Uint8Array(taskIdBytes);
+      writeTaskId(Buffer.from(blockKey, "latin1"), offset, shard, ids.length, id);
+      return formatTaskId(id);
+    }
+    throw new QueueError("not_found", "no failed task blocks this key", {
+      field: "fairnessKey",
+    });
+  }
+}

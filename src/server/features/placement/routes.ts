@@ -1,0 +1,43 @@
+/** The HTTP routes that show, change and preview the placement of shards. */
+import { QueueError } from "../../../common/base/errors.ts";
+import { audited } from "../../edge/http/handler-tools.ts";
+import { routeFactory, routeTags } from "../../edge/http/route.ts";
+import type { PlacementAdmin } from "./admin.ts";
+import { placementSchema, planPlacementBody, updatePlacementBody } from "./schema.ts";
+
+const route = routeFactory<PlacementAdmin>(routeTags.admin);
+
+export const placementRoutes = [
+  route({
+    id: "getPlacement",
+    endpoint: "GET /admin/placement",
+    summary: "Get the nodes of each shard, the moves in progress, and the plan",
+    role: "known",
+    response: [200, placementSchema, "The placement, as this node sees it"],
+    async handle({ service }) {
+      const report = service.report();
+      if (report) return report;
+      throw new QueueError("no_leader", "this node does not belong to the cluster yet");
+    },
+  }),
+  route({
+    id: "updatePlacement",
+    endpoint: "POST /admin/placement",
+    summary: "Change the number of replicas, drain or remove a node, or pause moves",
+    role: "operator",
+    body: updatePlacementBody,
+    example: { replicas: 3 },
+    response: [200, placementSchema, "The new placement; shards move in the background"],
+    handle: (call) => audited(call, "placement", call.body, () => call.service.update(call.body)),
+  }),
+  route({
+    id: "planPlacement",
+    endpoint: "POST /admin/placement/plan",
+    summary: "Get the moves that a change would cause, without making it",
+    role: "operator",
+    body: planPlacementBody,
+    example: { drain: "n4" },
+    response: [200, placementSchema, "The placement as it would be after the change"],
+    handle: ({ service, body }) => service.preview(body),
+  }),
+];

@@ -1,0 +1,103 @@
+/** Schemas of the placement report, and of the changes that an operator can make or preview. */
+import Type, { Optional } from "typebox";
+import { nodeIdPattern } from "../../../common/api/schemas/cluster.ts";
+import {
+  apiField,
+  namedObject,
+  naming,
+  plain,
+  strictObject,
+} from "../../../common/api/schemas/common.ts";
+
+const { boolean, count, list, oneOf, string } = apiField;
+
+const replicas = Type.Unsafe<1 | 3 | 5 | "all">({
+  enum: [1, 3, 5, "all"],
+  description: "Number of voters per shard; with all, every node holds every shard",
+});
+const paused = boolean("True if shards move only to add or remove a node");
+const nodeField = (description: string) =>
+  Optional(naming("node", Type.String({ pattern: nodeIdPattern, description })));
+const change = {
+  replicas: Optional(replicas),
+  drain: nodeField("Node to empty"),
+  remove: nodeField("Node to empty and then remove"),
+};
+
+export const updatePlacementBody = strictObject({
+  ...change,
+  undrain: nodeField("Node whose drain or unfinished removal is canceled"),
+  paused: Optional(paused),
+});
+
+export const planPlacementBody = strictObject({
+  ...change,
+  add: nodeField("Node to add"),
+  zone: Optional(plain(Type.String({ pattern: nodeIdPattern, description: "Zone of `add`" }))),
+});
+
+const shard = count("Number of the shard");
+const nodeIds = (description: string) => list(Type.String(), description);
+const move = {
+  shard,
+  add: nodeIds("Nodes that get a replica or a vote"),
+  remove: nodeIds("Nodes that lose their replica"),
+};
+
+export const placementSchema = namedObject("Placement", {
+  version: count("Version of the placement table; 0 until the cluster has stored one"),
+  replicas,
+  paused,
+  isSettled: boolean("True if no move is running or planned, and no node has yet to be emptied"),
+  nodes: list(
+    namedObject("PlacedNode", {
+      id: string("ID of the node"),
+      zone: string("Its failure domain, or empty"),
+      state: oneOf(["active", "draining", "removing"], "Only an active node gets replicas"),
+      isConnected: boolean("True if the responding node is connected to it"),
+      isDead: boolean("True if it has been unreachable for placement.repairSeconds"),
+      isDiskFull: boolean("True if it has no space for another replica"),
+      replicas: count("Number of shards of which it has, or is getting, a replica"),
+      leaders: count("Number of shards that it leads"),
+    }),
+    "The members, ordered by ID",
+  ),
+  shards: list(
+    Type.Object({
+      shard,
+      leader: string("ID of its leader; empty if there is none"),
+      voters: nodeIds("Its voters, once a move in progress has finished"),
+      learners: nodeIds("Nodes with a standby replica"),
+    }),
+    "All shards",
+  ),
+  moves: list(namedObject("ShardMove", move), "The moves in progress"),
+  plan: list(
+    Type.Object({
+      ...move,
+      reason: oneOf(
+        ["repair", "remove", "drain", "join", "replicas", "zone", "balance"],
+        "Why the shard moves",
+      ),
+    }),
+    "The moves that have yet to start, most urgent first",
+  ),
+  problems: list(
+    Type.Object({
+      kind: oneOf(
+        [
+          "starting",
+          "paused",
+          "no_quorum",
+          "dead_node",
+          "under_replicated",
+          "no_space",
+          "zone_majority",
+        ],
+        "Type of the problem",
+      ),
+      text: string("Description of the problem, with the recommended action"),
+    }),
+    "What keeps the cluster from the intended placement",
+  ),
+});

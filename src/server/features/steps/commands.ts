@@ -1,0 +1,437 @@
+/**
+ * Durable steps: results, waits and children that are stored with a task, so that its handler can be
+ * run again without repeating them. A suspended task is an ordinary delayed task.
+ */
+
+import {
+  type Codec,
+  field,
+  listOf,
+  nullable,
+  recordOf,
+  structCodec,
+} from "../../../common/base/codec.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import { codeOfNumber, errorCodes, QueueError } from "../../../common/base/errors.ts";
+import {
+  confinedToQueues,
+  type WithAllowedQueues,
+  withAllowedCodec,
+} from "../../../engine/queue/allowed-queues.ts";
+import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
+import { type Footprint, footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
+import {
+  type CommandType,
+  type DoneResult,
+  doneCodec,
+  doneResult,
+  type QueueModule,
+} from "../../../engine/queue/module.ts";
+import { fixedSize } from "../../../engine/queue/pools.ts";
+import type { Prefetch } from "../../../engine/queue/prefetch.ts";
+import {
+  col,
+  isFinished,
+  isWaiting,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
+import { stepRowsPrefix } from "../../../engine/queue/state/task-steps.ts";
+import {
+  enqueueTasks,
+  operations,
+  prefetchGuards,
+  retryTasks,
+} from "../../../engine/queue/transition.ts";
+import {
+  createStepHooks,
+  createStepsRebuilder,
+  loadBacklogRow,
+  processStepBacklog,
+  stepBacklogOf,
+  stepBacklogPrefix,
+} from "./backlog.ts";
+import {
+  applyStepChange,
+  changeCodec,
+  changeOps,
+  consume,
+  type StepChange,
+  tooManyValueBytes,
+} from "./changes.ts";
+import { cancelChild } from "./children.ts";
+import { anyEntry, type EntryTest, waitingOf } from "./directory.ts";
+import {
+  entryCodec,
+  entryKind,
+  entryState,
+  hasSubject,
+  kindAt,
+  newEntry,
+  type StepEntry,
+} from "./entry.ts";
+import { checkSteps } from "./invariants.ts";
+import { hasTask, type StepTaskAddress, setStepsColumn, TaskSteps, viewOfEntry } from "./state.ts";
+
+export interface ChangeStepsCommand extends WithAllowedQueues {
+  readonly kind: "changeSteps";
+  readonly tenant: string;
+  readonly changes: readonly StepChange[];
+}
+
+/** The outcome of a change that was rejected, or that responds with a step. */
+interface ChangeOutcome {
+  readonly index: number;
+  readonly error: QueueError | null;
+  readonly step: StepEntry | null;
+}
+
+export interface StepsChangedResult {
+  readonly kind: "stepsChanged";
+  /** The number of changes that were within the command's budget; at least 1, if any. Submit the rest again. */
+  readonly count: number;
+  readonly outcomes: readonly ChangeOutcome[];
+}
+
+export const stepErrorCodec: Codec<QueueError> = {
+  write(out, error) {
+    out.u8(errorCodes[error.code].number);
+    out.utf8(error.message);
+    out.latin1(error.field ?? "");
+  },
+  read(input) {
+    const [code, message, name] = [codeOfNumber(input.u8()), input.utf8(), input.latin1()];
+    return new QueueError(code ?? "internal", message, name === "" ? {} : { field: name });
+  },
+};
+
+export const noSuchTask = new QueueError("not_found", "no such task");
+const leaseLost = new QueueError("lease_lost", "the task is not leased with this token");
+
+/** Returns why a caller does not hold a task's lease, or null. */
+export function checkHolder(
+  block: TaskBlock | null | undefined,
+  { offset, token }: Pick<StepChange, "offset" | "token">,
+  tenant: string,
+  allowed: ReadonlySet<string> | undefined,
+): QueueError | null {
+  if (!hasTask(block, offset) || block.queue.tenant.name !== tenant) return noSuchTask;
+  if (allowed?.has(block.queue.name) === false) return noSuchTask;
+  const isLeased = block.get(col.STATE, offset) === taskState.leased;
+  return isLeased && block.get(col.TOKEN, offset) === token ? null : leaseLost;
+}
+
+/** Returns whether a change needs admission. A small value is admitted like a settle's result. */
+export function needsAdmission({ op, value }: StepChange): boolean {
+  if (op === changeOps.invoke) return true;
+  const hasNames = op === changeOps.suspend || op === changeOps.wait || op === changeOps.confirm;
+  return !hasNames && value.length > constants.reserveResultBytes;
+}
+
+function footprintOfChanges(changes: readonly StepChange[]): Footprint {
+  const queues = changes.filter(({ op }) => op === changeOps.invoke).map(({ subject }) => subject);
+  const bytes = changes.reduce((sum, { value }) => sum + value.length, 0);
+  return { tasks: queues.length, queues: [...new Set(queues)], bytes };
+}
+
+const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSteps", {
+  tenant: field.latin1,
+  changes: listOf(changeCodec),
+});
+
+/** `applyChanges` checks the queue of each task, so that the others are not affected. */
+const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
+  ...changesCodec,
+  number: 70,
+  admission(state, { tenant, changes }) {
+    const growing = changes.filter(needsAdmission);
+    if (growing.length === 0) return noFootprint;
+    return {
+      ...footprintOfChanges(growing),
+      // A repeated change adds nothing. Only single changes are checked: the service splits others.
+      refine(store) {
+        const [change] = growing as [StepChange];
+        if (growing.length > 1) return footprintOfChanges(growing);
+        const block = store.block(change.blockKey);
+        if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;
+        const existing = new TaskSteps(state, block, change.offset).step(change.name);
+        return existing && change.op !== changeOps.variable
+          ? noFootprint
+          : footprintOfChanges(growing);
+      },
+    };
+  },
+  prefetch(state, { changes }) {
+    let missing: Prefetch[] | null = null;
+    for (const { blockKey } of changes) missing = prefetchBlock(state, blockKey, missing);
+    return missing;
+  },
+  apply: applyChanges,
+  result: structCodec<StepsChangedResult>("stepsChanged", {
+    count: field.varint,
+    outcomes: listOf(
+      recordOf<ChangeOutcome>({
+        index: field.varint,
+        error: nullable(stepErrorCodec),
+        step: nullable(entryCodec),
+      }),
+    ),
+  }),
+});
+
+function applyChanges(
+  state: State,
+  { tenant, changes, allowed: queues }: ChangeStepsCommand,
+): StepsChangedResult {
+  const allowed = queues && new Set(queues);
+  const outcomes: ChangeOutcome[] = [];
+  let index = 0;
+  for (let work = 0; index < changes.length && work < constants.stepWorkBytes; index++) {
+    const change = changes[index] as StepChange;
+    const block = state.block(change.blockKey);
+    const error = checkHolder(block, change, tenant, allowed);
+    if (error || !block) {
+      if (change.op === changeOps.suspend) confirmRevoked(state, change, tenant, allowed);
+      outcomes.push({ index, error, step: null });
+      continue;
+    }
+    const steps = new TaskSteps(state, block, change.offset);
+    const outcome = applyStepChange(state, steps, change);
+    if (outcome instanceof QueueError) outcomes.push({ index, error: outcome, step: null });
+    else if (outcome) {
+      const step = viewOfEntry(state, outcome, steps.sourceOf(outcome));
+      outcomes.push({ index, error: null, step });
+    }
+    work += steps.work;
+  }
+  return { kind: "stepsChanged", count: index, outcomes };
+}
+
+/** A worker that suspends has ended its handler, so a canceled lease can free its permits. */
+function confirmRevoked(
+  { revoked }: State,
+  { blockKey: key, offset, token }: StepChange,
+  tenant: string,
+  allowed: ReadonlySet<string> | undefined,
+): void {
+  if (allowed?.has(revoked.queueOf(key)?.name ?? "") === false) return;
+  revoked.confirm({ tenant, workerId: "" }, { key, offset, token });
+}
+
+/** A command for one task. */
+interface TaskCommand extends StepTaskAddress {
+  readonly tenant: string;
+}
+
+export interface SignalTaskCommand extends TaskCommand {
+  readonly kind: "signalTask";
+  readonly name: string;
+  /** "" = none. */
+  readonly signalId: string;
+  /** Empty = none. */
+  readonly payload: Buffer;
+}
+
+export interface RetryFromStepCommand extends TaskCommand {
+  readonly kind: "retryFromStep";
+  readonly name: string;
+  /** Whether the confirmed signals of the dropped steps are dropped too. */
+  readonly discardsSignals: boolean;
+}
+
+export interface StepActionResult {
+  readonly kind: "stepAction";
+  readonly error: QueueError | null;
+  /** Whether the task already had a signal with this id. */
+  readonly isDuplicate: boolean;
+}
+
+const actionCodec = structCodec<StepActionResult>("stepAction", {
+  error: nullable(stepErrorCodec),
+  isDuplicate: field.bool,
+});
+
+function actionResult(error: QueueError | null, isDuplicate = false): StepActionResult {
+  return { kind: "stepAction", error, isDuplicate };
+}
+
+const taskFieldCodecs = { tenant: field.latin1, blockKey: field.latin1, offset: field.u8 };
+
+function blockOf(state: State, { tenant, blockKey, offset }: TaskCommand): TaskBlock | null {
+  const block = state.block(blockKey);
+  return hasTask(block, offset) && block.queue.tenant.name === tenant ? block : null;
+}
+
+function confinedToTask<C extends TaskCommand & { readonly kind: string }>(
+  type: CommandType<C, StepActionResult>,
+) {
+  const queuesOf = (state: State, command: C) => [blockOf(state, command)?.queue.name ?? ""];
+  return confinedToQueues(type, queuesOf, actionResult(noSuchTask));
+}
+
+const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
+  ...structCodec<SignalTaskCommand>("signalTask", {
+    ...taskFieldCodecs,
+    name: field.latin1,
+    signalId: field.latin1,
+    payload: field.sized,
+  }),
+  number: 71,
+  admission: (_, { payload }) => footprintOfBytes(payload.length),
+  result: actionCodec,
+  prefetch: (state, { blockKey }) => prefetchBlock(state, blockKey, null),
+  apply(state, command) {
+    const block = blockOf(state, command);
+    if (!block) return actionResult(noSuchTask);
+    const steps = new TaskSteps(state, block, command.offset);
+    const isRepeat: EntryTest = (row, at) =>
+      row[at + kindAt] === entryKind.received && hasSubject(row, at, command.signalId);
+    if (command.signalId !== "" && steps.select(isRepeat).length > 0)
+      return actionResult(null, true);
+    const error = checkSignal(steps, command);
+    if (!error) receiveSignal(state, steps, command);
+    return actionResult(error);
+  },
+};
+
+function checkSignal(steps: TaskSteps, { payload }: SignalTaskCommand): QueueError | null {
+  const current = steps.block.get(col.STATE, steps.offset);
+  if (isFinished(current) && current !== taskState.failed) {
+    return new QueueError("already_settled", "the task has finished, and takes no more signals");
+  }
+  if (steps.isFullOfSignals) {
+    const message = `a task has at most ${constants.signalsPerTask} signals`;
+    return new QueueError("invalid_argument", message, { field: "name" });
+  }
+  return steps.hasCapacity(payload.length) ? null : tooManyValueBytes;
+}
+
+const isOpenWait = waitingOf(entryKind.wait);
+
+function receiveSignal(state: State, steps: TaskSteps, command: SignalTaskCommand): void {
+  const { name, signalId, payload } = command;
+  const signal = newEntry(entryKind.received, name, signalId);
+  signal.state = entryState.completed;
+  steps.begin(signal, payload);
+  // An older wait may have lost a race, and its handler has then moved on.
+  const newest = steps.select((row, at) => isOpenWait(row, at) && hasSubject(row, at, name)).at(-1);
+  if (newest) steps.updateStep(newest.name, (wait) => consume(state, wait, signal));
+  steps.commit();
+  state.tally("step signaled");
+}
+
+const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
+  ...structCodec<RetryFromStepCommand>("retryFromStep", {
+    ...taskFieldCodecs,
+    name: field.latin1,
+    discardsSignals: field.bool,
+  }),
+  number: 72,
+  admission: (_, { blockKey, offset }) => ({
+    tasks: 1,
+    queues: [],
+    bytes: 1,
+    refine(store) {
+      const block = store.block(blockKey);
+      if (!hasTask(block, offset) || !isFinished(block.get(col.STATE, offset))) return noFootprint;
+      // A failed task already counts against the quota.
+      const isCounted =
+        block.get(col.STATE, offset) === taskState.failed && !block.queue.settings?.deadLetterQueue;
+      return { tasks: isCounted ? 0 : 1, queues: [], bytes: 1 };
+    },
+  }),
+  result: actionCodec,
+  prefetch(state, command) {
+    const block = blockOf(state, command);
+    if (!block) return prefetchBlock(state, command.blockKey, null);
+    return prefetchGuards(state, [{ block, offsets: [command.offset] }]);
+  },
+  apply(state, command) {
+    const block = blockOf(state, command);
+    return actionResult(block ? retry(state, block, command) : noSuchTask);
+  },
+};
+
+function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
+  const { offset, name, discardsSignals } = command;
+  const current = block.get(col.STATE, offset);
+  if (current === taskState.leased) {
+    return new QueueError("precondition_failed", "the task is running: cancel it first, or wait");
+  }
+  const first = new TaskSteps(state, block, offset).step(name);
+  if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
+  if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {
+    const message = "the task's workflow, unique key or ordered key does not allow it to run again";
+    return new QueueError("precondition_failed", message);
+  }
+  if (current === taskState.delayed && !isWaiting(block, offset)) {
+    enqueueTasks(state, operations.reschedule, block, [offset]);
+  }
+  const steps = new TaskSteps(state, block, offset);
+  const waits = discardsSignals
+    ? steps.select((row, at) => row[at + kindAt] === entryKind.wait)
+    : [];
+  const dropped = waits.filter((wait) => wait.sequence >= first.sequence && !wait.isProvisional);
+  const discarded = new Set(dropped.map(({ link }) => link));
+  steps.update(anyEntry, (entry) => {
+    if (entry.kind === entryKind.received) return !discarded.has(entry.sequence);
+    if (entry.sequence < first.sequence) return true;
+    if (entry.kind === entryKind.child && entry.state === entryState.waiting) {
+      cancelChild(state, steps, entry);
+    }
+    return false;
+  });
+  steps.commit();
+  return null;
+}
+
+/** Hides the steps from `retryTasks`, which would drop the failed ones, or all of a completed task. */
+function retryKeepingSteps(state: State, block: TaskBlock, offset: number): boolean {
+  const column = block.get(col.STEPS, offset);
+  setStepsColumn(state, block, offset, 0);
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
+  setStepsColumn(state, block, offset, column);
+  return refused === 0;
+}
+
+/** Continues the work that earlier commands have left (backlog.ts). */
+export interface ContinueStepsCommand {
+  readonly kind: "continueSteps";
+}
+
+const continueSteps: CommandType<ContinueStepsCommand, DoneResult> = {
+  ...structCodec<ContinueStepsCommand>("continueSteps", {}),
+  number: 73,
+  admission: "leader",
+  result: doneCodec,
+  apply(state) {
+    processStepBacklog(state);
+    return doneResult;
+  },
+};
+
+export const stepsModule = {
+  commands: [changeSteps, confinedToTask(signalTask), confinedToTask(retryFromStep), continueSteps],
+  // `recover` keeps the rows of the tasks that it keeps (engine/shard/rebuild/blocks.ts).
+  rows: [
+    { prefix: stepRowsPrefix },
+    { prefix: stepBacklogPrefix, memory: fixedSize, load: loadBacklogRow },
+  ],
+  leaderJob: {
+    admission: "settle",
+    watches: stepBacklogOf,
+    wait: (state) => (stepBacklogOf(state).next > 0 ? 0 : Number.POSITIVE_INFINITY),
+    command: () => ({ kind: "continueSteps" }),
+  },
+  followUp: { prefix: stepBacklogPrefix, prefetch: () => null, apply: processStepBacklog },
+  createStepHooks,
+  createRebuilder: createStepsRebuilder,
+  check: checkSteps,
+} as const satisfies QueueModule;
+
+declare module "../../../engine/queue/registry.ts" {
+  interface RegisteredModules {
+    steps: typeof stepsModule;
+  }
+}

@@ -1,0 +1,89 @@
+/** The invariants between a shard's tasks and their steps, for tests and the simulator. */
+import { assert } from "../../../common/base/assert.ts";
+import { asBuffer } from "../../../common/base/bytes.ts";
+import {
+  col,
+  isFinished,
+  type TaskBlock,
+  taskState,
+  untilResumed,
+} from "../../../engine/queue/state/block.ts";
+import { decodeBlock } from "../../../engine/queue/state/block-codec.ts";
+import { prefixes, u32String } from "../../../engine/queue/state/keys.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
+import {
+  stepDirectoryKey,
+  stepFlags,
+  stepFlagsOf,
+  stepNumberOf,
+  stepRowsPrefix,
+  suspendedFlags,
+} from "../../../engine/queue/state/task-steps.ts";
+import { stepBacklogOf, stepBacklogPrefix } from "./backlog.ts";
+import { entriesOfRow } from "./directory.ts";
+import { entryKind, entryState } from "./entry.ts";
+import { addressOfId, hasTask } from "./state.ts";
+
+type Rows = ReadonlyMap<string, Uint8Array>;
+
+/** @throws InvariantError */
+export function checkSteps(state: State, rows: Rows): void {
+  const keys = [...rows.keys()];
+  const { first, next } = stepBacklogOf(state);
+  const items = keys.filter((key) => key.startsWith(stepBacklogPrefix)).length;
+  assert(items === next - first, "a row for each item of the steps' backlog", items, next - first);
+  // The other invariants hold once the backlog is processed.
+  if (items > 0) return;
+  const blocks = new Map<string, TaskBlock>();
+  for (const [key, row] of rows) {
+    if (!key.startsWith(prefixes.block)) continue;
+    const block = decodeBlock(key.slice(1), asBuffer(row), (id) => state.queues.get(id));
+    blocks.set(block.key, block);
+  }
+  const wanted = new Set<string>();
+  for (const block of blocks.values()) {
+    for (let offset = 0; offset < block.count; offset++) {
+      for (const key of checkTask(rows, blocks, block, offset)) wanted.add(key);
+    }
+  }
+  for (const key of wanted) assert(rows.has(key), "a row of a task's steps exists", key.length);
+  const stored = keys.filter((key) => key.startsWith(stepRowsPrefix)).length;
+  assert(stored === wanted.size, "rows of steps belong to tasks", stored, wanted.size);
+}
+
+/** Returns the keys of the task's rows. */
+function checkTask(
+  rows: Rows,
+  blocks: ReadonlyMap<string, TaskBlock>,
+  block: TaskBlock,
+  offset: number,
+): string[] {
+  const [number, flags] = [stepNumberOf(block, offset), stepFlagsOf(block, offset)];
+  const current = block.get(col.STATE, offset);
+  const isSuspended = (flags & suspendedFlags) !== 0;
+  const needsResume = block.get(col.DUE, offset) === untilResumed;
+  assert(isSuspended ? current === taskState.delayed : !needsResume, "suspended", current, flags);
+  if (number === 0) return [];
+  const key = stepDirectoryKey(number);
+  const entries = entriesOfRow(rows.get(key));
+  const waiting = entries.filter(({ state }) => state === entryState.waiting);
+  assert(!isSuspended || waiting.some(({ isAwaited }) => isAwaited), "a suspended task has a wait");
+  for (const { kind, subject } of waiting) {
+    if (kind !== entryKind.child) continue;
+    const address = addressOfId(subject);
+    const child = blocks.get(address.blockKey);
+    const isOpen =
+      hasTask(child, address.offset) && !isFinished(child.get(col.STATE, address.offset));
+    assert(
+      isOpen && current !== taskState.canceled,
+      "a waiting step has a child",
+      subject,
+      current,
+    );
+  }
+  const links = entries.filter(({ kind, link }) => kind === entryKind.wait && link > 0);
+  assert(new Set(links.map(({ link }) => link)).size === links.length, "a signal is consumed once");
+  const outside = entries.filter(({ value, valueBytes }) => valueBytes > 0 && value === null);
+  assert(outside.length === 0 || (flags & stepFlags.hasValueRows) !== 0, "value rows are flagged");
+  return [key, ...outside.map(({ sequence }) => key + u32String(sequence))];
+}

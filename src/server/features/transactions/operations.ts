@@ -1,0 +1,233 @@
+/** Transactions as they are logged. The edge has validated them and resolved all names (request.ts). */
+import { DecodeError } from "../../../common/base/bytes.ts";
+import {
+  type Codec,
+  enumOf,
+  field,
+  listOf,
+  nullable,
+  recordOf,
+} from "../../../common/base/codec.ts";
+
+/** Where a task is stored in its shard. */
+export interface TaskAddress {
+  /** "" for an id that no task of the shard can have. */
+  readonly blockKey: string;
+  readonly offset: number;
+}
+
+/** Append-only: conditions are logged with a name's index. */
+export const countNames = ["ready", "delayed", "leased", "completed", "failed", "ranked"] as const;
+
+export type LoggedCondition =
+  /** `states` is a bit mask: bit s stands for `taskState` value s, and so bit 0 for no task. */
+  | (TaskAddress & { readonly kind: "states"; readonly states: number })
+  | { readonly kind: "revision"; readonly key: string; readonly revision: number }
+  | { readonly kind: "value"; readonly key: string; readonly value: Buffer }
+  | { readonly kind: "atMost"; readonly bounds: readonly CountBound[] };
+
+interface CountBound {
+  readonly name: (typeof countNames)[number];
+  readonly max: number;
+}
+
+interface TaskChange extends TaskAddress {
+  readonly eventData: Buffer | null;
+}
+
+/** When and where a task enters the queue. */
+export interface LoggedPlacement {
+  /** Unix time in ms; 0 = none. Takes precedence over `delayMs`. */
+  readonly runAtMs: number;
+  readonly delayMs: number;
+  readonly front: boolean;
+}
+
+export interface LoggedCreate extends TaskChange {
+  readonly kind: "create";
+  readonly priority: number;
+  readonly rank: number;
+  readonly front: boolean;
+  /** See engine/queue/state/task-record.ts. */
+  readonly record: Buffer;
+  readonly rules: Buffer;
+  /** For a task that is created as finished, a settle group with its complete or fail. */
+  readonly outcome: Buffer | null;
+}
+
+/** A complete, fail, retry, release or extend. */
+export interface LoggedSettle extends TaskChange, LoggedPlacement {
+  readonly kind: "settle";
+  /** The value of `settleOps` in `group`. */
+  readonly op: number;
+  /** A settle group with one item, without a lease token (engine/queue/command.ts). */
+  readonly group: Buffer;
+  /** 0 = the lease is identified by the worker. */
+  readonly token: number;
+  readonly workerId: string;
+  readonly exception: Buffer | null;
+  readonly keepCount: number | null;
+  readonly retentionMs: number | null;
+}
+
+export interface LoggedUpdate extends TaskChange {
+  readonly kind: "update";
+  readonly payload: Buffer | null;
+  readonly attributes: string | null;
+  /** See common/base/task/progress.ts. */
+  readonly report: Buffer | null;
+  /** Whether the caller's rights allow the update only while the task is leased. */
+  readonly onlyIfLeased: boolean;
+}
+
+export type TaskOperation =
+  | LoggedCreate
+  | LoggedSettle
+  | LoggedUpdate
+  | (TaskChange & LoggedPlacement & { readonly kind: "reschedule" })
+  | (TaskChange & { readonly kind: "rank"; readonly rank: number; readonly front: boolean })
+  | (TaskChange & { readonly kind: "retry"; readonly front: boolean })
+  | (TaskChange & { readonly kind: "remove" })
+  | (TaskAddress & { readonly kind: "log"; readonly report: Buffer; readonly keep: number });
+
+/** `ttlMs` is 0 for a value that does not expire. */
+export type ValueOperation =
+  | {
+      readonly kind: "put";
+      readonly key: string;
+      readonly value: Buffer;
+      readonly ttlMs: number;
+      readonly keepTtl: boolean;
+    }
+  | { readonly kind: "delete"; readonly key: string }
+  | {
+      readonly kind: "increment";
+      readonly key: string;
+      readonly by: number;
+      readonly ttlMs: number;
+    };
+
+export type LoggedOperation =
+  | TaskOperation
+  | ValueOperation
+  | { readonly kind: "publish"; readonly data: Buffer }
+  | { readonly kind: "trimEvents"; readonly keep: number };
+
+export interface LoggedTransaction {
+  /**
+   * The JSON of its result, if it was rejected before it was logged. It is logged all the same, so that
+   * a repeated request gets the same result.
+   */
+  readonly rejection: string | null;
+  readonly conditions: readonly LoggedCondition[];
+  readonly operations: readonly LoggedOperation[];
+}
+
+type FieldsByKind<T extends { readonly kind: string }> = {
+  readonly [One in T as One["kind"]]: {
+    readonly [Name in Exclude<keyof One, "kind">]: Codec<One[Name]>;
+  };
+};
+
+/** Returns the codec of a union: the position of the kind in `kinds` as a byte, and then its fields. */
+function unionOf<T extends { readonly kind: string }>(kinds: FieldsByKind<T>): Codec<T> {
+  const numbers = new Map(Object.keys(kinds).map((kind, number) => [kind, number]));
+  const codecs = Object.entries<object>(kinds).map(([kind, fields]) => {
+    const implied = { write: () => undefined, read: () => kind };
+    return recordOf<T>({ kind: implied, ...fields } as never);
+  });
+  return {
+    write(out, value) {
+      const number = numbers.get(value.kind) as number;
+      out.u8(number);
+      codecs[number]?.write(out, value);
+    },
+    read(input) {
+      const codec = codecs[input.u8()];
+      if (!codec) throw new DecodeError(`not one of ${[...numbers.keys()].join(", ")}`);
+      return codec.read(input);
+    },
+  };
+}
+
+/** Block keys rarely repeat, and would only displace the names that `field.latin1` caches. */
+const blockKey: Codec<string> = {
+  write: (out, value) => out.latin1(value),
+  read: (input) => input.string(input.varint()),
+};
+const signed: Codec<number> = {
+  write: (out, value) => out.f64(value),
+  read: (input) => input.f64(),
+};
+const { u8, varint, bool, sized, utf8 } = field;
+const bytes = nullable(sized);
+const address = { blockKey, offset: u8 };
+const change = { ...address, eventData: bytes };
+const placement = { runAtMs: varint, delayMs: varint, front: bool };
+
+export const taskAddressCodec = recordOf<TaskAddress>(address);
+
+export const conditionsCodec = listOf(
+  unionOf<LoggedCondition>({
+    states: { ...address, states: varint },
+    revision: { key: utf8, revision: varint },
+    value: { key: utf8, value: sized },
+    atMost: { bounds: listOf(recordOf<CountBound>({ name: enumOf(countNames), max: varint })) },
+  }),
+);
+
+const operationCodec = unionOf<LoggedOperation>({
+  create: {
+    ...change,
+    priority: u8,
+    rank: varint,
+    front: bool,
+    record: sized,
+    rules: sized,
+    outcome: bytes,
+  },
+  settle: {
+    ...change,
+    ...placement,
+    op: u8,
+    group: sized,
+    token: varint,
+    workerId: utf8,
+    exception: bytes,
+    keepCount: nullable(varint),
+    retentionMs: nullable(varint),
+  },
+  reschedule: { ...change, ...placement },
+  rank: { ...change, rank: varint, front: bool },
+  retry: { ...change, front: bool },
+  remove: change,
+  update: {
+    ...change,
+    payload: bytes,
+    attributes: nullable(utf8),
+    report: bytes,
+    onlyIfLeased: bool,
+  },
+  log: { ...address, report: sized, keep: varint },
+  put: { key: utf8, value: sized, ttlMs: varint, keepTtl: bool },
+  delete: { key: utf8 },
+  increment: { key: utf8, by: signed, ttlMs: varint },
+  publish: { data: sized },
+  trimEvents: { keep: varint },
+});
+
+export const transactionCodec = recordOf<LoggedTransaction>({
+  rejection: nullable(utf8),
+  conditions: conditionsCodec,
+  operations: listOf(operationCodec),
+});
+
+/** Returns a transaction that does nothing, and has this error as its result. */
+export function rejectedTransaction(error: {
+  readonly code: string;
+  readonly message: string;
+  readonly field?: string | undefined;
+}): LoggedTransaction {
+  const rejection = JSON.stringify({ code: error.code, error: error.message, field: error.field });
+  return { rejection, conditions: [], operations: [] };
+}

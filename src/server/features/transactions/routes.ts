@@ -1,0 +1,182 @@
+/** HTTP routes that declare, change and read a single-shard queue. */
+import type Type from "typebox";
+import { queueSettingsSchema } from "../../../common/api/schemas/queues.ts";
+import { itemErrorJson } from "../../../common/api/wire-errors.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import type { Slices } from "../../../common/base/fair-scheduler.ts";
+import { pickQueueSettings } from "../../../common/base/task/queue-settings.ts";
+import { originOfRequest } from "../../edge/http/context.ts";
+import { requestedQueue } from "../../edge/http/fields.ts";
+import { audited, holdResponse, inSlices } from "../../edge/http/handler-tools.ts";
+import { editQueueSettings } from "../../edge/http/queue-settings.ts";
+import { JsonText } from "../../edge/http/route.ts";
+import { settingsResponse } from "../../edge/http/routes/queues.ts";
+import { fieldError } from "../../edge/http/validation.ts";
+import { anyQueueUser, identityIn, type QueueCall, queueRoute } from "./calls.ts";
+import type { LoggedTransaction } from "./operations.ts";
+import { isSingleShardQuery, queueReadQuery, taskIdAt } from "./queries.ts";
+import { checkValueKey, RequestConverter } from "./request.ts";
+import {
+  declareQueueBody,
+  queueReadBody,
+  queueReadSchema,
+  transactionBody,
+  transactionsBody,
+  transactionsSchema,
+} from "./schema.ts";
+import type { QueueName } from "./single-shard.ts";
+import type { ClaimedInQueue } from "./submission.ts";
+
+export const transactionRoutes = [
+  queueRoute({
+    id: "declareQueue",
+    endpoint: "POST /queues/:queue/declare",
+    summary: "Make a queue a single-shard queue, unless it is one; its other settings are kept",
+    ...anyQueueUser,
+    body: declareQueueBody,
+    example: { eventLogSize: 10_000 },
+    response: [200, queueSettingsSchema, "The queue's settings"],
+    handle: declare,
+  }),
+  queueRoute({
+    id: "runTransactions",
+    endpoint: "POST /queues/:queue/transactions",
+    summary: "Run conditional transactions on a single-shard queue, and then claim tasks",
+    ...anyQueueUser,
+    body: transactionsBody,
+    item: transactionBody,
+    nestedRawFields: ["payload", "result", "eventData", "data"],
+    example: {
+      transactions: [
+        {
+          conditions: [{ key: "last-order", revision: 0 }],
+          operations: [
+            { op: "create", externalId: "order-7", payload: { to: "ada@example.org" } },
+            { op: "put", key: "last-order", value: "7" },
+          ],
+        },
+      ],
+    },
+    bodyBytes: "result",
+    response: [200, transactionsSchema, "One result per transaction, and the claimed tasks"],
+    handle: runTransactions,
+  }),
+  queueRoute({
+    id: "readQueue",
+    endpoint: "POST /queues/:queue/read",
+    summary: "Read the counts and up to 1,000 tasks and values of a single-shard queue",
+    ...anyQueueUser,
+    body: queueReadBody,
+    example: { tasks: [{ externalId: "order-7" }], keys: ["last-order"] },
+    bodyBytes: constants.batchItems * constants.valueKeyBytes * constants.jsonCharBytes,
+    response: [200, queueReadSchema, "The counts, tasks and values"],
+    handle: read,
+  }),
+];
+
+function nameOf(call: QueueCall): QueueName {
+  return { tenant: call.tenant, queue: requestedQueue(call) };
+}
+
+async function declare(call: QueueCall<Type.Static<typeof declareQueueBody>>) {
+  const { tenant, queue } = nameOf(call);
+  const settings = await editQueueSettings(call, queue, async (stored, unchanged) => {
+    const current = pickQueueSettings(stored) ?? {};
+    // The request that declared the queue may not have reached its home shard yet.
+    if (current.singleShard && (await call.service.query(isSingleShardQuery, { tenant, queue })))
+      return current;
+    if (
+      !current.singleShard &&
+      Object.keys(current).length > 0 &&
+      !identityIn(call, "admin", queue)
+    ) {
+      const text = `the queue ${queue} has settings, so declaring it needs the role admin`;
+      throw new QueueError("permission_denied", text);
+    }
+    const next = current.singleShard ? current : { ...call.body, ...current, singleShard: true };
+    await audited(call, "declare queue", { queue }, () =>
+      call.deps.admin.setQueue(tenant, queue, next, unchanged),
+    );
+    return next;
+  });
+  return settingsResponse(call, queue, pickQueueSettings(settings) ?? {});
+}
+
+async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBody>>) {
+  const { body } = call;
+  if ((body.session === undefined) !== (body.sequence === undefined)) {
+    throw fieldError(
+      body.session === undefined ? "session" : "sequence",
+      "is required: send both session and sequence, or neither",
+    );
+  }
+  const { session = "", sequence = 0 } = body;
+  const name = nameOf(call);
+  const converter = new RequestConverter(call, name);
+  const denial = body.claim && converter.denialOf("codeq:claim", "claim");
+  const claim = body.claim && !denial ? converter.claim(body.claim) : null;
+  const transactions = await inSlices(call, convertAll(converter, body.transactions));
+  const worker = claim && { tenant: name.tenant, queues: [name.queue], workerId: claim.workerId };
+  // The claim does not wait, so the worker counts as connected from now on for a while.
+  if (worker) call.deps.workers.claimStarted(worker, () => originOfRequest(call.request))(false);
+  const request = { ...name, session, sequence, transactions, claim };
+  const response = await call.service.submit(request);
+  const claimed = denial ?? response.claim;
+  let json = `{"nowMs":${response.nowMs},"results":[${response.results.join()}]`;
+  if (claimed instanceof QueueError)
+    json += `,"claim":{"tasks":[],${itemErrorJson(claimed, {}).slice(1)}`;
+  else if (claimed) json += `,"claim":${claimJson(call, claimed, claim?.workerId ?? "")}`;
+  // Other responses to writes are small, and never dropped. A session repeats this one.
+  if (claim) holdResponse(call, json.length);
+  return new JsonText(`${json}}`);
+}
+
+/** @throws QueueError invalid_argument if there are too many operations or conditions */
+function* convertAll(
+  converter: RequestConverter,
+  values: readonly unknown[],
+): Slices<LoggedTransaction[]> {
+  const transactions: LoggedTransaction[] = [];
+  let [operations, conditions] = [0, 0];
+  for (const value of values) {
+    const transaction = converter.transaction(value, transactions.length);
+    operations += transaction.operations.length;
+    conditions += transaction.conditions.length;
+    if (Math.max(operations, conditions) > constants.transactionOperations) {
+      const limit = constants.transactionOperations;
+      throw fieldError(
+        "transactions",
+        `must have at most ${limit} operations and ${limit} conditions in all`,
+      );
+    }
+    if (transactions.push(transaction) % 16 === 0) yield;
+  }
+  return transactions;
+}
+
+/** Serializes the result of a claim, and records where its worker is. */
+function claimJson(call: QueueCall, claimed: ClaimedInQueue, workerId: string): string {
+  const { tasks, texts, leaseToken, json } = claimed;
+  const { deps, tenant } = call;
+  const origin = originOfRequest(call.request);
+  const shard = call.service.shards.shardOf(tenant, requestedQueue(call));
+  for (const task of tasks) {
+    const id = taskIdAt(task, shard, deps.router.shardCount);
+    deps.holders.record({ tenant, id, leaseToken, workerId }, origin);
+  }
+  const token = texts.length > 0 ? `,"leaseToken":"${leaseToken}"` : "";
+  return `{"tasks":[${texts.join()}]${token}${json === "{}" ? "" : ","}${json.slice(1)}`;
+}
+
+async function read(call: QueueCall<Type.Static<typeof queueReadBody>>) {
+  const { tasks = [], keys = [] } = call.body;
+  if (tasks.length + keys.length > constants.batchItems) {
+    throw fieldError("keys", `and tasks must have at most ${constants.batchItems} items together`);
+  }
+  for (const [i, key] of keys.entries()) checkValueKey(key, `keys[${i}]`);
+  const name = nameOf(call);
+  const converter = new RequestConverter(call, name);
+  const addresses = tasks.map((task, i) => converter.address(task, `tasks[${i}]`));
+  return new JsonText(await call.service.query(queueReadQuery, { ...name, addresses, keys }));
+}

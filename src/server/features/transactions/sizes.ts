@@ -1,0 +1,91 @@
+/** What transactions add to a shard, for admission and for the size of commands. */
+import { settleOps } from "../../../engine/queue/command.ts";
+import type { LoggedCondition, LoggedOperation, LoggedTransaction } from "./operations.ts";
+
+/** The size in the log of a condition or an operation, without its texts. */
+const overheadBytes = 48;
+
+/** Returns the approximate bytes that an operation stores. */
+function storedBytesOf(operation: LoggedOperation): number {
+  switch (operation.kind) {
+    case "create": {
+      const { record, rules, outcome, eventData } = operation;
+      return record.length + rules.length + sizeOf(outcome) + sizeOf(eventData);
+    }
+    case "settle": {
+      // The group's header and the block key are not stored.
+      const outcome = Math.max(0, operation.group.length - 24);
+      return outcome + sizeOf(operation.exception) + sizeOf(operation.eventData);
+    }
+    case "update": {
+      const { payload, attributes, report, eventData } = operation;
+      const text = attributes === null ? 0 : Buffer.byteLength(attributes);
+      return sizeOf(payload) + text + sizeOf(report) + sizeOf(eventData);
+    }
+    case "log":
+      // A report without lines has three bytes.
+      return operation.report.length - 3;
+    case "put":
+      return Buffer.byteLength(operation.key) + operation.value.length;
+    case "increment":
+      return Buffer.byteLength(operation.key);
+    case "publish":
+      return operation.data.length;
+    case "delete":
+    case "trimEvents":
+      return 0;
+    default:
+      return sizeOf(operation.eventData);
+  }
+}
+
+function sizeOf(bytes: Buffer | null): number {
+  return bytes === null ? 0 : bytes.length;
+}
+
+export interface TransactionSize {
+  /** The tasks that it creates, and those that it adds to the quota. */
+  readonly created: number;
+  readonly unfinished: number;
+  readonly storedBytes: number;
+  readonly loggedBytes: number;
+  /** Whether it ends a lease or removes a task. */
+  readonly frees: boolean;
+  /**
+   * Whether it needs admission. One that frees something and adds no task does not: what it stores
+   * counts as a task's result.
+   */
+  readonly grows: boolean;
+}
+
+/** Returns the approximate size of conditions in the log, in bytes. */
+export function sizeOfConditions(conditions: readonly LoggedCondition[]): number {
+  let bytes = overheadBytes * conditions.length;
+  for (const condition of conditions) {
+    if ("key" in condition) bytes += 3 * condition.key.length;
+    if (condition.kind === "value") bytes += condition.value.length;
+  }
+  return bytes;
+}
+
+export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSize {
+  const { rejection, conditions, operations } = transaction;
+  let [created, unfinished, storedBytes, frees] = [0, 0, 0, false];
+  let otherBytes =
+    (rejection?.length ?? 0) + sizeOfConditions(conditions) + overheadBytes * operations.length;
+  for (const operation of operations) {
+    storedBytes += storedBytesOf(operation);
+    if (operation.kind === "create") {
+      created++;
+      // A task that is created as failed counts against the quota too.
+      if (operation.outcome?.[0] !== settleOps.complete) unfinished++;
+    } else if (operation.kind === "settle") {
+      frees ||= operation.op !== settleOps.heartbeat;
+      otherBytes += operation.workerId.length;
+    } else if (operation.kind === "delete") otherBytes += 3 * operation.key.length;
+    else if (operation.kind === "remove") frees = true;
+    else if (operation.kind === "retry") unfinished++;
+  }
+  const grows = created + unfinished > 0 || (storedBytes > 0 && !frees);
+  return { created, unfinished, storedBytes, loggedBytes: storedBytes + otherBytes, frees, grows };
+}

@@ -1,0 +1,96 @@
+/**
+ * Decides which tasks of a workflow may run again. A task is rejected if its workflow was canceled or
+ * has expired, or if it would be canceled again at once. Any other retried task waits, and the
+ * workflow's follow-up (advance.ts) releases it when its dependencies are met.
+ */
+import type { RetryGuard, TaskGroup, Veto } from "../../../engine/queue/guard.ts";
+import { cancelReasonOf, col, type TaskBlock } from "../../../engine/queue/state/block.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
+import { isFailure, type Workflow, type WorkflowMember, workflowIdOf } from "./state.ts";
+import { loadWorkflow, missingWorkflowRows, prefetchWorkflow, readWorkflow } from "./store.ts";
+
+export const workflowGuard: RetryGuard<State> = {
+  prefetch(state, blocks) {
+    const ids = [...new Set(blocks.flatMap((block) => workflowIdOf(block) ?? []))];
+    // Cached workflows need their rows too, because loading the others may evict them.
+    const rows = ids.flatMap((id) => missingWorkflowRows(state, id));
+    return rows.length > 0 ? rows : ids.flatMap((id) => prefetchWorkflow(state, id) ?? []);
+  },
+  veto: (state, groups) => vetoOf(state, groups, (id) => loadWorkflow(state, id)),
+  predict: (store, groups) => vetoOf(store, groups, (id) => readWorkflow(store, id)),
+  defers: (block) => workflowIdOf(block) !== null,
+};
+
+/** The state, or the store. */
+interface Blocks {
+  block(key: string): TaskBlock | null | undefined;
+}
+
+function vetoOf(
+  blocks: Blocks,
+  groups: readonly TaskGroup[],
+  flowOf: (id: string) => Workflow | null,
+): Veto {
+  const selected = new Map<string, Set<string>>();
+  for (const { block, offsets } of groups) {
+    const id = workflowIdOf(block);
+    if (id === null) continue;
+    const names = selected.get(id) ?? new Set();
+    for (const offset of offsets) names.add(taskName(block.key, offset));
+    selected.set(id, names);
+  }
+  const rejected = new Set(
+    [...selected].flatMap(([id, names]) => findRefused(blocks, flowOf(id), names)),
+  );
+  return (block, offset) => rejected.size > 0 && rejected.has(taskName(block.key, offset));
+}
+
+const taskName = (blockKey: string, offset: number): string => `${offset} ${blockKey}`;
+
+/** Returns the names of a workflow's tasks that may not run if `selected` are retried together. */
+function findRefused(
+  blocks: Blocks,
+  flow: Workflow | null,
+  selected: ReadonlySet<string>,
+): string[] {
+  // `recover` may have dropped the workflow. Nothing would release its tasks.
+  if (!flow || flow.state === "canceled" || flow.state === "expired") return [...selected];
+  const nameOf = ({ blockIndex, offset }: WorkflowMember) =>
+    taskName(flow.blocks[blockIndex]?.key ?? "", offset);
+  const blocked = findBlocked(blocks, flow, (member) => selected.has(nameOf(member)));
+  return [...blocked].map(nameOf);
+}
+
+/** Returns whether the workflow itself canceled the task, and so may revive it. */
+export function isRevivable(blocks: Blocks, flow: Workflow, member: WorkflowMember): boolean {
+  const block = blocks.block(flow.blocks[member.blockIndex]?.key ?? "");
+  return !!block && cancelReasonOf(block.get(col.RESULT, member.offset)) !== null;
+}
+
+/**
+ * Returns the members that cannot run, because of a failure that remains when the selected members
+ * and the revivable ones run again. The workflow's blocks must be in memory.
+ */
+export function findBlocked(
+  blocks: Blocks,
+  flow: Workflow,
+  isSelected: (member: WorkflowMember) => boolean,
+): ReadonlySet<WorkflowMember> {
+  const { members } = flow;
+  const blocked = new Set<WorkflowMember>();
+  const failing = new Set<number>();
+  for (const [i, member] of members.entries()) {
+    if (!isFailure(member.outcome) || isSelected(member)) continue;
+    if (!isRevivable(blocks, flow, member)) failing.add(i);
+  }
+  // The iteration includes the members that it adds.
+  for (const i of failing) {
+    if (flow.failsWith(i)) return new Set(members);
+    for (const affected of flow.dependents[i] ?? []) {
+      const member = members[affected] as WorkflowMember;
+      blocked.add(member);
+      if (isFailure(member.outcome)) failing.add(affected);
+    }
+  }
+  return blocked;
+}

@@ -1,0 +1,22 @@
+/**
+ * The parts of a node that depend on where it runs: in a process of its own (system-host.ts), or
+ * inside a test (testing/).
+ */
+import type { Metrics } from "../../common/base/effects.ts";
+import type { ProcessMetrics } from "../../common/platform/process-metrics.ts";
+import type { StorageEngine } from "../../engine/storage/engine.ts";
+import type { Files } from "../../engine/storage/files.ts";
+import type { createGrpcServer } from "../edge/grpc/server.ts";
+import type { HttpEdgeNode, HttpEdgeParts, HttpListeners } from "./http-edge.ts";
+
+export interface NodeHost {
+  readonly files: Files;
+  readonly engine: StorageEngine;
+  readonly createHttpEdge: (parts: HttpEdgeParts, node: HttpEdgeNode) => HttpListeners;
+  /** If absent, the node does not serve gRPC. */
+  readonly createGrpcServer?: typeof createGrpcServer;
+  /** Absent if the process is not the node's own. */
+  readonly startProcessMetrics?: (metrics: Metrics) => ProcessMetrics;
+  /** Called just before the node listens (reserved-ports.ts). */
+  readonly releasePorts?: () => Promise<void>;
+}

@@ -1,0 +1,18 @@
+import { startProcessMetrics } from "../../common/platform/process-metrics.ts";
+import { createStorageEngine } from "../../engine/storage/default-engine.ts";
+import { createNodeFiles } from "../../engine/storage/node-files.ts";
+import { createGrpcServer } from "../edge/grpc/server.ts";
+import { HttpEdge } from "./http-edge.ts";
+import type { NodeHost } from "./node-host.ts";
+
+/** Returns the host of a node that has its own process, a disk and sockets. */
+export function createSystemHost(): NodeHost {
+  const files = createNodeFiles();
+  return {
+    files,
+    engine: createStorageEngine(files),
+    createHttpEdge: (parts, node) => new HttpEdge(parts, node),
+    createGrpcServer,
+    startProcessMetrics,
+  };
+}

@@ -1,0 +1,617 @@
+/**
+ * Implements `Admin` by querying all shards and merging the results by id or name. Actions on many
+ * tasks are logged in sequential steps of at most `constants.sliceTasks`, so that other work can run
+ * between them.
+ */
+
+import { constants } from "../../../common/base/constants/index.ts";
+import { defaultTenantQuotas, type TenantQuotas } from "../../../common/base/constants/tenancy.ts";
+import type { Effects } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import type { Precondition } from "../../../common/base/settings-etag.ts";
+import { contentBytesOf } from "../../../common/base/task/grant.ts";
+import { shardOfTask } from "../../../common/base/task/id.ts";
+import { hasTag } from "../../../common/base/task/metadata.ts";
+import {
+  deadLetterCycleMessage,
+  pickQueueSettings,
+  type QueueSettings,
+} from "../../../common/base/task/queue-settings.ts";
+import { failureReasonNumber, taskStates } from "../../../common/base/task/state.ts";
+import { finalStates } from "../../../common/base/webhooks.ts";
+import { anyFinishTime } from "../../../engine/queue/command.ts";
+import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
+import {
+  compactionQuery,
+  queueCountsQuery,
+  queueNamesQuery,
+  retainedQuery,
+  type StoreCompaction,
+  scanQuery,
+  tasksQuery,
+} from "../../../engine/shard/queries/core-queries.ts";
+import {
+  addToGroups,
+  type ErrorGroups,
+  type ErrorGroupView,
+  errorGroupsQuery,
+} from "../../../engine/shard/queries/error-groups.ts";
+import {
+  formatRef,
+  hasText,
+  isCreatedWithin,
+  rowsPerShard,
+  type Scan,
+  type TaskRef,
+} from "../../../engine/shard/queries/listing.ts";
+import { type NewestScan, newestQuery } from "../../../engine/shard/queries/newest.ts";
+import type { ShardReads } from "../../../engine/shard/queries/query.ts";
+import {
+  type QueueSummary,
+  type QueueSuspension,
+  sumOutcomes,
+  suspendedKeysShown,
+} from "../../../engine/shard/queries/queue-counts.ts";
+import type { Retained } from "../../../engine/shard/queries/retained.ts";
+import { maskOf, type TaskRead } from "../../../engine/shard/queries/task-reads.ts";
+import type { Shard } from "../../../engine/shard/shard-port.ts";
+import type { PeerState } from "../../../engine/transport/transport.ts";
+import type { ReadConsistency, TaskView } from "../router.ts";
+import { TenantSemaphore } from "../scheduled-work.ts";
+import {
+  changeAllShards,
+  type SettingsChangeOptions,
+  type SettingsCommand,
+} from "../settings-delivery.ts";
+import type { ShardClient } from "../shard-client.ts";
+import type { ShardRoutes } from "../shard-routes.ts";
+import type {
+  Admin,
+  CleanupSelection,
+  ClusterNodesView,
+  ErrorGroupQuery,
+  ListQuery,
+  QueueFacts,
+  QueuePageQuery,
+  QueueSettingsCheck,
+  QueueView,
+  QueueViewPage,
+  RaftGroupView,
+  RaftStatusView,
+  RetryOutcome,
+  RetrySelection,
+  TaskSelection,
+  TaskViewPage,
+} from "./admin.ts";
+import { countOf, submitStep } from "./bulk-actions.ts";
+import {
+  groupOf,
+  type NodeDescription,
+  nodesOf,
+  type PlacementView,
+  type StatusInputs,
+} from "./cluster-status.ts";
+
+export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
+  readonly shards: ShardClient;
+  readonly self: NodeDescription;
+  readonly settingsChecks: readonly QueueSettingsCheck[];
+  /** Defaults to `defaultTenantQuotas`. */
+  readonly tenants?: TenantQuotas;
+  /** Returns the other nodes that have ever been connected. */
+  readonly peers: () => readonly PeerState[];
+  /** Returns the placement table, or null if the node has none. */
+  readonly placement?: () => PlacementView | null;
+  /** Returns the shards that other processes of this node run. */
+  readonly otherGroups?: () => readonly RaftGroupView[];
+}
+
+const tooManyQueues = { overloaded: "too many queues" };
+
+/** Receives the result of a command, and the ids that it was given. */
+type ResultListener = (ids: readonly Buffer[], result: CommandResult) => void;
+
+/** An action on the selected tasks of a queue. */
+interface Sweep {
+  readonly tenant: string;
+  readonly queue: string;
+  readonly selection: TaskSelection;
+  readonly command: (ids: Buffer) => Command;
+  readonly onResult?: ResultListener;
+}
+
+/** Returns the fields of a command that check the selection again when it is applied. */
+function filterOf({ states, failureReason: reason }: TaskSelection) {
+  return { states: maskOf(states), failureReason: failureReasonNumber(reason) };
+}
+
+export class AdminRouter implements Admin {
+  private readonly deps: AdminRouterDeps;
+  private readonly routes: ShardRoutes;
+  private readonly lists: TenantSemaphore;
+
+  constructor(deps: AdminRouterDeps) {
+    this.deps = deps;
+    this.routes = deps.shards.routes;
+    this.lists = new TenantSemaphore((deps.tenants ?? defaultTenantQuotas).concurrentLists);
+  }
+
+  // Queries
+
+  /** Limits each tenant's concurrent lists, because one may scan 20,000 rows and find nothing. */
+  list(tenant: string, query: ListQuery): Promise<TaskViewPage> {
+    return this.lists.run(tenant, () => this.listNow(tenant, query));
+  }
+
+  runAsList<Result>(tenant: string, scan: () => Promise<Result>): Promise<Result> {
+    return this.lists.run(tenant, scan);
+  }
+
+  private async listNow(tenant: string, query: ListQuery): Promise<TaskViewPage> {
+    const readers = await this.readersAt(query.consistency);
+    const { queue, tag, allowed = null, more = {} } = query;
+    const states = maskOf(query.state && [query.state]);
+    const filter = { tenant, queue, allowed, states, tag, more };
+    const after = query.after?.toString("latin1") ?? "";
+    // One extra row reveals whether another page follows.
+    const bounds = { after, limit: query.limit + 1, rows: rowsPerShard(readers.length) };
+    if (query.order === "newest" && more.shortId === undefined) {
+      const args = { ...filter, allowed: allowed && [...allowed], ...bounds };
+      const scans: NewestScan[] = [];
+      for (const source of readers) scans.push(await source.query(newestQuery, args));
+      const { found, end } = mergeScans(scans, query.limit, (a, b) => a > b);
+      const page = await this.readPage(readers, tenant, query, found, end);
+      const reached = page.next?.toString("latin1") ?? "";
+      return { ...page, isExact: scans.every(({ inexactBelow }) => reached >= inexactBelow) };
+    }
+    const scans: Scan[] = [];
+    for (const source of readers) scans.push(await source.query(scanQuery, { filter, bounds }));
+    const { found, end } = mergeScans(scans, query.limit, (a, b) => a < b);
+    const page = await this.readPage(readers, tenant, query, found, end);
+    if (query.order !== "newest") return page;
+    // Only the scan in id order is fast enough for a short id, which rarely has two tasks.
+    const tasks = page.tasks.toSorted((a, b) => b.createdAtMs - a.createdAtMs);
+    return { ...page, tasks, isExact: true };
+  }
+
+  errorGroups(tenant: string, query: ErrorGroupQuery): Promise<ErrorGroups> {
+    return this.lists.run(tenant, async () => {
+      const readers = await this.readersAt(query.consistency);
+      const { queue, state, allowed, limit } = query;
+      const states = maskOf([state ?? "failed"]);
+      const filter = { tenant, queue, states, tag: null, allowed: allowed ? [...allowed] : null };
+      const args = { ...filter, rows: rowsPerShard(readers.length) };
+      const merged = new Map<string, ErrorGroupView>();
+      let isExact = true;
+      for (const source of readers) {
+        const part = await source.query(errorGroupsQuery, args);
+        for (const group of part.groups) addToGroups(merged, group);
+        isExact &&= part.isExact;
+      }
+      const groups = [...merged.values()].sort((a, b) => b.lastMs - a.lastMs);
+      return { groups: groups.slice(0, limit), isExact: isExact && groups.length <= limit };
+    });
+  }
+
+  /** Reads the matching tasks until the page reaches its maximum size. */
+  private async readPage(
+    readers: readonly ShardReads[],
+    tenant: string,
+    query: ListQuery,
+    found: readonly ScanMatch[],
+    end: string | null,
+  ): Promise<TaskViewPage> {
+    const tasks: TaskView[] = [];
+    let bytes = 0;
+    for (let from = 0; from < found.length; ) {
+      const { shard, ref } = found[from] as ScanMatch;
+      let to = from + 1;
+      // Blocks of different shards can have the same key if a run id names them.
+      while (found[to]?.shard === shard && found[to]?.ref.blockKey === ref.blockKey) to++;
+      const refs = found.slice(from, to).map((one) => one.ref);
+      const reads = await (readers[shard] as ShardReads).query(tasksQuery, {
+        tenant,
+        refs,
+      });
+      for (const [i, read] of reads.entries()) {
+        const one = refs[i] as TaskRef;
+        const id = formatRef(one);
+        if (!read || !matchesQuery(id, read, query)) continue;
+        const { result: _, ...task } = read;
+        tasks.push({ id, ...task });
+        bytes += contentBytesOf(task) + task.error.length;
+        const isLast = end === null && one === found.at(-1)?.ref;
+        if (bytes > constants.listBytes && !isLast) {
+          return { tasks, next: Buffer.from(positionOf(one), "latin1") };
+        }
+      }
+      from += reads.length;
+      await this.yieldToLoop();
+    }
+    return { tasks, next: end === null ? null : Buffer.from(end, "latin1") };
+  }
+
+  async queues(tenant: string, page: QueuePageQuery): Promise<QueueViewPage> {
+    if (page.allowed) return this.allowedQueues(tenant, page, page.allowed);
+    const all = new Set<string>();
+    // One extra row reveals whether another page follows.
+    const bounds = { after: page.after, limit: page.limit + 1 };
+    const readers = await this.readersAt(page.consistency);
+    for (const source of readers) {
+      for (const name of await source.query(queueNamesQuery, { tenant, ...bounds })) all.add(name);
+    }
+    const names = [...all].sort();
+    const shown = names.slice(0, page.limit);
+    const queues: QueueView[] = [];
+    for (const [i, name] of shown.entries()) {
+      queues.push(this.viewOf(tenant, name, await this.countsOf(readers, tenant, name)));
+      if (i % 100 === 99) await this.yieldToLoop();
+    }
+    return { queues, next: names.length > page.limit ? (shown.at(-1) ?? null) : null };
+  }
+
+  /** Lists the caller's allowed queues that exist. They are few enough to query one by one. */
+  private async allowedQueues(tenant: string, page: QueuePageQuery, allowed: ReadonlySet<string>) {
+    const readers = await this.readersAt(page.consistency);
+    const queues: QueueView[] = [];
+    for (const name of [...allowed].sort()) {
+      if (name <= page.after) continue;
+      const counts = await this.countsOf(readers, tenant, name);
+      if (counts.every((one) => one === null)) continue;
+      if (queues.length === page.limit) return { queues, next: queues.at(-1)?.queue ?? null };
+      queues.push(this.viewOf(tenant, name, counts));
+    }
+    return { queues, next: null };
+  }
+
+  async queue(tenant: string, name: string, consistency?: ReadConsistency): Promise<QueueView> {
+    const readers = await this.readersAt(consistency);
+    return this.viewOf(tenant, name, await this.countsOf(readers, tenant, name));
+  }
+
+  private countsOf(readers: readonly ShardReads[], tenant: string, queue: string) {
+    const args = { tenant, queue };
+    return Promise.all(readers.map((one) => one.query(queueCountsQuery, args)));
+  }
+
+  private viewOf(tenant: string, name: string, all: readonly (QueueSummary | null)[]): QueueView {
+    const view = {
+      ready: 0,
+      delayed: 0,
+      leased: 0,
+      deadLetters: 0,
+      paused: false,
+      oldestReadyAgeMs: 0,
+    };
+    let createdPerSecond = 0;
+    let settledPerSecond = 0;
+    for (const counts of all) {
+      if (!counts) continue;
+      view.ready += counts.ready;
+      view.delayed += counts.delayed;
+      view.leased += counts.leased;
+      view.deadLetters += counts.deadLetters;
+      view.paused ||= counts.paused;
+      createdPerSecond += counts.createdPerSecond;
+      settledPerSecond += counts.settledPerSecond;
+      view.oldestReadyAgeMs = Math.max(view.oldestReadyAgeMs, counts.oldestReadyAgeMs);
+    }
+    const suspensions = all.flatMap((counts) => counts?.suspension ?? []);
+    const held = suspensions.length > 0 && { suspension: mergeSuspensions(suspensions) };
+    const closed = this.anyReplica().isClosed(tenant, name);
+    const { failures, successes, ...outcomes } = sumOutcomes(all.map((counts) => counts?.outcomes));
+    return {
+      queue: name,
+      ...view,
+      ...outcomes,
+      closed,
+      createdPerSecond,
+      settledPerSecond,
+      ...held,
+    };
+  }
+
+  raftStatus(): RaftStatusView {
+    const { self, shards, otherGroups } = this.deps;
+    const inputs = this.statusInputs();
+    const others = new Map(otherGroups?.().map((group) => [group.shard, group]));
+    const groups = shards.ids.map((shard) => others.get(shard) ?? groupOf(shard, inputs));
+    return { enabled: self.raftEnabled, groups };
+  }
+
+  clusterNodes(): ClusterNodesView {
+    return nodesOf(this.statusInputs());
+  }
+
+  private statusInputs(): StatusInputs {
+    const { self, clock, peers } = this.deps;
+    const placement = this.deps.placement?.() ?? null;
+    return { routes: this.routes, placement, self, peers: peers(), now: clock.monotonicMs() };
+  }
+
+  // Actions
+
+  async retry(tenant: string, queue: string, selection: RetrySelection): Promise<RetryOutcome> {
+    const { fromMs, toMs } = { ...anyFinishTime, ...selection };
+    const filter = { tenant, queue, ...filterOf(selection), fromMs, toMs };
+    const command = (ids: Buffer): Command => ({ kind: "retry", ...filter, ids });
+    const others: RetryOutcome["others"][number][] = [];
+    let rejected = 0;
+    const onResult: ResultListener = (ids, result) => {
+      for (const { index, state, isRejected } of result.kind === "retried" ? result.skipped : []) {
+        if (isRejected) rejected++;
+        if (selection.ids === null) continue;
+        const task = { id: ids[index] as Buffer, state: taskStates[state - 1] ?? null };
+        others.push({ ...task, ...(isRejected && { rejected: true }) });
+      }
+    };
+    const count = await this.sweep({ tenant, queue, selection, command, onResult });
+    return { count, rejected, others };
+  }
+
+  purge(tenant: string, queue: string, selection: TaskSelection): Promise<number> {
+    const filter = { tenant, queue, ...filterOf(selection) };
+    const command = (ids: Buffer): Command => ({ kind: "purge", ...filter, ids });
+    return this.sweep({ tenant, queue, selection, command });
+  }
+
+  /** Applies an action to the selected tasks, and returns the number that it changed. */
+  private async sweep(sweep: Sweep): Promise<number> {
+    const { ids, limit } = sweep.selection;
+    if (ids) return this.actOn(ids, sweep);
+    let count = 0;
+    for (const source of await this.linearizableReaders()) {
+      count += await this.sweepShard(sweep, source, limit - count);
+    }
+    return count;
+  }
+
+  private async sweepShard(sweep: Sweep, source: ShardReads, limit: number): Promise<number> {
+    const { tenant, queue, selection, command, onResult } = sweep;
+    const { states, failureReason: reason, signal } = selection;
+    const more = reason ? { failureReason: reason } : {};
+    const filter = { tenant, queue, states: maskOf(states), tag: null, more };
+    // Stop at the initial count. Tasks created meanwhile may or may not be affected.
+    const tasks = (await source.query(queueCountsQuery, { tenant, queue }))?.tasks ?? 0;
+    const max = Math.min(limit, tasks);
+    let count = 0;
+    for (let after: string | null = ""; after !== null && count < max && !signal.aborted; ) {
+      const bounds = {
+        after,
+        limit: Math.min(max - count, constants.sliceTasks),
+        rows: constants.listRowsExamined,
+      };
+      const scan: Scan = await source.query(scanQuery, { filter, bounds });
+      const ids = scan.refs.map((ref) => Buffer.from(ref.id, "latin1"));
+      if (ids.length > 0) count += await this.step(source.id, ids, command, onResult);
+      after = scan.end;
+    }
+    return count;
+  }
+
+  async pause(tenant: string, queue: string, paused: boolean, forMs = 0): Promise<boolean> {
+    const command = { kind: "pause", tenant, queue, paused, ...(forMs > 0 && { forMs }) } as const;
+    await this.change(command, { errors: tooManyQueues });
+    return paused;
+  }
+
+  async close(tenant: string, name: string | null, closed: boolean): Promise<void> {
+    const command = { kind: "closeQueue", tenant, queue: name ?? "", closed } as const;
+    await this.change(command, { errors: { overloaded: "too many closed queues" } });
+  }
+
+  async queueSettings(tenant: string, name: string): Promise<QueueSettings> {
+    return (await this.settingsReplica()).tenant(tenant)?.queues.get(name)?.settings ?? {};
+  }
+
+  async missingLimits(tenant: string, name: string): Promise<readonly string[]> {
+    const missing: string[] = [];
+    for (const { queue, limit } of (await this.settingsReplica()).missingLimits()) {
+      if (queue.name === name && queue.tenant.name === tenant) missing.push(limit);
+    }
+    return missing.sort();
+  }
+
+  /** Returns an up-to-date replica. Every shard stores the settings, so any local one will do. */
+  private async settingsReplica(): Promise<Shard> {
+    const shard = this.anyReplica();
+    await shard.reads.barrier();
+    return shard;
+  }
+
+  /** @throws QueueError not_leader, no_leader on a node that holds no shard */
+  private anyReplica(): Shard {
+    const shard = this.routes.any();
+    if (!shard) throw this.routes.notLeader(0);
+    return shard;
+  }
+
+  async setQueue(
+    tenant: string,
+    queue: string,
+    given: QueueSettings,
+    precondition: Precondition = [],
+  ): Promise<void> {
+    const facts: QueueFacts = {
+      shardCount: this.routes.shardCount,
+      queues: async () => (await this.settingsReplica()).tenant(tenant)?.queues,
+      countTasks: async () => {
+        const counts = await this.countsOf(await this.linearizableReaders(), tenant, queue);
+        return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
+      },
+    };
+    for (const check of this.deps.settingsChecks) await check(queue, given, facts);
+    const settings = pickQueueSettings(given);
+    const command = { kind: "setQueue", tenant, queue, settings } as const;
+    const errors = { ...tooManyQueues, invalid_argument: deadLetterCycleMessage };
+    await this.change(command, { errors, precondition }).catch((error: unknown) => {
+      if (!(error instanceof QueueError && error.message === deadLetterCycleMessage)) throw error;
+      throw new QueueError("invalid_argument", deadLetterCycleMessage, {
+        field: "deadLetterQueue",
+      });
+    });
+  }
+
+  async compaction(start: boolean): Promise<StoreCompaction> {
+    const { enabled, groups } = this.raftStatus();
+    // The members of a cluster are compacted one after another, unless it is hash-routed.
+    const isOwnOnly = enabled || groups.some((one) => one.voters.length + one.learners.length > 1);
+    const own = groups.filter(
+      ({ selfId, voters, learners }) => !isOwnOnly || [...voters, ...learners].includes(selfId),
+    );
+    const stores = await Promise.all(
+      own.map(({ shard }) => this.deps.shards.queryStale(shard, compactionQuery, { start })),
+    );
+    return {
+      isRunning: stores.some(({ isRunning }) => isRunning),
+      diskBytes: stores.reduce((sum, { diskBytes }) => sum + diskBytes, 0),
+    };
+  }
+
+  async cleanup(tenant: string, selection: CleanupSelection): Promise<number> {
+    const states = maskOf(finalStates);
+    let count = 0;
+    for (const source of await this.linearizableReaders()) {
+      let from: string | null = "";
+      while (from !== null && count < selection.limit && !selection.signal.aborted) {
+        const limit = Math.min(selection.limit - count, constants.sliceTasks);
+        const bounds = { beforeMs: selection.beforeMs, limit };
+        const found: Retained = await source.query(retainedQuery, { tenant, from, ...bounds });
+        for (const [queue, ids] of found.byQueue) {
+          const command = (some: Buffer): Command => {
+            return { kind: "purge", tenant, queue, ids: some, states, failureReason: 0 };
+          };
+          if (selection.allowed?.has(queue) === false) continue;
+          if (ids.length > 0) count += await this.step(source.id, ids, command);
+        }
+        from = found.next;
+        await this.yieldToLoop();
+      }
+    }
+    return count;
+  }
+
+  /** Applies an action to tasks given by id, with one command per shard. */
+  private async actOn(
+    ids: readonly Buffer[],
+    { selection, command, onResult }: Sweep,
+  ): Promise<number> {
+    const { shardCount } = this.routes;
+    const byShard = new Map<number, Buffer[]>();
+    for (const id of ids.slice(0, selection.limit)) {
+      const shard = shardOfTask(id, 0, shardCount);
+      if (shard < 0) continue;
+      const own = byShard.get(shard) ?? [];
+      own.push(id);
+      byShard.set(shard, own);
+    }
+    let count = 0;
+    for (const [shard, own] of byShard) {
+      if (selection.signal.aborted) break;
+      count += await this.step(shard, own, command, onResult);
+    }
+    return count;
+  }
+
+  private async step(
+    shard: number,
+    ids: readonly Buffer[],
+    command: (ids: Buffer) => Command,
+    onResult?: ResultListener,
+  ): Promise<number> {
+    const result = await submitStep(this.deps.shards, shard, command(Buffer.concat(ids)));
+    onResult?.(ids, result);
+    return countOf(result);
+  }
+
+  private change(command: SettingsCommand, options: SettingsChangeOptions): Promise<void> {
+    return changeAllShards(this.deps.shards, command, { ...options, forward: "ifLeading" });
+  }
+
+  /** Returns readers for all shards, at the requested consistency. @throws QueueError not_leader */
+  private async readersAt(
+    consistency: ReadConsistency = "linearizable",
+  ): Promise<readonly ShardReads[]> {
+    const { routes } = this;
+    if (consistency === "leader" && routes.redirects) {
+      const leaders = new Set(this.deps.shards.ids.map((id) => routes.leaderOf(id)?.hint.leaderId));
+      // With several leaders, redirects would loop.
+      if (leaders.size === 1 && !routes.leadsAny) throw routes.notLeader(0);
+    }
+    return consistency === "stale" ? this.readers() : this.linearizableReaders();
+  }
+
+  /** Returns readers for all shards that reflect every write acknowledged before this call. */
+  private async linearizableReaders(): Promise<readonly ShardReads[]> {
+    const readers = this.readers();
+    await Promise.all(readers.map((source) => source.barrier()));
+    return readers;
+  }
+
+  private readers(): readonly ShardReads[] {
+    return Array.from({ length: this.routes.shardCount }, (_, i) => this.routes.reads(i));
+  }
+
+  private yieldToLoop(): Promise<void> {
+    return new Promise((resolve) => this.deps.timers.soon(resolve));
+  }
+}
+
+/** Checks the filter again, because the task may have changed since it was found. */
+function matchesQuery(
+  id: string,
+  read: TaskRead,
+  { state, tag, allowed, more = {} }: ListQuery,
+): boolean {
+  return (
+    (state === null || read.state === state) &&
+    (more.failureReason === undefined || read.failureReason === more.failureReason) &&
+    (tag === null || hasTag(read.metadata, tag)) &&
+    (more.text === undefined || hasText(id, read, more.text)) &&
+    isCreatedWithin(read.createdAtMs, more) &&
+    allowed?.has(read.queue) !== false
+  );
+}
+
+/** Merges the suspensions of all shards: the latest end times, and the union of the keys. */
+function mergeSuspensions(all: readonly QueueSuspension[]): QueueSuspension {
+  const blockedKeys = all
+    .flatMap((one) => one.blockedKeys ?? [])
+    .sort()
+    .slice(0, suspendedKeysShown);
+  return {
+    ...(blockedKeys.length > 0 && { blockedKeys }),
+    pausedUntilMs: Math.max(...all.map((one) => one.pausedUntilMs)),
+    breakerOpenUntilMs: Math.max(...all.map((one) => one.breakerOpenUntilMs)),
+    openKeyBreakers: [...new Set(all.flatMap((one) => one.openKeyBreakers))].sort(),
+    heldByBreakers: all.reduce((sum, { heldByBreakers }) => sum + heldByBreakers, 0),
+  };
+}
+
+interface ScanMatch {
+  readonly shard: number;
+  readonly ref: TaskRef;
+}
+
+const positionOf = ({ id, position = id }: TaskRef): string => position;
+
+/** Merges the scans of all shards, up to the position that every shard has examined. */
+function mergeScans(
+  scans: readonly Scan[],
+  limit: number,
+  isBefore: (a: string, b: string) => boolean,
+): { readonly found: readonly ScanMatch[]; readonly end: string | null } {
+  let end: string | null = null;
+  for (const scan of scans) {
+    if (scan.end !== null && (end === null || isBefore(scan.end, end))) end = scan.end;
+  }
+  const found: ScanMatch[] = [];
+  for (const [shard, { refs }] of scans.entries()) {
+    for (const ref of refs)
+      if (end === null || !isBefore(end, positionOf(ref))) found.push({ shard, ref });
+  }
+  found.sort((a, b) => (isBefore(positionOf(a.ref), positionOf(b.ref)) ? -1 : 1));
+  if (found.length <= limit) return { found, end };
+  const shown = found.slice(0, limit);
+  return { found: shown, end: positionOf((shown.at(-1) as ScanMatch).ref) };
+}

@@ -1,0 +1,247 @@
+/**
+ * Bulk actions on the tasks that match a filter. The caller counts them first, then changes them
+ * with one call per step of at most `constants.sliceTasks`, so it can show progress and stop.
+ */
+
+import { constants } from "../../../common/base/constants/index.ts";
+import type { Effects } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import type { TaskState } from "../../../common/base/task/state.ts";
+import { failureReasonNumber } from "../../../common/base/task/state.ts";
+import { anyFinishTime } from "../../../engine/queue/command.ts";
+import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
+import { scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
+import type { Scan, SearchFilter, TaskRef } from "../../../engine/shard/queries/listing.ts";
+import type { ShardReads } from "../../../engine/shard/queries/query.ts";
+import { maskOf } from "../../../engine/shard/queries/task-reads.ts";
+import type { ShardClient } from "../shard-client.ts";
+import type { ShardRoutes } from "../shard-routes.ts";
+import { locateTask } from "../task-reads.ts";
+
+/** The time after which a step ends even if it has not reached its limit, in ms. */
+const stepMs = 1_000;
+
+export interface BulkFilter {
+  readonly queue: string | null;
+  /** Null means every state. */
+  readonly states: readonly TaskState[] | null;
+  readonly tag: string | null;
+  readonly more: SearchFilter;
+  /** The queues that the caller may see. Null means all. */
+  readonly allowed: ReadonlySet<string> | null;
+}
+
+export type BulkAction =
+  | { readonly kind: "retry" | "cancel" | "delete" }
+  /** A time in the past makes the tasks ready immediately. */
+  | { readonly kind: "move"; readonly atMs: number }
+  /** The priority is from 0 to 9. */
+  | { readonly kind: "priority"; readonly priority: number };
+
+export interface BulkSlice {
+  readonly action: BulkAction;
+  readonly filter: BulkFilter;
+  /** Task ids of 16 bytes each, or null for the tasks that match the filter. */
+  readonly ids: readonly Buffer[] | null;
+  /** The `next` of the previous step, or null for the first step. */
+  readonly after: Buffer | null;
+  /** From 1 to `constants.sliceTasks`. */
+  readonly limit: number;
+}
+
+/** Methods reject with QueueError: not_leader, no_leader, overloaded, upgrading. */
+export type BulkActions = Pick<BulkRouter, "count" | "change">;
+
+export interface BulkRouterDeps extends Pick<Effects, "clock" | "timers"> {
+  readonly shards: ShardClient;
+}
+
+interface Selection {
+  readonly shard: number;
+  readonly refs: readonly TaskRef[];
+  readonly next: Buffer | null;
+}
+
+export class BulkRouter {
+  private readonly deps: BulkRouterDeps;
+  private readonly routes: ShardRoutes;
+
+  constructor(deps: BulkRouterDeps) {
+    this.deps = deps;
+    this.routes = deps.shards.routes;
+  }
+
+  /** Counts the matching tasks. `isExact` is false if the count was cut short. */
+  async count(tenant: string, filter: BulkFilter, signal: AbortSignal) {
+    const { routes } = this;
+    const { clock, timers } = this.deps;
+    const untilMs = clock.monotonicMs() + constants.countMs;
+    let count = 0;
+    for (let shard = 0; shard < routes.shardCount; shard++) {
+      const reads = routes.reads(shard);
+      await reads.barrier();
+      for (let after: string | null = ""; after !== null; ) {
+        const scan: Scan = await this.scan(tenant, filter, reads, after, constants.listPage);
+        count += scan.refs.length;
+        after = scan.end;
+        const isOver = signal.aborted || clock.monotonicMs() > untilMs;
+        if (isOver && (after !== null || shard < routes.shardCount - 1)) {
+          return { count, isExact: false };
+        }
+        await new Promise<void>((resolve) => timers.soon(resolve));
+      }
+    }
+    return { count, isExact: true };
+  }
+
+  /** Runs one step. `next` is the cursor of the following step, or null after the last. */
+  async change(tenant: string, step: BulkSlice): Promise<{ changed: number; next: Buffer | null }> {
+    if (step.ids) {
+      const changed = await this.changeAll(tenant, step, this.groupByShard(step.ids));
+      return { changed, next: null };
+    }
+    const { clock } = this.deps;
+    const untilMs = clock.monotonicMs() + stepMs;
+    let { after, limit } = step;
+    for (let changed = 0; ; ) {
+      const chosen = await this.findNext(tenant, { ...step, after, limit });
+      changed += await this.changeAll(tenant, step, [chosen]);
+      limit -= chosen.refs.length;
+      after = chosen.next;
+      const isOver = limit <= 0 || clock.monotonicMs() >= untilMs;
+      if (after === null || isOver) return { changed, next: after };
+    }
+  }
+
+  private async changeAll(
+    tenant: string,
+    { action, filter }: BulkSlice,
+    chosen: readonly Omit<Selection, "next">[],
+  ): Promise<number> {
+    let changed = 0;
+    for (const { shard, refs } of chosen) {
+      const byQueue = await this.byQueue(tenant, shard, refs);
+      for (const [queue, some] of byQueue) {
+        const { allowed, queue: only } = filter;
+        if (allowed?.has(queue) === false || (only !== null && only !== queue)) continue;
+        changed += await this.act(tenant, action, filter, { shard, queue, refs: some });
+      }
+    }
+    return changed;
+  }
+
+  private scan(
+    tenant: string,
+    { queue, states, tag, more, allowed }: BulkFilter,
+    reads: ShardReads,
+    after: string,
+    limit: number,
+  ): Promise<Scan> {
+    const filter = { tenant, queue, allowed, states: maskOf(states), tag, more };
+    const bounds = { after, limit, rows: constants.listRowsExamined };
+    return reads.query(scanQuery, { filter, bounds });
+  }
+
+  /** Finds the next matching tasks of one shard. The first byte of a cursor is the shard number. */
+  private async findNext(tenant: string, { filter, after, limit }: BulkSlice): Promise<Selection> {
+    const { routes } = this;
+    const shard = after?.[0] ?? 0;
+    const reads = routes.reads(shard);
+    await reads.barrier();
+    const from = after?.toString("latin1", 1) ?? "";
+    const { refs, end } = await this.scan(tenant, filter, reads, from, limit);
+    const isLast = end === null && shard + 1 >= routes.shardCount;
+    const next = end === null ? Buffer.of(shard + 1) : Buffer.from(`\0${end}`, "latin1");
+    if (end !== null) next[0] = shard;
+    return { shard, refs, next: isLast ? null : next };
+  }
+
+  private groupByShard(ids: readonly Buffer[]): readonly Selection[] {
+    const byShard = new Map<number, TaskRef[]>();
+    for (const id of ids) {
+      const { shard, blockKey, offset } = locateTask(id, this.routes.shardCount);
+      const refs = byShard.get(shard) ?? [];
+      refs.push({ id: id.toString("latin1"), blockKey, offset });
+      byShard.set(shard, refs);
+    }
+    return [...byShard].map(([shard, refs]) => ({ shard, refs, next: null }));
+  }
+
+  /** Groups tasks by queue, with one lookup per block, because a block never changes its queue. */
+  private async byQueue(
+    tenant: string,
+    shard: number,
+    refs: readonly TaskRef[],
+  ): Promise<ReadonlyMap<string, TaskRef[]>> {
+    const { routes } = this;
+    const { shards } = this.deps;
+    const queues = new Map<string, string | null>();
+    const byQueue = new Map<string, TaskRef[]>();
+    for (const ref of refs) {
+      let queue = queues.get(ref.blockKey);
+      if (queue === undefined) {
+        queue = routes.replica(shard)?.queueOf(tenant, ref.blockKey) ?? null;
+        // The local replica may have just arrived, and lack the block.
+        queue ??=
+          (await shards.query(shard, tasksQuery, { tenant, refs: [ref] }))[0]?.queue ?? null;
+        // A task that is gone says nothing about the others of its block.
+        if (queue !== null) queues.set(ref.blockKey, queue);
+      }
+      if (queue === null) continue;
+      const own = byQueue.get(queue) ?? [];
+      own.push(ref);
+      byQueue.set(queue, own);
+    }
+    return byQueue;
+  }
+
+  private async act(
+    tenant: string,
+    action: BulkAction,
+    { states, more }: BulkFilter,
+    { shard, queue, refs }: Omit<Selection, "next"> & { readonly queue: string },
+  ): Promise<number> {
+    const { shards } = this.deps;
+    const run = async (command: Command) => countOf(await submitStep(shards, shard, command));
+    const tasks = { tenant, queue, ids: Buffer.from(refs.map(({ id }) => id).join(""), "latin1") };
+    const reason = failureReasonNumber(more.failureReason);
+    switch (action.kind) {
+      case "retry":
+        return run({
+          kind: "retry",
+          ...tasks,
+          states: maskOf(states),
+          failureReason: reason,
+          ...anyFinishTime,
+        });
+      case "delete":
+        return run({ kind: "purge", ...tasks, states: maskOf(null), failureReason: reason });
+      case "move":
+        return run({ kind: "reschedule", ...tasks, atMs: action.atMs });
+      case "priority":
+        return run({ kind: "setPriority", ...tasks, priority: action.priority });
+      case "cancel": {
+        const results = await Promise.all(
+          refs.map(({ blockKey, offset }) => {
+            const key = Buffer.from(blockKey, "latin1");
+            return submitStep(shards, shard, { kind: "cancel", tenant, key, offset });
+          }),
+        );
+        return results.filter((result) => result.kind === "canceled" && result.code === 0).length;
+      }
+    }
+  }
+}
+
+/** Submits a step. The action spans all shards, so only a node that leads none redirects. */
+export function submitStep(shards: ShardClient, shard: number, command: Command) {
+  const bytes = "ids" in command ? (command.ids as Buffer).length : 0;
+  const hasEffect = (result: CommandResult) => !("count" in result) || result.count > 0;
+  return shards.submit(shard, command, { bytes, forward: "ifLeading", hasEffect });
+}
+
+/** Returns the number of tasks that a step changed. */
+export function countOf(result: CommandResult): number {
+  if ("count" in result) return result.count;
+  throw new QueueError("internal", `no count in ${result.kind}`);
+}

@@ -1,0 +1,81 @@
+/**
+ * Shares scarce permits among the waiting claims of different queues. A claim leaves the permits
+ * alone that are due to another queue with a waiting claim, on this node or on any other.
+ */
+import type { Timers } from "../../../common/base/effects.ts";
+import type { WorkQueue, WorkSource } from "./work-source.ts";
+
+export interface TurnDeps {
+  readonly timers: Timers;
+  nowMs(): number;
+  /** Returns the number of tasks that claims want from a queue now. */
+  wanted(queue: WorkQueue): number;
+  wake(source: WorkSource, queue: WorkQueue): void;
+}
+
+/** How often a queue that has yielded tries again, in ms. Demand changes without an event. */
+const retryMs = 20;
+/**
+ * How long a queue yields to others that start nothing, in ms. Their worker may be gone, or its node
+ * may see another order.
+ */
+const yieldMsMax = 250;
+
+interface Yield {
+  readonly source: WorkSource;
+  readonly sinceMs: number;
+  /** The latest lease token of the other queues. */
+  readonly token: number;
+  /** Whether the queue has yielded since the last retry. */
+  isCurrent: boolean;
+}
+
+export class Turns {
+  private readonly deps: TurnDeps;
+  private readonly yielding = new Map<WorkQueue, Yield>();
+  private isScheduled = false;
+
+  constructor(deps: TurnDeps) {
+    this.deps = deps;
+  }
+
+  /**
+   * Returns how many tasks claims may take from a queue now; Infinity if no other queue competes.
+   * With 0, the queue is woken again later.
+   * @param own - the queues that the claim names, among which the claim command chooses; null = all
+   */
+  share(source: WorkSource, queue: WorkQueue, own: readonly string[] | null): number {
+    if (!queue.limiter || own === null) return Number.POSITIVE_INFINITY;
+    let token = 0;
+    const share = queue.limiter.share((other) => {
+      const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
+      if (wanted > 0) token = Math.max(token, other.limiter?.lastToken ?? 0);
+      return wanted;
+    });
+    if (share === Number.POSITIVE_INFINITY) return share;
+    const nowMs = this.deps.nowMs();
+    const known = this.yielding.get(queue);
+    const sinceMs = known?.token === token ? known.sinceMs : nowMs;
+    this.yielding.set(queue, { source, sinceMs, token, isCurrent: true });
+    this.schedule();
+    return nowMs - sinceMs < yieldMsMax ? share : Math.max(1, share);
+  }
+
+  private schedule(): void {
+    if (this.isScheduled) return;
+    this.isScheduled = true;
+    this.deps.timers.after(retryMs, () => {
+      this.isScheduled = false;
+      for (const one of this.yielding.values()) one.isCurrent = false;
+      this.retry();
+      for (const [queue, { isCurrent }] of this.yielding)
+        if (!isCurrent) this.yielding.delete(queue);
+    });
+  }
+
+  /** Wakes the queues that have yielded. */
+  retry(): void {
+    if (this.yielding.size === 0) return;
+    for (const [queue, { source }] of [...this.yielding]) this.deps.wake(source, queue);
+  }
+}

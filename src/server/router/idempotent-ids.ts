@@ -1,0 +1,122 @@
+/**
+ * Chooses the ids of tasks with idempotency keys. Such a task must be stored in the home shard of
+ * its `key`, if it has one, so an idempotency key has one possible id per shard (`keyedIdIn`). A
+ * create goes to the id that already exists, if any does, and that shard decides whether it is a
+ * repeat or a conflict.
+ */
+import { constants } from "../../common/base/constants/index.ts";
+import type { Timers } from "../../common/base/effects.ts";
+import { QueueError } from "../../common/base/errors.ts";
+import { homeShardOfKey } from "../../common/base/task/home-shard.ts";
+import { keyedIdIn, shardOfTaskId } from "../../common/base/task/id.ts";
+import { existingBlocksQuery } from "../../engine/shard/queries/core-queries.ts";
+import type { ShardRoutes } from "./shard-routes.ts";
+
+/** A create with an idempotency key. */
+export interface IdempotentCreate {
+  /** The id that the idempotency key alone determines. */
+  readonly baseId: Buffer;
+  /** The task's key; "" = none. */
+  readonly key: string;
+  id: Buffer;
+  /** Whether `id` was changed to that of an existing task. */
+  isFound: boolean;
+  /** Why it must not be sent. */
+  error: QueueError | null;
+}
+
+function useExisting(create: IdempotentCreate, id: Buffer): void {
+  create.id = id;
+  create.isFound = true;
+}
+
+export class IdempotentIds {
+  private readonly routes: ShardRoutes;
+  private readonly timers: Timers;
+
+  constructor(routes: ShardRoutes, timers: Timers) {
+    this.routes = routes;
+    this.timers = timers;
+  }
+
+  /** Returns the id that a task gets unless its idempotency key is in use. */
+  newId(baseId: Buffer, key: string): Buffer {
+    const { shardCount } = this.routes;
+    if (key === "" || shardCount === 1) return baseId;
+    return keyedIdIn(baseId, homeShardOfKey(key, shardCount), shardCount);
+  }
+
+  /** Gives the create the id under which a local replica has its idempotency key, if one does. */
+  findLocally(tenant: string, create: IdempotentCreate): void {
+    const { routes } = this;
+    if (routes.shardCount === 1) return;
+    const own = shardOfTaskId(create.id, 0, routes.shardCount);
+    for (const replica of routes.replicas()) {
+      if (replica.id === own) continue;
+      const id = keyedIdIn(create.baseId, replica.id, routes.shardCount);
+      if (replica.store.block(id.toString("latin1"))?.queue.tenant.name === tenant)
+        useExisting(create, id);
+    }
+  }
+
+  /**
+   * Prepares `findLocally` for tasks with a key: waits until the local replicas are current, and
+   * asks the shards that have none. A shard that does not respond in time holds up no other.
+   * @returns null if this node leads all shards, so that there is nothing to wait for
+   */
+  lookUp(tenant: string, creates: readonly IdempotentCreate[]): Promise<void> | null {
+    const { routes, timers } = this;
+    const all = Array.from({ length: routes.shardCount }, (_, shard) => shard);
+    const others = all.filter((shard) => !routes.leads(shard));
+    if (creates.length === 0 || others.length === 0) return null;
+    const found = new Map<number, readonly boolean[] | null>();
+    return new Promise<void>((resolve) => {
+      const timer = timers.after(constants.idempotencyLookupMs, resolve);
+      const asked = others.map(async (shard) => {
+        found.set(shard, await this.ask(shard, tenant, creates));
+      });
+      void Promise.allSettled(asked).then(() => {
+        timer.cancel();
+        resolve();
+      });
+    }).then(() => {
+      for (const shard of others) {
+        const exists = found.get(shard) ?? undefined;
+        if (exists || !routes.replica(shard)) this.record(shard, creates, exists);
+      }
+    });
+  }
+
+  /** @returns null if the local replica is now current */
+  private async ask(
+    shard: number,
+    tenant: string,
+    creates: readonly IdempotentCreate[],
+  ): Promise<readonly boolean[] | null> {
+    const { routes } = this;
+    const replica = routes.replica(shard);
+    const reads = routes.reads(shard);
+    await reads.barrier();
+    if (replica && replica === routes.replica(shard)) return null;
+    const ids = creates.map(({ baseId }) => keyedIdIn(baseId, shard, routes.shardCount));
+    return reads.query(existingBlocksQuery, { tenant, keys: ids.map((id) => id.toString("hex")) });
+  }
+
+  /** @param exists - by create; undefined if the shard did not respond */
+  private record(
+    shard: number,
+    creates: readonly IdempotentCreate[],
+    exists: readonly boolean[] | undefined,
+  ): void {
+    const { shardCount } = this.routes;
+    for (const [i, create] of creates.entries()) {
+      if (exists?.[i]) useExisting(create, keyedIdIn(create.baseId, shard, shardCount));
+      const isMoved = !create.isFound && !create.id.equals(create.baseId);
+      // Before its queue required this shard, this very request may have got the base id.
+      if (!exists && isMoved && shardOfTaskId(create.baseId, 0, shardCount) === shard) {
+        const text = `shard ${shard} must be asked for the idempotency key, and does not respond`;
+        create.error = new QueueError("no_leader", text, { retryAfterSeconds: 1 });
+      }
+    }
+  }
+}

@@ -1,0 +1,96 @@
+/** The readiness of a node, and the progress of its shards. */
+import { noShardReason } from "../../common/base/cluster-problems.ts";
+import type { Shard } from "../../engine/shard/shard-port.ts";
+import type { ReplicaHealth, RouterHealth } from "./router.ts";
+import type { ClusterView, ShardRoutes } from "./shard-routes.ts";
+
+/** The maximum number of committed but unapplied entries in a replica that counts as caught up. */
+const lagMax = 1_000;
+
+interface HealthSources {
+  readonly nodeId: string;
+  readonly routes: ShardRoutes;
+  readonly caughtUp: CatchUpTracker;
+  readonly cluster?: ClusterView;
+  readonly otherProcesses?: () => readonly Pick<RouterHealth, "reason" | "shards">[];
+}
+
+/** @param nodeProblem - why the node as a whole cannot serve, or "" */
+export function healthOf(sources: HealthSources, nodeProblem: string): RouterHealth {
+  const { routes } = sources;
+  const others = sources.otherProcesses?.() ?? [];
+  let reason = nodeProblem || notReady(sources);
+  let isLeader = routes.leadsAny;
+  for (const other of others) {
+    isLeader ||= other.shards.some(({ role }) => role === "leader");
+    reason ||= other.reason;
+  }
+  return {
+    ready: reason === "",
+    reason,
+    isLeader,
+    // The periodic readiness checks do not read it.
+    get shards() {
+      const own = routes.replicas().map((shard) => replicaHealth(sources, shard));
+      return [...own, ...others.flatMap(({ shards }) => shards)].sort((a, b) => a.shard - b.shard);
+    },
+  };
+}
+
+function replicaHealth(sources: HealthSources, shard: Shard): ReplicaHealth {
+  const { role, term, commit, applied } = shard.stats();
+  const leaderId = leaderName(sources, shard);
+  return { shard: shard.id, role, term, leaderId, commit, applied, lag: commit - applied };
+}
+
+/** Returns the node id of the shard's leader, or "" if it is unknown. */
+export function leaderName(
+  { nodeId, cluster }: Pick<HealthSources, "nodeId" | "cluster">,
+  shard: Shard,
+): string {
+  return shard.leads ? nodeId : (cluster?.leaderOf(shard.id)?.hint.leaderId ?? "");
+}
+
+function notReady(sources: HealthSources): string {
+  const { routes, caughtUp } = sources;
+  const replicas = routes.replicas();
+  if (replicas.length === 0) {
+    return routes.leaderOf(0) ? noShardReason : "the node has not joined a cluster yet";
+  }
+  // A replica that is arriving or leaving must not take a serving node out of its load balancer.
+  const voting = replicas.filter(({ group }) =>
+    group.reportedMembers().voters.includes(group.selfId),
+  );
+  for (const shard of voting.length > 0 ? voting : replicas) {
+    if (leaderName(sources, shard) === "") return `shard ${shard.id} has no leader`;
+    const { commit, applied } = shard.stats();
+    if (!caughtUp.has(shard) || commit - applied > lagMax)
+      return `shard ${shard.id} has not caught up`;
+  }
+  return "";
+}
+
+/**
+ * Tracks which replicas have every write that was acknowledged before they started. A restarted
+ * node is ready only then. Otherwise a rolling upgrade, which moves on as soon as a node is ready,
+ * would leave acknowledged tasks on one disk fewer than the operator expects.
+ */
+export class CatchUpTracker {
+  /** A replica that restarts, after a crash or from a snapshot, is a new object. */
+  private readonly ready = new WeakSet<Shard>();
+  private readonly pending = new WeakSet<Shard>();
+
+  /** Returns whether the replica has ever caught up. If not, starts a read barrier to find out. */
+  has(shard: Shard): boolean {
+    if (shard.leads) this.ready.add(shard);
+    if (this.ready.has(shard)) return true;
+    if (this.pending.has(shard)) return false;
+    this.pending.add(shard);
+    shard.reads.barrier().then(
+      () => this.ready.add(shard),
+      // There is no leader; the next call retries.
+      () => this.pending.delete(shard),
+    );
+    return false;
+  }
+}

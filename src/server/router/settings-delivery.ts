@@ -1,0 +1,123 @@
+/**
+ * Publishes changes to the settings log (engine/queue/commands/settings-log.ts), and delivers its entries
+ * to all shards. A request delivers its own change; a job finishes what requests leave undone.
+ */
+import { present } from "../../common/base/assert.ts";
+import { QueueError } from "../../common/base/errors.ts";
+import { type Precondition, staleETagMessage } from "../../common/base/settings-etag.ts";
+import { encodeChange } from "../../engine/queue/command-codec.ts";
+import { hasLoggedSettings } from "../../engine/queue/commands/settings-log.ts";
+import type { Command } from "../../engine/queue/registry.ts";
+import {
+  settingsChangesQuery,
+  settingsVersionQuery,
+} from "../../engine/shard/queries/core-queries.ts";
+import type { ShardReads } from "../../engine/shard/queries/query.ts";
+import { type Job, type JobDeps, startCrossShardJob } from "./periodic-job.ts";
+import { ignoreQueueError, type ShardClient, type SubmitOptions } from "./shard-client.ts";
+
+/** The shard that orders all changes. */
+const logShard = 0;
+
+export type SettingsCommand = Extract<Command, { readonly tenant: string }>;
+
+export interface SettingsChangeOptions extends SubmitOptions {
+  readonly precondition?: Precondition;
+}
+
+/**
+ * Applies a command in every shard, in the same order relative to all other changes. Resolves once
+ * every shard has applied it.
+ * @throws QueueError precondition_failed;
+ *   unknown_outcome if some shard has not applied it yet, which then does so on its own
+ */
+export async function changeAllShards(
+  shards: ShardClient,
+  command: SettingsCommand,
+  options: SettingsChangeOptions,
+): Promise<void> {
+  if (shards.ids.length === 1) return changeOneShard(shards, logShard, command, options);
+  const { version } = await publish(shards, logShard, command, { ...options, isShared: true });
+  const isDelivered = await deliver(shards, version).catch(ignoreQueueError);
+  if (isDelivered) return;
+  const message = "the change is saved, but a shard is unavailable; it will apply the change later";
+  throw new QueueError("unknown_outcome", message);
+}
+
+/** Applies a command in one shard. @throws QueueError precondition_failed */
+export async function changeOneShard(
+  shards: ShardClient,
+  shard: number,
+  command: SettingsCommand,
+  options: SettingsChangeOptions,
+): Promise<void> {
+  if (!options.precondition?.length) await shards.submit(shard, command, options);
+  else await publish(shards, shard, command, { ...options, isShared: false });
+}
+
+function publish(
+  shards: ShardClient,
+  shard: number,
+  command: SettingsCommand,
+  {
+    precondition = [],
+    isShared,
+    ...options
+  }: SettingsChangeOptions & { readonly isShared: boolean },
+) {
+  const type = present(shards.routes.registry.commandType(command.kind), "a module's command");
+  const change = encodeChange(type, command);
+  const { overloaded = "overloaded" } = options.errors ?? {};
+  const errors = {
+    ...options.errors,
+    ...(isShared && {
+      overloaded: `${overloaded}, or too many changes await an unavailable shard`,
+    }),
+    precondition_failed: staleETagMessage,
+  };
+  const { tenant } = command;
+  const published = { kind: "publishChange", tenant, precondition, isShared, change } as const;
+  return shards.submit(shard, published, { ...options, bytes: change.length, errors });
+}
+
+/** Brings all shards up to a version, and returns whether that succeeded. */
+async function deliver(shards: ShardClient, version: number): Promise<boolean> {
+  const log = shards.routes.reads(logShard);
+  await log.barrier();
+  const others = shards.ids.filter((shard) => shard !== logShard);
+  const results = await Promise.all(
+    others.map((shard) => catchUp(shards, log, shard, version).catch(ignoreQueueError)),
+  );
+  if (results.includes(null)) return false;
+  void shards.trySubmit(logShard, { kind: "trimChanges", tenant: "", version });
+  return true;
+}
+
+async function catchUp(shards: ShardClient, log: ShardReads, shard: number, version: number) {
+  // A stale read is too low, which only repeats some entries.
+  let after = await shards.queryStale(shard, settingsVersionQuery, {});
+  while (after < version) {
+    const found = await log.query(settingsChangesQuery, { after });
+    // The entries were trimmed, so the shard has them.
+    if (found.length === 0) return;
+    const changes = found.map((one) => ({ ...one, change: Buffer.from(one.change, "base64") }));
+    const bytes = changes.reduce((sum, { change }) => sum + change.length, 0);
+    const command = { kind: "adoptChanges", tenant: "", changes } as const;
+    after = (await shards.submit(shard, command, { isInternal: true, bytes })).version;
+  }
+}
+
+/** Delivers the entries that are left in the log. Returns whether there were any. */
+export async function deliverRemaining(shards: ShardClient): Promise<boolean> {
+  if (!shards.routes.leads(logShard)) return false;
+  const pending = await shards.queryStale(logShard, settingsChangesQuery, { after: 0 });
+  if (pending.length === 0) return false;
+  return deliver(shards, await shards.queryStale(logShard, settingsVersionQuery, {}));
+}
+
+export function startSettingsDelivery(deps: JobDeps): Job {
+  return startCrossShardJob(deps, async (awaitIo) => {
+    const log = deps.shards.routes.replica(logShard);
+    return log !== null && hasLoggedSettings(log.state) && awaitIo(deliverRemaining(deps.shards));
+  });
+}

@@ -1,0 +1,82 @@
+/** Runs handlers with steps on a test server, through a worker whose step requests can be disturbed. */
+import type { TestContext } from "node:test";
+import {
+  createClient,
+  defineTask,
+  type HandlerContext,
+  type NewTaskOptions,
+  type TaskDefinition,
+} from "../../../../../src/clients/typescript/index.ts";
+import {
+  type TestServerLink,
+  testServerEffects,
+} from "../../../../../src/clients/typescript/system.ts";
+import { createTestServer } from "../../../../../src/testing/index.ts";
+
+type Response = Awaited<ReturnType<TestServerLink["send"]>>;
+
+export interface SentItem {
+  readonly op: string;
+  readonly name?: string;
+}
+
+export interface Setup {
+  readonly options?: NewTaskOptions;
+  readonly others?: readonly TaskDefinition[];
+  /** Serves a request for steps. `forward` sends it to the server. */
+  intercept?(items: readonly SentItem[], forward: () => Promise<Response>): Promise<Response>;
+}
+
+const reported = ["completed", "failed", "retried", "suspended", "lost", "canceled"] as const;
+
+export function itemError(items: readonly SentItem[], code: string): Response {
+  const results = items.map(() => ({ code, error: code }));
+  return { status: 200, headers: {}, text: JSON.stringify({ results }) };
+}
+
+/** Enqueues one task for the handler. */
+export async function startTask<Result>(
+  t: TestContext,
+  handler: (context: HandlerContext) => Promise<Result>,
+  { options, others = [], intercept = (_, forward) => forward() }: Setup = {},
+) {
+  const server = await createTestServer({ startAt: "2030-01-01T00:00:00Z", idleSeconds: 60 });
+  const effects = testServerEffects().get(server.url);
+  const link = effects?.testServer;
+  if (!link) throw new Error("the test server is not registered");
+  const requests: (readonly SentItem[])[] = [];
+  const send: TestServerLink["send"] = (request) => {
+    if (request.path !== "/v1/tasks/steps") return link.send(request);
+    const { items } = JSON.parse(request.body ?? "");
+    requests.push(items);
+    return intercept(items, () => link.send(request));
+  };
+  const client = createClient(server.url, {
+    effects: { ...effects, testServer: { ...link, send } },
+  });
+  const job = defineTask({
+    name: "job",
+    options: { backoffPolicy: "fixed", backoffSeconds: 1, ...options },
+    handler: (_: object, context) => handler(context),
+  });
+  const worker = client.createWorker({ tasks: [job, ...others] });
+  const events: string[] = [];
+  for (const name of reported) worker.on(name, () => void events.push(name));
+  t.after(async () => {
+    await Promise.all([client.close(), server.close()]);
+  });
+  const handle = await server.client.tasks.enqueue(job, {});
+  await worker.start();
+  return { ...server, job, handle, worker, events, requests };
+}
+
+/** Takes real time, like a query. */
+export const realWork = () => new Promise((resolve) => setTimeout(resolve, 2));
+
+export function gate() {
+  let open = (): void => undefined;
+  const opened = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  return { open, opened };
+}

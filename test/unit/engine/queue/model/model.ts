@@ -1,0 +1,572 @@
+/**
+ * A naive model of the queue: each task is an object, and every query scans all of them. The model
+ * defines the task lifecycle, and the state machine must agree with it.
+ */
+
+import { errorCodes } from "../../../../../src/common/base/errors.ts";
+import { derivedBlockKey } from "../../../../../src/common/base/task/id.ts";
+import type { Settings } from "../../../../../src/engine/queue/command.ts";
+import { failureReason, taskState } from "../../../../../src/engine/queue/state/block.ts";
+import { defaultSettings } from "../../../../../src/engine/queue/state/state.ts";
+import type { ScheduleDefinition } from "../../../../../src/server/features/schedules/state.ts";
+import type { Op, Outcome, SettleItem, SettleItems, TaskName } from "../ops.ts";
+import { isOutsideModel } from "../outside-model.ts";
+import { moveTasks, purge, retry, setPriority } from "./admin.ts";
+import { attemptOf } from "./breakers.ts";
+import { ClosedQueues } from "./closed.ts";
+import { ElectionModel } from "./election.ts";
+import { ModelLimits, type ModelWalk } from "./limits.ts";
+import { ModelSchedules, specOf } from "./schedules.ts";
+import {
+  abandonWait,
+  backoffOf,
+  byId,
+  copiedRules,
+  copiedSpec,
+  copiesOf,
+  type DueGroup,
+  dueGroups,
+  endPauses,
+  isAtRisk,
+  leaseTasks,
+  type ModelBlock,
+  type ModelQueue,
+  type ModelTask,
+  mustStart,
+  newTask,
+  pauseQueue,
+  repeatsResult,
+  retentionEnd,
+  ruleFor,
+} from "./task.ts";
+import { update } from "./update.ts";
+import { ModelWebhooks } from "./webhooks.ts";
+
+export type { ModelTask } from "./task.ts";
+
+const { delayed, ready, leased, completed, failed, canceled, expired, removed } = taskState;
+const [notFound, leaseLost] = [errorCodes.not_found.number, errorCodes.lease_lost.number];
+
+type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
+
+export class Model {
+  settings: Settings = defaultSettings;
+  now = 0;
+  readonly blocks = new Map<string, ModelBlock>();
+  readonly queues: ModelQueue[] = [];
+  readonly elections = new ElectionModel();
+  private named = 0;
+  private readonly closed = new ClosedQueues();
+  readonly cursors = new Map<string, number>();
+  /** The number of create commands so far, which numbers new blocks. */
+  created = 0;
+  /** Orders tasks that became ready at the same time. */
+  stamp = 0;
+  readonly schedules = new ModelSchedules(this);
+  readonly limits = new ModelLimits(this);
+  readonly webhooks = new ModelWebhooks();
+  /** Leases that a cancel or a purge ended, and whose handlers may still be running. */
+  revoked: { task: ModelTask; token: number; worker: string; until: number }[] = [];
+  private tokenOffset = 0;
+  private derivedBlocks = 0;
+  /** Wall time minus queue time, and the queue times from which it had each value. */
+  wallOffset = 0;
+  readonly offsets: { readonly from: number; readonly offset: number }[] = [];
+
+  /** Returns a queue time as clients see it. */
+  wall(time: number): number {
+    return time + (this.offsets.findLast(({ from }) => from <= time)?.offset ?? 0);
+  }
+
+  private setWallClock(offset: number): Outcome {
+    for (const task of this.tasks()) {
+      if (task.follows.due && task.state === delayed) task.due -= offset - this.wallOffset;
+      if (task.follows.startBy && task.startBy > 0) task.startBy -= offset - this.wallOffset;
+    }
+    if (offset !== this.wallOffset) this.offsets.push({ from: this.now, offset });
+    this.wallOffset = offset;
+    return { kind: "done" };
+  }
+
+  apply(op: Op, timeMs: number, index: number, offset: number): Outcome {
+    this.now = Math.max(this.now, timeMs);
+    this.revoked = this.revoked.filter(({ until }) => until > this.now);
+    this.limits.sync();
+    const outcome = this.carryOut(op, index, offset);
+    this.webhooks.sync((tenant, name) => this.queue(tenant, name));
+    this.limits.sync();
+    return outcome;
+  }
+
+  private carryOut(op: Op, index: number, offset: number): Outcome {
+    if (isOutsideModel(op)) throw new Error(`${op.kind}: what holds for it has a test of its own`);
+    switch (op.kind) {
+      case "create":
+        return this.create(op);
+      case "claim":
+        return this.claim(op, (index + this.tokenOffset) * 4096 + offset);
+      case "settle":
+        this.limits.correct(op);
+        return this.settle(op);
+      case "cancel":
+        return this.cancel(op);
+      case "updateTask":
+        return update(this.task({ key: op.blockKey, offset: op.offset }), op);
+      case "expire":
+        return this.expire(op.limit);
+      case "retry":
+        return retry(this, op);
+      case "reschedule":
+        return moveTasks(this, op);
+      case "setPriority":
+        return setPriority(this, op);
+      case "purge":
+        return purge(this, op);
+      case "pause":
+        pauseQueue(this.queue(op.tenant, op.queue), op, this.now);
+        return { kind: "paused", paused: op.paused, code: 0 };
+      case "closeQueue":
+        return this.closed.set(op);
+      case "endPauses":
+        return endPauses(this.queues, this.now);
+      case "setQueue":
+        if (op.settings || this.find(op.tenant, op.queue)) {
+          this.queue(op.tenant, op.queue).settings = op.settings;
+          this.limits.queueChanged(this.queue(op.tenant, op.queue));
+        }
+        return { kind: "queueSet", code: 0 };
+      case "setLimit":
+      case "setLimitKey":
+      case "setAllocation":
+      case "stopSaving":
+      case "allocatePermits":
+      case "openLimits":
+        return this.limits.apply(op, (index + this.tokenOffset) * 4096 + offset);
+      case "moveBreaker":
+        return this.limits.breakers.move(this.find(op.tenant, op.queue), op, this.now);
+      case "configure":
+        this.settings = op.settings;
+        return { kind: "done" };
+      case "raiseTokens":
+        this.tokenOffset += 2 ** 24;
+        this.limits.invalidateAllocations();
+        return { kind: "done" };
+      case "setWallClock":
+        return this.setWallClock(op.offsetMs);
+      case "raiseLevel":
+      case "repairClock":
+        return { kind: "done" };
+      case "dropQueues":
+        for (const id of op.ids) this.forget(id);
+        return { kind: "done" };
+      case "setSchedule":
+      case "changeSchedule":
+      case "requestRuns":
+      case "moveSchedules":
+        return this.schedules.apply(op, index, offset);
+      default:
+        return this.elections.apply(op, this.now, (index + this.tokenOffset) * 4096 + offset);
+    }
+  }
+
+  newBlockKey(): string {
+    return derivedBlockKey(this.now, this.derivedBlocks++, 0).toString("latin1");
+  }
+
+  /** Returns the keys of a new block of a schedule's tasks: its own, then those of its copies. */
+  newBlockKeys({ tenant, queue }: ScheduleDefinition): string[] {
+    const queues = [queue, ...copiesOf(this.queue(tenant, queue))];
+    return queues.map(() => this.newBlockKey());
+  }
+
+  /** Creates a schedule's task. The tasks of one block become ready together. */
+  createTask(
+    { tenant, queue, priority, name, record }: ScheduleDefinition,
+    { key, offset }: TaskName,
+    keys: readonly string[],
+  ): void {
+    const own = this.queue(tenant, queue);
+    const known = this.blocks.get(key);
+    for (const [i, to] of [own.name, ...copiesOf(own)].entries()) {
+      const runKey = keys[i] ?? "";
+      let block = this.blocks.get(runKey);
+      if (!block) {
+        const derived = { priority, createdAt: this.now, hash: null, rules: {}, tasks: [] };
+        block = { key: runKey, queue: this.queue(tenant, to), ...derived };
+        this.blocks.set(runKey, block);
+      }
+      const order = known ? (block.tasks[0]?.order ?? 0) : ++this.stamp;
+      const spec = specOf(name, record);
+      block.tasks.push(
+        newTask(block, offset, i === 0 ? spec : copiedSpec(spec, block.queue), order),
+      );
+    }
+  }
+
+  stateOf(name: TaskName): number {
+    return this.task(name)?.state ?? canceled;
+  }
+
+  isRevoked({ key, offset }: TaskName): boolean {
+    return this.revoked.some(({ task }) => task.block.key === key && task.offset === offset);
+  }
+
+  cancelTask(tenant: string, task: TaskName): void {
+    this.cancel({ kind: "cancel", tenant, ...task });
+  }
+
+  /** Returns all stored tasks, by block key and offset. */
+  tasks(): ModelTask[] {
+    const all = [...this.blocks.values()].flatMap((block) => block.tasks);
+    return all.filter(({ state }) => state !== removed).sort(byId);
+  }
+
+  task(name: TaskName): ModelTask | undefined {
+    const task = this.blocks.get(name.key)?.tasks[name.offset];
+    return task?.state === removed ? undefined : task;
+  }
+
+  private forget(id: number): void {
+    const at = this.queues.findIndex((queue) => queue.id === id);
+    const queue = this.queues[at];
+    const isUsed = [...this.tasks(), ...this.revoked.map(({ task }) => task)].some(
+      (task) => task.block.queue === queue,
+    );
+    if (queue && !queue.paused && !queue.settings && !isUsed) this.queues.splice(at, 1);
+  }
+
+  private queue(tenant: string, name: string): ModelQueue {
+    let queue = this.find(tenant, name);
+    if (!queue) {
+      queue = { id: ++this.named, tenant, name, paused: false, pausedUntil: 0, settings: null };
+      this.queues.push(queue);
+    }
+    return queue;
+  }
+
+  find(tenant: string, name: string): ModelQueue | undefined {
+    return this.queues.find((queue) => queue.tenant === tenant && queue.name === name);
+  }
+
+  private create(op: Of<"create">): Outcome {
+    this.created++;
+    const refuse = (code: number): Outcome => {
+      return {
+        kind: "created",
+        code,
+        duplicate: false,
+        createdAt: this.wall(this.now),
+        runAt: null,
+      };
+    };
+    const before = this.blocks.get(op.key);
+    if (before && op.hash === null) return refuse(errorCodes.idempotency_conflict.number);
+    if (before) {
+      const same =
+        before.hash === op.hash &&
+        before.queue.tenant === op.tenant &&
+        before.tasks.length === op.tasks.length &&
+        before.tasks.every((task) => task.state !== removed);
+      const code = same ? 0 : errorCodes.idempotency_conflict.number;
+      const createdAt = this.wall(before.createdAt);
+      return { kind: "created", code, duplicate: same, createdAt, runAt: null };
+    }
+    if (this.closed.has(op.tenant, op.queue)) return refuse(errorCodes.queue_closed.number);
+    const { key, priority, hash, rules = {} } = op;
+    const queue = this.queue(op.tenant, op.queue);
+    const block: ModelBlock = { key, queue, priority, createdAt: this.now, hash, rules, tasks: [] };
+    const order = ++this.stamp;
+    const { wallOffset } = this;
+    block.tasks = op.tasks.map((spec, offset) => newTask(block, offset, spec, order, wallOffset));
+    this.blocks.set(op.key, block);
+    for (const name of copiesOf(queue)) {
+      const to = this.queue(op.tenant, name);
+      const copy: ModelBlock = {
+        ...block,
+        key: this.newBlockKey(),
+        queue: to,
+        hash: null,
+        rules: copiedRules(block.rules, to),
+        tasks: [],
+      };
+      const copyOrder = ++this.stamp;
+      copy.tasks = op.tasks.map((spec, at) =>
+        newTask(copy, at, copiedSpec(spec, to), copyOrder, wallOffset),
+      );
+      this.blocks.set(copy.key, copy);
+    }
+    const times = block.tasks.map((task) => this.wall(task.due));
+    const runAt = times.some((time) => time > 0) ? times : null;
+    return { kind: "created", code: 0, duplicate: false, createdAt: this.wall(this.now), runAt };
+  }
+
+  /** Returns the ready tasks of a queue and priority in FIFO order. */
+  readyTasks(queue: ModelQueue, priority: number): ModelTask[] {
+    const readyTasks: ModelTask[] = [];
+    for (const block of this.blocks.values()) {
+      if (block.queue !== queue) continue;
+      for (const task of block.tasks) {
+        if (task.state === ready && task.priority === priority) readyTasks.push(task);
+      }
+    }
+    return readyTasks.sort((a, b) => a.order - b.order || a.offset - b.offset);
+  }
+
+  private claim(op: Of<"claim">, token: number): Outcome {
+    const names = op.queues;
+    const wanted = this.queues.filter(
+      (queue) =>
+        queue.tenant === op.tenant &&
+        !queue.paused &&
+        (names?.includes(queue.name) ?? true) &&
+        this.limits.isOpen(queue),
+    );
+    const left = new Map();
+    const taken: ModelTask[] = [];
+    let bytes = 0;
+    let full = false;
+    let last: ModelQueue | null = null;
+    for (const [priority, queues] of this.limits.inRoundRobin(wanted, op, left)) {
+      if (taken.length === op.count || full) break;
+      let walks = queues.map((queue) => this.limits.walk(queue, priority, left));
+      while (walks.length > 0 && taken.length < op.count && !full) {
+        const most = Math.max(1, Math.floor((op.count - taken.length) / walks.length));
+        const going: ModelWalk[] = [];
+        for (const readyTasks of walks) {
+          if (taken.length === op.count || full) break;
+          let share = Math.min(most, op.count - taken.length);
+          for (; share > 0 && !full; share--) {
+            const task = readyTasks.next();
+            if (!task) break;
+            const size = task.size + 420 + 2 * task.block.queue.name.length;
+            const isApart = this.isSuspect(task) || this.isSuspect(taken[0]);
+            const isLeft = op.leavesSuspects && this.isSuspect(task);
+            if (isLeft || (bytes > 0 && (isApart || bytes + size > op.bytesMax))) {
+              full = true;
+              break;
+            }
+            bytes += size;
+            taken.push(task);
+            last = task.block.queue;
+            readyTasks.take(task);
+          }
+          if (share === 0) going.push(readyTasks);
+        }
+        walks = going;
+      }
+    }
+    if (last && names?.length !== 1) this.cursors.set(op.tenant, last.id);
+    const grants = leaseTasks(this, op, taken, token);
+    this.limits.claimed(taken, left);
+    return { kind: "claimed", grants };
+  }
+
+  private isSuspect(task: ModelTask | undefined): boolean {
+    if (!task) return false;
+    return task.crashes > 0 && isAtRisk(task, task.crashes);
+  }
+
+  private settle(op: SettleItems): Outcome {
+    let order = 0;
+    const items = op.items.map((item, i) => {
+      const before = op.items[i - 1];
+      // Consecutive items with the same operation, block and token become ready as one group.
+      if (before?.op !== item.op || before.key !== item.key || before.token !== item.token) {
+        order = ++this.stamp;
+      }
+      const outcome = this.settleOne(op, item, order);
+      if (outcome.code !== 0 && item.op !== "heartbeat") this.confirm(op, item);
+      return outcome;
+    });
+    return { kind: "settled", items };
+  }
+
+  private revoke(task: ModelTask): void {
+    this.limits.breakers.ended(task, "none", this.now);
+    const { token, worker } = task;
+    this.revoked.push({ task, token, worker, until: this.now + 10_000 });
+  }
+
+  private confirm(op: SettleItems, item: SettleItem): void {
+    const at = this.revoked.findIndex(
+      ({ task: { block, offset }, token, worker }) =>
+        block.key === item.key &&
+        offset === item.offset &&
+        block.queue.tenant === op.tenant &&
+        (item.token === 0 ? worker === op.worker : token === item.token),
+    );
+    if (at >= 0) this.revoked.splice(at, 1);
+  }
+
+  private settleOne(op: SettleItems, item: SettleItem, order: number) {
+    const task = this.task(item);
+    if (!task || task.block.queue.tenant !== op.tenant)
+      return { code: notFound, time: 0, exhausted: 0 };
+    const holds = item.token === 0 ? task.worker === op.worker : task.token === item.token;
+    if (task.state !== leased || !holds) {
+      const again = repeatsResult(task, item);
+      return {
+        code: again ? 0 : leaseLost,
+        time: again ? this.wall(task.updated) : 0,
+        exhausted: 0,
+      };
+    }
+    return { code: 0, ...this.settleHeld(task, item, order) };
+  }
+
+  private settleHeld(task: ModelTask, item: SettleItem, order: number) {
+    const { op, result, error } = item;
+    if (op !== "heartbeat") this.limits.breakers.ended(task, attemptOf(op), this.now);
+    if (op !== "release" && op !== "heartbeat") {
+      task.startBy = 0;
+      task.isStarted = true;
+      task.crashes = 0;
+    }
+    switch (op) {
+      case "complete":
+      case "fail":
+        task.trace = op === "complete" && result === null ? null : { op, result, error };
+        if (op === "complete") this.end(task, completed);
+        else this.end(task, failed, failureReason.permanent);
+        return { time: this.wall(this.now), exhausted: 0 };
+      case "nack": {
+        task.trace = error === "" ? null : { op, result: null, error };
+        if (task.attempts >= task.max) {
+          this.end(task, failed, failureReason.out_of_attempts);
+          return { time: 0, exhausted: 1 };
+        }
+        task.abandons = 0;
+        const wait = item.ms < 0 ? backoffOf(this.settings, task) : item.ms;
+        this.comeBack(task, wait, order);
+        return { time: wait, exhausted: 0 };
+      }
+      case "postpone":
+        if (error !== "") task.trace = { op, result: null, error };
+        task.attempts--;
+        task.abandons = 0;
+        this.comeBack(task, item.ms, order);
+        return { time: item.ms, exhausted: 0 };
+      case "abandon":
+      case "release": {
+        if (op === "release") this.limits.corrected(task, 0);
+        task.attempts--;
+        if (op === "abandon") task.abandons++;
+        const wait = op === "release" ? 0 : abandonWait(task.abandons);
+        this.comeBack(task, wait, order);
+        return { time: wait, exhausted: 0 };
+      }
+      case "heartbeat":
+        task.due = this.now + (item.ms || task.leaseMs);
+        return { time: this.wall(task.due), exhausted: 0 };
+    }
+  }
+
+  private end(task: ModelTask, state: number, reason = 0): void {
+    task.state = state;
+    task.reason = reason;
+    task.due = retentionEnd(this.settings, task, state, this.now);
+    task.order = 0;
+    task.updated = this.now;
+    if (state !== canceled && state !== expired) task.abandons = 0;
+    this.webhooks.ended(task, state, this.now);
+  }
+
+  comeBack(task: ModelTask, wait: number, order: number): void {
+    task.state = wait > 0 ? delayed : ready;
+    task.follows.due = false;
+    task.due = wait > 0 ? this.now + wait : 0;
+    task.order = wait > 0 ? 0 : order;
+    task.worker = "";
+    task.updated = this.now;
+  }
+
+  private cancel(op: Of<"cancel">): Outcome {
+    const task = this.task(op);
+    const answer = { kind: "canceled", token: 0, worker: "" } as const;
+    if (!task || task.block.queue.tenant !== op.tenant) return { ...answer, code: notFound };
+    if (task.state === canceled) return { ...answer, code: 0 };
+    if (task.state > leased) return { ...answer, code: errorCodes.already_settled.number };
+    const token = task.state === leased ? task.token : 0;
+    if (token !== 0) this.revoke(task);
+    this.end(task, canceled);
+    return { kind: "canceled", code: 0, token, worker: task.worker };
+  }
+
+  private expire(limit: number): Outcome {
+    let count = 0;
+    let more = false;
+    const take = (groups: DueGroup[], act: (group: DueGroup) => void) => {
+      const taken: DueGroup[] = [];
+      for (const group of groups) {
+        if (count >= limit || (count > 0 && count + group.tasks.length > limit)) break;
+        count += group.tasks.length;
+        taken.push(group);
+      }
+      more = count >= limit || taken.length < groups.length;
+      return () => taken.forEach(act);
+    };
+    const wake = take(
+      dueGroups(this.tasks(), this.now, (task) => [
+        ...(task.state === delayed || task.state === leased ? [task.due] : []),
+        ...(mustStart(task) ? [task.startBy] : []),
+      ]),
+      (group) => this.wake(group),
+    );
+    const ended = dueGroups(this.tasks(), this.now, (task) =>
+      task.state > leased ? [task.due] : [],
+    );
+    const remove = more
+      ? () => undefined
+      : take(ended, ({ due, block }) => {
+          // With zero retention, tasks of the block that finish in this command are removed too.
+          const isOver = (task: ModelTask) => task.state > leased && task.due === due;
+          for (const task of [...this.tasks()]) {
+            if (task.block === block && isOver(task)) void this.remove(task);
+          }
+        });
+    wake();
+    remove();
+    return { kind: "expired", count, more };
+  }
+
+  private wake({ due, block, tasks }: DueGroup): void {
+    const leases = this.tasks().filter((t) => t.state === leased && t.block.queue === block.queue);
+    const order = ++this.stamp;
+    for (const task of tasks) {
+      if (mustStart(task) && task.startBy === due) {
+        this.end(task, expired);
+        continue;
+      }
+      if (task.state === delayed) {
+        this.comeBack(task, 0, order);
+        continue;
+      }
+      const isExcused = task.trace?.op !== "expired" && leases.length > 64 && isAtRisk(task, 1);
+      task.trace = { op: "expired", result: null, error: "" };
+      const isUnknown = task.leaseMs % 1000 === 1 && task.due === task.updated + task.leaseMs;
+      const wasLost = isUnknown && task.attempts >= task.max;
+      this.limits.breakers.ended(task, wasLost ? "none" : "failure", this.now);
+      if (wasLost) {
+        task.attempts--;
+        task.abandons++;
+        task.startBy = 0;
+        task.isStarted = true;
+        this.comeBack(task, abandonWait(task.abandons), order);
+        continue;
+      }
+      task.abandons = 0;
+      const most = ruleFor(task.block, "maxCrashes") ?? Number.POSITIVE_INFINITY;
+      if (!isExcused || most === 1) task.crashes++;
+      if (task.crashes >= most) this.end(task, failed, failureReason.crashed);
+      else if (task.attempts >= task.max) this.end(task, failed, failureReason.out_of_attempts);
+      else this.comeBack(task, backoffOf(this.settings, task), order);
+    }
+  }
+
+  remove(task: ModelTask): void {
+    if (task.state === leased) this.revoke(task);
+    task.state = removed;
+    if (task.block.tasks.every((other) => other.state === removed))
+      this.blocks.delete(task.block.key);
+  }
+}

@@ -1,0 +1,460 @@
+/**
+ * The queue's commands as plain data for tests, without bytes. `toCommand` encodes them as the
+ * router would; `toOutcome` makes a command's result comparable.
+ */
+
+import { ByteWriter } from "../../../../src/common/base/bytes.ts";
+import type { TaskFields } from "../../../../src/common/base/task/fields.ts";
+import { taskIdBytes, writeTaskId } from "../../../../src/common/base/task/id.ts";
+import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
+import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
+import {
+  anyFinishTime,
+  type ChangeCountResult,
+  type OptionalSettleColumns,
+  type RetryCommandResult,
+  type Settings,
+} from "../../../../src/engine/queue/command.ts";
+import type { CopyDeadLettersCommand } from "../../../../src/engine/queue/commands/dead-letters.ts";
+import type { SettingsLogResult } from "../../../../src/engine/queue/commands/settings-log.ts";
+import { SettleGroupWriter } from "../../../../src/engine/queue/commands/settle-groups.ts";
+import type { Command, CommandResult } from "../../../../src/engine/queue/registry.ts";
+import { taskState } from "../../../../src/engine/queue/state/block.ts";
+import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
+import type { MoveBreakerCommand } from "../../../../src/server/features/breakers/commands.ts";
+import type {
+  AllocateKeysCommand,
+  SetKeyAllocationsCommand,
+} from "../../../../src/server/features/limits/allocation/key-commands.ts";
+import type {
+  AdvanceKeysCommand,
+  SkipHeadCommand,
+  SkipHeadResult,
+} from "../../../../src/server/features/ordering/commands.ts";
+import type {
+  ChangeScheduleCommand,
+  MoveSchedulesCommand,
+  ScheduleResult,
+  SetScheduleCommand,
+} from "../../../../src/server/features/schedules/commands.ts";
+import type {
+  RequestRunsCommand,
+  RequestRunsResult,
+  StartWaitingRunsCommand,
+} from "../../../../src/server/features/schedules/manual-runs.ts";
+import type {
+  ChangeStepsCommand,
+  ContinueStepsCommand,
+  RetryFromStepCommand,
+  SignalTaskCommand,
+  StepActionResult,
+  StepsChangedResult,
+} from "../../../../src/server/features/steps/commands.ts";
+import type {
+  ClaimInQueueCommand,
+  RequestResult,
+  TransactCommand,
+} from "../../../../src/server/features/transactions/commands.ts";
+import type {
+  CreateUniqueCommand,
+  UniqueResult,
+} from "../../../../src/server/features/unique/commands.ts";
+import type {
+  EndSubscriptionsCommand,
+  SubscribeCommand,
+  SubscribeResult,
+} from "../../../../src/server/features/webhooks/subscription-commands.ts";
+import type {
+  ChangeWorkflowCommand,
+  CreateWorkflowCommand,
+  ExtendWorkflowCommand,
+  WorkflowResult,
+} from "../../../../src/server/features/workflows/commands.ts";
+
+/** Commands that are already plain data. */
+export type ScheduleOp =
+  | SetScheduleCommand
+  | ChangeScheduleCommand
+  | RequestRunsCommand
+  | MoveSchedulesCommand;
+export type ScheduleOutcome = ScheduleResult;
+
+export interface TaskSpec {
+  readonly payload: string;
+  readonly max: number;
+  readonly delayMs: number;
+  readonly runAtMs: number;
+  /** The size of its record, if that has more fields than these. */
+  readonly size?: number;
+  /** The JSON text of its attributes. */
+  readonly attributes?: string | undefined;
+}
+
+export interface TaskName {
+  /** The block key as a latin1 string. */
+  readonly key: string;
+  readonly offset: number;
+}
+
+export type SettleOp =
+  | "complete"
+  | "fail"
+  | "nack"
+  | "postpone"
+  | "abandon"
+  | "release"
+  | "heartbeat";
+
+export interface SettleItem extends TaskName {
+  readonly op: SettleOp;
+  readonly token: number;
+  /**
+   * nack, postpone: the delay, -1 = by the retry policy; heartbeat: the extension, 0 = as in the
+   * claim.
+   */
+  readonly ms: number;
+  /** complete, fail: the result. */
+  readonly result: string | null;
+  /** fail: the error; nack, postpone: the reason. */
+  readonly error: string;
+}
+
+export interface SettleItems extends OptionalSettleColumns {
+  readonly tenant: string;
+  readonly worker: string;
+  readonly items: readonly SettleItem[];
+}
+
+/** Commands that are plain data already. */
+export type ElectionOp = Extract<
+  Command,
+  {
+    readonly kind:
+      | "anchorTime"
+      | "campaign"
+      | "resign"
+      | "depose"
+      | "endTerms"
+      | "notify"
+      | "settleNotifications"
+      | "retryNotifications";
+  }
+>;
+
+/** The same for ownership groups. */
+export type OwnershipOp = Extract<
+  Command,
+  {
+    readonly kind:
+      | "renewOwners"
+      | "releaseResources"
+      | "leaveGroup"
+      | "editResources"
+      | "endOwners";
+  }
+>;
+
+/** The same for workflows. */
+export type WorkflowOp = CreateWorkflowCommand | ExtendWorkflowCommand | ChangeWorkflowCommand;
+
+/** The same for limits. */
+export type LimitOp = Extract<
+  Command,
+  {
+    readonly kind:
+      | "setLimit"
+      | "setLimitKey"
+      | "openLimits"
+      | "setAllocation"
+      | "allocatePermits"
+      | "stopSaving";
+  }
+>;
+
+/** The same for the settings log. */
+export type SettingsLogOp = Extract<
+  Command,
+  { readonly kind: "publishChange" | "adoptChanges" | "trimChanges" }
+>;
+
+/** The tasks of a retry or a purge. By default they are the failed ones, for any reason. */
+export interface SelectedTasks {
+  readonly tenant: string;
+  readonly queue: string;
+  readonly ids: readonly TaskName[];
+  readonly states?: number;
+  readonly failureReason?: number;
+}
+
+export type Op =
+  | Extract<Command, { readonly kind: "setWallClock" | "repairClock" | "setSlots" }>
+  | Extract<Command, { readonly kind: "setPlacement" }>
+  | SettingsLogOp
+  | WorkflowOp
+  | ChangeStepsCommand
+  | SignalTaskCommand
+  | RetryFromStepCommand
+  | ContinueStepsCommand
+  | TransactCommand
+  | ClaimInQueueCommand
+  | Extract<Command, { readonly kind: "sweepEvents" | "expireValues" | "sweepValues" }>
+  | CreateUniqueCommand
+  | Extract<Command, { readonly kind: `${string}Batch` | "raiseBatchRevision" | "acceptBatchLoss" }>
+  | LimitOp
+  | ElectionOp
+  | OwnershipOp
+  | {
+      readonly kind: "create";
+      readonly tenant: string;
+      readonly queue: string;
+      readonly priority: number;
+      readonly key: string;
+      /** 16 characters, or null if the server chooses the block key. */
+      readonly hash: string | null;
+      readonly tasks: readonly TaskSpec[];
+      /** Shared by all its tasks. */
+      readonly rules?: TaskFields;
+    }
+  | {
+      readonly kind: "claim";
+      readonly tenant: string;
+      readonly queues: readonly string[] | null;
+      readonly count: number;
+      readonly bytesMax: number;
+      readonly leaseMs: number;
+      readonly worker: string;
+      /** The worker gave no lease length. */
+      readonly usesDefaultLease?: boolean;
+      readonly leavesSuspects?: boolean | undefined;
+    }
+  | ({ readonly kind: "settle" } & SettleItems)
+  | ({ readonly kind: "cancel"; readonly tenant: string } & TaskName)
+  | { readonly kind: "expire"; readonly limit: number }
+  | ({ readonly kind: "retry"; readonly fromMs?: number; readonly toMs?: number } & SelectedTasks)
+  | ({ readonly kind: "purge" } & SelectedTasks)
+  | {
+      readonly kind: "pause";
+      readonly tenant: string;
+      readonly queue: string;
+      readonly paused: boolean;
+      readonly forMs?: number;
+    }
+  | { readonly kind: "endPauses" }
+  | {
+      readonly kind: "closeQueue";
+      readonly tenant: string;
+      readonly queue: string;
+      readonly closed: boolean;
+    }
+  | {
+      readonly kind: "reschedule";
+      readonly tenant: string;
+      readonly queue: string;
+      readonly ids: readonly TaskName[];
+      readonly atMs: number;
+    }
+  | {
+      readonly kind: "setPriority";
+      readonly tenant: string;
+      readonly queue: string;
+      readonly ids: readonly TaskName[];
+      readonly priority: number;
+    }
+  | {
+      readonly kind: "setQueue";
+      readonly tenant: string;
+      readonly queue: string;
+      readonly settings: QueueSettings | null;
+    }
+  | { readonly kind: "configure"; readonly settings: Settings }
+  | CopyDeadLettersCommand
+  | AdvanceKeysCommand
+  | Extract<Command, { readonly kind: "loadOrderedKeys" | "wakeKeys" | "evictPools" | "parkKeys" }>
+  | Extract<Command, { readonly kind: "trimFinished" | "updateTask" }>
+  | SkipHeadCommand
+  | SubscribeCommand
+  | EndSubscriptionsCommand
+  | MoveBreakerCommand
+  | AllocateKeysCommand
+  | SetKeyAllocationsCommand
+  | { readonly kind: "raiseTokens" }
+  | { readonly kind: "raiseLevel"; readonly level: number }
+  | { readonly kind: "dropQueues"; readonly ids: readonly number[] }
+  | StartWaitingRunsCommand
+  | ScheduleOp;
+
+/** A granted task, in the order of the result. */
+export interface Grant extends TaskName {
+  readonly attempt: number;
+  readonly token: number;
+  readonly until: number;
+}
+
+export type ElectionOutcome = Extract<
+  CommandResult,
+  { readonly kind: "campaigned" | "elections" | "notified" | "done" }
+>;
+
+export type OwnershipOutcome = Extract<CommandResult, { readonly kind: "holdings" | "resources" }>;
+
+export type Outcome =
+  | Extract<CommandResult, { readonly kind: "placementSet" | "taskUpdated" }>
+  | WorkflowResult
+  | StepsChangedResult
+  | StepActionResult
+  | RequestResult
+  | UniqueResult
+  | Extract<CommandResult, { readonly kind: "batchChanged" }>
+  | SkipHeadResult
+  | SubscribeResult
+  | ElectionOutcome
+  | OwnershipOutcome
+  | {
+      readonly kind: "created";
+      readonly code: number;
+      readonly duplicate: boolean;
+      readonly createdAt: number;
+      readonly runAt: readonly number[] | null;
+    }
+  | { readonly kind: "claimed"; readonly grants: readonly Grant[] }
+  | {
+      readonly kind: "settled";
+      readonly items: readonly { code: number; time: number; exhausted: number }[];
+    }
+  | {
+      readonly kind: "canceled";
+      readonly code: number;
+      readonly token: number;
+      readonly worker: string;
+    }
+  | { readonly kind: "expired"; readonly count: number; readonly more: boolean }
+  | RetryCommandResult
+  | ChangeCountResult
+  | { readonly kind: "purged"; readonly count: number }
+  | { readonly kind: "paused"; readonly paused: boolean; readonly code: number }
+  | SettingsLogResult
+  | { readonly kind: "queueSet"; readonly code: number }
+  | { readonly kind: "queueClosed"; readonly code: number }
+  | { readonly kind: "limitSet"; readonly code: number }
+  | RequestRunsResult
+  | ScheduleOutcome;
+
+/**
+ * Returns the key of a test's n-th block, 0 ≤ n < 4096. The keys are valid, and do not sort by n.
+ */
+export function blockKeyOf(n: number, keyed: boolean): string {
+  const bytes = Buffer.alloc(keyed ? 16 : 14, 0xa5);
+  bytes.writeUIntBE((n * 37) % 4096, 0, 6);
+  bytes[6] = keyed ? 0x80 : 0x70;
+  bytes[8] = 0x80;
+  return bytes.toString("latin1");
+}
+
+export function taskIdOf(task: TaskName): Buffer {
+  const id = Buffer.alloc(taskIdBytes);
+  writeTaskId(Buffer.from(task.key, "latin1"), task.offset, 0, 1, id);
+  return id;
+}
+
+export function recordsOf(tasks: readonly TaskSpec[]): Buffer {
+  const out = new ByteWriter(256);
+  for (const { payload, max, delayMs, runAtMs, attributes } of tasks) {
+    const bytes = Buffer.from(payload);
+    const metadata = attributes === undefined ? null : encodeMetadata({ attributes });
+    const record = { maxAttempts: max, delayMs, runAtMs, metadata };
+    encodeTaskRecord(out, record, bytes, 0, bytes.length);
+  }
+  return out.finish();
+}
+
+export function toCommand(op: Op): Command {
+  switch (op.kind) {
+    case "create": {
+      const { kind, tenant, queue, priority, tasks } = op;
+      const requestHash = op.hash === null ? null : op.hash;
+      const key = Buffer.from(op.key, "latin1");
+      const count = tasks.length;
+      const rules = op.rules ? encodeMetadata(op.rules) : null;
+      const records = recordsOf(tasks);
+      return { kind, tenant, queue, priority, key, count, requestHash, records, rules };
+    }
+    case "claim": {
+      const { worker: workerId, ...command } = op;
+      return { ...command, workerId };
+    }
+    case "settle": {
+      const { worker, items, ...rest } = op;
+      return { ...rest, workerId: worker, count: items.length, groups: groupsOf(items) };
+    }
+    case "cancel":
+      return {
+        kind: "cancel",
+        tenant: op.tenant,
+        key: Buffer.from(op.key, "latin1"),
+        offset: op.offset,
+      };
+    case "retry":
+      return { ...anyFailure, ...anyFinishTime, ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
+    case "purge":
+      return { ...anyFailure, ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
+    case "reschedule":
+    case "setPriority":
+      return { ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
+    default:
+      return op;
+  }
+}
+
+const anyFailure = { states: 1 << taskState.failed, failureReason: 0 };
+
+function groupsOf(items: readonly SettleItem[]): Buffer {
+  const out = new SettleGroupWriter();
+  for (const item of items) {
+    const id = taskIdOf(item);
+    const { token } = item;
+    const result = item.result === null ? null : Buffer.from(item.result);
+    const error = Buffer.from(item.error);
+    if (item.op === "complete") out.complete(id, 0, token, result);
+    else if (item.op === "fail") out.fail(id, 0, token, error, result);
+    else if (item.op === "nack") out.nack(id, 0, token, item.ms, error);
+    else if (item.op === "postpone") out.postpone(id, 0, token, item.ms, error);
+    else if (item.op === "heartbeat") out.heartbeat(id, 0, token, item.ms);
+    else out[item.op](id, 0, token);
+  }
+  return out.finish();
+}
+
+export function toOutcome(result: CommandResult): Outcome {
+  switch (result.kind) {
+    case "created":
+      return { ...result, runAt: result.runAt ? [...result.runAt] : null };
+    case "claimed": {
+      const grants: Grant[] = [];
+      for (const { block, offsets, attempts, leaseToken, leaseUntil } of result.grants) {
+        offsets.forEach((offset, i) => {
+          const attempt = attempts[i] as number;
+          grants.push({ key: block.key, offset, attempt, token: leaseToken, until: leaseUntil });
+        });
+      }
+      return { kind: "claimed", grants };
+    }
+    case "settled": {
+      const { codes, times, exhausted } = result;
+      const items = [...codes].map((code, i) => ({
+        code,
+        time: times[i] as number,
+        exhausted: exhausted[i] as number,
+      }));
+      return { kind: "settled", items };
+    }
+    case "canceled":
+      return {
+        kind: "canceled",
+        code: result.code,
+        token: result.leaseToken,
+        worker: result.workerId,
+      };
+    default:
+      return result;
+  }
+}

@@ -1,0 +1,89 @@
+/** When a sender of a snapshot cancels its transfer, so that it can start again. */
+import assert from "node:assert/strict";
+import { beforeEach, test } from "node:test";
+import { toStoreId } from "../../../../src/common/base/brand.ts";
+import { constants } from "../../../../src/common/base/constants/index.ts";
+import { shardFrames } from "../../../../src/engine/shard/replication/replica-frames.ts";
+import {
+  decodeOffer,
+  type SnapshotOffer,
+} from "../../../../src/engine/shard/replication/snapshot-frames.ts";
+import {
+  SnapshotPacer,
+  SnapshotSender,
+} from "../../../../src/engine/shard/replication/snapshot-sender.ts";
+import { ManualEffects } from "../../clients/typescript/manual-effects.ts";
+import { quietLogger } from "../transport/tcp-environment.ts";
+
+const member = toStoreId(2);
+
+let effects: ManualEffects;
+let offers: SnapshotOffer[];
+let ended: boolean[];
+let sender: SnapshotSender;
+
+beforeEach(() => {
+  effects = new ManualEffects();
+  offers = [];
+  ended = [];
+  sender = new SnapshotSender({
+    link: {
+      send: () => true,
+      sendKeepalives: () => undefined,
+      sendBulk(_to, type, parts) {
+        const body = Buffer.concat(parts);
+        if (type === shardFrames.snapshotOffer) offers.push(decodeOffer(body));
+        return true;
+      },
+      whenBulkBelow: () => undefined,
+    },
+    commit: { betweenWrites: (action) => action() },
+    copier: {
+      copy: () => ({
+        files: [{ name: "CURRENT", bytes: 4 }],
+        read: () => Promise.resolve(Buffer.from("done")),
+        close: () => undefined,
+      }),
+      install: () => assert.fail("nothing is received here"),
+    },
+    storePath: "/store",
+    timers: effects.timers,
+    random: effects.random,
+    logger: quietLogger,
+    savedPoint: () => ({ index: 40, term: 3 }),
+    offered: () => undefined,
+    finished: (_to, ok) => ended.push(ok),
+  });
+});
+
+test("an offer without a response is soon canceled: the member's replica may have just started", () => {
+  sender.send(member);
+  effects.advance(constants.snapshotOfferMs - 1);
+  assert.deepEqual(ended, []);
+  effects.advance(1);
+  assert.deepEqual(ended, [false]);
+  assert.ok(sender.send(member), "the next one may begin");
+  assert.equal(offers.length, 2);
+});
+
+test("an accepted transfer is canceled only after a long timeout", () => {
+  sender.send(member);
+  const transfer = offers[0]?.transfer ?? 0;
+  sender.onResponse(member, { transfer, kind: "progress", chunks: 0, reason: "" });
+  effects.advance(constants.snapshotIdleMs - 1);
+  assert.deepEqual(ended, []);
+  effects.advance(1);
+  assert.deepEqual(ended, [false]);
+});
+
+test("the chunks of all transfers share one rate, and an idle period earns no burst", () => {
+  const pacer = new SnapshotPacer(effects, 1_000);
+  effects.advance(10_000);
+  let sent = 0;
+  for (let i = 0; i < 3; i++) pacer.schedule(500, () => sent++);
+  const counts = [0, 499, 1, 500].map((ms) => {
+    effects.advance(ms);
+    return sent;
+  });
+  assert.deepEqual(counts, [1, 1, 2, 3]);
+});

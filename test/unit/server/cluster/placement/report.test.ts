@@ -1,0 +1,93 @@
+/** What operators are told about a placement table. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { toStoreId } from "../../../../../src/common/base/brand.ts";
+import type { Announcements } from "../../../../../src/server/cluster/placement/layout.ts";
+import { advanceTable, initialTable } from "../../../../../src/server/cluster/placement/planner.ts";
+import type { PlacementTable } from "../../../../../src/server/cluster/placement/table.ts";
+import type { FeatureContext } from "../../../../../src/server/features/feature.ts";
+import { startPlacementMonitor } from "../../../../../src/server/features/placement/jobs.ts";
+import {
+  describePlacement,
+  underReplicatedShards,
+} from "../../../../../src/server/features/placement/report.ts";
+
+/** Returns a table of four shards with three replicas, and one node in each of the zones. */
+function tableOf(zones: string, changes: Record<number, object> = {}): PlacementTable {
+  const members = [...zones].map((zone, i) => {
+    return { storeId: toStoreId(i + 1), nodeId: `n${i + 1}`, raft: "", http: "", grpc: "", zone };
+  });
+  const table = initialTable(members, 4, 3, "");
+  const nodes = table.nodes.map((node) => ({ ...node, ...changes[node.storeId] }));
+  return { ...table, nodes, version: 1 };
+}
+
+/** The first connected voter leads each shard that has a majority. */
+function peersOf(
+  { shards }: PlacementTable,
+  down: number[] = [],
+  full: number[] = [],
+): Announcements {
+  const leaders = shards.map(({ voters }) => {
+    const up = voters.filter((id) => !down.includes(id));
+    return 2 * up.length > voters.length ? up[0] : 0;
+  });
+  return {
+    announcementOf(id) {
+      const led = leaders.flatMap((leader, shard) =>
+        leader === id ? [{ shard, term: 1, reachedVersion: 0 }] : [],
+      );
+      const isDiskFull = full.includes(id);
+      return down.includes(id) ? null : { tableVersion: 1, zone: "", isDiskFull, led };
+    },
+  };
+}
+
+function kindsOf(table: PlacementTable, down?: number[], full?: number[]) {
+  return describePlacement(table, peersOf(table, down, full)).problems.map(({ kind }) => kind);
+}
+
+test("each obstacle to the intended placement is named", () => {
+  assert.deepEqual(kindsOf(tableOf("abc")), []);
+  assert.deepEqual(kindsOf(tableOf("abc"), [2, 3]), ["no_quorum"]);
+  assert.deepEqual(kindsOf(tableOf("aab")), ["zone_majority"]);
+  assert.deepEqual(kindsOf(tableOf("aaa")), []);
+  assert.deepEqual(kindsOf(tableOf("abc", { 3: { isDead: true } }), [3]), [
+    "dead_node",
+    "under_replicated",
+  ]);
+  assert.deepEqual(kindsOf({ ...tableOf("abc"), version: 0 }), ["starting"]);
+});
+
+test("a drain that no disk has space for is not settled", () => {
+  const table = tableOf("abcd", { 4: { state: "draining" } });
+  const { isSettled, plan, problems } = describePlacement(table, peersOf(table, [], [1, 2, 3]));
+  assert.deepEqual([isSettled, plan, problems[0]?.kind], [false, [], "no_space"]);
+});
+
+test("a shard is under-replicated during a repair, but not during a drain", () => {
+  const countDuring = (change: object, down: number[]) => {
+    const before = tableOf("abcd", { 4: change });
+    const table = advanceTable(before, peersOf(before, down), 4);
+    const report = describePlacement(table, peersOf(before, down));
+    assert.equal(report.moves.length, 3);
+    return underReplicatedShards(report).length;
+  };
+  assert.equal(countDuring({ state: "draining" }, []), 0);
+  assert.equal(countDuring({ isDead: true }, [4]), 3);
+});
+
+test("a move is reported as stuck after half an hour", async () => {
+  const before = tableOf("abcd", { 4: { state: "draining" } });
+  const peers = peersOf(before);
+  const map = { ...peers, table: advanceTable(before, peers, 4), onChange: () => undefined };
+  let nowMs = 0;
+  const { checkHealth } = startPlacementMonitor({
+    placement: { map },
+    clock: { monotonicMs: () => nowMs },
+    metrics: { gaugeFrom: () => undefined },
+  } as unknown as FeatureContext);
+  assert.deepEqual(await checkHealth?.(), []);
+  nowMs += 1_800_000;
+  assert.equal((await checkHealth?.())?.[0]?.kind, "stuck_move");
+});

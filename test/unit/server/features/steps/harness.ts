@@ -1,0 +1,157 @@
+/** A node on virtual time, with shortcuts for the routes of steps. */
+import assert from "node:assert/strict";
+import { present } from "../../../../../src/common/base/assert.ts";
+import { checkInvariants, exportRows } from "../../../../../src/engine/queue/invariants.ts";
+import { stepBacklogOf } from "../../../../../src/server/features/steps/backlog.ts";
+import { moduleRegistry } from "../../../../../src/server/node/features.ts";
+import { specIdentity } from "../../../../spec/product/http-api.ts";
+import { Product } from "../../../../spec/product/product.ts";
+
+export interface Step {
+  readonly name: string;
+  readonly state: string;
+  readonly childId: string;
+  readonly [field: string]: unknown;
+}
+
+/** The fields of all responses that the tests read. */
+export interface Body {
+  readonly id: string;
+  readonly leaseToken: string;
+  readonly state: string;
+  readonly code?: string;
+  readonly step: Step;
+  readonly steps: readonly Step[];
+  readonly signals: readonly Readonly<Record<string, unknown>>[];
+  readonly results: readonly Body[];
+  readonly tasks: readonly Body[];
+  readonly [field: string]: unknown;
+}
+
+export type Lease = Pick<Body, "id" | "leaseToken">;
+
+export const itemOf = ({ id, leaseToken }: Lease, item: object) => ({
+  taskId: id,
+  leaseToken,
+  ...item,
+});
+
+export class StepNode {
+  readonly product: Product;
+  identity = specIdentity;
+
+  private constructor(shards: number) {
+    this.product = new Product(shards, 1);
+  }
+
+  static async start(shards = 1): Promise<StepNode> {
+    const node = new StepNode(shards);
+    await node.product.start();
+    return node;
+  }
+
+  /** @param id - the value of the route's first parameter, and of `:name` after a space */
+  async send(route: string, id = "", body: object = {}): Promise<Body> {
+    const [first = "", name = first] = id.split(" ");
+    const params = { id: first, queue: first, name };
+    const exchange = this.product.send({ route, params, body }, this.identity);
+    await this.product.loop.runUntil(() => exchange.response !== null);
+    return present(exchange.response, "a response").body as Body;
+  }
+
+  async must(route: string, id = "", body: object = {}): Promise<Body> {
+    const response = await this.send(route, id, body);
+    assert.equal(response.code, undefined, `${route}: ${JSON.stringify(response)}`);
+    return response;
+  }
+
+  wait(ms: number): Promise<void> {
+    const { loop } = this.product;
+    return loop.finish(new Promise((resolve) => loop.after(ms, resolve)));
+  }
+
+  create(fields: object = {}): Promise<Body> {
+    return this.must("POST /tasks", "", { queue: "q", payload: 1, ...fields });
+  }
+
+  /** Returns a body without an id if no task is ready. */
+  claim(queue = "q"): Promise<Body> {
+    return this.must("POST /tasks/claim", "", { queues: [queue], leaseSeconds: 30 });
+  }
+
+  /** Creates a task and claims it. */
+  async lease(fields: { readonly queue?: string; readonly [field: string]: unknown } = {}) {
+    await this.create(fields);
+    return this.claim(fields.queue);
+  }
+
+  async items(items: readonly object[]): Promise<readonly Body[]> {
+    return (await this.must("POST /tasks/steps", "", { items })).results;
+  }
+
+  async op(lease: Lease, op: string, name?: string, fields: object = {}): Promise<Body> {
+    return present((await this.items([itemOf(lease, { op, name, ...fields })]))[0], "a result");
+  }
+
+  async suspend(lease: Lease, ...names: string[]): Promise<void> {
+    assert.deepEqual(await this.op(lease, "suspend", undefined, { names }), {});
+  }
+
+  /** Begins the sleep `nap`, and suspends the task for it. */
+  async sleep(lease: Lease, durationSeconds: number): Promise<void> {
+    await this.op(lease, "sleep", "nap", { durationSeconds });
+    await this.suspend(lease, "nap");
+  }
+
+  /** Invokes a child in the queue `kids`, and returns its id. */
+  async invoke(lease: Lease, name = "kid", fields: object = {}): Promise<string> {
+    const task = { queue: "kids", payload: 1, ...fields };
+    return (await this.op(lease, "invoke", name, { task })).step.childId;
+  }
+
+  signal({ id }: Pick<Lease, "id">, name: string, fields: object = {}): Promise<Body> {
+    return this.send("POST /tasks/:id/signals", id, { name, ...fields });
+  }
+
+  finish({ id, leaseToken }: Lease, outcome: object = { state: "completed" }): Promise<Body> {
+    return this.must("POST /tasks/:id/result", id, { leaseToken, ...outcome });
+  }
+
+  async change(action: string, id: string, fields: object = {}): Promise<unknown> {
+    return (await this.must("POST /tasks/change", "", { action, ids: [id], ...fields }))["changed"];
+  }
+
+  task(id: string): Promise<Body> {
+    return this.send("GET /tasks/:id", id);
+  }
+
+  /** Returns the task's steps as `name:state`. */
+  async states(id: string): Promise<string> {
+    const { steps } = await this.must("GET /tasks/:id/steps", id);
+    return steps.map(({ name, state }) => `${name}:${state}`).join(" ");
+  }
+
+  async restart(): Promise<void> {
+    this.product.crash();
+    await this.product.start();
+  }
+
+  /** Waits for the backlog of steps, and checks the invariants of all rows. */
+  async check(): Promise<void> {
+    const { loop, shards } = this.product;
+    await loop.runUntil(() => shards.every(({ state }) => stepBacklogOf(state).next === 0));
+    await this.wait(1);
+    for (const { state, kv } of shards) {
+      const all = { gte: Buffer.of(1), lt: Buffer.of(255), limit: 1e6 };
+      const stored = await loop.finish(kv.range(all));
+      const rows = stored.map(({ key, value }) => [key.toString("latin1"), value] as const);
+      checkInvariants(state, exportRows(state, rows, moduleRegistry), moduleRegistry);
+    }
+  }
+}
+
+/** Asserts that `actual` has the fields of `expected`. */
+export function assertHas(actual: object | undefined, expected: Record<string, unknown>): void {
+  const found = Object.keys(expected).map((name) => [name, Reflect.get(actual ?? {}, name)]);
+  assert.deepEqual(Object.fromEntries(found), expected, JSON.stringify(actual));
+}

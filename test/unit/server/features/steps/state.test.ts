@@ -1,0 +1,136 @@
+/** The state machine of steps under conditions that a node does not produce on request. */
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { ByteWriter } from "../../../../../src/common/base/bytes.ts";
+import { stepStates } from "../../../../../src/common/base/task/steps.ts";
+import type { TaskBlock } from "../../../../../src/engine/queue/state/block.ts";
+import { keyBytes, prefixes, u32String } from "../../../../../src/engine/queue/state/keys.ts";
+import { encodeTaskRecord } from "../../../../../src/engine/queue/state/task-record.ts";
+import { stepDirectoryKey } from "../../../../../src/engine/queue/state/task-steps.ts";
+import { rebuildBlocks } from "../../../../../src/engine/shard/rebuild/blocks.ts";
+import { rebuildOtherRows } from "../../../../../src/engine/shard/rebuild/rows.ts";
+import { stepBacklogOf } from "../../../../../src/server/features/steps/backlog.ts";
+import { changeOps, type StepChange } from "../../../../../src/server/features/steps/changes.ts";
+import { anyEntry } from "../../../../../src/server/features/steps/directory.ts";
+import { addressOfId, TaskSteps } from "../../../../../src/server/features/steps/state.ts";
+import { moduleRegistry } from "../../../../../src/server/node/features.ts";
+import { Driver, tenant } from "../../../engine/queue/driver.ts";
+import type { Grant } from "../../../engine/queue/ops.ts";
+
+const out = new ByteWriter();
+encodeTaskRecord(
+  out,
+  { maxAttempts: 1, delayMs: 0, runAtMs: 0, metadata: null },
+  Buffer.of(49),
+  0,
+  1,
+);
+const record = out.finish();
+
+const invoke = (name: string) => ({ op: changeOps.invoke, name, subject: "kids", value: record });
+const suspend = (name: string) => ({ op: changeOps.suspend, value: Buffer.from(name) });
+
+async function change(driver: Driver, lease: Grant, parts: readonly Partial<StepChange>[]) {
+  const { key: blockKey, offset, token } = lease;
+  const base = { blockKey, offset, token, op: 0, name: "", amount: 0, subject: "" };
+  let changes = parts.map((part) => ({ ...base, value: Buffer.alloc(0), ...part }));
+  while (changes.length > 0) {
+    const [result] = await driver.engine.run(driver.now, [
+      { kind: "changeSteps", tenant, changes },
+    ]);
+    assert.ok(result?.kind === "stepsChanged" && result.outcomes.every(({ error }) => !error));
+    changes = changes.slice(result.count);
+  }
+}
+
+async function start(): Promise<{ driver: Driver; lease: Grant }> {
+  const driver = new Driver();
+  // A version 8 id, so that it can be a parent's.
+  const key = "parent\x80a\x80bcdefgh";
+  const tasks = [{ payload: "1", max: 5, delayMs: 0, runAtMs: 0 }];
+  await driver.run({ kind: "create", tenant, queue: "q", priority: 0, key, hash: null, tasks });
+  return { driver, lease: (await driver.claim("q"))[0] as Grant };
+}
+
+const stepsOf = ({ engine }: Driver, { key }: Grant) =>
+  new TaskSteps(engine.state, engine.peek(key) as TaskBlock, 0);
+
+const statesOf = (driver: Driver, lease: Grant) =>
+  stepsOf(driver, lease)
+    .select(anyEntry)
+    .map(({ name, state }) => `${name}:${stepStates[state]}`)
+    .join(" ");
+
+async function drain(driver: Driver): Promise<void> {
+  while (stepBacklogOf(driver.engine.state).next > 0) await driver.run({ kind: "continueSteps" });
+}
+
+test("a cancel of a large tree is bounded per command, and continues after a restart", async () => {
+  const { driver, lease } = await start();
+  await change(driver, lease, ["a", "b", "c", "d"].map(invoke));
+  const names = Array.from({ length: 350 }, (_, i) => `${i}`);
+  for (const child of await driver.claim("kids", 4)) await change(driver, child, names.map(invoke));
+  await driver.run({ kind: "cancel", tenant, key: lease.key, offset: 0 });
+  assert.equal(driver.engine.counts(tenant, "kids")["ready"], 350);
+  await driver.restart();
+  await drain(driver);
+  assert.equal(driver.engine.counts(tenant, "kids")["ended"], 1_404);
+});
+
+test("a step of the wall clock moves a sleep until a time, but not one for a duration", async () => {
+  const { driver, lease } = await start();
+  await change(driver, lease, [
+    { op: changeOps.sleep, name: "for", amount: 60_000 },
+    { op: changeOps.sleepUntil, name: "till", amount: driver.now + 50_000 },
+    suspend("for\ntill"),
+  ]);
+  await driver.run({ kind: "setWallClock", offsetMs: 3_600_000 });
+  await driver.advance(0);
+  assert.equal(driver.stateOf(lease.key), "ready");
+  assert.equal(statesOf(driver, lease), "for:waiting till:completed");
+});
+
+describe("recover", () => {
+  /** Suspends a parent with a large step and a child, loses a row, and rebuilds the store. */
+  async function recoverWithout(rowOf: (steps: TaskSteps) => string) {
+    const { driver, lease } = await start();
+    const { engine } = driver;
+    const large = { op: changeOps.save, name: "large", value: Buffer.alloc(5_000, 49) };
+    await change(driver, lease, [large, invoke("kid"), suspend("kid")]);
+    engine.checkpoint();
+    const { rows } = engine.kv;
+    rows.del(rowOf(stepsOf(driver, lease)));
+    const batch = engine.kv.batch();
+    for (let i = 0; i < rows.size; i++) {
+      if (!rows.keyAt(i).startsWith(prefixes.meta)) batch.del(keyBytes(rows.keyAt(i)));
+    }
+    const put = (key: Uint8Array, row: Uint8Array) => batch.put(Buffer.from(key), Buffer.from(row));
+    const writer = { put, maybeFlush: () => Promise.resolve() };
+    for (const rebuild of [rebuildBlocks, rebuildOtherRows]) {
+      await rebuild(engine.kv, writer, () => undefined, moduleRegistry);
+    }
+    batch.land();
+    await engine.crash(false);
+    await drain(driver);
+    return `${driver.stateOf(lease.key)} ${statesOf(driver, lease)}`;
+  }
+
+  test("keeps intact steps", async () => {
+    assert.equal(await recoverWithout(() => "?"), "delayed large:completed kid:waiting");
+  });
+
+  test("drops a step whose value is lost", async () => {
+    const valueRow = ({ number }: TaskSteps) => stepDirectoryKey(number) + u32String(1);
+    assert.equal(await recoverWithout(valueRow), "delayed kid:waiting");
+  });
+
+  test("resumes a parent whose child is lost", async () => {
+    const childRow = (steps: TaskSteps) =>
+      prefixes.block + addressOfId(steps.step("kid")?.subject ?? "").blockKey;
+    assert.equal(await recoverWithout(childRow), "ready large:completed kid:failed");
+  });
+
+  test("resumes a task whose steps are lost", async () => {
+    assert.equal(await recoverWithout(({ number }) => stepDirectoryKey(number)), "ready ");
+  });
+});

@@ -1,0 +1,73 @@
+/** The BullMQ backend, against a real node over a link that rejects or delays chosen requests. */
+import { deepEqual, equal, match, rejects } from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import { type BullOptions, QueueBackend } from "../../../../../src/clients/bullmq/backend.ts";
+import {
+  createClientEffects,
+  type TestServerLink,
+  testServerEffects,
+} from "../../../../../src/clients/typescript/system.ts";
+import { createTestServer } from "../../../../../src/testing/index.ts";
+
+type Request = Parameters<TestServerLink["send"]>[0];
+const forbidden = { status: 403, headers: {}, text: "{}" };
+
+async function start(t: TestContext) {
+  const server = await createTestServer();
+  t.after(server.close);
+  const link = testServerEffects().get(server.url)?.testServer as TestServerLink;
+  const open = (send = link.send, options: BullOptions = {}) => {
+    const effects = { ...createClientEffects(), testServer: { ...link, send } };
+    const backend = new QueueBackend({ endpoints: server.url, effects }, "q", options, false);
+    t.after(() => backend.close(true));
+    return backend;
+  };
+  return { client: server.client, link, open };
+}
+
+const has = (request: Request, text: string) => `${request.body}`.includes(text);
+
+test("a job is not failed because its completion was interrupted", async (t) => {
+  const { link, open } = await start(t);
+  let attempts = 0;
+  const backend = open(async (request) => {
+    if (!has(request, '"op":"complete"')) return link.send(request);
+    if (attempts++ === 0) throw new Error("reset");
+    return forbidden;
+  });
+  const job = { id: "1", name: "job", data: "{}", opts: {}, timestamp: 1 };
+  await backend.addJob(job as never, "");
+  await backend.moveToActive("token");
+  const closed = { message: "Connection is closed." };
+  await rejects(backend.moveToCompleted(job, null, false, "token", false), closed);
+  await rejects(backend.moveToFailed(job, closed.message, false, "token", false), closed);
+  equal(await backend.getState("1"), "active");
+});
+
+test("a size of the event log that is denied is reported, and applied by a later process", async (t) => {
+  const { client, link, open } = await start(t);
+  const meta = { "opts.maxLenEvents": 500 };
+  const denied = open(async (request) =>
+    request.method === "PUT" ? forbidden : link.send(request),
+  );
+  const errors: Error[] = [];
+  await denied.on("error", (error) => errors.push(error)).setQueueMeta(meta);
+  match(errors.join(), /streams\.events\.maxLen/u);
+  await open().setQueueMeta(meta);
+  equal((await client.queues.getSettings("q")).eventLogSize, 500);
+});
+
+test("drain keeps the job of a scheduler that is created again meanwhile", async (t) => {
+  const { link, open } = await start(t);
+  const other = open();
+  const next = Date.now() + 3_600_000;
+  const upsert = () => other.addJobScheduler("s", next, "{}", {}, { name: "s", pattern: "" }, {});
+  const [jobId] = await upsert();
+  const draining = open(async (request) => {
+    if (has(request, '"op":"remove"')) await upsert();
+    else if (has(request, '"repeat:s"')) await other.removeJobScheduler("s");
+    return link.send(request);
+  });
+  await draining.drain(true);
+  deepEqual([await other.isJobScheduler("s"), await other.getState(jobId)], [true, "delayed"]);
+});

@@ -1,0 +1,192 @@
+/** The shard and the order in which the router stores the tasks of a key, with four shards. */
+import { deepEqual, equal, ok, rejects } from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
+import { formatTaskId, shardOfTask, writeTaskId } from "../../../../src/common/base/task/id.ts";
+import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
+import {
+  keepsKeyOrder,
+  type QueueSettings,
+} from "../../../../src/common/base/task/queue-settings.ts";
+import { keyedTaskId } from "../../../../src/server/router/request-hash.ts";
+import type { CreateResults, TaskToCreate } from "../../../../src/server/router/router.ts";
+import { openShards, plain, type Shards } from "./shards.ts";
+
+const tenant = "acme";
+const count = 4;
+const home = homeShardOfKey("a", count);
+const otherKey = ["b", "c", "d"].find((key) => homeShardOfKey(key, count) !== home) as string;
+const awayFromHome = ["1", "2", "3", "4"].filter(
+  (key) => shardOfTask(keyedTaskId(tenant, key), 0, count) !== home,
+);
+const [reusedKey = ""] = awayFromHome;
+
+let shards: Shards;
+
+const task = (queue: string, key: string, more: Partial<TaskToCreate> = {}) => {
+  return { queue, metadata: encodeMetadata({ fairnessKey: key }), ...more };
+};
+
+before(async () => {
+  shards = await openShards(count);
+});
+
+after(() => shards.close());
+
+async function drain(queue: string): Promise<string[]> {
+  const ids: string[] = [];
+  for (;;) {
+    const [grant, ...others] = await shards.claim(tenant, queue, 10);
+    if (!grant) return ids;
+    deepEqual([grant.count, others.length], [1, 0]);
+    ids.push(formatTaskId(grant.ids));
+    await shards.router.cancel(tenant, grant.ids.subarray(0, 16));
+    await shards
+      .settle(tenant, (batch) => batch.abandon(grant.ids, 0, grant.leaseToken))
+      .catch(() => undefined);
+  }
+}
+
+const variants: readonly Partial<TaskToCreate>[] = [
+  {},
+  { priority: 5 },
+  {},
+  { idempotencyKey: "" },
+  {},
+  { metadata: encodeMetadata({ fairnessKey: "a", cost: 2 }) },
+  { idempotencyKey: "" },
+  {},
+];
+
+function mixedTasks(queue: string) {
+  return variants.map((more, i) =>
+    task(queue, "a", more.idempotencyKey === "" ? { idempotencyKey: `${queue} ${i}` } : more),
+  );
+}
+
+test("the tasks of a batch keep their order, whatever their options", async () => {
+  await shards.admin.setQueue(tenant, "batch", { ordered: true });
+  const ids = await shards.create(tenant, mixedTasks("batch"));
+  deepEqual(
+    await drain("batch"),
+    ids.map((id) => formatTaskId(id)),
+  );
+});
+
+test("pipelined creates keep their order, whatever their options", async () => {
+  await shards.admin.setQueue(tenant, "pipe", { ordered: true });
+  const ids = await Promise.all(mixedTasks("pipe").map((one) => shards.create(tenant, [one])));
+  deepEqual(
+    await drain("pipe"),
+    ids.flat().map((id) => formatTaskId(id)),
+  );
+});
+
+test("an idempotency key leads to the key's home shard, and cannot be reused elsewhere", async () => {
+  const request = { idempotencyKey: reusedKey };
+  const [id] = await shards.create(tenant, [task("plain", "a", request)]);
+  ok(id);
+  equal(shardOfTask(id, 0, count), home);
+  deepEqual(await shards.create(tenant, [task("plain", "a", request)]), [id]);
+  const conflict = { code: "idempotency_conflict" };
+  await rejects(shards.create(tenant, [task("plain", otherKey, request)]), conflict);
+  await rejects(shards.create(tenant, [{ queue: "plain", ...request }]), conflict);
+  const twice = ["a", otherKey].map((key) => task("plain", key, { idempotencyKey: "twice" }));
+  await rejects(shards.create(tenant, twice), conflict);
+});
+
+test("a run id of another shard is rejected by an ordered queue", async () => {
+  await shards.admin.setQueue(tenant, "runs", { ordered: true });
+  const runId = Buffer.alloc(16);
+  writeTaskId(
+    Buffer.from("0000000000017000800000000000", "hex"),
+    0,
+    (home + 1) % count,
+    count,
+    runId,
+  );
+  const batch = shards.router.createBatch(tenant);
+  const options = { priority: 0, maxAttempts: 1, delayMs: 0, runAtMs: 0, idempotencyKey: null };
+  batch.add({ ...options, ...task("runs", "a") }, Buffer.from("1"), 0, 1);
+  const results = await new Promise<CreateResults>((done) => batch.send(runId, done));
+  ok(results.error(0)?.message.includes(`must hash to shard ${home}`));
+});
+
+function runIdIn(shard: number, number: number): Buffer {
+  const id = Buffer.alloc(16);
+  writeTaskId(
+    Buffer.from([0, 0, 0, 0, 0, 2, 0x70, 0, 0x80, 0, 0, 0, 0, number]),
+    0,
+    shard,
+    count,
+    id,
+  );
+  return id;
+}
+
+function sendRuns(tasks: readonly Partial<TaskToCreate>[], runId: Buffer | null = null) {
+  const batch = shards.router.createBatch(tenant);
+  for (const one of tasks) batch.add({ ...plain, ...one }, Buffer.from("1"), 0, 1);
+  return new Promise<CreateResults>((done) => batch.send(runId, done));
+}
+
+test("the runs of a batch are created like separate batches, and can be repeated as such", async () => {
+  const [a, b] = [runIdIn(home, 1), runIdIn(homeShardOfKey(otherKey, count), 2)];
+  const first = task("many", "a");
+  const second = task("many", otherKey, { priority: 3 });
+  const runs = [a, a].map((runId) => ({ ...first, runId }));
+  const { ids, codes } = await sendRuns([...runs, { ...second, runId: b }]);
+  deepEqual([[...codes], ids.subarray(0, 16), ids.subarray(32)], [[0, 0, 0], a, b]);
+  const again = await sendRuns([first, first], a);
+  deepEqual([again.ids, [...again.duplicates]], [ids.subarray(0, 32), [1, 1]]);
+  deepEqual([...(await sendRuns([{ ...second, runId: b }])).duplicates], [1]);
+});
+
+test("a task that does not fit into its run is rejected, and so is only the run with a bad id", async () => {
+  await shards.admin.setQueue(tenant, "strict", { ordered: true });
+  const runId = runIdIn(home, 3);
+  const results = await sendRuns([
+    task("strict", "a", { runId }),
+    task("strict", otherKey, { runId }),
+    task("strict", "a", { runId, priority: 1 }),
+    task("strict", "a", { runId, idempotencyKey: "in a run" }),
+    task("strict", "a", { runId: runIdIn((home + 1) % count, 4) }),
+    task("strict", "a", { runId: Buffer.alloc(16) }),
+    task("strict", "a", { runId: runIdIn(home, 5) }),
+  ]);
+  deepEqual(
+    [...results.codes].map((_, i) => results.error(i)?.message.split(":")[0]),
+    [undefined, "starts_run", "starts_run", "starts_run", "run_id", "run_id", undefined],
+  );
+  const both = await sendRuns([{ runId: runIdIn(home, 6) }], runIdIn(home, 7));
+  equal(both.error(0)?.code, "invalid_argument");
+});
+
+test("a queue must keep the order of keys if its copies or dead letters reach an ordered one", () => {
+  const all: Record<string, QueueSettings> = {
+    ordered: { ordered: true },
+    dies: { deadLetterQueue: "ordered" },
+    copies: { copyTo: ["plain", "dies=tag"] },
+    copiesTwice: { copyTo: ["copies"] },
+    plain: {},
+  };
+  const found = Object.keys(all).filter((queue) => keepsKeyOrder(queue, (name) => all[name]));
+  deepEqual(found, ["ordered", "dies", "copies"]);
+});
+
+test("a task that was purged while it ran does not decide the id of the next one", async () => {
+  const keys = Array.from({ length: 20 }, (_, i) => `purged ${i}`);
+  const idempotencyKey = keys.find(
+    (key) => shardOfTask(keyedTaskId(tenant, key), 0, count) !== home,
+  );
+  ok(idempotencyKey);
+  await shards.create(tenant, [task("purged", "a", { idempotencyKey })]);
+  await shards.claim(tenant, "purged", 1);
+  const { signal } = new AbortController();
+  const choice = { ids: null, states: ["leased"] as const, limit: 1, signal };
+  equal(await shards.admin.purge(tenant, "purged", choice), 1);
+  // A node without a replica of the old task's shard would choose this id too.
+  deepEqual(await shards.create(tenant, [{ queue: "purged", idempotencyKey }]), [
+    keyedTaskId(tenant, idempotencyKey),
+  ]);
+});

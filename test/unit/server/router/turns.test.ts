@@ -1,0 +1,109 @@
+/** Queues that have their own workers share the permits of a limit. */
+import { deepEqual, equal } from "node:assert/strict";
+import { test } from "node:test";
+import { toStoreId } from "../../../../src/common/base/brand.ts";
+import { finishSlices } from "../../../../src/common/base/fair-scheduler.ts";
+import type { LimitSettings } from "../../../../src/common/base/limit-rules.ts";
+import type { PeerRequest } from "../../../../src/server/router/remote/rpc-client.ts";
+import { WaitersHarness } from "./waiters-harness.ts";
+
+const tenant = "t";
+
+/** The queues "a" and "b" have backlogs under a limit that is closed until `open` is called. */
+function begin(priorityOfB = 0, key = "") {
+  const h = new WaitersHarness();
+  const [shard] = h.shards;
+  const set = (settings: LimitSettings) =>
+    shard.apply({ kind: "setLimit", tenant, name: "api", settings });
+  set({ concurrency: 0 });
+  const queues = ["a", "b"].map((queue) => {
+    shard.apply({ kind: "setQueue", tenant, queue, settings: { limits: ["api"] } });
+    return shard.create(queue, 50, queue === "b" ? priorityOfB : 0, key);
+  });
+  const answer = () => {
+    while (shard.onTheWay.length > 0) shard.answer();
+    return queues.map(({ leased }) => leased);
+  };
+  /** Raises the limit, wakes "a" first, and returns the running tasks of both queues. */
+  const open = (concurrency: number) => {
+    set(key === "" ? { concurrency } : { perKey: { concurrency } });
+    for (const queue of queues) h.waiters.wake(shard.asShard, queue);
+    return answer();
+  };
+  const wait = (queue: string, claims: number, count = 1) =>
+    Array.from({ length: claims }, () => h.claim({ queues: [queue], count }));
+  return { h, open, wait, answer };
+}
+
+for (const [what, key] of [
+  ["a limit", ""],
+  ["a key", "ann"],
+]) {
+  test(`the permits of ${what} go to the higher priority first`, () => {
+    const { open, wait } = begin(9, key);
+    wait("a", 5);
+    wait("b", 3);
+    deepEqual([1, 2, 3, 4].map(open), [
+      [0, 1],
+      [0, 2],
+      [0, 3],
+      [1, 3],
+    ]);
+  });
+
+  test(`the permits of ${what} go to equal queues in turn`, () => {
+    const { open, wait } = begin(0, key);
+    wait("a", 5);
+    wait("b", 5);
+    deepEqual([1, 2, 3, 4].map(open), [
+      [1, 0],
+      [1, 1],
+      [2, 1],
+      [2, 2],
+    ]);
+  });
+}
+
+test("a large claim leaves the other queue its part", () => {
+  const { open, wait } = begin();
+  wait("a", 1, 50);
+  wait("b", 1, 50);
+  deepEqual(open(10), [5, 5]);
+});
+
+test("a queue of higher priority without a worker delays nothing", () => {
+  const { open, wait } = begin(9);
+  wait("a", 1, 50);
+  deepEqual(open(10), [10, 0]);
+});
+
+test("a claim yields to a worker on another node, but not for long", () => {
+  const { h, open, wait, answer } = begin(9);
+  const other = begin(9);
+  other.wait("b", 2);
+  const queues = new Map([[tenant, new Set(["a", "b"])]]);
+  finishSlices(
+    other.h.waiters.demand.publish(
+      "n2",
+      queues,
+      () => [toStoreId(1)],
+      (_, body) => h.waiters.demand.serve({ body, reply: () => true } as unknown as PeerRequest),
+    ),
+  );
+  wait("a", 3);
+  deepEqual(open(3), [1, 0]);
+  for (let i = 0; i < 20; i++) {
+    h.effects.advance(20);
+    answer();
+  }
+  deepEqual(answer(), [3, 0]);
+});
+
+test("a claim that does not wait never yields", async () => {
+  const { h, open, answer } = begin(9);
+  h.claim({ queues: ["b"], waitMs: 0 });
+  await h.soon();
+  open(1);
+  h.claim({ queues: ["a"], waitMs: 0 });
+  equal(answer()[0], 1);
+});
