@@ -111,3 +111,20 @@ test("every failed task counts against the quota", async (t) => {
   });
   match(await response.text(), /rate_limited/u);
 });
+
+test("a bulk delete leaves a task that is no longer in the selected state", async (t) => {
+  const { client, fail, payloadsIn } = await start(t);
+  const ids = [await fail("permanent"), await fail("crashed")];
+  await client.queues.retry(queue, { failureReason: "crashed" });
+  deepEqual(await client.tasks.change({ action: "delete", ids, state: "failed" }), { changed: 1 });
+  deepEqual(await payloadsIn("ready"), ["crashed"]);
+});
+
+test("a retry logs nothing for tasks that finished outside its range", async (t) => {
+  const { client, failForEachReason } = await start(t);
+  await failForEachReason();
+  const applied = async () => (await client.cluster.getRaftStatus()).groups[0]?.appliedIndex;
+  const before = await applied();
+  equal((await client.queues.retry(queue, { to: "2001-01-01T00:00:00Z", limit: 1 })).retried, 0);
+  equal(await applied(), before);
+});

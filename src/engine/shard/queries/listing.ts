@@ -34,6 +34,7 @@ import {
 
 /** The rows per window, which blocks other requests for at most about 1 ms. */
 const windowRows = 128;
+const indexWindowRows = 32;
 /** A search for a short id reads only keys, so its windows are larger and each row counts less. */
 const shortIdWindow = { rows: 2048, rowCost: 0.01 };
 /** The cost of reading an error message, as the bytes of records that take as long. */
@@ -73,6 +74,8 @@ export interface SearchFilter {
   readonly errorFingerprint?: string;
   /** Only failed tasks with this reason match. */
   readonly failureReason?: FailureReason;
+  /** The range of a finished task's finish time, inclusive, in ms since the epoch. */
+  readonly finished?: { readonly fromMs: number; readonly toMs: number };
 }
 
 /** The location of a task in its shard. */
@@ -116,10 +119,12 @@ export async function scanTasks(
   const prefix = index ?? prefixes.block;
   let after = bounds.after;
   let rows = bounds.rows;
+  // The blocks that an index names are read synchronously.
+  const maxRows = index === null ? windowRows : Math.min(bounds.limit, indexWindowRows);
   while (rows > 0) {
     const window = shortId
       ? await readWindow(shard, prefix, after, shortIdWindow.rows, true)
-      : await readWindow(shard, prefix, after, Math.min(rows, windowRows), false);
+      : await readWindow(shard, prefix, after, Math.min(rows, maxRows), false);
     // The blocks are opened at once, because a checkpoint may make the window's rows stale.
     const keys = shortId ? keysWithShortId(window.keys, shortId) : window.keys;
     const blocks =
@@ -183,9 +188,9 @@ export class TaskMatcher {
 
   /** Returns null if the filter has no such part. */
   static of(shard: ShardData, { tag, more = {} }: ScanFilter): TaskMatcher | null {
-    const { text, shortId, errorFingerprint, failureReason } = more;
-    const isPlain = (tag ?? text ?? shortId ?? errorFingerprint ?? failureReason) === undefined;
-    return isPlain ? null : new TaskMatcher(shard, tag, more);
+    const { text, shortId, errorFingerprint, failureReason, finished } = more;
+    const part = tag ?? text ?? shortId ?? errorFingerprint ?? failureReason ?? finished;
+    return part === undefined ? null : new TaskMatcher(shard, tag, more);
   }
 
   /** Whether the page has read as many bytes as it may. */
@@ -212,9 +217,14 @@ export class TaskMatcher {
   }
 
   private *matchIdAndError(block: TaskBlock, candidates: () => TaskRef[]): Slices<TaskRef[]> {
-    const { shortId, errorFingerprint, failureReason } = this.more;
+    const { shortId, errorFingerprint, failureReason, finished } = this.more;
+    const isInRange = (offset: number) => {
+      const ms = this.shard.state.wall.of(block.get(col.UPDATED, offset));
+      return !finished || (ms >= finished.fromMs && ms <= finished.toMs);
+    };
     const refs = candidates().filter(
       (ref) =>
+        isInRange(ref.offset) &&
         (!shortId || formatRef(ref).endsWith(shortId)) &&
         (!failureReason || failureReasonOf(block, ref.offset) === failureReason),
     );

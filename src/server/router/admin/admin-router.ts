@@ -42,6 +42,7 @@ import {
   isCreatedWithin,
   rowsPerShard,
   type Scan,
+  type SearchFilter,
   type TaskRef,
 } from "../../../engine/shard/queries/listing.ts";
 import { type NewestScan, newestQuery } from "../../../engine/shard/queries/newest.ts";
@@ -106,8 +107,6 @@ export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly otherGroups?: () => readonly RaftGroupView[];
 }
 
-const tooManyQueues = { overloaded: "too many queues" };
-
 /** Receives the result of a command, and the ids that it was given. */
 type ResultListener = (ids: readonly Buffer[], result: CommandResult) => void;
 
@@ -116,6 +115,7 @@ interface Sweep {
   readonly tenant: string;
   readonly queue: string;
   readonly selection: TaskSelection;
+  readonly finished?: SearchFilter["finished"];
   readonly command: (ids: Buffer) => Command;
   readonly onResult?: ResultListener;
 }
@@ -333,7 +333,8 @@ export class AdminRouter implements Admin {
 
   async retry(tenant: string, queue: string, selection: RetrySelection): Promise<RetryOutcome> {
     const { fromMs, toMs } = { ...anyFinishTime, ...selection };
-    const filter = { tenant, queue, ...filterOf(selection), fromMs, toMs };
+    const finished = { fromMs, toMs };
+    const filter = { tenant, queue, ...filterOf(selection), ...finished };
     const command = (ids: Buffer): Command => ({ kind: "retry", ...filter, ids });
     const others: RetryOutcome["others"][number][] = [];
     let rejected = 0;
@@ -345,7 +346,7 @@ export class AdminRouter implements Admin {
         others.push({ ...task, ...(isRejected && { rejected: true }) });
       }
     };
-    const count = await this.sweep({ tenant, queue, selection, command, onResult });
+    const count = await this.sweep({ tenant, queue, selection, finished, command, onResult });
     return { count, rejected, others };
   }
 
@@ -367,9 +368,9 @@ export class AdminRouter implements Admin {
   }
 
   private async sweepShard(sweep: Sweep, source: ShardReads, limit: number): Promise<number> {
-    const { tenant, queue, selection, command, onResult } = sweep;
+    const { tenant, queue, selection, finished, command, onResult } = sweep;
     const { states, failureReason: reason, signal } = selection;
-    const more = reason ? { failureReason: reason } : {};
+    const more = { ...(reason && { failureReason: reason }), ...(finished && { finished }) };
     const filter = { tenant, queue, states: maskOf(states), tag: null, more };
     // Stop at the initial count. Tasks created meanwhile may or may not be affected.
     const tasks = (await source.query(queueCountsQuery, { tenant, queue }))?.tasks ?? 0;
@@ -391,13 +392,13 @@ export class AdminRouter implements Admin {
 
   async pause(tenant: string, queue: string, paused: boolean, forMs = 0): Promise<boolean> {
     const command = { kind: "pause", tenant, queue, paused, ...(forMs > 0 && { forMs }) } as const;
-    await this.change(command, { errors: tooManyQueues });
+    await this.change(command, {});
     return paused;
   }
 
   async close(tenant: string, name: string | null, closed: boolean): Promise<void> {
     const command = { kind: "closeQueue", tenant, queue: name ?? "", closed } as const;
-    await this.change(command, { errors: { overloaded: "too many closed queues" } });
+    await this.change(command, {});
   }
 
   async queueSettings(tenant: string, name: string): Promise<QueueSettings> {
@@ -443,7 +444,7 @@ export class AdminRouter implements Admin {
     for (const check of this.deps.settingsChecks) await check(queue, given, facts);
     const settings = pickQueueSettings(given);
     const command = { kind: "setQueue", tenant, queue, settings } as const;
-    const errors = { ...tooManyQueues, invalid_argument: deadLetterCycleMessage };
+    const errors = { invalid_argument: deadLetterCycleMessage };
     await this.change(command, { errors, precondition }).catch((error: unknown) => {
       if (!(error instanceof QueueError && error.message === deadLetterCycleMessage)) throw error;
       throw new QueueError("invalid_argument", deadLetterCycleMessage, {

@@ -193,13 +193,13 @@ export interface Admin {
   /**
    * Pauses or resumes a queue, and returns whether it is now paused.
    * @param forMs - the duration of the pause; 0 or absent means indefinite
-   * @throws QueueError overloaded if there are too many queues
+   * @throws QueueError overloaded if the tenant's memory pool is full
    */
   pause(tenant: string, queue: string, paused: boolean, forMs?: number): Promise<boolean>;
   /**
    * Closes a queue to new tasks, or reopens it. Resolves once every shard has applied the change.
    * @param queue - null means all of the tenant's queues, including future ones
-   * @throws QueueError overloaded if too many queues are closed; upgrading
+   * @throws QueueError overloaded if the tenant's memory pool is full
    */
   close(tenant: string, queue: string | null, closed: boolean): Promise<void>;
   /** Returns a queue's default task options. An empty object means the server's defaults. */
@@ -207,7 +207,7 @@ export interface Admin {
   /**
    * Replaces all settings of a queue. Resolves once every shard has them.
    * @param precondition - compared with the `queueSettingsETag` of the current settings
-   * @throws QueueError overloaded if there are too many queues; precondition_failed; upgrading
+   * @throws QueueError overloaded if the tenant's memory pool is full; precondition_failed
    */
   setQueue(
     tenant: string,

@@ -49,7 +49,7 @@ export interface BulkSlice {
   readonly limit: number;
 }
 
-/** Methods reject with QueueError: not_leader, no_leader, overloaded, upgrading. */
+/** Methods reject with QueueError: not_leader, no_leader, overloaded. */
 export type BulkActions = Pick<BulkRouter, "count" | "change">;
 
 export interface BulkRouterDeps extends Pick<Effects, "clock" | "timers"> {
@@ -214,8 +214,11 @@ export class BulkRouter {
           failureReason: reason,
           ...anyFinishTime,
         });
-      case "delete":
-        return run({ kind: "purge", ...tasks, states: maskOf(null), failureReason: reason });
+      case "delete": {
+        // A task may have left the selected states since it was found.
+        const mask = maskOf(states?.length ? states : null);
+        return run({ kind: "purge", ...tasks, states: mask, failureReason: reason });
+      }
       case "move":
         return run({ kind: "reschedule", ...tasks, atMs: action.atMs });
       case "priority":
