@@ -8,12 +8,12 @@ import { test } from "node:test";
 import { createOwner } from "../../../../src/clients/typescript/coordination/owner.ts";
 
 interface Listed {
-  readonly token: string;
+  readonly token: number;
   readonly isLeaving: boolean;
 }
 
 test("a released resource is not reacquired from a stale assignment", async () => {
-  let list: Listed = { token: "10", isLeaving: false };
+  let list: Listed = { token: 10, isLeaving: false };
   let version = 1;
   let release: ServerResponse | null = null;
   const responded: number[] = [];
@@ -59,12 +59,12 @@ test("a released resource is not reacquired from a stale assignment", async () =
   };
   void owner.start();
   await until(() => tokens.length === 1);
-  await reported({ token: "10", isLeaving: true });
+  await reported({ token: 10, isLeaving: true });
   await until(() => release !== null);
-  await reported({ token: "10", isLeaving: false });
+  await reported({ token: 10, isLeaving: false });
   assert.deepEqual([tokens, owner.owned()], [[10], []]);
   (release as ServerResponse | null)?.end("{}");
-  await reported({ token: "12", isLeaving: false });
+  await reported({ token: 12, isLeaving: false });
   assert.deepEqual([tokens, owner.owned()], [[10, 12], ["part"]]);
   await owner.stop();
   server.closeAllConnections();

@@ -8,7 +8,11 @@ import { afterEach, beforeEach, test } from "node:test";
 import { toStoreId } from "../../../../src/common/base/brand.ts";
 import { constants, MiB } from "../../../../src/common/base/constants/index.ts";
 import type { LogFields, Logger } from "../../../../src/common/base/effects.ts";
-import { handshakeMagic, transportFrames } from "../../../../src/engine/transport/handshake.ts";
+import {
+  handshakeMagic,
+  protocolVersion,
+  transportFrames,
+} from "../../../../src/engine/transport/handshake.ts";
 import { nodeGroup, type RejectionReason } from "../../../../src/engine/transport/transport.ts";
 import { ClusterNode, clusterIds } from "../../../contract/transport-node.ts";
 import { directions } from "../../../integration/fault-proxy.ts";
@@ -152,7 +156,7 @@ test("5.3-03 another magic gets no response, another version gets a rejection", 
     ["magic", undefined, encodeFrame(0, 1, Buffer.from("an append"))],
     ["magic", undefined, Buffer.from("GET / HTTP/1.1\r\nHost: a\r\n\r\n")],
     ["magic", undefined, Buffer.from("16030100f1010000ed0303", "hex")],
-    ["version", 1, hello(handshakeMagic, 2)],
+    ["version", 1, hello(handshakeMagic, protocolVersion + 1)],
   ];
   for (const [reason, number, bytes] of talks) {
     const raw = dial();

@@ -168,7 +168,10 @@ test("copies and dead letters are not part of the batch", async () => {
 test("deleting a batch does not unblock an ordered key", async () => {
   const node = await BatchNode.start();
   const params = { queue: "q" };
-  await node.ok("PUT /queues/:queue", { params, body: { ordered: true, doneRetentionSeconds: 1 } });
+  await node.ok("PUT /queues/:queue", {
+    params,
+    body: { ordered: true, failedRetentionSeconds: 1 },
+  });
   await node.open();
   await node.add(1, () => ({ fairnessKey: "k" }));
   await node.add(1, () => ({ fairnessKey: "k", batchId: undefined }));
