@@ -43,7 +43,7 @@ const systems: Readonly<Record<string, () => Candidate>> = {
     durability: "fsync before every ack",
     async start() {
       const node = await NodeProcess.start({ folder: values.data, env: {}, execArgv: [] });
-      const target = { system: "quorumq", node: node.target, hasUniqueStream: true } as const;
+      const target = { system: "quorumq", node: node.target } as const;
       return { target, pids: [node.pid], stop: () => node.stop() };
     },
   }),

@@ -103,7 +103,7 @@ class Side {
   }
 
   private async runProtobufClient(node: Target): Promise<readonly string[]> {
-    const target = { system: "quorumq", node, hasUniqueStream: false } as const;
+    const target = { system: "quorumq", node } as const;
     const plan = { target, shape: shapes.protobuf, seconds: endlessMs / 1000, retentionSeconds: 0 };
     const child = forkEverydayLoad(plan, this.client);
     this.loadPids.push(child.pid ?? 0);

@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
@@ -43,14 +43,12 @@ function quorumq(name: string, dist: URL, execArgv: readonly string[]): Candidat
     QUORUMQ_RETENTION_DONE_SECONDS: values.retention,
   };
   const options = { folder: values.data, dist, env, execArgv };
-  const proto = new URL("../proto/producerpb.proto", dist);
-  const hasUniqueStream = existsSync(proto) && readFileSync(proto, "utf8").includes("unique_key");
   async function start(): Promise<Server> {
     const cluster = nodeCount > 1 ? await ClusterProcess.start(options, nodeCount) : null;
     const leader = await (cluster?.leader() ?? NodeProcess.start(options));
     const followers = cluster?.nodes.filter((node) => node !== leader) ?? [];
     return {
-      target: { system: "quorumq", node: leader.target, hasUniqueStream },
+      target: { system: "quorumq", node: leader.target },
       pids: [leader, ...followers].map(({ pid }) => pid),
       diskBytes: () => leader.diskBytes(),
       stop: () => (cluster ?? leader).stop(),

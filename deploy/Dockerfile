@@ -23,6 +23,8 @@ LABEL org.opencontainers.image.title="QuorumQ" \
 WORKDIR /app
 COPY --from=build /packages/quorumq-server ./
 COPY --from=build /app/node_modules node_modules
+# The SDK, for scripts that run in the container.
+COPY --from=build /packages/quorumq node_modules/quorumq
 # The link makes "docker exec <container> quorumq status" work.
 RUN mkdir -m 700 /data && chown 10001:10001 /data && ln -s /app/dist/main.cjs /usr/local/bin/quorumq
 USER 10001:10001

@@ -59,8 +59,6 @@ export type EverydayTarget =
   | {
       readonly system: "quorumq";
       readonly node: Target;
-      /** Whether the build's producer creates unique tasks. Otherwise its HTTP client does. */
-      readonly hasUniqueStream: boolean;
     }
   | { readonly system: "bullmq" | "rabbitmq"; readonly port: number }
   | { readonly system: "bullmq on quorumq"; readonly node: Target }

@@ -40,16 +40,15 @@ function tasksOf({ payloadBytes, resultBytes, queues = 1, priorities = 1 }: Shap
   };
 }
 
-async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Promise<System> {
+async function quorumq(node: Target, shape: Shape): Promise<System> {
   const sdk = await connectSdk<Payload>(node);
-  // Earlier builds have only this client for HTTP.
   const http = (await importSdk()).createClient(node.http, {
     transport: "http",
     token: node.token,
   });
   const { names, queueOf, priorityOf, payloadOf, result } = tasksOf(shape);
   const { identity, keys, priorities } = shape;
-  const usesHttp = identity === "unique over HTTP" || (identity === "unique" && !hasUniqueStream);
+  const usesHttp = identity === "unique over HTTP";
   return {
     add(number) {
       const [queue, payload] = [queueOf(number), payloadOf(number)];
@@ -178,6 +177,6 @@ async function rabbitmq(port: number, shape: Shape): Promise<System> {
 
 export function connectSystem(plan: EverydayPlan): Promise<System> {
   const { target, shape } = plan;
-  if (target.system === "quorumq") return quorumq(target.node, target.hasUniqueStream, shape);
+  if (target.system === "quorumq") return quorumq(target.node, shape);
   return target.system === "rabbitmq" ? rabbitmq(target.port, shape) : bullmq(target, plan);
 }

@@ -1,7 +1,6 @@
 /** `quorumq member`, `leader` and `clock`: the operator's changes to a cluster. */
 
 import type { Client } from "../../clients/typescript/client.ts";
-import { QuorumQError } from "../../clients/typescript/errors.ts";
 import type { MembershipRecord, PlacementRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { requestFlags } from "../request-flags.ts";
@@ -50,7 +49,7 @@ export async function runMember(
       const names = (field: "voters" | "learners") =>
         [...new Set(groups.flatMap((group) => group[field]))].sort();
       const members = { voters: names("voters"), learners: names("learners") };
-      return printMembers(session, members, await placementOf(client));
+      return printMembers(session, members, await client.cluster.getPlacement());
     }
     case "add": {
       const member = {
@@ -67,7 +66,7 @@ export async function runMember(
       return printMembers(session, await change(session, client, `${id} at ${raft}`, update));
     }
     case "remove": {
-      if (!(await placementOf(client))?.version) {
+      if (!(await client.cluster.getPlacement()).version) {
         const remove = () => client.cluster.removeMember(id);
         return printMembers(session, await change(session, client, `the removal of ${id}`, remove));
       }
@@ -85,14 +84,6 @@ export async function runMemberDrain(session: CliSession, id: string, flags: Mem
   const isEmpty = ({ nodes }: PlacementRecord) =>
     nodes.every((one) => one.id !== id || !one.replicas);
   return printPlacement(session, await updateAndWait(session, flags, { drain: id }, isEmpty));
-}
-
-/** Returns undefined if the node runs a release without placement. */
-function placementOf({ cluster }: Client): Promise<PlacementRecord | undefined> {
-  return cluster.getPlacement().catch((error: unknown) => {
-    if (error instanceof QuorumQError && error.code === "not_found") return undefined;
-    throw error;
-  });
 }
 
 function membersOf({ nodes, shards }: PlacementRecord): MembershipRecord {

@@ -626,7 +626,7 @@ const errorMessages: Partial<Record<string, string>> = {
   ...ownerErrorMessages,
   invalid_argument: invalidPriorityMessage,
   idempotency_conflict: "the key or run id was used for another request",
-  overloaded: "too many queues in this shard",
+  overloaded: "this shard has no capacity for another fairness key",
   no_leader: "no leader is known for the home shard of the key or queue",
 };
 

@@ -67,14 +67,7 @@ function publish(
 ) {
   const type = present(shards.routes.registry.commandType(command.kind), "a module's command");
   const change = encodeChange(type, command);
-  const { overloaded = "overloaded" } = options.errors ?? {};
-  const errors = {
-    ...options.errors,
-    ...(isShared && {
-      overloaded: `${overloaded}, or too many changes await an unavailable shard`,
-    }),
-    precondition_failed: staleETagMessage,
-  };
+  const errors = { ...options.errors, precondition_failed: staleETagMessage };
   const { tenant } = command;
   const published = { kind: "publishChange", tenant, precondition, isShared, change } as const;
   return shards.submit(shard, published, { ...options, bytes: change.length, errors });

@@ -301,7 +301,7 @@ class Candidacy extends LeaseHolder {
       holds: () => this.token === token && this.leftMs > 0,
       failed: (error, channel, isLast) => {
         const message = isLast
-          ? "notification moved to the dead letters"
+          ? "notification failed after its last attempt"
           : "notification handler failed";
         log.warn({ err: error, ...subject, channel }, message);
       },

@@ -22,7 +22,6 @@ export interface CloseQueueCommand {
 
 export interface CloseQueueResult {
   readonly kind: "queueClosed";
-  /** `overloaded` if too many queues are closed. */
   readonly code: number;
 }
 

@@ -32,10 +32,7 @@ export interface SetQueueCommand {
 
 export interface SetQueueResult {
   readonly kind: "queueSet";
-  /**
-   * `overloaded` if the shard has no capacity for another queue; `invalid_argument` if the
-   * dead-letter queues would form a cycle.
-   */
+  /** `invalid_argument` if the dead-letter queues would form a cycle. */
   readonly code: number;
 }
 

@@ -71,7 +71,7 @@ export interface TrimChangesCommand {
 
 export interface SettingsLogResult {
   readonly kind: "settingsVersion";
-  /** 0, `precondition_failed`, `overloaded` if the log is full, or the change's own error. */
+  /** 0, `precondition_failed`, or the change's own error. */
   readonly code: number;
   /** The last version that the shard has applied. */
   readonly version: number;

@@ -16,7 +16,7 @@
  * | X      | sequence u64                                | results and errors of a settle group |
  * | B      | queue id u32, block key                     | empty: the block has failed tasks    |
  * | j      | block key, offset u8, slot u8               | task history (task-history.ts)       |
- * | f      | tenant, 0, queue id u32, state u8, time u48… | empty: failures (time-indexes.ts)   |
+ * | f      | tenant, 0, queue id u32, time u48…           | empty: failures (time-indexes.ts)   |
  * | !      | queue id u32, section u8, sort key          | see task-index.ts                    |
  *
  * The ready rows of tasks with a key have the id of their key queue in place of the queue id.

@@ -1,3 +1,10 @@
+/**
+ * The indexes from which lists start with the newest task (engine/shard/queries/newest.ts).
+ *
+ * - By creation: the key of a block with a version 7 id starts with its time, and so does the key of
+ *   a keyed task's payload row. `Queue.unindexed` counts the other blocks, which a list must scan for.
+ * - By failure: a failed task has two rows, one for its queue and one for its tenant.
+ */
 import { taskIdBytes } from "../../../common/base/task/id.ts";
 import { col, type TaskBlock, taskState } from "./block.ts";
 import { prefixes, readU48, u32String, u48String } from "./keys.ts";

@@ -341,21 +341,21 @@ function runInSlices(
 }
 
 /**
- * Runs `slice` once the request's token can be checked. That is immediately, except for the first
+ * Calls `proceed` once the request's token can be checked. That is immediately, except for the first
  * use of a signed token, whose signature is verified asynchronously.
  */
 export function whenTokenReady(
   { deps }: HttpContext,
   request: FastifyRequest,
   done: (error?: Error) => void,
-  slice: (token: string | null) => void,
+  proceed: (token: string | null) => void,
 ): void {
   const token = tokenOf(request);
   const verification = deps.authenticator.prepare(token, request.raw.socket);
   if (verification === null) {
-    slice(token);
+    proceed(token);
     done();
-  } else verification.then(() => slice(token)).then(() => done(), done);
+  } else verification.then(() => proceed(token)).then(() => done(), done);
 }
 
 /** Returns whether the token of a long-lived request still has the rights that it started with. */

@@ -2,8 +2,6 @@
  * Notifications are messages for the holder of an election. Each is stored until a holder
  * acknowledges it, even if the holder changes. The holder handles each channel in order. A
  * notification whose handler fails too often is kept as failed and can be retried.
- *
- * The `kind` strings say "notice", as does the HTTP API.
  */
 
 import { field, listOf, recordOf, structCodec } from "../../../common/base/codec.ts";

@@ -44,7 +44,7 @@ export class PlacementAdmin {
     return placement ? report : { ...report, problems: [] };
   }
 
-  /** @throws QueueError invalid_argument, not_found, upgrading, no_leader, unknown_outcome */
+  /** @throws QueueError invalid_argument, not_found, no_leader, unknown_outcome */
   async update(change: PlacementChange): Promise<PlacementReport> {
     const { map, store } = this.cluster();
     const table = await edits.editTable(store, map, (current) => applyChange(current, change, map));

@@ -1,3 +1,4 @@
+/** Reads and writes the placement table in shard 0, from any node. */
 import type { Query } from "../../../engine/shard/queries/query.ts";
 import type { PlacementStore } from "../../cluster/placement/cluster-map.ts";
 import { decodeTable, encodeTable } from "../../cluster/placement/table-codec.ts";

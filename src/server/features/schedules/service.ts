@@ -357,8 +357,7 @@ export function* timesOf(
 
 /** Returns the idempotency key of a backfilled task. */
 function backfillKey({ name, incarnation }: ScheduleView, atMs: number): string {
-  const suffix = incarnation === 0 ? "" : `/${incarnation}`;
-  return `${backfillKeyPrefix}${name}/${formatTime(atMs)}${suffix}`;
+  return `${backfillKeyPrefix}${name}/${formatTime(atMs)}/${incarnation}`;
 }
 
 /** Returns the id that determines the schedule's shard. */

@@ -11,7 +11,7 @@ export const topicPolicyBody = strictObject({
   ),
   maxAttempts: Optional(integer("Attempts before a task fails, 1 to 100")),
   deadLetterTopicRef: Optional(
-    naming("queue", string("Queue that receives a copy of each failed task")),
+    naming("queue", string("Queue that receives a copy of each dead letter")),
   ),
   retentionSeconds: Optional(integer("Seconds to retain finished tasks; 0: the server's setting")),
   maxConsumers: Optional(integer("Maximum number of leased tasks, up to 10,000; 0: no limit")),
