@@ -112,6 +112,14 @@ test("every failed task counts against the quota", async (t) => {
   match(await response.text(), /rate_limited/u);
 });
 
+test("a bulk retry by filter leaves canceled tasks, like the retry of a queue", async (t) => {
+  const { client, fail, payloadsIn } = await start(t);
+  await fail("permanent");
+  await (await client.tasks.enqueue(queue, "canceled")).cancel();
+  await client.tasks.change({ action: "retry", queue });
+  deepEqual(await payloadsIn("ready"), ["permanent"]);
+});
+
 test("a bulk delete leaves a task that is no longer in the selected state", async (t) => {
   const { client, fail, payloadsIn } = await start(t);
   const ids = [await fail("permanent"), await fail("crashed")];

@@ -35,13 +35,15 @@ type ChangeBody = Type.Static<typeof changeTasksBody>;
 
 /** The states to which an action applies if the filter names none. A delete must name one. */
 const defaultStates: Readonly<Record<ChangeBody["action"], readonly TaskState[]>> = {
-  retry: ["failed", "canceled", "expired"],
+  retry: ["failed"],
   cancel: ["delayed", "ready", "leased"],
   "run-now": ["delayed"],
   "run-at": ["delayed", "ready"],
   priority: ["delayed", "ready", "leased"],
   delete: [],
 };
+
+const filterNames = Object.keys(taskFilterBody.properties) as (keyof FilterBody)[];
 
 const selectionRule = "or ids is required to select the tasks to delete";
 
@@ -148,12 +150,16 @@ export const bulkRoutes = [
   route({
     id: "changeTasks",
     endpoint: "POST /tasks/change",
-    summary: "Retry, cancel, reschedule, reprioritize or delete tasks, up to 1,000 per step",
+    summary: "Retry, cancel, reschedule, reprioritize or delete tasks, up to 1,000 per request",
     ...adminWrite,
     queues: "allowed",
     body: changeTasksBody,
     example: { action: "retry", queue: "mail", state: "failed" },
-    response: [200, changedTasksSchema, "The number of changed tasks and the next step's cursor"],
+    response: [
+      200,
+      changedTasksSchema,
+      "The number of changed tasks and the next request's cursor",
+    ],
     handle: changeTasks,
   }),
 ];
@@ -169,16 +175,35 @@ function filterOf(call: HttpCall<unknown, FilterBody>, fallback: readonly TaskSt
   return { queue, states, tag, more, allowed: call.identity.queues };
 }
 
+/** Refuses a change that would reach more tasks than its caller has described. */
+function checkSelection(body: ChangeBody): void {
+  const { action, ids } = body;
+  const given = filterNames.filter((name) => body[name] !== undefined);
+  if (ids !== undefined) {
+    // Only these commands check the state of each task when they are applied.
+    const checked = action === "retry" || action === "delete" ? ["state", "failureReason"] : [];
+    const ignored = given.find((name) => name !== "queue" && !checked.includes(name));
+    if (ignored) throw fieldError(ignored, `cannot be combined with ids for the action ${action}`);
+  } else if (action === "delete" && (body.state ?? statesOf(body)[0]) === undefined) {
+    throw fieldError("state", selectionRule);
+  } else if (given.length === 0) {
+    throw fieldError("queue", "or ids or another filter is required to select the tasks");
+  }
+}
+
+/** Returns the states to which a change applies if it names none. */
+function statesOf({ action, ids, errorFingerprint, failureReason }: ChangeBody) {
+  if (action === "retry" && ids !== undefined) return ["failed", "canceled", "expired"] as const;
+  const namesFailures = (errorFingerprint ?? failureReason) !== undefined;
+  return action === "delete" && namesFailures ? (["failed"] as const) : defaultStates[action];
+}
+
 function changeTasks(call: HttpCall<unknown, ChangeBody>) {
   const { tenant, body } = call;
   const { action } = body;
   const ids = taskIdsOf(body.ids);
-  const namesFailures = (body.errorFingerprint ?? body.failureReason) !== undefined;
-  if (action === "delete" && ids === null && body.state === undefined && !namesFailures) {
-    throw fieldError("state", selectionRule);
-  }
-  const isGroup = namesFailures && (action === "retry" || action === "delete");
-  const filter = filterOf(call, isGroup ? ["failed"] : defaultStates[action]);
+  checkSelection(body);
+  const filter = filterOf(call, statesOf(body));
   const scope = [tenant, "change", JSON.stringify([action, filter, [...(filter.allowed ?? [])]])];
   const after = cursorPosition(call, scope, body.cursor);
   const limit = clampOrDefault(body.limit, constants.sliceTasks, constants.sliceTasks);

@@ -70,14 +70,17 @@ test("each action requires its own fields and rejects those of other actions", a
   for (const [field, body] of [
     ["action", {}],
     ["action", { action: "explode" }],
-    ["runAt", { action: "run-at" }],
-    ["runAt", { action: "cancel", runAt }],
-    ["runAt", { action: "run-at", runAt: "soon" }],
+    ["runAt", { action: "run-at", queue: "mail" }],
+    ["runAt", { action: "cancel", queue: "mail", runAt }],
+    ["runAt", { action: "run-at", queue: "mail", runAt: "soon" }],
     ["state", { action: "delete", queue: "mail" }],
     ["ids[0]", { action: "delete", ids: ["x"] }],
+    ["queue", { action: "cancel" }],
+    ["state", { action: "cancel", ids: [idText(1)], state: "delayed" }],
+    ["tag", { action: "delete", ids: [idText(1)], tag: "a" }],
     ["limit", { action: "cancel", limit: 1001 }],
-    ["priority", { action: "cancel", priority: 1 }],
-    ["priority", { action: "priority" }],
+    ["priority", { action: "cancel", queue: "mail", priority: 1 }],
+    ["priority", { action: "priority", queue: "mail" }],
     ["priority", { action: "priority", priority: 10 }],
   ] as const) {
     assertRejected(await change(body), 400, "invalid_argument", field);

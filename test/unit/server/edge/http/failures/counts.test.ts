@@ -57,7 +57,7 @@ test("a queue whose tasks have failed stays a problem until they are retried", a
     /^queue invoices: 30 of 30 finished tasks have failed/u,
   );
   assert.deepEqual(await problemsOf(api, ["mail"]), []);
-  await api.call("POST /tasks/change", { body: { action: "retry" } });
+  await api.call("POST /tasks/change", { body: { action: "retry", state: "failed" } });
   assert.deepEqual(await problemsOf(api), []);
 });
 

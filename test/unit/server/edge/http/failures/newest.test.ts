@@ -70,7 +70,7 @@ test("the order holds for tasks in the store and in memory, and after a retry", 
   const api = await Api.start();
   await addTasks(api, "saved");
   await api.restart("clean");
-  await api.call("POST /tasks/change", { body: { action: "retry", limit: 2 } });
+  await api.call("POST /tasks/change", { body: { action: "retry", state: "failed", limit: 2 } });
   await addTasks(api, "unsaved");
   await assertOrdered(api);
   const visible = await api.list({ order: "newest" }, { queues: ["b"] });
