@@ -247,7 +247,7 @@ test("a profile with an unknown field, or with a token that other users can read
   const set = ["profile", "set", "odd", "--url", server.url];
   await runCli(set, { env });
   const path = join(env.QUORUMQ_PROFILES, "profiles", "odd.json");
-  writeFileSync(path, '{"http": "x", "prot": 1}');
+  writeFileSync(path, '{"url": "x", "prot": 1}');
   const unknown = await runCli(["--profile", "odd", "status"], { env });
   assert.deepEqual([unknown.code, /prot/.test(unknown.stderr)], [78, true]);
   const open = join(env.QUORUMQ_PROFILES, "profiles", "open.json");

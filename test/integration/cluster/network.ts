@@ -3,9 +3,7 @@ import { directions, type FaultProxy } from "../fault-proxy.ts";
 import type { Cluster, ClusterNode } from "./cluster.ts";
 
 function proxyOf(cluster: Cluster, from: ClusterNode, to: ClusterNode): FaultProxy {
-  const proxy = cluster.proxies.get(`${from.id}>${to.id}`);
-  if (proxy === undefined) throw new Error(`no proxy from ${from.id} to ${to.id}`);
-  return proxy;
+  return cluster.proxyBetween(from.id, to.id);
 }
 
 /** From now on nothing that `from` sends reaches `to`; their connections stay open. */
