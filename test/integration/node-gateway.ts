@@ -7,7 +7,7 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { ByteReader } from "../../src/common/base/bytes.ts";
 import { constants } from "../../src/common/base/constants/index.ts";
 import { FrameDecoder } from "../../src/engine/transport/frame.ts";
-import { transportFrames } from "../../src/engine/transport/handshake.ts";
+import { readIdentity, transportFrames } from "../../src/engine/transport/handshake.ts";
 import type { FaultProxy } from "./fault-proxy.ts";
 
 export class NodeGateway {
@@ -80,7 +80,7 @@ export class NodeGateway {
     let isHello = false;
     const decoder = new FrameDecoder(constants.handshakeBytes, (_group, type, body) => {
       isHello = type === transportFrames.hello;
-      if (type === transportFrames.introduction) name = nameOf(body);
+      if (type === transportFrames.introduction) name = readIdentity(new ByteReader(body)).nodeId;
       return name === null;
     });
     dialer.on("data", (bytes: Buffer) => {
@@ -101,12 +101,4 @@ export class NodeGateway {
       }
     });
   }
-}
-
-/** An introduction starts with the dialer's store, cluster and name. */
-function nameOf(introduction: Buffer): string {
-  const reader = new ByteReader(introduction);
-  reader.u64();
-  reader.utf8();
-  return reader.utf8();
 }

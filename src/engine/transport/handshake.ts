@@ -311,7 +311,7 @@ function writeIdentity(writer: ByteWriter, identity: NodeIdentity): void {
   for (const text of [clusterId, nodeId, version, raft, http, grpc]) writer.utf8(text);
 }
 
-function readIdentity(reader: ByteReader): NodeIdentity {
+export function readIdentity(reader: ByteReader): NodeIdentity {
   const storeId = toStoreId(reader.u64());
   if (storeId === 0) throw new DecodeError("no store id");
   const levels = { reads: reader.u16(), allows: reader.u16() };

@@ -231,8 +231,7 @@ export class Cluster {
     return gateway.address;
   }
 
-  /** Returns the proxy for the connections that `from` dials, even if it has not dialed yet. */
-  proxyBetween(from: string, to: string): FaultProxy {
+  private proxyBetween(from: string, to: string): FaultProxy {
     const name = `${from}>${to}`;
     let proxy = this.proxies.get(name);
     if (proxy === undefined) {

@@ -3,7 +3,9 @@ import { directions, type FaultProxy } from "../fault-proxy.ts";
 import type { Cluster, ClusterNode } from "./cluster.ts";
 
 function proxyOf(cluster: Cluster, from: ClusterNode, to: ClusterNode): FaultProxy {
-  return cluster.proxyBetween(from.id, to.id);
+  const proxy = cluster.proxies.get(`${from.id}>${to.id}`);
+  if (proxy === undefined) throw new Error(`no proxy from ${from.id} to ${to.id}`);
+  return proxy;
 }
 
 /** From now on nothing that `from` sends reaches `to`; their connections stay open. */
