@@ -119,8 +119,9 @@ export async function scanTasks(
   const prefix = index ?? prefixes.block;
   let after = bounds.after;
   let rows = bounds.rows;
-  // The blocks that an index names are read synchronously.
-  const maxRows = index === null ? windowRows : Math.min(bounds.limit, indexWindowRows);
+  // The blocks that an index names are read synchronously. A window may start with the last block of
+  // the previous one, so it needs one more row to advance.
+  const maxRows = index === null ? windowRows : Math.min(bounds.limit + 1, indexWindowRows);
   while (rows > 0) {
     const window = shortId
       ? await readWindow(shard, prefix, after, shortIdWindow.rows, true)
