@@ -79,6 +79,11 @@ export function parseTimeFlag<Text extends string | undefined>(
   });
 }
 
+/** Collects the values of a list flag, which may be repeated or separated by commas. */
+export function appendList(text: string, before: readonly string[] = []): readonly string[] {
+  return [...before, ...text.split(",")];
+}
+
 /** Parses one of a fixed set of values. @throws CliError usage */
 export function parseChoice<Text extends string | undefined, const Choice extends string>(
   flag: string,

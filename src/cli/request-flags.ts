@@ -7,7 +7,14 @@ import { requestFields } from "../common/api/generated/fields.ts";
 import type { Operations } from "../common/api/generated/operations.ts";
 import type { RequestField } from "../common/api/operation.ts";
 import { dataError } from "./exit-codes.ts";
-import { parseChoice, parseCount, parseNumber, parseSeconds, parseTimeFlag } from "./flags.ts";
+import {
+  appendList,
+  parseChoice,
+  parseCount,
+  parseNumber,
+  parseSeconds,
+  parseTimeFlag,
+} from "./flags.ts";
 import { jsonBytes } from "./inputs.ts";
 import type { Registry } from "./registry.ts";
 
@@ -93,14 +100,10 @@ export function requestFlags<
 function optionOf(name: string, field: RequestField): Option {
   const [flag, help] = [flagOf(name), helpOf(field)];
   if (field.kind === "boolean") return new Option(flag, help);
-  // A variadic flag would take the payload that follows it for another tag.
-  if (name === "tags") {
-    return new Option(`${flag} <list>`, `${help}; comma-separated or repeated`).argParser(append);
-  }
-  const option = new Option(
-    `${flag} <${placeholders[field.kind]}${field.isList ? "..." : ""}>`,
-    help,
-  );
+  // A variadic flag would take the argument that follows it for another value.
+  const option = field.isList
+    ? new Option(`${flag} <list>`, `${help}; comma-separated or repeated`).argParser(appendList)
+    : new Option(`${flag} <${placeholders[field.kind]}>`, help);
   return option.makeOptionMandatory(field.isRequired);
 }
 
@@ -111,10 +114,6 @@ function helpOf({ kind, description, choices, minimum = 0, maximum }: RequestFie
   if (kind === "time") return `${text} (RFC 3339)`;
   if (maximum === undefined) return text;
   return `${text} (${minimum}..${maximum}${kind === "duration" ? " s" : ""})`;
-}
-
-function append(text: string, before: readonly string[] = []): readonly string[] {
-  return [...before, ...text.split(",")];
 }
 
 function parseValue(flag: string, field: RequestField, given: unknown): unknown {

@@ -206,8 +206,11 @@ class WorkRun {
       if (error instanceof CommandTerminated) {
         await this.session.sleep(constants.clientSignalWaitMs, this.signaled.signal);
       }
-      const report = () => this.report(task, { event: this.eventOf(error, context), ms, reason });
-      if (this.eventOf(error, context) !== "retry" || context.abortSignal.aborted) report();
+      const report = () =>
+        this.report(task, { event: this.eventOf(error, task, context), ms, reason });
+      const isDecided =
+        error instanceof FailTask || error instanceof PostponeTask || this.isSignaled;
+      if (isDecided || context.abortSignal.aborted) report();
       else void this.afterFailureDelay(report);
       throw error;
     } finally {
@@ -225,11 +228,12 @@ class WorkRun {
     this.watchIdle();
   }
 
-  private eventOf(error: unknown, { abortSignal: signal }: TaskContext): string {
+  private eventOf(error: unknown, task: WorkerTask, { abortSignal: signal }: TaskContext): string {
     if (error instanceof FailTask) return "failed";
     if (error instanceof PostponeTask) return "postponed";
     const isLate = (signal.reason as QuorumQError | undefined)?.code === "timeout";
-    return this.isSignaled && !isLate ? "returned" : "retry";
+    if (this.isSignaled && !isLate) return "returned";
+    return task.attempt >= task.maxAttempts ? "failed" : "retry";
   }
 
   /** Prints a connection error or a rejected settle. */

@@ -1,4 +1,6 @@
 /** Commands that import from other queue systems. */
+
+import { appendList } from "../flags.ts";
 import type { ImportFlags } from "../import/command.ts";
 import type { Registry } from "../registry.ts";
 
@@ -12,10 +14,6 @@ Examples:
   quorumq import bullmq redis://localhost -q mail -q 'video-*'
   quorumq import bullmq rediss://redis.example.com:6380 --prefix '{bull}' --move`;
 
-function collect(value: string, earlier: readonly string[] = []): readonly string[] {
-  return [...earlier, value];
-}
-
 export function registerImport({ program, act }: Registry): void {
   program
     .command("import")
@@ -24,10 +22,14 @@ export function registerImport({ program, act }: Registry): void {
     .description("copy or move the queues of BullMQ 5 and 6 from Redis")
     .option(
       "--prefix <prefix>",
-      "key prefix; repeatable, * matches any text (default: bull)",
-      collect,
+      "key prefix; comma-separated or repeated, * matches any text (default: bull)",
+      appendList,
     )
-    .option("-q, --queue <name>", "queue; repeatable, * matches any text (default: all)", collect)
+    .option(
+      "-q, --queue <name>",
+      "queue; comma-separated or repeated, * matches any text (default: all)",
+      appendList,
+    )
     .option("--dry-run", "only count the jobs, and list what cannot be imported")
     .option("--completed", "also import completed jobs")
     .option("--move", "remove the imported jobs from Redis, and follow new ones until Ctrl-C")

@@ -11,6 +11,7 @@ import {
 import { type CloseFlags, runQueueClose, runQueueOpen } from "../commands/queue-close.ts";
 import { runQueueBlocked, runQueueSkip } from "../commands/queue-order.ts";
 import { queueSettingFlags, runQueueSet, runQueueSettings } from "../commands/queue-settings.ts";
+import { appendList } from "../flags.ts";
 import type { Registry } from "../registry.ts";
 
 export function registerQueues({ program, act }: Registry): void {
@@ -47,7 +48,11 @@ export function registerQueues({ program, act }: Registry): void {
     queueFlags[verb]
       .addTo(queue.command(`${verb} <name>`))
       .description(description)
-      .option("--id <id...>", "only these tasks, by id or short id")
+      .option(
+        "--id <list>",
+        "only these tasks, by id or short id; comma-separated or repeated",
+        appendList,
+      )
       .option("-n, --limit <n>", "maximum number of tasks")
       .action(act<QueueFlags>((session, args, flags) => runQueue(session, verb, args, flags)));
   withFilter("retry", "make finished tasks ready again, and reset their attempts").option(
@@ -118,4 +123,4 @@ Examples:
   quorumq queue retry mail --limit 100
   quorumq queue retry mail --failure-reason crashed
   quorumq queue retry mail --state completed --from 2026-12-01T00:00:00Z --to 2026-12-01T06:00:00Z
-  quorumq queue purge mail --state failed canceled --yes`;
+  quorumq queue purge mail --state failed,canceled --yes`;

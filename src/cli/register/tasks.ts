@@ -188,7 +188,7 @@ function registerSteps(task: Registry["program"], { act }: Registry): void {
     .action(act<StepFlags>(runTaskSignal));
   taskFlags.retry
     .addTo(task.command("retry [id]"))
-    .description("drop a step and all later ones, and run the task again (admin)")
+    .description("run a finished task again, or a task from one of its steps (admin)")
     .option("--idempotency-key <text>", "find the task by its idempotency key")
     .action(act<StepFlags>(runTaskRetry));
 }

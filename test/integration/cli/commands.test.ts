@@ -196,7 +196,7 @@ test("queue list, get, pause, resume, retry and purge", async () => {
   assert.equal((await runJson<Queue>(["queue", "get", "ops"])).failed, 1);
   assert.equal((await runJson<{ retried: number }>(["queue", "retry", "ops"])).retried, 1);
   assert.equal((await runJson<Queue>(["queue", "get", "ops"])).ready, 2);
-  const purge = ["queue", "purge", "ops", "--state", "ready", "failed", "--yes"];
+  const purge = ["queue", "purge", "ops", "--state", "ready,failed", "--yes"];
   assert.equal((await runJson<{ purged: number }>(purge)).purged, 2);
   const listed = await run(["queue", "list"]);
   assert.match(listed.stdout, /^QUEUE +READY/);

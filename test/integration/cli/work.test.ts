@@ -72,6 +72,12 @@ test("output that is not JSON is stored as text, no output as no result; --no-re
   assert.equal(await resultOf(dropped), undefined);
 });
 
+test("a last attempt that fails is reported as failed", async () => {
+  await run(["enqueue", "last", "1", "--max-attempts", "1"]);
+  const worked = await run(["--json", "work", "last", "-n", "1", "--exec", "exit 7"]);
+  assert.equal((JSON.parse(worked.stdout) as { event: string }).event, "failed");
+});
+
 test("any other exit code fails the attempt, with the last line of standard error as the reason", async () => {
   const id = await enqueue("retry", "1");
   const worked = await run([
