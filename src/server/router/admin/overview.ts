@@ -107,7 +107,9 @@ export class OverviewRouter {
       ...totals.unserved.map(unservedText),
       ...(await this.failingProblems(tenant, totals.mostlyFailing)),
     ];
-    const disks = reports.flatMap(({ id, disk }) => (disk ? [{ node: id, ...disk }] : []));
+    const disks = reports.flatMap(({ id, disk }) =>
+      disk ? [{ node: id, freeBytes: disk.freeBytes, totalBytes: disk.totalBytes }] : [],
+    );
     return { problems, nodes, leader, groups, disks, totals };
   }
 

@@ -26,7 +26,7 @@ before(async () => {
     health: () => node.router.health(),
     warnings: () => warnings,
     peers: () => [],
-    disk: () => ({ freeBytes: 1, totalBytes: 2 }),
+    disk: () => ({ freeBytes: 1, totalBytes: 2, level: "ok" }),
     timers: createTimers(),
   };
   overview = new OverviewRouter(deps);
@@ -55,6 +55,11 @@ describe("the overview", () => {
     const some = await overview.overview("t", new Set(["sms", "none"]));
     assert.deepEqual([some.totals.queues, some.totals.ready], [1, 0]);
     assert.deepEqual(some.problems, ["the disk is slow"]);
+  });
+
+  test("reports only the sizes of a disk", async () => {
+    const { disks } = await overview.overview("t", null);
+    assert.deepEqual(disks, [{ node: "n1", freeBytes: 1, totalBytes: 2 }]);
   });
 
   test("lists the workers with their tasks, oldest lease first", async () => {
