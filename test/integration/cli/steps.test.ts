@@ -118,7 +118,7 @@ test("invalid arguments are named", async () => {
     ["task signal id name 1 --file x", 64, /give it once/u],
     ["task signal id name yes", 65, /payload: not JSON; quote a string as '"text"' \(/u],
     ["task steps", 64, /either a task id or --idempotency-key/u],
-    ["task retry id", 64, /--from-step/u],
+    ["task retry", 64, /either a task id or --idempotency-key/u],
     ["batch create --on-finish report", 65, /--on-finish: not JSON/u],
     ["batch create --on-finish []", 65, /--on-finish: must be a JSON object/u],
     ["batch list --state done", 64, /--state: must be one of/u],

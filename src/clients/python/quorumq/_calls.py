@@ -235,8 +235,11 @@ async def step(transport: Transport, task_id: str, name: str) -> Step:
     return parse_step(await transport.request(Request("GET", step_path(task_id, name))))
 
 
-async def retry(transport: Transport, task_id: str, from_step: str, discard_signals: bool) -> Task:
-    body = encode_json({"fromStep": from_step, "discardSignals": discard_signals})
+async def retry(
+    transport: Transport, task_id: str, from_step: str | None, discard_signals: bool
+) -> Task:
+    step = {} if from_step is None else {"fromStep": from_step}
+    body = encode_json({**step, "discardSignals": discard_signals})
     request = Request("POST", task_path(task_id, "/retry"), body, is_repeatable=False)
     return parse_task(await transport.request(request))
 

@@ -93,9 +93,12 @@ class Tasks:
         """Reads one step with its whole value."""
         return run_blocking(_calls.step(self._transport, task_id, name))
 
-    def retry(self, task_id: str, *, from_step: str, discard_signals: bool = False) -> Task:
-        """Drops this step and all later ones, and runs the task again. It must not be running.
+    def retry(
+        self, task_id: str, *, from_step: str | None = None, discard_signals: bool = False
+    ) -> Task:
+        """Runs a finished task again, with its attempts reset.
 
+        `from_step` drops this step and all later ones; the task then only must not be running.
         `discard_signals` also deletes the signals that these steps have consumed.
         """
         return run_blocking(_calls.retry(self._transport, task_id, from_step, discard_signals))
@@ -162,7 +165,9 @@ class AsyncTasks:
     async def get_step(self, task_id: str, name: str) -> Step:
         return await _calls.step(self._transport, task_id, name)
 
-    async def retry(self, task_id: str, *, from_step: str, discard_signals: bool = False) -> Task:
+    async def retry(
+        self, task_id: str, *, from_step: str | None = None, discard_signals: bool = False
+    ) -> Task:
         return await _calls.retry(self._transport, task_id, from_step, discard_signals)
 
 

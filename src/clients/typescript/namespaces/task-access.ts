@@ -86,11 +86,13 @@ export interface TaskAccess {
   /** Returns one step with its whole value. */
   getStep(id: string, name: string, options?: CallOptions): Promise<types.StepRecord>;
   /**
-   * Discards a step and all that were created later, and runs the task again. Requires the rights for
+   * Runs a finished task again, as `queues.retry` does. With `fromStep`, it discards that step and all
+   * that were created later, and the task need not have finished. Requires the rights for
    * `queues.retry`.
-   * @throws QuorumQError precondition_failed if the task is leased; not_found; unknown_outcome
+   * @throws QuorumQError precondition_failed if the task is leased, is unfinished without `fromStep`,
+   *   or may not run again; not_found; unknown_outcome
    */
-  retry(id: string, options: types.RetryTaskRequest & CallOptions): Promise<types.TaskRecord>;
+  retry(id: string, options?: types.RetryTaskRequest & CallOptions): Promise<types.TaskRecord>;
   /**
    * Creates a link with which a web page can read one task without a token.
    */

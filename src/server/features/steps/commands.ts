@@ -353,6 +353,9 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
   },
 };
 
+export const retryRejection =
+  "the task's workflow, unique key or ordered key does not allow it to run again";
+
 function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   const { offset, name, discardsSignals } = command;
   const current = block.get(col.STATE, offset);
@@ -362,8 +365,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   const first = new TaskSteps(state, block, offset).step(name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
   if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {
-    const message = "the task's workflow, unique key or ordered key does not allow it to run again";
-    return new QueueError("precondition_failed", message);
+    return new QueueError("precondition_failed", retryRejection);
   }
   if (current === taskState.delayed && !isWaiting(block, offset)) {
     enqueueTasks(state, operations.reschedule, block, [offset]);

@@ -8,12 +8,20 @@ import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
-import { fieldTooLarge, pathParameter, pathTaskId, requestedId } from "../../edge/http/fields.ts";
+import { finalStates } from "../../../common/base/webhooks.ts";
+import {
+  fieldTooLarge,
+  pathParameter,
+  pathTaskId,
+  requestedId,
+  taskNotFound,
+} from "../../edge/http/fields.ts";
 import { audited, heldJson, inSlices } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { findByKeyedId, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { keyedTaskId } from "../../router/request-hash.ts";
+import { retryRejection } from "./commands.ts";
 import { entryKind, type StepEntry } from "./entry.ts";
 import { checkStepName, parseStepItems, rawBytesOf } from "./items.ts";
 import { signalJson, stepJson } from "./json.ts";
@@ -116,7 +124,7 @@ export const stepRoutes = [
   route({
     id: "retryTask",
     endpoint: "POST /tasks/:id/retry",
-    summary: "Run a task again from one of its steps",
+    summary: "Run a finished task again, or a task from one of its steps",
     ...adminWrite,
     body: retryTaskBody,
     example: { fromStep: "quote" },
@@ -124,15 +132,38 @@ export const stepRoutes = [
     async handle(call) {
       const id = requestedId(call);
       const { fromStep, discardSignals = false } = call.body;
-      const target = { taskId: pathTaskId(call), fromStep, discardSignals };
+      if (fromStep === undefined && discardSignals) {
+        throw fieldError("discardSignals", "requires fromStep");
+      }
+      const target = { taskId: pathTaskId(call), ...(fromStep && { fromStep, discardSignals }) };
       await audited(call, "retry task", target, () =>
-        call.service.retry(call.tenant, id, encodeStepName(fromStep), discardSignals),
+        fromStep === undefined
+          ? retryFinished(call, id)
+          : call.service.retry(call.tenant, id, encodeStepName(fromStep), discardSignals),
       );
       const task = await readVisibleTask(call, id);
       return heldJson(call, contentBytesOf(task), () => call.json.task(task));
     },
   }),
 ];
+
+/** Runs the queue's retry for one task. @throws QueueError not_found, precondition_failed */
+async function retryFinished(call: StepCall, id: Buffer): Promise<void> {
+  const { tenant, queue } = await readVisibleTask(call, id);
+  const selection = {
+    ids: [id],
+    states: finalStates,
+    limit: 1,
+    signal: new AbortController().signal,
+  };
+  const [skipped] = (await call.deps.admin.retry(tenant, queue, selection)).others;
+  if (skipped === undefined) return;
+  if (skipped.state === null) throw taskNotFound();
+  const message = skipped.rejected
+    ? retryRejection
+    : `the task is ${skipped.state}: only a finished task can be retried`;
+  throw new QueueError("precondition_failed", message);
+}
 
 async function readEntries(call: StepCall, name?: string): Promise<readonly StepEntry[]> {
   return call.service.read(call.identity, requestedId(call), name);

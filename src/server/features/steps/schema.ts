@@ -104,7 +104,11 @@ export const keyedSignalBody = strictObject({
 });
 
 export const retryTaskBody = strictObject({
-  fromStep: stepNameField("The first step to run again; all later steps run again too"),
+  fromStep: Optional(
+    stepNameField(
+      "The first step to run again, with all later ones; without it the task must have finished",
+    ),
+  ),
   discardSignals: Optional(
     boolean("Whether to delete the confirmed signals of the dropped steps; default: false"),
   ),
