@@ -1,6 +1,6 @@
 /** The steps of `runHandler`. They are kept in memory, and waits end without a suspension. */
 import { describeThrown } from "../clients/typescript/error-text.ts";
-import { invalidArgument } from "../clients/typescript/errors.ts";
+import { FailTask, invalidArgument } from "../clients/typescript/errors.ts";
 import { jsonOfValue } from "../clients/typescript/http/encode.ts";
 import type { StepCalls } from "../clients/typescript/steps/api.ts";
 import { StepExecution } from "../clients/typescript/steps/execution.ts";
@@ -13,6 +13,7 @@ import type {
   StoredStep,
 } from "../clients/typescript/steps/link.ts";
 import { createClientEffects } from "../clients/typescript/system.ts";
+import { exceptionOf } from "../clients/typescript/worker/exception.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 /** An item of `POST /tasks/steps`. */
@@ -129,7 +130,9 @@ export class MemorySteps implements StepLink {
       if (result instanceof Error) throw result;
       return { state: "completed", result: afterJson(result) };
     } catch (error) {
-      return { state: "failed", error: describeThrown(error) };
+      const failureReason = error instanceof FailTask ? "permanent" : "out_of_attempts";
+      const childFailure = { failureReason, exception: exceptionOf(error) } as const;
+      return { state: "failed", error: describeThrown(error), childFailure };
     }
   }
 
@@ -143,7 +146,7 @@ export class MemorySteps implements StepLink {
     const step = { name, kind, ...outcome };
     this.finished.push(step);
     // A copy, since the handler may change the result.
-    this.recorded.push(afterJson(step) as RecordedStep);
+    this.recorded.push(afterJson({ ...step, childFailure: undefined }) as RecordedStep);
     return step;
   }
 }

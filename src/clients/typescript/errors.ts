@@ -100,7 +100,7 @@ export class TaskFailedError extends SharedError {
   readonly taskId: string;
   readonly queue: string;
   readonly state: "failed" | "canceled" | "expired";
-  /** Why the task is `failed`. Undefined in the other states, and for the child task of a step. */
+  /** Why the task is `failed`. Undefined in the other states. */
   readonly failureReason: FailureReason | undefined;
   /** The class, message, stack and causes of the last attempt's error, if the worker sent them. */
   readonly exception: TaskException | undefined;
@@ -160,8 +160,7 @@ export class FailTask extends SharedError {
     reason: string,
     options: { readonly result?: unknown; readonly cause?: unknown } = {},
   ) {
-    super(reason, options.cause === undefined ? undefined : { cause: options.cause });
-    checkNames(options, "result");
+    super(reason, errorOptionsOf(options, "result"));
     this.result = options.result;
   }
 }
@@ -183,7 +182,7 @@ export class RetryTask extends SharedError {
     reason: string,
     options: { readonly delaySeconds?: Duration; readonly cause?: unknown } = {},
   ) {
-    super(reason, options.cause === undefined ? undefined : { cause: options.cause });
+    super(reason, errorOptionsOf(options, "delaySeconds"));
     this.delaySeconds = delayOf(options);
   }
 }
@@ -203,22 +202,28 @@ export class PostponeTask extends SharedError {
     reason: string,
     options: { readonly delaySeconds: Duration; readonly cause?: unknown },
   ) {
-    super(reason, options.cause === undefined ? undefined : { cause: options.cause });
+    super(reason, errorOptionsOf(options, "delaySeconds"));
     this.delaySeconds = delayOf(options);
   }
 }
 
-/** `checkOptions` cannot be used here, because it depends on this file. */
-function checkNames(options: object, own: string): void {
+/**
+ * Checks the options of a handler's error, and returns those for `Error`. `checkOptions` cannot be
+ * used here, because it depends on this file.
+ */
+function errorOptionsOf(options: { readonly cause?: unknown }, own: string) {
+  if (typeof options !== "object" || options === null || Array.isArray(options)) {
+    throw invalidArgument(`options: must be an object, such as { ${own}: … }`);
+  }
   const known = [own, "cause"];
   for (const [name, value] of Object.entries(options)) {
     if (known.includes(name) || value === undefined || value === null) continue;
     throw invalidArgument(`${name}: unknown option${suggestionFor(name, known)}`);
   }
+  return options.cause === undefined ? undefined : { cause: options.cause };
 }
 
 function delayOf<Delay extends Duration | undefined>(options: { readonly delaySeconds?: Delay }) {
-  checkNames(options, "delaySeconds");
   const { delaySeconds: delay } = options;
   const seconds = typeof delay === "string" ? parseDuration(delay) : (delay ?? undefined);
   if (seconds === null) throw invalidArgument(`delaySeconds: must be ${durationRule}`);

@@ -112,6 +112,7 @@ export function orAborted<Value>(
   if (!signal) return work;
   return new Promise((resolve, reject) => {
     const abort = () => reject(signal.reason);
+    if (signal.aborted) abort();
     signal.addEventListener("abort", abort);
     void work.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
   });

@@ -6,6 +6,7 @@
 import { type Operations, operations } from "../../../common/api/generated/operations.ts";
 import { applyChange, checkOptions, type InSeconds } from "../check-options.ts";
 import { clientClosed, invalidArgument } from "../errors.ts";
+import { orAborted } from "../retry.ts";
 import { formatTimeInput, operationPath } from "./encode.ts";
 import { createListing, type Listing } from "./listing.ts";
 import type {
@@ -207,7 +208,10 @@ export class Api {
     const { call } = callOf(options);
     const next = async (record: unknown) => {
       const current = record && without(record, [...operations[id].readOnly, "warnings"]);
-      return checkRequest(id, await applyChange(change, current as never));
+      return checkRequest(
+        id,
+        await orAborted(applyChange(change, current as never), call.abortSignal),
+      );
     };
     const path = operationPath(id, [name]);
     return (await this.calls.run(() => this.http.update(path, next, call))) as RecordOf<Id>;

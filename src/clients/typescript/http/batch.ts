@@ -1,7 +1,7 @@
 /** Batch requests over HTTP. Items that fail with a retryable error are sent again. */
 
 import { QuorumQError } from "../errors.ts";
-import { backoffMs, decideRetry, errorAfterDoubt, isAmbiguous } from "../retry.ts";
+import { backoffMs, errorAfterDoubt, isAmbiguous } from "../retry.ts";
 import { jsonField, requiredArray } from "./json-source.ts";
 import {
   errorOfBody,
@@ -87,7 +87,7 @@ async function requestPart<T>(
       const isOpen = (wasResent || isInDoubt(outcomes[index])) && error.code !== "lease_lost";
       outcomes[index] = isOpen ? errorAfterDoubt(error) : error;
       const isRepeatable = batch.isRepeatable(index);
-      const next = decideRetry({ code: error.code, attempts: round + 1, isRepeatable });
+      const next = requester.decideRetry({ code: error.code, attempts: round + 1, isRepeatable });
       if (!(results instanceof QuorumQError) && next !== "give up") pending.push(index);
     }
     const pauseMs = backoffMs(round, random);

@@ -2,15 +2,40 @@
 
 import { type Operations, operations } from "../../../common/api/generated/operations.ts";
 import type { Random } from "../../../common/base/effects.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, QuorumQError } from "../errors.ts";
 import { isUint8Array } from "../host.ts";
 import { rejectDataLoss, toJson, warnDataLoss } from "../json-loss.ts";
 import { timeInputMs } from "../producer/create-input.ts";
 import type { TimeInput } from "./types/common.ts";
 
+/** The fields that hold the application's data, which follows the rules of `JSON.stringify`. */
+const dataFields: ReadonlySet<string> = new Set(["payload", "result", "attributes"]);
+
+/**
+ * Serializes the fields of a request. JSON would turn NaN and Infinity into null, which means unset.
+ * @throws QuorumQError invalid_argument for a number that is not finite
+ */
+export function jsonOfFields(fields: object): string {
+  const json = JSON.stringify(fields);
+  if (json.includes("null")) checkFinite(fields, "");
+  return json;
+}
+
+function checkFinite(value: unknown, field: string): void {
+  if (typeof value === "number" && !Number.isFinite(value)) {
+    const message = `${field}: must be a finite number, not ${value}`;
+    throw new QuorumQError("invalid_argument", message, { field });
+  }
+  if (typeof value !== "object" || value === null) return;
+  for (const [name, inner] of Object.entries(value)) {
+    if (Array.isArray(value)) checkFinite(inner, `${field}[${name}]`);
+    else if (!dataFields.has(name)) checkFinite(inner, field === "" ? name : `${field}.${name}`);
+  }
+}
+
 /** Serializes `fields`, omitting undefined ones, and appends a field that is already JSON. */
 export function withJsonField(fields: object, name: string, json: string | undefined): string {
-  const object = JSON.stringify(fields);
+  const object = jsonOfFields(fields);
   if (json === undefined) return object;
   return `${object.slice(0, -1)}${object === "{}" ? "" : ","}"${name}":${json}}`;
 }

@@ -9,10 +9,12 @@ import {
   decideRetry,
   defaultCallTimeoutMs,
   errorAfterDoubt,
+  type FailedAttempt,
   isAmbiguous,
+  type RetryDecision,
 } from "../retry.ts";
 import { type ClientEffects, createClientEffects } from "../system.ts";
-import { operationPath, withQuery } from "./encode.ts";
+import { jsonOfFields, operationPath, withQuery } from "./encode.ts";
 import { jsonField, optionalString } from "./json-source.ts";
 import {
   type AttemptRequest,
@@ -40,8 +42,13 @@ export interface RequestSpec {
   readonly changes: boolean;
   /** Whether a retry's `lease_lost` is reported as it is, because a first success cannot cause it. */
   readonly keepsLeaseLost?: boolean | undefined;
-  /** How long the server may wait or work before it responds, in ms. Defaults to 0. */
+  /** How long the server may wait before it responds, in ms. Defaults to 0. */
   readonly serverMs?: number | undefined;
+  /**
+   * How long the server may work on the request, in ms. The response is awaited that much longer
+   * unless the call has its own `timeoutMs`; the time for retries stays the same. Defaults to 0.
+   */
+  readonly workMs?: number | undefined;
   readonly isStream?: boolean | undefined;
   readonly observer?: RequestObserver | undefined;
 }
@@ -54,7 +61,7 @@ export interface RequestObserver {
 }
 
 export type RequestOverrides = Partial<
-  Pick<RequestSpec, "body" | "isRepeatable" | "changes" | "keepsLeaseLost" | "serverMs">
+  Pick<RequestSpec, "body" | "isRepeatable" | "changes" | "keepsLeaseLost" | "serverMs" | "workMs">
 >;
 
 export type OperationId = keyof Operations;
@@ -117,7 +124,7 @@ export class HttpRequester {
     const { method, hasBody } = operations[id];
     const path = operationPath(id, parameters);
     const input = hasBody
-      ? { path, body: overrides.body ?? JSON.stringify(fields) }
+      ? { path, body: overrides.body ?? jsonOfFields(fields) }
       : { path: withQuery(path, fields) };
     const defaults = { method, isRepeatable: true, changes: method !== "GET" };
     const { status, body } = await this.exchange({ ...defaults, ...overrides, ...input }, call);
@@ -190,7 +197,7 @@ export class HttpRequester {
       return this.exchange({ ...spec, path, isRepeatable: true }, { ...options, timeoutMs });
     };
     const write = async (current: unknown, headers: RequestSpec["headers"]) => {
-      const body = JSON.stringify(await change(current));
+      const body = jsonOfFields(await change(current));
       return (await send({ method: "PUT", body, headers, changes: true })).body;
     };
     for (let round = 0; ; round++) {
@@ -214,6 +221,7 @@ export class HttpRequester {
   async exchange(request: RequestSpec, options: CallOptions) {
     const deadlineMs = this.deadlineOf(options, request.serverMs);
     const retryDeadlineMs = Math.min(deadlineMs, this.retryDeadlineOf(request.serverMs));
+    const workMs = options.timeoutMs === undefined ? (request.workMs ?? 0) : 0;
     this.mismatch ??= this.checkEndpoints();
     const mismatch = await this.mismatch;
     if (mismatch !== null) throw mismatch;
@@ -222,7 +230,7 @@ export class HttpRequester {
     for (let attempts = 0; this.clock.monotonicMs() < deadlineMs; attempts++) {
       request.observer?.onAttempt();
       const result = await this.attempt(attempts, request, {
-        deadlineMs,
+        deadlineMs: deadlineMs + workMs,
         signal: options.abortSignal,
       });
       options.abortSignal?.throwIfAborted();
@@ -236,7 +244,7 @@ export class HttpRequester {
       isInDoubt ||= request.changes && isAmbiguous(last.code);
       request.observer?.onFailure(last, isInDoubt);
       const { isRepeatable } = request;
-      const next = decideRetry({ code: last.code, attempts: attempts + 1, isRepeatable });
+      const next = this.decideRetry({ code: last.code, attempts: attempts + 1, isRepeatable });
       if (next === "give up") {
         const isKept = last.code === "lease_lost" && request.keepsLeaseLost;
         throw isInDoubt && !isKept ? errorAfterDoubt(last) : last;
@@ -259,6 +267,13 @@ export class HttpRequester {
       throw new QuorumQError("unknown_outcome", message, cause);
     }
     throw new QuorumQError("timeout", `no response in time: ${last?.message ?? ""}`, cause);
+  }
+
+  /** A test server's clock is paused, so a wait for a quota or a rate limit would never end. */
+  decideRetry(failed: FailedAttempt): RetryDecision {
+    return this.effects.testServer && failed.code === "rate_limited"
+      ? "give up"
+      : decideRetry(failed);
   }
 
   /** Sends one GET to one node and returns any result. @throws the signal's reason */
@@ -308,7 +323,7 @@ export class HttpRequester {
     const { sender } = this;
     const base = this.preferred ?? sender.endpointOf(attempts);
     // If the request is safe to repeat, a hung node is abandoned in favor of another.
-    const { serverMs = 0 } = request;
+    const serverMs = (request.serverMs ?? 0) + (request.workMs ?? 0);
     const attemptMs = constants.clientAckMs + serverMs;
     const hasOthers = sender.endpoints.length > 1 || this.retryMs !== undefined;
     const mayMove = request.isRepeatable && hasOthers;

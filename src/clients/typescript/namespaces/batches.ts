@@ -6,7 +6,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { type Api, callOf } from "../http/api.ts";
-import { randomHex, withValue } from "../http/encode.ts";
+import { jsonOfFields, randomHex, withValue } from "../http/encode.ts";
 import { awaitable, type Listing } from "../http/listing.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import { memberOptionNames } from "../producer/create-input.ts";
@@ -118,7 +118,7 @@ export function createBatchCalls(api: Api, deps: EnqueueDeps): BatchCalls {
         const id = fields.id ?? randomHex(api.http.effects.random, 16);
         const followUps =
           (await followUpJson("onSuccess", onSuccess)) + (await followUpJson("onFinish", onFinish));
-        const body = `${JSON.stringify({ ...fields, id }).slice(0, -1)}${followUps}}`;
+        const body = `${jsonOfFields({ ...fields, id }).slice(0, -1)}${followUps}}`;
         const { duplicate = false } = await api.http.call("createBatch", [], { call }, { body });
         return handleOf(id, duplicate && fields.id !== undefined);
       }),

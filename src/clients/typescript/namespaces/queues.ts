@@ -104,7 +104,7 @@ export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCall
 }
 
 export function createQueueCalls(api: Api): QueueCalls {
-  const serverMs = constants.actionMs;
+  const workMs = constants.actionMs;
   return {
     ...createEventLogCalls(api),
     ...createTransactionCalls(api),
@@ -129,12 +129,12 @@ export function createQueueCalls(api: Api): QueueCalls {
     openAll: (options) => api.call("openTenant", [], options),
     // A repeated request could run a task twice.
     retry: (queue, options) =>
-      api.call("retryTasks", [queue], options, { serverMs, isRepeatable: false }),
+      api.call("retryTasks", [queue], options, { workMs, isRepeatable: false }),
     async purge(queue, options) {
       const input = inputOf("purgeQueue", options);
       // A repeated removal could exceed its limit.
       const isRepeatable = input.fields.limit === undefined;
-      return api.send("purgeQueue", [queue], input, { serverMs, isRepeatable });
+      return api.send("purgeQueue", [queue], input, { workMs, isRepeatable });
     },
     listBlockedKeys: (queue, options) => api.list("listBlockedKeys", "keys", [queue], options),
     skip: (queue, fairnessKey, options) =>

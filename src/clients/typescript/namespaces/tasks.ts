@@ -48,15 +48,15 @@ export interface TaskSearch {
 export interface TaskCalls extends TaskCreation, TaskAccess, TaskSearch {}
 
 export function createTaskSearch(api: Api): TaskSearch {
-  const serverMs = constants.actionMs;
+  const workMs = constants.actionMs;
   return {
     list: (options) => api.list("listTasks", "tasks", [], options),
     listErrors: (options) => api.list("listTaskErrors", "groups", [], options),
-    count: (options) => api.call("countTasks", [], options, { changes: false, serverMs }),
+    count: (options) => api.call("countTasks", [], options, { changes: false, workMs }),
     async change(options) {
       const { fields, call } = inputOf("changeTasks", options, ["limit", "cursor"]);
       // A repeated retry could run a task twice.
-      const overrides = { isRepeatable: fields.action !== "retry", serverMs };
+      const overrides = { isRepeatable: fields.action !== "retry", workMs };
       let changed = 0;
       let cursor: string | undefined;
       for (;;) {
@@ -70,7 +70,7 @@ export function createTaskSearch(api: Api): TaskSearch {
     async cleanup(options) {
       const input = inputOf("cleanUp", options);
       const isRepeatable = input.fields.limit === undefined;
-      return api.send("cleanUp", [], input, { serverMs, isRepeatable });
+      return api.send("cleanUp", [], input, { workMs, isRepeatable });
     },
   };
 }

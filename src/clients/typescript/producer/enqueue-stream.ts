@@ -5,6 +5,7 @@
 import { constants } from "../../../common/base/constants/index.ts";
 import { QuorumQError } from "../errors.ts";
 import type { CallOptions } from "../http/types/common.ts";
+import { orAborted } from "../retry.ts";
 import type { EnqueueOutcome } from "./create-call.ts";
 import type { EnqueueItem } from "./create-input.ts";
 import type { TaskProducer } from "./options.ts";
@@ -16,8 +17,8 @@ const fatal: ReadonlySet<string> = new Set(["closed", "unauthenticated"]);
  * Yields outcomes in the order of the source, with at most `constants.clientStreamTasks` in flight.
  * Leaving the loop early closes the source; tasks in flight are still created.
  * @param prepare - converts an item of the source; its QuorumQError becomes the item's outcome
- * @throws errors of the source, the signal's reason, or QuorumQError closed or unauthenticated,
- *   after yielding the outcomes of all items read so far
+ * @throws the signal's reason at once; errors of the source, or QuorumQError closed or
+ *   unauthenticated, after yielding the outcomes of all items read so far
  */
 export async function* enqueueStream<Item>(
   producer: Pick<TaskProducer, "ready" | "enqueueBatch">,
@@ -25,6 +26,7 @@ export async function* enqueueStream<Item>(
   options: CallOptions,
   prepare: (item: Item) => EnqueueItem | Promise<EnqueueItem>,
 ): AsyncGenerator<EnqueueOutcome, void, undefined> {
+  const { abortSignal } = options;
   const iterator = iteratorOf(source);
   const pending: Promise<EnqueueOutcome>[] = [];
   const failures: unknown[] = [];
@@ -42,27 +44,29 @@ export async function* enqueueStream<Item>(
       pending.push(Promise.resolve(rejected(error)));
     }
   };
+  const nextOutcome = () => orAborted(pending.shift() as Promise<EnqueueOutcome>, abortSignal);
   let pull: Promise<IteratorResult<Item, unknown>> | null = null;
   let isExhausted = false;
   try {
     while (!isExhausted || pending.length > 0) {
+      abortSignal?.throwIfAborted();
       isExhausted ||= failures.length > 0;
       if (isExhausted || pending.length >= constants.clientStreamTasks) {
-        if (pending.length > 0) yield await (pending.shift() as Promise<EnqueueOutcome>);
+        if (pending.length > 0) yield await nextOutcome();
         continue;
       }
       // Read the next item only when the producer has capacity for it.
       pull ??= producer.ready().then(() => iterator.next());
       // A slow source must not delay the outcomes of earlier tasks.
-      if ((await firstOf(pending[0] ?? null, pull)) === "outcome") {
-        yield await (pending.shift() as Promise<EnqueueOutcome>);
+      if ((await orAborted(firstOf(pending[0] ?? null, pull), abortSignal)) === "outcome") {
+        yield await nextOutcome();
         continue;
       }
       try {
         const { done, value } = await pull;
-        if (done !== true) options.abortSignal?.throwIfAborted();
+        abortSignal?.throwIfAborted();
         if (done === true) isExhausted = true;
-        else await submit(value);
+        else await orAborted(submit(value), abortSignal);
       } catch (error) {
         // Items read before the error still get their outcomes.
         failures.push(error);
@@ -71,7 +75,10 @@ export async function* enqueueStream<Item>(
     }
   } finally {
     // The iteration stopped early, so let the source release its resources.
-    if (!isExhausted || failures.length > 0) await iterator.return?.();
+    const closing = !isExhausted || failures.length > 0 ? iterator.return?.() : undefined;
+    // A generator closes only after the item that it is waiting for, which may never come.
+    if (pull === null) await closing;
+    else Promise.resolve(closing).catch(() => undefined);
   }
   if (failures.length > 0) throw failures[0];
 }

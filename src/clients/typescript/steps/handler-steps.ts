@@ -239,6 +239,10 @@ async function invoke(
     return { fields: `,"task":${json}` };
   };
   const step = await execution.perform(name, "child", create, promise);
+  if (step.childState === "failed") {
+    const reject = (read: StoredStep) => Promise.reject(childErrorOf(read, queue));
+    return execution.validated(execution.link.read(name).then(reject, () => reject(step)));
+  }
   if (step.state !== "completed") throw childErrorOf(step, queue);
   const { resultBase64: base64 } = step;
   const result = base64 === undefined ? step.result : new Uint8Array(base64Bytes(base64));
@@ -247,7 +251,9 @@ async function invoke(
 
 function childErrorOf(step: StoredStep, queue: string): TaskFailedError {
   const { childId: id = "", childState: state = "failed", error, result } = step;
-  return markStoredFailure(new TaskFailedError({ id, queue, state, error }, result));
+  return markStoredFailure(
+    new TaskFailedError({ id, queue, state, error, ...step.childFailure }, result),
+  );
 }
 
 async function variable(execution: StepExecution, name: string, initial: unknown) {

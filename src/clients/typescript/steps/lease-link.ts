@@ -83,7 +83,14 @@ export class LeaseLink implements StepLink, ItemQueue {
   }
 
   async read(name: string): Promise<StoredStep> {
-    return (await this.batcher.http.call("getTaskStep", [this.taskId, name])) as StoredStep;
+    const { http } = this.batcher;
+    const step = (await http.call("getTaskStep", [this.taskId, name])) as StoredStep;
+    if (step.childId === undefined || step.childState !== "failed") return step;
+    // The child may have been deleted or retried, or the token may not allow reading it.
+    const child = await http.call("getTask", [step.childId]).catch(() => null);
+    if (child?.state !== "failed") return step;
+    const { failureReason, exception } = child;
+    return { ...step, childFailure: { failureReason, ...(exception && { exception }) } };
   }
 
   suspend(names: readonly string[]): void {

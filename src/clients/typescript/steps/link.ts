@@ -1,7 +1,7 @@
 /** How the steps of a handler reach their store: a server, a sandbox's worker, or a test's memory. */
 
 import type { TaskState } from "../../../common/base/task/state.ts";
-import { QuorumQError } from "../errors.ts";
+import { type FailedTask, QuorumQError } from "../errors.ts";
 import type { ClientEffects } from "../system.ts";
 import type { TaskContext } from "../worker/worker-task.ts";
 
@@ -14,6 +14,8 @@ export interface StoredOutcome {
   readonly result?: unknown;
   readonly error?: string | undefined;
   readonly errorName?: string | undefined;
+  /** From the record of a failed child, which `StepLink.read` adds if it is still available. */
+  readonly childFailure?: Pick<FailedTask, "failureReason" | "exception">;
 }
 
 /** What a handler needs of a step, in the format of the HTTP API. */

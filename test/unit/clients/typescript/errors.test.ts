@@ -50,3 +50,11 @@ test("bytes from another realm are accepted as bytes, and its errors keep their 
   const settlement = settlementOfError(error);
   assert.ok(settlement.kind === "nack" && settlement.reason === "of a test runner");
 });
+
+test("the options of a handler's error must be an object", () => {
+  for (const Type of [FailTask, RetryTask, PostponeTask]) {
+    for (const options of [3600, "1h", null, []]) {
+      assert.throws(() => new Type("x", options as never), /options: must be an object, such as/u);
+    }
+  }
+});

@@ -476,3 +476,26 @@ describe("concurrent calls for unique tasks", () => {
     assert.deepEqual([outcomes, node.seen.length], [["created", "unknown_outcome"], 2]);
   });
 });
+
+test("a bulk action is retried only until its time limit", { timeout: 20_000 }, async () => {
+  const node = await listen(inSequence(errorResponse(429, "rate_limited")));
+  const { queues, tasks } = httpClient(node.url, { timeoutMs: 300 });
+  await assert.rejects(queues.retry("mail"), codeIs("timeout"));
+  await assert.rejects(
+    tasks.change({ action: "retry", queue: "mail", state: "failed" }),
+    codeIs("timeout"),
+  );
+});
+
+test("a call's own time limit also bounds the server's work", { timeout: 20_000 }, async () => {
+  const node = await listen(() => undefined);
+  const call = httpClient(node.url).queues.retry("mail", { timeoutMs: 100 });
+  await assert.rejects(call, codeIs("unknown_outcome"));
+});
+
+test("a signal aborts the tasks of an iterator while the server is down", async () => {
+  const { tasks } = httpClient(await deadUrl(), { timeoutMs: 1000 });
+  const source = [{ queue: "mail", payload: 1 }].values();
+  const call = tasks.enqueueMany(source, { abortSignal: AbortSignal.timeout(50) });
+  await assert.rejects(call, { name: "TimeoutError" });
+});

@@ -125,6 +125,7 @@ test("a signal stops a streamed enqueueMany, also if its reason is a QuorumQErro
   }
   const outcomes = client.tasks.enqueueMany(tasks(), { abortSignal: abort.signal });
   await assert.rejects(async () => await outcomes, { code: "canceled" });
+  await client.close();
   assert.equal(received.length, 2);
 });
 
