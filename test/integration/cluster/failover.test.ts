@@ -155,8 +155,15 @@ test("R28: a leader whose worker is busy for long transfers at once, and the wor
 test("a purge that fails in one shard after it has changed another has an unknown outcome", async () => {
   cluster = await Cluster.start({ hashed: true });
   const [n1, , n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
-  const create = async ({ url }: ClusterNode) =>
-    (await httpClient(url).tasks.enqueue("mail", 1)).id;
+  // Without the SDK's idempotency key, a task is stored in the shard of the node that receives it.
+  const create = async ({ url }: ClusterNode) => {
+    const created = await fetch(`${url}/v1/tasks`, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ queue: "mail", payload: 1 }),
+    });
+    return ((await created.json()) as { id: string }).id;
+  };
   const ids = [await create(n1), await create(n3)];
   await cluster.until("n1 reaches n3", async () => {
     return (await fetch(`${n1.url}/v1/tasks/${ids[1]}`)).ok || null;
