@@ -261,7 +261,7 @@ test("Entra ID: a user with 200 groups signs in to the dashboard", async () => {
     state,
     nonce,
     verifier,
-    answer: `code=c&state=${state}`,
+    callbackQuery: `code=c&state=${state}`,
   });
   assert.equal(signedIn["token"], token);
 });

@@ -181,7 +181,7 @@ test("each restored task keeps its own payload and fields", async () => {
       traceParent: `parent${n}`,
       traceState: `state${n}`,
       tags: [`t${n}`],
-      key: `customer${n}`,
+      fairnessKey: `customer${n}`,
       cost: n,
       maxCrashes: n,
       timeLimitSeconds: n,

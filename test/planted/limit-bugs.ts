@@ -63,7 +63,7 @@ export const limitBugs: readonly Planted[] = [
     what: "a create that is retried with its run id is copied again",
     file: "src/engine/queue/commands/create.ts",
     find: "  if (existing && command.requestHash !== null) return repeated(state, existing, command);\n",
-    put: "  if (existing && command.requestHash !== null) {\n    createCopies(state, existing, command, at as CreateOrigin);\n    return repeated(state, existing, command);\n  }\n",
+    put: "  if (existing && command.requestHash !== null) {\n    createCopies(state, existing, command);\n    return repeated(state, existing, command);\n  }\n",
   },
   {
     id: "L9",

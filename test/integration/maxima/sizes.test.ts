@@ -45,7 +45,7 @@ test("each node of a cluster applies its own limits, and delivers any task", asy
   const create = producers["SDK"] ?? assert.fail();
   await assertRejected(create(small, [{ queue: "a", payload }]), "payload", MiB);
   for (let i = 0; i < 3; i++)
-    await assertRejected(small.http.tasks.enqueue("a", payload), "body", MiB + 320 * 1024);
+    await assertRejected(small.http.tasks.enqueue("a", payload), "body", 8 * MiB);
   // Together they exceed a frame between nodes.
   const tasks = Array.from({ length: 3 }, () => ({ queue: "a", payload }));
   await large.http.tasks.enqueueMany(tasks);

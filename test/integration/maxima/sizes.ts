@@ -109,7 +109,8 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
       // Every character of this error is escaped.
       const outcome = { error: "\u0001".repeat(MiB), result: json(bytes) };
       await http.workers.fail(id, { leaseToken: (await claim()).leaseToken, ...outcome });
-      const reported = () => receiver.bodies.find(({ type }) => type === "task.failed");
+      const reported = () =>
+        receiver.bodies.find(({ failureReason }) => failureReason === "permanent");
       while (!reported()) await sleep(20);
       assert.ok(
         reported()?.["result"] === outcome.result && reported()?.["error"] === outcome.error,

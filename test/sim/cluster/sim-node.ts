@@ -9,6 +9,7 @@
 
 import type { StoreId } from "../../../src/common/base/brand.ts";
 import type { NodeLevels } from "../../../src/common/base/feature-level.ts";
+import { UnsupportedFormatError } from "../../../src/common/base/unsupported-format.ts";
 import type { ModuleRegistry } from "../../../src/engine/queue/registry.ts";
 import type { LogStart } from "../../../src/engine/shard/replication/log-store.ts";
 import { Replica } from "../../../src/engine/shard/replication/replica.ts";
@@ -353,12 +354,13 @@ export class SimNode {
   private died(proc: ProcessTime, error: unknown): void {
     if (!proc.alive) return;
     this.sim.trace(`${this.name} ends: ${String(error)}`);
-    if (!(error instanceof StorageError)) {
+    const isRefusal = this.state === "starting" && error instanceof UnsupportedFormatError;
+    if (!isRefusal && !(error instanceof StorageError)) {
       this.sim.fail(error);
       return;
     }
     this.crash("kill");
-    if (error.code === "io") return;
+    if (error instanceof StorageError && error.code === "io") return;
     this.state = "failed";
     this.sim.startFailed(this, error);
   }
