@@ -1,7 +1,6 @@
 """Sends requests to a cluster, with the retry rules of src/docs/reference/errors.md."""
 
 import random
-import re
 import ssl
 import time
 from collections.abc import Callable
