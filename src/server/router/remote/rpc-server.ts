@@ -4,6 +4,7 @@ import type { StoreId } from "../../../common/base/brand.ts";
 import { DecodeError } from "../../../common/base/bytes.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Grant } from "../../../common/base/task/grant.ts";
+import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
 import type { ClaimCommand } from "../../../engine/queue/command.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../../engine/queue/registry.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
@@ -63,8 +64,18 @@ function create(deps: PeerRequestDeps, request: PeerRequest): void {
   });
 }
 
+/** @throws DecodeError; QueueError upgrading for a command that only a later release has */
+function decodeForwarded(registry: ModuleRegistry, body: Buffer): Command {
+  try {
+    return decodeCommand(registry, body);
+  } catch (error) {
+    if (!(error instanceof UnsupportedFormatError)) throw error;
+    throw new QueueError("upgrading", "the leader's release does not support this request yet");
+  }
+}
+
 function submit(deps: PeerRequestDeps, request: PeerRequest): void {
-  const command = decodeCommand(deps.registry, request.body);
+  const command = decodeForwarded(deps.registry, request.body);
   const shard = deps.leader(request.shard);
   const { length } = request.body;
   if (!isForwardable(deps.registry, command)) {
