@@ -473,7 +473,7 @@ const namedFields = routes.flatMap((route) =>
 
 /** Returns whether a route reads a field under `prefix`. */
 function isRead(prefix: string, route: HttpRoute, location: Location, path: NamedField["path"]) {
-  if (prefix !== "/v1/codeq") return true;
+  if (prefix !== "/v1/codeq") return route.mount !== "codeq";
   const operation = codeqOperations[route.endpoint];
   if (operation === undefined) return false;
   if (location !== "body" && location !== "item") return true;
