@@ -260,8 +260,7 @@ test("a breaker opens after consecutive failures, admits one probe task, and clo
     "--breaker-seconds",
     "1",
     "--copy-to",
-    "copies",
-    "tagged=red",
+    "copies,tagged=red",
   ];
   const set = await runQuorumq(["queue", "set", "breaks", ...flags], env);
   assert.equal(set.code, 0, set.stderr);

@@ -206,7 +206,7 @@ test("queue list, get, pause, resume, retry and purge", async () => {
 test("queue set and limit set change only the given settings; --replace resets the others", async () => {
   await runJson(["queue", "set", "some", "--max-attempts", "7"]);
   const both = { queue: "some", maxAttempts: 7, priorities: [1, 2] };
-  assert.deepEqual(await runJson(["queue", "set", "some", "--priorities", "1", "2"]), both);
+  assert.deepEqual(await runJson(["queue", "set", "some", "--priorities", "1,2"]), both);
   const replaced = await runJson(["queue", "set", "some", "--max-attempts", "3", "--replace"]);
   assert.deepEqual(replaced, { queue: "some", maxAttempts: 3 });
 
