@@ -42,7 +42,7 @@ test("a failed task blocks its key visibly, until it is skipped", async () => {
   assert.deepEqual((await http.queues.get("ledger")).blockedKeys, [key]);
   assert.match(
     await run("queue", "blocked", "ledger"),
-    new RegExp(`${key} +${first.id} +failed .* 1`, "u"),
+    new RegExp(`${key} +${first.id} +permanent .* 1`, "u"),
   );
   const metrics = await (await fetch(`${server.url}/metrics`)).text();
   assert.match(metrics, /^quorumq_blocked_keys\{.*queue="ledger".*\} 1$/mu);
