@@ -48,7 +48,8 @@ test("each node of a cluster applies its own limits, and delivers any task", asy
     await assertRejected(small.http.tasks.enqueue("a", payload), "body", 8 * MiB);
   // Together they exceed a frame between nodes.
   const tasks = Array.from({ length: 3 }, () => ({ queue: "a", payload }));
-  await large.http.tasks.enqueueMany(tasks);
+  // Without the SDK's idempotency keys, they are stored in the shard of the node that receives them.
+  await (producers["HTTP"] ?? assert.fail())(large, tasks);
   let listed = 0;
   for await (const _ of small.http.tasks.list({ queue: "a" })) listed++;
   assert.equal(listed, 3);
