@@ -47,9 +47,9 @@ test("each node of a cluster applies its own limits, and delivers any task", asy
   for (let i = 0; i < 3; i++)
     await assertRejected(small.http.tasks.enqueue("a", payload), "body", 8 * MiB);
   // Together they exceed a frame between nodes.
-  const tasks = Array.from({ length: 3 }, () => ({ queue: "a", payload }));
   // Without the SDK's idempotency keys, they are stored in the shard of the node that receives them.
-  await (producers["HTTP"] ?? assert.fail())(large, tasks);
+  const post = producers["HTTP"] ?? assert.fail();
+  for (let i = 0; i < 3; i++) await post(large, [{ queue: "a", payload }]);
   let listed = 0;
   for await (const _ of small.http.tasks.list({ queue: "a" })) listed++;
   assert.equal(listed, 3);
