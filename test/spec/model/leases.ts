@@ -54,7 +54,8 @@ function endAttempt(model: Model, task: Task, cause: Cause, delaySeconds?: numbe
       ? backoffRange(model, task)
       : [toMs(delaySeconds), toMs(delaySeconds)];
   const shown = model.shown(task);
-  const chosen = shown?.state === "delayed" && shown.due !== null ? shown.due - model.now : min;
+  // A task that goes back to waiting for its predecessors does not show the backoff that it drew.
+  const chosen = shown?.state === "delayed" ? (shown.due ?? model.now + max) - model.now : min;
   if (chosen < min || chosen > max) {
     throw new Difference("backoff", `${task.name} waits ${chosen} ms, not ${min} to ${max} ms`);
   }
