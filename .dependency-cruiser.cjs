@@ -145,6 +145,7 @@ const impureFeatureFiles = [
   "server/features/transactions/([^/]+-(queries|schema)|settings-rules)\\.ts",
   "server/features/batches/reconcile\\.ts",
   "server/features/placement/(admin|report)\\.ts",
+  "server/features/unique/creates\\.ts",
   "server/features/steps/(items|json)\\.ts",
   "server/features/transactions/(calls|section-scan|request|submission)\\.ts",
   "server/features/(schedules/calendar/|webhooks/delivery/)",

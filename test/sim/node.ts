@@ -19,7 +19,7 @@ import { type DataDirectory, openDataDirectory } from "../../src/engine/storage/
 import { createVoteFile } from "../../src/engine/storage/vote-file.ts";
 import { standaloneLevels } from "../../src/server/cluster/feature-levels.ts";
 import { LimitService } from "../../src/server/features/limits/service.ts";
-import { moduleRegistry, settingsChecks } from "../../src/server/node/features.ts";
+import { createHandler, moduleRegistry, settingsChecks } from "../../src/server/node/features.ts";
 import { AdminRouter } from "../../src/server/router/admin/admin-router.ts";
 import { BulkRouter } from "../../src/server/router/admin/bulk-actions.ts";
 import { ShardClient } from "../../src/server/router/shard-client.ts";
@@ -191,6 +191,7 @@ export class SimNode {
     this.listener.shardOpened(proc);
     const router = new ShardRouter({
       registry: moduleRegistry,
+      createHandler,
       shards: [shard],
       clock: proc,
       timers: proc,

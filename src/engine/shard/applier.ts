@@ -34,10 +34,10 @@ const clockCheckInterval = 8;
 /** From this many blocks on, a claim's response is sent before the settles after it are applied. */
 const earlyResponseBlocks = 8;
 
-function isHotPath(command: Command): boolean {
+function isHotPath(command: Command, registry: ModuleRegistry): boolean {
   const { kind } = command;
   if (kind === "settle") return !command.exceptions && !command.reports;
-  return kind === "create" || kind === "claim" || kind === "createUnique";
+  return kind === "create" || kind === "claim" || registry.commandType(kind)?.isHotPath === true;
 }
 
 /** The checkpointer's state, as far as it affects applying. */
@@ -276,7 +276,7 @@ export class EntryApplier {
       if (!this.command) break;
       if (this.yieldsToResponses(this.command)) return "yield";
       // Decoding a large command, or the follow-ups before it, may have used up the slice.
-      const mayBeLong = !isHotPath(this.command);
+      const mayBeLong = !isHotPath(this.command, this.deps.registry);
       if (isNew && mayBeLong && this.deps.clock.monotonicMs() > untilMs) return "yield";
       if (this.command.kind === "raiseLevel") this.deps.levelRaised(this.command.level);
       const needs = this.queue.prefetch(this.command);

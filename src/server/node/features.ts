@@ -19,6 +19,7 @@ import { webhooksFeature } from "../features/webhooks/index.ts";
 import { workflowsFeature } from "../features/workflows/index.ts";
 
 export { createPlacementStore } from "../features/placement/service.ts";
+export { uniqueCreateHandler as createHandler } from "../features/unique/creates.ts";
 
 export const features: readonly Feature[] = [
   limitsFeature,

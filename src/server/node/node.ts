@@ -91,7 +91,13 @@ import { startSettingsDelivery } from "../router/settings-delivery.ts";
 import { ShardClient } from "../router/shard-client.ts";
 import { ShardRouter } from "../router/shard-router.ts";
 import { createRateLimiter, shareRates } from "./client-rate-limits.ts";
-import { createPlacementStore, featureQueries, features, moduleRegistry } from "./features.ts";
+import {
+  createHandler,
+  createPlacementStore,
+  featureQueries,
+  features,
+  moduleRegistry,
+} from "./features.ts";
 import type { HttpListeners } from "./http-edge.ts";
 import { createJsonReader, readJsonFile } from "./json-reader.ts";
 import type { NodeHost } from "./node-host.ts";
@@ -219,6 +225,7 @@ export class QueueNode implements ManagedNode {
     const { tenants } = config;
     this.router = new ShardRouter({
       registry: moduleRegistry,
+      createHandler,
       shards: this.shards,
       clock,
       timers,

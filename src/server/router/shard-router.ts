@@ -30,6 +30,7 @@ import { Waiters } from "./claims/waiters.ts";
 import { WorkExchange } from "./claims/work-exchange.ts";
 import { anyQueue, ReportedShard, WorkIndex, type WorkSource } from "./claims/work-source.ts";
 import { CreateBatchBuilder } from "./create-batch.ts";
+import { type CreateHandler, DividedBatch } from "./create-handler.ts";
 import { DeferredSends } from "./deferred-sends.ts";
 import { IdempotentIds } from "./idempotent-ids.ts";
 import { activityTopics, ClusterActivity } from "./remote/activity.ts";
@@ -69,13 +70,13 @@ import {
   ShardRoutes,
 } from "./shard-routes.ts";
 import { locateTask, type ResultOptions, TaskReads } from "./task-reads.ts";
-import { UniqueBatch } from "./unique-batch.ts";
 import { UsageExchange } from "./usage-exchange.ts";
 import { TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
 
 export interface RouterDeps extends Pick<Effects, "clock" | "timers"> {
   readonly registry: ModuleRegistry;
+  readonly createHandler: CreateHandler;
   /** All shards by number, with null where this node has no replica. */
   readonly shards: readonly (Shard | null)[];
   readonly nodeId: string;
@@ -239,7 +240,7 @@ export class ShardRouter implements Router, ShardListener {
   ): CreateBatch {
     this.scheduler.recordActivity(tenant);
     const others = new CreateBatchBuilder(this, tenant, forwardPolicy, queues);
-    return new UniqueBatch(this, tenant, forwardPolicy, others);
+    return new DividedBatch(this.deps.createHandler, { deps: this, tenant, forwardPolicy }, others);
   }
 
   settleBatch(

@@ -38,6 +38,7 @@ import { startBreakerCoordinator } from "../../../src/server/features/breakers/j
 import { startDemandJob } from "../../../src/server/features/limits/demand-job.ts";
 import { startAllocator } from "../../../src/server/features/limits/jobs.ts";
 import {
+  createHandler,
   createPlacementStore,
   featureQueries,
   moduleRegistry,
@@ -249,6 +250,7 @@ export class SimNode {
     );
     const router: ShardRouter = new ShardRouter({
       registry: this.registry,
+      createHandler,
       shards,
       clock: proc,
       timers: proc,

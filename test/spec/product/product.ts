@@ -15,6 +15,7 @@ import { createVoteFile } from "../../../src/engine/storage/vote-file.ts";
 import { standaloneLevels } from "../../../src/server/cluster/feature-levels.ts";
 import type { HttpContext } from "../../../src/server/edge/http/context.ts";
 import {
+  createHandler,
   featureQueries,
   features,
   moduleRegistry,
@@ -69,7 +70,7 @@ export class Product {
     const { loop, effects } = this;
     const shards = await loop.finish(this.openShards());
     const deps = { clock: loop, timers: loop, registry: moduleRegistry, queries: featureQueries };
-    const router = new ShardRouter({ ...deps, shards, nodeId: self.id });
+    const router = new ShardRouter({ ...deps, createHandler, shards, nodeId: self.id });
     const { http, jobs } = createContexts(router, effects);
     for (const shard of shards) shard.start(router);
     await loop.runUntil(() => shards.every((shard) => shard.leads));

@@ -128,6 +128,7 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
   kind: "createUnique",
   number: 69,
   admission: footprintOfUnique,
+  isHotPath: true,
   encode(out, { tenant, queue, priority, rule, delayMs, record, rules, key }) {
     out.latin1(tenant);
     out.latin1(queue);

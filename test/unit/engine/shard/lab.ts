@@ -26,7 +26,7 @@ import {
   type TransportListener,
 } from "../../../../src/engine/transport/transport.ts";
 import { ShardLeaders } from "../../../../src/server/cluster/shard-leaders.ts";
-import { moduleRegistry } from "../../../../src/server/node/features.ts";
+import { createHandler, moduleRegistry } from "../../../../src/server/node/features.ts";
 import { RpcClient } from "../../../../src/server/router/remote/rpc-client.ts";
 import { ShardRouter } from "../../../../src/server/router/shard-router.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "../../../sim/clock.ts";
@@ -164,6 +164,7 @@ export class LabNode {
     const leaders = new ShardLeaders({ shards: this.shards, map, connected: new Map() });
     this.router = new ShardRouter({
       registry: moduleRegistry,
+      createHandler,
       shards: this.shards,
       clock: life,
       timers: life,

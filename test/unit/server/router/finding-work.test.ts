@@ -5,7 +5,7 @@ import { type StoreId, toStoreId } from "../../../../src/common/base/brand.ts";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import type { Shard } from "../../../../src/engine/shard/shard-port.ts";
 import type { Transport } from "../../../../src/engine/transport/transport.ts";
-import { moduleRegistry } from "../../../../src/server/node/features.ts";
+import { createHandler, moduleRegistry } from "../../../../src/server/node/features.ts";
 import { isWorkFrame } from "../../../../src/server/router/claims/work-frames.ts";
 import { RpcClient } from "../../../../src/server/router/remote/rpc-client.ts";
 import type { ClaimOutcome, ClaimRequest } from "../../../../src/server/router/router.ts";
@@ -74,6 +74,7 @@ class TestCluster {
     const [receivers, listeners]: [PeerReceiver[], (() => void)[]] = [[], []];
     const router = new ShardRouter({
       clock,
+      createHandler,
       timers,
       shards,
       registry: moduleRegistry,

@@ -9,7 +9,7 @@ import { createClock, createRandom, createTimers } from "../../../../src/common/
 import { queueNamesQuery } from "../../../../src/engine/shard/queries/core-queries.ts";
 import type { Shard } from "../../../../src/engine/shard/shard-port.ts";
 import type { Transport } from "../../../../src/engine/transport/transport.ts";
-import { moduleRegistry } from "../../../../src/server/node/features.ts";
+import { createHandler, moduleRegistry } from "../../../../src/server/node/features.ts";
 import { QueueFeed } from "../../../../src/server/router/admin/queue-feed.ts";
 import { activityTopics } from "../../../../src/server/router/remote/activity.ts";
 import { callFrames, RpcClient } from "../../../../src/server/router/remote/rpc-client.ts";
@@ -68,6 +68,7 @@ class Node {
     };
     this.router = new ShardRouter({
       registry: moduleRegistry,
+      createHandler,
       shards: this.shards,
       clock,
       timers,

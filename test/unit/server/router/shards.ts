@@ -13,7 +13,11 @@ import {
   openDataDirectory,
 } from "../../../../src/engine/storage/store-directory.ts";
 import { createVoteFile } from "../../../../src/engine/storage/vote-file.ts";
-import { moduleRegistry, settingsChecks } from "../../../../src/server/node/features.ts";
+import {
+  createHandler,
+  moduleRegistry,
+  settingsChecks,
+} from "../../../../src/server/node/features.ts";
 import { AdminRouter } from "../../../../src/server/router/admin/admin-router.ts";
 import type {
   ClaimOutcome,
@@ -72,6 +76,7 @@ export class Shards {
   private createRouter(): ShardRouter {
     return new ShardRouter({
       registry: moduleRegistry,
+      createHandler,
       shards: this.shards,
       ...parts,
       ...this.bounds,

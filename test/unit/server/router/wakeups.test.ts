@@ -9,7 +9,7 @@ import {
 } from "../../../../src/engine/shard/job-scheduler.ts";
 import type { CommandCallback } from "../../../../src/engine/shard/proposer.ts";
 import type { Shard } from "../../../../src/engine/shard/shard-port.ts";
-import { moduleRegistry } from "../../../../src/server/node/features.ts";
+import { createHandler, moduleRegistry } from "../../../../src/server/node/features.ts";
 import { startPeriodicJob } from "../../../../src/server/router/periodic-job.ts";
 import type { ClaimOutcome } from "../../../../src/server/router/router.ts";
 import { ShardRouter } from "../../../../src/server/router/shard-router.ts";
@@ -147,7 +147,7 @@ describe("a node that forwards everything", () => {
     };
     const { clock, timers } = h.effects;
     const deps = { registry: moduleRegistry, shards, clock, timers, nodeId: "n1" };
-    return new ShardRouter({ ...deps, cluster: cluster as unknown as ClusterView });
+    return new ShardRouter({ ...deps, createHandler, cluster: cluster as unknown as ClusterView });
   }
 
   test("holds its claims through an election, but not while it is cut off", async () => {

@@ -1,49 +1,46 @@
 /**
- * Adds unique tasks to a batch of creates. Each becomes a command of features/unique in the shard
- * that its key hashes to, or in the one that its queue requires. All other tasks are passed to the
- * underlying batch, and are sent first.
+ * Sends the unique tasks of a batch of creates. Each becomes a command in the shard that its key
+ * hashes to, or in the one that its queue requires.
  */
 
-import { assert } from "../../common/base/assert.ts";
-import { asBuffer, ByteWriter, latin1Bytes } from "../../common/base/bytes.ts";
-import { constants, KiB } from "../../common/base/constants/index.ts";
-import { errorCodes, QueueError } from "../../common/base/errors.ts";
-import type { WorkSlice } from "../../common/base/fair-scheduler.ts";
+import { assert } from "../../../common/base/assert.ts";
+import { asBuffer, ByteWriter, latin1Bytes } from "../../../common/base/bytes.ts";
+import { constants, KiB } from "../../../common/base/constants/index.ts";
+import { errorCodes, QueueError } from "../../../common/base/errors.ts";
+import type { WorkSlice } from "../../../common/base/fair-scheduler.ts";
 import {
   blockKeyBytes,
   runIdOfBlock,
   shardOfTaskId,
   writeTaskId,
-} from "../../common/base/task/id.ts";
-import { rulesIn, taskKeyIn } from "../../common/base/task/metadata.ts";
-import { ownerIn } from "../../common/base/task/owner.ts";
-import { keepsKeyOrder } from "../../common/base/task/queue-settings.ts";
+} from "../../../common/base/task/id.ts";
+import { rulesIn, taskKeyIn } from "../../../common/base/task/metadata.ts";
+import { ownerIn } from "../../../common/base/task/owner.ts";
+import { keepsKeyOrder } from "../../../common/base/task/queue-settings.ts";
 import {
   keepsExisting,
   type UniqueOutcome,
-  type UniqueRule,
-} from "../../common/base/task/unique.ts";
-import type { Command, CommandResult } from "../../engine/queue/registry.ts";
-import { encodeTaskRecord } from "../../engine/queue/state/task-record.ts";
-import type { CommandCallback } from "../../engine/shard/proposer.ts";
+} from "../../../common/base/task/unique.ts";
+import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
+import { encodeTaskRecord } from "../../../engine/queue/state/task-record.ts";
+import type { CommandCallback } from "../../../engine/shard/proposer.ts";
 import {
   Countdown,
-  type CreateDeps,
   CreateResultColumns,
   checkRunIdFormat,
   invalidPriorityMessage,
   queueHomeOf,
-} from "./create-batch.ts";
-import { keyedTaskId } from "./request-hash.ts";
-import type { CreateBatch, CreateResults, TaskToCreate } from "./router.ts";
-import type { ForwardPolicy } from "./shard-routes.ts";
-import type { BatchTraces } from "./task-traces.ts";
+} from "../../router/create-batch.ts";
+import type { BatchOrigin, CreateHandler, HandledTasks } from "../../router/create-handler.ts";
+import { keyedTaskId } from "../../router/request-hash.ts";
+import type { CreateBatch, CreateResults, TaskToCreate } from "../../router/router.ts";
+import type { BatchTraces } from "../../router/task-traces.ts";
 
 type UniqueCommand = Extract<Command, { readonly kind: "createUnique" }>;
 
-/** The work done in one step of sending: a number of commands, and roughly a number of bytes. */
-const stepCommands = 64;
-const stepBytes = 256 * KiB;
+/** The work done in one slice of sending: a number of commands, and roughly a number of bytes. */
+const sliceCommands = 64;
+const sliceBytes = 256 * KiB;
 
 const heldError = new QueueError("idempotency_conflict", "another task holds the unique key", {
   field: "uniqueKey",
@@ -62,63 +59,46 @@ const mixedRunError = new QueueError(
   { field: "run_id" },
 );
 
-export class UniqueBatch implements CreateBatch {
-  private readonly deps: CreateDeps;
-  private readonly tenant: string;
-  private readonly forwardPolicy: ForwardPolicy;
-  private readonly others: CreateBatch;
+export const uniqueCreateHandler: CreateHandler = {
+  field: "unique",
+  open: (origin) => new UniqueTasks(origin),
+};
+
+class UniqueTasks implements HandledTasks {
+  private readonly origin: BatchOrigin;
   private readonly creates: UniqueCreate[] = [];
   private traces: BatchTraces | null = null;
   /** The error of each key whose replacement was not sent, so that no later one overtakes it. */
   private refused: Map<string, QueueError> | null = null;
 
-  /** @param others - the batch for the tasks that are not unique */
-  constructor(deps: CreateDeps, tenant: string, forwardPolicy: ForwardPolicy, others: CreateBatch) {
-    this.deps = deps;
-    this.tenant = tenant;
-    this.forwardPolicy = forwardPolicy;
-    this.others = others;
+  constructor(origin: BatchOrigin) {
+    this.origin = origin;
   }
 
   get count(): number {
-    return this.others.count + this.creates.length;
+    return this.creates.length;
   }
 
-  get blocks(): number {
-    return this.others.blocks + this.creates.length;
-  }
-
-  nextPart(): CreateBatch {
-    const next = new UniqueBatch(
-      this.deps,
-      this.tenant,
-      this.forwardPolicy,
-      this.others.nextPart(),
-    );
+  nextPart(): HandledTasks {
+    const next = new UniqueTasks(this.origin);
     next.refused = this.refused;
     return next;
   }
 
-  add(task: TaskToCreate, bytes: Uint8Array, from: number, to: number): void {
-    if (task.unique) this.addUnique(task, task.unique, recordOf(task, bytes, from, to));
-    else this.others.add(task, bytes, from, to);
-  }
-
-  private addUnique(task: TaskToCreate, rule: UniqueRule, record: Buffer): void {
-    const { deps, tenant } = this;
-    const { queue, priority, delayMs, metadata } = task;
+  add(item: number, task: TaskToCreate, payload: Uint8Array): QueueError | null {
+    const { deps, tenant } = this.origin;
+    const { queue, priority, delayMs, metadata, unique: rule } = task;
+    assert(!!rule, "a unique task has a rule");
     const rules = metadata && rulesIn(metadata);
     // The unique key is the task's owner.
     const field = rules && ownerIn(rules)?.field;
     if (field) {
       const text = `${field}: is not allowed for unique tasks; use an idempotency key instead`;
-      this.addRejected(new QueueError("invalid_argument", text, { field }));
-      return;
+      return new QueueError("invalid_argument", text, { field });
     }
     // The task cannot be stored in the home shard of its `key`.
     if (taskKeyIn(rules) !== "" && keepsKeyOrder(queue, (q) => deps.queueSettings(tenant, q))) {
-      this.addRejected(orderedKeyError);
-      return;
+      return orderedKeyError;
     }
     this.traces ??= deps.metrics.traces?.batch("create") ?? null;
     this.traces?.add(queue, metadata);
@@ -130,35 +110,32 @@ export class UniqueBatch implements CreateBatch {
       priority,
       rule,
       delayMs,
-      record,
+      record: recordOf(task, payload),
       rules,
       key: null,
     } as const;
     const shard = queueHomeOf(deps, tenant, queue) ?? homeOf(command, deps.shardCount);
-    this.creates.push(new UniqueCreate(command, shard, this.count));
+    this.creates.push(new UniqueCreate(command, shard, item));
+    return null;
   }
 
-  addRejected(error: QueueError): void {
-    this.others.addRejected(error);
-  }
-
-  send(runId: Uint8Array | null, done: (results: CreateResults) => void): void {
-    const step = this.sendInSlices(runId, done);
-    while (!step());
-  }
-
-  sendInSlices(runId: Uint8Array | null, done: (results: CreateResults) => void): WorkSlice {
-    const { deps, creates, others } = this;
-    if (creates.length === 0) return others.sendInSlices(runId, done);
+  sendAfter(
+    others: CreateBatch,
+    runId: Uint8Array | null,
+    done: (results: CreateResults) => void,
+  ): WorkSlice {
+    const { creates } = this;
+    const { deps } = this.origin;
+    const count = others.count + creates.length;
     const startedMs = deps.nowMs();
-    const results = new UniqueResults(this.count, deps.shardCount, () => {
+    const results = new UniqueResults(count, deps.shardCount, () => {
       deps.metrics.create.tasks.add(results.accepted);
       const durationMs = deps.nowMs() - startedMs;
       deps.metrics.create.seconds.observe(durationMs / 1000);
       this.traces?.end({ tasks: creates.length, accepted: results.accepted, durationMs });
       done(results);
     });
-    const isMixed = others.blocks > 0 || this.count > constants.blockTasks;
+    const isMixed = others.blocks > 0 || count > constants.blockTasks;
     const invalid = runId && (isMixed ? mixedRunError : checkRunIdFormat(runId, deps.shardCount));
     if (invalid) {
       results.fail(0, results.count, invalid);
@@ -177,13 +154,14 @@ export class UniqueBatch implements CreateBatch {
   }
 
   private createSender(runId: Uint8Array | null, results: UniqueResults): WorkSlice {
-    const { deps, creates } = this;
+    const { creates } = this;
+    const { deps, forwardPolicy } = this.origin;
     const shards = creates.map(({ shard }) => shard);
-    const shouldForward = deps.routes.shouldForward(shards, this.forwardPolicy);
+    const shouldForward = deps.routes.shouldForward(shards, forwardPolicy);
     let sent = 0;
     return () => {
-      const to = Math.min(creates.length, sent + stepCommands);
-      for (let bytes = 0; sent < to && bytes < stepBytes; sent++) {
+      const to = Math.min(creates.length, sent + sliceCommands);
+      for (let bytes = 0; sent < to && bytes < sliceBytes; sent++) {
         const create = creates[sent] as UniqueCreate;
         const { command } = create;
         if (runId)
@@ -205,7 +183,7 @@ export class UniqueBatch implements CreateBatch {
   }
 
   private submit(create: UniqueCreate, shouldForward: boolean): void {
-    const { routes, admission } = this.deps;
+    const { routes, admission } = this.origin.deps;
     const { command } = create;
     const { queue, rule } = command;
     try {
@@ -225,10 +203,16 @@ export class UniqueBatch implements CreateBatch {
 }
 
 /** Encodes the task without its delay, which the command carries. */
-function recordOf(task: TaskToCreate, bytes: Uint8Array, from: number, to: number): Buffer {
+function recordOf(task: TaskToCreate, payload: Uint8Array): Buffer {
   const { maxAttempts, metadata } = task;
-  const out = new ByteWriter(to - from + (metadata?.length ?? 0) + 32);
-  encodeTaskRecord(out, { maxAttempts, delayMs: 0, runAtMs: 0, metadata }, bytes, from, to);
+  const out = new ByteWriter(payload.length + (metadata?.length ?? 0) + 32);
+  encodeTaskRecord(
+    out,
+    { maxAttempts, delayMs: 0, runAtMs: 0, metadata },
+    payload,
+    0,
+    payload.length,
+  );
   return out.finish();
 }
 
