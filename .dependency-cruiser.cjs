@@ -140,7 +140,7 @@ const featureDependencies = {
 /** The files of a feature that run outside the state machine. All others are pure. */
 const impureFeatureFiles = [
   "server/features/[^/]+\\.ts",
-  "server/features/[^/]+/(index|queries|service|jobs|metrics|schema|[^/]*routes)\\.ts",
+  "server/features/[^/]+/(index|queries|service|jobs|health|metrics|schema|[^/]*routes)\\.ts",
   "server/features/limits/(demand-job|allocation/(key-allocator|planner))\\.ts",
   "server/features/transactions/([^/]+-(queries|schema)|settings-rules)\\.ts",
   "server/features/batches/reconcile\\.ts",

@@ -7,7 +7,7 @@
  */
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { ActiveState } from "./active-state.ts";
-import type { KeyOrder } from "./key-order.ts";
+import type { TaskHolds } from "./holds.ts";
 import type { PoolLedger } from "./pools.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { Overlay } from "./state/overlay.ts";
@@ -35,7 +35,7 @@ export interface LimiterHost extends BlockSource {
   readonly counters: { readonly timeMs: number };
   readonly home: { readonly shard: number; readonly shards: number };
   readonly events: { readyAdded(queue: Queue): void };
-  readonly order: Pick<KeyOrder, "countKey">;
+  readonly holds: Pick<TaskHolds, "countKey">;
   wake(watched: object): void;
   activate(part: ActiveState): void;
   nextSeq(): number;

@@ -14,7 +14,7 @@ import type { Calendar } from "../../common/base/calendar.ts";
 import { structCodec } from "../../common/base/codec.ts";
 import type { Footprint, JobAdmission } from "./footprint.ts";
 import type { RetryGuard } from "./guard.ts";
-import type { KeyOrder } from "./key-order.ts";
+import type { TaskHolds } from "./holds.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
 import type { TaskObserver } from "./observer.ts";
 import type { Owners } from "./owners.ts";
@@ -203,8 +203,8 @@ export interface QueueModule {
   readonly guard?: RetryGuard<State>;
   /** Creates the limiters of a shard (limiters.ts). Exactly one module provides this. */
   readonly createLimiters?: (host: LimiterHost) => Limiters;
-  /** Creates the ordered keys of a shard (key-order.ts). At most one module provides this. */
-  readonly createKeyOrder?: (state: State) => KeyOrder;
+  /** Creates the hooks that hold tasks back (holds.ts). At most one module provides this. */
+  readonly createHolds?: (state: State) => TaskHolds;
   /** Creates the hooks of steps (state/task-steps.ts). At most one module provides this. */
   readonly createStepHooks?: (state: State) => StepHooks;
   /** Creates the hooks for the tasks that the module's objects own (owners.ts). */

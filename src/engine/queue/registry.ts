@@ -165,8 +165,8 @@ export class ModuleRegistry {
     state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
     state.observers = this.modules.flatMap(({ createObserver }) => createObserver?.(state) ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);
-    for (const { createKeyOrder, createStepHooks, createOwners, createTaskIndex } of this.modules) {
-      state.order = createKeyOrder?.(state) ?? state.order;
+    for (const { createHolds, createStepHooks, createOwners, createTaskIndex } of this.modules) {
+      state.holds = createHolds?.(state) ?? state.holds;
       const owners = createOwners?.(state);
       if (owners) state.owners.set(owners.kind, owners);
       if (owners?.heldQueues) state.heldQueues.push(owners.heldQueues);

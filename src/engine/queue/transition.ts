@@ -7,6 +7,7 @@
  */
 
 import { assert } from "../../common/base/assert.ts";
+import { holdsTasks } from "../../common/base/task/queue-settings.ts";
 import type { TaskGroup } from "./guard.ts";
 import type { LeaseOutcome } from "./limiters.ts";
 import type { Prefetch } from "./prefetch.ts";
@@ -224,8 +225,8 @@ export class Transition {
   }
 
   /**
-   * Moves a task to the state `to`. A task that becomes ready goes to the end of its list. In an
-   * ordered queue it is held instead, unless it is the first of its key.
+   * Moves a task to the state `to`. A task that becomes ready goes to the end of its list. It may be
+   * held instead (holds.ts).
    * @param untilMs - the queue time at which the delay or lease ends; `never` if its owner ends the delay
    */
   move(operation: Operation, offset: number, to: number, untilMs = 0): void {
@@ -240,11 +241,11 @@ export class Transition {
       this.move({ ...operation, to: 1 << canceled }, offset, canceled);
       return;
     }
-    const isOrdered = block.queue.settings?.ordered === true || this.hasPosition(offset);
+    const mayBeHeld = holdsTasks(block.queue.settings) || this.hasPosition(offset);
     if (
-      isOrdered &&
+      mayBeHeld &&
       !operation.isImport &&
-      state.order.beforeMove(block, offset, to) &&
+      state.holds.beforeMove(block, offset, to) &&
       to === ready
     ) {
       this.execute(operation, offset, from, delayed, untilItsTurn);

@@ -3,6 +3,7 @@
 import type { Calendar } from "../../common/base/calendar.ts";
 import type { NodeBudget } from "../../common/base/constants/budget.ts";
 import type { Effects } from "../../common/base/effects.ts";
+import type { HealthWarning } from "../../common/base/health-warning.ts";
 import type { QueueModule } from "../../engine/queue/module.ts";
 import type { Query } from "../../engine/shard/queries/query.ts";
 import type { ShardHooks } from "../../engine/shard/shard-port.ts";
@@ -57,6 +58,9 @@ export interface Feature<Service = unknown> {
 
   /** Finds problems in the feature's state that need an operator. Called every few seconds. */
   checkHealth?(context: FeatureContext): ReturnType<HealthCheck>;
+
+  /** Finds problems that already break a guarantee. They are reported at once, so it must be cheap. */
+  findViolations?(context: FeatureContext): readonly HealthWarning[];
 
   /** Called before a client's change of a queue's settings is submitted. */
   readonly checkQueueSettings?: QueueSettingsCheck;

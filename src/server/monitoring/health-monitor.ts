@@ -13,14 +13,11 @@ import { PeerClocks, type PeerClocksDeps } from "../cluster/peer-clocks.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
 import type { HealthCheck } from "../router/periodic-job.ts";
 import {
-  blockedKeysWarning,
   ExpiredLeaseCounter,
   findClockSetBack,
   findHungWorker,
   findLostLeases,
   findLowSpace,
-  findMisplacedKeys,
-  findMisplacedTasks,
   findMissingLimits,
   findSlowDisk,
   findSlowNodes,
@@ -59,6 +56,8 @@ export class HealthMonitor {
   private readonly debouncer = new WarningDebouncer();
   /** Logs the warnings that have a threshold of their own. */
   private readonly immediate = new WarningDebouncer(1);
+  /** Logs the violations that persist. A deployment may, for example, set a queue before its limit. */
+  private readonly lasting = new WarningDebouncer();
   /** Totals of the fsync histogram at the last poll. */
   private syncs = { count: 0, sum: 0 };
   private readonly clocks: PeerClocks;
@@ -68,6 +67,7 @@ export class HealthMonitor {
    */
   private clockMs: number;
   private readonly checks: HealthCheck[] = [];
+  private readonly violationChecks: (() => readonly HealthWarning[])[] = [];
   private stopped = false;
 
   constructor(deps: HealthMonitorDeps) {
@@ -96,16 +96,14 @@ export class HealthMonitor {
   }
 
   /**
-   * The measured warnings that have persisted for half a minute, and every missing limit,
-   * misplaced key and clock that was set back, because those already break a guarantee.
+   * The measured warnings that have persisted for half a minute, and every violation and
+   * clock that was set back, because those already break a guarantee.
    */
   get warnings(): readonly HealthWarning[] {
     const shards = this.deps.shards();
-    const measured = this.debouncer.current.filter(
-      ({ kind }) => kind !== "missing_limit" && kind !== "misplaced_keys",
-    );
+    const measured = this.debouncer.current;
     const foreign = this.deps.foreignClusters?.() ?? [];
-    const broken = [...findMissingLimits(shards[0]), ...findMisplacedKeys(shards)];
+    const broken = this.violations();
     const setBack = findClockSetBack(this.deps.nodeId, shards);
     const memory = this.deps.lowMemory?.() ?? [];
     return [...foreign, ...memory, ...this.unreachable(), ...measured, ...broken, ...setBack];
@@ -113,6 +111,16 @@ export class HealthMonitor {
 
   private unreachable(): HealthWarning[] {
     return findUnreachableNodes(this.deps.nodeId, this.deps.unreachable());
+  }
+
+  private violations(): HealthWarning[] {
+    const missing = findMissingLimits(this.deps.shards()[0]);
+    return [...missing, ...this.violationChecks.flatMap((check) => check())];
+  }
+
+  /** Adds a check whose warnings are reported at once. */
+  addViolationCheck(check: () => readonly HealthWarning[]): void {
+    this.violationChecks.push(check);
   }
 
   /** Adds a check to every poll. */
@@ -141,6 +149,7 @@ export class HealthMonitor {
     for (const shard of shards()) found.push(...(await this.checkQueues(shard)));
     for (const check of this.checks) if (!this.stopped) found.push(...(await check()));
     this.report(this.immediate, this.unreachable());
+    this.report(this.lasting, this.violations());
     this.report(this.debouncer, [
       ...findLowSpace(nodeId, this.deps.space()),
       ...findSlowDisk(nodeId, { count, meanMs }),
@@ -148,10 +157,6 @@ export class HealthMonitor {
       ...findWrongClocks(nodeId, this.clocks.ahead),
       ...found,
       ...shards().flatMap(findUndeliveredSettings),
-      ...findMisplacedKeys(shards()),
-      ...shards().flatMap(findMisplacedTasks),
-      // Logged only if it persists, because a deployment may set a queue before its limit.
-      ...findMissingLimits(shards()[0]),
     ]);
   }
 
@@ -180,9 +185,6 @@ export class HealthMonitor {
     const { activities } = shard.stats();
     const now = shard.now();
     const found: HealthWarning[] = [];
-    for (const { queue } of shard.leads ? shard.state.order.blockedQueues() : []) {
-      found.push(blockedKeysWarning(queue.tenant.name, queue.name));
-    }
     let scanned = 0;
     for (const activity of activities.all()) {
       if (++scanned % constants.queuesPerIteration === 0) {

@@ -8,10 +8,8 @@ import { formatAge } from "../../common/base/age.ts";
 import { constants, MiB } from "../../common/base/constants/index.ts";
 import { type HealthWarning, missingLimitsText } from "../../common/base/health-warning.ts";
 import { formatTime } from "../../common/base/rfc3339.ts";
-import { homeShardOfQueue } from "../../common/base/task/home-shard.ts";
 import type { CertificateValidity } from "../../common/platform/tls.ts";
 import { changesAfter } from "../../engine/queue/commands/settings-log.ts";
-import type { KeyOrder } from "../../engine/queue/key-order.ts";
 import type { QueueActivity, Shard } from "../../engine/shard/shard-port.ts";
 import type { FreeSpace } from "../../engine/storage/free-space.ts";
 import type { UnreachablePeer } from "../../engine/transport/transport.ts";
@@ -160,41 +158,6 @@ export function findLostLeases(tenant: string, queue: string, recent: number): H
   const lost = `${Math.round(recent)} leases expired in the last few minutes: its workers are crashing, being killed or blocking`;
   const text = `queue ${queue}: ${lost}: check their logs and the affected tasks (quorumq task list --queue ${queue} --text LEASE_EXPIRED)`;
   return [{ kind: "lost_leases", about: `${tenant}/${queue}`, text }];
-}
-
-/** Reports an ordered queue that has blocked keys. */
-export function blockedKeysWarning(tenant: string, queue: string): HealthWarning {
-  const text = `queue ${queue}: failed tasks block their keys: quorumq queue blocked ${queue} lists them; retry, skip or purge them`;
-  return { kind: "blocked_keys", about: `${tenant}/${queue}`, text };
-}
-
-/** Finds the ordered queues with tasks outside their key's home shard, in the shards that lead. */
-export function findMisplacedKeys(
-  shards: readonly { readonly leads: boolean; readonly state: { readonly order: KeyOrder } }[],
-): HealthWarning[] {
-  const queues = shards.flatMap(({ leads, state }) => (leads ? state.order.misplacedQueues() : []));
-  const names = new Map(queues.map(({ tenant, name }) => [`${tenant.name}/${name}`, name]));
-  return [...names].map(([about, name]) => {
-    const text = `queue ${name}: some tasks are outside their key's home shard, so they may run at the same time as its other tasks: they come from schedules, workflows or unique tasks, or predate the setting ordered; let them finish or cancel them, and remove the key from such schedules`;
-    return { kind: "misplaced_keys", about, text };
-  });
-}
-
-/** Finds the single-shard queues that have unfinished tasks in a shard that is not their home. */
-export function findMisplacedTasks({
-  leads,
-  state,
-}: Pick<Shard, "leads" | "state">): HealthWarning[] {
-  const { shard, shards } = state.home;
-  const found: HealthWarning[] = [];
-  for (const queue of leads && shards > 1 ? state.queues.values() : []) {
-    if (!queue.settings?.singleShard || queue.readyTotal + queue.delayed === 0) continue;
-    const { tenant, name } = queue;
-    if (homeShardOfQueue(tenant.name, name, shards) === shard) continue;
-    const text = `queue ${name}: some tasks are outside its home shard, where transactions do not see them: they come from a schedule, workflow or batch that predates the setting singleShard; run them with an ordinary worker or cancel them, and give their source another queue`;
-    found.push({ kind: "misplaced_tasks", about: `${tenant.name}/${name}`, text });
-  }
-  return found;
 }
 
 /** Finds the queues that name a limit that does not exist. Every shard has the same ones. */

@@ -80,6 +80,7 @@ export function registerNodeInfo(metrics: Metrics, node: string, version: string
 export interface ShardSampler {
   readonly warnings: readonly HealthWarning[];
   addCheck(check: HealthCheck): void;
+  addViolationCheck(check: () => readonly HealthWarning[]): void;
   space(space: FreeSpace): void;
   stop(): void;
 }
@@ -120,6 +121,7 @@ export function startShardMetrics(
       return monitor.warnings;
     },
     addCheck: (check) => monitor.addCheck(check),
+    addViolationCheck: (check) => monitor.addViolationCheck(check),
     space: (space) => {
       free = space;
     },

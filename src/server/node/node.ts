@@ -533,6 +533,9 @@ export class QueueNode implements ManagedNode {
       () => (tls ? findExpiringCertificate(nodeId, tls.validity, clock.wallMs()) : []),
     ];
     for (const check of checks) this.sampler?.addCheck(check);
+    this.sampler?.addViolationCheck(() =>
+      features.flatMap((feature) => feature.findViolations?.(context) ?? []),
+    );
   }
 
   private startPeerHandlers(

@@ -285,3 +285,8 @@ export function hasDeadLetterCycle(
 export function needsTaskIndex(settings: QueueSettings | null): boolean {
   return settings?.singleShard === true;
 }
+
+/** Returns whether a queue's tasks may have to wait for their turn (engine/queue/holds.ts). */
+export function holdsTasks(settings: QueueSettings | null): boolean {
+  return settings?.ordered === true;
+}

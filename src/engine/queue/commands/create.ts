@@ -98,8 +98,8 @@ function checkOwner({ owners }: State, { tenant, rules }: CreateCommand): number
 }
 
 /** Returns whether `count` more task keys fit in memory. Most ordered keys also have a key queue. */
-export function hasKeyCapacity({ limiters, order }: State, count = 1): boolean {
-  return Math.max(limiters.keyQueueCount, order.residentCount) + count <= constants.taskKeys;
+export function hasKeyCapacity({ limiters, holds }: State, count = 1): boolean {
+  return Math.max(limiters.keyQueueCount, holds.residentCount) + count <= constants.taskKeys;
 }
 
 /** The contents of a block that a module creates. */

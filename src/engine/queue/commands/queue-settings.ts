@@ -75,7 +75,6 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
     state.chargeQueue(queue, 1);
     state.attachHooks(queue);
     state.limiters.settingsChanged(queue);
-    state.order.settingsChanged(queue);
     for (const hook of state.settingsHooks) hook(state, queue);
     state.touchQueue(queue);
     return { kind: "queueSet", code: 0 };

@@ -71,7 +71,7 @@ export const col = {
   STARTED: 16,
   /** 1 if a newer task has taken the task's unique key, so that it must not run again. */
   SUPERSEDED: 17,
-  /** The task's position within its key in an ordered queue (key-order.ts); 0 = none. */
+  /** The task's position among the tasks that take turns with it (holds.ts); 0 = none. */
   POSITION: 18,
   /** Which rows of steps the task has, and whether it is suspended (task-steps.ts); 0 = none. */
   STEPS: 19,

@@ -21,7 +21,7 @@ import { needsTaskIndex } from "../../../common/base/task/queue-settings.ts";
 import type { ActiveState } from "../active-state.ts";
 import type { Settings } from "../command.ts";
 import type { RetryGuard } from "../guard.ts";
-import { type KeyOrder, noKeyOrder } from "../key-order.ts";
+import { noHolds, type TaskHolds } from "../holds.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
 import type { TaskObserver } from "../observer.ts";
 import type { Owners } from "../owners.ts";
@@ -172,8 +172,8 @@ export class State {
   observers: readonly TaskObserver[] = [];
   /** The observers by the values of `Queue.observers`. */
   private readonly observerSets: (readonly TaskObserver[])[] = [[]];
-  /** The keys of ordered queues. Set once, by the registry. */
-  order: KeyOrder = noKeyOrder;
+  /** The hooks that hold tasks back. Set once, by the registry. */
+  holds: TaskHolds = noHolds;
   /** The hooks of steps and child tasks. Set once, by the registry. */
   steps: StepHooks = noStepHooks;
   /** The features whose objects own tasks. Set once, by the registry. */

@@ -91,7 +91,7 @@ function suspensionOf(
 ): { readonly suspension?: QueueSuspension } {
   const tripped = queue.limiter?.trippedBreakers() ?? [];
   const pausedUntilMs = pauseEndOf(state, queue);
-  const blocked = state.order.blockedKeys(queue);
+  const blocked = state.holds.blockedKeys(queue);
   if (pausedUntilMs + tripped.length + blocked.length === 0) return {};
   const breakerOpenUntilMs = tripped.find(({ key }) => key === "")?.untilMs ?? 0;
   const keys = tripped.map(({ key }) => key).filter((key) => key !== "");

@@ -841,24 +841,24 @@ function overtakes(block: TaskBlock, task: CostlyTask): boolean {
   return false;
 }
 
-function attachLock({ order }: LimiterHost, keyQueue: KeyQueue): void {
+function attachLock({ holds }: LimiterHost, keyQueue: KeyQueue): void {
   const { limiter, key } = keyQueue;
   limiter.locks ??= new Map();
   const lock = limiter.locks.get(key) ?? new KeyLock();
-  if (lock.keyQueues.length === 0) order.countKey(limiter.queue.id, key, 1);
+  if (lock.keyQueues.length === 0) holds.countKey(limiter.queue.id, key, 1);
   limiter.locks.set(key, lock);
   lock.keyQueues = [...lock.keyQueues, keyQueue];
   keyQueue.lock = lock;
 }
 
-function detachLock({ order }: LimiterHost, keyQueue: KeyQueue): void {
+function detachLock({ holds }: LimiterHost, keyQueue: KeyQueue): void {
   const { limiter, key, lock } = keyQueue;
   if (lock === null) return;
   keyQueue.lock = null;
   lock.keyQueues = lock.keyQueues.filter((other) => other !== keyQueue);
   if (lock.keyQueues.length > 0) return;
   limiter.locks?.delete(key);
-  order.countKey(limiter.queue.id, key, -1);
+  holds.countKey(limiter.queue.id, key, -1);
 }
 
 /** Returns the limiters of a shard's state, with the members that only features use. */

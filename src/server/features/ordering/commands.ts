@@ -200,7 +200,8 @@ export const orderingModule = {
   leaderJob,
   guard,
   followUp: advanceFollowUp,
-  createKeyOrder: (state) => new ShardKeyOrder(state),
+  settingsChanged: (state, queue) => keyOrderOf(state).settingsChanged(queue),
+  createHolds: (state) => new ShardKeyOrder(state),
   createRebuilder: (put) => new KeyOrderRebuild(put),
   check: checkKeyOrder,
 } as const satisfies QueueModule;

@@ -1,5 +1,5 @@
 /**
- * The ordered keys of one shard: the implementation of engine/queue/key-order.ts.
+ * The ordered keys of one shard: the implementation of engine/queue/holds.ts.
  *
  * A task of an ordered queue takes the next position of its key, and keeps it until it finishes.
  * Tasks that are created together share a position, and follow each other by offset. Only the first
@@ -22,7 +22,7 @@ import { encodeRow, field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { homeShardOfKey } from "../../../common/base/task/home-shard.ts";
 import type { ActiveState } from "../../../engine/queue/active-state.ts";
-import type { BlockedQueue, KeyOrder } from "../../../engine/queue/key-order.ts";
+import type { TaskHolds } from "../../../engine/queue/holds.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
@@ -152,7 +152,8 @@ interface QueueKeys {
   readonly stored: StoredCounts;
 }
 
-export class ShardKeyOrder implements KeyOrder, ActiveState {
+export class ShardKeyOrder implements TaskHolds, ActiveState {
+  /** The number of keys whose tasks have positions. */
   keyCount = 0;
   residentCount = 0;
   /** The queues for which the leader job must make stored keys resident. Derived like `pending`. */
@@ -272,6 +273,7 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
     this.save(ordered);
   }
 
+  /** Applies `ordered` and `onFailure` to the tasks that already have positions. */
   settingsChanged(queue: Queue): void {
     const keys = this.queues.get(queue.id);
     if (!keys) return;
@@ -314,7 +316,8 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
     return this.blocked(queue).map(({ key }) => key);
   }
 
-  *blockedQueues(): Iterable<BlockedQueue> {
+  /** Yields the queues that have blocked keys, with their number. */
+  *blockedQueues(): Iterable<{ readonly queue: Queue; readonly blocked: number }> {
     for (const [id, keys] of this.queues) {
       const blocked = keys.blocked.size + keys.stored.blocked;
       const queue = blocked > 0 ? this.state.queues.get(id) : undefined;
@@ -322,12 +325,14 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
     }
   }
 
+  /** Returns the queues with a key that is in use in this shard, but has its home in another. */
   misplacedQueues(): readonly Queue[] {
     const queues = [...this.misplaced.keys()].flatMap((id) => this.state.queues.get(id) ?? []);
     // All tasks of such a queue's keys are in one shard, though not in the keys' own.
     return queues.filter(({ settings }) => !settings?.singleShard);
   }
 
+  /** A key's positions count as one use, and its lock as another, which covers tasks without one. */
   countKey(queueId: number, key: string, change: 1 | -1): void {
     if (isMisplaced(this.state, key)) this.countMisplaced(queueId, change);
   }
@@ -433,5 +438,5 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
 
 /** Returns the ordered keys of a shard's state, with the members that only this feature uses. */
 export function keyOrderOf(state: State): ShardKeyOrder {
-  return state.order as ShardKeyOrder;
+  return state.holds as ShardKeyOrder;
 }

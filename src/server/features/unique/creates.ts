@@ -17,10 +17,7 @@ import {
 import { rulesIn, taskKeyIn } from "../../../common/base/task/metadata.ts";
 import { ownerIn } from "../../../common/base/task/owner.ts";
 import { keepsKeyOrder } from "../../../common/base/task/queue-settings.ts";
-import {
-  keepsExisting,
-  type UniqueOutcome,
-} from "../../../common/base/task/unique.ts";
+import { keepsExisting, type UniqueOutcome } from "../../../common/base/task/unique.ts";
 import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
 import { encodeTaskRecord } from "../../../engine/queue/state/task-record.ts";
 import type { CommandCallback } from "../../../engine/shard/proposer.ts";

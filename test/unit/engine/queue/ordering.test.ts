@@ -1,4 +1,5 @@
 /** Ordered queues in one shard: each operation on its own, and all of them in random sequences. */
+
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
@@ -11,7 +12,8 @@ import { isSuspect } from "../../../../src/engine/queue/suspects.ts";
 import { maskOf } from "../../../../src/engine/shard/queries/task-reads.ts";
 import { rebuildBlocks } from "../../../../src/engine/shard/rebuild/blocks.ts";
 import { orderingModule } from "../../../../src/server/features/ordering/commands.ts";
-import { findMisplacedKeys } from "../../../../src/server/monitoring/health-warnings.ts";
+import { findMisplacedKeys } from "../../../../src/server/features/ordering/health.ts";
+import { keyOrderOf } from "../../../../src/server/features/ordering/state.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { iterations } from "../../../prerequisites.ts";
 import { blockKeyOf, type Grant, type Op, type SettleOp, type TaskName } from "./ops.ts";
@@ -130,7 +132,7 @@ class Ledger extends RandomScenario {
 
   get blocked(): string {
     const queue = this.state.findQueue(tenant, at.queue);
-    return queue ? this.state.order.blockedKeys(queue).toSorted().join(" ") : "";
+    return queue ? keyOrderOf(this.state).blockedKeys(queue).toSorted().join(" ") : "";
   }
 
   restart(): Promise<void> {
@@ -176,7 +178,7 @@ describe("an ordered queue", () => {
     const ledger = await Ledger.open();
     for (const names of ["a1 a2", "b1", "_1 _2", "a3", "b2"]) await ledger.create(names);
     equal(await ledger.drain(), "_1 _2 a1 b1, a2 b2, a3");
-    equal(ledger.state.order.keyCount, 0);
+    equal(keyOrderOf(ledger.state).keyCount, 0);
   });
 
   for (const op of ["nack", "postpone", "abandon", "release", "expiry"] as const) {
@@ -420,7 +422,7 @@ class RandomLedger extends Ledger {
     await this.set({ ordered: true, onFailure: "skip" });
     for (let i = 0; i < 3; i++) await this.wait(1_000_000);
     await this.drain();
-    equal(this.state.order.keyCount, 0, "every task has run");
+    equal(keyOrderOf(this.state).keyCount, 0, "every task has run");
   }
 
   private pick<T>(from: Iterable<T>): T | undefined {

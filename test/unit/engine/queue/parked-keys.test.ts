@@ -1,4 +1,5 @@
 /** Keys beyond `constants.residentKeys` are stored on disk, and behave like those in memory. */
+
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
@@ -15,6 +16,7 @@ import { parkingModule } from "../../../../src/server/features/limits/parking/co
 import { limitersOf } from "../../../../src/server/features/limits/state.ts";
 import { orderingModule } from "../../../../src/server/features/ordering/commands.ts";
 import { blockedKeysQuery } from "../../../../src/server/features/ordering/queries.ts";
+import { keyOrderOf } from "../../../../src/server/features/ordering/state.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { iterations } from "../../../prerequisites.ts";
 import { Stream } from "../../../sim/random.ts";
@@ -97,7 +99,7 @@ class Mailing extends Driver {
       const pools = [...limits.values()].reduce((sum, { keys }) => sum + keys.size, 0);
       ok(keyQueueCount <= 2 * residentKeys, `${keyQueueCount} key queues`);
       ok(pools <= 3 * residentKeys, `${pools} pools`);
-      ok(this.engine.state.order.residentCount <= residentKeys, "ordered keys");
+      ok(keyOrderOf(this.engine.state).residentCount <= residentKeys, "ordered keys");
     }
   }
 
@@ -238,7 +240,7 @@ describe("with more keys than stay in memory", () => {
     await mailing.work(1000, "fail");
     await mailing.restart();
     const { state, kv } = mailing.engine;
-    equal(state.order.residentCount, 100);
+    equal(keyOrderOf(state).residentCount, 100);
     const inSlices = async <T>(_: string, slices: Slices<T>) => finishSlices(slices);
     const shard = { state, kv, inSlices, id: 0, shardCount: 1 } as unknown as ShardData;
     const page = await runQuery(shard, blockedKeysQuery, {
@@ -271,7 +273,7 @@ describe("with more keys than stay in memory", () => {
     let failed = 0;
     while (failed < many.length) failed += (await mailing.work(500, "nack")).length;
     await mailing.restart();
-    equal(engine.state.order.residentCount, 100);
+    equal(keyOrderOf(engine.state).residentCount, 100);
     const ids = heads.filter((_, i) => i % 2 === 0).map((key) => ({ key, offset: 0 }));
     const purge = { kind: "purge", tenant, queue, states: maskOf(null) } as const;
     for (let from = 0; from < ids.length; from += 250) {
@@ -283,7 +285,7 @@ describe("with more keys than stay in memory", () => {
       await engine.run(mailing.now, [{ kind: "retry", tenant, queue, ids: some }]);
     }
     await mailing.wait(0);
-    deepEqual([...engine.state.order.blockedQueues()], []);
+    deepEqual([...keyOrderOf(engine.state).blockedQueues()], []);
     equal(engine.counts(tenant, queue)["ready"], many.length);
     await mailing.assertBounded();
     const expected = [...many, ...many.filter((_, i) => i % 2 === 1)];
@@ -302,10 +304,10 @@ describe("with more keys than stay in memory", () => {
     await mailing.setQueue(queue, { ordered: true });
     await mailing.create(misplaced, { to: "source", delayMs: 500 });
     await mailing.assertBounded();
-    equal(engine.state.order.misplacedQueues().length, 1);
+    equal(keyOrderOf(engine.state).misplacedQueues().length, 1);
     await mailing.wait(500);
     equal((await mailing.work()).length, misplaced.length);
-    deepEqual(engine.state.order.misplacedQueues(), []);
+    deepEqual(keyOrderOf(engine.state).misplacedQueues(), []);
   });
 
   test("`recover` keeps the keys on disk, in their order", async () => {
@@ -345,7 +347,7 @@ describe("with more keys than stay in memory", () => {
       await mailing.wait(60_000);
       const open = keys.filter((key) => !blocked.includes(key));
       ok(mailing.limiters.keyQueueCount <= 3 * residentKeys, `${mailing.limiters.keyQueueCount}`);
-      equal(mailing.engine.state.order.residentCount, blocked.length);
+      equal(keyOrderOf(mailing.engine.state).residentCount, blocked.length);
       deepEqual((await mailing.work()).sort(), open);
       for (const key of blocked) await mailing.run({ kind: "skipHead", tenant, queue, key });
       deepEqual((await mailing.drain()).sort(), keys);

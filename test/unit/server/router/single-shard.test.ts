@@ -1,11 +1,13 @@
 /** Where the router stores the tasks of a single-shard queue, and when a queue may become one. */
+
 import { deepEqual, equal, match, rejects } from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { homeShardOfQueue } from "../../../../src/common/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask, writeTaskId } from "../../../../src/common/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import { uniqueRuleOf } from "../../../../src/common/base/task/unique.ts";
-import { findMisplacedTasks } from "../../../../src/server/monitoring/health-warnings.ts";
+import { keyOrderOf } from "../../../../src/server/features/ordering/state.ts";
+import { findMisplacedTasks } from "../../../../src/server/features/transactions/health.ts";
 import type { CreateResults } from "../../../../src/server/router/router.ts";
 import { ShardClient } from "../../../../src/server/router/shard-client.ts";
 import { openShards, plain, type Shards } from "./shards.ts";
@@ -79,7 +81,7 @@ test("the keys of an ordered queue keep their order, and can be retried, in any 
       .sort(),
   );
   for (const { state } of shards.router.routes.replicas())
-    deepEqual(state.order.misplacedQueues(), []);
+    deepEqual(keyOrderOf(state).misplacedQueues(), []);
   for (const id of ids) await shards.router.cancel(tenant, id);
   const selection = {
     ids,

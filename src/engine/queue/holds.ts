@@ -1,0 +1,29 @@
+/**
+ * The hooks through which a module keeps tasks from becoming ready until it is their turn. It provides
+ * them as `QueueModule.createHolds`. A task reaches them only if it has a POSITION, or its queue's
+ * settings ask for them (`holdsTasks`).
+ */
+import type { TaskBlock } from "./state/block.ts";
+import type { Queue } from "./state/queue.ts";
+
+export interface TaskHolds {
+  /** The number of task keys that it always keeps in memory. */
+  readonly residentCount: number;
+  /**
+   * Assigns or clears the POSITION of a task that is about to move to the state `to`.
+   * @returns whether the task is held instead of becoming ready
+   */
+  beforeMove(block: TaskBlock, offset: number, to: number): boolean;
+  /** Returns the queue's keys whose tasks stay held until an operator acts; of thousands, only some. */
+  blockedKeys(queue: Queue): readonly string[];
+  /** Records that a limiter begins (1) or ceases (-1) to run the tasks of a key one at a time. */
+  countKey(queueId: number, key: string, change: 1 | -1): void;
+}
+
+/** Stands in if no module holds tasks. */
+export const noHolds: TaskHolds = {
+  residentCount: 0,
+  beforeMove: () => false,
+  blockedKeys: () => [],
+  countKey: () => undefined,
+};
