@@ -15,7 +15,7 @@ export const taskStates = [
 export type TaskState = (typeof taskStates)[number];
 
 /**
- * Why a task has failed. The order matches the values of the FAILURE_REASON column (from 1).
+ * Why a task has failed. The list is append-only, because `failureReasonNumber` is stored.
  * - `out_of_attempts`: its last attempt was nacked, or its lease expired.
  * - `permanent`: its handler failed it, regardless of the attempts left.
  * - `crashed`: its lease expired `maxCrashes` times in a row.

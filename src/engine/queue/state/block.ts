@@ -11,7 +11,11 @@
  * - A task with a start deadline also belongs to the due row (START_BY, block) until it starts.
  */
 import { taskIdBytes } from "../../../common/base/task/id.ts";
-import { type FailureReason, failureReasons } from "../../../common/base/task/state.ts";
+import {
+  type FailureReason,
+  failureReasonNumber,
+  failureReasons,
+} from "../../../common/base/task/state.ts";
 import { prefixes, u48String } from "./keys.ts";
 import type { Queue } from "./queue.ts";
 import type { TaskRules } from "./task-rules.ts";
@@ -29,12 +33,10 @@ export const taskState = {
   expired: 7,
 } as const;
 
-/** Values of the FAILURE_REASON column. Append-only: they are stored. */
-export const failureReason = {
-  out_of_attempts: 1,
-  permanent: 2,
-  crashed: 3,
-} as const satisfies Record<FailureReason, number>;
+/** Values of the FAILURE_REASON column. */
+export const failureReason = Object.fromEntries(
+  failureReasons.map((reason) => [reason, failureReasonNumber(reason)]),
+) as Readonly<Record<FailureReason, number>>;
 
 /** The columns, with one number per task. Append-only: they are stored in this order. */
 export const col = {
