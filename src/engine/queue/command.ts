@@ -251,5 +251,4 @@ export interface PurgeResult {
 export interface PauseResult {
   readonly kind: "paused";
   readonly paused: boolean;
-  readonly code: number;
 }

@@ -69,7 +69,7 @@ function pause(state: State, command: PauseCommand): PauseResult {
   const queue =
     state.findQueue(command.tenant, command.queue) ?? state.addQueue(command.tenant, command.queue);
   setQueuePaused(state, queue, command.paused, command.forMs ?? 0);
-  return { kind: "paused", paused: queue.paused, code: 0 };
+  return { kind: "paused", paused: queue.paused };
 }
 
 function purge(state: State, command: PurgeCommand): PurgeResult {
@@ -136,7 +136,7 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
     return { kind: "pause", tenant, queue, paused, ...(forMs > 0 && { forMs }) };
   },
   apply: pause,
-  result: structCodec<PauseResult>("paused", { paused: field.bool, code: field.u8 }),
+  result: structCodec<PauseResult>("paused", { paused: field.bool }),
 };
 
 /** Ends the grace periods of revoked leases. Any entry does so, because it advances queue time. */

@@ -22,7 +22,6 @@ export interface CloseQueueCommand {
 
 export interface CloseQueueResult {
   readonly kind: "queueClosed";
-  readonly code: number;
 }
 
 const prefix = "x";
@@ -71,9 +70,9 @@ const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
       state.overlay.remove(prefix + name);
     }
     state.closed = known.size === 0 ? null : known;
-    return { kind: "queueClosed", code: 0 };
+    return { kind: "queueClosed" };
   },
-  result: structCodec<CloseQueueResult>("queueClosed", { code: field.u8 }),
+  result: structCodec<CloseQueueResult>("queueClosed", {}),
 };
 
 function* alignSettings(source: State, all: readonly State[]): Iterable<ShardChange> {

@@ -331,10 +331,10 @@ export type Outcome =
   | RetryCommandResult
   | ChangeCountResult
   | { readonly kind: "purged"; readonly count: number }
-  | { readonly kind: "paused"; readonly paused: boolean; readonly code: number }
+  | { readonly kind: "paused"; readonly paused: boolean }
   | SettingsLogResult
   | { readonly kind: "queueSet"; readonly code: number }
-  | { readonly kind: "queueClosed"; readonly code: number }
+  | { readonly kind: "queueClosed" }
   | { readonly kind: "limitSet"; readonly code: number }
   | RequestRunsResult
   | ScheduleOutcome;

@@ -279,8 +279,9 @@ export class TableRunner {
       case "changed":
       case "purged":
         return `${outcome.count}`;
-      case "limitSet":
       case "queueClosed":
+        return "set";
+      case "limitSet":
       case "queueSet":
         return outcome.code === 0 ? "set" : codeName(outcome.code);
       case "paused":

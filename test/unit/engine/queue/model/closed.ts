@@ -9,7 +9,7 @@ export class ClosedQueues {
     const name = `${tenant} ${queue}`;
     if (closed) this.names.add(name);
     else this.names.delete(name);
-    return { kind: "queueClosed", code: 0 };
+    return { kind: "queueClosed" };
   }
 
   has(tenant: string, queue: string): boolean {

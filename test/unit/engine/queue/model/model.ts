@@ -124,7 +124,7 @@ export class Model {
         return purge(this, op);
       case "pause":
         pauseQueue(this.queue(op.tenant, op.queue), op, this.now);
-        return { kind: "paused", paused: op.paused, code: 0 };
+        return { kind: "paused", paused: op.paused };
       case "closeQueue":
         return this.closed.set(op);
       case "endPauses":
