@@ -163,13 +163,12 @@ export class Allocator {
     return changes;
   }
 
-  /** Returns the queues of a limit that are being claimed; undefined if that is unknown. */
-  private claimsOf(view: AllocationView, views: Views, isFull: IsFull): QueueClaims | undefined {
-    if (views.some((seen) => seen && !seen.queues)) return undefined;
+  /** Returns the queues of a limit that are being claimed. */
+  private claimsOf(view: AllocationView, views: Views, isFull: IsFull): QueueClaims {
     const { tenant } = view;
     const claims = new Map<string, number>();
     for (const { keys } of views.filter((seen) => seen !== null)) {
-      for (const { name, limits } of keys.queues ?? []) {
+      for (const { name, limits } of keys.queues) {
         const { waiting, idleMs } = this.deps.demandOf(tenant, name);
         if (Number.isFinite(idleMs) && !limits.some((other) => isFull(tenant, other)))
           claims.set(name, waiting);
@@ -183,14 +182,13 @@ export class Allocator {
     return views.map((view, shard) => {
       const { target = noPermits, reserved = noPermits } = byShard.get(shard) ?? {};
       if (!view) return { used: reserved, target, need: 1, queues: [] };
-      const { tenant, used, need, waiting } = view;
-      const all = { ...unnamedQueue, ready: waiting, running: used.tasks, waiting, idleMs: 0 };
-      const queues = view.queues?.map((queue) => ({
+      const { tenant, used, need } = view;
+      const queues = view.queues.map((queue) => ({
         ...queue,
         ...this.deps.demandOf(tenant, queue.name),
         ...(queue.limits.some((name) => isFull(tenant, name)) && { ready: 0 }),
       }));
-      return { used, target, need, queues: queues ?? [all] };
+      return { used, target, need, queues };
     });
   }
 
@@ -211,9 +209,6 @@ export class Allocator {
     await this.deps.shards.trySubmit(shard, command);
   }
 }
-
-/** Stands for all queues of a shard that does not list them. They count as being claimed. */
-const unnamedQueue = { name: "", priority: 0, startedMs: 0, cost: 1, limits: [] };
 
 /** Returns whether all shards together leave no permit of a limit free. */
 function isFullIn(all: readonly ShardAllocations[]): IsFull {

@@ -35,7 +35,7 @@ const emptyEntry: LedgerEntry = { version: 0, target: noPermits, reserved: noPer
 export function planKeyAllocations(
   home: number,
   views: Views,
-  claimsOf: () => QueueClaims | undefined,
+  claimsOf: () => QueueClaims,
 ): KeyCommands {
   const view = views[home];
   const others = views.map((seen, shard) => (shard === home ? null : partsOfHome(home, seen)));
@@ -70,8 +70,8 @@ export function planKeyAllocations(
   }
   if (reallocate.length > 0) {
     const claims = claimsOf();
-    const command = { kind: "allocateKeys", tenant, name, keys: reallocate } as const;
-    commands.push({ shard: home, command: { ...command, ...(claims && { claims }) } });
+    const command = { kind: "allocateKeys", tenant, name, keys: reallocate, claims } as const;
+    commands.push({ shard: home, command });
   }
   return { commands, isChanging };
 }

@@ -29,8 +29,7 @@ interface LimitRef {
 export interface AllocateKeysCommand extends LimitRef {
   readonly kind: "allocateKeys";
   readonly keys: readonly { readonly key: string; readonly reports: readonly KeyUsageReport[] }[];
-  /** Without it, all ready tasks count as being claimed. */
-  readonly claims?: QueueClaims;
+  readonly claims: QueueClaims;
 }
 
 /** Sent to any other shard, to set its allocations for the keys. */
@@ -56,7 +55,7 @@ const allocateKeys = keyCommand<AllocateKeysCommand>(
   "allocateKeys",
   33,
   (state, limit, { keys, claims: claimed }, version) => {
-    const claims = claimed && new Map(claimed);
+    const claims = new Map(claimed);
     const { timeMs: nowMs } = state.counters;
     for (const { key, reports } of keys) {
       if (limit.keyAllocations.isColocated || limit.keyAllocations.isRemote(key)) continue;

@@ -29,10 +29,10 @@ export interface KeyAllocationsView {
   readonly parts: readonly KeyPartView[];
   readonly ledgers: readonly KeyLedgerView[];
   /** The queues with ready tasks of these keys, each with its other limits. */
-  readonly queues?: readonly { readonly name: string; readonly limits: readonly string[] }[];
+  readonly queues: readonly { readonly name: string; readonly limits: readonly string[] }[];
 }
 
-const noKeys: KeyAllocationsView = { floors: [], parts: [], ledgers: [] };
+const noKeys: KeyAllocationsView = { floors: [], parts: [], ledgers: [], queues: [] };
 
 export function viewKeys(limit: Limit, timeMs: number): KeyAllocationsView {
   const { keyAllocations, keys, remotePools } = limit;

@@ -52,8 +52,8 @@ export interface KeyRule {
   /** From the key's rule; Infinity = unlimited. */
   readonly total: Permits;
   readonly windowMs: number;
-  /** See `QueueClaims`; undefined if they are unknown. */
-  readonly claims?: ReadonlyMap<string, number> | undefined;
+  /** See `QueueClaims`. */
+  readonly claims: ReadonlyMap<string, number>;
 }
 
 export const noPermits: Permits = { tasks: 0, permits: 0 };
@@ -144,15 +144,14 @@ export class KeyAllocations {
       return report ?? { used: reserved, waiting: 0, need: 1 };
     });
     this.ledgers.set(key, ledger);
-    const claimed = claims ? mostUrgent(demands, claims) : demands;
+    const claimed = mostUrgent(demands, claims);
     const turn = this.turnOf(key, claimed, nowMs, (shard) => {
       const report = reports.find((item) => item.shard === shard);
       return (shard === home ? this.homePermits(key, total) : report?.target) ?? noPermits;
     });
     // Spare permits must not go to a shard that has just been passed over.
     const spareTo = claimed[home] === passedOver ? (turn ?? home) : home;
-    const isExact = claims !== undefined;
-    const parts = fairShares(total, claimed, { windowMs, nowMs, spareTo, turn, isExact });
+    const parts = fairShares(total, claimed, { windowMs, nowMs, spareTo, turn });
     // Two passes, because permits that the home shard gives up are free immediately.
     for (let pass = 0; pass < 2; pass++) {
       const { version: before, target } = ledger.entries.get(home) as LedgerEntry;

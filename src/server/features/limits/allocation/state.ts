@@ -188,7 +188,7 @@ export interface ShardDemand {
 export function fairShares(
   total: Permits,
   demands: readonly ShardDemand[],
-  { windowMs, nowMs, spareTo, turn, isExact = false }: ShareOptions,
+  { windowMs, nowMs, spareTo, turn }: ShareOptions,
 ): Permits[] {
   const partsFor = (kind: keyof Permits, turnMs: number) => {
     const all = total[kind];
@@ -198,7 +198,8 @@ export function fairShares(
     });
     const wants = demands.map(({ used, waiting }, i) => {
       const want = used[kind] + Math.max(waiting, minimums[i] as number);
-      return isExact && (kind === "tasks" || waiting === 0) ? want : nextPowerOfTwo(want);
+      // Demand is rounded up only for rate permits that tasks wait for.
+      return kind === "tasks" || waiting === 0 ? want : nextPowerOfTwo(want);
     });
     const parts = dividePermits(all, wants, 0, spareTo);
     const starved = minimums.flatMap((minimum, i) => (minimum > (parts[i] as number) ? [i] : []));
@@ -221,8 +222,6 @@ interface ShareOptions {
   readonly nowMs: number;
   readonly spareTo?: number;
   readonly turn?: number | undefined;
-  /** Whether demand is rounded up only for rate permits that tasks wait for. */
-  readonly isExact?: boolean;
 }
 
 /** How long a shard keeps a permit that others wait for, in ms. Moving it can take half of that. */
