@@ -33,7 +33,7 @@ import type { QueueState, TenantQueues } from "./queries/queue-counts.ts";
 import type { TaskRead } from "./queries/task-reads.ts";
 import type { Durability } from "./replication/append-writer.ts";
 import type { LogStart } from "./replication/log-store.ts";
-import type { GroupMember, GroupMembers } from "./replication/members.ts";
+import type { GroupMembers } from "./replication/members.ts";
 import type { GroupLink } from "./replication/peer-link.ts";
 import type { Ticker } from "./replication/ticker.ts";
 
@@ -139,15 +139,11 @@ export interface ShardGroup {
   /** Leader only. Returns whether a membership change is in progress. */
   isChanging(): boolean;
   /**
-   * Leader only. Adds a learner or updates a member's addresses. Resolves once the change is
-   * durable on a quorum.
-   * @throws QueueError no_leader, unknown_outcome; overloaded if another change is in progress
-   */
-  addMember(member: GroupMember): Promise<void>;
-  /**
-   * Leader only. Makes several changes at once, by joint consensus if necessary.
-   * @param addresses - of the members that are added
-   * @throws QueueError invalid_argument, and those of `addMember`
+   * Leader only. Makes several changes at once, by joint consensus if necessary. Resolves once
+   * they are durable on a quorum.
+   * @param addresses - of the members that are added or updated
+   * @throws QueueError no_leader, unknown_outcome, invalid_argument; overloaded if another change is
+   *   in progress
    */
   changeMembers(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void>;
   /** Leader only. Whether a snapshot is being sent to a member. */

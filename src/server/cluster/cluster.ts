@@ -463,8 +463,11 @@ export class ClusterMembership implements NodeReceiver {
     for (const shard of this.deps.shards) {
       if (!shard?.leads || shard.group.isChanging()) continue;
       const stale = this.staleMember(shard);
+      if (!stale) continue;
       // A failure is retried at the next tick.
-      if (stale) shard.group.addMember(stale).catch(() => undefined);
+      shard.group
+        .changeMembers([{ type: "update", id: stale.storeId }], [stale])
+        .catch(() => undefined);
     }
   }
 

@@ -25,7 +25,7 @@ import type { ShardGroup, ShardOptions } from "../shard-port.ts";
 import type { AppendWriter } from "./append-writer.ts";
 import { DiskStallDetector, mostUpToDateVoter } from "./disk-stall.ts";
 import type { LogStore } from "./log-store.ts";
-import type { GroupMember, GroupMembers } from "./members.ts";
+import type { GroupMembers } from "./members.ts";
 import { MembershipProposer } from "./membership.ts";
 import type { KeepaliveReceiver } from "./peer-link.ts";
 import { RaftLoop, type RaftLoopDeps } from "./raft-loop.ts";
@@ -316,10 +316,6 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
 
   isChanging(): boolean {
     return this.membership.isBusy();
-  }
-
-  addMember(member: GroupMember): Promise<void> {
-    return this.membership.add(member);
   }
 
   changeMembers(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void> {

@@ -9,13 +9,7 @@
 import { QueueError } from "../../../common/base/errors.ts";
 import { decodeConfChange } from "../../raft/conf-change-codec.ts";
 import type { ConfChange, ConfState, Entry, MemberChange, RaftNode } from "../../raft/types.ts";
-import {
-  decodeMembers,
-  encodeMembers,
-  type GroupMember,
-  type GroupMembers,
-  mergeMembers,
-} from "./members.ts";
+import { decodeMembers, encodeMembers, type GroupMembers, mergeMembers } from "./members.ts";
 
 export interface MembershipDeps {
   readonly raft: RaftNode;
@@ -51,17 +45,6 @@ export class MembershipProposer {
 
   constructor(deps: MembershipDeps) {
     this.deps = deps;
-  }
-
-  /**
-   * Adds a learner, or updates the addresses of an existing member. Resolves when that is final.
-   * @throws QueueError not_leader; overloaded if another change is in progress
-   */
-  add(member: GroupMember): Promise<void> {
-    const { voters, learners } = this.deps.raft.membership;
-    const isMember = [...voters, ...learners].includes(member.storeId);
-    const type = isMember ? "update" : "addLearner";
-    return this.propose([{ type, id: member.storeId }], [member]);
   }
 
   /**
@@ -101,7 +84,10 @@ export class MembershipProposer {
     return this.waiting.size > 0 || isJoint || !this.isFinal;
   }
 
-  /** Proposes changes, and resolves when they are final. @throws as `add`; invalid_argument */
+  /**
+   * Proposes changes, and resolves when they are final.
+   * @throws QueueError no_leader, invalid_argument; overloaded if another change is in progress
+   */
   propose(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void> {
     const { raft, isServing, proposed } = this.deps;
     if (!isServing()) {

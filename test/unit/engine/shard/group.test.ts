@@ -166,9 +166,9 @@ async function addMembers(lab: Lab, leader: LabNode, count: number): Promise<voi
       started = true;
     });
     await lab.until("the node starts", () => started);
-    const member = lab.members().find(({ storeId }) => storeId === node.storeId);
+    const addresses = lab.members().filter(({ storeId }) => storeId === node.storeId);
     let added = false;
-    lab.watch(membership.add(member as NonNullable<typeof member>), () => {
+    lab.watch(membership.propose([{ type: "addLearner", id: node.storeId }], addresses), () => {
       added = true;
     });
     await lab.until("the node is a learner", () => added);

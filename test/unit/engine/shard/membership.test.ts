@@ -46,6 +46,12 @@ class Proposing {
     return node.role === "leader" && log.newest?.term === node.term;
   }
 
+  addLearner(storeId: number): void {
+    this.watch(
+      this.proposer.propose([{ type: "addLearner", id: id(storeId) }], [memberAt(storeId)]),
+    );
+  }
+
   watch(call: Promise<void>): void {
     call.then(
       () => this.results.push("ok"),
@@ -90,14 +96,14 @@ test("B35 errata: no change before the leader has committed an entry of its own 
   lab.isLost = (each) => each.kind === "append";
   lab.elect(1);
   assert.equal(lab.node(1).role, "leader");
-  group.watch(group.proposer.add(memberAt(4)));
+  group.addLearner(4);
   await flushResults();
   assert.deepEqual(group.results, ["no_leader"]);
   assert.equal(lab.node(1).lastIndex, 1, "nothing is logged");
   lab.heal();
   lab.tick(1, 1);
   settle(lab, group);
-  group.watch(group.proposer.add(memberAt(4)));
+  group.addLearner(4);
   settle(lab, group);
   await flushResults();
   assert.deepEqual(group.results, ["no_leader", "ok"]);
@@ -107,7 +113,7 @@ test("only a leader proposes", async () => {
   const lab = new Lab(3);
   lab.elect(1);
   const group = new Proposing(lab.at(2), [1, 2, 3].map(memberAt));
-  group.watch(group.proposer.add(memberAt(4)));
+  group.addLearner(4);
   group.watch(group.proposer.propose([{ type: "remove", id: id(3) }], []));
   group.proposer.confirm();
   await flushResults();
@@ -117,7 +123,7 @@ test("only a leader proposes", async () => {
 
 test("a new member is a learner, and all members know its addresses from then on", async () => {
   const { lab, group } = leaderOfGroup(4, 3);
-  group.watch(group.proposer.add(memberAt(4)));
+  group.addLearner(4);
   assert.equal(group.found.length, 3, "not before the change is in force");
   settle(lab, group);
   await flushResults();
@@ -128,7 +134,8 @@ test("a new member is a learner, and all members know its addresses from then on
 
 test("adding a member again updates its addresses and keeps its role", async () => {
   const { lab, group } = leaderOfGroup(3, 3);
-  group.watch(group.proposer.add({ ...memberAt(2), raft: "elsewhere:1" }));
+  const moved = { ...memberAt(2), raft: "elsewhere:1" };
+  group.watch(group.proposer.propose([{ type: "update", id: id(2) }], [moved]));
   settle(lab, group);
   await flushResults();
   assert.deepEqual(group.results, ["ok"]);
@@ -138,14 +145,14 @@ test("adding a member again updates its addresses and keeps its role", async () 
 
 test("B36 one change at a time: the next is rejected until the last is in effect", async () => {
   const { lab, group } = leaderOfGroup(5, 3);
-  group.watch(group.proposer.add(memberAt(4)));
+  group.addLearner(4);
   assert.equal(group.proposer.isBusy(), true);
-  group.watch(group.proposer.add(memberAt(5)));
+  group.addLearner(5);
   group.watch(group.proposer.propose([{ type: "remove", id: id(3) }], []));
   await flushResults();
   assert.deepEqual(group.results, ["overloaded", "overloaded"]);
   settle(lab, group);
-  group.watch(group.proposer.add(memberAt(5)));
+  group.addLearner(5);
   settle(lab, group);
   await flushResults();
   assert.deepEqual(group.results, ["overloaded", "overloaded", "ok", "ok"]);
@@ -153,7 +160,7 @@ test("B36 one change at a time: the next is rejected until the last is in effect
 
 test("a change counts as done when a later entry is committed, not earlier", async () => {
   const { lab, group } = leaderOfGroup(4, 3);
-  group.watch(group.proposer.add(memberAt(4)));
+  group.addLearner(4);
   lab.settle();
   await flushResults();
   assert.deepEqual(lab.node(1).membership, members([1, 2, 3], [4]), "in force");
@@ -184,7 +191,7 @@ test("a member is removed with its addresses", async () => {
 test("a caller that waits when leadership is lost gets an unknown outcome", async () => {
   const { lab, group } = leaderOfGroup(3, 3);
   lab.isolate(1);
-  group.watch(group.proposer.add(memberAt(4)));
+  group.addLearner(4);
   settle(lab, group);
   group.proposer.failAll();
   await flushResults();
@@ -194,14 +201,14 @@ test("a caller that waits when leadership is lost gets an unknown outcome", asyn
 test("another leader's change at the same index is not mistaken for this replica's", async () => {
   const { lab, group } = leaderOfGroup(4, 3);
   lab.isolate(1);
-  group.watch(group.proposer.add(memberAt(4)));
+  group.addLearner(4);
   settle(lab, group);
   lab.elect(2);
   const other = new Proposing(lab.at(2), [1, 2, 3].map(memberAt));
   settle(lab, other);
   lab.heal();
   // The other replica's log has entry 3 of term 2 there; the change is entry 5.
-  other.watch(other.proposer.add(memberAt(4)));
+  other.addLearner(4);
   settle(lab, other);
   lab.tick(2, 1);
   settle(lab, other);

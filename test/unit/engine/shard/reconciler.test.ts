@@ -103,8 +103,8 @@ test("a leader that is cut off does not report an assignment as reached", async 
 test("a group of one that defers its syncs loses nothing that a new member has received", async () => {
   const lab = await Lab.bootstrap(1, { durability: { kind: "interval", ms: 60_000 } });
   const [first, second] = [lab.nodes[0] as LabNode, await addEmpty(lab)];
-  const member = lab.members()[1];
-  if (member) lab.watch(first.shard.group.addMember(member), () => undefined);
+  const learner = { type: "addLearner", id: second.storeId } as const;
+  lab.watch(first.shard.group.changeMembers([learner], lab.members().slice(1)), () => undefined);
   await lab.until("the learner is a member", () => second.shard.group.members.length === 2);
   await pass(lab, 500);
   first.shard.consensus.raft.propose(Buffer.alloc(0));
