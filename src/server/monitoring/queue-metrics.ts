@@ -30,8 +30,7 @@ const queuesMax = 1_000;
 const others = "(others)";
 
 const storedStates = ["ready", "delayed", "leased", "failed"] as const;
-const retainedStates = ["completed"] as const;
-const states = [...storedStates, ...retainedStates];
+const states = [...storedStates, "completed"] as const;
 type Counts = Record<(typeof states)[number], number>;
 
 interface ShardQueue {
@@ -57,12 +56,17 @@ export function startQueueMetrics(effects: NodeEffects, shards: () => readonly S
   metrics.gaugeFrom(
     "quorumq_queue_tasks",
     "Tasks by queue and state; (others) is the sum of the queues without their own series",
-    () => sampler.tasks(storedStates),
+    () =>
+      sampler
+        .counts()
+        .flatMap(({ labels, counts }) =>
+          storedStates.map((state) => ({ value: counts[state], labels: { ...labels, state } })),
+        ),
   );
   metrics.gaugeFrom(
     "quorumq_queue_retained_tasks",
     "Completed tasks whose retention has not ended, by queue",
-    () => sampler.tasks(retainedStates),
+    () => sampler.counts().map(({ labels, counts }) => ({ value: counts.completed, labels })),
   );
   metrics.gaugeFrom(
     "quorumq_queue_claimable_tasks",
@@ -104,13 +108,14 @@ class QueueSampler {
     return this.scan().omitted;
   }
 
-  tasks(of: readonly (keyof Counts)[]): GaugeSample[] {
+  /** Returns the counts of the chosen queues, and of all others by shard. */
+  counts() {
     const { chosen, omitted, rest } = this.scan();
-    const samples = chosen.flatMap((entry) => samplesOf(labelsOf(entry), entry.counts, of));
+    const samples = chosen.map((entry) => ({ labels: labelsOf(entry), counts: entry.counts }));
     if (omitted === 0) return samples;
     for (const [shard, counts] of rest) {
       const labels = { shard: String(shard.id), tenant: others, queue: others };
-      samples.push(...samplesOf(labels, counts, of));
+      samples.push({ labels, counts });
     }
     return samples;
   }
@@ -279,12 +284,4 @@ function* chooseFairly(
 
 function labelsOf({ shard, queue }: ShardQueue): Record<string, string> {
   return { shard: String(shard.id), tenant: queue.tenant.name, queue: queue.name };
-}
-
-function samplesOf(
-  labels: Readonly<Record<string, string>>,
-  counts: Counts,
-  of: readonly (keyof Counts)[],
-): GaugeSample[] {
-  return of.map((state) => ({ value: counts[state], labels: { ...labels, state } }));
 }
