@@ -127,7 +127,8 @@ function checkOwnerOptions(options: OwnerOptions): void {
   if (typeof onAcquire !== "function") throw invalidArgument("onAcquire is required");
   if (!(weight >= 1 && weight <= constants.ownerWeightMax))
     throw invalidArgument("weight must be 1 to 100");
-  if (!(cap >= 0)) throw invalidArgument("cap must be 0 or more");
+  if (!(Number.isInteger(cap) && cap >= 0))
+    throw invalidArgument("cap must be an integer, 0 or more");
 }
 
 /** A resource that this process is working on or is releasing. */

@@ -9,7 +9,13 @@ import { timeInputMs } from "../producer/create-input.ts";
 import type { TimeInput } from "./types/common.ts";
 
 /** The fields that hold the application's data, which follows the rules of `JSON.stringify`. */
-const dataFields: ReadonlySet<string> = new Set(["payload", "result", "attributes"]);
+const dataFields: ReadonlySet<string> = new Set([
+  "payload",
+  "result",
+  "attributes",
+  "eventData",
+  "data",
+]);
 
 /**
  * Serializes the fields of a request. JSON would turn NaN and Infinity into null, which means unset.

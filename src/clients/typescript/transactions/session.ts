@@ -14,7 +14,7 @@ import type {
 } from "../../../common/api/generated/types.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { clientClosed, QuorumQError } from "../errors.ts";
-import { operationPath, randomHex } from "../http/encode.ts";
+import { jsonOfFields, operationPath, randomHex } from "../http/encode.ts";
 import type { HttpRequester } from "../http/request.ts";
 import type { QueueClaim, Transaction } from "../http/types/transactions.ts";
 
@@ -98,10 +98,10 @@ export class QueueSession {
   }
 
   /** Runs a transaction. If it has no effect, the result has a `code`; the promise does not reject. */
-  transact(transaction: Transaction): Promise<TransactionResultRecord> {
+  async transact(transaction: Transaction): Promise<TransactionResultRecord> {
     const { operations, conditions = [] } = transaction;
     const count = Math.max(operations.length, conditions.length);
-    return this.transactJson(JSON.stringify(transaction), count);
+    return this.transactJson(jsonOfFields(transaction), count);
   }
 
   /**
@@ -117,7 +117,7 @@ export class QueueSession {
    * @param claim - a function is called when the request is built, and must not throw
    */
   claim(claim: QueueClaim | (() => QueueClaim)): Promise<QueueClaimRecord> {
-    return this.write(() => JSON.stringify(typeof claim === "function" ? claim() : claim), 0);
+    return this.write(() => jsonOfFields(typeof claim === "function" ? claim() : claim), 0);
   }
 
   /** Reads the counts and any number of tasks and values. It sees the session's earlier writes. */
@@ -216,7 +216,7 @@ export class QueueSession {
       const end = tasks.length + constants.batchItems - keys.length;
       last = await this.post(
         "read",
-        JSON.stringify({ tasks: wanted.slice(tasks.length, end), keys }),
+        jsonOfFields({ tasks: wanted.slice(tasks.length, end), keys }),
       );
       tasks.push(...last.tasks);
       values.push(...last.values);

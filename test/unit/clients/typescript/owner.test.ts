@@ -104,3 +104,11 @@ test("a member renews without its resources after they were rejected, and offers
   server.close();
   assert.equal(offers[offers.indexOf(true) + 1], false);
 });
+
+test("an infinite cap is refused, because JSON would send it as null", () => {
+  const options = { endpoints: "http://127.0.0.1:1", group: "g", onAcquire: () => undefined };
+  assert.throws(() => createOwner({ ...options, cap: Number.POSITIVE_INFINITY }), {
+    code: "invalid_argument",
+    message: /cap must be an integer/,
+  });
+});

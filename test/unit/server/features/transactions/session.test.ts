@@ -155,3 +155,17 @@ test("a declaration that fails is sent once for all calls", async (t) => {
   await Promise.all(calls.map((call) => rejects(call, { field: "singleShard" })));
   deepEqual(sent, ["declare"]);
 });
+
+test("a number that is not finite fails only its call, unless it is the application's data", async (t) => {
+  const { session } = await start(t);
+  const task = { op: "create", externalId: "a", payload: 1 } as const;
+  const delayed = session.transact({ operations: [{ ...task, delaySeconds: Number.NaN }] });
+  const created = session.transact({ operations: [{ ...task, eventData: { n: Number.NaN } }] });
+  const claimed = session.claim({ ...worker, leaseSeconds: Number.POSITIVE_INFINITY });
+  await Promise.all([
+    rejects(delayed, { code: "invalid_argument", field: "operations[0].delaySeconds" }),
+    rejects(claimed, { code: "invalid_argument", message: /^leaseSeconds: must be a finite/ }),
+  ]);
+  deepEqual(await created, {});
+  deepEqual(await session.transact(count), counted(1));
+});
