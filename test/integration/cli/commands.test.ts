@@ -207,6 +207,7 @@ test("queue set and limit set change only the given settings; --replace resets t
   await runJson(["queue", "set", "some", "--max-attempts", "7"]);
   const both = { queue: "some", maxAttempts: 7, priorities: [1, 2] };
   assert.deepEqual(await runJson(["queue", "set", "some", "--priorities", "1,2"]), both);
+  assert.equal((await run(["queue", "set", "some", "--priorities", "10"])).code, 64);
   const replaced = await runJson(["queue", "set", "some", "--max-attempts", "3", "--replace"]);
   assert.deepEqual(replaced, { queue: "some", maxAttempts: 3 });
 

@@ -64,10 +64,9 @@ const settings = {
     finalStates.length,
     "Final states that trigger the webhook; default: all",
   ),
-  // codeQ's highest priority is 10, ours is 9.
   priorities: apiField.batch(
-    Type.Integer({ minimum: 0, maximum: constants.priorityMax + 1 }),
-    constants.priorityMax + 2,
+    Type.Integer({ minimum: 0, maximum: constants.priorityMax }),
+    constants.priorityMax + 1,
     "Priorities that new tasks may have; others are rejected. Default: all",
   ),
   deadLetterQueue: apiField.queue("Queue that receives a copy of each failed task"),

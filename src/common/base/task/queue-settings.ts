@@ -45,7 +45,7 @@ export interface QueueSettings
   readonly webhook?: string;
   /** The final states that trigger the webhook. Default: all. */
   readonly webhookStates?: readonly FinalState[];
-  /** Priorities allowed for new tasks, 0..9; codeQ's 10 counts as 9. Default: all. */
+  /** Priorities allowed for new tasks, 0..9. Default: all. */
   readonly priorities?: readonly number[];
   /** Queue that receives a copy of each failed task. */
   readonly deadLetterQueue?: string;

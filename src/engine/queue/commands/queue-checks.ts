@@ -1,5 +1,4 @@
 /** The checks that a client's new task must pass in its queue, whichever command creates it. */
-import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import type { State } from "../state/state.ts";
 import { isClosed } from "./closed-queues.ts";
@@ -27,7 +26,5 @@ export function checkQueuePriority(
 ): number {
   const priorities = state.findQueue(tenant, queue)?.settings?.priorities;
   if (priorities === undefined || priorities.includes(priority)) return 0;
-  // codeQ's highest priority, 10, is stored as 9.
-  if (priority === constants.priorityMax && priorities.includes(priority + 1)) return 0;
   return errorCodes.invalid_argument.number;
 }

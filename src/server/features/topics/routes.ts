@@ -160,7 +160,7 @@ async function setTopic(
   const limits = await applyConsumerLimit(call, name, current, policy);
   const settings: TopicSettings = {
     ...withoutPolicy(current, name),
-    priorities: policy.priorityTiers,
+    priorities: prioritiesOf(policy.priorityTiers),
     maxAttempts: policy.maxAttempts,
     deadLetterQueue: policy.deadLetterTopicRef,
     ...(seconds !== undefined && {
@@ -168,7 +168,7 @@ async function setTopic(
       failedRetentionSeconds: seconds,
     }),
     ...(limits.length > 0 && { limits }),
-    topic: [version + 1, createdMs, now],
+    topic: [version + 1, createdMs, now, policy.priorityTiers],
   };
   await deps.admin.setQueue(tenant, name, settings, unchanged);
   audit(call, "set topic", { queue: name, policy: JSON.stringify(policy) });
@@ -201,9 +201,10 @@ async function policyOf(call: TopicCall, name: string, settings: TopicSettings):
     ? await unlessNotFound(call.service.get(call.tenant, limitName(name)))
     : undefined;
   const maxConsumers = limit?.settings.concurrency;
-  const { doneRetentionSeconds: retentionSeconds } = settings;
+  const { doneRetentionSeconds: retentionSeconds, priorities = allPriorities } = settings;
+  const [, , , tiers] = settings.topic ?? noTopic;
   return {
-    priorityTiers: settings.priorities ?? allPriorities,
+    priorityTiers: prioritiesOf(tiers).join() === priorities.join() ? tiers : priorities,
     maxAttempts: settings.maxAttempts ?? call.context.options.maxAttemptsDefault,
     deadLetterTopicRef: settings.deadLetterQueue ?? "",
     ...(retentionSeconds !== undefined && { retentionSeconds }),
@@ -222,6 +223,10 @@ function withoutPolicy(settings: TopicSettings, name: string): TopicSettings {
 /** Returns the name of the limit that implements `maxConsumers`. */
 function limitName(topic: string): string {
   return `topic:${topic}`;
+}
+
+function prioritiesOf(tiers: readonly number[]): number[] {
+  return [...new Set(tiers.map((tier) => Math.min(tier, constants.priorityMax)))];
 }
 
 /** Sets or deletes the limit for `maxConsumers`, and returns the names of all the queue's limits. */

@@ -190,7 +190,7 @@ describe("queue settings", () => {
 
   test("restrict the priorities of clients' tasks", async () => {
     const engine = await started();
-    await set(engine, "a", { priorities: [1, 10] });
+    await set(engine, "a", { priorities: [1, 9] });
     const codes: number[] = [];
     for (const priority of [0, 1, 9]) {
       const key = blockKeyOf(priority, false);
@@ -206,18 +206,18 @@ describe("queue settings", () => {
   test("count changes to a topic, and keep the generation of the webhook secret", async () => {
     const engine = await started();
     const settingsOf = () => engine.state.findQueue(tenant, "a")?.settings;
-    const created: TopicSettings = { maxAttempts: 3, topic: [1, 7, 7] };
+    const created: TopicSettings = { maxAttempts: 3, topic: [1, 7, 7, [10]] };
     await set(engine, "a", created);
     await set(engine, "a", { maxAttempts: 4 });
     engine.checkpoint();
     await engine.crash(true);
-    deepEqual(settingsOf(), { maxAttempts: 4, topic: [2, 7, now] });
+    deepEqual(settingsOf(), { maxAttempts: 4, topic: [2, 7, now, [10]] });
     const turned: WebhookQueueSettings = { secretGeneration: [3, 5] };
     await set(engine, "calls", turned);
     await set(engine, "calls", { maxAttempts: 2 });
     const calls = engine.state.findQueue(tenant, "calls")?.settings;
     deepEqual(calls, { maxAttempts: 2, secretGeneration: [3, 5] });
-    const ended: TopicSettings = { topic: [0, 0, 0] };
+    const ended: TopicSettings = { topic: [0, 0, 0, []] };
     await set(engine, "a", ended);
     equal(settingsOf(), null);
   });

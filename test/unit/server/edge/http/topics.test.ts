@@ -43,7 +43,7 @@ test("a topic is its queue's settings, and has a version", async () => {
   assert.equal(topic?.[0], 1);
   assert.deepEqual(own, {
     backoffSeconds: 3,
-    priorities: [1, 5, 10],
+    priorities: [1, 5, 9],
     maxAttempts: 5,
     deadLetterQueue: "payments-events-dlq",
     doneRetentionSeconds: 604_800,
@@ -73,7 +73,7 @@ test("deleting a topic keeps the settings that its policy does not control", asy
   const unmeant = await http.send("DELETE", path);
   assertRejected(unmeant, 400, "invalid_argument", "deletionPolicy");
   assert.equal((await http.send("DELETE", `${path}?deletionPolicy=Delete`)).status, 204);
-  assert.deepEqual(settings, { backoffSeconds: 3, limits: ["stripe"], topic: [0, 0, 0] });
+  assert.deepEqual(settings, { backoffSeconds: 3, limits: ["stripe"], topic: [0, 0, 0, []] });
   settings = { backoffSeconds: 3 };
   assert.equal((await http.send("DELETE", `${path}?deletionPolicy=Delete`)).status, 204);
 });
