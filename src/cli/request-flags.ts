@@ -6,7 +6,7 @@ import { Option } from "commander";
 import { requestFields } from "../common/api/generated/fields.ts";
 import type { Operations } from "../common/api/generated/operations.ts";
 import type { RequestField } from "../common/api/operation.ts";
-import { dataError } from "./exit-codes.ts";
+import { dataError, usageError } from "./exit-codes.ts";
 import {
   appendList,
   parseChoice,
@@ -54,6 +54,16 @@ export function flagOf(name: string): string {
   return spellings[name] ?? `--${words.replace(/[A-Z]/gu, (letter) => `-${letter.toLowerCase()}`)}`;
 }
 
+export interface ChangeFlags {
+  readonly unset?: readonly string[];
+}
+
+export function unsetOption(): Option {
+  const help =
+    "Remove these settings, named like their flags or fields; comma-separated or repeated";
+  return new Option("--unset <list>", help).argParser(appendList);
+}
+
 export interface RequestFlags<Fields> {
   /** Adds the flags to a command, and returns it. */
   addTo(command: Registry["program"]): Registry["program"];
@@ -63,6 +73,12 @@ export interface RequestFlags<Fields> {
    * @throws CliError usage; data for malformed JSON
    */
   read(flags: object): Fields;
+  /**
+   * Returns the change that the flags make to stored settings: it sets the fields that were given,
+   * and removes those of `unsetOption`.
+   * @throws CliError as `read`
+   */
+  readChange(flags: ChangeFlags): (stored: object | null) => Fields;
 }
 
 /** @param others - the fields that are arguments, or that the command sets itself */
@@ -93,6 +109,21 @@ export function requestFlags<
         values[name] = Array.isArray(given) ? given.map(parse) : parse(given);
       }
       return values as never;
+    },
+    readChange(flags) {
+      const given = this.read(flags);
+      const unset = (flags.unset ?? []).map((text) => {
+        const [name] =
+          fields.find(([name, field]) => text === name || text === optionOf(name, field).name()) ??
+          [];
+        if (name === undefined) throw usageError(`--unset: there is no setting "${text}"`);
+        if (name in given) throw usageError(`--unset: ${text} is also being set`);
+        return name;
+      });
+      return (stored) => {
+        const kept = Object.entries(stored ?? {}).filter(([name]) => !unset.includes(name));
+        return { ...Object.fromEntries(kept), ...given } as never;
+      };
     },
   };
 }

@@ -5,7 +5,7 @@ import type { LimitKeyRecord, LimitRecord } from "../../common/api/generated/typ
 import { type LimitRule, limitOfFields } from "../../common/base/limit-rules.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";
-import { requestFlags } from "../request-flags.ts";
+import { type ChangeFlags, requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 
 export const limitFlags = { set: requestFlags("setLimit"), setKey: requestFlags("setLimitKey") };
@@ -14,16 +14,16 @@ export const limitFlags = { set: requestFlags("setLimit"), setKey: requestFlags(
 export async function runLimitSet(
   session: CliSession,
   args: readonly string[],
-  flags: { readonly replace?: boolean },
+  flags: ChangeFlags & { readonly replace?: boolean },
 ): Promise<number> {
-  const settings = limitFlags.set.read(flags);
-  if (Object.keys(settings).length === 0) throw usageError("--concurrency or --rate is needed");
+  const change = limitFlags.set.readChange(flags);
+  const settings = change(null);
+  if (Object.keys(settings).length === 0 && !flags.unset)
+    throw usageError("--concurrency or --rate is needed");
   const client = await session.client();
   const name = nameOf(args);
   const saved =
-    flags.replace === true
-      ? client.limits.set(name, settings)
-      : client.limits.update(name, (current) => ({ ...current, ...settings }));
+    flags.replace === true ? client.limits.set(name, settings) : client.limits.update(name, change);
   show(session, await saved);
   return cliExitCodes.ok;
 }

@@ -3,7 +3,7 @@
 import type { QueueSettingsRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
-import { requestFlags } from "../request-flags.ts";
+import { type ChangeFlags, requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 
 export const queueSettingFlags = requestFlags("setQueue", "warnings");
@@ -21,15 +21,15 @@ export async function runQueueSettings(
 export async function runQueueSet(
   session: CliSession,
   args: readonly string[],
-  flags: { readonly replace?: boolean },
+  flags: ChangeFlags & { readonly replace?: boolean },
 ): Promise<number> {
   const queue = parseQueue(args[0] ?? "");
-  const settings = queueSettingFlags.read(flags);
+  const change = queueSettingFlags.readChange(flags);
   const client = await session.client();
   const saved =
     flags.replace === true
-      ? client.queues.set(queue, settings)
-      : client.queues.update(queue, (current) => ({ ...current, ...settings }));
+      ? client.queues.set(queue, change(null))
+      : client.queues.update(queue, change);
   show(session, await saved);
   return cliExitCodes.ok;
 }

@@ -8,6 +8,7 @@ import {
   runLimitSet,
 } from "../commands/limit.ts";
 import type { Registry } from "../registry.ts";
+import { unsetOption } from "../request-flags.ts";
 
 export function registerLimits({ program, act }: Registry): void {
   const limit = program
@@ -17,6 +18,7 @@ export function registerLimits({ program, act }: Registry): void {
   limitFlags.set
     .addTo(limit.command("set <name>"))
     .description("create or update a limit; running tasks are not affected")
+    .addOption(unsetOption())
     .option("--replace", "replace the whole limit: omitted settings are removed")
     .action(act(runLimitSet));
   limit

@@ -13,6 +13,7 @@ import { runQueueBlocked, runQueueSkip } from "../commands/queue-order.ts";
 import { queueSettingFlags, runQueueSet, runQueueSettings } from "../commands/queue-settings.ts";
 import { appendList } from "../flags.ts";
 import type { Registry } from "../registry.ts";
+import { unsetOption } from "../request-flags.ts";
 
 export function registerQueues({ program, act }: Registry): void {
   const queue = program
@@ -104,6 +105,7 @@ function registerSettings(queue: Command, act: Registry["act"]): void {
   queueSettingFlags
     .addTo(queue.command("set <name>"))
     .description("change a queue's settings; omitted settings are kept")
+    .addOption(unsetOption())
     .option("--replace", "Reset omitted settings to the server's defaults")
     .action(act(runQueueSet));
 }
@@ -120,6 +122,7 @@ const examples = `
 Examples:
   quorumq queue list
   quorumq queue set mail --max-attempts 8 --backoff-policy fixed --backoff-seconds 30
+  quorumq queue set mail --unset max-attempts
   quorumq queue retry mail --limit 100
   quorumq queue retry mail --failure-reason crashed
   quorumq queue retry mail --state completed --from 2026-12-01T00:00:00Z --to 2026-12-01T06:00:00Z

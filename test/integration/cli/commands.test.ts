@@ -218,6 +218,19 @@ test("queue set and limit set change only the given settings; --replace resets t
   assert.deepEqual([alone.concurrency, alone.rate], [undefined, 8]);
 });
 
+test("--unset removes single settings of a queue or a limit", async () => {
+  const set = ["queue", "set", "less"];
+  await runJson([...set, "--max-attempts", "7", "--priorities", "1", "--start-within", "1h"]);
+  const left = await runJson([...set, "--unset", "start-within,maxAttempts", "--ordered"]);
+  assert.deepEqual(left, { queue: "less", priorities: [1], ordered: true });
+  assert.equal((await run([...set, "--unset", "colour"])).code, 64);
+  assert.equal((await run([...set, "--unset", "ordered", "--ordered"])).code, 64);
+
+  await runJson(["limit", "set", "less", "--concurrency", "5", "--rate", "9"]);
+  const { concurrency, rate } = await runJson<Limit>(["limit", "set", "less", "--unset", "rate"]);
+  assert.deepEqual([concurrency, rate], [5, undefined]);
+});
+
 test("status shows nodes and shards, exit 0 while the cluster is healthy", async () => {
   const { code, stdout } = await run(["status"]);
   assert.equal(code, 0);
