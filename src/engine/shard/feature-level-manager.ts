@@ -40,8 +40,8 @@ export interface FeatureLevelManagerDeps {
   readonly isStable: () => boolean;
   /** Proposes the command immediately, because a member may go offline at any time. */
   readonly propose: (command: RaiseLevelCommand, callback: CommandCallback) => void;
-  /** Requests a checkpoint with the new level, so that the previous release refuses to start. */
-  readonly raised: () => void;
+  /** Stores the new level, so that the previous release refuses to start. */
+  readonly raised: (level: number) => void;
 }
 
 /** Ticks that a new shard's first leader waits for offline members, about one second. */
@@ -137,7 +137,7 @@ export class FeatureLevelManager {
     const { source } = this.deps;
     if (source !== undefined && level > source.own.reads) throw unreadable(level, source.own.reads);
     this.deps.logger.info("feature level raised", { featureLevel: level });
-    this.deps.raised();
+    this.deps.raised(level);
   }
 }
 

@@ -182,6 +182,8 @@ export interface ShardDeps extends Pick<Effects, "clock" | "timers" | "random" |
   readonly suspension?: (() => string) | undefined;
   /** The nodes' feature levels. If absent, the level never changes. */
   readonly levels?: FeatureLevelSource;
+  /** Records a feature level outside the store, before the store is written at that level. */
+  readonly recordLevel?: ((level: number) => void) | undefined;
   /** If absent, no calendar-based leader job runs on this replica. */
   readonly calendar?: Calendar | undefined;
   readonly collector?: GarbageCollector | undefined;

@@ -265,7 +265,10 @@ export class LiveShard implements Shard, ShardData {
       logger: logger.child({ shard: this.id }),
       isStable: () => this.serving && !consensus.membership.isBusy(),
       propose: (command, callback) => this.proposeInternal(command, callback),
-      raised: () => this.checkpointer.request(),
+      raised: (level) => {
+        this.deps.recordLevel?.(level);
+        this.checkpointer.request();
+      },
     });
   }
 

@@ -11,6 +11,7 @@ import { Replica } from "../../engine/shard/replication/replica.ts";
 import { createReplicaStores } from "../../engine/shard/replication/replica-stores.ts";
 import type { SnapshotPacer } from "../../engine/shard/replication/snapshot-sender.ts";
 import type { ShardDeps, ShardOptions } from "../../engine/shard/shard-port.ts";
+import { recordFeatureLevel } from "../../engine/storage/directory-format.ts";
 import type { StorageEngine } from "../../engine/storage/engine.ts";
 import type { Files } from "../../engine/storage/files.ts";
 import { sampleFreeSpace } from "../../engine/storage/free-space.ts";
@@ -71,7 +72,15 @@ export function openReplica(
     },
   });
   return Replica.open(
-    { ...effects, ...deps, registry: moduleRegistry, stores, copier: engine, hooks: shardHooks },
+    {
+      ...effects,
+      ...deps,
+      registry: moduleRegistry,
+      stores,
+      copier: engine,
+      hooks: shardHooks,
+      recordLevel: (level) => recordFeatureLevel(files, directory.path, level),
+    },
     {
       ...shardOptions(config, directory, bootstrap),
       budget: budgetOf(config, effects.machine, deps.localShards).shard,

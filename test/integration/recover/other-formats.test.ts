@@ -54,7 +54,23 @@ test("a directory of another format is refused with advice, and not changed", as
   assert.equal(existsSync(join(target, "shard-0")), false);
 });
 
-test("a store of a later feature level is refused, naming the release that can read it", async () => {
+test("a directory whose feature level the next release has raised is refused, and not changed", async () => {
+  const path = join(directory.path, "raised");
+  const nextRelease = new URL("../cluster/next-release.mjs", import.meta.url);
+  const server = await startServer(path, { NODE_OPTIONS: `--import=${nextRelease}` });
+  server.signal("SIGTERM");
+  assert.equal((await server.ended).code, 0);
+  const before = contentOf(path);
+  const env = { QUORUMQ_STORAGE_PATH: path, QUORUMQ_DEV: "true" };
+  for (const args of [["serve"], ["recover", "--accept-loss", "--yes"], ["doctor"]]) {
+    const { code, stdout, stderr } = await runQuorumq(args, env);
+    assert.equal(code, 78, `${args[0]}: ${stdout}${stderr}`);
+    assert.match(stdout + stderr, /feature level 2: a later release wrote it/);
+    assert.deepEqual(contentOf(path), before, args[0]);
+  }
+});
+
+test("a store of a later feature level is refused without its level file, naming the release that can read it", async () => {
   const path = join(directory.path, "later");
   const server = await startServer(path);
   server.signal("SIGTERM");

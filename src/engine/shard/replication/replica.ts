@@ -56,6 +56,7 @@ export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random"
   readonly stores: ReplicaStores;
   readonly copier: StoreCopier;
   readonly levels?: FeatureLevelSource;
+  readonly recordLevel?: ShardDeps["recordLevel"];
   readonly ticker?: ShardDeps["ticker"];
   readonly suspension?: ShardDeps["suspension"];
   readonly pacer?: SnapshotPacer;
@@ -130,6 +131,7 @@ export class Replica implements GroupReceiver {
         onFatal,
         ...(link && { link }),
         ...(deps.levels && { levels: deps.levels }),
+        recordLevel: deps.recordLevel,
         calendar: deps.calendar,
         collector: deps.collector,
         hooks: deps.hooks,
@@ -143,6 +145,8 @@ export class Replica implements GroupReceiver {
       },
       options,
     );
+    // A store from a snapshot or a backup has its level without a raise.
+    deps.recordLevel?.(shard.featureLevel);
     this.current = { shard, store };
     this.snapshots = link ? this.createSnapshotEndpoints(link, store, shard) : null;
   }
