@@ -1,5 +1,5 @@
 /**
- * The admission step, which every command passes before it is logged: those of local clients, those
+ * Admission, which every command passes before it is logged: those of local clients, those
  * that other nodes forward, and those of leader jobs.
  *
  * A command that adds nothing needs only capacity in the proposer and a disk that is not completely

@@ -67,7 +67,7 @@ const recordHeadBytes = 48;
  * The work done in one slice of sending: a number of groups (about 10 µs each), and roughly a number
  * of bytes (hashing a payload takes 2 to 7 µs per KiB).
  */
-const stepGroups = 32;
+const sliceGroups = 32;
 const sliceBytes = hashSliceBytes;
 
 const mixedRunError = new QueueError(
@@ -328,7 +328,7 @@ export class CreateBatchBuilder implements CreateBatch {
     let hashing: Hashing<string> | null = null;
     return () => {
       let bytes = 0;
-      for (const to = Math.min(groups.length, sent + stepGroups); sent < to; sent++) {
+      for (const to = Math.min(groups.length, sent + sliceGroups); sent < to; sent++) {
         if (runId === null && groups[sent]?.runId === null) this.splitAtQuota(sent);
         const group = groups[sent] as Group;
         bytes += group.writer.length;

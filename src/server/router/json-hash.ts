@@ -45,18 +45,18 @@ export interface JsonHash {
  */
 export function hashJson(bytes: Uint8Array, from: number, to: number): JsonHash | null {
   shared.start(bytes, from, to);
-  return shared.step(to - from + 1) ?? null;
+  return shared.hashSlice(to - from + 1) ?? null;
 }
 
-/** Like `hashJson`, but hashes about `stepBytes` at a time, or one longer string. */
+/** Like `hashJson`, but hashes about `sliceBytes` at a time, or one longer string. */
 export function* hashJsonInSlices(
   bytes: Uint8Array,
-  stepBytes: number,
+  sliceBytes: number,
 ): Generator<undefined, JsonHash | null, undefined> {
   const hasher = new JsonHasher();
   hasher.start(bytes, 0, bytes.length);
   for (;;) {
-    const hash = hasher.step(stepBytes);
+    const hash = hasher.hashSlice(sliceBytes);
     if (hash !== undefined) return hash;
     yield;
   }
@@ -93,10 +93,10 @@ class JsonHasher {
   }
 
   /** Returns undefined until the end, and then the hash, or null if the input is not JSON. */
-  step(stepBytes: number): JsonHash | null | undefined {
+  hashSlice(sliceBytes: number): JsonHash | null | undefined {
     let isJson = false;
     try {
-      if (!this.advance(stepBytes)) return undefined;
+      if (!this.advance(sliceBytes)) return undefined;
       isJson = this.bits < 128 || isUtf8(this.bytes.subarray(this.from, this.to));
     } catch (error) {
       if (error !== notJson) throw error;
@@ -110,9 +110,9 @@ class JsonHasher {
     return at < this.to ? (this.bytes[at] as number) : -1;
   }
 
-  /** Consumes about `stepBytes` more bytes, and returns whether the value is complete. */
-  private advance(stepBytes: number): boolean {
-    const until = this.at + stepBytes;
+  /** Consumes about `sliceBytes` more bytes, and returns whether the value is complete. */
+  private advance(sliceBytes: number): boolean {
+    const until = this.at + sliceBytes;
     let { depth } = this;
     do {
       const byte = this.next();

@@ -1,5 +1,5 @@
 /**
- * Decides whether a tenant may add to a memory pool (engine/queue/pools.ts), as part of the admission step.
+ * Decides whether a tenant may add to a memory pool (engine/queue/pools.ts), as part of admission.
  * It counts all replicas of this process, and the commands that it has admitted and that are not yet
  * applied. With a budget of 64 MiB:
  *

@@ -21,7 +21,7 @@ import { hashJson, hashJsonInSlices, type JsonHash } from "./json-hash.ts";
 
 const hashBytes = 16;
 
-/** The size up to which a request is hashed at once, and of a step of a larger one. */
+/** The size up to which a request is hashed at once, and of a slice of a larger one. */
 export const hashSliceBytes = 64 * KiB;
 
 /** Shorter parts of a large request are collected, because each update of a digest has a fixed cost. */
@@ -108,13 +108,13 @@ export function requestHash(
   return digestScratch().slice(0, hashBytes);
 }
 
-/** Computes `requestHash` for records of any size, in steps of roughly `stepBytes`. */
+/** Computes `requestHash` for records of any size, in slices of roughly `sliceBytes`. */
 export function* hashRequest(
   queue: string,
   priority: number,
   records: Buffer,
   asJson: boolean,
-  stepBytes = hashSliceBytes,
+  sliceBytes = hashSliceBytes,
 ): Hashing<string> {
   const digest = createHash("sha256");
   const out = new ByteWriter(KiB);
@@ -123,16 +123,16 @@ export function* hashRequest(
   for (const cursor = new ComparedCursor(records); cursor.at < cursor.end; ) {
     cursor.next();
     const payload = records.subarray(cursor.payloadFrom, cursor.payloadTo);
-    const json = asJson ? yield* hashJsonInSlices(payload, stepBytes) : null;
+    const json = asJson ? yield* hashJsonInSlices(payload, sliceBytes) : null;
     const isCopied = json !== null || payload.length < uncopiedBytesMin;
     if (isCopied) putCompared(out, cursor, json);
     else encodeRecordHeader(out, cursor.header(), payload.length);
     if (isCopied && out.length < uncopiedBytesMin) continue;
     for (const part of isCopied ? [out.finish()] : [out.finish(), payload]) {
-      for (let from = 0; from < part.length; from += stepBytes) {
-        digest.update(part.subarray(from, from + stepBytes));
-        unyielded += Math.min(part.length - from, stepBytes);
-        if (unyielded < stepBytes) continue;
+      for (let from = 0; from < part.length; from += sliceBytes) {
+        digest.update(part.subarray(from, from + sliceBytes));
+        unyielded += Math.min(part.length - from, sliceBytes);
+        if (unyielded < sliceBytes) continue;
         unyielded = 0;
         yield;
       }

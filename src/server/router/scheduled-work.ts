@@ -2,18 +2,18 @@
 import type { FairScheduler, Slices } from "../../common/base/fair-scheduler.ts";
 
 /**
- * Runs steps in the tenant's quanta, beginning at once if the current quantum has time left.
+ * Runs slices in the tenant's quanta, beginning at once if the current quantum has time left.
  * @param tenant - "" for the node's own work
  */
 export function runSliced<Result>(
   scheduler: FairScheduler,
   tenant: string,
-  steps: Slices<Result>,
+  slices: Slices<Result>,
 ): Promise<Result> {
   return new Promise((resolve, reject) => {
-    scheduler.runQuietly(tenant, steps, () => {
+    scheduler.runQuietly(tenant, slices, () => {
       try {
-        const { done = false, value } = steps.next();
+        const { done = false, value } = slices.next();
         if (done) resolve(value as Result);
         return done;
       } catch (error) {
@@ -24,17 +24,17 @@ export function runSliced<Result>(
   });
 }
 
-/** Runs steps in a tenant's quanta. */
-export type SliceRunner = <Result>(tenant: string, steps: Slices<Result>) => Promise<Result>;
+/** Runs slices in a tenant's quanta. */
+export type SliceRunner = <Result>(tenant: string, slices: Slices<Result>) => Promise<Result>;
 
-/** Runs the first step at once, and only the others in quanta. For work that is mostly small. */
+/** Runs the first slice at once, and only the others in quanta. For work that is mostly small. */
 export function runSlicedIfLong<Result>(
   inSlices: SliceRunner,
   tenant: string,
-  steps: Slices<Result>,
+  slices: Slices<Result>,
 ): Result | Promise<Result> {
-  const { done, value } = steps.next();
-  return done ? value : inSlices(tenant, steps);
+  const { done, value } = slices.next();
+  return done ? value : inSlices(tenant, slices);
 }
 
 interface TenantSlots {

@@ -47,7 +47,7 @@ export interface SettleCaller {
 const exceptionsMax = 128;
 
 /** One command under construction. */
-class Step {
+class SettleSlice {
   readonly shard: number;
   readonly writer = new SettleGroupWriter();
   readonly items: number[] = [];
@@ -108,9 +108,9 @@ const noSuchTask = new QueueError("not_found", "no such task");
 export class SettleBatchBuilder implements SettleBatch {
   private readonly deps: SettleDeps;
   private readonly by: SettleCaller;
-  private readonly steps: Step[] = [];
-  /** For each shard, the step that still accepts items. */
-  private readonly open: (Step | undefined)[] = [];
+  private readonly slices: SettleSlice[] = [];
+  /** For each shard, the slice that still accepts items. */
+  private readonly open: (SettleSlice | undefined)[] = [];
   /** What the next item has in the optional columns. */
   private cost = 0;
   private report: ProgressReport | null = null;
@@ -148,13 +148,13 @@ export class SettleBatchBuilder implements SettleBatch {
   private writerForResult(id: Uint8Array, at: number): SettleGroupWriter | null {
     this.traceSettle(id, at);
     const { cost, exception } = this;
-    const step = this.stepFor(id, at);
-    if (step === null) return null;
-    if (cost > 0) step.addCost(this.count - 1, cost);
-    if (exception !== null) step.addException(this.count - 1, exception);
+    const slice = this.sliceFor(id, at);
+    if (slice === null) return null;
+    if (cost > 0) slice.addCost(this.count - 1, cost);
+    if (exception !== null) slice.addException(this.count - 1, exception);
     this.cost = 0;
     this.exception = null;
-    return step.writer;
+    return slice.writer;
   }
 
   fail(
@@ -177,26 +177,26 @@ export class SettleBatchBuilder implements SettleBatch {
   postpone(id: Uint8Array, at: number, leaseToken: number, delayMs: number, reason: string): void {
     const bytes = reason === "" ? noBytes : Buffer.from(reason);
     this.traceSettle(id, at);
-    this.stepFor(id, at)?.writer.postpone(id, at, leaseToken, delayMs, bytes);
+    this.sliceFor(id, at)?.writer.postpone(id, at, leaseToken, delayMs, bytes);
   }
 
   abandon(id: Uint8Array, at: number, leaseToken: number): void {
     this.traceSettle(id, at);
-    this.stepFor(id, at)?.writer.abandon(id, at, leaseToken);
+    this.sliceFor(id, at)?.writer.abandon(id, at, leaseToken);
   }
 
   release(id: Uint8Array, at: number, leaseToken: number): void {
-    this.stepFor(id, at)?.writer.release(id, at, leaseToken);
+    this.sliceFor(id, at)?.writer.release(id, at, leaseToken);
   }
 
   heartbeat(id: Uint8Array, at: number, leaseToken: number, extendMs: number): void {
     const report = this.report && encodeProgressReport(this.report);
     this.report = null;
-    const step = this.stepFor(id, at);
-    step?.writer.heartbeat(id, at, leaseToken, extendMs);
+    const slice = this.sliceFor(id, at);
+    slice?.writer.heartbeat(id, at, leaseToken, extendMs);
     // When the disk is nearly full, drop the report and only renew the lease.
     if (report !== null && !this.deps.admission.checkResultSize(report.length)) {
-      step?.addReport(this.count - 1, report);
+      slice?.addReport(this.count - 1, report);
     }
   }
 
@@ -212,22 +212,22 @@ export class SettleBatchBuilder implements SettleBatch {
     if (this.traces !== null) this.deps.metrics.traces?.settled(id, at, this.traces);
   }
 
-  /** Assigns the next item to a step. Returns null if the id is invalid. */
-  private stepFor(id: Uint8Array, at: number): Step | null {
+  /** Assigns the next item to a slice. Returns null if the id is invalid. */
+  private sliceFor(id: Uint8Array, at: number): SettleSlice | null {
     const { shardCount } = this.deps;
     const shard = shardOfTask(id, at, shardCount);
     if (shard < 0) {
       this.addRejected(noSuchTask);
       return null;
     }
-    let step = this.open[shard];
-    if (!step || step.isFull) {
-      step = new Step(shard);
-      this.open[shard] = step;
-      this.steps.push(step);
+    let slice = this.open[shard];
+    if (!slice || slice.isFull) {
+      slice = new SettleSlice(shard);
+      this.open[shard] = slice;
+      this.slices.push(slice);
     }
-    step.items.push(this.count++);
-    return step;
+    slice.items.push(this.count++);
+    return slice;
   }
 
   send(done: (results: SettleResults) => void): void {
@@ -241,24 +241,24 @@ export class SettleBatchBuilder implements SettleBatch {
       this.traces?.end({ tasks: results.count, accepted: results.accepted, durationMs });
       done(results);
     });
-    const concerned = this.steps.map(({ shard }) => shard);
+    const concerned = this.slices.map(({ shard }) => shard);
     const shouldForward = this.deps.routes.shouldForward(concerned, this.by.forwardPolicy);
-    for (const step of this.steps) {
+    for (const slice of this.slices) {
       wait.add();
-      const all = { groups: step.writer.finish(), items: step.items };
+      const all = { groups: slice.writer.finish(), items: slice.items };
       const send = (some: SettleGroups) =>
-        this.sendStep(step, some, new StepCallback(some.items, results, wait), shouldForward);
+        this.sendSlice(slice, some, new SliceCallback(some.items, results, wait), shouldForward);
       if (this.by.queues === null) send(all);
-      else this.sendPermitted(step, all, new StepCallback(all.items, results, wait), send);
+      else this.sendPermitted(slice, all, new SliceCallback(all.items, results, wait), send);
     }
     wait.start(this.deps);
   }
 
   /** Submits the items that the caller may settle, and rejects the others as not found. */
   private sendPermitted(
-    step: Step,
+    slice: SettleSlice,
     all: SettleGroups,
-    callback: StepCallback,
+    callback: SliceCallback,
     send: (some: SettleGroups) => void,
   ): void {
     const { deps } = this;
@@ -268,7 +268,7 @@ export class SettleBatchBuilder implements SettleBatch {
       if (some.items.length > 0) send(some);
       else deps.soon(() => callback.skip());
     };
-    const permitted = deps.finder.permitted(by, step.shard, all);
+    const permitted = deps.finder.permitted(by, slice.shard, all);
     if (permitted instanceof Promise) {
       permitted.then(take, (thrown) => {
         const isOurs = thrown instanceof QueueError;
@@ -279,18 +279,18 @@ export class SettleBatchBuilder implements SettleBatch {
     } else take(permitted);
   }
 
-  private sendStep(
-    step: Step,
+  private sendSlice(
+    slice: SettleSlice,
     some: SettleGroups,
-    callback: StepCallback,
+    callback: SliceCallback,
     shouldForward: boolean,
   ): void {
     const { deps } = this;
     try {
-      const shard = deps.routes.target(step.shard, shouldForward);
-      const bytes = some.groups.length + step.columnBytes;
+      const shard = deps.routes.target(slice.shard, shouldForward);
+      const bytes = some.groups.length + slice.columnBytes;
       deps.admission.admitSettle(shard, this.by.tenant, bytes);
-      shard.submit(step.commandFor(this.by, some), bytes, callback);
+      shard.submit(slice.commandFor(this.by, some), bytes, callback);
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
       deps.soon(() => callback.failed(error));
@@ -298,7 +298,7 @@ export class SettleBatchBuilder implements SettleBatch {
   }
 }
 
-class StepCallback implements CommandCallback {
+class SliceCallback implements CommandCallback {
   private readonly items: readonly number[];
   private readonly results: SettleResultColumns;
   private readonly wait: Countdown;
@@ -332,7 +332,7 @@ class StepCallback implements CommandCallback {
     for (const item of items) this.results.fail(item, item + 1, error);
   }
 
-  /** Completes a step that has no items left. */
+  /** Completes a slice that has no items left. */
   skip(): void {
     this.wait.completeOne();
   }

@@ -152,7 +152,7 @@ export class ShardRouter implements Router, ShardListener {
     });
     this.shardCount = deps.shards.length;
     this.metrics = deps.metrics ?? silentRouterMetrics;
-    const inSlices: SliceRunner = (tenant, steps) => runSliced(this.scheduler, tenant, steps);
+    const inSlices: SliceRunner = (tenant, slices) => runSliced(this.scheduler, tenant, slices);
     this.routes = new ShardRoutes({
       inSlices,
       registry: deps.registry,
@@ -362,9 +362,9 @@ export class ShardRouter implements Router, ShardListener {
     );
   }
 
-  /** Runs steps in a tenant's time slices. @param tenant - "" for the node's own work */
-  inSlices<Result>(tenant: string, steps: Slices<Result>): Promise<Result> {
-    return runSliced(this.scheduler, tenant, steps);
+  /** Runs slices in a tenant's quanta. @param tenant - "" for the node's own work */
+  inSlices<Result>(tenant: string, slices: Slices<Result>): Promise<Result> {
+    return runSliced(this.scheduler, tenant, slices);
   }
 
   get shares(): TimeShares {

@@ -33,9 +33,9 @@ export interface HistorySample {
 
 export type LoadHistory = Pick<LoadSampler, "read">;
 
-const stepMs = 10_000;
+const intervalMs = 10_000;
 /** One hour of samples. */
-const steps = 360;
+const intervals = 360;
 /** The maximum numbers of sampled tenants and queues, which use about 600 KB together. */
 const maxTenants = 10;
 const maxQueues = 40;
@@ -43,10 +43,10 @@ const maxQueues = 40;
 const pauseFactor = 100;
 
 interface Series {
-  /** Column c of step i is numbers[c × steps + i]. NaN means no sample. */
+  /** Column c of interval i is numbers[c × intervals + i]. NaN means no sample. */
   readonly numbers: Float32Array;
-  /** The last step with activity. */
-  usedStep: number;
+  /** The last interval with activity. */
+  usedInterval: number;
 }
 
 /** A queue's activity between two samples, and its current counts. */
@@ -71,7 +71,7 @@ export interface LoadSamplerDeps extends Pick<Effects, "clock" | "timers"> {
 
 export class LoadSampler {
   private readonly deps: LoadSamplerDeps;
-  private readonly times = new Float64Array(steps);
+  private readonly times = new Float64Array(intervals);
   private readonly tenants = new Map<string, Series>();
   private readonly queues = new Map<string, Series>();
   /** The counters at the previous sample. */
@@ -81,7 +81,7 @@ export class LoadSampler {
   >();
   /** The busiest queues of the shards without a local replica, when they were last read. */
   private remoteLoads: readonly QueueLoad[] = [];
-  private step = 0;
+  private interval = 0;
   /** Monotonic, because setting back the wall clock would cause a spike. */
   private lastMs = 0;
   private timer: TimerHandle | null = null;
@@ -105,22 +105,26 @@ export class LoadSampler {
       queue === null ? this.tenants.get(tenant) : this.queues.get(`${tenant}\0${queue}`);
     const found: HistorySample[] = [];
     if (!series) return found;
-    for (let step = Math.max(0, this.step - steps); step < this.step; step++) {
-      const i = step % steps;
-      const values = historyNumbers.map((_, c) => series.numbers[c * steps + i] as number);
+    for (
+      let interval = Math.max(0, this.interval - intervals);
+      interval < this.interval;
+      interval++
+    ) {
+      const i = interval % intervals;
+      const values = historyNumbers.map((_, c) => series.numbers[c * intervals + i] as number);
       if (!Number.isNaN(values[0])) found.push({ atMs: this.times[i] as number, values });
     }
     return found;
   }
 
   /** Takes a sample after `ms`, and then periodically. */
-  schedule(ms = stepMs): void {
+  schedule(ms = intervalMs): void {
     if (this.isStopped) return;
     const { clock, timers } = this.deps;
     this.timer = timers.after(ms, () => {
       const fromMs = clock.monotonicMs();
       const next = () =>
-        this.schedule(Math.max(stepMs, pauseFactor * (clock.monotonicMs() - fromMs)));
+        this.schedule(Math.max(intervalMs, pauseFactor * (clock.monotonicMs() - fromMs)));
       this.sample().then(next, next);
     });
   }
@@ -128,8 +132,8 @@ export class LoadSampler {
   /** Takes one sample. */
   async sample(): Promise<void> {
     const { clock } = this.deps;
-    const [step, atMs, nowMs] = [this.step, clock.wallMs(), clock.monotonicMs()];
-    const sinceMs = step === 0 ? stepMs : nowMs - this.lastMs;
+    const [interval, atMs, nowMs] = [this.interval, clock.wallMs(), clock.monotonicMs()];
+    const sinceMs = interval === 0 ? intervalMs : nowMs - this.lastMs;
     this.lastMs = nowMs;
     const work = await this.collectWork(sinceMs);
     const perSecond = (count: number) => (count * 1_000) / Math.max(1, sinceMs);
@@ -141,16 +145,17 @@ export class LoadSampler {
       const totals = await this.deps.totals(tenant).catch(() => null);
       if (totals) ofTenants.set(tenant, numbersOf(totals));
     }
-    this.times[step % steps] = atMs;
-    this.step++;
+    this.times[interval % intervals] = atMs;
+    this.interval++;
     for (const all of [this.tenants, this.queues]) {
       for (const { numbers } of all.values()) {
-        for (let c = 0; c < historyNumbers.length; c++) numbers[c * steps + (step % steps)] = NaN;
+        for (let c = 0; c < historyNumbers.length; c++)
+          numbers[c * intervals + (interval % intervals)] = NaN;
       }
     }
     for (const [tenant, values] of ofTenants) {
       const isUsed = values.some((value) => value > 0);
-      this.put(this.tenants, maxTenants, { name: tenant, step, values, isUsed });
+      this.put(this.tenants, maxTenants, { name: tenant, interval, values, isUsed });
     }
     for (const one of await this.selectQueues(work)) {
       const name = nameOf(one);
@@ -164,7 +169,7 @@ export class LoadSampler {
         perSecond(one.completed),
         perSecond(one.failed),
       ];
-      this.put(this.queues, maxQueues, { name, step, values, isUsed: eventsOf(one) > 0 });
+      this.put(this.queues, maxQueues, { name, interval, values, isUsed: eventsOf(one) > 0 });
     }
   }
 
@@ -245,18 +250,19 @@ export class LoadSampler {
   private put(
     all: Map<string, Series>,
     max: number,
-    sample: { name: string; step: number; values: readonly number[]; isUsed: boolean },
+    sample: { name: string; interval: number; values: readonly number[]; isUsed: boolean },
   ): void {
-    const { name, step, values, isUsed } = sample;
+    const { name, interval, values, isUsed } = sample;
     let series = all.get(name);
     if (!series) {
-      if (!isUsed || (all.size >= max && !dropIdle(all, step))) return;
-      const numbers = new Float32Array(historyNumbers.length * steps).fill(Number.NaN);
-      series = { numbers, usedStep: step };
+      if (!isUsed || (all.size >= max && !dropIdle(all, interval))) return;
+      const numbers = new Float32Array(historyNumbers.length * intervals).fill(Number.NaN);
+      series = { numbers, usedInterval: interval };
       all.set(name, series);
     }
-    if (isUsed) series.usedStep = step;
-    for (const [c, value] of values.entries()) series.numbers[c * steps + (step % steps)] = value;
+    if (isUsed) series.usedInterval = interval;
+    for (const [c, value] of values.entries())
+      series.numbers[c * intervals + (interval % intervals)] = value;
   }
 }
 
@@ -277,10 +283,10 @@ function busiestOf(work: readonly QueueWork[]): QueueWork[] {
 }
 
 /** Evicts the series that has been idle longest. Returns false if none is idle. */
-function dropIdle(all: Map<string, Series>, step: number): boolean {
-  const [first] = [...all].sort(([, a], [, b]) => a.usedStep - b.usedStep);
+function dropIdle(all: Map<string, Series>, interval: number): boolean {
+  const [first] = [...all].sort(([, a], [, b]) => a.usedInterval - b.usedInterval);
   // A series is idle after a minute without activity.
-  if (first === undefined || first[1].usedStep > step - 6) return false;
+  if (first === undefined || first[1].usedInterval > interval - 6) return false;
   return all.delete(first[0]);
 }
 

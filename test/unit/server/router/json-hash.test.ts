@@ -8,21 +8,21 @@ import {
 } from "../../../../src/server/router/json-hash.ts";
 import { iterations, timeLimit } from "../../../prerequisites.ts";
 
-/** Hashes in steps, and checks that hashing at once ignores the bytes around the value. */
-function hashBytes(bytes: Buffer, stepBytes: number): string | null {
+/** Hashes in slices, and checks that hashing at once ignores the bytes around the value. */
+function hashBytes(bytes: Buffer, sliceBytes: number): string | null {
   const textOf = (hash: JsonHash | null) => hash && `${hash.a} ${hash.b}`;
-  const steps = hashJsonInSlices(bytes, stepBytes);
-  let step = steps.next();
-  while (!step.done) step = steps.next();
+  const slices = hashJsonInSlices(bytes, sliceBytes);
+  let slice = slices.next();
+  while (!slice.done) slice = slices.next();
   for (const around of bytes.length < 1000 ? ['"', "0", "e", ".", "]", "}", ","] : []) {
     const padded = Buffer.concat([Buffer.from(around), bytes, Buffer.from(around.repeat(9))]);
-    assert.equal(textOf(hashJson(padded, 1, 1 + bytes.length)), textOf(step.value));
+    assert.equal(textOf(hashJson(padded, 1, 1 + bytes.length)), textOf(slice.value));
   }
-  return textOf(step.value);
+  return textOf(slice.value);
 }
 
-function hash(text: string, stepBytes = text.length + 1): string | undefined {
-  return hashBytes(Buffer.from(text), stepBytes) ?? undefined;
+function hash(text: string, sliceBytes = text.length + 1): string | undefined {
+  return hashBytes(Buffer.from(text), sliceBytes) ?? undefined;
 }
 
 /** Serializes the same value with different whitespace, key order, escapes and number formats. */
@@ -53,7 +53,7 @@ test("equal values have equal hashes, in any notation", () => {
       const text = JSON.stringify(value);
 
       assert.equal(hash(respelled(JSON.parse(text))), hash(text), text);
-      assert.equal(hash(text, 1), hash(text), `${text} in the smallest steps`);
+      assert.equal(hash(text, 1), hash(text), `${text} in the smallest slices`);
     }),
     { numRuns: iterations(2000) },
   );
