@@ -203,10 +203,9 @@ export class HttpRequester {
     for (let round = 0; ; round++) {
       const read = await send({ method: "GET", changes: false }).catch(nullIfNotFound);
       try {
-        // A cluster that is being upgraded sends no ETag.
-        if (read)
-          return await write(read.body, read.etag === null ? {} : { "if-match": read.etag });
-        return await write(null, { "if-none-match": "*" });
+        if (!read) return await write(null, { "if-none-match": "*" });
+        if (read.etag !== null) return await write(read.body, { "if-match": read.etag });
+        throw new QuorumQError("internal", `${path}: no ETag; check that proxies pass this header`);
       } catch (error) {
         // The conflict may be with this call's own first attempt, which `change` must tolerate.
         if (!isConflict(error) && !isConflict((error as Error | null)?.cause)) throw error;

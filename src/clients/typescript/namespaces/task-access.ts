@@ -61,7 +61,7 @@ export interface TaskAccess {
   cancel(id: string, options?: CallOptions): Promise<types.TaskRecord>;
   /**
    * Changes a task in any state, and returns it. A worker that holds the task keeps what it received.
-   * @throws QuorumQError payload_too_large if the attributes would exceed 256 KiB; upgrading
+   * @throws QuorumQError payload_too_large if the attributes would exceed 256 KiB
    */
   update(
     id: string,

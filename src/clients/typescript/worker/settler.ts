@@ -224,13 +224,6 @@ export class Settler {
 
   private onPermanentError(held: LeasedTask, error: QuorumQError): void {
     const { settlement } = held;
-    if (settlement?.kind === "nack" && settlement.postpone && !isLeaseGone(error)) {
-      // A cluster in mid-upgrade cannot postpone. Fall back to a nack with the same delay.
-      held.settlement = { ...settlement, postpone: false };
-      held.failures = 0;
-      this.enqueue(held);
-      return;
-    }
     const hasResult =
       settlement?.kind === "complete" || (settlement?.kind === "fail" && settlement.result);
     const isContent = error.code === "invalid_argument" || error.code === "payload_too_large";

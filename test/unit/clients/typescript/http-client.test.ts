@@ -183,3 +183,10 @@ test("unknown options are rejected before anything is sent", async () => {
   assert.throws(() => httpClient(endpoints), codeIs("invalid_argument"));
   assert.equal(node.seen.length, 0);
 });
+
+test("settings that arrive without an ETag are not overwritten", async () => {
+  const node = await listen((_, response) => json(response, 200, { queue: "mail" }));
+  const updated = httpClient(node.url).queues.update("mail", () => ({ maxAttempts: 2 }));
+  await assert.rejects(updated, { code: "internal", message: /no ETag/ });
+  assert.equal(node.seen.length, 1);
+});

@@ -153,19 +153,6 @@ test("a postponed task is reported as postponed, and its nack does not count as 
   assert.deepEqual(reported, ["PostponeTask: rate limit", 3000]);
 });
 
-test("on nodes that cannot postpone a task yet, the task waits too, and the attempt counts", async () => {
-  server.rejectSettles.set("nack", "invalid_argument");
-  await start(() => {
-    throw new PostponeTask("rate limit", { delaySeconds: 9 });
-  });
-  server.addTask("mail", "1");
-  await server.until(() => server.settlesOf("nack").length === 1);
-  server.rejectSettles.clear();
-  await server.until(() => server.settlesOf("nack").length === 2);
-  const { delay_seconds, postpone } = server.settlesOf("nack")[1];
-  assert.deepEqual([delay_seconds, postpone], [9, false]);
-});
-
 test("a handler that exceeds its time limit is reported and soon loses its slot", async () => {
   const work = manualHandler();
   const limit = { concurrency: 1, timeLimitSeconds: 5 };
