@@ -371,7 +371,7 @@ export class CreateBatchBuilder implements CreateBatch {
 
   /**
    * Returns why the frame cannot have this run id, or null if it can. Its tasks may differ in their
-   * webhooks, because earlier SDKs put such tasks into one frame.
+   * webhooks (producerpb.proto).
    */
   private validateRunId(runId: Uint8Array): QueueError | null {
     const [group] = this.groups;

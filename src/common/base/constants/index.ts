@@ -443,7 +443,7 @@ export const constants = {
   grpcPartialBytesNode: 64 * MiB,
   /**
    * Fields per message, excluding batch items and dependency results. Each log line of a heartbeat is
-   * a field, and earlier SDKs send up to 1,999 at once.
+   * a field, so this must exceed `taskLogLines`.
    */
   wireFields: 2048,
   /** Tasks per create batch: as many as fit in a message, unless they are nearly empty. */
