@@ -7,7 +7,7 @@
 
 /** Returns whether this is the name of a store file. No such name escapes the store's directory. */
 export function isStoreFile(name: string): boolean {
-  return /^(\d{1,20}\.(ldb|sst|log)|MANIFEST-\d{1,20}|CURRENT|JOURNAL)$/.test(name);
+  return /^(\d{1,20}\.(ldb|log)|MANIFEST-\d{1,20}|CURRENT|JOURNAL)$/.test(name);
 }
 
 export interface StoreFile {

@@ -52,9 +52,8 @@ function copyStore(files: Files, path: string, links: string): StoreCopy {
 
 /** Returns null if a concurrent compaction has deleted a file. */
 function tryLink(files: Files, path: string, links: string, found: StoreFiles): StoreFile[] | null {
-  const present = new Set(files.listSync(path));
-  const names = found.tables.map((n) => tableName(present, n));
-  for (const name of present) {
+  const names = found.tables.map(tableName);
+  for (const name of files.listSync(path)) {
     const number = /^(\d+)\.log$/.exec(name)?.[1];
     if (number !== undefined && Number(number) >= found.logNumber) names.push(name);
   }

@@ -42,10 +42,9 @@ export function manifestName(files: Files, path: string): string {
   return files.readSync(`${path}/CURRENT`, 0, 64).toString("latin1").trimEnd();
 }
 
-/** Returns the file name of a table. Old stores use .sst instead of .ldb. */
-export function tableName(present: ReadonlySet<string>, number: number): string {
-  const digits = String(number).padStart(6, "0");
-  return present.has(`${digits}.sst`) ? `${digits}.sst` : `${digits}.ldb`;
+/** Returns the file name of a table. */
+export function tableName(number: number): string {
+  return `${String(number).padStart(6, "0")}.ldb`;
 }
 
 /** @throws StorageError corrupt, missing, io */

@@ -115,7 +115,7 @@ class Salvager {
     }
     const present = new Set(this.names());
     for (const [number, size] of tableBytes) {
-      const name = tableName(present, number);
+      const name = tableName(number);
       const bytes = present.has(name) ? this.read(name) : Buffer.alloc(0);
       this.write(name, this.repairTable(name, bytes, size));
     }
@@ -129,7 +129,7 @@ class Salvager {
     this.entries.clear();
     let count = 0;
     for (const name of this.names()) {
-      const isTable = /\.(ldb|sst)$/.test(name);
+      const isTable = name.endsWith(".ldb");
       if (!isTable && !name.endsWith(".log")) continue;
       const bytes = this.read(name);
       this.write(name, isTable ? this.repairTable(name, bytes, bytes.length) : bytes);
@@ -197,7 +197,7 @@ class Salvager {
   private dropOlder(): void {
     const { files, copyPath, entries } = this;
     for (const name of files.listSync(copyPath)) {
-      if (!/\.(ldb|sst)$/.test(name)) continue;
+      if (!name.endsWith(".ldb")) continue;
       const bytes = files.readSync(`${copyPath}/${name}`, 0, files.sizeSync(`${copyPath}/${name}`));
       for (const { key, sequence } of tableEntries(bytes)) {
         const text = key.toString("latin1");

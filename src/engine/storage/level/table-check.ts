@@ -19,7 +19,7 @@ import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import type { StorePart } from "../engine.ts";
 import type { Files } from "../files.ts";
 import { StorageError } from "../kv.ts";
-import { storeFiles } from "./manifest.ts";
+import { storeFiles, tableName } from "./manifest.ts";
 
 export const footerBytes = 48;
 /** The size of the type and checksum after each block. */
@@ -33,12 +33,11 @@ export const tableMagic = Buffer.from("57fb808b247547db", "hex");
  */
 export function tableParts(files: Files, path: string): readonly StorePart[] {
   const { tables, tableBytes } = storeFiles(files, path);
-  return tables.map((number) => {
-    const name = `${path}/${String(number).padStart(6, "0")}`;
-    // Old stores use .sst. A missing file is detected when it is read.
-    const isOld = files.existsSync(`${name}.sst`);
-    return { path: isOld ? `${name}.sst` : `${name}.ldb`, bytes: tableBytes.get(number) ?? 0 };
-  });
+  // A missing file is detected when it is read.
+  return tables.map((number) => ({
+    path: `${path}/${tableName(number)}`,
+    bytes: tableBytes.get(number) ?? 0,
+  }));
 }
 
 /** The bytes that one slice checksums, in about half a millisecond. */
