@@ -59,11 +59,6 @@ test("scaling leaves the pod template as it is", needsHelm, () => {
   assert.throws(() => render({ replicasPerShard: 2 }), /replicasPerShard: must be/u);
 });
 
-test("the values of a release from before replicasPerShard can be reused", needsHelm, () => {
-  assert.match(render({ replicasPerShard: null }), /QUORUMQ_REPLICAS, value: "3"/u);
-  assert.throws(() => render({ replicasPerShard: 0 }), /replicasPerShard: must be/u);
-});
-
 test("only an explicit number of shards is imposed on existing volumes", needsHelm, () => {
   assert.doesNotMatch(render({}), /NUM_SHARDS/u);
   assert.match(render({ shards: 4 }), /NUM_SHARDS, value: "4"/u);

@@ -84,7 +84,7 @@ QUORUMQ_STORAGE_NUM_SHARDS: {{ . }}
 {{- else }}
 QUORUMQ_STORAGE_INITIAL_SHARDS: 12
 {{- end }}
-QUORUMQ_REPLICAS: {{ .Values.replicasPerShard | default 3 }}
+QUORUMQ_REPLICAS: {{ .Values.replicasPerShard }}
 # Any node forwards requests to the leader.
 QUORUMQ_ROUTING: forward
 # A pod whose volume is lost restores its data from the others.

@@ -1,7 +1,6 @@
 {{- $count := int .Values.replicas }}
 {{- if or (lt $count 1) (gt $count 128) }}{{ fail "replicas: must be 1 to 128" }}{{ end }}
-{{- /* The value is absent after `helm upgrade --reuse-values` from an earlier chart. */}}
-{{- if not (has (toString .Values.replicasPerShard) (list "1" "3" "5" "all" "<nil>")) }}{{ fail "replicasPerShard: must be 1, 3, 5 or all" }}{{ end }}
+{{- if not (has (toString .Values.replicasPerShard) (list "1" "3" "5" "all")) }}{{ fail "replicasPerShard: must be 1, 3, 5 or all" }}{{ end }}
 # The list of pods is not part of the pod template, so scaling replaces no running pod.
 apiVersion: v1
 kind: ConfigMap
