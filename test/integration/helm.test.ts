@@ -25,7 +25,9 @@ test("pods share a machine only on request", needsHelm, () => {
 });
 
 test("env replaces a setting of the chart, and keeps the digits of a number", needsHelm, () => {
-  const text = render({ env: { QUORUMQ_REJOIN: false, RETENTION_DONE_SECONDS: 2_592_000 } });
+  const text = render({
+    env: { QUORUMQ_REJOIN: false, QUORUMQ_RETENTION_DONE_SECONDS: 2_592_000 },
+  });
   assert.deepEqual(text.match(/QUORUMQ_REJOIN.*"/gu), ['QUORUMQ_REJOIN, value: "false"']);
   assert.match(text, /"2592000"/u);
   assert.throws(() => render({ env: { RAFT_SELF_ID: "a" } }), /the chart sets this variable/u);

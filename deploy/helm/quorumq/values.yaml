@@ -46,7 +46,7 @@ tls:
 # Additional settings as environment variables (see `quorumq serve --help`). They override the
 # chart's values.
 env: {}
-#  RETENTION_DONE_SECONDS: "3600"
+#  QUORUMQ_RETENTION_DONE_SECONDS: "3600"
 
 # Additional volumes, for example with an issuers file or a projected service account token.
 extraVolumes: []
