@@ -357,7 +357,7 @@ export const constants = {
   httpRejectDelayMs: 250,
   /** Time that a client gets to close a connection after the server has half-closed it. */
   httpLingerMs: 200,
-  /** The same while the client is still sending a body that is too large. */
+  /** The same while the client is still sending the body of a rejected request. */
   httpDiscardMs: 5_000,
   /** Time that in-flight requests get when the server closes. */
   httpCloseMs: 20_000,

@@ -156,14 +156,13 @@ export class HttpConnections {
   }
 
   /**
-   * Closes a connection after its last response. If that rejects a body as too large, the rest is
+   * Closes a connection after its last response. If a body is still arriving, the rest is
    * discarded for a while: a reset would make the client lose the response (RFC 9112, 9.6).
    */
   private closeAfterResponse(socket: Socket): void {
     const pending = this.open.get(socket)?.pending ?? [];
-    if (pending.some(({ req, statusCode }) => statusCode === 413 && !req.complete)) {
-      void this.end(socket, constants.httpDiscardMs);
-    } else Socket.prototype.destroySoon.call(socket);
+    if (pending.some(({ req }) => !req.complete)) void this.end(socket, constants.httpDiscardMs);
+    else Socket.prototype.destroySoon.call(socket);
   }
 
   /** Half-closes a connection, and destroys it if the client does not close its side in time. */

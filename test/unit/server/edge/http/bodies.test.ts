@@ -1,6 +1,8 @@
 /** Bodies that arrive in pieces, and too many of them at once. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { after, before, test } from "node:test";
+import { promisify } from "node:util";
 import { constants, MiB } from "../../../../../src/common/base/constants/index.ts";
 import { assertRejected, closeAll, type Harness, parseRaw, readAll, startHttp } from "./harness.ts";
 
@@ -38,7 +40,8 @@ async function createInPieces(length: number, pieces: number, chunked: boolean):
   }
   if (chunked) socket.write("0\r\n\r\n");
   assert.equal(parseRaw(await response).status, 202);
-  const arrived = http.router.created.some((one) => one.payload === JSON.stringify(payload));
+  const json = JSON.stringify(payload);
+  const arrived = http.router.created.some((one) => one.payload === json);
   assert.ok(arrived, `${length} characters in ${pieces} pieces`);
 }
 
@@ -88,3 +91,23 @@ test(
     for (const response of reported) assertRejected(response, 503, "overloaded");
   },
 );
+
+test("a client that is still sending a rejected body is not reset", withTimeout, async () => {
+  const own = await startHttp();
+  const sockets = await Promise.all(Array.from({ length: 4 }, () => own.connect()));
+  const rejections = sockets.map(async (socket) => {
+    socket.allowHalfOpen = true;
+    const response = readAll(socket);
+    socket.write(`POST /v1/tasks/bulk ${head}Content-Length: ${8 * MiB}\r\n\r\n`);
+    socket.write(Buffer.alloc(7 * MiB, 32));
+    await once(socket, "end");
+    return { socket, response };
+  });
+  const { socket, response } = await Promise.race(rejections);
+  // A closed socket responds to the first piece with a reset, which fails the next one.
+  const write = promisify<Buffer>(socket.write).bind(socket);
+  for (let piece = 0; piece < 4; piece++) await write(Buffer.alloc(MiB / 8, 32));
+  socket.end();
+  assertRejected(parseRaw(await response), 503, "overloaded");
+  for (const other of sockets) other.destroy();
+});
