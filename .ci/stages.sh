@@ -47,7 +47,7 @@ count() {
   {
     printf '%5d s  %s\n' "$seconds" "$name"
     if [ "$code" -eq 124 ] || [ "$code" -eq 137 ]; then echo "failed: killed after its timeout"; fi
-    grep -aE '^(skipped|failed): | fails: ' "$output" | cut -c 1-300 | head -n 40
+    grep -aE '^(skipped|failed): |^  \| | fails: ' "$output" | cut -c 1-300 | head -n 80
     if [ "$bad" -ne 0 ] && [ -z "$line" ]; then tail -n 20 "$output" | cut -c 1-300; fi
   } >>"$recap"
   passed=$((passed + good))
@@ -56,7 +56,7 @@ count() {
   [ "$bad" -eq 0 ]
 }
 
-# Prints each stage's duration, skips and failures, then the totals, and exits.
+# Prints each stage's duration, skips and failures with their errors, then the totals, and exits.
 finish() {
   local i code seconds
   wait

@@ -67,6 +67,8 @@ const folderOfProcess =
 const unitConcurrency = Math.min(availableParallelism() + 1, 8);
 /** Time after which a hanging test process is killed. */
 const processTimeoutMs = isNightly ? 3_600_000 : 600_000;
+/** Lines of a failure's message that the summary repeats. */
+const messageLines = 6;
 
 const totals = { passed: 0, failed: [], skipped: [], durations: [] };
 
@@ -142,7 +144,8 @@ function count({ type, data }, entries) {
   const name = entry ?? `${file}${data.name}`;
   const skip = data.skip ?? data.todo;
   if (type === "test:fail") {
-    if (data.details.error?.failureType !== "subtestsFailed") totals.failed.push(name);
+    const { error } = data.details;
+    if (error?.failureType !== "subtestsFailed") totals.failed.push(name + describeFailure(error));
   } else if (entry) {
     // A process is reported under its own name only if none of its tests reported.
     totals.failed.push(`${name}: no test ran to completion`);
@@ -152,6 +155,21 @@ function count({ type, data }, entries) {
   } else if (data.details.type !== "suite") {
     totals.passed += 1;
   }
+}
+
+/**
+ * Returns the start of a failure's message and its place in the test file. Each line begins with
+ * `  | `, by which .ci/stages.sh finds it.
+ */
+function describeFailure(failure) {
+  // The runner wraps what the test has thrown.
+  const error = failure?.cause ?? failure;
+  const message = String(error?.message ?? error).split("\n");
+  const lines = message.filter((line) => line.trim() !== "").slice(0, messageLines);
+  const frames = String(error?.stack).match(/^ +at .*\btest\/.*\.ts:\d+.*$/gm) ?? [];
+  const frame = frames.find((line) => line.includes(".test.ts")) ?? frames[0];
+  if (frame) lines.push(frame.trim().replace(root, ""));
+  return lines.map((line) => `\n  | ${line.slice(0, 300)}`).join("");
 }
 
 function printSummary() {
