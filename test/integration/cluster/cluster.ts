@@ -99,13 +99,13 @@ export class ClusterNode {
 
   /** The settings for commands that work on the node's directory. */
   get settings(): Env {
-    // The backoff after a few lost claims would otherwise outlast a test's wait for the task.
-    const defaults = { QUORUMQ_DEV: "true", BACKOFF_MAX_SECONDS: "5" };
-    return { ...defaults, ...this.env, QUORUMQ_STORAGE_PATH: this.path };
+    return { QUORUMQ_DEV: "true", ...this.env, QUORUMQ_STORAGE_PATH: this.path };
   }
 
   async launch(more: Env = {}): Promise<void> {
-    this.server = await launchServer(this.path, { ...this.env, ...more }, this.ports, this.script);
+    // The backoff after a few lost claims would otherwise outlast a test's wait for the task.
+    const env = { BACKOFF_MAX_SECONDS: "5", ...this.env, ...more };
+    this.server = await launchServer(this.path, env, this.ports, this.script);
   }
 
   async start(more: Env = {}): Promise<void> {
