@@ -45,7 +45,7 @@ test("R1: the loss of a leader costs its clients latency, but no error", async (
 
 test("a client with one configured node learns the others, and continues without that node", async () => {
   cluster = await Cluster.start();
-  const load = new SdkLoad(cluster, 1);
+  const load = new SdkLoad(cluster, { known: 1 });
   const nodes = new Set<string>();
   load.worker.on("cluster", (event) => {
     for (const { id } of event.nodes) nodes.add(id);

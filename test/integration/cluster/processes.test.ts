@@ -50,7 +50,7 @@ test("the shards of a node that leaves move out of its processes and into those 
     env: { QUORUMQ_PROCESSES: "2", QUORUMQ_REPLICAS: "1" },
   });
   for (const node of cluster.nodes) await untilChildLogs(node, "became shard leader");
-  const load = new SdkLoad(cluster, 2);
+  const load = new SdkLoad(cluster, { known: 2 });
   await load.start();
   await load.progress();
   const first = cluster.node("n1");

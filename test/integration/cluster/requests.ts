@@ -35,7 +35,11 @@ export async function sendUntilServed(url: string, body?: object): Promise<Reply
       url,
       body && { method: "POST", headers, body: JSON.stringify(body) },
     );
-    const reply = { status: response.status, body: (await response.json()) as Reply["body"] };
+    const { status } = response;
+    const reply = {
+      status,
+      body: status === 204 ? {} : ((await response.json()) as Reply["body"]),
+    };
     if (!isRetryable(reply) || performance.now() > end) return reply;
     await new Promise((resolve) => setTimeout(resolve, 50));
   }

@@ -15,6 +15,15 @@ import type { Cluster } from "./cluster.ts";
 
 const clientCount = 8;
 
+interface LoadSetup {
+  /** Number of nodes whose addresses the clients get; they must learn the others. */
+  readonly known?: number;
+  /** Time between the creates of one client. */
+  readonly pauseMs?: number;
+  /** Must outlast the longest outage. A task whose delivery is lost waits as long. */
+  readonly leaseSeconds?: number;
+}
+
 export class SdkLoad {
   /** Task ids by payload, as acknowledged to the producers. */
   readonly created = new Map<string, string>();
@@ -39,11 +48,8 @@ export class SdkLoad {
   private readonly pauseMs: number;
   private isOver = false;
 
-  /**
-   * @param known - number of nodes whose addresses the clients get; they must learn the others
-   * @param pauseMs - between the creates of one client
-   */
-  constructor(cluster: Cluster, known = cluster.nodes.length, pauseMs = 0) {
+  constructor(cluster: Cluster, setup: LoadSetup = {}) {
+    const { known = cluster.nodes.length, pauseMs = 0, leaseSeconds = 5 } = setup;
     this.pauseMs = pauseMs;
     this.cluster = cluster;
     const nodes = cluster.nodes.slice(0, known);
@@ -54,7 +60,7 @@ export class SdkLoad {
       queues: ["sdk"],
       concurrency: 50,
       prefetch: 50,
-      leaseSeconds: 5,
+      leaseSeconds,
       handler: (task) => {
         const payload = String(task.json());
         const ids = this.handled.get(payload) ?? new Set();
@@ -95,7 +101,7 @@ export class SdkLoad {
       // If the node died while it delivered the task, the result takes until the lease expires.
       await this.recordFailure("result", async () => {
         const id = this.created.get(payload) ?? "";
-        const { result } = await this.http.getResult(id, { waitSeconds: 30 });
+        const { result } = await this.http.getResult(id, { waitSeconds: 60 });
         assert.equal(result?.result, payload);
       });
     }
@@ -131,9 +137,11 @@ export class SdkLoad {
     await Promise.all(this.running);
     assert.deepEqual(this.failures, []);
     const ids = [...this.created.values()];
-    await this.cluster.until("every task is completed", async () =>
-      ids.every((id) => this.completed.has(id)) ? true : null,
-    );
+    await this.cluster.until("every task is completed", async () => {
+      // The completion of a lost task may never be reported.
+      assert.deepEqual(this.lost, []);
+      return ids.every((id) => this.completed.has(id)) ? true : null;
+    });
     await this.end();
     assert.deepEqual(this.lost, []);
     const twice = [...this.handled].filter(([, tasks]) => tasks.size > 1);

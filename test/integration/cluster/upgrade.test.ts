@@ -9,6 +9,7 @@ import { newestFeatureLevel } from "../../../src/common/base/feature-level.ts";
 import type { Env } from "../process.ts";
 import { votersAre } from "./admin.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
+import { type Reply, sendUntilServed } from "./requests.ts";
 import { SdkLoad } from "./sdk-load.ts";
 
 const nextRelease: Env = {
@@ -16,9 +17,9 @@ const nextRelease: Env = {
 };
 const isHeld: Env = { ...nextRelease, QUORUMQ_FEATURE_LEVEL_MAX: String(newestFeatureLevel) };
 
-let cluster: Cluster | null = null;
+let cluster: Cluster;
 
-afterEach(() => cluster?.stop());
+afterEach(() => cluster.stop());
 
 /** Stops a node gracefully and starts it with the given release; by default with this one. */
 async function replace(node: ClusterNode, env: Env = {}): Promise<void> {
@@ -26,45 +27,49 @@ async function replace(node: ClusterNode, env: Env = {}): Promise<void> {
   await node.start(env);
 }
 
-/** The feature level of all shards, as each node reports it. */
-async function levels(nodes: readonly ClusterNode[]): Promise<readonly number[]> {
-  const groups = await Promise.all(nodes.map((node) => node.groups()));
-  return [...new Set(groups.flat().map(({ featureLevel }) => featureLevel))];
+/** The feature levels of all shards on all nodes. A node reports 0 while it installs a snapshot. */
+function levels(): Promise<readonly number[]> {
+  return cluster.until("every node knows its feature levels", async () => {
+    const groups = await Promise.all(cluster.nodes.map((node) => node.groups()));
+    const found = new Set(groups.flat().map(({ featureLevel }) => featureLevel));
+    return found.has(0) ? null : [...found];
+  });
 }
 
-function repairClock({ url }: ClusterNode): Promise<Response> {
-  return fetch(`${url}/v1/admin/clock/repair`, { method: "POST" });
+function repairClock({ url }: ClusterNode): Promise<Reply> {
+  return sendUntilServed(`${url}/v1/admin/clock/repair`, {});
 }
 
 test("R5: under load the cluster is upgraded, downgraded and upgraded again; nothing is lost or duplicated", async (t) => {
   cluster = await Cluster.start({ shards: 2 });
   const { nodes } = cluster;
   const [n1, n2, n3] = [cluster.node("n1"), cluster.node("n2"), cluster.node("n3")];
-  const load = new SdkLoad(cluster);
+  // This test does not limit the length of an outage, so no lease may depend on it.
+  const load = new SdkLoad(cluster, { leaseSeconds: 30 });
   await load.start();
   for (const node of nodes) {
     await load.progress();
     await replace(node, node === n3 ? isHeld : nextRelease);
   }
   await load.progress();
-  assert.deepEqual(await levels(nodes), [newestFeatureLevel], "the feature level is held back");
-  assert.match(await (await repairClock(n1)).text(), /"code":"upgrading"/);
+  assert.deepEqual(await levels(), [newestFeatureLevel], "the feature level is held back");
+  assert.equal((await repairClock(n1)).body["code"], "upgrading");
 
   await replace(n2);
   await load.progress();
   await replace(n2, nextRelease);
 
-  await n3.kill();
+  assert.equal(await n3.end("SIGTERM"), 0);
   n3.wipe();
   await n3.start({ ...isHeld, QUORUMQ_REJOIN: "true" });
   await votersAre(cluster, n3, ["n1", "n2", "n3"]);
-  assert.deepEqual(await levels(nodes), [newestFeatureLevel], "a rejoining node holds it back");
+  assert.deepEqual(await levels(), [newestFeatureLevel], "a rejoining node holds it back");
 
   await replace(n3, nextRelease);
   await cluster.until("the feature level is raised", async () =>
-    (await levels(nodes)).join() === String(newestFeatureLevel + 1) ? true : null,
+    (await levels()).join() === String(newestFeatureLevel + 1) ? true : null,
   );
-  await cluster.until("the new level is usable", async () => (await repairClock(n1)).ok || null);
+  assert.equal((await repairClock(n1)).status, 204, "the new level is usable");
   await load.progress();
 
   assert.equal(await n1.end("SIGTERM"), 0);
@@ -76,12 +81,11 @@ test("R5: under load the cluster is upgraded, downgraded and upgraded again; not
 
   const late = await cluster.prepare("n4", { QUORUMQ_STORAGE_NUM_SHARDS: "2" });
   await late.launch();
-  const refusal = await fetch(`${n1.url}/v1/admin/members`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify({ id: late.id, raft: `127.0.0.1:${late.raftPort}` }),
-  });
-  assert.equal(refusal.status, 400);
-  assert.match(await refusal.text(), /n4 runs an older release/);
+  // The request waits for the node only for a limited time.
+  await cluster.until("n4 has started", () => late.groups().catch(() => null));
+  const member = { id: late.id, raft: `127.0.0.1:${late.raftPort}` };
+  const { status, body } = await sendUntilServed(`${n1.url}/v1/admin/members`, member);
+  assert.match(String(body["error"]), /n4 runs an older release/);
+  assert.equal(status, 400);
   t.diagnostic(`${load.created.size} tasks, slowest call ${Math.round(load.slowestMs)} ms`);
 });

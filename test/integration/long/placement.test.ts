@@ -22,7 +22,7 @@ test("3 → 6 → 4 nodes with a kill during a move lose nothing, and no write w
   const env = { QUORUMQ_REPLICAS: "3", QUORUMQ_STORAGE_NUM_SHARDS: "12" };
   cluster = await Cluster.start({ env });
   await untilSettled(cluster);
-  const load = new SdkLoad(cluster, 3, 20);
+  const load = new SdkLoad(cluster, { known: 3, pauseMs: 20 });
   await load.start();
   await load.progress();
   load.slowestMs = 0;
@@ -86,7 +86,7 @@ test("five nodes survive a second death after a repair, and a node that returns 
 test("the replicas go 1 → 3 → 5 → 3 → 1 while the cluster serves", async (t) => {
   cluster = await Cluster.start({ nodes: 5, shards: 4, env: { QUORUMQ_REPLICAS: "1" } });
   await untilSettled(cluster);
-  const load = new SdkLoad(cluster, 5, 20);
+  const load = new SdkLoad(cluster, { known: 5, pauseMs: 20 });
   await load.start();
   for (const replicas of [3, 5, 3, 1]) {
     await setReplicas(cluster, replicas);
