@@ -8,7 +8,7 @@
 import { JsonReader } from "../../src/common/api/json/reader.ts";
 import { ByteWriter } from "../../src/common/base/bytes.ts";
 import { encodeTaskRecord } from "../../src/engine/queue/state/task-record.ts";
-import { keyedTaskId, requestHash } from "../../src/server/router/request-hash.ts";
+import { keyedTaskId, requestHash } from "../../src/server/router/keyed-ids.ts";
 
 const MiB = 1024 * 1024;
 const rounds = Number(process.argv[2] ?? 30);

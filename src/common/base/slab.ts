@@ -13,19 +13,19 @@ export class Slab {
   private used = 0;
 
   copy(bytes: Uint8Array): Buffer {
-    const { length } = bytes;
-    if (length > shortBytes) {
-      const own = Buffer.allocUnsafeSlow(length);
-      own.set(bytes);
-      return own;
-    }
+    const kept = this.allocate(bytes.length);
+    kept.set(bytes);
+    return kept;
+  }
+
+  /** The content is undefined. */
+  allocate(length: number): Buffer {
+    if (length > shortBytes) return Buffer.allocUnsafeSlow(length);
     if (this.used + length > this.block.length) {
       this.block = Buffer.allocUnsafeSlow(blockBytes);
       this.used = 0;
     }
-    const kept = this.block.subarray(this.used, this.used + length);
-    kept.set(bytes);
     this.used += length;
-    return kept;
+    return this.block.subarray(this.used - length, this.used);
   }
 }

@@ -5,10 +5,11 @@
  */
 import { assert } from "../../common/base/assert.ts";
 import type { LogIndex } from "../../common/base/brand.ts";
+import type { SettleCommand } from "./command.ts";
 import { ClaimPlanner, claim } from "./commands/claim.ts";
 import { createForClient } from "./commands/create.ts";
 import { type ExpirePlan, expire, planExpire } from "./commands/expire.ts";
-import { prefetchSettle, settle } from "./commands/settle.ts";
+import { confirmRevoked, locateSettle, prefetchSettle, settle } from "./commands/settle.ts";
 import type { CommandType } from "./module.ts";
 import type { Prefetch } from "./prefetch.ts";
 import type { Command, CommandResult, ModuleRegistry } from "./registry.ts";
@@ -19,6 +20,7 @@ import type { State } from "./state/state.ts";
 export function beginEntry(state: State, leaderTimeMs: number): void {
   if (leaderTimeMs > state.counters.timeMs) state.counters.timeMs = leaderTimeMs;
   state.revoked.advanceTime();
+  state.openBlocks.advanceTime(state.counters.timeMs);
   for (const part of state.active) part.beginEntry();
 }
 
@@ -29,6 +31,8 @@ export class Applier {
   private planned: Command | null = null;
   /** The block of each group of the planned settle, so that keys are looked up only once. */
   private readonly settleBlocks: (TaskBlock | undefined)[] = [];
+  /** The planned settle, with places instead of the ids of keyed tasks. */
+  private located: SettleCommand | null = null;
   private claimPlanner: ClaimPlanner | null = null;
   private expirePlan: ExpirePlan | null = null;
 
@@ -48,6 +52,7 @@ export class Applier {
   private begin(command: Command): void {
     this.planned = command;
     if (command.kind === "claim") this.claimPlanner = new ClaimPlanner(this.state, command);
+    else if (command.kind === "settle") this.located = locateSettle(this.state, command);
   }
 
   private findMissing(command: Command): Prefetch[] | null {
@@ -59,7 +64,7 @@ export class Applier {
         return (this.claimPlanner as ClaimPlanner).prefetch();
       case "settle":
         this.settleBlocks.length = 0;
-        return prefetchSettle(state, command, this.settleBlocks);
+        return prefetchSettle(state, this.located as SettleCommand, this.settleBlocks);
       case "expire":
         this.expirePlan = planExpire(state, command);
         return nullIfEmpty(this.expirePlan.prefetch);
@@ -121,15 +126,19 @@ export class Applier {
     const { state } = this;
     switch (command.kind) {
       case "create":
-        return createForClient(state, command, command.key.toString("latin1"));
+        return createForClient(state, command);
       case "claim":
         return claim(
           state,
           (this.claimPlanner as ClaimPlanner).plan,
           state.tokenAt(index, position),
         );
-      case "settle":
-        return settle(state, command, this.settleBlocks);
+      case "settle": {
+        const result = settle(state, this.located as SettleCommand, this.settleBlocks);
+        this.located = null;
+        if (state.revoked.size > 0) confirmRevoked(state, command, result);
+        return result;
+      }
       case "expire":
         return expire(state, this.expirePlan as ExpirePlan);
       default:

@@ -2,14 +2,16 @@
  * Retry delays. Jitter comes from a hash of the task and its attempt number, so it is the same on
  * every replica but differs between tasks.
  */
+
 import { unreachable } from "../../common/base/assert.ts";
 import { type Fnv64, fnvByte, fnvStart } from "../../common/base/fnv1a64.ts";
+import type { TaskAddress } from "../../common/base/task/id.ts";
 import type { Settings } from "./command.ts";
 
 const hash: Fnv64 = { hi: 0, lo: 0 };
 
 /** Returns a value that is uniform in 0 ≤ x < 2^32. */
-function jitter(blockKey: string, offset: number, attempts: number): number {
+function jitter({ blockKey, offset }: TaskAddress, attempts: number): number {
   fnvStart(hash);
   for (let i = 0; i < blockKey.length; i++) fnvByte(hash, blockKey.charCodeAt(i));
   fnvByte(hash, offset);
@@ -31,20 +33,15 @@ function upTo(max: number, random: number): number {
  * Returns the delay before the next attempt, as an integer in 0..backoffMaxMs.
  * @param attempts - the number of claims so far, at least 1
  */
-export function retryBackoffMs(
-  settings: Settings,
-  blockKey: string,
-  offset: number,
-  attempts: number,
-): number {
+export function retryBackoffMs(settings: Settings, task: TaskAddress, attempts: number): number {
   const { backoffBaseMs: base, backoffMaxMs: cap } = settings;
   const exponential = Math.min(base * 2 ** Math.min(attempts - 1, 50), cap);
   switch (settings.backoffPolicy) {
     case "exp_full_jitter":
-      return upTo(exponential, jitter(blockKey, offset, attempts));
+      return upTo(exponential, jitter(task, attempts));
     case "exp_equal_jitter": {
       const half = Math.floor(exponential / 2);
-      return half + upTo(exponential - half, jitter(blockKey, offset, attempts));
+      return half + upTo(exponential - half, jitter(task, attempts));
     }
     case "exponential":
       return exponential;

@@ -8,8 +8,14 @@ import { assert } from "../../common/base/assert.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../common/base/bytes.ts";
 import { field } from "../../common/base/codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
+import { blockKeyBytes, taskIdBytes } from "../../common/base/task/id.ts";
 import { UnsupportedFormatError } from "../../common/base/unsupported-format.ts";
-import { directKinds, type SettleCommand } from "./command.ts";
+import {
+  type CreateCommand,
+  type CreateGroup,
+  directKinds,
+  type SettleCommand,
+} from "./command.ts";
 import type { CommandType, Kinded } from "./module.ts";
 import type { Command, ModuleRegistry } from "./registry.ts";
 
@@ -69,14 +75,7 @@ const claimFlags = { usesDefaultLease: 1, leavesSuspects: 2, hasFreeSlots: 4 } a
 function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command): number {
   switch (command.kind) {
     case "create":
-      out.latin1(command.tenant);
-      out.latin1(command.queue);
-      out.u8(command.priority);
-      out.sized(command.key);
-      out.u16(command.count);
-      out.latin1(command.requestHash ?? "");
-      field.sizedOrNull.write(out, command.rules ?? null);
-      out.bytes(command.records);
+      encodeCreate(out, command);
       return directKinds.create;
     case "claim":
       out.latin1(command.tenant);
@@ -157,17 +156,8 @@ export class EntryReader {
 
 function decodeBody(registry: ModuleRegistry, kind: number, input: ByteReader): Command {
   switch (kind) {
-    case directKinds.create: {
-      const tenant = input.latin1();
-      const queue = input.latin1();
-      const priority = input.u8();
-      const key = input.sized();
-      const count = input.u16();
-      const requestHash = input.string(input.varint()) || null;
-      const rules = field.sizedOrNull.read(input);
-      const records = input.bytes(input.left);
-      return { kind: "create", tenant, queue, priority, key, count, requestHash, records, rules };
-    }
+    case directKinds.create:
+      return decodeCreate(input);
     case directKinds.claim:
       return decodeClaim(input);
     case directKinds.settle:
@@ -180,6 +170,43 @@ function decodeBody(registry: ModuleRegistry, kind: number, input: ByteReader): 
       return commandType.decode(input) as Command;
     }
   }
+}
+
+/** The most bytes that a group adds to a create besides its queue, key, rules and records. */
+export const groupOverheadBytes = 16;
+
+function encodeCreate(out: ByteWriter, { tenant, groups }: CreateCommand): void {
+  out.latin1(tenant);
+  for (const { queue, priority, isRepeatable, count, key, rules = null, records } of groups) {
+    out.latin1(queue);
+    out.u8(priority);
+    out.u8(isRepeatable ? 1 : 0);
+    out.varint(count);
+    out.sized(key);
+    field.sizedOrNull.write(out, rules);
+    out.sized(records);
+  }
+}
+
+function decodeCreate(input: ByteReader): CreateCommand {
+  const tenant = input.latin1();
+  const groups: CreateGroup[] = [];
+  let total = 0;
+  while (input.left > 0) {
+    const queue = input.latin1();
+    const priority = input.u8();
+    const isRepeatable = input.u8() === 1;
+    const count = input.varint();
+    const key = input.sized();
+    const rules = field.sizedOrNull.read(input);
+    const records = input.sized();
+    const hasKeys = key.length === blockKeyBytes || key.length === count * taskIdBytes;
+    if (count < 1 || count > constants.blockTasks || !hasKeys)
+      throw new DecodeError(`group of ${count} tasks with a key of ${key.length} bytes`);
+    groups.push({ tenant, queue, priority, count, records, rules, key, isRepeatable });
+    total += count;
+  }
+  return { kind: "create", tenant, count: total, groups };
 }
 
 function decodeClaim(input: ByteReader): Command {

@@ -3,7 +3,9 @@
  * only what the log stores, and `apply` decides its outcome. Bodies with many tasks stay encoded,
  * and `apply` reads them in place.
  */
+import type { QueueError } from "../../common/base/errors.ts";
 import type { BackoffPolicy } from "../../common/base/task/backoff-policies.ts";
+import type { TaskAddress } from "../../common/base/task/id.ts";
 import type { TaskBlock } from "./state/block.ts";
 
 /**
@@ -12,24 +14,33 @@ import type { TaskBlock } from "./state/block.ts";
  */
 export const directKinds = { create: 1, claim: 2, settle: 3, expire: 4 } as const;
 
-/** Creates one block of tasks with the same queue and priority. */
-export interface CreateCommand {
-  readonly kind: "create";
+/** New tasks with the same queue, priority and rules. */
+export interface NewTasks {
   readonly tenant: string;
   readonly queue: string;
   readonly priority: number;
-  /** The block key: 14 bytes, or 16 for a task with an idempotency key. */
-  readonly key: Buffer;
+  /** 1..256 */
   readonly count: number;
-  /** The 16 bytes that a repeated request must match, as latin1; null if the server chose the id. */
-  readonly requestHash: string | null;
   /** The concatenated task records (state/task-record.ts). */
   readonly records: Buffer;
-  /**
-   * The fields that the queue acts on (rules.ts), shared by all tasks of the block and encoded as
-   * in common/base/task/metadata.ts.
-   */
+  /** The fields that the queue acts on (rules.ts), encoded as in common/base/task/metadata.ts. */
   readonly rules?: Buffer | null;
+}
+
+export interface CreateGroup extends NewTasks {
+  /** The key of their block (14 bytes), or for keyed tasks their ids (16 bytes each). */
+  readonly key: Buffer;
+  /** Whether a client chose the key, and may send the tasks again. */
+  readonly isRepeatable: boolean;
+}
+
+/** Creates the tasks that one frame has for a shard. */
+export interface CreateCommand {
+  readonly kind: "create";
+  readonly tenant: string;
+  /** The number of tasks in all groups. */
+  readonly count: number;
+  readonly groups: readonly CreateGroup[];
 }
 
 /** Leases tasks to a worker. `apply` decides which ones. */
@@ -97,11 +108,9 @@ export interface OptionalSettleColumns {
   readonly reports?: readonly Buffer[] | undefined;
 }
 
-export interface CancelCommand {
+export interface CancelCommand extends TaskAddress {
   readonly kind: "cancel";
   readonly tenant: string;
-  readonly key: Buffer;
-  readonly offset: number;
 }
 
 /** Ends the leases, delays and retention periods that are due, for at most `limit` tasks. */
@@ -169,13 +178,18 @@ export interface RaiseTokensCommand {
 /** In all results, `code` and `codes` hold 0 or the number of an error code (common/base/errors.ts). */
 export interface CreateResult {
   readonly kind: "created";
-  readonly code: number;
-  /** Whether the same request had already created the block. */
-  readonly duplicate: boolean;
+  /** By task; also `taskExists`. */
+  readonly codes: Uint8Array;
+  /** The creation time of the new tasks. */
   readonly createdAt: number;
+  /** By task, why it was not admitted or its command failed. It then has no code. */
+  readonly errors?: ReadonlyMap<number, QueueError>;
   /** By task, the time to which it is delayed, or 0 if it is ready; null if all are ready. */
   readonly runAt: Float64Array | null;
 }
+
+/** The code of a task whose id was in use. The router finds out whether the request was a repeat. */
+export const taskExists = 255;
 
 export interface ClaimResult {
   readonly kind: "claimed";

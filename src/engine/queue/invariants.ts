@@ -2,12 +2,13 @@
  * Invariants between a shard's rows, its blocks in memory and its counters. The checks scan
  * everything, so only tests and the simulator run them.
  */
+
 import { assert } from "../../common/base/assert.ts";
 import { asBuffer, ByteWriter } from "../../common/base/bytes.ts";
 import type { ModuleRegistry } from "./registry.ts";
 import { col, doneStates, isPending, type TaskBlock, taskState } from "./state/block.ts";
 import { decodeBlock, encodeBlock } from "./state/block-codec.ts";
-import { blockKeyFrom } from "./state/due-index.ts";
+import { idRowOf } from "./state/id-index.ts";
 import {
   prefixes,
   readU32,
@@ -23,6 +24,7 @@ import type { Queue } from "./state/queue.ts";
 import { ReadyList, ReadyWindows } from "./state/ready-list.ts";
 import { resultKey, type State } from "./state/state.ts";
 import { historyKeys } from "./state/task-history.ts";
+import { RecordCursor } from "./state/task-record.ts";
 import { diagnosticCountsOf, failureKeys } from "./state/time-indexes.ts";
 
 /** Rows by key, as latin1 strings. */
@@ -31,6 +33,7 @@ export type Rows = ReadonlyMap<string, Uint8Array>;
 const ownPrefixes: ReadonlySet<string> = new Set([
   prefixes.block,
   prefixes.payload,
+  prefixes.id,
   prefixes.ready,
   prefixes.due,
   prefixes.retention,
@@ -58,7 +61,6 @@ export function exportRows(
   for (const [key, value] of stored) {
     if (kept.has(key.charAt(0))) rows.set(key, value);
   }
-  dropBlockCopies(rows);
   state.overlay.forRange("", "\xff", (key, value) => {
     if (value === null) rows.delete(key);
     else rows.set(key, value);
@@ -79,20 +81,6 @@ export function exportRows(
   return new Map([...rows].sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
-/** Checks the copies that checkpoints put into retention rows, and empties those rows. */
-function dropBlockCopies(stored: Map<string, Uint8Array>): void {
-  for (const [key, value] of stored) {
-    if (value.length === 0 || !key.startsWith(prefixes.retention)) continue;
-    const row = stored.get(prefixes.block + key.slice(blockKeyFrom));
-    assert(
-      row !== undefined && asBuffer(row).equals(value),
-      "a copy equals its block",
-      nameOf(key),
-    );
-    stored.set(key, Buffer.alloc(0));
-  }
-}
-
 function encodedBlock(block: TaskBlock): Buffer {
   const out = new ByteWriter(256);
   encodeBlock(out, block);
@@ -111,6 +99,7 @@ export function checkInvariants(state: State, rows: Rows, registry: ModuleRegist
     assert(block.live > 0, "a stored block has live tasks", key.length);
     wanted.add(key);
     wantRows(state, block, wanted);
+    checkRecordsAndIds(block, rows, wanted);
     (counts.get(block.queue.id) as Counts).add(block);
   }
   for (const key of wanted) assert(rows.has(key), "a required row exists", nameOf(key));
@@ -161,7 +150,7 @@ class Counts {
 
 /** Adds the keys of all rows that the block's tasks require. */
 function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
-  if (block.hasPayloadRow) wanted.add(block.payloadKey);
+  if (block.eraseAt > 0) wanted.add(prefixes.retention + u48String(block.eraseAt) + block.key);
   for (let i = 0; i < block.count; i++) {
     const current = block.get(col.STATE, i);
     if (current === taskState.removed) {
@@ -199,8 +188,26 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
   }
 }
 
+function checkRecordsAndIds(block: TaskBlock, rows: Rows, wanted: Set<string>): void {
+  wanted.add(block.payloadKey);
+  const records = rows.get(block.payloadKey);
+  assert(records?.length === block.recordBytes, "a block has its records", block.recordBytes);
+  const cursor = new RecordCursor(asBuffer(records));
+  for (let i = 0; i < block.count; i++) {
+    cursor.next();
+    if (block.get(col.STATE, i) === taskState.removed) {
+      assert(cursor.maxAttempts === 0 || block.eraseAt > 0, "a removed task will be erased", i);
+    } else if (block.ids !== null) {
+      const [key, place] = idRowOf(block, i);
+      const row = rows.get(key);
+      assert(row !== undefined && place.equals(row), "an id leads to its task", nameOf(key));
+      wanted.add(key);
+    }
+  }
+}
+
 function assertEmpty(block: TaskBlock, offset: number): void {
-  for (let c = 0; c < block.columns.length / block.count; c++) {
+  for (let c = 0; c < block.width; c++) {
     assert(block.get(c, offset) === 0, "a removed task leaves nothing", c, block.get(c, offset));
   }
 }

@@ -7,6 +7,7 @@
  */
 
 import { assert } from "../../common/base/assert.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { holdsTasks } from "../../common/base/task/queue-settings.ts";
 import type { TaskGroup } from "./guard.ts";
 import type { LeaseOutcome } from "./limiters.ts";
@@ -190,13 +191,14 @@ export class Transition {
   /** Pairs of a time and the change in the number of tasks that belong to its index row. */
   private readonly dueChanges: number[] = [];
   private readonly retentionChanges: number[] = [];
-  /** The ready row that the moved tasks enter, and their number. */
-  private readySeq = 0;
+  /** The ready row that the moved tasks enter; 0 = a new one. And their number. */
+  private readySeq: number;
   private readyCount = 0;
   /** In a queue with an index: the tasks that become ready, each in a row of its own. */
   private placed: number[] | null = null;
   private failedChange = 0;
   private hasFinished = false;
+  private hasRemoved = false;
   private isChanged = false;
   /** The current series: consecutive, equal moves of tasks that entered their state together. */
   private count = 0;
@@ -212,7 +214,9 @@ export class Transition {
   /** Whether the series creates, claims or completes tasks to which no feature applies. */
   private isPlain = false;
 
-  constructor(state: State, block: TaskBlock, options: MoveOptions | null = null) {
+  /** @param readySeq - a row of the block at the end of its list, for the tasks that become ready */
+  constructor(state: State, block: TaskBlock, options: MoveOptions | null = null, readySeq = 0) {
+    this.readySeq = readySeq;
     this.state = state;
     this.block = block;
     this.options = options;
@@ -257,11 +261,11 @@ export class Transition {
    * the hot path: a plain task then costs a few array accesses.
    */
   private repeatLastMove(operation: Operation, offset: number, to: number, untilMs: number) {
-    const { columns, count } = this.block;
+    const { columns, capacity } = this.block;
     const { last } = this;
-    const dueAt = col.DUE * count;
-    const updatedAt = col.UPDATED * count;
-    const seqAt = col.SEQ * count;
+    const dueAt = col.DUE * capacity;
+    const updatedAt = col.UPDATED * capacity;
+    const seqAt = col.SEQ * capacity;
     const isSame =
       operation === this.operation &&
       to === this.to &&
@@ -270,12 +274,12 @@ export class Transition {
       columns[dueAt + offset] === this.fromDueMs &&
       columns[updatedAt + offset] === this.sinceMs &&
       columns[seqAt + offset] === this.seq;
-    if (!isSame || columns.length > columnCount * count) return false;
+    if (!isSame || columns.length > columnCount * capacity) return false;
     columns[offset] = to;
     columns[dueAt + offset] = this.toDueMs;
     columns[updatedAt + offset] = columns[updatedAt + last] as number;
     columns[seqAt + offset] = columns[seqAt + last] as number;
-    if (to === leased) (columns[col.ATTEMPTS * count + offset] as number)++;
+    if (to === leased) (columns[col.ATTEMPTS * capacity + offset] as number)++;
     if (to === ready) this.readyCount++;
     this.count++;
     this.last = offset;
@@ -351,7 +355,8 @@ export class Transition {
   /** Returns the sequence number of the ready row that a task enters. */
   private nextSeq(offset: number, index: TaskIndex | null): number {
     if (index === null) {
-      if (this.readyCount++ === 0) this.readySeq = this.state.nextSeq();
+      this.readyCount++;
+      this.readySeq ||= this.state.nextSeq();
       return this.readySeq;
     }
     if (this.placed === null) this.placed = [offset];
@@ -400,6 +405,7 @@ export class Transition {
       this.endSeries();
       state.touchQueue(block.queue);
     }
+    if (this.hasRemoved) this.scheduleErasure();
     this.updateRows(state.due, this.dueChanges);
     this.updateRows(state.retention, this.retentionChanges);
     if (this.readyCount > 0) state.addReady(block, this.readySeq, this.readyCount);
@@ -411,6 +417,25 @@ export class Transition {
     if (this.hasFinished) state.events.finished(block);
     if (block.live === 0) state.dropBlock(block);
     else state.touch(block);
+  }
+
+  /** The delay lets most blocks go as a whole, and bounds how often the others are rewritten. */
+  private scheduleErasure(): void {
+    const { block, retentionChanges } = this;
+    if (block.live === 0) this.endErasure();
+    else if (block.eraseAt === 0) {
+      const { eraseMs } = constants;
+      block.eraseAt = (Math.ceil(this.state.counters.timeMs / eraseMs) + 1) * eraseMs;
+      addChange(retentionChanges, block.eraseAt, 1);
+    }
+  }
+
+  /** Records that the block no longer holds anything of the tasks that were removed so far. */
+  endErasure(): void {
+    const { block } = this;
+    if (block.eraseAt !== 0) addChange(this.retentionChanges, block.eraseAt, -1);
+    block.eraseAt = 0;
+    this.isChanged = true;
   }
 
   private endLease({ outcome, revokesLease }: Operation, offset: number): void {
@@ -454,9 +479,11 @@ export class Transition {
   private remove(offset: number): void {
     const { block, state } = this;
     if (--block.live === 0 && !isIndexedByCreation(block)) block.queue.addUnindexed(-1);
+    this.hasRemoved = true;
+    if (block.ids !== null) state.ids.remove(block, offset);
     dropHistory(state, block, offset);
     state.setResult(block, offset, 0);
-    for (let c = 0; c < block.columns.length / block.count; c++) block.set(c, offset, 0);
+    for (let c = 0; c < block.width; c++) block.set(c, offset, 0);
   }
 
   /** Records that tasks in the state `of` enter (change > 0) or leave the index row of `dueMs`. */

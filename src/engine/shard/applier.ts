@@ -34,10 +34,14 @@ const clockCheckInterval = 8;
 /** From this many blocks on, a claim's response is sent before the settles after it are applied. */
 const earlyResponseBlocks = 8;
 
+/** A create with more groups counts as a long command. */
+const hotPathGroups = 32;
+
 function isHotPath(command: Command, registry: ModuleRegistry): boolean {
   const { kind } = command;
   if (kind === "settle") return !command.exceptions && !command.reports;
-  return kind === "create" || kind === "claim" || registry.commandType(kind)?.isHotPath === true;
+  if (kind === "create") return command.groups.length <= hotPathGroups;
+  return kind === "claim" || registry.commandType(kind)?.isHotPath === true;
 }
 
 /** The checkpointer's state, as far as it affects applying. */

@@ -11,9 +11,8 @@ import { constants } from "../../common/base/constants/index.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
 import { Queue } from "../queue/state/queue.ts";
 import type { ReadyList } from "../queue/state/ready-list.ts";
-import { blockRowKey, type ReadAhead, readReadyRows } from "./prefetch.ts";
+import { blockRowKey, type ReadAhead, readDueRows, readReadyRows } from "./prefetch.ts";
 import type { ShardData } from "./queries/query.ts";
-import { loadBlockCopies } from "./retention-copies.ts";
 
 /**
  * How far a list is read ahead, as a multiple of the rows that were just claimed from it. A key's
@@ -120,9 +119,9 @@ export class BacklogReader {
       const { thaws } = overlay;
       const { evictions } = retention;
       const limit = this.limits.dueRows;
-      const rows = await kv.range({ ...retention.restRange(), limit });
+      const rows = await readDueRows(kv, retention, limit);
       if (!this.isCurrent(thaws) || evictions !== retention.evictions) this.expiredAt = -1;
-      else retention.load(overlay, loadBlockCopies(state, rows), rows.length < limit);
+      else retention.load(overlay, rows, rows.length < limit);
     }
     const blockKeys: string[] = [];
     for (let i = 0; i < expiredRows && !this.isStopped; i++) {

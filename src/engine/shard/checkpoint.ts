@@ -15,7 +15,6 @@ import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.
 import { Queue } from "../queue/state/queue.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv, KvBatch } from "../storage/kv.ts";
-import { isBlockCopyKey, putBlockCopy } from "./retention-copies.ts";
 
 export const stateKey = keyBytes(`${prefixes.meta}state`);
 const readRows = 4096;
@@ -56,10 +55,9 @@ export function putCheckpoint(
   const frozen = state.overlay.isFrozen ? state.savingBlocks : [];
   state.savingBlocks = frozen.length > 0 ? [...frozen, ...state.dirtyBlocks] : state.dirtyBlocks;
   state.saveActive();
-  const put = (key: string, value: Uint8Array) => batch.put(scratchKey(key), value);
   state.overlay.freeze((key, value) => {
     if (value === null) batch.del(scratchKey(key));
-    else if (!isBlockCopyKey(state, key)) put(key, value);
+    else batch.put(scratchKey(key), value);
   });
   for (const block of state.dirtyBlocks) {
     block.dirty = false;
@@ -70,12 +68,12 @@ export function putCheckpoint(
     encodeBlock(scratch, block);
     const row = scratch.buffer.subarray(0, scratch.length);
     batch.put(scratchBlockKey(block.key), row);
-    putBlockCopy(block, row, put);
   }
   state.dirtyBlocks = [];
   state.dirtyBytes = 0;
   state.dirtyTasks = 0;
   state.lastingRows = 0;
+  state.openBlocks.awaitsCheckpoint = false;
   for (const queue of state.dirtyQueues) {
     queue.dirty = false;
     state.trackEmpty(queue);
@@ -113,6 +111,7 @@ function encodeStateRow(state: State, applied: AppliedPoint): Buffer {
   out.u64(state.counters.tokenOffset);
   out.varint(state.counters.derivedBlocks);
   encodeSettings(out, state.settings);
+  state.openBlocks.encode(out);
   return out.finish();
 }
 
@@ -220,6 +219,7 @@ export function decodeStateRow(state: State, row: Buffer, newestLevel: number): 
   state.counters.tokenOffset = input.u64();
   state.counters.derivedBlocks = input.varint();
   state.settings = decodeSettings(input);
+  state.openBlocks.decode(input);
   return applied;
 }
 

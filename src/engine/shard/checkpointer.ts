@@ -14,7 +14,7 @@ import { prefixes } from "../queue/state/keys.ts";
 import type { State } from "../queue/state/state.ts";
 import type { KvBatch } from "../storage/kv.ts";
 import { type AppliedPoint, evictBlocks, evictFinished, putCheckpoint } from "./checkpoint.ts";
-import type { PayloadCache } from "./record-reader.ts";
+import { isReadDirectly, type PayloadCache } from "./record-reader.ts";
 import type { ShardHooks } from "./shard-port.ts";
 
 export interface CheckpointerDeps extends Pick<Effects, "clock" | "timers"> {
@@ -162,6 +162,7 @@ export class Checkpointer {
     const { clock, state } = this.deps;
     return (
       this.unsavedOps >= this.opsMax ||
+      state.openBlocks.awaitsCheckpoint ||
       state.lastingRows >= constants.checkpointLongLivedRows ||
       this.unsavedBytes >= constants.checkpointBytes ||
       clock.monotonicMs() - this.firstChangeMs >= constants.checkpointMs
@@ -219,9 +220,11 @@ export class Checkpointer {
     const { state, payloads } = this.deps;
     this.inFlight = false;
     this.durableGeneration = generation;
-    state.overlay.forFrozenPuts(prefixes.payload, (key, records) =>
-      payloads.put(key, asBuffer(records)),
-    );
+    state.overlay.forFrozenPuts(prefixes.payload, (key, records) => {
+      const block = state.block(key.slice(1));
+      if (block && !isReadDirectly(block)) payloads.put(key, asBuffer(records));
+      else payloads.drop(key);
+    });
     state.overlay.thaw();
     this.savedBlocks = state.savingBlocks;
     if (!state.overlay.isFrozen) state.savingBlocks = [];

@@ -14,7 +14,7 @@ export class EventBuffer implements ApplyEvents {
   readonly claimedRows = new Map<ReadyList, number>();
   private readonly shard: Shard;
   private readonly readyQueues = new Set<Queue>();
-  private readonly finishedBlocks = new Set<string>();
+  private readonly finishedBlocks = new Set<TaskBlock>();
   private topics = new Set<string>();
   private readonly canceled: (() => void)[] = [];
   private listener: ShardListener | null = null;
@@ -32,13 +32,19 @@ export class EventBuffer implements ApplyEvents {
   }
 
   finished(block: TaskBlock): void {
-    this.finishedBlocks.add(block.key);
+    this.finishedBlocks.add(block);
   }
 
   leaseCanceled(block: TaskBlock, offset: number, token: number, workerId: string): void {
     const { shard } = this;
     this.canceled.push(() => {
-      this.listener?.leaseCanceled(shard, block.key, offset, block.queue, token, workerId);
+      this.listener?.leaseCanceled(
+        shard,
+        block.idOf(offset, shard.state.home),
+        block.queue,
+        token,
+        workerId,
+      );
     });
   }
 

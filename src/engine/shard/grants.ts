@@ -1,7 +1,5 @@
 /** Builds grants: the claimed tasks as they leave the shard, as columns over one payload buffer. */
-import { putLatin1 } from "../../common/base/bytes.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
-import { blockKeyBytes, taskIdBytes, writeTaskId } from "../../common/base/task/id.ts";
 import type { ClaimedTasks } from "../queue/command.ts";
 import { col } from "../queue/state/block.ts";
 import { RecordCursor } from "../queue/state/task-record.ts";
@@ -17,9 +15,6 @@ interface GrantDraft extends Grant {
 }
 
 const noRecords = Buffer.alloc(0);
-/** Scratch space for the two lengths of block keys. */
-const generatedKey = Buffer.alloc(blockKeyBytes);
-const keyedKey = Buffer.alloc(taskIdBytes);
 
 /**
  * Returns the grant of a claim, synchronously if its records are in memory and it needs no
@@ -51,15 +46,15 @@ function grantFromStore(shard: ShardData, draft: GrantDraft, claimed: ClaimedTas
 /** Copies the block's columns, which may change before its records are loaded. */
 function draftOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): GrantDraft {
   const { block, offsets, attempts } = claimed;
-  const { wall } = shard.state;
+  const { wall, home } = shard.state;
   const count = offsets.length;
-  const key = block.key.length === taskIdBytes ? keyedKey : generatedKey;
-  putLatin1(block.key, key);
   const ids = Buffer.allocUnsafe(16 * count);
+  const createdAtMs = new Array<number>(count);
   const maxAttempts = new Array<number>(count);
   for (let i = 0; i < count; i++) {
     const offset = offsets[i] as number;
-    writeTaskId(key, offset, shard.id, shard.shardCount, ids, 16 * i);
+    block.idOf(offset, home, ids, 16 * i);
+    createdAtMs[i] = wall.of(block.createdAtOf(offset));
     maxAttempts[i] = block.get(col.MAX_ATTEMPTS, offset);
   }
   return {
@@ -69,11 +64,11 @@ function draftOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): Gra
     workerId,
     leaseToken: claimed.leaseToken,
     leaseUntilMs: wall.of(claimed.leaseUntil),
-    createdAtMs: wall.of(block.createdAt),
     updatedAtMs: wall.of(block.get(col.UPDATED, offsets[0] as number)),
     count,
     isSuspect: claimed.isSuspect === true,
     ids,
+    createdAtMs,
     attempts,
     maxAttempts,
     payloads: noRecords,

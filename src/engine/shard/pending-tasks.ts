@@ -1,12 +1,13 @@
 /**
  * Finds tasks that are about to become ready, so that waiting claims can join the same log entry.
  */
+
+import type { NewTasks } from "../queue/command.ts";
 import { pendingRows } from "../queue/commands/expire.ts";
 import type { Command } from "../queue/registry.ts";
 import { col, taskState } from "../queue/state/block.ts";
 import type { State } from "../queue/state/state.ts";
 import { isTimed } from "../queue/state/task-record.ts";
-import type { NewTasks } from "./proposer.ts";
 
 /** Tasks of one queue. */
 export interface PendingTasks {
@@ -33,7 +34,8 @@ export function* pendingTasks(
   for (const item of work) {
     if (!("kind" in item) || item.kind === "create") {
       // The tasks of one request usually have the same delay.
-      if (!isTimed(item.records)) yield item;
+      for (const tasks of "kind" in item ? item.groups : [item])
+        if (!isTimed(tasks.records)) yield tasks;
     } else if (item.kind === "expire") yield* dueTasks(state, nowMs);
   }
 }

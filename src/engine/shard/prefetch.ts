@@ -11,7 +11,6 @@ import type { ReadyList, ReadyRow } from "../queue/state/ready-list.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
 import { scratchBlockKey } from "./checkpoint.ts";
-import { loadBlockCopies } from "./retention-copies.ts";
 
 /** How much one read of the store loads. */
 export interface ReadAhead {
@@ -99,6 +98,12 @@ export async function readReadyRows(kv: Kv, list: ReadyList, limit: number): Pro
 }
 
 export async function loadDue(state: State, kv: Kv, index: DueIndex, limit: number): Promise<void> {
-  const keys = loadBlockCopies(state, await kv.range({ ...index.restRange(), limit }));
+  const keys = await readDueRows(kv, index, limit);
   index.load(state.overlay, keys, keys.length < limit);
+}
+
+/** Reads the keys after an index's window. */
+export async function readDueRows(kv: Kv, index: DueIndex, limit: number): Promise<string[]> {
+  const rows = await kv.range({ ...index.restRange(), limit });
+  return rows.map(({ key }) => key.toString("latin1"));
 }

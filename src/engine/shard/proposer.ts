@@ -13,20 +13,17 @@ import { errorCodes, QueueError } from "../../common/base/errors.ts";
 import type { TimeShares } from "../../common/base/fair-scheduler.ts";
 import { type BlockKeySource, blockKeyBytes, taskIdBytes } from "../../common/base/task/id.ts";
 import { taskKeyIn } from "../../common/base/task/metadata.ts";
-import type { ClaimCommand, CreateResult } from "../queue/command.ts";
+import {
+  type ClaimCommand,
+  type CreateResult,
+  type NewTasks,
+  taskExists,
+} from "../queue/command.ts";
 import { commandOverheadBytes, EntryWriter } from "../queue/command-codec.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../queue/registry.ts";
 
 /** New tasks of one sender, one queue and one priority. */
-export interface CreateDraft {
-  readonly tenant: string;
-  readonly queue: string;
-  readonly priority: number;
-  /** 1..256 */
-  readonly count: number;
-  readonly records: Buffer;
-  /** See CreateCommand. */
-  readonly rules?: Buffer | null;
+export interface CreateDraft extends NewTasks {
   /** Reports the result. `firstOffset` is the offset of the draft's first task in the block. */
   done(result: CreateResult, blockKey: Buffer, firstOffset: number): void;
   failed(error: QueueError): void;
@@ -50,23 +47,17 @@ export interface ProposedEntry {
   readonly weight: number;
 }
 
-/** Tasks that are assigned ids when their entry is built. */
-export interface NewTasks extends Pick<CreateDraft, "tenant" | "queue" | "count"> {
-  /** The records of the first draft. */
-  readonly records: Buffer;
-}
-
 /**
  * Returns the name under which new tasks look for a block to join. A key has only one such block
  * per queue, so that its tasks never join a block that precedes an earlier task of the key.
  */
-export function openBlockName(queue: string, priority: number, rules?: Buffer | null): string {
+export function draftName(queue: string, priority: number, rules?: Buffer | null): string {
   if (!rules) return `${queue}\0${priority}`;
   const key = taskKeyIn(rules);
   return key === "" ? `${queue}\0${priority}${rules.toString("latin1")}` : `${queue}\0\0${key}`;
 }
 
-/** Returns whether tasks may join the block that they found under their `openBlockName`. */
+/** Returns whether tasks may join the block that they found under their `draftName`. */
 export function canShareBlock(
   block: Pick<CreateDraft, "priority" | "rules">,
   priority: number,
@@ -103,8 +94,8 @@ class BlockDraft implements CommandCallback {
   }
 
   get tasks(): NewTasks {
-    const { tenant, queue, records } = this.drafts[0] as CreateDraft;
-    return { tenant, queue, count: this.count, records };
+    const { tenant, queue, priority, records } = this.drafts[0] as CreateDraft;
+    return { tenant, queue, priority, count: this.count, records };
   }
 
   command(): Command {
@@ -118,13 +109,15 @@ class BlockDraft implements CommandCallback {
           );
     const { tenant, queue, priority, rules = null } = first;
     const { key, count } = this;
-    const requestHash = null;
-    return { kind: "create", tenant, queue, priority, key, count, requestHash, records, rules };
+    const group = { tenant, queue, priority, count, records, rules, key, isRepeatable: false };
+    return { kind: "create", tenant, count, groups: [group] };
   }
 
   done(result: CommandResult): void {
     if (result.kind !== "created") return;
-    if (result.code === errorCodes.idempotency_conflict.number) {
+    // A client took the key first.
+    const [code] = result.codes;
+    if (code === taskExists || code === errorCodes.idempotency_conflict.number) {
       this.retry(this);
       return;
     }
@@ -142,8 +135,15 @@ class BlockDraft implements CommandCallback {
 
 /** Returns the part of a block's result that belongs to one draft. */
 function sliceOf(result: CreateResult, offset: number, draft: CreateDraft): CreateResult {
-  if (result.runAt === null) return result;
-  return { ...result, runAt: result.runAt.subarray(offset, offset + draft.count) };
+  if (result.codes.length === draft.count) return result;
+  const end = offset + draft.count;
+  const { kind, codes, createdAt, runAt } = result;
+  return {
+    kind,
+    codes: codes.slice(offset, end),
+    createdAt,
+    runAt: runAt?.subarray(offset, end) ?? null,
+  };
 }
 
 interface QueuedCommand {
@@ -177,7 +177,7 @@ class TenantBacklog {
   isPaused = false;
   /** The number of settles at the end of `waiting` that arrived since the last entry. */
   lastSettles = 0;
-  readonly openBlocks = new Map<string, BlockDraft>();
+  readonly draftBlocks = new Map<string, BlockDraft>();
 
   constructor(tenant: string) {
     this.tenant = tenant;
@@ -296,8 +296,9 @@ export class Proposer {
     const section = isLast ? sections.claim : tenant === null ? sections.internal : sections.client;
     const bytes = bulkBytes + commandBytes;
     const backlog = this.backlogOf(tenant ?? "");
-    if (command.kind === "create" && command.rules && backlog.openBlocks.size > 0) {
-      backlog.openBlocks.delete(openBlockName(command.queue, command.priority, command.rules));
+    if (command.kind === "create" && backlog.draftBlocks.size > 0) {
+      for (const { queue, priority, rules } of command.groups)
+        if (rules) backlog.draftBlocks.delete(draftName(queue, priority, rules));
     }
     this.push(backlog, { callback, command, bytes, section });
   }
@@ -370,8 +371,8 @@ export class Proposer {
   addCreate(draft: CreateDraft): void {
     const bytes = draft.records.length;
     const backlog = this.backlogOf(draft.tenant);
-    const group = openBlockName(draft.queue, draft.priority, draft.rules);
-    let block = backlog.openBlocks.get(group);
+    const group = draftName(draft.queue, draft.priority, draft.rules);
+    let block = backlog.draftBlocks.get(group);
     const fits =
       block &&
       canShareBlock(block.drafts[0] as CreateDraft, draft.priority, draft.rules) &&
@@ -379,7 +380,7 @@ export class Proposer {
       block.bytes + bytes <= constants.draftBytes;
     if (!block || !fits) {
       block = new BlockDraft((taken) => this.requeue(taken));
-      backlog.openBlocks.set(group, block);
+      backlog.draftBlocks.set(group, block);
       this.push(backlog, {
         callback: block,
         command: null,
@@ -451,7 +452,7 @@ export class Proposer {
   private fillFrom(backlog: TenantBacklog, draft: EntryDraft, isOnly: boolean): boolean {
     const { items } = draft;
     // A block must not grow after it has been taken.
-    backlog.openBlocks.clear();
+    backlog.draftBlocks.clear();
     backlog.lastSettles = 0;
     // A backlog's first command is exempt from the smaller multi-tenant limit.
     let weightMax: number = constants.entryWeight;
@@ -518,10 +519,14 @@ function workOf(tasks: number): number {
   return constants.proposerCommandWeight + tasks * constants.proposerTaskWeight;
 }
 
+/** Each further group of a create costs as much as this many tasks. */
+const groupTasks = 4;
+
 /** Returns how many tasks a command may touch, which predicts its cost better than its size. */
 function tasksOf(command: Command): number {
   switch (command.kind) {
     case "create":
+      return command.count + (command.groups.length - 1) * groupTasks;
     case "claim":
     case "settle":
       return command.count;

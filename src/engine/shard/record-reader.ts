@@ -2,7 +2,7 @@ import { asBuffer } from "../../common/base/bytes.ts";
 import { KiB } from "../../common/base/constants/index.ts";
 import { Slab } from "../../common/base/slab.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
-import { isTimedPayloadKey, keyBytes } from "../queue/state/keys.ts";
+import { keyBytes } from "../queue/state/keys.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
 
@@ -17,8 +17,8 @@ const aheadEntryBytes = 800;
  * Returns whether a payload row is read synchronously and never cached. That applies to the small
  * row of a single task, which is usually needed once, and costs less to read than to cache.
  */
-function isReadDirectly(key: string, bytes: number): boolean {
-  return bytes <= 4 * KiB && isTimedPayloadKey(key);
+export function isReadDirectly({ count, recordBytes }: TaskBlock): boolean {
+  return count === 1 && recordBytes <= 4 * KiB;
 }
 
 export class RecordReader {
@@ -43,23 +43,28 @@ export class RecordReader {
 
   /** Returns undefined if the caller must wait for `read`. */
   tryRead(block: TaskBlock): Buffer | undefined {
-    if (block.inlineRecords) return block.inlineRecords;
     const early = this.takeAhead(block);
     if (early) return early;
     const key = block.payloadKey;
     const unsaved = this.state.overlay.get(key);
     if (unsaved) return asBuffer(unsaved);
-    if (!isReadDirectly(key, block.recordBytes)) return this.cache.get(key);
+    if (!isReadDirectly(block)) return this.cached(block);
     if (this.syncReads === syncReadsMax) return undefined;
     if (this.syncReads++ === 0) queueMicrotask(this.resetSyncReads);
     return this.kv.getSync(keyBytes(key));
+  }
+
+  /** Records that were read before tasks joined the block are too short. */
+  private cached({ payloadKey, recordBytes }: TaskBlock): Buffer | undefined {
+    const records = this.cache.get(payloadKey);
+    return records?.length === recordBytes ? records : undefined;
   }
 
   private takeAhead(block: TaskBlock): Buffer | undefined {
     const records = this.ahead.get(block);
     if (!records) return undefined;
     this.dropAhead(block, records);
-    if (block.recordUpdates > 0) return undefined;
+    if (block.recordUpdates > 0 || records.length !== block.recordBytes) return undefined;
     // Later claims need the block's other tasks.
     if (block.count > 1) this.cache.put(block.payloadKey, records);
     return records;
@@ -80,7 +85,7 @@ export class RecordReader {
     const keys: Buffer[] = [];
     let bytes = 0;
     for (const block of blocks) {
-      if (block.inlineRecords || block.recordBytes > smallReadBytes) continue;
+      if (block.recordBytes > smallReadBytes) continue;
       // `takeAhead` cannot tell whether such records were read before or after the update.
       if (block.recordUpdates > 0) continue;
       const key = block.payloadKey;
@@ -111,13 +116,14 @@ export class RecordReader {
    * Reads records that are not in memory. Returns undefined if the block no longer exists. Large
    * reads are queued, because the claims of one log entry can request a gigabyte.
    */
-  read({ payloadKey: key, recordBytes: bytes }: TaskBlock): Promise<Buffer | undefined> {
-    if (bytes <= smallReadBytes) return this.readNow(key);
+  read(block: TaskBlock): Promise<Buffer | undefined> {
+    const bytes = block.recordBytes;
+    if (bytes <= smallReadBytes) return this.readNow(block);
     return new Promise<void>((start) => {
       this.waiting.push({ bytes, start });
       this.startReads();
     })
-      .then(() => this.cache.get(key) ?? this.readNow(key))
+      .then(() => this.cached(block) ?? this.readNow(block))
       .finally(() => {
         this.readingBytes -= bytes;
         this.startReads();
@@ -133,7 +139,8 @@ export class RecordReader {
     }
   }
 
-  private async readNow(key: string): Promise<Buffer | undefined> {
+  private async readNow(block: TaskBlock): Promise<Buffer | undefined> {
+    const key = block.payloadKey;
     const { overlay, recordUpdates } = this.state;
     // The records may have been updated while the read was queued, or while it runs.
     const unsaved = overlay.get(key);
@@ -141,7 +148,7 @@ export class RecordReader {
     const records = await this.kv.get(keyBytes(key));
     if (recordUpdates !== this.state.recordUpdates) return records;
     // An entry that was added meanwhile may belong to a new block with the same id.
-    if (records && !this.cache.get(key)) this.cache.put(key, records);
+    if (records && !isReadDirectly(block) && !this.cached(block)) this.cache.put(key, records);
     return records;
   }
 }
@@ -176,9 +183,8 @@ export class PayloadCache {
 
   /** Replaces an earlier entry, because a client may use the id of a removed task again. */
   put(key: string, records: Buffer): void {
-    const earlier = this.entries.get(key);
-    if (earlier) this.delete(key, earlier);
-    if (records.length > this.bytesMax || isReadDirectly(key, records.length)) return;
+    this.drop(key);
+    if (records.length > this.bytesMax) return;
     // A slice keeps its whole underlying buffer alive. Large ones usually fill it together.
     const { buffer, length } = records;
     const isShared = length >= sharedBytesMin && buffer.byteLength <= this.bytesMax / 8;
@@ -191,6 +197,11 @@ export class PayloadCache {
       if (this.bytes <= this.bytesMax * lowWatermark) return;
       this.delete(oldestKey, oldest);
     }
+  }
+
+  drop(key: string): void {
+    const records = this.entries.get(key);
+    if (records) this.delete(key, records);
   }
 
   private delete(key: string, records: Buffer): void {

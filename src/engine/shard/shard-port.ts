@@ -16,6 +16,7 @@ import type { StoreReader } from "../queue/footprint.ts";
 import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { Activities } from "../queue/state/activity.ts";
+import type { TaskBlock } from "../queue/state/block.ts";
 import type { State } from "../queue/state/state.ts";
 import type { MemberChange, RaftNodeStatus, RaftRole } from "../raft/types.ts";
 import type { FenceFile } from "../storage/fence-file.ts";
@@ -253,14 +254,13 @@ export interface ShardListener extends Partial<Pick<ShardData, "inSlices">> {
   ready(shard: Shard, queues: Iterable<QueueState>): void;
   leaseCanceled(
     shard: Shard,
-    blockKey: string,
-    offset: number,
+    id: Buffer,
     queue: QueueState,
     leaseToken: number,
     workerId: string,
   ): void;
   /** Reports the blocks in which tasks finished. */
-  finished(blockKeys: ReadonlySet<string>): void;
+  finished(blocks: ReadonlySet<TaskBlock>): void;
   /** Reports the topics that changed, each once per round (server/router/watches.ts). */
   changed?(shard: Shard, topics: ReadonlySet<string>): void;
   /** Reports that this replica started or stopped leading, or learned of another leader. */

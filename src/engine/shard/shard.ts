@@ -475,7 +475,7 @@ export class LiveShard implements Shard, ShardData {
   }
 
   readTask(tenant: string, blockKey: string, offset: number): Promise<TaskRead | null> {
-    return readTask(this, tenant, blockKey, offset);
+    return readTask(this, tenant, { blockKey, offset });
   }
 
   readOldestReady(queue: QueueState): Promise<number> {

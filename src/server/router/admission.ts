@@ -16,7 +16,7 @@ import { constants } from "../../common/base/constants/index.ts";
 import type { TenantQuotas } from "../../common/base/constants/tenancy.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { systemTenant } from "../../common/base/webhooks.ts";
-import type { CreateCommand } from "../../engine/queue/command.ts";
+import type { CreateGroup, NewTasks } from "../../engine/queue/command.ts";
 import { footprintOfCreate } from "../../engine/queue/commands/create.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../../engine/queue/footprint.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../engine/queue/registry.ts";
@@ -37,9 +37,6 @@ export interface AdmissionDeps {
   /** The budget of the memory pools. */
   readonly poolBytes: number;
 }
-
-/** New tasks of one queue, which become one block. */
-type NewTasks = Pick<CreateCommand, "tenant" | "queue" | "count" | "records" | "rules">;
 
 /** The rules of new tasks, which hold their key; null = none, undefined = unknown or several. */
 type Rules = Buffer | null | undefined;
@@ -182,7 +179,7 @@ export class Admission {
   }
 
   /**
-   * Admits a command according to its type's declaration.
+   * Admits a command other than a create (create-submission.ts), according to its type's declaration.
    * @param bytes - the approximate size of the command in the log
    * @param isInternal - true for the node's own commands, which needs no capacity unless it grows
    * @returns the reservation to release when the command has ended; see `releasing`
@@ -194,7 +191,6 @@ export class Admission {
     bytes: number,
     isInternal = false,
   ): Reservation | null {
-    if (command.kind === "create") return this.admitCreate(target, command, bytes);
     const { tenant = "" } = command as { tenant?: string };
     const shard = this.leaderOf(target);
     const rule = this.deps.registry.commandType(command.kind)?.admission;
@@ -321,13 +317,13 @@ export class Admission {
     return true;
   }
 
-  /** Creates in flight with the same id add one block, so they share one reservation. */
-  private admitCreate(
-    target: ShardTarget,
-    create: CreateCommand,
-    bytes: number,
-  ): Reservation | null {
+  /**
+   * Admits new tasks with given ids. Groups in flight with the same ids add their tasks once, so they
+   * share one reservation. See `admit`.
+   */
+  admitCreate(target: ShardTarget, create: CreateGroup): Reservation | null {
     const { tenant, queue, count, key } = create;
+    const bytes = create.records.length;
     const shard = this.leaderOf(target);
     if (shard && this.admitUnrestricted(shard, create)) return null;
     const name =

@@ -1,7 +1,9 @@
 /**
- * Builds the creates of one frame. Tasks with the same queue and priority are encoded immediately
- * into drafts of up to 256 tasks. A task with an idempotency key, or a run with the client's id, becomes
- * a separate command. The tasks of one `key` go to its home shard, in the order of the frame.
+ * Builds the creates of one frame. Tasks with the same queue, priority and rules are encoded immediately
+ * into groups of up to 256. The groups whose ids the client chose, by idempotency keys or run ids, form
+ * one command per shard. The others are drafts, to which a shard assigns ids.
+ *
+ * The tasks of one `key` go to its home shard, in the order of the frame.
  * Those of a queue that requires a shard (`requiredShardOf`) go there, whatever their key or run id.
  */
 
@@ -18,39 +20,33 @@ import {
   runIdOfBlock,
   shardOfTask,
   shardOfTaskId,
+  taskIdBytes,
   taskIdVersion,
   writeTaskId,
 } from "../../common/base/task/id.ts";
 import { equalsIgnoringWebhook, rulesIn, taskKeyIn } from "../../common/base/task/metadata.ts";
 import { ownerErrorMessages, ownerIn } from "../../common/base/task/owner.ts";
 import { keepsKeyOrder, type QueueSettings } from "../../common/base/task/queue-settings.ts";
-import type { CreateResult } from "../../engine/queue/command.ts";
+import { type CreateResult, type NewTasks, taskExists } from "../../engine/queue/command.ts";
 import { fanOutOf } from "../../engine/queue/footprint.ts";
-import type { CommandResult } from "../../engine/queue/registry.ts";
 import { encodeTaskRecord, RecordCursor } from "../../engine/queue/state/task-record.ts";
-import { type CommandCallback, canShareBlock, openBlockName } from "../../engine/shard/proposer.ts";
+import { type CreateDraft, canShareBlock, draftName } from "../../engine/shard/proposer.ts";
 import type { Admission } from "./admission.ts";
+import { type CreateCallback, CreateSubmission, RefusedKeys } from "./create-submission.ts";
 import type { DeferredSends } from "./deferred-sends.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
+import { keyedTaskId } from "./keyed-ids.ts";
 import { OwnerAccess } from "./owner-access.ts";
 import type { ShardTarget } from "./remote/remote-shard.ts";
-import {
-  type Hashing,
-  hashRequest,
-  hashSliceBytes,
-  keyedTaskId,
-  requestHash,
-} from "./request-hash.ts";
+import { findConflicts, type RepeatDeps, type RepeatedCreate } from "./repeats.ts";
 import type { CreateBatch, CreateResults, TaskToCreate } from "./router.ts";
 import type { RouterMetrics } from "./router-metrics.ts";
-import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
+import type { ForwardPolicy } from "./shard-routes.ts";
 import type { BatchTraces } from "./task-traces.ts";
-import type { Reservation } from "./tenant-usage.ts";
 
-export interface CreateDeps {
+export interface CreateDeps extends RepeatDeps {
   readonly shardCount: number;
-  readonly routes: ShardRoutes;
   readonly idempotentIds: IdempotentIds;
   readonly deferredSends: DeferredSends;
   queueSettings(tenant: string, queue: string): QueueSettings | null;
@@ -63,12 +59,10 @@ export interface CreateDeps {
 
 /** What `encodeTaskRecord` reserves for a record besides its payload and metadata, in bytes. */
 const recordHeadBytes = 48;
-/**
- * The work done in one slice of sending: a number of groups (about 10 µs each), and roughly a number
- * of bytes (hashing a payload takes 2 to 7 µs per KiB).
- */
-const sliceGroups = 32;
-const sliceBytes = hashSliceBytes;
+/** The most groups, tasks and about the most bytes that one slice sends. They bound a command. */
+const sliceGroups = 128;
+const sliceTasks = constants.sliceTasks;
+const sliceBytes = constants.draftBytes;
 
 const mixedRunError = new QueueError(
   "invalid_argument",
@@ -86,14 +80,14 @@ class Group {
   readonly key: string;
   /** The shard that their queue requires, if there are several. */
   queueHome: number | null = null;
-  /** Set for a task with an idempotency key. */
-  idempotent: IdempotentCreate | null = null;
+  /** For tasks with idempotency keys: the shard of their ids when they were added; otherwise -1. */
+  shard = -1;
+  /** For tasks with idempotency keys, one per task. */
+  idempotent: IdempotentCreate[] | null = null;
   /** The id that the client chose for its first task (`TaskToCreate.runId`), or null. */
   runId: Uint8Array | null = null;
-  /**
-   * The request hash, precomputed in slices if the records are large and the request is repeatable.
-   */
-  hash: string | null = null;
+  /** Once it is sent with the client's ids: `CreateGroup.key`. */
+  sentKey: Buffer | null = null;
   /** The encoded task fields that the state machine interprets, or null. */
   readonly rules: Buffer | null;
 
@@ -115,16 +109,17 @@ class Group {
     const records = this.writer.finish();
     const cursor = new RecordCursor(records);
     for (let i = 0; i < count; i++) cursor.next();
-    const part = (bytes: Buffer, items: readonly number[]) => {
+    const part = (bytes: Buffer, from: number, to?: number) => {
       const group = new Group(this, this.rules, bytes.length);
       group.queueHome = this.queueHome;
       group.writer.bytes(bytes);
-      group.items.push(...items);
+      group.items = this.items.slice(from, to);
+      group.idempotent = this.idempotent?.slice(from, to) ?? null;
       return group;
     };
     return [
-      part(records.subarray(0, cursor.at), this.items.slice(0, count)),
-      part(records.subarray(cursor.at), this.items.slice(count)),
+      part(records.subarray(0, cursor.at), 0, count),
+      part(records.subarray(cursor.at), count),
     ];
   }
 }
@@ -144,10 +139,9 @@ export class CreateBatchBuilder implements CreateBatch {
   private last: Group | null = null;
   private open: Map<string, Group> | null = null;
   private rejected: RejectedItems | null = null;
-  /** The tasks that have idempotency keys, by idempotency key. Only needed with several shards. */
+  /** The tasks that have idempotency keys, by idempotency key. */
   private idempotent: Map<string, IdempotentCreate> | null = null;
-  /** The error of each queue and key whose tasks were not sent, so that no later one overtakes them. */
-  private refused: Map<string, QueueError> | null = null;
+  private refused: RefusedKeys;
   /** Whether any task has a `key`. */
   private hasKeys = false;
   /** Whether any task has an id from its client, and whether any has none. */
@@ -172,6 +166,7 @@ export class CreateBatchBuilder implements CreateBatch {
     this.deps = deps;
     this.tenant = tenant;
     this.forwardPolicy = forwardPolicy;
+    this.refused = new RefusedKeys((queue) => deps.queueSettings(tenant, queue));
     this.traces = deps.metrics.traces?.batch("create") ?? null;
   }
 
@@ -230,43 +225,79 @@ export class CreateBatchBuilder implements CreateBatch {
 
   private groupFor(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
     const { queue, priority, idempotencyKey } = task;
-    if (idempotencyKey !== null) {
-      const group = this.newGroup(task, rules, bytes);
-      this.hasIds = true;
-      group.idempotent = this.idempotentCreate(idempotencyKey, group);
-      // Later tasks of its key must not join a group that is sent before it.
-      if (group.key !== "") this.open?.delete(openBlockName(queue, priority, rules));
-      return group;
-    }
+    if (idempotencyKey !== null) return this.keyedGroupFor(task, idempotencyKey, rules, bytes);
     this.hasUnkeyed = true;
     const { last } = this;
     const isSame = last?.queue === queue && last.priority === priority && rules === last.rules;
     if (isSame && hasCapacity(last, bytes)) return last;
-    const name = openBlockName(queue, priority, rules);
-    this.open ??= new Map();
-    let group = this.open.get(name);
-    if (!group || !hasCapacity(group, bytes) || !canShareBlock(group, priority, rules)) {
-      group = this.newGroup(task, rules, bytes);
-      this.open.set(name, group);
-    }
-    this.last = group;
-    return group;
+    this.last = this.openGroup(task, rules, bytes, null);
+    return this.last;
   }
 
   /** Tasks of one batch with the same idempotency key share the id of the first. */
-  private idempotentCreate(idempotencyKey: string, group: Group): IdempotentCreate {
-    const { idempotentIds, shardCount } = this.deps;
-    const baseId = keyedTaskId(this.tenant, idempotencyKey);
-    const home = group.queueHome;
-    // If the queue requires a shard, a repeat goes to the same shard, so the others need not be asked.
-    const key = home === null ? group.key : "";
-    const id =
-      home === null ? idempotentIds.newId(baseId, key) : keyedIdIn(baseId, home, shardCount);
-    const create = { baseId, key, id, isFound: false, error: null };
-    if (this.deps.shardCount === 1) return create;
+  private keyedGroupFor(
+    task: TaskToCreate,
+    idempotencyKey: string,
+    rules: Buffer | null,
+    bytes: number,
+  ): Group {
+    this.hasIds = true;
     this.idempotent ??= new Map();
-    if (!this.idempotent.has(idempotencyKey)) this.idempotent.set(idempotencyKey, create);
-    return this.idempotent.get(idempotencyKey) as IdempotentCreate;
+    let create = this.idempotent.get(idempotencyKey);
+    // The first request with an idempotency key creates the task, so a later one must not overtake it.
+    if (create) this.open = null;
+    else {
+      create = this.idempotentCreate(task.queue, idempotencyKey, rules);
+      this.idempotent.set(idempotencyKey, create);
+    }
+    const group = this.openGroup(task, rules, bytes, create);
+    if (group.key !== "") this.last = null;
+    if (group.idempotent) group.idempotent.push(create);
+    else group.idempotent = [create];
+    return group;
+  }
+
+  /** Returns the newest group that the task may join, or a new one. */
+  private openGroup(
+    task: TaskToCreate,
+    rules: Buffer | null,
+    bytes: number,
+    create: IdempotentCreate | null,
+  ): Group {
+    const { shardCount } = this.deps;
+    const shard = create ? shardOfTaskId(create.id, 0, shardCount) : -1;
+    let name = draftName(task.queue, task.priority, rules);
+    // The tasks of a `key` stay in order, so they have only one open group.
+    if (create && taskKeyIn(rules) === "") name = `${shard} ${name}`;
+    this.open ??= new Map();
+    const group = this.open.get(name);
+    if (
+      group?.shard === shard &&
+      canShareBlock(group, task.priority, rules) &&
+      hasCapacity(group, bytes)
+    )
+      return group;
+    const next = this.newGroup(task, rules, bytes);
+    next.shard = shard;
+    this.open.set(name, next);
+    return next;
+  }
+
+  private idempotentCreate(
+    queue: string,
+    idempotencyKey: string,
+    rules: Buffer | null,
+  ): IdempotentCreate {
+    const { deps, tenant } = this;
+    const baseId = keyedTaskId(tenant, idempotencyKey);
+    const home = queueHomeOf(deps, tenant, queue);
+    // If the queue requires a shard, a repeat goes to the same shard, so the others need not be asked.
+    const key = home === null ? taskKeyIn(rules) : "";
+    const id =
+      home === null
+        ? deps.idempotentIds.newId(baseId, key)
+        : keyedIdIn(baseId, home, deps.shardCount);
+    return { baseId, key, id, isFound: false, error: null };
   }
 
   private newGroup(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
@@ -311,7 +342,8 @@ export class CreateBatchBuilder implements CreateBatch {
     const rights = this.access?.lookUp(routes) ?? null;
     const hasKeys = this.hasKeys && !invalid;
     if (!rights && !hasKeys) return slice;
-    const keyed = [...(this.idempotent?.values() ?? [])].filter(({ key }) => key !== "");
+    const all = this.deps.shardCount > 1 ? this.idempotent?.values() : undefined;
+    const keyed = [...(all ?? [])].filter(({ key }) => key !== "");
     // A batch that is not forwarded is either redirected, or this node leads all shards.
     const ids = shouldForward ? idempotentIds.lookUp(tenant, keyed) : null;
     const isDeferred = deferredSends.defer({ tenant, queues, hasKeys, rights, ids, slice });
@@ -323,38 +355,53 @@ export class CreateBatchBuilder implements CreateBatch {
     results: CreateResultColumns,
     wait: Countdown,
   ): WorkSlice {
-    const { groups } = this;
+    const { groups, deps, tenant } = this;
+    const batch = { deps, tenant, results, wait };
     let sent = 0;
-    let hashing: Hashing<string> | null = null;
     return () => {
-      let bytes = 0;
-      for (const to = Math.min(groups.length, sent + sliceGroups); sent < to; sent++) {
-        if (runId === null && groups[sent]?.runId === null) this.splitAtQuota(sent);
+      const commands: PendingCommands = new Map();
+      const last = sent + sliceGroups;
+      for (
+        let bytes = 0, tasks = 0;
+        sent < groups.length && sent < last && tasks < sliceTasks;
+        sent++
+      ) {
+        if (groups[sent]?.idempotent) this.splitAtMovedTask(sent);
+        else if (runId === null && groups[sent]?.runId === null) this.splitAtQuota(sent);
         const group = groups[sent] as Group;
+        if (bytes > 0 && bytes + group.writer.length > sliceBytes) break;
         bytes += group.writer.length;
-        if (bytes > sliceBytes && bytes > group.writer.length) return false;
-        const isRepeatable = (runId ?? group.runId ?? group.idempotent) !== null;
-        if (isRepeatable && group.writer.length > sliceBytes && !invalid) {
-          hashing ??= hashOf(group);
-          const { done, value } = hashing.next();
-          if (!done) return false;
-          group.hash = value;
-          hashing = null;
+        tasks += group.items.length;
+        try {
+          const error = invalid ?? (group.runId && this.checkRunId(group.runId, group));
+          if (error) throw error;
+          const firstId = runId ? runIdOfBlock(runId, sent, deps.shardCount) : group.runId;
+          this.sendGroup(group, firstId, shouldForward, commands, batch);
+        } catch (error) {
+          if (!(error instanceof QueueError)) throw error;
+          this.refused.add(group, error);
+          for (const item of group.items) results.fail(item, item + 1, error);
         }
-        wait.add();
-        const callback = new GroupCallback(this.deps, group, results, wait);
-        const error = invalid ?? (group.runId && this.checkRunId(group.runId, group));
-        if (error) {
-          callback.failSoon(error);
-          continue;
-        }
-        const firstId = runId ? runIdOfBlock(runId, sent, this.deps.shardCount) : group.runId;
-        this.sendGroup(group, firstId, callback, shouldForward);
       }
+      // What was admitted in this slice may no longer be in the next.
+      submitAll(commands);
       if (sent < groups.length) return false;
-      wait.start(this.deps);
+      wait.start(deps);
       return true;
     };
+  }
+
+  /** Gives a keyed task a group of its own if another shard has its idempotency key, or may have it. */
+  private splitAtMovedTask(index: number): void {
+    const { deps, tenant, groups } = this;
+    if (deps.shardCount === 1) return;
+    const group = groups[index] as Group;
+    const moved = (group.idempotent as IdempotentCreate[]).findIndex((create) => {
+      deps.idempotentIds.findLocally(tenant, create);
+      return create.isFound || create.error !== null;
+    });
+    if (moved >= 0 && group.items.length > 1)
+      groups.splice(index, 1, ...group.split(Math.max(moved, 1)));
   }
 
   /** Splits a group after the last task that the quota allows, because a block is admitted whole. */
@@ -415,7 +462,7 @@ export class CreateBatchBuilder implements CreateBatch {
 
   private *shardsOfIds(): Iterable<number> {
     for (const { runId, idempotent, queueHome } of this.groups) {
-      const id = runId ?? idempotent?.id;
+      const id = runId ?? idempotent?.[0]?.id;
       if (id) yield queueHome ?? shardOfTaskId(id, 0, this.deps.shardCount);
     }
   }
@@ -439,67 +486,89 @@ export class CreateBatchBuilder implements CreateBatch {
     return routes.target(home, routes.shouldForward([], "ifLeading"));
   }
 
+  /** @throws QueueError why none of its tasks is sent */
   private sendGroup(
     group: Group,
     runId: Uint8Array | null,
-    callback: GroupCallback,
     shouldForward: boolean,
+    commands: PendingCommands,
+    batch: SentBatch,
   ): void {
-    const { deps, tenant } = this;
-    const records = group.writer.finish();
-    const { queue, priority, idempotent } = group;
-    const count = group.items.length;
-    try {
-      const refusal =
-        this.access?.errorOf(ownerIn(group.rules)) ??
-        idempotent?.error ??
-        this.refused?.get(`${queue}\0${group.key}`);
-      if (refusal) throw refusal;
-      if (idempotent) deps.idempotentIds.findLocally(tenant, idempotent);
-      const id = runId ?? idempotent?.id ?? null;
-      if (id === null) {
-        const shard = this.targetOf(group, records.length);
-        callback.shard = shard;
-        const rules = group.rules;
-        const [done, failed] = [callback.drafted.bind(callback), callback.failed.bind(callback)];
-        const draft = { tenant, queue, priority, count, records, rules, done, failed };
-        callback.reservation = deps.admission.admitDraft(shard, draft);
-        shard.create(draft);
-        return;
-      }
-      const isKeyed = idempotent !== null;
-      const key = idempotent?.id ?? asBuffer(id).subarray(0, blockKeyBytes);
-      // A block key is valid in every shard. Only the last byte of its tasks' ids differs.
-      const shard = deps.routes.target(
-        (isKeyed ? null : group.queueHome) ?? shardOfTaskId(id, 0, deps.shardCount),
-        shouldForward || idempotent?.isFound === true,
-      );
-      callback.shard = shard;
-      callback.key = key;
-      const rules = group.rules;
-      const hash = group.hash ?? requestHash(queue, priority, records, isKeyed);
-      const command = {
-        kind: "create",
-        tenant,
-        queue,
-        priority,
-        key,
-        count,
-        requestHash: hash,
-        records,
-        rules,
-      } as const;
-      callback.reservation = deps.admission.admit(shard, command, records.length);
-      shard.submit(command, records.length, callback);
-    } catch (error) {
-      if (!(error instanceof QueueError)) throw error;
-      if (group.key !== "" && this.isOrdered(group)) {
-        this.refused ??= new Map();
-        this.refused.set(`${queue}\0${group.key}`, error);
-      }
-      callback.failSoon(error);
+    const { deps, tenant, refused } = this;
+    const { queue, priority, rules, idempotent } = group;
+    const first = idempotent?.[0];
+    const refusal = this.access?.errorOf(ownerIn(rules)) ?? first?.error;
+    if (refusal) throw refusal;
+    const [count, records] = [group.items.length, group.writer.finish()];
+    const id = runId ?? first?.id;
+    if (!id) {
+      // Drafts and commands reach a shard in the order of the frame.
+      submitAll(commands);
+      this.sendDraft(group, { tenant, queue, priority, count, records, rules }, batch);
+      return;
     }
+    // A block key is valid in every shard. Only the last byte of its tasks' ids differs.
+    const shard = (first ? null : group.queueHome) ?? shardOfTaskId(id, 0, deps.shardCount);
+    let command = commands.get(shard);
+    if (!command) {
+      const target = deps.routes.target(shard, shouldForward || first?.isFound === true);
+      const sent = new SentGroups(batch, shard);
+      command = { sent, submission: new CreateSubmission(deps.admission, target, refused, sent) };
+      commands.set(shard, command);
+    }
+    const key = idempotent ? idsOf(idempotent) : asBuffer(id).subarray(0, blockKeyBytes);
+    group.sentKey = key;
+    command.sent.groups.push(group);
+    command.submission.add({
+      tenant,
+      queue,
+      priority,
+      count,
+      records,
+      rules,
+      key,
+      isRepeatable: true,
+    });
   }
+
+  private sendDraft(group: Group, tasks: NewTasks, batch: SentBatch): void {
+    this.refused.check(tasks);
+    const shard = this.targetOf(group, tasks.records.length);
+    const reservation = this.deps.admission.admitDraft(shard, tasks);
+    const sent = new SentGroups(batch, shard.id);
+    sent.groups.push(group);
+    const { tenant, queue, priority, count, records, rules = null } = tasks;
+    const done: CreateDraft["done"] = (result, blockKey, firstOffset) => {
+      reservation?.release();
+      group.sentKey = blockKey;
+      sent.done(result, firstOffset);
+    };
+    const failed = (error: QueueError) => {
+      reservation?.release();
+      sent.failed(error);
+    };
+    shard.create({ tenant, queue, priority, count, records, rules, done, failed });
+  }
+}
+
+/** The commands of the current slice, by shard. */
+type PendingCommands = Map<
+  number,
+  { readonly sent: SentGroups; readonly submission: CreateSubmission }
+>;
+
+function submitAll(commands: PendingCommands): void {
+  if (commands.size === 0) return;
+  for (const { submission } of commands.values()) submission.submit();
+  commands.clear();
+}
+
+function idsOf(creates: readonly IdempotentCreate[]): Buffer {
+  if (creates.length === 1) return (creates[0] as IdempotentCreate).id;
+  const ids = Buffer.allocUnsafe(creates.length * taskIdBytes);
+  for (let i = 0; i < creates.length; i++)
+    ids.set((creates[i] as IdempotentCreate).id, i * taskIdBytes);
+  return ids;
 }
 
 /** Returns the shard that a queue requires; null if it requires none, or if there is one shard. */
@@ -525,12 +594,11 @@ function isSameRun(a: Group, b: Group): boolean {
   );
 }
 
-function hashOf({ queue, priority, writer, idempotent }: Group): Hashing<string> {
-  return hashRequest(queue, priority, writer.finish(), idempotent !== null);
-}
-
-function hasCapacity({ items, writer }: Group, bytes: number): boolean {
-  return items.length < constants.blockTasks && writer.length + bytes <= constants.blockBytes;
+function hasCapacity({ items, writer, idempotent }: Group, bytes: number): boolean {
+  return (
+    items.length < constants.blockTasks &&
+    writer.length + bytes <= (idempotent ? constants.keyedBlockBytes : constants.blockBytes)
+  );
 }
 
 /**
@@ -563,57 +631,91 @@ export class Countdown {
   }
 }
 
-/** Copies the result of one group into the result columns of its frame. */
-class GroupCallback implements CommandCallback {
-  private readonly deps: CreateDeps;
-  private readonly group: Group;
-  private readonly results: CreateResultColumns;
-  private readonly wait: Countdown;
-  shard: ShardTarget | null = null;
-  key: Buffer | null = null;
-  reservation: Reservation | null = null;
+interface SentBatch {
+  readonly deps: CreateDeps;
+  readonly tenant: string;
+  readonly results: CreateResultColumns;
+  readonly wait: Countdown;
+}
 
-  constructor(deps: CreateDeps, group: Group, results: CreateResultColumns, wait: Countdown) {
-    this.deps = deps;
-    this.group = group;
-    this.results = results;
-    this.wait = wait;
+/** Copies the result of one command or draft into the result columns of its frame. */
+class SentGroups implements CreateCallback {
+  readonly groups: Group[] = [];
+  private readonly batch: SentBatch;
+  private readonly shard: number;
+
+  constructor(batch: SentBatch, shard: number) {
+    this.batch = batch;
+    this.shard = shard;
+    batch.wait.add();
   }
 
-  drafted(result: CreateResult, blockKey: Buffer, firstOffset: number): void {
-    this.reservation?.release();
-    const { items } = this.group;
-    const { shardCount } = this.deps;
-    const shard = this.shard?.id ?? 0;
-    const { results } = this;
-    for (let i = 0; i < items.length; i++) {
-      const item = items[i] as number;
-      results.codes[item] = result.code;
-      if (result.code === 0) results.accepted++;
-      results.createdAtMs[item] = result.createdAt;
-      results.duplicates[item] = result.duplicate ? 1 : 0;
-      if (result.runAt) results.runAtMs[item] = result.runAt[i] as number;
-      if (result.code !== 0) continue;
-      writeTaskId(blockKey, firstOffset + i, shard, shardCount, results.ids, 16 * item);
+  /** @param firstOffset - of a draft's tasks in their block */
+  done({ codes, createdAt, runAt, errors }: CreateResult, firstOffset = 0): void {
+    const { results, deps, wait } = this.batch;
+    let at = 0;
+    for (const { items, idempotent, sentKey } of this.groups) {
+      for (let i = 0; i < items.length; i++, at++) {
+        const [item, code] = [items[i] as number, codes[at] as number];
+        const error = errors?.get(at);
+        if (error) results.fail(item, item + 1, error);
+        else if (code !== 0 && code !== taskExists) results.codes[item] = code;
+        else {
+          const key = idempotent?.[i]?.id ?? (sentKey as Buffer);
+          writeTaskId(key, firstOffset + i, this.shard, deps.shardCount, results.ids, 16 * item);
+          results.createdAtMs[item] = createdAt;
+          if (runAt) results.runAtMs[item] = runAt[at] as number;
+          if (code === taskExists) results.duplicates[item] = 1;
+          results.accepted++;
+        }
+      }
     }
-    this.wait.completeOne();
-  }
-
-  failSoon(error: QueueError): void {
-    this.deps.soon(() => this.failed(error));
+    if (codes.includes(taskExists)) void this.rejectConflicts().finally(() => wait.completeOne());
+    else wait.completeOne();
   }
 
   failed(error: QueueError): void {
-    this.reservation?.release();
-    for (const item of this.group.items) this.results.fail(item, item + 1, error);
-    this.wait.completeOne();
+    const { results, wait } = this.batch;
+    for (const { items } of this.groups)
+      for (const item of items) results.fail(item, item + 1, error);
+    wait.completeOne();
   }
 
-  done(result: CommandResult): void {
-    assert(result.kind === "created" && this.key !== null, "result of a create", result.kind);
-    this.drafted(result, this.key, 0);
+  /** Rejects the tasks whose ids were in use, unless they repeat the earlier requests. */
+  private async rejectConflicts(): Promise<void> {
+    const { deps, tenant, results } = this.batch;
+    const creates: (RepeatedCreate & { readonly item: number })[] = [];
+    for (const { queue, items, writer } of this.groups) {
+      const cursor = new RecordCursor(writer.finish());
+      for (const item of items) {
+        cursor.next();
+        if (results.duplicates[item] === 0) continue;
+        const id = results.ids.subarray(16 * item, 16 * item + 16);
+        creates.push({
+          item,
+          id,
+          queue,
+          payload: cursor.records.subarray(cursor.payloadFrom, cursor.payloadTo),
+        });
+      }
+    }
+    const errors = await findConflicts(deps, tenant, this.shard, creates).catch(() => null);
+    for (const [i, { item, id }] of creates.entries()) {
+      const error = errors ? errors[i] : uncomparedError;
+      if (!error) continue;
+      id.fill(0);
+      results.duplicates[item] = 0;
+      results.accepted--;
+      results.fail(item, item + 1, error);
+    }
   }
 }
+
+/** A task with the id exists, which a definite error would deny. */
+const uncomparedError = new QueueError(
+  "unknown_outcome",
+  "a task with this id exists, but could not be read to compare it: send the request again",
+);
 
 export const queueClosedMessage =
   "the queue is closed and accepts no new tasks here (quorumq queue open reopens it)";
@@ -625,7 +727,7 @@ const errorMessages: Partial<Record<string, string>> = {
   queue_closed: queueClosedMessage,
   ...ownerErrorMessages,
   invalid_argument: invalidPriorityMessage,
-  idempotency_conflict: "the key or run id was used for another request",
+  idempotency_conflict: "the run id was used for another request",
   overloaded: "this shard has no capacity for another fairness key",
   no_leader: "no leader is known for the home shard of the key or queue",
 };

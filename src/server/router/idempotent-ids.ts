@@ -1,15 +1,14 @@
 /**
  * Chooses the ids of tasks with idempotency keys. Such a task must be stored in the home shard of
  * its `key`, if it has one, so an idempotency key has one possible id per shard (`keyedIdIn`). A
- * create goes to the id that already exists, if any does, and that shard decides whether it is a
- * repeat or a conflict.
+ * create goes to the id that already exists, if any does.
  */
 import { constants } from "../../common/base/constants/index.ts";
 import type { Timers } from "../../common/base/effects.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { homeShardOfKey } from "../../common/base/task/home-shard.ts";
 import { keyedIdIn, shardOfTaskId } from "../../common/base/task/id.ts";
-import { existingBlocksQuery } from "../../engine/shard/queries/core-queries.ts";
+import { existingTasksQuery } from "../../engine/shard/queries/core-queries.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
 
 /** A create with an idempotency key. */
@@ -54,8 +53,7 @@ export class IdempotentIds {
     for (const replica of routes.replicas()) {
       if (replica.id === own) continue;
       const id = keyedIdIn(create.baseId, replica.id, routes.shardCount);
-      if (replica.store.block(id.toString("latin1"))?.queue.tenant.name === tenant)
-        useExisting(create, id);
+      if (replica.queueOf(tenant, id.toString("latin1")) !== null) useExisting(create, id);
     }
   }
 
@@ -99,7 +97,7 @@ export class IdempotentIds {
     await reads.barrier();
     if (replica && replica === routes.replica(shard)) return null;
     const ids = creates.map(({ baseId }) => keyedIdIn(baseId, shard, routes.shardCount));
-    return reads.query(existingBlocksQuery, { tenant, keys: ids.map((id) => id.toString("hex")) });
+    return reads.query(existingTasksQuery, { tenant, ids: ids.map((id) => id.toString("hex")) });
   }
 
   /** @param exists - by create; undefined if the shard did not respond */

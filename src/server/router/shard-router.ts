@@ -12,9 +12,10 @@ import type { QueueError } from "../../common/base/errors.ts";
 import { FairScheduler, type Slices, type TimeShares } from "../../common/base/fair-scheduler.ts";
 import { RequestBudget } from "../../common/base/request-budget.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
-import { formatTaskId, writeTaskId } from "../../common/base/task/id.ts";
+import { formatTaskId } from "../../common/base/task/id.ts";
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
+import type { TaskBlock } from "../../engine/queue/state/block.ts";
 import type { Query } from "../../engine/shard/queries/query.ts";
 import type { QueueState } from "../../engine/shard/queries/queue-counts.ts";
 import type { TaskRead } from "../../engine/shard/queries/task-reads.ts";
@@ -389,12 +390,7 @@ export class ShardRouter implements Router, ShardListener {
 
   async cancel(tenant: string, id: Uint8Array): Promise<TaskView> {
     const { shard, blockKey, offset } = locateTask(id, this.shardCount);
-    const command = {
-      kind: "cancel",
-      tenant,
-      key: Buffer.from(blockKey, "latin1"),
-      offset,
-    } as const;
+    const command = { kind: "cancel", tenant, blockKey, offset } as const;
     const options = { forward: "ifConcerned", errors: cancelErrors } as const;
     // With `maxFailed: 0` the cancel removes the task, so that it can be read only beforehand.
     const mayRemove = this.routes.any()?.tenant(tenant)?.hasMaxFailed === true;
@@ -503,8 +499,8 @@ export class ShardRouter implements Router, ShardListener {
     return () => this.readyListeners.delete(tenant);
   }
 
-  finished(blockKeys: ReadonlySet<string>): void {
-    this.reads.finished(blockKeys);
+  finished(blocks: ReadonlySet<TaskBlock>): void {
+    this.reads.finished(blocks);
   }
 
   changed(shard: Shard, topics: ReadonlySet<string>): void {
@@ -520,14 +516,11 @@ export class ShardRouter implements Router, ShardListener {
 
   leaseCanceled(
     shard: Shard,
-    blockKey: string,
-    offset: number,
+    id: Buffer,
     queue: QueueState,
     leaseToken: number,
     workerId: string,
   ): void {
-    const id = Buffer.alloc(16);
-    writeTaskId(Buffer.from(blockKey, "latin1"), offset, shard.id, this.shardCount, id);
     const event = { tenant: queue.tenant.name, taskId: formatTaskId(id), leaseToken, workerId };
     this.notifyCancel(event);
     if (shard.leads) this.exchange?.leaseCanceled(shard, event);

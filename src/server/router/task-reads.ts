@@ -1,14 +1,16 @@
 /** Reads single tasks from any replica, linearizably if requested, and waits for their results. */
 
+import { asBuffer } from "../../common/base/bytes.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { Effects } from "../../common/base/effects.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import {
-  blockKeyLength,
+  addressOfId,
   formatTaskId,
   shardOfTask,
-  taskIdVersion,
+  type TaskAddress,
 } from "../../common/base/task/id.ts";
+import { col, isPending, type TaskBlock, taskState } from "../../engine/queue/state/block.ts";
 import type { TaskRead } from "../../engine/shard/queries/task-reads.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { TaskReadArgs } from "./remote/remote-queries.ts";
@@ -27,10 +29,8 @@ export interface TaskReadsDeps extends Pick<Effects, "clock" | "timers"> {
 }
 
 /** The location of a task. */
-export interface TaskLocation {
+export interface TaskLocation extends TaskAddress {
   readonly shard: number;
-  readonly blockKey: string;
-  readonly offset: number;
 }
 
 export interface ResultOptions {
@@ -49,8 +49,7 @@ const pauseMs = 250;
 export function locateTask(id: Uint8Array, shardCount: number): TaskLocation {
   const shard = shardOfTask(id, 0, shardCount);
   if (shard < 0) throw notFound();
-  const blockKey = Buffer.from(id.subarray(0, blockKeyLength(id, 0))).toString("latin1");
-  return { shard, blockKey, offset: taskIdVersion(id) === 8 ? 0 : (id[14] as number) };
+  return { shard, ...addressOfId(asBuffer(id)) };
 }
 
 export class TaskReads {
@@ -207,9 +206,16 @@ export class TaskReads {
   }
 
   /** Wakes the reads that wait for tasks of these blocks. */
-  finished(blockKeys: ReadonlySet<string>): void {
+  finished(blocks: ReadonlySet<TaskBlock>): void {
     if (this.waits.size === 0) return;
-    for (const key of blockKeys) for (const notify of this.waits.get(key) ?? []) notify();
+    const wake = (key: string) => this.waits.get(key)?.forEach((notify) => void notify());
+    for (const block of blocks) {
+      wake(block.key);
+      for (let i = 0; block.ids !== null && i < block.count; i++) {
+        const state = block.get(col.STATE, i);
+        if (state !== taskState.ready && !isPending(state)) wake(block.addressOf(i).blockKey);
+      }
+    }
   }
 
   /** Makes every waiting read check again. */

@@ -1,7 +1,7 @@
 /** Checks every response against the outcome that the oracle derives from the durable log. */
 import { errorCodes } from "../../../src/common/base/errors.ts";
 import { formatTaskId } from "../../../src/common/base/task/id.ts";
-import { keyedTaskId } from "../../../src/server/router/request-hash.ts";
+import { keyedTaskId } from "../../../src/server/router/keyed-ids.ts";
 import type {
   CreateResults,
   Grant,

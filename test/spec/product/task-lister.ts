@@ -73,7 +73,7 @@ export class TaskLister {
 }
 
 async function readContents(shard: ShardData, ref: TaskRef): Promise<Contents> {
-  const task = present(await readTask(shard, specTenant, ref.blockKey, ref.offset), "a task");
+  const task = present(await readTask(shard, specTenant, ref), "a task");
   const {
     fairnessKey: key,
     tags = [],

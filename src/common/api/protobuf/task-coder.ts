@@ -71,7 +71,7 @@ const noTerms: LeaseTerms = { needsReceipt: false, fullMs: [] };
 
 /** Encodes a `task` event for the first task of the grant. */
 export function encodeTask(grant: Grant, terms = noTerms): Buffer {
-  const shared = new SharedFields().of(grant, terms.fullMs[0] ?? 0);
+  const shared = new SharedFields().of(grant, 0, terms.fullMs[0] ?? 0);
   const size = (grant.payloadTo[0] as number) - (grant.payloadFrom[0] as number);
   const writer = frameWriter(shared.length + ownBytes + size + 8);
   const lengthBytes = varintBytes(shared.length + ownBytes + size);
@@ -99,8 +99,9 @@ export function encodeTaskBatch(
   const metadata = new MetadataFields();
   let index = 0;
   for (const grant of grants) {
-    const shared = fields.of(grant, terms.fullMs[index++] ?? 0);
+    const fullMs = terms.fullMs[index++] ?? 0;
     for (let i = 0; i < grant.count; i++) {
+      const shared = fields.of(grant, i, fullMs);
       const size = (grant.payloadTo[i] as number) - (grant.payloadFrom[i] as number);
       const own = metadata.of(grant, i);
       const lengthBytes = varintBytes(shared.length + ownBytes - 4 + size + (own?.length ?? 0));
@@ -125,27 +126,31 @@ function expectedBytes(grant: Grant): number {
 }
 
 /**
- * Encodes the fields that all tasks of a grant share. Tasks with a key arrive in a grant each, and
- * consecutive ones differ in little but their creation time, so that field comes last.
+ * Encodes the fields that consecutive tasks usually share. Their creation times differ most often, so
+ * that field comes last.
  */
 class SharedFields {
   private readonly writer = new ByteWriter(256);
   private last: Grant | null = null;
   private fullLeaseMs = 0;
+  private createdAtMs = 0;
   private claimEnd = 0;
   private queueEnd = 0;
   private bytes: Buffer = noBytes;
 
   /** The result is valid until the next call. */
-  of(grant: Grant, fullLeaseMs: number): Buffer {
+  of(grant: Grant, i: number, fullLeaseMs: number): Buffer {
     const { writer, last } = this;
+    const createdAtMs = grant.createdAtMs[i] as number;
+    if (grant === last && createdAtMs === this.createdAtMs) return this.bytes;
     this.last = grant;
     const isSameClaim =
       last !== null && sharesClaim(last, grant) && fullLeaseMs === this.fullLeaseMs;
     this.fullLeaseMs = fullLeaseMs;
     const isSameQueue =
       isSameClaim && last.queue === grant.queue && last.priority === grant.priority;
-    if (isSameQueue && last.createdAtMs === grant.createdAtMs) return this.bytes;
+    if (isSameQueue && createdAtMs === this.createdAtMs) return this.bytes;
+    this.createdAtMs = createdAtMs;
     if (!isSameClaim) this.putClaim(grant);
     if (!isSameQueue) {
       writer.length = this.claimEnd;
@@ -154,7 +159,7 @@ class SharedFields {
       this.queueEnd = writer.length;
     }
     writer.length = this.queueEnd;
-    putTimestampField(writer, 12, grant.createdAtMs);
+    putTimestampField(writer, 12, createdAtMs);
     this.bytes = writer.buffer.subarray(0, writer.length);
     return this.bytes;
   }

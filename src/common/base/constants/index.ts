@@ -92,6 +92,14 @@ export const constants = {
   blockTasks: 256,
   /** Bytes of a block's records. It holds any gRPC message, as a create with a run id needs. */
   blockBytes: 10 * MiB,
+  /** The tasks and the bytes of records up to which keyed tasks share a block. */
+  keyedBlockTasks: 64,
+  keyedBlockBytes: 64 * KiB,
+  /** How long a block accepts further keyed tasks, and how many blocks of a shard do at a time. */
+  openBlockMs: 1_000,
+  openBlocks: 1_024,
+  /** A removed task's record and result are erased from a shared block after one to two such periods. */
+  eraseMs: 60_000,
   /** The highest `tenants.queues`. */
   queuesPerShard: 1_000_000,
   /** Undelivered changes of settings beyond which every further one needs capacity in a pool. */

@@ -150,8 +150,6 @@ interface FieldSpec {
   readonly create: number;
   /** Field number in Task (proto/workerpb.proto). */
   readonly task: number;
-  /** Whether a create with the same idempotency key and a different value is a conflict. */
-  readonly isCompared: boolean;
   /**
    * Set if the queue acts on the field. With `queue`, a queue can define a default for its tasks
    * (queue-settings.ts).
@@ -180,7 +178,6 @@ export const taskFields: {
     pattern: "^https?://[\\x21-\\x7e]+$",
     create: 5,
     task: 5,
-    isCompared: true,
     isOriginalOnly: true,
     doc: "URL to call when the task finishes",
   },
@@ -192,7 +189,6 @@ export const taskFields: {
     charsMax: 256,
     create: 10,
     task: 21,
-    isCompared: false,
     doc: "W3C trace context, passed to the worker",
   },
   traceState: {
@@ -203,7 +199,6 @@ export const taskFields: {
     charsMax: 512,
     create: 11,
     task: 22,
-    isCompared: false,
     doc: "W3C trace state, passed to the worker",
   },
   timeLimitSeconds: {
@@ -212,7 +207,6 @@ export const taskFields: {
     maximum: 86_400,
     create: 21,
     task: 23,
-    isCompared: true,
     doc: "Time limit of one attempt, in seconds",
   },
   tags: {
@@ -224,7 +218,6 @@ export const taskFields: {
     pattern: "^[\\x21-\\x2b\\x2d-\\x7e]+$",
     create: 22,
     task: 24,
-    isCompared: true,
     doc: "Label for finding tasks",
   },
   schedule: {
@@ -235,7 +228,6 @@ export const taskFields: {
     pattern: "^[A-Za-z0-9._:-]+$",
     create: 30,
     task: 30,
-    isCompared: false,
     doc: "Name of the schedule that created the task",
   },
   scheduledAt: {
@@ -246,7 +238,6 @@ export const taskFields: {
     pattern: "^[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9:.]+([Zz]|[+-][0-9]{2}:[0-9]{2})$",
     create: 31,
     task: 31,
-    isCompared: false,
     doc: "Time for which the task was scheduled",
   },
   workflowId: {
@@ -257,7 +248,6 @@ export const taskFields: {
     pattern: "^[A-Za-z0-9._:-]+$",
     create: 32,
     task: 32,
-    isCompared: false,
     isOriginalOnly: true,
     doc: "ID of the workflow that the task belongs to",
   },
@@ -269,7 +259,6 @@ export const taskFields: {
     pattern: "^[A-Za-z0-9._:-]+$",
     create: 33,
     task: 33,
-    isCompared: false,
     isOriginalOnly: true,
     doc: "Name of the task in its workflow",
   },
@@ -281,7 +270,6 @@ export const taskFields: {
     pattern: "^[0-9a-f-]+$",
     create: 34,
     task: 34,
-    isCompared: false,
     isOriginalOnly: true,
     doc: "ID of the task that invoked this one as a step",
   },
@@ -300,7 +288,6 @@ export const taskFields: {
     charsMax: 32,
     create: 41,
     task: 41,
-    isCompared: true,
     rule: "queue",
     doc: `How the delay between attempts grows: ${backoffPolicies.join(", ")}`,
   },
@@ -339,7 +326,6 @@ export const taskFields: {
     minimum: 1,
     maximum: 1000,
     isInteger: true,
-    isCompared: true,
     rule: "queue",
     create: 47,
     task: 47,
@@ -353,7 +339,6 @@ export const taskFields: {
     pattern: "^[\\x21-\\x7e]+$",
     create: 60,
     task: 60,
-    isCompared: true,
     rule: "task",
     doc: "Key for per-key limits and round-robin delivery, such as a customer id",
   },
@@ -364,7 +349,6 @@ export const taskFields: {
     isInteger: true,
     create: 61,
     task: 61,
-    isCompared: true,
     rule: "task",
     doc: "Amount that the task consumes of its rate limits",
   },
@@ -376,7 +360,6 @@ export const taskFields: {
     pattern: "^[A-Za-z0-9._:-]+$",
     create: 38,
     task: 38,
-    isCompared: true,
     isOriginalOnly: true,
     rule: "task",
     doc: "ID of the batch that the task belongs to",
@@ -389,7 +372,6 @@ export const taskFields: {
     pattern: "^[A-Za-z0-9._:-]+$",
     create: 39,
     task: 39,
-    isCompared: false,
     doc: "ID of the batch whose follow-up task this is",
   },
   externalId: {
@@ -400,7 +382,6 @@ export const taskFields: {
     pattern: "^[\\x21-\\x7e]+$",
     create: 48,
     task: 48,
-    isCompared: true,
     isOriginalOnly: true,
     rule: "task",
     doc: "Name under which a transaction created the task",
@@ -411,14 +392,13 @@ export const taskFields: {
     bytesMax: constants.attributesBytes,
     create: 49,
     task: 49,
-    isCompared: true,
     doc: "JSON object that accompanies the payload",
   },
 };
 
 /** Describes a duration field for which a queue can define a default. */
 function secondsOf(minimum: number, maximum: number) {
-  return { form: "number", minimum, maximum, isCompared: true, rule: "queue" } as const;
+  return { form: "number", minimum, maximum, rule: "queue" } as const;
 }
 
 /** A row of `taskFields` with its name. */

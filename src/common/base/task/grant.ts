@@ -1,8 +1,8 @@
 /** The result of a claim, as passed from the shard to the response encoders. */
 
 /**
- * The tasks of one claim that belong to one block, and so share tenant, queue, priority and
- * creation time. Columns have `count` elements. No buffer is reused, so a grant stays valid
+ * The tasks of one claim that belong to one block, and so share tenant, queue and priority.
+ * Columns have `count` elements. No buffer is reused, so a grant stays valid
  * indefinitely.
  */
 export interface Grant {
@@ -12,13 +12,13 @@ export interface Grant {
   readonly workerId: string;
   readonly leaseToken: number;
   readonly leaseUntilMs: number;
-  readonly createdAtMs: number;
   readonly updatedAtMs: number;
   readonly count: number;
   /** Whether its one task must run alone (engine/queue/suspects.ts). It is then the claim's only grant. */
   readonly isSuspect?: boolean;
   /** 16 bytes per task. */
   readonly ids: Buffer;
+  readonly createdAtMs: ArrayLike<number>;
   readonly attempts: ArrayLike<number>;
   readonly maxAttempts: ArrayLike<number>;
   /** The payload of task i is payloads[payloadFrom[i]..payloadTo[i]). */

@@ -9,8 +9,9 @@
  * | 14    | offset in the block, 0..255                         |                             |
  * | 15    | smallest value that makes the id hash to its shard  | see `keyedIdIn`             |
  *
- * Bytes 0–13 of a version 7 id are its block key. A version 8 id is a block of one task: its key is
- * all 16 bytes and its offset is 0. Keys are Latin-1 strings where they are used in a Map.
+ * A version 7 id names its task's place: bytes 0–13 are the block key. The place of a version 8 id is
+ * in the id index (engine/queue/state/id-index.ts). Keys are Latin-1 strings where they are used in a
+ * Map.
  */
 import { assert } from "../assert.ts";
 import type { Random } from "../effects.ts";
@@ -89,9 +90,25 @@ export function taskIdVersion(bytes: Uint8Array, at = 0): number {
   return (bytes[at + 6] as number) >> 4;
 }
 
-/** Returns the length of the id's block key: 14, or 16 for a keyed task. */
+/**
+ * Names a task within its shard, by its block and its offset there. A version 8 id also stands for
+ * itself, as a `blockKey` of 16 characters with the offset 0; `IdIndex.locate` resolves that form.
+ */
+export interface TaskAddress {
+  readonly blockKey: string;
+  readonly offset: number;
+}
+
+/** Returns the length of the key in the id's `TaskAddress`: 14, or 16 for a keyed task. */
 export function blockKeyLength(bytes: Uint8Array, at = 0): number {
   return taskIdVersion(bytes, at) === 8 ? taskIdBytes : blockKeyBytes;
+}
+
+/** Returns the address that the valid id at `ids[at..at+16)` names. */
+export function addressOfId(ids: Buffer, at = 0): TaskAddress {
+  const length = blockKeyLength(ids, at);
+  const offset = length === taskIdBytes ? 0 : (ids[at + length] as number);
+  return { blockKey: ids.toString("latin1", at, at + length), offset };
 }
 
 const scratch: Fnv64 = { hi: 0, lo: 0 };
@@ -151,7 +168,7 @@ export function shardOfTask(bytes: Uint8Array, at: number, shards: number): numb
 
 /**
  * Writes the full id of a task into `out[at..at+16)`.
- * @param key - a 14-byte block key, or the 16 bytes of a keyed task
+ * @param key - the `blockKey` of its `TaskAddress`, as bytes
  * @param offset - 0..255; 0 for a keyed task
  */
 export function writeTaskId(
@@ -166,6 +183,18 @@ export function writeTaskId(
   if (key.length === taskIdBytes) return;
   out[at + 14] = offset;
   out[at + 15] = shards === 1 ? 0 : lastByte(out, at, shard, shards);
+}
+
+const formatted = new Uint8Array(taskIdBytes);
+
+/** Formats the id that names an address, in the shard `shard` of `shards`. */
+export function formatTaskAt(
+  { blockKey, offset }: TaskAddress,
+  { shard, shards }: { readonly shard: number; readonly shards: number },
+): string {
+  for (let i = 0; i < blockKey.length; i++) formatted[i] = blockKey.charCodeAt(i);
+  writeTaskId(formatted.subarray(0, blockKey.length), offset, shard, shards, formatted);
+  return formatTaskId(formatted);
 }
 
 /**
@@ -270,20 +299,22 @@ export function createBlockKeySource(random: Pick<Random, "fill">): BlockKeySour
  * @param timeMs - queue time
  * @param number - how many keys the shard has derived before
  * @param shard - 0..255
+ * @param version - that of its tasks' ids. No id names the key of a block of keyed tasks.
  */
-export function derivedBlockKey(timeMs: number, number: number, shard: number): Buffer {
+export function derivedBlockKey(
+  timeMs: number,
+  number: number,
+  shard: number,
+  version: 7 | 8 = 7,
+): Buffer {
   const low = number % 2 ** 27;
-  return reservedKey(timeMs, 0x800 | (low >> 16), low & 0xffff, shard);
-}
-
-/** Returns a key whose 46 bits are 22 ones, `middle` (16 bits) and `last` (8 bits). */
-function reservedKey(timeMs: number, counter: number, middle: number, last: number): Buffer {
   const key = Buffer.alloc(blockKeyBytes, 0xff);
   key.writeUIntBE(timeMs, 0, 6);
-  key.writeUInt16BE(0x7000 | counter, 6);
+  key.writeUInt16BE((version << 12) | 0x800 | (low >> 16), 6);
+  // The 46 bits that are random in other keys are 22 ones, 16 bits of the number, and the shard.
   key[8] = 0xbf;
-  key.writeUInt16BE(middle, 11);
-  key[13] = last;
+  key.writeUInt16BE(low & 0xffff, 11);
+  key[13] = shard;
   return key;
 }
 

@@ -220,7 +220,6 @@ function numbersOf(isKept: (field: TaskField) => unknown): ReadonlySet<number> {
 const headNumbers = headNames.map((name) => taskFields[name].create);
 const ruleNumbers = numbersOf(({ name, rule }) => rule || name === "webhook");
 const exceptAttributes = { has: (number: number) => number !== taskFields.attributes.create };
-const comparedNumbers = numbersOf(({ isCompared }) => isCompared);
 
 /** Returns only the fields with these numbers: null if there are none, `metadata` if all. */
 function selectFields(metadata: Buffer, numbers: Pick<ReadonlySet<number>, "has">): Buffer | null {
@@ -254,9 +253,4 @@ export function rulesIn(metadata: Buffer): Buffer | null {
 export function equalsIgnoringWebhook(a: Buffer | null, b: Buffer | null): boolean {
   const restOf = (rules: Buffer | null) => (rules ? itemsOf(rules) : noBytes);
   return restOf(a).equals(restOf(b));
-}
-
-/** Returns only the fields that must match when a create is repeated, or null if there are none. */
-export function comparedMetadata(metadata: Buffer): Buffer | null {
-  return selectFields(metadata, comparedNumbers);
 }

@@ -24,13 +24,13 @@ import { revokedLeasePool, revokedLeasePrefix } from "../state/revoked-leases.ts
 import type { State } from "../state/state.ts";
 import { recordAttempt } from "../state/task-history.ts";
 import { moveTask, operations } from "../transition.ts";
-import { findTasks, matchesFilter, prefetchBlock, prefetchTasks } from "./task-refs.ts";
+import { findTasks, matchesFilter, prefetchTask, prefetchTasks } from "./task-refs.ts";
 import { setQueuePaused } from "./timed-pause.ts";
 
 /** Cancels a task whose block is in memory. */
 export function cancel(state: State, command: Omit<CancelCommand, "kind">): CancelResult {
-  const block = state.block(command.key.toString("latin1"));
-  const { offset } = command;
+  const { blockKey, offset } = state.ids.locate(command);
+  const block = state.block(blockKey);
   if (!block || offset >= block.count || block.queue.tenant.name !== command.tenant) {
     return canceled(errorCodes.not_found.number);
   }
@@ -86,12 +86,12 @@ function purge(state: State, command: PurgeCommand): PurgeResult {
 const cancelCommand: CommandType<CancelCommand, CancelResult> = {
   ...structCodec<CancelCommand>("cancel", {
     tenant: field.latin1,
-    key: field.sized,
+    blockKey: field.latin1,
     offset: field.u8,
   }),
   number: 5,
   admission: "settle",
-  prefetch: (state, { key }) => prefetchBlock(state, key.toString("latin1"), null),
+  prefetch: (state, command) => prefetchTask(state, command, null),
   apply: cancel,
   result: structCodec<CancelResult>("canceled", {
     code: field.u8,

@@ -242,6 +242,7 @@ function lease(
     block.set(col.LEASE, offset, leaseMs);
     transition.move(operations.claim, offset, taskState.leased, leaseUntil);
     attempts[i] = block.get(col.ATTEMPTS, offset);
+    if (block.ids !== null) state.ids.hint(block, offset);
   }
   segment.from = (offsets[count - 1] as number) + 1;
   transition.commit();

@@ -1,12 +1,17 @@
-/** create: adds a block of ready or delayed tasks. A repeated request gets its original result. */
+/**
+ * create: adds ready or delayed tasks. A group with a block key becomes that block. Keyed tasks join the
+ * open block of their list (state/open-blocks.ts), and those whose id is in use are left out.
+ */
 
 import { assert } from "../../../common/base/assert.ts";
-import { ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { ByteWriter, latin1Bytes } from "../../../common/base/bytes.ts";
+import { field, listOf, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { errorCodec } from "../../../common/base/error-codec.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { originalOnlyFields } from "../../../common/base/task/fields.ts";
 import { homeShardOfKey, requiredShardOf } from "../../../common/base/task/home-shard.ts";
-import { derivedBlockKey, taskIdBytes } from "../../../common/base/task/id.ts";
+import { blockKeyBytes, derivedBlockKey, taskIdBytes } from "../../../common/base/task/id.ts";
 import {
   decodeMetadata,
   encodeMetadata,
@@ -20,69 +25,98 @@ import {
   queueSettingFields,
   resolveMaxAttempts,
 } from "../../../common/base/task/queue-settings.ts";
-import type { CreateCommand, CreateResult } from "../command.ts";
+import {
+  type CreateCommand,
+  type CreateGroup,
+  type CreateResult,
+  type NewTasks,
+  taskExists,
+} from "../command.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../footprint.ts";
 import type { ResultCodec } from "../module.ts";
-import type { Prefetch } from "../prefetch.ts";
-import { col, columnCount, columnCountMax, TaskBlock } from "../state/block.ts";
+import {
+  col,
+  columnCount,
+  columnCountMax,
+  isKeyedBlock,
+  keyedItemBytes,
+  TaskBlock,
+} from "../state/block.ts";
+import { idRowKey } from "../state/id-index.ts";
+import type { Queue } from "../state/queue.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
-import { readRules } from "../state/task-rules.ts";
+import { readRules, type TaskRules } from "../state/task-rules.ts";
 import { isIndexedByCreation } from "../state/time-indexes.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
 import { checkQueueAccepts } from "./queue-checks.ts";
 
-/** A single task's record up to this size is stored in the block's row, which saves a row. */
-const inlineBytesMax = 1024;
-/** The same for a block with a random key, whose row compactions rewrite many times. */
-const randomInlineBytesMax = 128;
-const noRecords = Buffer.alloc(0);
-
-/** Requests the block with this key for a module's command that calls `create`. */
-export function prefetchCreate(state: State, key: string): Prefetch[] | null {
-  if (state.block(key) || state.isKnownAbsent(key)) return null;
-  return [{ kind: "block", key }];
+/** Returns what a group with given ids adds: nothing for the tasks that exist. */
+export function footprintOfCreate(state: State, group: CreateGroup): Footprint {
+  const { key, count, records } = group;
+  const footprintOf = (tasks: number) => ({
+    ...footprintOfTasks(state, group, tasks, records.length),
+    mayExceed: count === 1 || key.length === blockKeyBytes,
+  });
+  return {
+    ...footprintOf(count),
+    refine(store) {
+      let missing = 0;
+      if (key.length === blockKeyBytes) missing = store.block(key.toString("latin1")) ? 0 : count;
+      else
+        for (let i = 0; i < count; i++) if (!store.row(idRowKey(key, i * taskIdBytes))) missing++;
+      return missing === 0 ? noFootprint : footprintOf(missing);
+    },
+  };
 }
 
-/** Returns what a create with a given id adds: nothing if it is a repeated request. */
-export function footprintOfCreate(state: State, command: CreateCommand): Footprint {
-  const { tasks, queues, bytes } = footprintOfTasks(
-    state,
-    command,
-    command.count,
-    command.records.length,
-  );
-  const footprint: Footprint = {
-    tasks,
-    queues,
-    bytes,
-    mayExceed: true,
-    refine: (store) => (store.block(command.key.toString("latin1")) ? noFootprint : footprint),
-  };
-  return footprint;
+/** Receives the outcomes of a group's tasks, from the position `first` on. */
+interface Outcomes {
+  readonly codes: Uint8Array;
+  runAt: Float64Array | null;
+  first: number;
+}
+
+/** Applies a client's create. A closed queue rejects only the tasks that do not exist yet. */
+export function createForClient(state: State, { count, groups }: CreateCommand): CreateResult {
+  const outcomes: Outcomes = { codes: new Uint8Array(count), runAt: null, first: 0 };
+  for (const group of groups) {
+    const code =
+      checkQueueAccepts(state, group) ||
+      checkHomeShard(state, group) ||
+      checkOwner(state, group) ||
+      checkKeyCapacity(state, group);
+    if (group.key.length === blockKeyBytes) createRun(state, group, code, outcomes);
+    else addKeyed(state, group, code, outcomes, null);
+    outcomes.first += group.count;
+  }
+  return { kind: "created", codes: outcomes.codes, createdAt: state.wallMs, runAt: outcomes.runAt };
 }
 
 /**
- * Applies a client's create, which a closed queue rejects unless it is a repeated request. It checks
- * for an existing block even if the server generated the id: a client that has seen one id can
- * guess the following ones and use them first.
- * @param key - the command's block key as a latin1 string
+ * Creates a block under a given key. It checks for an existing block even if the server generated the
+ * key: a client that has seen one id can guess the following ones and use them first.
+ * @param code - the reason to reject new tasks, or 0
  */
-export function createForClient(state: State, command: CreateCommand, key: string): CreateResult {
+function createRun(state: State, group: CreateGroup, code: number, outcomes: Outcomes): void {
+  const key = group.key.toString("latin1");
   state.loadBlock(key);
-  const code =
-    checkQueueAccepts(state, command) ||
-    checkHomeShard(state, command) ||
-    checkOwner(state, command);
-  if (code !== 0 && !state.block(key)) return rejected(state, code);
-  return create(state, command, key);
+  const block = state.block(key);
+  const { codes, first } = outcomes;
+  if (block) {
+    const isSame =
+      block.isRepeatable && block.queue.tenant.name === group.tenant && block.count === group.count;
+    const found = isSame ? taskExists : errorCodes.idempotency_conflict.number;
+    codes.fill(found, first, first + group.count);
+  } else if (code !== 0) codes.fill(code, first, first + group.count);
+  else addBlock(state, group, key, { isRepeatable: group.isRepeatable, outcomes });
 }
 
 /**
  * Rejects tasks outside the shard that their queue requires, or the home shard of their key in an ordered
  * queue. A node sends them here only if it has not applied the queue's settings yet.
  */
-function checkHomeShard(state: State, { tenant, queue, rules }: CreateCommand): number {
+function checkHomeShard(state: State, { tenant, queue, rules }: NewTasks): number {
   const { shard, shards } = state.home;
   const settings = shards === 1 ? null : state.findQueue(tenant, queue)?.settings;
   const required = settings ? requiredShardOf(tenant, queue, settings, shards) : null;
@@ -92,7 +126,7 @@ function checkHomeShard(state: State, { tenant, queue, rules }: CreateCommand): 
   return key === "" || homeShardOfKey(key, shards) === shard ? 0 : errorCodes.no_leader.number;
 }
 
-function checkOwner({ owners }: State, { tenant, rules }: CreateCommand): number {
+function checkOwner({ owners }: State, { tenant, rules }: NewTasks): number {
   const owner = rules ? ownerIn(rules) : null;
   return (owner && owners.get(owner.kind)?.checkOpen?.(tenant, owner.id)) ?? 0;
 }
@@ -102,8 +136,11 @@ export function hasKeyCapacity({ limiters, holds }: State, count = 1): boolean {
   return Math.max(limiters.keyQueueCount, holds.residentCount) + count <= constants.taskKeys;
 }
 
-/** The contents of a block that a module creates. */
-export type NewBlock = Omit<CreateCommand, "kind" | "key" | "requestHash">;
+function checkKeyCapacity(state: State, { rules }: NewTasks): number {
+  return !rules || hasKeyCapacity(state) || taskKeyIn(rules) === ""
+    ? 0
+    : errorCodes.overloaded.number;
+}
 
 /** What a create in a queue with an index may add. Copies do not get it. */
 export interface CreateMoveOptions extends MoveOptions {
@@ -114,153 +151,289 @@ export interface CreateMoveOptions extends MoveOptions {
 }
 
 /**
- * Creates a block, and its copies if the queue has `copyTo`.
- * @param key - the command's block key as a latin1 string
+ * Creates tasks for a module's command, and their copies if the queue has `copyTo`.
+ * @param key - an unused block key, or for a single task an unused version 8 id
+ * @returns 0, or `overloaded` if the shard has no capacity for another key
  */
 export function create(
   state: State,
-  command: CreateCommand,
+  tasks: NewTasks,
   key: string,
   options: CreateMoveOptions | null = null,
-): CreateResult {
-  return addBlock(state, command, key, false, options);
-}
-
-/**
- * @param isCopy - a copy is not copied again, and is exempt from the shard's capacity limits because
- *   its original already exists
- */
-function addBlock(
-  state: State,
-  command: CreateCommand,
-  key: string,
-  isCopy: boolean,
-  options: CreateMoveOptions | null,
-): CreateResult {
-  const existing = state.block(key);
-  if (existing && command.requestHash !== null) return repeated(state, existing, command);
-  // A client took this generated id first. The proposer retries with another one.
-  if (existing) return rejected(state, errorCodes.idempotency_conflict.number);
-  const rules = command.rules ? readRules(command.rules) : null;
-  const isKeyed = rules?.fields.fairnessKey !== undefined;
-  if (isKeyed && !isCopy && !hasKeyCapacity(state)) {
-    return rejected(state, errorCodes.overloaded.number);
-  }
-  const queue =
-    state.findQueue(command.tenant, command.queue) ?? state.addQueue(command.tenant, command.queue);
-  const inline = fitsInline({ key, count: command.count }, command.records);
-  const block = new TaskBlock({
-    key,
-    count: command.count,
-    queue,
-    priority: command.priority,
-    createdAt: state.counters.timeMs,
-    requestHash: command.requestHash,
-    rules,
-    columns: state.columns.allocate(command.count, queue.index ? columnCountMax : columnCount),
-    inlineRecords: inline ? state.kept.copy(command.records) : null,
-    recordBytes: command.records.length,
-  });
-  state.addBlock(block);
-  state.ownersOf(block)?.blockAdded?.(block);
-  if (block.hasPayloadRow)
-    state.overlay.put(block.payloadKey, inline ? noRecords : command.records);
-  if (!isIndexedByCreation(block)) queue.addUnindexed(1, block.createdAt);
-  const runAt = enqueue(state, block, command.records, isCopy, options);
-  if (!isCopy && queue.settings?.copyTo && !options?.finishedAs)
-    createCopies(state, block, command);
-  return { kind: "created", code: 0, duplicate: false, createdAt: state.wallMs, runAt };
-}
-
-/** Returns whether a block's records belong in its own row. */
-export function fitsInline(
-  { key, count }: Pick<TaskBlock, "key" | "count">,
-  records: Buffer,
-): boolean {
-  const isRandom = key.length === taskIdBytes;
-  return count === 1 && records.length <= (isRandom ? randomInlineBytesMax : inlineBytesMax);
+): number {
+  const code = checkKeyCapacity(state, tasks);
+  if (code !== 0) return code;
+  if (key.length === blockKeyBytes) addBlock(state, tasks, key, { options });
+  else addKeyed(state, { ...tasks, key: latin1Bytes(key), isRepeatable: false }, 0, null, options);
+  return 0;
 }
 
 /** Returns an unused key for a block that the state machine creates. */
-export function newBlockKey({ counters, home }: State): Buffer {
-  return derivedBlockKey(counters.timeMs, counters.derivedBlocks++, home.shard);
+export function newBlockKey({ counters, home }: State, version: 7 | 8 = 7): string {
+  const key = derivedBlockKey(counters.timeMs, counters.derivedBlocks++, home.shard, version);
+  return key.toString("latin1");
 }
 
-/**
- * Creates a block for a module's command. It needs no prefetch.
- * @returns code `overloaded` if the shard has no capacity for another key
- */
+/** Like `create`, under a new block key. */
 export function createBlock(
   state: State,
-  block: NewBlock,
-): CreateResult & { readonly blockKey: string } {
-  const key = newBlockKey(state);
-  const blockKey = key.toString("latin1");
-  const { tenant, queue, priority, count, records, rules = null } = block;
-  const kind = "create";
-  const command = {
-    kind,
-    tenant,
-    queue,
-    priority,
-    key,
-    count,
-    requestHash: null,
-    records,
-    rules,
-  } as const;
-  return Object.assign(create(state, command, blockKey), { blockKey });
+  tasks: NewTasks,
+): { readonly code: number; readonly blockKey: string } {
+  const blockKey = newBlockKey(state);
+  return { code: create(state, tasks, blockKey), blockKey };
+}
+
+interface AppendOptions {
+  readonly isRepeatable?: boolean;
+  /** A copy is not copied again. */
+  readonly isCopy?: boolean;
+  readonly outcomes?: Outcomes | null;
+  readonly options?: CreateMoveOptions | null;
+}
+
+function addBlock(state: State, tasks: NewTasks, key: string, how: AppendOptions): void {
+  const cursor = new RecordCursor(tasks.records);
+  const block = emptyBlock(state, tasks, key, tasks.count, how.isRepeatable ?? false);
+  const appender = new Appender(state, tasks, block, 0, how);
+  for (let i = 0; i < tasks.count; i++) {
+    cursor.next();
+    appender.add(cursor, i);
+  }
+  assert(cursor.at === cursor.end, "records fill the group", cursor.at, cursor.end);
+  appender.commit();
+}
+
+/** @param code - the reason to reject new tasks, or 0 */
+function addKeyed(
+  state: State,
+  group: CreateGroup,
+  code: number,
+  outcomes: Outcomes | null,
+  options: CreateMoveOptions | null,
+): void {
+  const { ids, openBlocks, counters } = state;
+  const cursor = new RecordCursor(group.records);
+  let appender: Appender | null = null;
+  for (let i = 0; i < group.count; i++) {
+    cursor.next();
+    const refusal = ids.find(group.key, i * taskIdBytes) ? taskExists : code;
+    // An appender takes consecutive records.
+    if (appender && (refusal !== 0 || !hasRoom(appender.block, cursor.size))) {
+      appender.commit();
+      appender = null;
+    }
+    if (refusal !== 0) {
+      if (outcomes) outcomes.codes[outcomes.first + i] = refusal;
+      continue;
+    }
+    appender ??= keyedAppender(state, group, group.count - i, cursor, { outcomes, options });
+    ids.add(appender.block, appender.block.count, group.key, i * taskIdBytes, counters.timeMs);
+    appender.add(cursor, i);
+  }
+  assert(cursor.at === cursor.end, "records fill the group", cursor.at, cursor.end);
+  appender?.commit();
+  openBlocks.added(group.count, cursor.end);
+}
+
+function hasRoom({ count, recordBytes }: TaskBlock, bytes: number): boolean {
+  return count < constants.keyedBlockTasks && recordBytes + bytes <= constants.keyedBlockBytes;
 }
 
 /**
- * Copies a block to its queue's `copyTo` targets, in the same command and shard, so that the copies
- * exist if and only if the block does. The tasks of most owners are not copied.
+ * Returns an appender for the open block of the group's list, or for a new one.
+ * @param count - the number of tasks that are left, of which the cursor is at the first
  */
-function createCopies(state: State, block: TaskBlock, command: CreateCommand): void {
-  if (block.rules?.owner && !state.ownersOf(block)?.allowsCopies) return;
-  for (const text of block.queue.settings?.copyTo ?? []) {
-    const to = copyTargetOf(text);
-    const { count, records } = to.tag === null ? command : withTag(command.records, to.tag);
-    if (count === 0) continue;
-    const key = newBlockKey(state);
-    const copy = { ...command, queue: to.queue, key, count, records, requestHash: null };
-    createCopy(state, copy);
+function keyedAppender(
+  state: State,
+  group: CreateGroup,
+  count: number,
+  cursor: RecordCursor,
+  how: AppendOptions,
+): Appender {
+  const { openBlocks } = state;
+  const { priority, rules, isRepeatable } = group;
+  const queue = queueOf(state, group);
+  const from = cursor.at - cursor.size;
+  const open = isRepeatable && !keepsPositions(queue) ? openBlocks.of(queue, priority) : undefined;
+  if (open) state.loadBlock(open.key);
+  let block = open && state.block(open.key);
+  if (open && block && hasSameRules(block.rules, rules) && hasRoom(block, cursor.size)) {
+    const needed = Math.min(block.count + count, constants.keyedBlockTasks);
+    if (needed > block.capacity)
+      state.resize(
+        block,
+        Math.min(Math.max(needed, 4 * block.capacity), constants.keyedBlockTasks),
+      );
+    const readySeq = open.lastSeq !== 0 && block.findReady(open.lastSeq, 0) >= 0 ? open.lastSeq : 0;
+    return new Appender(state, group, block, from, how, readySeq);
+  }
+  const capacity = Math.min(count, constants.keyedBlockTasks);
+  block = emptyBlock(state, group, newBlockKey(state, 8), capacity, isRepeatable);
+  // An owner sweeps its blocks in order, and would miss a task that joins one that it has passed.
+  if (isRepeatable && !block.rules?.owner)
+    openBlocks.open(queue, priority, block.key, state.counters.timeMs);
+  return new Appender(state, group, block, from, how);
+}
+
+/** Returns whether the queue numbers its tasks as they are created, which needs a block for each create. */
+function keepsPositions({ settings, index }: Queue): boolean {
+  return settings?.ordered === true || index !== null;
+}
+
+function hasSameRules(own: TaskRules | null, encoded: Buffer | null | undefined): boolean {
+  return own === null || !encoded ? own === null && !encoded : own.bytes.equals(encoded);
+}
+
+function queueOf(state: State, { tenant, queue }: NewTasks): Queue {
+  return state.findQueue(tenant, queue) ?? state.addQueue(tenant, queue);
+}
+
+/** Adds a block without tasks. The caller must append some. */
+function emptyBlock(
+  state: State,
+  tasks: NewTasks,
+  key: string,
+  capacity: number,
+  isRepeatable: boolean,
+): TaskBlock {
+  const queue = queueOf(state, tasks);
+  const block = new TaskBlock({
+    key,
+    count: 0,
+    capacity,
+    queue,
+    priority: tasks.priority,
+    createdAt: state.counters.timeMs,
+    isRepeatable,
+    rules: tasks.rules ? readRules(tasks.rules) : null,
+    columns: state.columns.allocate(capacity, queue.index ? columnCountMax : columnCount),
+    ids: isKeyedBlock(key) ? state.kept.allocate(capacity * keyedItemBytes) : null,
+    recordBytes: 0,
+  });
+  state.addBlock(block);
+  state.ownersOf(block)?.blockAdded?.(block);
+  if (!isIndexedByCreation(block)) queue.addUnindexed(1, block.createdAt);
+  return block;
+}
+
+/** Appends consecutive tasks of a group to a block that has the capacity for them, and enqueues them. */
+class Appender {
+  readonly block: TaskBlock;
+  private readonly state: State;
+  private readonly tasks: NewTasks;
+  private readonly how: AppendOptions;
+  private readonly transition: Transition;
+  private readonly firstOffset: number;
+  /** The added records are tasks.records[from..to). */
+  private readonly from: number;
+  private to: number;
+
+  /** @param readySeq - see `Transition` */
+  constructor(
+    state: State,
+    tasks: NewTasks,
+    block: TaskBlock,
+    from: number,
+    how: AppendOptions,
+    readySeq = 0,
+  ) {
+    this.state = state;
+    this.tasks = tasks;
+    this.block = block;
+    this.how = how;
+    this.transition = new Transition(state, block, how.options ?? null, readySeq);
+    this.firstOffset = block.count;
+    this.from = from;
+    this.to = from;
+  }
+
+  /** Adds the cursor's record. @param index - its position in the group */
+  add(cursor: RecordCursor, index: number): void {
+    const { state, block, transition } = this;
+    const { isCopy, outcomes, options } = this.how;
+    const now = state.counters.timeMs;
+    const offset = block.count++;
+    block.live++;
+    block.recordBytes += cursor.size;
+    this.to = cursor.at;
+    const due = cursor.runAtMs > 0 ? state.dueAt(cursor.runAtMs) : now + cursor.delayMs;
+    if (due !== now && outcomes && state.isFuture(due)) {
+      outcomes.runAt ??= new Float64Array(outcomes.codes.length);
+      outcomes.runAt[outcomes.first + index] = state.wall.ofDue(due);
+    }
+    // For a copy, the original's value is only a default (see `asCopyIn`).
+    const attempts = cursor.maxAttempts | (isCopy ? inheritsAttempts : 0);
+    block.set(col.MAX_ATTEMPTS, offset, resolveMaxAttempts(attempts, block.queue.settings));
+    block.set(col.SIZE, offset, cursor.size);
+    if (options?.rank) state.setOptional(block, col.RANK, offset, options.rank);
+    if (options?.finishedAs) transition.move(operations.createFinished, offset, options.finishedAs);
+    else transition.enqueue(operations.create, offset, due);
+  }
+
+  commit(): void {
+    const { state, block, tasks, from, to, firstOffset, how } = this;
+    const all = tasks.records;
+    const records = to - from === all.length ? all : all.subarray(from, to);
+    const count = block.count - firstOffset;
+    if (firstOffset === 0) state.overlay.put(block.payloadKey, records);
+    else state.overlay.append(block.payloadKey, records, state.requireRow);
+    if (block.dirty) state.dirtyTasks += count;
+    this.transition.commit();
+    if (block.queue.settings?.copyTo && !how.isCopy && !how.options?.finishedAs)
+      createCopies(state, block, { ...tasks, count, records });
   }
 }
 
-/** Creates a copy of tasks in another queue: for `copyTo`, or as dead letters. */
-export function createCopy(state: State, command: CreateCommand): void {
-  const copy = command.rules ? asCopyIn(state, command) : command;
-  addBlock(state, copy, command.key.toString("latin1"), true, null);
+/**
+ * Copies tasks to their queue's `copyTo` targets, in the same command and shard, so that the copies
+ * exist if and only if the tasks do. The tasks of most owners are not copied.
+ */
+function createCopies(state: State, block: TaskBlock, tasks: NewTasks): void {
+  if (block.rules?.owner && !state.ownersOf(block)?.allowsCopies) return;
+  for (const text of block.queue.settings?.copyTo ?? []) {
+    const to = copyTargetOf(text);
+    const { count, records } = to.tag === null ? tasks : withTag(tasks.records, to.tag);
+    if (count > 0) createCopy(state, { ...tasks, queue: to.queue, count, records });
+  }
+}
+
+/**
+ * Creates a copy of tasks in another queue: for `copyTo`, or as dead letters. It is exempt from the
+ * shard's capacity limits, because its original already exists.
+ */
+export function createCopy(state: State, tasks: NewTasks): void {
+  addBlock(state, tasks.rules ? asCopyIn(state, tasks) : tasks, newBlockKey(state), {
+    isCopy: true,
+  });
 }
 
 /**
  * Removes the fields that apply only to the original, and those of its settings that the copy's queue
  * has itself. The producer chose them for another queue.
  */
-function asCopyIn(state: State, command: CreateCommand): CreateCommand {
-  const settings = state.findQueue(command.tenant, command.queue)?.settings ?? {};
+function asCopyIn(state: State, tasks: NewTasks): NewTasks {
+  const settings = state.findQueue(tasks.tenant, tasks.queue)?.settings ?? {};
   const replaced = queueSettingFields.map(({ name }) => name).filter((name) => name in settings);
   const dropped: readonly string[] = [...originalOnlyFields, ...replaced];
   const kept = (metadata: Buffer | null | undefined) => {
     const fields = Object.entries(metadata ? decodeMetadata(metadata) : {});
     return encodeMetadata(Object.fromEntries(fields.filter(([name]) => !dropped.includes(name))));
   };
-  const rules = kept(command.rules);
+  const rules = kept(tasks.rules);
   // Nothing was dropped, so the records stay as they are.
-  if (rules?.length === command.rules?.length) return command;
-  const out = new ByteWriter(command.records.length);
-  const cursor = new RecordCursor(command.records);
+  if (rules?.length === tasks.rules?.length) return tasks;
+  const out = new ByteWriter(tasks.records.length);
+  const cursor = new RecordCursor(tasks.records);
   while (cursor.at < cursor.end) {
     cursor.next();
     const { maxAttempts, delayMs, runAtMs, records, payloadFrom, payloadTo } = cursor;
     const header = { maxAttempts, delayMs, runAtMs, metadata: kept(cursor.metadata()) };
     encodeTaskRecord(out, header, records, payloadFrom, payloadTo);
   }
-  return { ...command, rules, records: out.finish() };
+  return { ...tasks, rules, records: out.finish() };
 }
 
-function withTag(records: Buffer, tag: string): Pick<CreateCommand, "count" | "records"> {
+function withTag(records: Buffer, tag: string): Pick<NewTasks, "count" | "records"> {
   const cursor = new RecordCursor(records);
   const found: Buffer[] = [];
   while (cursor.at < records.length) {
@@ -271,76 +444,24 @@ function withTag(records: Buffer, tag: string): Pick<CreateCommand, "count" | "r
   return { count: found.length, records: Buffer.concat(found) };
 }
 
-/** Enqueues a new block's tasks. Returns the times of delayed tasks, or null if there are none. */
-function enqueue(
-  state: State,
-  block: TaskBlock,
-  records: Buffer,
-  isCopy: boolean,
-  options: CreateMoveOptions | null,
-): Float64Array | null {
-  const now = state.counters.timeMs;
-  const { settings } = block.queue;
-  // For a copy, the original's value is only a default (see `asCopyIn`).
-  const inherits = isCopy ? inheritsAttempts : 0;
-  const cursor = new RecordCursor(records);
-  const transition = new Transition(state, block, options);
-  let runAt: Float64Array | null = null;
-  for (let i = 0; i < block.count; i++) {
-    cursor.next();
-    const due = cursor.runAtMs > 0 ? state.dueAt(cursor.runAtMs) : now + cursor.delayMs;
-    if (due !== now && state.isFuture(due)) {
-      runAt ??= new Float64Array(block.count);
-      runAt[i] = state.wall.ofDue(due);
-    }
-    block.set(col.MAX_ATTEMPTS, i, resolveMaxAttempts(cursor.maxAttempts | inherits, settings));
-    block.set(col.SIZE, i, cursor.size);
-    if (options?.rank) state.setOptional(block, col.RANK, i, options.rank);
-    if (options?.finishedAs) transition.move(operations.createFinished, i, options.finishedAs);
-    else transition.enqueue(operations.create, i, due);
-  }
-  assert(cursor.at === records.length, "records fill the command", cursor.at, records.length);
-  transition.commit();
-  return runAt;
-}
-
-function repeated(state: State, block: TaskBlock, command: CreateCommand): CreateResult {
-  const same =
-    command.requestHash !== null &&
-    block.requestHash === command.requestHash &&
-    block.queue.tenant.name === command.tenant &&
-    block.count === command.count &&
-    block.live === block.count;
-  return {
-    kind: "created",
-    code: same ? 0 : errorCodes.idempotency_conflict.number,
-    duplicate: same,
-    createdAt: state.wall.of(block.createdAt),
-    runAt: null,
-  };
-}
-
-function rejected(state: State, code: number): CreateResult {
-  const createdAt = state.wallMs;
-  return { kind: "created", code, duplicate: false, createdAt, runAt: null };
-}
+const errorsCodec = listOf(recordOf({ item: field.varint, error: errorCodec }));
 
 export const createdCodec: ResultCodec<CreateResult> = {
   kind: "created",
-  encode(out, { code, duplicate, createdAt, runAt }) {
-    out.u8(code);
-    out.u8(duplicate ? 1 : 0);
+  encode(out, { codes, createdAt, runAt, errors = [] }) {
+    out.sized(codes);
     out.u64(createdAt);
-    out.varint(runAt ? runAt.length + 1 : 0);
+    errorsCodec.write(
+      out,
+      [...errors].map(([item, error]) => ({ item, error })),
+    );
     for (const time of runAt ?? []) out.u64(time);
   },
   decode(input) {
-    const code = input.u8();
-    const duplicate = input.u8() === 1;
+    const codes = Uint8Array.from(input.sized());
     const createdAt = input.u64();
-    const count = input.varint();
-    if (count * 8 > input.left + 8) throw new DecodeError(`${count} times`);
-    const runAt = count === 0 ? null : Float64Array.from({ length: count - 1 }, () => input.u64());
-    return { kind: "created", code, duplicate, createdAt, runAt };
+    const errors = new Map(errorsCodec.read(input).map(({ item, error }) => [item, error]));
+    const runAt = input.left === 0 ? null : Float64Array.from(codes, () => input.u64());
+    return { kind: "created", codes, createdAt, runAt, ...(errors.size > 0 && { errors }) };
   },
 };

@@ -15,7 +15,7 @@ import {
   type TaskFields,
   taskFields,
 } from "../../../common/base/task/fields.ts";
-import { formatTaskId, taskIdBytes, writeTaskId } from "../../../common/base/task/id.ts";
+import { formatTaskId } from "../../../common/base/task/id.ts";
 import { decodeMetadata, encodeMetadata } from "../../../common/base/task/metadata.ts";
 import { footprintOfBytes } from "../footprint.ts";
 import {
@@ -37,7 +37,7 @@ import {
 import { type RowRange, rangeAfter, rowKeysIn } from "../state/row-range.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
-import { createCopy, newBlockKey } from "./create.ts";
+import { createCopy } from "./create.ts";
 import { prefetchBlock } from "./task-refs.ts";
 
 export interface CopyDeadLettersCommand {
@@ -108,18 +108,18 @@ function refillWindow(state: State): void {
   pending.cursor = keys.at(-1) ?? "";
 }
 
-/** Requests the block, and then its payload row unless the records are inline. */
+/** Requests the block, and then its payload row. */
 function prefetchRecords(state: State, key: string, missing: Prefetch[] | null): Prefetch[] | null {
   const block = state.block(key);
   if (!block) return prefetchBlock(state, key, missing);
   const row = block.payloadKey;
   const isLoaded = state.overlay.get(row) !== undefined || state.loadedRows.has(row);
-  if (block.inlineRecords !== null || isLoaded) return missing;
+  if (isLoaded) return missing;
   return [...(missing ?? []), { kind: "row", key: row }];
 }
 
-function recordsOf(state: State, { payloadKey: row, inlineRecords }: TaskBlock): Buffer {
-  const found = inlineRecords ?? state.overlay.get(row) ?? state.loadedRows.get(row);
+function recordsOf(state: State, { payloadKey: row }: TaskBlock): Buffer {
+  const found = state.overlay.get(row) ?? state.loadedRows.get(row);
   return found ? asBuffer(found) : Buffer.alloc(0);
 }
 
@@ -132,7 +132,10 @@ function copyToDeadLetterQueue(state: State, block: TaskBlock, failed: readonly 
   for (let offset = 0; offset < block.count && cursor.at < cursor.records.length; offset++) {
     cursor.next();
     if (!failed.includes(offset)) continue;
-    const metadata = copiedMetadata(cursor.metadata(), idOf(state, block, offset));
+    const metadata = copiedMetadata(
+      cursor.metadata(),
+      formatTaskId(block.idOf(offset, state.home)),
+    );
     const record = {
       maxAttempts: cursor.maxAttempts,
       delayMs: 0,
@@ -141,7 +144,6 @@ function copyToDeadLetterQueue(state: State, block: TaskBlock, failed: readonly 
     };
     encodeTaskRecord(out, record, cursor.records, cursor.payloadFrom, cursor.payloadTo);
   }
-  const key = newBlockKey(state);
   const { priority, rules } = block;
   const contents = {
     tenant: tenant.name,
@@ -151,7 +153,7 @@ function copyToDeadLetterQueue(state: State, block: TaskBlock, failed: readonly 
     records: out.finish(),
     rules: rules && encodeMetadata(copiedFields(rules.fields)),
   };
-  createCopy(state, { kind: "create", key, requestHash: null, ...contents });
+  createCopy(state, contents);
 }
 
 /** Drops the fields that apply only to the original task, and its start deadline. */
@@ -169,12 +171,6 @@ function copiedMetadata(metadata: Buffer | null, id: string): Buffer | null {
   const tags = (fields.tags ?? []).slice(0, itemsMax);
   tags.push(id);
   return encodeMetadata({ ...fields, tags });
-}
-
-function idOf({ home }: State, { key }: TaskBlock, offset: number): string {
-  const id = new Uint8Array(taskIdBytes);
-  writeTaskId(Buffer.from(key, "latin1"), offset, home.shard, home.shards, id);
-  return formatTaskId(id);
 }
 
 const leaderJob: LeaderJob<CopyDeadLettersCommand> = {

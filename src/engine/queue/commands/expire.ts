@@ -1,7 +1,8 @@
 /**
  * expire: processes what is due at the current queue time, in (due time, block) order. Expired
  * leases are treated as a nack with reason LEASE_EXPIRED, delayed tasks become ready, and tasks
- * that missed their start deadline expire. Then tasks whose retention has ended are removed.
+ * that missed their start deadline expire. Then tasks whose retention has ended are removed, and
+ * what removed tasks have left in shared rows is erased.
  *
  * In a queue with an index, tasks with the same due time keep their order (`TimedTask`).
  *
@@ -10,6 +11,7 @@
 
 import { assert } from "../../../common/base/assert.ts";
 import { asBuffer } from "../../../common/base/bytes.ts";
+import { KiB } from "../../../common/base/constants/index.ts";
 import { isProvisional } from "../../../common/base/task/provisional-lease.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import type { ExpireCommand, ExpireResult } from "../command.ts";
@@ -23,6 +25,7 @@ import { recordAttempt } from "../state/task-history.ts";
 import { wallDueBase } from "../state/wall-time.ts";
 import { isCrashExcused } from "../suspects.ts";
 import { type MoveOptions, moveTask, operations, Transition } from "../transition.ts";
+import { eraseRemoved } from "./update.ts";
 
 const noError = new Uint8Array(0);
 const toFront: MoveOptions = { front: true };
@@ -108,8 +111,11 @@ export function nextExpiryMs({ due, wallDue, retention, wall }: State): number {
   return Math.min(due.nextDue(), wallDueMs, retention.nextDue());
 }
 
+/** Rewriting a KiB of records counts as one task. */
 function countRetainedAt(block: TaskBlock, due: number): number {
-  return block.countRetained(due);
+  return (
+    block.countRetained(due) + (block.eraseAt === due ? Math.floor(block.recordBytes / KiB) : 0)
+  );
 }
 
 /** Returns the i-th row if it is due; null if none is; undefined if more rows must be loaded. */
@@ -282,7 +288,7 @@ function expireLease(
     return;
   }
   const settings = effectiveSettings(state.settings, block);
-  const delayMs = retryBackoffMs(settings, block.key, offset, attempts);
+  const delayMs = retryBackoffMs(settings, block.addressOf(offset), attempts);
   transition.enqueue(operations.leaseExpiry, offset, now + delayMs);
 }
 
@@ -307,7 +313,7 @@ function countCrash(state: State, block: TaskBlock, offset: number, isExcused: b
   return max > 0 && crashes >= max;
 }
 
-/** Removes the block's finished tasks whose retention ends at `due`. */
+/** Removes the block's finished tasks whose retention ends at `due`, and erases what is due. */
 function removeFinished(state: State, block: TaskBlock, due: number): void {
   const transition = new Transition(state, block);
   for (let i = 0; i < block.count; i++) {
@@ -315,4 +321,5 @@ function removeFinished(state: State, block: TaskBlock, due: number): void {
       transition.move(operations.retentionEnd, i, taskState.removed);
   }
   transition.commit();
+  if (block.eraseAt === due) eraseRemoved(state, block);
 }

@@ -1,18 +1,30 @@
 /** Settle groups (format in command.ts). The router writes them and `apply` reads them. */
-import { ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
-import { blockKeyLength, taskIdVersion } from "../../../common/base/task/id.ts";
+import { ByteWriter, DecodeError, putLatin1 } from "../../../common/base/bytes.ts";
+import {
+  blockKeyBytes,
+  blockKeyLength,
+  type TaskAddress,
+  taskIdBytes,
+  taskIdVersion,
+} from "../../../common/base/task/id.ts";
 import { settleOps } from "../command.ts";
 
 /** Appends items. Consecutive items with the same operation, block and token share a group. */
 export class SettleGroupWriter {
-  private readonly out = new ByteWriter(128);
+  private readonly out: ByteWriter;
   private readonly items = new ByteWriter(128);
   private readonly key = Buffer.alloc(16);
   private op = 0;
   private keyLength = 0;
   private token = 0;
   private groupCount = 0;
+  /** The current group's key, if `addAt` began it. */
+  private placedKey = "";
   count = 0;
+
+  constructor(capacity = 128) {
+    this.out = new ByteWriter(capacity);
+  }
 
   get bytes(): number {
     return this.out.length + this.items.length + 64;
@@ -58,6 +70,33 @@ export class SettleGroupWriter {
     out.range(items.buffer, 0, items.length);
     items.reset();
     this.groupCount = 0;
+  }
+
+  /** Copies the reader's current group. */
+  addGroup({ bytes, groupFrom, groupTo }: SettleGroupReader): void {
+    this.flush();
+    this.out.range(bytes, groupFrom, groupTo);
+  }
+
+  /** Copies the items of the reader's current group, which names a keyed task, with that task's place. */
+  addAt(reader: SettleGroupReader, { blockKey, offset }: TaskAddress): void {
+    const { op, token, count } = reader;
+    const isSame = blockKey === this.placedKey && op === this.op && token === this.token;
+    if (!isSame || this.groupCount + count > 256) {
+      this.flush();
+      this.op = op;
+      this.token = token;
+      this.keyLength = blockKeyBytes;
+      this.placedKey = blockKey;
+      putLatin1(blockKey, this.key);
+    }
+    this.groupCount += count;
+    for (let i = 0; i < count; i++) {
+      const from = reader.at + 1;
+      reader.nextItem();
+      this.items.u8(offset);
+      this.items.range(reader.bytes, from, reader.at);
+    }
   }
 
   complete(id: Uint8Array, at: number, token: number, result: Uint8Array | null): void {
@@ -120,9 +159,10 @@ export class SettleGroupWriter {
 export class SettleGroupReader {
   readonly bytes: Buffer;
   private groupAt = 0;
-  private at = 0;
+  /** The start of the next item. */
+  at = 0;
   private end = 0;
-  private keyFrom = 0;
+  keyFrom = 0;
   private keyTo = 0;
   op = 0;
   token = 0;
@@ -169,6 +209,11 @@ export class SettleGroupReader {
 
   get groupTo(): number {
     return this.groupAt;
+  }
+
+  /** Whether the group's key is the id of a keyed task. */
+  get isKeyed(): boolean {
+    return this.keyTo - this.keyFrom === taskIdBytes;
   }
 
   /** The block key as a latin1 string. Allocates on every access. */
@@ -274,4 +319,19 @@ export function readResultRow(
     result: reader.resultFrom < 0 ? null : row.subarray(reader.resultFrom, reader.resultTo),
     error: reader.errorFrom < 0 ? null : row.subarray(reader.errorFrom, reader.errorTo),
   };
+}
+
+/** Returns a result row in which only the items with these indexes still have a result and an error. */
+export function withOnlyItems(row: Buffer, indexes: ReadonlySet<number>): Buffer {
+  const reader = new SettleGroupReader(row);
+  reader.openRow();
+  const out = new ByteWriter(row.length);
+  out.u8(reader.op);
+  const emptyItem = Buffer.alloc(reader.op === settleOps.complete ? 2 : 3);
+  for (let i = 0; reader.at < row.length; i++) {
+    const from = reader.at;
+    reader.nextItem();
+    out.bytes(indexes.has(i) ? row.subarray(from, reader.at) : emptyItem);
+  }
+  return out.copy();
 }

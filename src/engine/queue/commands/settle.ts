@@ -19,7 +19,7 @@ import { resultKey, type State } from "../state/state.ts";
 import { hasAttempts, logKey, recordAttempt } from "../state/task-history.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
 import { reportProgress } from "./progress.ts";
-import { readResultRow, SettleGroupReader } from "./settle-groups.ts";
+import { readResultRow, SettleGroupReader, SettleGroupWriter } from "./settle-groups.ts";
 
 const notFound = errorCodes.not_found.number;
 const leaseLost = errorCodes.lease_lost.number;
@@ -27,6 +27,24 @@ const noError = new Uint8Array(0);
 
 /** The block of each group of a settle; undefined if it does not exist. */
 type GroupBlocks = readonly (TaskBlock | undefined)[];
+
+/**
+ * Returns the command with the places of keyed tasks instead of their ids, so that the tasks of one block
+ * share a group like any others.
+ */
+export function locateSettle({ ids }: State, command: SettleCommand): SettleCommand {
+  const { groups } = command;
+  const reader = new SettleGroupReader(groups);
+  let isKeyed = false;
+  while (!isKeyed && reader.nextGroup()) isKeyed = reader.isKeyed;
+  if (!isKeyed) return command;
+  const writer = new SettleGroupWriter(groups.length);
+  for (const own = new SettleGroupReader(groups); own.nextGroup(); ) {
+    if (own.isKeyed && ids.find(groups, own.keyFrom)) writer.addAt(own, ids);
+    else writer.addGroup(own);
+  }
+  return { ...command, groups: writer.finish() };
+}
 
 /** @param blocks - receives the block of each group; undefined if it is not in memory */
 export function prefetchSettle(
@@ -117,7 +135,6 @@ export function settle(state: State, command: SettleCommand, blocks: GroupBlocks
     item += reader.count;
   }
   assert(item === command.count, "items in the groups", item, command.count);
-  if (state.revoked.size > 0) confirmRevoked(state, command, result);
   return result;
 }
 
@@ -131,7 +148,11 @@ function settleResultOf(count: number): SettleResult {
 }
 
 /** A rejected settle, other than a heartbeat, confirms that a revoked lease's handler has ended. */
-function confirmRevoked(state: State, command: SettleCommand, { codes }: SettleResult): void {
+export function confirmRevoked(
+  state: State,
+  command: SettleCommand,
+  { codes }: SettleResult,
+): void {
   const reader = new SettleGroupReader(command.groups);
   for (let item = 0; reader.nextGroup(); ) {
     for (let i = 0; i < reader.count; i++, item++) {
@@ -169,21 +190,22 @@ const unreadResult = settleResultOf(1);
 export function settleTask(
   state: State,
   block: TaskBlock,
+  offset: number,
   group: Buffer,
   options: SettleOptions,
 ): void {
   const reader = new SettleGroupReader(group);
   reader.nextGroup();
-  new GroupSettler(state, "", block, reader, unreadResult, options).settleChecked();
+  new GroupSettler(state, "", block, reader, unreadResult, options).settleChecked(offset);
 }
 
-/** Gives a block's only task, which was created as finished, the result or error in a settle group. */
-export function storeOutcome(state: State, block: TaskBlock, group: Buffer): void {
+/** Gives a task that was created as finished the result or error in a settle group. */
+export function storeOutcome(state: State, block: TaskBlock, offset: number, group: Buffer): void {
   const reader = new SettleGroupReader(group);
   reader.nextGroup();
   const row = state.nextSeq();
   state.overlay.put(resultKey(row), reader.resultRow());
-  state.setResult(block, 0, row * 256);
+  state.setResult(block, offset, row * 256);
 }
 
 /** Settles one group, whose tasks belong to one block. */
@@ -215,8 +237,9 @@ class GroupSettler {
     this.transition = new Transition(state, block, options);
   }
 
-  settleChecked(): void {
+  settleChecked(offset: number): void {
     this.reader.nextItem();
+    this.reader.offset = offset;
     this.recordHistory(this.options?.exception);
     this.settleItem(0, 0);
     this.transition.commit();
@@ -343,7 +366,11 @@ class GroupSettler {
     }
     const delayMs =
       reader.ms < 0
-        ? retryBackoffMs(effectiveSettings(state.settings, block), block.key, offset, attempts)
+        ? retryBackoffMs(
+            effectiveSettings(state.settings, block),
+            block.addressOf(offset),
+            attempts,
+          )
         : reader.ms;
     transition.enqueue(operations.nack, offset, state.counters.timeMs + delayMs);
     result.times[item] = delayMs;

@@ -1,5 +1,5 @@
 /** Looks up the tasks that a command refers to by id. */
-import { blockKeyLength, taskIdBytes, taskIdVersion } from "../../../common/base/task/id.ts";
+import { addressOfId, type TaskAddress, taskIdBytes } from "../../../common/base/task/id.ts";
 import type { SelectingCommand } from "../command.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, type TaskBlock } from "../state/block.ts";
@@ -24,6 +24,15 @@ export function prefetchBlock(
   return all;
 }
 
+/** Like `prefetchBlock`, for the block of a task. */
+export function prefetchTask(
+  state: State,
+  task: TaskAddress,
+  missing: Prefetch[] | null,
+): Prefetch[] | null {
+  return prefetchBlock(state, state.ids.locate(task).blockKey, missing);
+}
+
 /**
  * Yields the block and offset of each id that belongs to the queue.
  * @param blockOf - defaults to the blocks that are in memory
@@ -36,8 +45,8 @@ export function* findTasks(
   const { ids } = refs;
   const queue = state.findQueue(refs.tenant, refs.queue);
   for (let at = 0; at + taskIdBytes <= ids.length; at += taskIdBytes) {
-    const block = blockOf(ids.toString("latin1", at, at + blockKeyLength(ids, at)));
-    const offset = taskIdVersion(ids, at) === 8 ? 0 : (ids[at + 14] as number);
+    const { blockKey, offset } = state.ids.locate(addressOfId(ids, at));
+    const block = blockOf(blockKey);
     if (block && block.queue === queue && offset < block.count) yield [block, offset];
   }
 }
@@ -52,11 +61,7 @@ export function matchesFilter(filter: SelectingCommand, block: TaskBlock, offset
 export function prefetchTasks(state: State, { ids }: TaskRefs): Prefetch[] | null {
   let missing: Prefetch[] | null = null;
   for (let at = 0; at + taskIdBytes <= ids.length; at += taskIdBytes) {
-    missing = prefetchBlock(
-      state,
-      ids.toString("latin1", at, at + blockKeyLength(ids, at)),
-      missing,
-    );
+    missing = prefetchTask(state, addressOfId(ids, at), missing);
   }
   return missing;
 }

@@ -1,19 +1,26 @@
-/** Changes the payload and the attributes of a task, by rewriting the records of its block. */
+/** Rewrites the records of a block: to change a task's payload and attributes, or to erase removed tasks. */
 
-import { assert } from "../../../common/base/assert.ts";
-import { asBuffer, ByteWriter } from "../../../common/base/bytes.ts";
+import { ByteWriter } from "../../../common/base/bytes.ts";
 import { field, nullable, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
+import { finishSlices } from "../../../common/base/fair-scheduler.ts";
+import { payloadDigest } from "../../../common/base/json-hash.ts";
 import { mergeAttributes } from "../../../common/base/task/attributes.ts";
 import { attributesIn, withAttributes } from "../../../common/base/task/metadata.ts";
 import { footprintOfBytes } from "../footprint.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
-import type { State } from "../state/state.ts";
-import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
-import { fitsInline } from "./create.ts";
-import { prefetchBlock } from "./task-refs.ts";
+import { resultKey, type State } from "../state/state.ts";
+import {
+  encodeRecordHeader,
+  encodeTaskRecord,
+  payloadAt,
+  RecordCursor,
+} from "../state/task-record.ts";
+import { Transition } from "../transition.ts";
+import { withOnlyItems } from "./settle-groups.ts";
+import { prefetchTask } from "./task-refs.ts";
 
 export interface RecordEdit {
   /** Replaces the payload. The caller has checked its size. */
@@ -34,29 +41,57 @@ export function updateTask(
   update: RecordEdit,
 ): number {
   if (update.payload === undefined && update.attributes === undefined) return 0;
-  const records = updatedRecords(storedRecords(state, block), offset, update);
+  const before = storedRecords(state, block);
+  const records = updatedRecords(before, offset, update);
   if (records === null) return errorCodes.payload_too_large.number;
-  const growth = records.length - block.recordBytes;
-  block.set(col.SIZE, offset, block.get(col.SIZE, offset) + growth);
-  const isInline = block.inlineRecords !== null && fitsInline(block, records);
-  if (!isInline) state.overlay.replace(block.payloadKey, records);
-  state.blockBytes -= block.memoryBytes;
-  block.inlineRecords = isInline ? state.kept.copy(records) : null;
-  state.blockBytes += block.memoryBytes;
+  if (update.payload && block.isRepeatable && block.getOptional(col.CREATED_DIGEST, offset) === 0) {
+    const digest = finishSlices(payloadDigest(payloadAt(before, offset)));
+    state.setOptional(block, col.CREATED_DIGEST, offset, digest);
+  }
+  block.set(col.SIZE, offset, block.get(col.SIZE, offset) + records.length - before.length);
+  replaceRecords(state, block, records);
+  return 0;
+}
+
+const emptyRecord = { maxAttempts: 0, delayMs: 0, runAtMs: 0, metadata: null };
+
+/** Empties the records and the results that a block's removed tasks have left beside the others'. */
+export function eraseRemoved(state: State, block: TaskBlock): void {
+  const cursor = new RecordCursor(storedRecords(state, block));
+  const out = new ByteWriter(cursor.end);
+  const resultRows = new Map<number, Set<number>>();
+  for (let i = 0; i < block.count; i++) {
+    cursor.next();
+    if (block.get(col.STATE, i) === taskState.removed) encodeRecordHeader(out, emptyRecord, 0);
+    else out.range(cursor.records, cursor.at - cursor.size, cursor.at);
+    const reference = block.get(col.RESULT, i);
+    const row = Math.floor(reference / 256);
+    if (row > 0) resultRows.set(row, (resultRows.get(row) ?? new Set()).add(reference % 256));
+  }
+  replaceRecords(state, block, out.copy());
+  for (const [number, indexes] of resultRows) {
+    const before = state.requireRow(resultKey(number));
+    const row = withOnlyItems(before, indexes);
+    if (row.length < before.length) state.overlay.replace(resultKey(number), row);
+  }
+  const transition = new Transition(state, block);
+  transition.endErasure();
+  transition.commit();
+}
+
+function replaceRecords(state: State, block: TaskBlock, records: Buffer): void {
+  state.overlay.replace(block.payloadKey, records);
   block.recordBytes = records.length;
   block.recordOffset = 0;
   block.recordAt = 0;
   block.recordUpdates++;
   state.recordUpdates++;
   state.touch(block);
-  return 0;
 }
 
 /** Returns the current records of a block, without a prefetch. */
 export function storedRecords(state: State, block: TaskBlock): Buffer {
-  const row = block.inlineRecords ?? state.readRow(block.payloadKey);
-  assert(row !== undefined, "a block has its records", block.count);
-  return asBuffer(row);
+  return state.requireRow(block.payloadKey);
 }
 
 /**
@@ -112,8 +147,9 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
     const rewritten = state.block(blockKey)?.recordBytes ?? 0;
     return footprintOfBytes(rewritten + (payload?.length ?? 0) + (attributes?.length ?? 0));
   },
-  prefetch: (state, { blockKey }) => prefetchBlock(state, blockKey, null),
-  apply(state, { tenant, blockKey, offset, payload, attributes }) {
+  prefetch: (state, command) => prefetchTask(state, command, null),
+  apply(state, command) {
+    const { tenant, blockKey, offset, payload, attributes } = state.ids.locate(command);
     const block = state.block(blockKey);
     const isOwn = block?.queue.tenant.name === tenant && offset < block.count;
     if (!isOwn || block.get(col.STATE, offset) === taskState.removed) {

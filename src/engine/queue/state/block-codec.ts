@@ -3,35 +3,33 @@
  * of most blocks change together, so a row takes about 60 bytes regardless of their number.
  *
  *   queue id u32, priority u8, count u16, created u48
- *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules)
- *   [column count u8, if there are more than 12]
- *   record bytes varint, [request hash 16], [rules sized: task-rules.ts]
+ *   column count u8, repeatable u8, record bytes varint, erase time varint
+ *   rules sized (task-rules.ts), empty if there are none
  *   workers: count varint, each UTF-8 sized
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
- *   [records]
+ *   if the tasks are keyed, for each: id 16, ms after the block's creation u16
  */
+
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { field } from "../../../common/base/codec.ts";
+import { Slab } from "../../../common/base/slab.ts";
 import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
 import {
   type ColumnAllocator,
   columnCount,
   columnCountMax,
+  isKeyedBlock,
+  keyedItemBytes,
   TaskBlock,
   taskState,
 } from "./block.ts";
 import type { Queue } from "./queue.ts";
 import { readRules } from "./task-rules.ts";
 
-const flagHash = 1;
-const flagInline = 2;
-const flagColumns = 4;
-const flagRules = 8;
-const knownFlags = flagHash | flagInline | flagColumns | flagRules;
-/** The columns that every row has. A row with more stores its column count. */
-const baseColumns = 12;
 const modeZero = 0;
 const modeUniform = 1;
 const modeEach = 2;
+const keptIds = new Slab();
 
 /** Appends a block's row. Equal blocks produce equal bytes, regardless of their history. */
 export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
@@ -41,23 +39,21 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   out.u16(block.count);
   out.u48(block.createdAt);
   const columns = usedColumns(block);
-  const flags = (block.requestHash ? flagHash : 0) | (block.inlineRecords ? flagInline : 0);
-  const more = (columns > baseColumns ? flagColumns : 0) | (block.rules ? flagRules : 0);
-  out.u8(flags | more);
-  if (columns > baseColumns) out.u8(columns);
+  out.u8(columns);
+  out.u8(block.isRepeatable ? 1 : 0);
   out.varint(block.recordBytes);
-  if (block.requestHash) out.string(block.requestHash);
-  if (block.rules) out.sized(block.rules.bytes);
+  out.varint(block.eraseAt);
+  field.sizedOrNull.write(out, block.rules?.bytes ?? null);
   out.varint(block.workers.length);
   for (const worker of block.workers) out.utf8(worker);
   for (let c = 0; c < columns; c++) encodeColumn(out, block, c);
-  if (block.inlineRecords) out.bytes(block.inlineRecords);
+  if (block.ids) out.range(block.ids, 0, block.count * keyedItemBytes);
 }
 
 /** Optional columns are written only if the block uses them. */
 function usedColumns(block: TaskBlock): number {
-  let columns = block.columns.length / block.count;
-  while (columns > baseColumns && isZero(block, columns - 1)) columns--;
+  let columns = block.width;
+  while (columns > columnCount && isZero(block, columns - 1)) columns--;
   return columns;
 }
 
@@ -67,7 +63,7 @@ function isZero(block: TaskBlock, column: number): boolean {
 }
 
 function encodeColumn(out: ByteWriter, block: TaskBlock, column: number): void {
-  const from = column * block.count;
+  const from = column * block.capacity;
   const { columns, count } = block;
   const first = columns[from] as number;
   let uniform = true;
@@ -107,13 +103,13 @@ export function decodeBlock(
   const count = input.u16();
   if (count < 1 || count > 256) throw new DecodeError(`block of ${count} tasks`);
   const createdAt = input.u48();
-  const flags = input.u8();
-  if ((flags & ~knownFlags) !== 0) throw new UnsupportedFormatError(`block with flags ${flags}`);
-  const stored = flags & flagColumns ? input.u8() : baseColumns;
+  const stored = input.u8();
   if (stored > columnCountMax) throw new UnsupportedFormatError(`block with ${stored} columns`);
+  const isRepeatable = input.u8() === 1;
   const recordBytes = input.varint();
-  const requestHash = flags & flagHash ? input.string(16) : null;
-  const rules = flags & flagRules ? readRules(input.sized()) : null;
+  const eraseAt = input.varint();
+  const encodedRules = field.sizedOrNull.read(input);
+  const rules = encodedRules && readRules(encodedRules);
   const workers: string[] = [];
   const workerCount = input.varint();
   for (let i = 0; i < workerCount; i++) workers.push(input.utf8());
@@ -122,20 +118,22 @@ export function decodeBlock(
       ? allocator.allocate(count)
       : new Float64Array(Math.max(columnCount, stored) * count);
   for (let c = 0; c < stored; c++) decodeColumn(input, columns, c * count, count);
-  const inlineRecords = flags & flagInline ? Buffer.from(input.bytes(input.left)) : null;
+  const ids = isKeyedBlock(key) ? keptIds.copy(input.bytes(count * keyedItemBytes)) : null;
   const block = new TaskBlock({
     key,
     count,
+    capacity: count,
     queue,
     priority,
     createdAt,
-    requestHash,
+    isRepeatable,
     rules,
     columns,
-    inlineRecords,
+    ids,
     recordBytes,
   });
   block.workers = workers;
+  block.eraseAt = eraseAt;
   block.live = count - block.countState(taskState.removed);
   block.saved = true;
   return block;
@@ -149,12 +147,10 @@ export function statesInRow(row: Buffer): number {
   const input = new ByteReader(row);
   input.bytes(5);
   const count = input.u16();
-  input.bytes(6);
-  const flags = input.u8();
-  if (flags & flagColumns) input.u8();
+  input.bytes(8);
   input.varint();
-  if (flags & flagHash) input.bytes(16);
-  if (flags & flagRules) input.sized();
+  input.varint();
+  input.sized();
   for (let workers = input.varint(); workers > 0; workers--) input.sized();
   // The first column is STATE.
   const mode = input.u8();

@@ -1,7 +1,11 @@
 /**
- * A block is 1..256 tasks that were created together, with consecutive ids and the same queue and
- * priority. It is the unit of storage (one row) and of memory, where tasks are columns, not
- * objects. A task's offset is its index within the block.
+ * A block is 1..256 tasks of the same queue, priority and rules. It is the unit of storage (one row
+ * of columns and one of records) and of memory, where tasks are columns, not objects. A task's offset
+ * is its index within the block.
+ *
+ * Either the tasks were created together, and their ids consist of the block's key and their offsets.
+ * Or they are keyed: they have ids of their own, and were appended while the block was open
+ * (open-blocks.ts).
  *
  * The columns alone determine which index rows a task belongs to. An index row only points to the
  * block, and exists if and only if some task belongs to it:
@@ -9,14 +13,18 @@
  * - A delayed or leased task belongs to the due row (DUE, block).
  * - A finished task belongs to the retention row (DUE, block).
  * - A task with a start deadline also belongs to the due row (START_BY, block) until it starts.
+ *
+ * The block itself belongs to the retention row (`eraseAt`, block).
  */
-import { taskIdBytes } from "../../../common/base/task/id.ts";
+import { putLatin1 } from "../../../common/base/bytes.ts";
 import {
-  type FailureReason,
-  failureReasonNumber,
-  failureReasons,
-} from "../../../common/base/task/state.ts";
-import { prefixes, u48String } from "./keys.ts";
+  blockKeyBytes,
+  type TaskAddress,
+  taskIdBytes,
+  writeTaskId,
+} from "../../../common/base/task/id.ts";
+import { type FailureReason, failureReasonNumber, failureReasons } from "../../../common/base/task/state.ts";
+import { prefixes } from "./keys.ts";
 import type { Queue } from "./queue.ts";
 import type { TaskRules } from "./task-rules.ts";
 
@@ -87,6 +95,8 @@ export const col = {
   INDEX_POSITION: 23,
   /** Why a failed task has failed (`failureReason`); 0 in every other state. */
   FAILURE_REASON: 24,
+  /** The `payloadDigest` that the task was created with; 0 = its payload was never replaced. */
+  CREATED_DIGEST: 25,
 } as const;
 
 /** A task that finished in the current command (`State.finishedTasks`). */
@@ -97,7 +107,7 @@ export interface FinishedTask {
 
 /** The number of columns that every block has. The optional ones are added on first use. */
 export const columnCount = 12;
-export const columnCountMax = 25;
+export const columnCountMax = 26;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;
@@ -127,23 +137,44 @@ export const untilItsTurn = never - 1;
 /** The DUE of a suspended task whose waits no time ends. It is the lowest DUE that is not a time. */
 export const untilResumed = never - 2;
 
+/** What a keyed task has in `TaskBlock.ids`: its id, and a u16 of ms by which it is younger than the block. */
+export const keyedItemBytes = taskIdBytes + 2;
+
+/** Returns whether a block key is that of keyed tasks (`derivedBlockKey`). */
+export function isKeyedBlock(key: string): boolean {
+  return key.charCodeAt(6) >> 4 === 8;
+}
+
+/** The shard that a block is in, and the number of shards. They determine the last byte of ids. */
+export interface Home {
+  readonly shard: number;
+  readonly shards: number;
+}
+
+const scratchKey = Buffer.alloc(blockKeyBytes);
+
 export class TaskBlock {
-  /** The block key as a latin1 string of 14 or 16 characters. */
+  /** The block key as a latin1 string of 14 characters, which starts with a time. */
   readonly key: string;
-  readonly count: number;
+  count: number;
+  /** The number of tasks for which `columns` and `ids` have room. */
+  capacity: number;
   readonly queue: Queue;
   readonly priority: number;
+  /** When its first task was created. */
   readonly createdAt: number;
-  /** The hash of the create request, if that may be repeated. */
-  readonly requestHash: string | null;
+  /** Whether a client chose its tasks' ids, and may repeat their creation. */
+  readonly isRepeatable: boolean;
   /** The settings that its tasks override; null = none. */
   readonly rules: TaskRules | null;
-  /** Column c of task i is columns[c × count + i]. Replaced when optional columns are added. */
+  /** Column c of task i is columns[c × capacity + i]. Replaced when tasks or columns are added. */
   columns: Float64Array;
+  /** `keyedItemBytes` per task, including removed ones; null unless its tasks are keyed. */
+  ids: Buffer | null;
+  /** When the records and results of its removed tasks are erased; 0 = it holds none. */
+  eraseAt = 0;
   /** Worker ids that the WORKER column refers to. */
   workers: string[] = [];
-  /** The task records if they are stored in the block's row; null if they are in a payload row. */
-  inlineRecords: Buffer | null;
   recordBytes: number;
   /** The number of tasks that have not been removed. */
   live: number;
@@ -164,50 +195,69 @@ export class TaskBlock {
   constructor(fields: BlockFields) {
     this.key = fields.key;
     this.count = fields.count;
+    this.capacity = fields.capacity;
     this.queue = fields.queue;
     this.priority = fields.priority;
     this.createdAt = fields.createdAt;
-    this.requestHash = fields.requestHash;
+    this.isRepeatable = fields.isRepeatable;
     this.rules = fields.rules ?? null;
     this.columns = fields.columns;
-    this.inlineRecords = fields.inlineRecords;
+    this.ids = fields.ids;
     this.recordBytes = fields.recordBytes;
     this.live = fields.count;
   }
 
   get(column: number, offset: number): number {
-    return this.columns[column * this.count + offset] as number;
+    return this.columns[column * this.capacity + offset] as number;
   }
 
   set(column: number, offset: number, value: number): void {
-    this.columns[column * this.count + offset] = value;
+    this.columns[column * this.capacity + offset] = value;
   }
 
-  /**
-   * Whether the key of its payload row starts with its creation time. A version 8 id is random, and
-   * compactions would rewrite payloads under random keys again and again. With inline records, the
-   * row is empty and only serves as an index (time-indexes.ts).
-   */
-  private get hasTimedPayload(): boolean {
-    return this.key.length === taskIdBytes;
-  }
-
-  /** The key of the row with its task records, unless they are inline. */
+  /** The key of the row with its task records. */
   get payloadKey(): string {
-    return prefixes.payload + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
+    return prefixes.payload + this.key;
   }
 
-  get hasPayloadRow(): boolean {
-    return this.inlineRecords === null || this.hasTimedPayload;
+  /** The number of its columns. */
+  get width(): number {
+    return this.columns.length / this.capacity;
+  }
+
+  createdAtOf(offset: number): number {
+    if (this.ids === null) return this.createdAt;
+    const at = offset * keyedItemBytes + taskIdBytes;
+    return this.createdAt + (this.ids[at] as number) * 256 + (this.ids[at + 1] as number);
+  }
+
+  /** Returns the address that a task's id names. */
+  addressOf(offset: number): TaskAddress {
+    if (this.ids === null) return { blockKey: this.key, offset };
+    const at = offset * keyedItemBytes;
+    return { blockKey: this.ids.toString("latin1", at, at + taskIdBytes), offset: 0 };
+  }
+
+  /** Writes a task's id into `out[at..at+16)`, and returns `out`. */
+  idOf(offset: number, home: Home, out = Buffer.allocUnsafe(taskIdBytes), at = 0): Buffer {
+    const { ids } = this;
+    if (ids === null) {
+      putLatin1(this.key, scratchKey);
+      writeTaskId(scratchKey, offset, home.shard, home.shards, out, at);
+    } else {
+      const from = offset * keyedItemBytes;
+      for (let i = 0; i < taskIdBytes; i++) out[at + i] = ids[from + i] as number;
+    }
+    return out;
   }
 
   get hasOptionalColumns(): boolean {
-    return this.columns.length > columnCount * this.count;
+    return this.columns.length > columnCount * this.capacity;
   }
 
   /** Returns the value of any column; 0 if the block does not have that column. */
   getOptional(column: number, offset: number): number {
-    return this.columns[column * this.count + offset] ?? 0;
+    return this.columns[column * this.capacity + offset] ?? 0;
   }
 
   /** Returns a task's priority: that of the block, unless an operator changed it. */
@@ -270,7 +320,7 @@ export class TaskBlock {
   /** Counts the tasks that belong to the due row of this time. */
   countDue(due: number): number {
     const { columns, count } = this;
-    const dueAt = col.DUE * count;
+    const dueAt = col.DUE * this.capacity;
     let found = this.hasOptionalColumns ? this.countStartBy(due) : 0;
     for (let i = 0; i < count; i++) {
       if (columns[dueAt + i] === due && isPending(columns[i] as number)) found++;
@@ -297,11 +347,11 @@ export class TaskBlock {
     return found;
   }
 
-  /** Counts the tasks that belong to the retention row of this time, up to `max`. */
-  countRetained(due: number, max = this.count): number {
+  /** Counts what belongs to the retention row of this time, up to `max`: tasks, and the block itself. */
+  countRetained(due: number, max = this.count + 1): number {
     const { columns, count } = this;
-    const dueAt = col.DUE * count;
-    let found = 0;
+    const dueAt = col.DUE * this.capacity;
+    let found = this.eraseAt === due ? 1 : 0;
     for (let i = 0; i < count && found < max; i++) {
       if (columns[dueAt + i] === due && (columns[i] as number) >= taskState.completed) found++;
     }
@@ -333,7 +383,7 @@ export class TaskBlock {
   /** Returns the first offset ≥ `from` of a task in the ready row `seq`; -1 if there is none. */
   findReady(seq: number, from: number): number {
     const { columns, count } = this;
-    const seqAt = col.SEQ * count;
+    const seqAt = col.SEQ * this.capacity;
     for (let i = from; i < count; i++) {
       if (columns[i] === taskState.ready && columns[seqAt + i] === seq) return i;
     }
@@ -343,7 +393,7 @@ export class TaskBlock {
   /** The approximate memory use. */
   get memoryBytes(): number {
     const rules = this.rules === null ? 0 : 200 + this.rules.bytes.length;
-    return 320 + rules + this.columns.byteLength + (this.inlineRecords?.length ?? 0);
+    return 320 + rules + this.columns.byteLength + (this.ids?.length ?? 0);
   }
 }
 
@@ -372,13 +422,14 @@ export class ColumnAllocator {
 export interface BlockFields {
   readonly key: string;
   readonly count: number;
+  readonly capacity: number;
   readonly queue: Queue;
   readonly priority: number;
   readonly createdAt: number;
-  readonly requestHash: string | null;
+  readonly isRepeatable: boolean;
   readonly rules?: TaskRules | null;
   readonly columns: Float64Array;
-  readonly inlineRecords: Buffer | null;
+  readonly ids: Buffer | null;
   readonly recordBytes: number;
 }
 
@@ -408,6 +459,11 @@ export function isWaiting(block: TaskBlock, offset: number): boolean {
 /** Returns whether only an earlier task of its key keeps the task from being ready. */
 export function isHeld(block: TaskBlock, offset: number): boolean {
   return block.get(col.DUE, offset) === untilItsTurn;
+}
+
+/** Returns whether a block has a task at this offset. */
+export function hasTask(block: TaskBlock | null | undefined, offset: number): block is TaskBlock {
+  return !!block && offset < block.count && block.get(col.STATE, offset) !== taskState.removed;
 }
 
 /** Returns whether the state is delayed or ready. */

@@ -8,11 +8,12 @@
  * | M      | name                                        | applied index, counters and the like |
  * | Q      | queue id u32                                | tenant, name, paused, counts         |
  * | T      | tenant name                                 | round-robin cursor of its claims     |
- * | R      | block key (14 or 16 bytes)                  | the block (block-codec.ts)           |
- * | ~      | [created u48], block key                    | its task records (payloads)          |
+ * | R      | block key (14 bytes)                        | the block (block-codec.ts)           |
+ * | ~      | block key                                   | its task records (payloads)          |
+ * | #      | a version 8 id, its last four bytes first   | block key, offset u8 (id-index.ts)   |
  * | I      | queue id u32, 9 − priority u8, sequence u64 | ready since u48, block key           |
  * | D      | due u48 ms, block key                       | empty: leases or delays end          |
- * | E      | due u48 ms, block key                       | retention ends; may copy the block   |
+ * | E      | due u48 ms, block key                       | empty: retention ends                |
  * | X      | sequence u64                                | results and errors of a settle group |
  * | B      | queue id u32, block key                     | empty: the block has failed tasks    |
  * | j      | block key, offset u8, slot u8               | task history (task-history.ts)       |
@@ -25,7 +26,6 @@
  * In memory, keys are latin1 strings, which hash fast and sort like the bytes.
  */
 import { latin1Bytes } from "../../../common/base/bytes.ts";
-import { taskIdBytes } from "../../../common/base/task/id.ts";
 
 export const prefixes = {
   log: "L",
@@ -35,6 +35,7 @@ export const prefixes = {
   block: "R",
   /** Sorts after all other rows, so LevelDB moves tables of new payloads without rewriting them. */
   payload: "~",
+  id: "#",
   ready: "I",
   due: "D",
   retention: "E",
@@ -99,11 +100,6 @@ export function readU48(text: string, at: number): number {
 
 export function readU64(text: string, at: number): number {
   return readU32(text, at) * 0x1_0000_0000 + readU32(text, at + 4);
-}
-
-/** Returns whether a payload row's key has a creation time (`TaskBlock.payloadKey`). */
-export function isTimedPayloadKey(key: string): boolean {
-  return key.length === 1 + 6 + taskIdBytes;
 }
 
 /** The number of characters before the sequence in a ready row's key. */

@@ -17,8 +17,53 @@ class Overwrite {
   }
 }
 
-/** A new row, an overwrite, or a delete. */
-type Change = Uint8Array | Overwrite | null;
+/** A row that has been appended to. Its parts are joined only when it is read. */
+class GrowingRow {
+  /** Whether the store lacks the key. */
+  readonly isNew: boolean;
+  length: number;
+  /** The start of the row, at the start of `buffer`. */
+  private joined: Uint8Array;
+  private buffer: Buffer | null = null;
+  private parts: Uint8Array[] = [];
+
+  constructor(start: Uint8Array, isNew: boolean) {
+    this.joined = start;
+    this.length = start.length;
+    this.isNew = isNew;
+  }
+
+  append(part: Uint8Array): void {
+    this.parts.push(part);
+    this.length += part.length;
+  }
+
+  /** Earlier values stay valid, because only bytes beyond their end are written. */
+  get value(): Uint8Array {
+    const { parts, length } = this;
+    if (parts.length === 0) return this.joined;
+    let at = this.joined.length;
+    if (this.buffer === null || this.buffer.length < length) {
+      // A row that was read before is likely to be read after each further append.
+      this.buffer = Buffer.allocUnsafe(this.buffer === null ? length : 2 * length);
+      this.buffer.set(this.joined);
+    }
+    for (const part of parts) {
+      this.buffer.set(part, at);
+      at += part.length;
+    }
+    this.parts = [];
+    this.joined = this.buffer.subarray(0, length);
+    return this.joined;
+  }
+}
+
+/** A new row, an overwrite, an append, or a delete. */
+type Change = Uint8Array | Overwrite | GrowingRow | null;
+
+function isNewRow(change: Change | undefined): change is Uint8Array | GrowingRow {
+  return change instanceof Uint8Array || (change instanceof GrowingRow && change.isNew);
+}
 
 const rowOverheadBytes = 64;
 
@@ -64,7 +109,17 @@ export class Overlay {
   replace(key: string, value: Uint8Array): void {
     this.changeBytes += key.length + value.length + rowOverheadBytes;
     const before = this.active.get(key);
-    this.active.set(key, before instanceof Uint8Array ? value : new Overwrite(value));
+    this.active.set(key, isNewRow(before) ? value : new Overwrite(value));
+  }
+
+  /** Appends to an existing row. @param read - returns the row's value */
+  append(key: string, part: Uint8Array, read: (key: string) => Uint8Array): void {
+    const before = this.active.get(key);
+    const row = before instanceof GrowingRow ? before : new GrowingRow(read(key), isNewRow(before));
+    if (before === undefined) this.changeBytes += key.length + row.length + rowOverheadBytes;
+    if (row !== before) this.active.set(key, row);
+    row.append(part);
+    this.changeBytes += part.length;
   }
 
   /** Records a change in the number of an index's deferred rows. `get` does not find them. */
@@ -82,7 +137,7 @@ export class Overlay {
 
   remove(key: string): void {
     const change = this.active.get(key);
-    if (change instanceof Uint8Array) {
+    if (isNewRow(change)) {
       this.changeBytes -= key.length + change.length + rowOverheadBytes;
       this.active.delete(key);
     } else {
@@ -95,7 +150,7 @@ export class Overlay {
   get(key: string): Uint8Array | null | undefined {
     let change = this.active.get(key);
     if (change === undefined) change = this.frozen?.get(key);
-    return change instanceof Overwrite ? change.value : change;
+    return change && rowOf(change);
   }
 
   /** Visits the latest change of each row with gte ≤ key < lt, in no particular order. */
@@ -159,5 +214,5 @@ export class Overlay {
 }
 
 function rowOf(change: Change): Uint8Array | null {
-  return change instanceof Overwrite ? change.value : change;
+  return change === null || change instanceof Uint8Array ? change : change.value;
 }

@@ -5,7 +5,7 @@
  *
  * A revoked lease has a row of its own, because its task may be removed or retried meanwhile.
  *
- *   key    block key, offset u8, lease token u64
+ *   key    the address that the task's id names, lease token u64
  *   value  queue id u32, priority u8, end of the grace period u48, task key, worker id
  */
 
@@ -88,8 +88,7 @@ export class RevokedLeases {
     // Without a slot, the lease frees its permits at once.
     if (!this.slots.hasCapacity(block.queue.tenant.name, this.state.slotsMax)) return;
     const lease: RevokedLease = {
-      blockKey: block.key,
-      offset,
+      ...block.addressOf(offset),
       token: block.get(col.TOKEN, offset),
       workerId: block.workerOf(offset),
       queue: block.queue,

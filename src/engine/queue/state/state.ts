@@ -34,14 +34,18 @@ import {
   col,
   columnCountMax,
   type FinishedTask,
+  type Home,
   isFinished,
+  keyedItemBytes,
   never,
   type TaskBlock,
   taskState,
 } from "./block.ts";
 import { decodeBlock } from "./block-codec.ts";
 import { DueIndex } from "./due-index.ts";
+import { IdIndex } from "./id-index.ts";
 import { prefixes, u32String, u64String } from "./keys.ts";
+import { OpenBlocks } from "./open-blocks.ts";
 import { Overlay } from "./overlay.ts";
 import { addOverridden } from "./priority-overrides.ts";
 import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
@@ -138,7 +142,7 @@ export class State {
   /** Tasks with a webhook that finished in the current command (on-finish.ts). */
   readonly finishedTasks: FinishedTask[] = [];
   /** This shard's number and the number of shards, which determine the last byte of task ids. */
-  home = { shard: 0, shards: 1 };
+  home: Home = { shard: 0, shards: 1 };
   /** The memory that tenants' objects use. `apply` must not read it. */
   readonly memory = new PoolLedger();
   /** The bound of each kind of `TenantSlots` (commands/shared-slots.ts). */
@@ -146,6 +150,8 @@ export class State {
   readonly overlay = new Overlay();
   readonly columns = new ColumnAllocator();
   readonly kept = new Slab();
+  readonly ids: IdIndex = new IdIndex(this);
+  readonly openBlocks = new OpenBlocks();
   readonly wall = new WallTime();
   /** The modules' positions in wall time. Set once, by the registry. */
   wallPositions: readonly WallPositions[] = [];
@@ -310,6 +316,13 @@ export class State {
     return unsaved === undefined ? this.readStored(key) : (unsaved ?? undefined);
   }
 
+  /** Like `readRow`, for a row that must exist. */
+  readonly requireRow = (key: string): Buffer => {
+    const row = this.readRow(key);
+    assert(row !== undefined, "a block has its rows", key.charAt(0));
+    return asBuffer(row);
+  };
+
   /** Loads a block without a prefetch, if it exists. That is cheaper for one that usually does not. */
   loadBlock(key: string): void {
     const row = this.blocks.has(key) ? undefined : this.readRow(prefixes.block + key);
@@ -336,7 +349,7 @@ export class State {
     block.dirty = true;
     this.dirtyBlocks.push(block);
     this.dirtyTasks += block.count;
-    this.dirtyBytes += 96 + (block.inlineRecords?.length ?? 0) + block.columns.byteLength / 16;
+    this.dirtyBytes += 96 + (block.ids?.length ?? 0) + block.columns.byteLength / 16;
   }
 
   touchQueue(queue: Queue): void {
@@ -371,7 +384,7 @@ export class State {
     // A block that was never saved has no row. The next checkpoint skips it because it has no
     // tasks.
     if (block.saved) this.overlay.remove(prefixes.block + block.key);
-    if (block.hasPayloadRow) this.overlay.remove(block.payloadKey);
+    this.overlay.remove(block.payloadKey);
   }
 
   findQueue(tenant: string, name: string): Queue | undefined {
@@ -523,7 +536,12 @@ export class State {
   enterReady(block: TaskBlock, priority: number, seq: number, count: number): void {
     const { queue } = block;
     if (block.rules !== null) this.limiters.openKeyQueue(block, priority);
-    this.listOf(block, priority).insert(this.overlay, seq, block.key, this.counters.timeMs);
+    const open = this.openBlocks.of(queue, priority);
+    // Tasks that join an open block also join its row, as long as that is the list's last one.
+    if (open?.lastSeq !== seq) {
+      this.listOf(block, priority).insert(this.overlay, seq, block.key, this.counters.timeMs);
+      if (open) open.lastSeq = open.key === block.key ? seq : 0;
+    }
     const before = queue.setReady(priority, (queue.ready[priority] as number) + count);
     if (queue.limiter !== null) this.limiters.readyChanged(block, priority, count);
     else if (before === 0 && !queue.paused) setClaimable(queue, priority);
@@ -579,16 +597,26 @@ export class State {
 
   /** Sets an optional column, adding the optional columns to the block if needed. */
   setOptional(block: TaskBlock, column: number, offset: number, value: number): void {
-    const at = column * block.count + offset;
-    if (at >= block.columns.length) {
+    if (column >= block.width) {
       if (value === 0) return;
-      const columns = new Float64Array(columnCountMax * block.count);
-      columns.set(block.columns);
-      if (this.blocks.has(block.key))
-        this.blockBytes += columns.byteLength - block.columns.byteLength;
-      block.columns = columns;
+      this.resize(block, block.capacity, columnCountMax);
     }
-    block.columns[at] = value;
+    block.set(column, offset, value);
+  }
+
+  /** Gives a block room for more tasks or more columns. */
+  resize(block: TaskBlock, capacity: number, width = block.width): void {
+    const { count, ids, memoryBytes } = block;
+    const columns = this.columns.allocate(capacity, width);
+    for (let c = block.width - 1; c >= 0; c--)
+      for (let i = 0; i < count; i++) columns[c * capacity + i] = block.get(c, i);
+    if (ids !== null && capacity > block.capacity) {
+      block.ids = this.kept.allocate(capacity * keyedItemBytes);
+      block.ids.set(ids);
+    }
+    block.columns = columns;
+    block.capacity = capacity;
+    if (this.blocks.has(block.key)) this.blockBytes += block.memoryBytes - memoryBytes;
   }
 
   /** Records that tasks have failed (change > 0) or left that state. Their STATE is set. */

@@ -60,6 +60,13 @@ export function isTimed(records: Buffer): boolean {
   return ((records[0] as number) & (flagDelay | flagRunAt)) !== 0;
 }
 
+/** Returns the payload of the task at an offset, as a view of its block's records. */
+export function payloadAt(records: Buffer, offset: number): Buffer {
+  const cursor = new RecordCursor(records);
+  for (let i = 0; i <= offset; i++) cursor.next();
+  return records.subarray(cursor.payloadFrom, cursor.payloadTo);
+}
+
 /** A cursor over concatenated records. Its fields describe the current one. */
 export class RecordCursor {
   readonly records: Buffer;
@@ -129,13 +136,6 @@ export class RecordCursor {
     }
     this.lastMetadata = records.subarray(from, to);
     return this.lastMetadata;
-  }
-
-  /** Sets the current record's max attempts in a copy of `records`. */
-  writeMaxAttempts(copy: Buffer, value: number): void {
-    const at = this.at - this.size + 1;
-    copy[at] = value >> 8;
-    copy[at + 1] = value & 255;
   }
 
   private varint(): number {

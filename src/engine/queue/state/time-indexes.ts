@@ -1,11 +1,10 @@
 /**
  * The indexes from which lists start with the newest task (engine/shard/queries/newest.ts).
  *
- * - By creation: the key of a block with a version 7 id starts with its time, and so does the key of
- *   a keyed task's payload row. `Queue.unindexed` counts the other blocks, which a list must scan for.
+ * - By creation: the key of a block starts with its time. `Queue.unindexed` counts the blocks whose
+ *   client put a time far in the future there, which a list must scan for.
  * - By failure: a failed task has two rows, one for its queue and one for its tenant.
  */
-import { taskIdBytes } from "../../../common/base/task/id.ts";
 import { col, type TaskBlock, taskState } from "./block.ts";
 import { prefixes, readU48, u32String, u48String } from "./keys.ts";
 import type { State } from "./state.ts";
@@ -16,7 +15,6 @@ export const idTimeAheadMs = 366 * 86_400_000;
 const noValue = Buffer.alloc(0);
 
 export function isIndexedByCreation(block: TaskBlock): boolean {
-  if (block.key.length === taskIdBytes) return true;
   return readU48(block.key, 0) <= block.createdAt + idTimeAheadMs;
 }
 

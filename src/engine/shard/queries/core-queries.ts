@@ -15,6 +15,7 @@ import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import type { TaskOwner } from "../../../common/base/task/owner.ts";
 import { failureReasons, taskStates } from "../../../common/base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
+import { createdTasksQuery } from "./created-tasks.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
 import { recentFailuresQuery } from "./failing-queues.ts";
 import {
@@ -37,7 +38,7 @@ import {
   type VersionTagArgs,
   versionTagOf,
 } from "./task-history.ts";
-import { findBlock, type ResultView, type TaskRead } from "./task-reads.ts";
+import { queueOfBlock, type ResultView, type TaskRead } from "./task-reads.ts";
 import {
   readTotals,
   readWorkers,
@@ -55,7 +56,7 @@ const filterCodec = jsonOf<Omit<ScanFilter, "allowed">>();
 const allowedCodec = nullable(listOf(latin1));
 const boundsCodec = recordOf<ScanBounds>({ after: latin1, limit: varint, rows: varint });
 
-/** Finds the tasks that match a filter, in id order. */
+/** Finds the tasks that match a filter, oldest block first. */
 export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> = {
   name: "scan",
   args: {
@@ -196,14 +197,13 @@ export const versionTagQuery: Query<VersionTagArgs, string> = {
   run: versionTagOf,
 };
 
-/** Returns whether the tenant has each of the blocks, whose keys are in hexadecimal. */
-export const existingBlocksQuery: Query<{ tenant: string; keys: readonly string[] }, boolean[]> = {
-  name: "existingBlocks",
-  run: (shard, { tenant, keys }) =>
-    keys.map((key) => {
-      const block = findBlock(shard, Buffer.from(key, "hex").toString("latin1"));
-      return block?.queue.tenant.name === tenant;
-    }),
+/** Returns whether the tenant has each of the keyed tasks, whose ids are in hexadecimal. */
+export const existingTasksQuery: Query<{ tenant: string; ids: readonly string[] }, boolean[]> = {
+  name: "existingTasks",
+  run: (shard, { tenant, ids }) =>
+    ids.map(
+      (id) => queueOfBlock(shard, tenant, Buffer.from(id, "hex").toString("latin1")) !== null,
+    ),
 };
 
 /** Returns for each owner whether it uses a queue which is not allowed. */
@@ -261,7 +261,8 @@ export const coreQueries: readonly Query[] = [
   workersQuery,
   taskHistoryQuery,
   versionTagQuery,
-  existingBlocksQuery,
+  existingTasksQuery,
+  createdTasksQuery,
   hiddenOwnersQuery,
   newestQuery,
   errorGroupsQuery,

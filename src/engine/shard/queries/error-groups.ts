@@ -7,7 +7,6 @@ import type { ErrorSummary } from "./fingerprint.ts";
 import { blockFilterOf } from "./listing.ts";
 import { NewestWalk, type PositionedTask, type WireFilter } from "./newest.ts";
 import type { Query, ShardData } from "./query.ts";
-import { taskIdOf } from "./retained.ts";
 
 /** The groups per shard. With their messages and locations, they take about 1 MB at most. */
 const groupsMax = 1000;
@@ -51,7 +50,7 @@ async function readErrorGroups(
       if (!failure) continue;
       const { timeMs, error: _, ...summary } = failure;
       const lastMs = shard.state.wall.of(timeMs);
-      const taskId = formatTaskId(taskIdOf(shard, block.key, offset));
+      const taskId = formatTaskId(block.idOf(offset, shard.state.home));
       if (groups.size === groupsMax && !groups.has(summary.fingerprint)) isExact = false;
       else
         addToGroups(groups, {

@@ -1,15 +1,17 @@
 /**
- * Lists a shard's tasks in id order, by merging the stored block rows with the unsaved ones, one
+ * Lists a shard's tasks in the order of their blocks, by merging the stored block rows with the unsaved ones, one
  * window at a time. Each window is a consistent snapshot. The event loop runs between windows, so a
  * list does not delay other requests.
  *
- * A position is a 16-byte latin1 string: all tasks up to that id have been examined.
+ * A position is a latin1 string of a block key, an offset and a shard: all tasks up to that one have been
+ * examined.
  */
 
+import { asBuffer } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { oneSlice, type Slices } from "../../../common/base/fair-scheduler.ts";
-import { blockKeyBytes, formatTaskId, taskIdBytes } from "../../../common/base/task/id.ts";
+import { blockKeyBytes, formatTaskId, type TaskAddress } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
 import type { FailureReason } from "../../../common/base/task/state.ts";
 import { col, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
@@ -21,7 +23,7 @@ import { RecordCursor } from "../../queue/state/task-record.ts";
 import type { KvRange, KvRow } from "../../storage/kv.ts";
 import { FailureReader } from "./failures.ts";
 import type { ShardData } from "./query.ts";
-import { taskIdOf } from "./retained.ts";
+import { readKeys } from "./retained.ts";
 import {
   completeRead,
   findBlock,
@@ -78,13 +80,11 @@ export interface SearchFilter {
   readonly finished?: { readonly fromMs: number; readonly toMs: number };
 }
 
-/** The location of a task in its shard. */
-export interface TaskRef {
-  /** The 16-byte id as a latin1 string, which sorts like the id. */
+/** A task of a shard. */
+export interface TaskRef extends TaskAddress {
+  /** The 16-byte id as a latin1 string. */
   readonly id: string;
-  readonly blockKey: string;
-  readonly offset: number;
-  /** Its position in a list that is not in id order. */
+  /** Its position in the list that found it. */
   readonly position?: string;
 }
 
@@ -102,7 +102,7 @@ export interface Scan {
   readonly end: string | null;
 }
 
-/** Returns the first tasks that match the filter, in id order. */
+/** Returns the first tasks that match the filter, oldest block first. */
 export async function scanTasks(
   shard: ShardData,
   filter: ScanFilter,
@@ -117,6 +117,7 @@ export async function scanTasks(
   const { queue, states } = wanted;
   const index = queue && states === failedOnly ? prefixes.failed + u32String(queue.id) : null;
   const prefix = index ?? prefixes.block;
+  const keyedBlocks = shortId ? await keyedBlocksWithShortId(shard, shortId) : null;
   let after = bounds.after;
   let rows = bounds.rows;
   // The blocks that an index names are read synchronously. A window may start with the last block of
@@ -127,15 +128,15 @@ export async function scanTasks(
       ? await readWindow(shard, prefix, after, shortIdWindow.rows, true)
       : await readWindow(shard, prefix, after, Math.min(rows, maxRows), false);
     // The blocks are opened at once, because a checkpoint may make the window's rows stale.
-    const keys = shortId ? keysWithShortId(window.keys, shortId) : window.keys;
+    const keys = shortId ? keysWithShortId(window.keys, shortId, keyedBlocks) : window.keys;
     const blocks =
       shortId || index !== null
         ? keys.flatMap((key) => readBlock(shard, key, wanted) ?? [])
         : keys.flatMap((key) => openBlock(shard.state, key, window.rows.get(key), wanted) ?? []);
     for (const block of blocks) {
-      const candidates = () => refsOf(shard, block, wanted.states, after);
+      const candidates = () => refsOf(shard, block, wanted, after);
       for (const ref of matcher ? await matcher.select(block, candidates) : candidates()) {
-        if (refs.push(ref) === bounds.limit) return { refs, end: ref.id };
+        if (refs.push(ref) === bounds.limit) return { refs, end: ref.position as string };
       }
       if (matcher?.isSpent) return { refs, end: positionAfter(block.key) };
     }
@@ -146,10 +147,21 @@ export async function scanTasks(
   return { refs, end: after };
 }
 
-/** Returns the block keys whose bytes 12 and 13 are those of the short id. */
-function keysWithShortId(keys: readonly string[], shortId: string): string[] {
+/** Returns the block keys whose bytes 12 and 13 are those of the short id, and those of `keyed`. */
+function keysWithShortId(
+  keys: readonly string[],
+  shortId: string,
+  keyed: ReadonlySet<string> | null,
+): string[] {
   const bytes = Buffer.from(shortId.slice(-8, -4), "hex").toString("latin1");
-  return keys.filter((key) => key.startsWith(bytes, 12));
+  return keys.filter((key) => key.startsWith(bytes, 12) || keyed?.has(key));
+}
+
+async function keyedBlocksWithShortId(shard: ShardData, shortId: string): Promise<Set<string>> {
+  const prefix = prefixes.id + Buffer.from(shortId.slice(-8), "hex").toString("latin1");
+  const { keys } = await readKeys(shard, prefix, endOfPrefix(prefix));
+  const rows = [...keys].flatMap((key) => shard.state.readRow(key) ?? []);
+  return new Set(rows.map((row) => asBuffer(row).toString("latin1", 0, blockKeyBytes)));
 }
 
 export function isCreatedWithin(
@@ -159,15 +171,37 @@ export function isCreatedWithin(
   return createdAt >= fromMs && createdAt < beforeMs;
 }
 
-/** Returns a block's tasks that are in one of the states and follow the position. */
-function refsOf(shard: ShardData, block: TaskBlock, states: number, after: string): TaskRef[] {
-  const { key } = block;
+/** Returns a block's tasks that the filter selects, and that follow the position. */
+function refsOf(shard: ShardData, block: TaskBlock, wanted: BlockFilter, after: string): TaskRef[] {
   const refs: TaskRef[] = [];
-  for (let offset = firstOffset(shard, key, after); offset < block.count; offset++) {
-    if ((states & (1 << block.get(col.STATE, offset))) === 0) continue;
-    refs.push({ id: taskIdOf(shard, key, offset).toString("latin1"), blockKey: key, offset });
+  const from = after.startsWith(block.key) ? after.charCodeAt(blockKeyBytes) : 0;
+  for (let offset = from; offset < block.count; offset++) {
+    if (!selects(shard.state, wanted, block, offset)) continue;
+    const position = block.key + String.fromCharCode(offset, shard.id);
+    if (position > after) refs.push(refOf(shard, block, offset, position));
   }
   return refs;
+}
+
+export function refOf(
+  shard: ShardData,
+  block: TaskBlock,
+  offset: number,
+  position: string,
+): TaskRef {
+  const id = block.idOf(offset, shard.state.home).toString("latin1");
+  return { id, blockKey: block.key, offset, position };
+}
+
+/** Returns whether a task has one of the filter's states, and was created within its times. */
+export function selects(
+  state: State,
+  wanted: BlockFilter,
+  block: TaskBlock,
+  offset: number,
+): boolean {
+  if (((wanted.states >> block.get(col.STATE, offset)) & 1) === 0) return false;
+  return isCreatedWithin(state.wall.of(block.createdAtOf(offset)), wanted.more);
 }
 
 /** Applies the part of a filter that needs more than a block's row. */
@@ -297,7 +331,7 @@ async function readWindow(
   limit: number,
   keysOnly: boolean,
 ): Promise<Window> {
-  const from = firstKey(after);
+  const from = after.slice(0, blockKeyBytes);
   const range = {
     gte: keyBytes(prefix + from),
     lt: keyBytes(endOfPrefix(prefix)),
@@ -413,7 +447,7 @@ function openBlock(
   state: State,
   key: string,
   row: Buffer | undefined,
-  { states, more, mayHold }: BlockFilter,
+  { states, mayHold }: BlockFilter,
 ): TaskBlock | undefined {
   let block = state.block(key);
   if (!block) {
@@ -423,8 +457,7 @@ function openBlock(
     if (!queue || !mayHold(queue) || (statesInRow(row) & states) === 0) return undefined;
     block = decodeBlock(key, row, () => queue);
   }
-  const isWanted = block.live > 0 && mayHold(block.queue);
-  return isWanted && isCreatedWithin(state.wall.of(block.createdAt), more) ? block : undefined;
+  return block.live > 0 && mayHold(block.queue) ? block : undefined;
 }
 
 /** Like `openBlock`, for a block whose row has not been read. */
@@ -437,26 +470,8 @@ export function readBlock(
   return openBlock(state, key, row, wanted);
 }
 
-/** Returns whether a position is a version 7 id, whose block key has 14 bytes instead of 16. */
-function isBlockPosition(position: string): boolean {
-  return position.charCodeAt(6) >> 4 !== 8;
-}
-
-function firstKey(after: string): string {
-  if (after === "") return "";
-  return isBlockPosition(after) ? after.slice(0, blockKeyBytes) : `${after}\0`;
-}
-
-/** Returns the offset of a block's first task whose id is above the position. */
-function firstOffset(shard: ShardData, key: string, after: string): number {
-  if (key.length !== blockKeyBytes || !after.startsWith(key)) return 0;
-  const offset = after.charCodeAt(blockKeyBytes);
-  // The position may be a task of another shard, with an id that differs only in its last byte.
-  return taskIdOf(shard, key, offset).toString("latin1") > after ? offset : offset + 1;
-}
-
 function positionAfter(key: string): string {
-  return key.length === taskIdBytes ? key : `${key}\xff\xff`;
+  return `${key}\xff\xff`;
 }
 
 /** Returns the task id as a UUID string. */
@@ -473,13 +488,13 @@ export async function readTasks(
   tenant: string,
   wanted: readonly TaskRef[],
 ): Promise<(TaskRead | null)[]> {
-  const blockKey = wanted[0]?.blockKey ?? "";
-  const end = wanted.findIndex((ref) => ref.blockKey !== blockKey);
-  const refs = end < 0 ? wanted : wanted.slice(0, end);
+  const end = wanted.findIndex((ref) => ref.blockKey !== wanted[0]?.blockKey);
+  const refs = (end < 0 ? wanted : wanted.slice(0, end)).map((ref) => shard.state.ids.locate(ref));
+  const blockKey = refs[0]?.blockKey ?? "";
   const block = findBlock(shard, blockKey);
   if (block?.queue.tenant.name !== tenant) return refs.map(() => null);
   const seen = refs.map(({ offset }) => ({
-    head: headOf(shard.state.wall, block, offset),
+    head: offset < block.count ? headOf(shard.state.wall, block, offset) : null,
     result: block.get(col.RESULT, offset),
   }));
   const records = shard.records.tryRead(block) ?? (await shard.records.read(block));
@@ -489,7 +504,7 @@ export async function readTasks(
     const outcome = head && records ? await readOutcome(shard, result) : null;
     if (head && records && outcome) views.push(completeRead(head, records, offset, outcome));
     // A row that the columns referred to was replaced meanwhile, so read the task again.
-    else views.push(head ? await readTask(shard, tenant, blockKey, offset) : null);
+    else views.push(head ? await readTask(shard, tenant, { blockKey, offset }) : null);
   }
   return views;
 }

@@ -5,7 +5,6 @@
  * offset and the shard. A source returns blocks in descending order of their tasks' positions.
  */
 
-import { taskIdBytes } from "../../../common/base/task/id.ts";
 import { effectiveSettings } from "../../queue/rules.ts";
 import { taskState } from "../../queue/state/block.ts";
 import { blockKeyFrom } from "../../queue/state/due-index.ts";
@@ -24,8 +23,7 @@ const retentionStepMs = 60_000;
 export const endOfList = "";
 
 export interface ListCandidate {
-  /** Null for a row that refers to no task. */
-  readonly blockKey: string | null;
+  readonly blockKey: string;
   /** Set if the row stands for one task, and not for all of the block. */
   readonly offset?: number;
   /** The source's floor after this candidate. */
@@ -43,18 +41,12 @@ export interface Source {
 /** Returns the sources of a list by creation time. */
 export function creationSources(shard: ShardData, wanted: BlockFilter, before: string): Source[] {
   const [time, rest] = [before.slice(0, timeChars), before.slice(timeChars)];
-  // A version 7 key starts with the time of its position.
+  // A block key starts with the time of its position.
   const keyEnd = rest.startsWith(time) ? rest : rest < time ? time : `${time}\xff`;
-  const blocks = candidatesOf(shard, prefixes.block, keyEnd, (key) => {
-    return {
-      blockKey: key.length === taskIdBytes ? null : key,
-      floor: key.slice(0, timeChars) + key,
-    };
+  const candidates = candidatesOf(shard, prefixes.block, keyEnd, (blockKey) => {
+    return { blockKey, floor: blockKey.slice(0, timeChars) + blockKey };
   });
-  const keyed = candidatesOf(shard, prefixes.payload, before, (key) => {
-    return { blockKey: key.length > taskIdBytes ? key.slice(timeChars) : null, floor: key };
-  });
-  const sources: Source[] = [blocks, keyed].map((candidates) => ({ floor: before, candidates }));
+  const sources: Source[] = [{ floor: before, candidates }];
   const floor = unindexedFloor(wanted);
   if (floor === endOfList) return sources;
   const all = candidatesOf(shard, prefixes.block, null, (blockKey) => ({ blockKey, floor }));

@@ -4,7 +4,6 @@
  */
 
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
-import { taskIdBytes } from "../../../common/base/task/id.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { readU48, u48String } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
@@ -13,9 +12,11 @@ import {
   type BlockFilter,
   blockFilterOf,
   readBlock,
+  refOf,
   type Scan,
   type ScanBounds,
   type ScanFilter,
+  selects,
   TaskMatcher,
   type TaskRef,
 } from "./listing.ts";
@@ -28,7 +29,6 @@ import {
   type Source,
 } from "./newest-sources.ts";
 import type { Query, ShardData } from "./query.ts";
-import { taskIdOf } from "./retained.ts";
 
 /** The candidates that one round takes from a source. Each may be a block of 256 tasks. */
 const roundCandidates = 32;
@@ -64,13 +64,11 @@ async function scanNewest(shard: ShardData, args: WireFilter & ScanBounds): Prom
     limit: matcher ? filteredTasks : args.limit,
   });
   const refs: TaskRef[] = [];
-  const refOf = ({ block: { key: blockKey }, offset, position }: PositionedTask): TaskRef => {
-    return { id: taskIdOf(shard, blockKey, offset).toString("latin1"), blockKey, offset, position };
-  };
   for (let tasks = await walk.next(); tasks !== null; tasks = await walk.next()) {
     for (const group of groupByBlock(tasks)) {
       const { block, position } = group.at(-1) as PositionedTask;
-      const ascending = () => group.map(refOf).reverse();
+      const ascending = () =>
+        group.map((task) => refOf(shard, block, task.offset, task.position)).reverse();
       const matches = matcher ? await matcher.select(block, ascending) : ascending();
       for (const ref of matches.reverse()) {
         if (refs.push(ref) === args.limit)
@@ -189,7 +187,6 @@ export class NewestWalk {
   private *add(candidates: readonly ListCandidate[]): Slices<void> {
     let block: TaskBlock | undefined;
     for (const { blockKey, offset } of candidates) {
-      if (blockKey === null) continue;
       if (blockKey !== block?.key) block = readBlock(this.shard, blockKey, this.wanted);
       if (!block) continue;
       if (offset !== undefined) this.addTask(block, offset);
@@ -200,7 +197,7 @@ export class NewestWalk {
   }
 
   private addTask(block: TaskBlock, offset: number): void {
-    if (((this.wanted.states >> block.get(col.STATE, offset)) & 1) === 0) return;
+    if (!selects(this.shard.state, this.wanted, block, offset)) return;
     const timeMs = this.isByFinish ? block.get(col.UPDATED, offset) : creationMs(block);
     if (timeMs < this.cutoffMs) return;
     const position = u48String(timeMs) + block.key + String.fromCharCode(offset, this.shard.id);
@@ -220,10 +217,9 @@ function newestFirst(a: PositionedTask, b: PositionedTask): number {
   return a.position < b.position ? 1 : -1;
 }
 
-/** The time in a version 7 id decides, because the blocks are stored in its order. */
+/** The time in the block's key decides, because the blocks are stored in its order. */
 function creationMs(block: TaskBlock): number {
-  const isInKey = block.key.length !== taskIdBytes && isIndexedByCreation(block);
-  return isInKey ? readU48(block.key, 0) : block.createdAt;
+  return isIndexedByCreation(block) ? readU48(block.key, 0) : block.createdAt;
 }
 
 /** Returns false if the queue's counts show that it has no task in any of the states. */

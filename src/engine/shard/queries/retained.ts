@@ -2,7 +2,6 @@
 
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
-import { writeTaskId } from "../../../common/base/task/id.ts";
 import { col, isFinished } from "../../queue/state/block.ts";
 import { keyBytes, prefixes, readU48, u48String } from "../../queue/state/keys.ts";
 import type { ShardData } from "./query.ts";
@@ -89,19 +88,8 @@ function collect(
   let count = 0;
   for (let i = 0; i < block.count && count < limit; i++) {
     if (block.get(col.DUE, i) !== due || !isFinished(block.get(col.STATE, i))) continue;
-    ids.push(taskIdOf(shard, block.key, i));
+    ids.push(block.idOf(i, shard.state.home));
     count++;
   }
   return count;
-}
-
-/** Returns the 16-byte id of a task. */
-export function taskIdOf(
-  { id: shard, shardCount }: ShardData,
-  blockKey: string,
-  offset: number,
-): Buffer {
-  const id = Buffer.allocUnsafe(16);
-  writeTaskId(Buffer.from(blockKey, "latin1"), offset, shard, shardCount, id);
-  return id;
 }

@@ -1,7 +1,7 @@
 /** Reads a task's progress, attempts and log (engine/queue/state/task-history.ts). */
 
 import type { TaskException } from "../../../common/base/task/exception.ts";
-import { col, taskState } from "../../queue/state/block.ts";
+import { col } from "../../queue/state/block.ts";
 import { keyBytes } from "../../queue/state/keys.ts";
 import { decodeException, readExceptions } from "../../queue/state/task-exceptions.ts";
 import {
@@ -17,7 +17,7 @@ import {
   type StoredProgress,
 } from "../../queue/state/task-history.ts";
 import type { ShardData } from "./query.ts";
-import { findBlock } from "./task-reads.ts";
+import { findTask } from "./task-reads.ts";
 
 export interface TaskHistoryArgs {
   readonly tenant: string;
@@ -51,14 +51,10 @@ export interface TaskHistoryView {
  * Returns a tag that changes whenever the task does and is equal on all replicas; "" if there is no
  * such task.
  */
-export function versionTagOf(
-  shard: ShardData,
-  { tenant, blockKey, offset }: VersionTagArgs,
-): string {
-  const block = findBlock(shard, blockKey);
-  if (block?.queue.tenant.name !== tenant || offset >= block.count) return "";
+export function versionTagOf(shard: ShardData, args: VersionTagArgs): string {
+  const { block, offset } = findTask(shard, args);
+  if (block?.queue.tenant.name !== args.tenant) return "";
   const state = block.get(col.STATE, offset);
-  if (state === taskState.removed) return "";
   const parts = [col.ATTEMPTS, col.TOKEN, col.UPDATED, col.DUE].map((column) =>
     block.get(column, offset).toString(36),
   );
@@ -70,10 +66,10 @@ export function versionTagOf(
 /** Returns null if the task does not exist or has no history. */
 export async function readTaskHistory(
   shard: ShardData,
-  { tenant, blockKey, offset, part }: TaskHistoryArgs,
+  { tenant, part, ...address }: TaskHistoryArgs,
 ): Promise<TaskHistoryView | null> {
-  const block = findBlock(shard, blockKey);
-  const isThere = block?.queue.tenant.name === tenant && offset < block.count;
+  const { block, offset } = findTask(shard, address);
+  const isThere = block?.queue.tenant.name === tenant;
   if (!isThere || block.getOptional(col.HISTORY, offset) === 0) return null;
   const token = block.get(col.TOKEN, offset);
   const row = async (key: string | null): Promise<Uint8Array | null> => {

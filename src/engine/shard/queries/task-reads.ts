@@ -1,4 +1,5 @@
 /** Reads of single tasks from the applied state of a shard. */
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import {
   type FailureReason,
   type TaskState,
@@ -11,6 +12,7 @@ import {
   cancelReasonOf,
   col,
   failureReasonOf,
+  hasTask,
   isHeld,
   leaseExpiredResult,
   type TaskBlock,
@@ -78,12 +80,11 @@ const readAttempts = 5;
 export async function readTask(
   shard: ShardData,
   tenant: string,
-  blockKey: string,
-  offset: number,
+  address: TaskAddress,
 ): Promise<TaskRead | null> {
   for (let i = 0; i < readAttempts; i++) {
-    const block = findBlock(shard, blockKey);
-    if (!block || offset >= block.count || block.queue.tenant.name !== tenant) return null;
+    const { block, offset } = findTask(shard, address);
+    if (block?.queue.tenant.name !== tenant) return null;
     const head = headOf(shard.state.wall, block, offset);
     if (!head) return null;
     const reference = block.get(col.RESULT, offset);
@@ -147,7 +148,7 @@ export function headOf(wall: WallTime, block: TaskBlock, offset: number): Head |
     leaseToken: leased ? block.get(col.TOKEN, offset) : 0,
     leaseUntilMs: leased ? wall.of(block.get(col.DUE, offset)) : 0,
     runAtMs: state === "delayed" ? timeOf(wall, block.get(col.DUE, offset)) : 0,
-    createdAtMs: wall.of(block.createdAt),
+    createdAtMs: wall.of(block.createdAtOf(offset)),
     updatedAtMs: wall.of(block.get(col.UPDATED, offset)),
     ...(state === "ready" && block.queue.limiter && heldBy(block, offset)),
     ...(isHeld(block, offset) && { waitsFor: waitsForEarlierTask }),
@@ -184,10 +185,14 @@ function heldBy(block: TaskBlock, offset: number): Pick<Head, "waitsFor"> {
   return waitsFor ? { waitsFor } : {};
 }
 
-/** Returns the queue of a block, which never changes, or null if the tenant has no such block. */
-export function queueOfBlock(shard: ShardData, tenant: string, blockKey: string): string | null {
+/**
+ * Returns the queue of a block, which never changes, or null if the tenant has no such block.
+ * @param key - the `blockKey` of a `TaskAddress`
+ */
+export function queueOfBlock(shard: ShardData, tenant: string, key: string): string | null {
   const { state } = shard;
-  let queue = state.block(blockKey)?.queue ?? state.revoked.queueOf(blockKey);
+  const { blockKey } = state.ids.locate({ blockKey: key, offset: 0 });
+  let queue = state.block(blockKey)?.queue ?? state.revoked.queueOf(key);
   if (!queue && state.overlay.get(prefixes.block + blockKey) !== null) {
     // The row starts with its queue id.
     const row = shard.kv.getSync(keyBytes(prefixes.block + blockKey));
@@ -204,6 +209,16 @@ export function findBlock(shard: ShardData, blockKey: string): TaskBlock | null 
   if (state.overlay.get(prefixes.block + blockKey) === null) return null;
   const row = shard.kv.getSync(keyBytes(prefixes.block + blockKey));
   return row ? decodeBlock(blockKey, row, (id) => state.queues.get(id)) : null;
+}
+
+/** Like `findBlock`, for a task. The block is null unless it has the task. */
+export function findTask(
+  shard: ShardData,
+  address: TaskAddress,
+): { readonly block: TaskBlock | null; readonly offset: number } {
+  const { blockKey, offset } = shard.state.ids.locate(address);
+  const block = findBlock(shard, blockKey);
+  return { block: hasTask(block, offset) ? block : null, offset };
 }
 
 /** Returns the outcome of a RESULT that refers to no row; otherwise null. */

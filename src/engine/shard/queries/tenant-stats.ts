@@ -11,7 +11,7 @@ import type { Queue } from "../../queue/state/queue.ts";
 import { failingRank } from "./failing-queues.ts";
 import type { ShardData } from "./query.ts";
 import { oldestReadyInMemory, outcomesOf } from "./queue-counts.ts";
-import { readKeys, taskIdOf } from "./retained.ts";
+import { readKeys } from "./retained.ts";
 import { findBlock } from "./task-reads.ts";
 
 export interface TenantStatsArgs {
@@ -254,7 +254,7 @@ function addHeld(
     workers.set(name, worker);
     worker.tasks++;
     worker.oldest.push({
-      id: formatTaskId(taskIdOf(shard, block.key, offset)),
+      id: formatTaskId(block.idOf(offset, shard.state.home)),
       queue: block.queue.name,
       sinceMs: shard.state.wall.of(block.get(col.UPDATED, offset)),
       leaseUntilMs: shard.state.wall.of(due),

@@ -4,7 +4,6 @@
  */
 import { ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { taskIdBytes } from "../../../common/base/task/id.ts";
 import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import type { KeyQueueRebuilder } from "../../queue/limiters.ts";
@@ -19,9 +18,9 @@ import {
   taskState,
 } from "../../queue/state/block.ts";
 import { decodeBlock, encodeBlock } from "../../queue/state/block-codec.ts";
+import { idRowOf } from "../../queue/state/id-index.ts";
 import {
   endOfPrefix,
-  isTimedPayloadKey,
   keyBytes,
   prefixes,
   readU48,
@@ -39,7 +38,6 @@ import { stepDirectoryKey, stepNumberOf } from "../../queue/state/task-steps.ts"
 import { addDiagnosticCounts, failureKeys } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
-import { putBlockCopy } from "../retention-copies.ts";
 
 /** The destination of the rebuilt rows. */
 export interface RebuildWriter extends Pick<KvBatch, "put"> {
@@ -76,6 +74,7 @@ export interface BlocksReport {
 const rowHeaderBytes = 7;
 const noValue = Buffer.alloc(0);
 const indexPrefixes = [
+  prefixes.id,
   prefixes.ready,
   prefixes.due,
   prefixes.retention,
@@ -190,14 +189,13 @@ class BlocksRebuild {
       if (!hasUnknownQueue) this.broken.add(blockKey);
       return;
     }
-    const records = block.inlineRecords ?? (await this.source.get(keyBytes(block.payloadKey)));
+    const records = await this.source.get(keyBytes(block.payloadKey));
     if (!records || !holdsRecords(records, block)) {
       this.quarantine("a block without its payloads", key, row);
       report.withoutPayload += block.live;
       return;
     }
-    if (block.hasPayloadRow)
-      this.writer.put(keyBytes(block.payloadKey), block.inlineRecords ? noValue : records);
+    this.writer.put(keyBytes(block.payloadKey), records);
     await this.keepResults(block);
     await this.keepHistory(block);
     await this.keepSteps(block);
@@ -206,9 +204,7 @@ class BlocksRebuild {
     for (const rebuilder of this.rebuilders) rebuilder.add(block);
     this.scratch.reset();
     encodeBlock(this.scratch, block);
-    const rebuilt = this.scratch.copy();
-    this.writer.put(key, rebuilt);
-    putBlockCopy(block, rebuilt, (name, value) => this.writer.put(keyBytes(name), value));
+    this.writer.put(key, this.scratch.copy());
   }
 
   /** Copies a block's results and clears references to missing ones. */
@@ -274,7 +270,10 @@ class BlocksRebuild {
         keys.add(prefixes.failed + u32String(block.queue.id) + block.key);
       for (const key of failureKeys(block, i)) keys.add(key);
       await this.putInTaskIndex(block, i);
+      if (block.ids !== null && state !== taskState.removed)
+        await this.putIndex(...idRowOf(block, i));
     }
+    if (block.eraseAt > 0) keys.add(prefixes.retention + u48String(block.eraseAt) + block.key);
     for (const key of keys) await this.putIndex(key, noValue);
     this.keyQueues.count(block);
     for (const [seq, { priority, updatedMs }] of readySequences(block)) {
@@ -337,21 +336,13 @@ class BlocksRebuild {
   /** Reports payloads without a block. Whether their tasks had finished is unknown. */
   async findOrphans(): Promise<void> {
     for await (const { key, value } of rowsOf(this.source, prefixes.payload)) {
-      // An empty row is only an index.
-      if (value.length === 0 || (await this.hasBlock(key.toString("latin1")))) continue;
+      const blockKey = key.toString("latin1", 1);
+      const row = await this.source.get(keyBytes(prefixes.block + blockKey));
+      // A block of an unknown queue has already been counted.
+      if (row && !this.broken.has(blockKey)) continue;
       this.quarantine("payloads of a missing block", key, value);
       this.report.withoutState += countOfRecords(value);
     }
-  }
-
-  private async hasBlock(payloadKey: string): Promise<boolean> {
-    const blockKey = payloadKey.slice(isTimedPayloadKey(payloadKey) ? -taskIdBytes : 1);
-    const row = await this.source.get(keyBytes(prefixes.block + blockKey));
-    if (!row || this.broken.has(blockKey)) return false;
-    // The row may belong to another task with the same idempotency key. A block of an unknown queue
-    // has already been counted.
-    const block = tryDecode(() => decodeBlock(blockKey, row, (id) => this.queues.get(id)));
-    return !block || block.payloadKey === payloadKey;
   }
 
   putQueues(): void {

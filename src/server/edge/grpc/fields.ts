@@ -42,7 +42,7 @@ const fieldErrors = {
 
 /** Limits of a small frame. */
 const smallItems = 256;
-const smallBytes = 32 * KiB;
+const smallBytes = 128 * KiB;
 
 /**
  * Returns whether a frame of tasks or results is cheap whatever it contains: about 4 ms if every

@@ -119,7 +119,7 @@ export class TaskSerializer {
       leaseToken: grant.leaseToken,
       leaseUntilMs: grant.leaseUntilMs,
       runAtMs: 0,
-      createdAtMs: grant.createdAtMs,
+      createdAtMs: grant.createdAtMs[i] as number,
       updatedAtMs: grant.updatedAtMs,
       error: "",
       metadata: grant.metadata?.[i] ?? null,

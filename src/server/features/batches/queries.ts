@@ -5,7 +5,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { firstByName, mapInSlices } from "../../../common/base/fair-scheduler.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
-import { formatTaskId } from "../../../common/base/task/id.ts";
+import { formatTaskAt, formatTaskId } from "../../../common/base/task/id.ts";
 import { type TaskState, taskStates } from "../../../common/base/task/state.ts";
 import { readResultRow } from "../../../engine/queue/commands/settle-groups.ts";
 import { namedKey, parseNamedKey } from "../../../engine/queue/named-objects.ts";
@@ -16,7 +16,6 @@ import { rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts"
 import { resultKey } from "../../../engine/queue/state/state.ts";
 import { readRange } from "../../../engine/shard/queries/listing.ts";
 import type { PageArgs, Query, ShardData } from "../../../engine/shard/queries/query.ts";
-import { taskIdOf } from "../../../engine/shard/queries/retained.ts";
 import { findBlock, fixedOutcome, maskOf } from "../../../engine/shard/queries/task-reads.ts";
 import {
   type BatchPartRow,
@@ -40,7 +39,7 @@ export interface BatchRecordView
 function viewOf(shard: ShardData, { name, row }: StoredBatch): BatchRecordView {
   const { state, version, action, actionId, reruns } = row;
   const wallOf = (ms: number) => ms && shard.state.wall.of(ms);
-  const idOf = (key: string) => key && formatTaskId(taskIdOf(shard, key, 0));
+  const idOf = (key: string) => key && formatTaskAt({ blockKey: key, offset: 0 }, shard.state.home);
   return {
     id: name,
     state,
@@ -247,7 +246,7 @@ class ResultsPage {
     const result = bytes.length > constants.batchResultBytes ? null : bytes.toString("base64");
     const error =
       outcome.error || (state === "canceled" || state === "expired" ? state.toUpperCase() : "");
-    const taskId = formatTaskId(taskIdOf(this.shard, block.key, offset));
+    const taskId = formatTaskId(block.idOf(offset, this.shard.state.home));
     this.part.results.push({ taskId, queue: block.queue.name, state, result, error });
     this.part.bytes += resultOverheadBytes + (result?.length ?? 0) + error.length;
   }

@@ -67,7 +67,7 @@ function findHead(state: State, ordered: OrderedKey, block: TaskBlock): number {
   return -1;
 }
 
-/** A removed task's idempotency key, and thus its block key, may now belong to another key. */
+/** A removed task's run id, and thus its block key, may now belong to another key. */
 function firstBlockOf(state: State, ordered: OrderedKey): TaskBlock | undefined {
   const block = state.block(ordered.firstBlock);
   const isOwn = block?.queue.id === ordered.queueId && taskKeyOf(block) === ordered.key;

@@ -69,7 +69,7 @@ const skipHead: CommandType<SkipHeadCommand, SkipHeadResult> = {
     const offset = firstAt(block, ordered.first);
     releaseTask(state, ordered, block, offset);
     keyOrderOf(state).advanceLater(ordered);
-    return { kind: "headSkipped", code: 0, blockKey: block.key, offset };
+    return { kind: "headSkipped", code: 0, ...block.addressOf(offset) };
   },
   result: structCodec<SkipHeadResult>("headSkipped", {
     code: field.u8,

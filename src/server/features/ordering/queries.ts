@@ -12,7 +12,6 @@ import type { Queue } from "../../../engine/queue/state/queue.ts";
 import { rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import { readRange, type Scan, type TaskRef } from "../../../engine/shard/queries/listing.ts";
 import type { PageArgs, Query, ShardData } from "../../../engine/shard/queries/query.ts";
-import { taskIdOf } from "../../../engine/shard/queries/retained.ts";
 import { findBlock } from "../../../engine/shard/queries/task-reads.ts";
 import { idsIn, keyRange } from "./key-range.ts";
 import { firstAt, keyOrderOf, type OrderedKey, orderPrefixes, positionRowKey } from "./state.ts";
@@ -75,7 +74,7 @@ function viewOf(shard: ShardData, { id, key, first, tasks }: OrderedKey): Blocke
   if (failureReason === null) return null;
   return {
     key,
-    taskId: formatTaskId(taskIdOf(shard, block.key, offset)),
+    taskId: formatTaskId(block.idOf(offset, shard.state.home)),
     failureReason,
     sinceMs: shard.state.wall.of(block.get(col.UPDATED, offset)),
     waiting: tasks - 1,
@@ -120,7 +119,7 @@ function waitingAt(shard: ShardData, rowKey: string): TaskRef[] {
     const state = block.get(col.STATE, offset);
     if (state !== taskState.ready && state !== taskState.delayed) continue;
     if (block.getOptional(col.POSITION, offset) !== position) continue;
-    const id = taskIdOf(shard, block.key, offset).toString("latin1");
+    const id = block.idOf(offset, shard.state.home).toString("latin1");
     refs.push({ id, blockKey: block.key, offset });
   }
   return refs;

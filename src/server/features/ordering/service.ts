@@ -1,7 +1,8 @@
 /** Lists and unblocks the keys of ordered queues. */
+
 import { QueueError } from "../../../common/base/errors.ts";
 import { homeShardOfKey } from "../../../common/base/task/home-shard.ts";
-import { formatTaskId, taskIdBytes, writeTaskId } from "../../../common/base/task/id.ts";
+import { formatTaskAt } from "../../../common/base/task/id.ts";
 import {
   mergePage,
   type NamedPage,
@@ -46,10 +47,7 @@ export class OrderingService {
     for (const shard of [home, ...ids.filter((other) => other !== home)]) {
       const command = { kind: "skipHead", tenant, queue, key } as const;
       const { code, blockKey, offset } = await this.shards.submit(shard, command);
-      if (code !== 0) continue;
-      const id = new Uint8Array(taskIdBytes);
-      writeTaskId(Buffer.from(blockKey, "latin1"), offset, shard, ids.length, id);
-      return formatTaskId(id);
+      if (code === 0) return formatTaskAt({ blockKey, offset }, { shard, shards: ids.length });
     }
     throw new QueueError("not_found", "no failed task blocks this key", {
       field: "fairnessKey",

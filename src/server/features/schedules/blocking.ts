@@ -4,6 +4,7 @@
  * after which its `missed` policy applies. No replicated state is involved, so a new leader or a
  * restarted node repeats the check.
  */
+
 import { constants } from "../../../common/base/constants/index.ts";
 import {
   type Footprint,
@@ -13,9 +14,10 @@ import {
   noFootprint,
   type StoreReader,
 } from "../../../engine/queue/footprint.ts";
-import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import { isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { webhookOf } from "../../../engine/queue/state/on-finish.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { taskOfRun } from "./run.ts";
 import { type Overlap, type Schedule, schedulesOf } from "./state.ts";
 
 /** Returns what runs add. One that is skipped adds nothing, and one that cancels replaces a task. */
@@ -32,7 +34,7 @@ export function footprintOfRuns(
   const footprint = { tasks, queues, bytes, mayExceed };
   if (overlap !== "skip" && overlap !== "cancel") return footprint;
   const refine = (store: StoreReader): Footprint => {
-    const previous = findUnfinished(store, schedule);
+    const previous = findUnfinished(state, store, schedule);
     if (!previous) return footprint;
     if (overlap === "skip") return noFootprint;
     // A webhook call would take the canceled task's place in the quota.
@@ -42,10 +44,10 @@ export function footprintOfRuns(
 }
 
 /** Returns the block of the newest unfinished task among the schedule's recent runs, or null. */
-function findUnfinished(store: StoreReader, { runs }: Schedule): TaskBlock | null {
-  for (const { key, offset, isDone } of runs.slice(-constants.scheduleRunsKept).reverse()) {
-    const block = isDone ? null : store.block(key);
-    const current = block?.get(col.STATE, offset) ?? taskState.removed;
+function findUnfinished(state: State, store: StoreReader, { runs }: Schedule): TaskBlock | null {
+  for (const run of runs.slice(-constants.scheduleRunsKept).reverse()) {
+    if (run.isDone) continue;
+    const { block, current } = taskOfRun(state, run, store);
     if (current !== taskState.removed && !isFinished(current)) return block;
   }
   return null;

@@ -14,8 +14,8 @@ import {
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import type { WithAllowedQueues } from "../../../engine/queue/allowed-queues.ts";
-import { prefetchCreate } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
+import { prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
 import { type Footprint, noFootprint } from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
@@ -33,6 +33,7 @@ import {
   isUnfinished,
   prefetchRuns,
   ScheduledTaskBatch,
+  taskOfRun,
   unfinishedRuns,
 } from "./run.ts";
 import {
@@ -173,7 +174,9 @@ function footprintOfRequest(state: State, command: RequestRunsCommand): Footprin
     refine(store) {
       const waiting = new Set(schedule.backlog?.runs.map(identityOf));
       const fresh = footprintOf(
-        backfill.filter(({ key }) => !waiting.has(key) && !store.block(key)),
+        backfill.filter(
+          ({ key }) => !waiting.has(key) && !taskOfRun(state, { key, offset: 0 }, store).block,
+        ),
       );
       return fresh.refine?.(store) ?? fresh;
     },
@@ -183,7 +186,9 @@ function footprintOfRequest(state: State, command: RequestRunsCommand): Footprin
 /** Returns the blocks of earlier runs, of the oldest waiting run, and of the requested ones. */
 function missingBlocks(state: State, schedule: Schedule, asked: readonly ManualRun[]): Prefetch[] {
   const runs = [...(schedule.backlog?.runs.slice(0, 1) ?? []), ...asked];
-  const own = runs.flatMap(({ key }) => (key === "" ? [] : (prefetchCreate(state, key) ?? [])));
+  const own = runs.flatMap(({ key }) =>
+    key === "" ? [] : (prefetchTask(state, { blockKey: key, offset: 0 }, null) ?? []),
+  );
   return [...(prefetchRuns(state, schedule.runs) ?? []), ...own];
 }
 
@@ -270,7 +275,8 @@ class RunRequest {
   }
 
   private taskOf(run: ManualRun): TaskAddress | null {
-    const exists = run.key !== "" && this.state.block(run.key) !== undefined;
+    const exists =
+      run.key !== "" && taskOfRun(this.state, { key: run.key, offset: 0 }).block !== null;
     if (exists) return { key: run.key, offset: 0 };
     const created = this.created.get(identityOf(run));
     return created ? { key: created.key, offset: created.offset } : null;

@@ -1,4 +1,5 @@
 /** Creates the tasks of schedules, and checks whether earlier runs are still unfinished. */
+
 import { ByteWriter } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
@@ -7,7 +8,10 @@ import { emptyMetadata, rulesIn } from "../../../common/base/task/metadata.ts";
 import type { WithAllowedQueues } from "../../../engine/queue/allowed-queues.ts";
 import { cancel } from "../../../engine/queue/commands/admin.ts";
 import { create, newBlockKey } from "../../../engine/queue/commands/create.ts";
+import { prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
+import type { StoreReader } from "../../../engine/queue/guard.ts";
 import type { Prefetch } from "../../../engine/queue/prefetch.ts";
+import type { TaskBlock } from "../../../engine/queue/state/block.ts";
 import { col, isFinished, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../../../engine/queue/state/task-record.ts";
@@ -60,7 +64,7 @@ export class ScheduledTaskBatch {
     this.finish();
     const run = this.add(schedule, atMs, true, key);
     this.finish();
-    if (this.state.block(run.key)) return run;
+    if (taskOfRun(this.state, run).block) return run;
     // The shard has no capacity for the task's key.
     schedule.runs.pop();
     return null;
@@ -101,7 +105,7 @@ export class ScheduledTaskBatch {
       open.count < constants.blockTasks;
     if (open && fits) return open;
     this.finish();
-    const key = ownKey || newBlockKey(this.state).toString("latin1");
+    const key = ownKey || newBlockKey(this.state);
     this.group = { definition, rules, records: new ByteWriter(1024), key, count: 0 };
     return this.group;
   }
@@ -114,10 +118,7 @@ export class ScheduledTaskBatch {
     const { tenant, queue, priority } = group.definition;
     const { count, rules } = group;
     const records = group.records.finish();
-    const block = { tenant, queue, priority, count, records, rules };
-    const key = Buffer.from(group.key, "latin1");
-    const command = { kind: "create", ...block, key, requestHash: null } as const;
-    create(state, command, group.key);
+    create(state, { tenant, queue, priority, count, records, rules }, group.key);
   }
 }
 
@@ -141,20 +142,34 @@ function forgetOldRuns(state: State, schedule: Schedule): void {
 
 /** Returns the blocks that `isUnfinished` needs, or null if all are in memory. */
 export function prefetchRuns(state: State, runs: readonly ScheduleRun[]): Prefetch[] | null {
-  const missing = runs
-    .filter(({ key, isDone }) => !isDone && !state.block(key) && !state.isKnownAbsent(key))
-    .map(({ key }): Prefetch => ({ kind: "block", key }));
-  return missing.length > 0 ? missing : null;
+  let missing: Prefetch[] | null = null;
+  for (const { key: blockKey, offset, isDone } of runs)
+    if (!isDone) missing = prefetchTask(state, { blockKey, offset }, missing);
+  return missing;
+}
+
+/**
+ * Returns the block of a run's task if that is in memory, and the task's state.
+ * @param blocks - another source of blocks
+ */
+export function taskOfRun(
+  state: State,
+  run: Pick<ScheduleRun, "key" | "offset">,
+  blocks: Pick<StoreReader, "block"> | State = state,
+): { readonly block: TaskBlock | null; readonly current: number } {
+  const { blockKey, offset } = state.ids.locate({ blockKey: run.key, offset: run.offset });
+  const block = blocks.block(blockKey) ?? null;
+  return { block, current: block?.get(col.STATE, offset) ?? taskState.removed };
 }
 
 /**
  * Returns whether a run's task is unfinished, or was canceled while its handler may still be
  * running. Its block must be in memory or deleted.
  */
-export function isUnfinished(state: State, { key, offset, isDone }: ScheduleRun): boolean {
-  if (state.revoked.has(key, offset)) return true;
-  if (isDone) return false;
-  const current = state.block(key)?.get(col.STATE, offset) ?? taskState.removed;
+export function isUnfinished(state: State, run: ScheduleRun): boolean {
+  if (state.revoked.has(run.key, run.offset)) return true;
+  if (run.isDone) return false;
+  const { current } = taskOfRun(state, run);
   return current !== taskState.removed && !isFinished(current);
 }
 
@@ -166,7 +181,7 @@ export function unfinishedRuns(state: State, { runs }: Schedule): ScheduleRun[] 
 
 /** Marks a run whose task is completed or removed. Other finished tasks can still be retried. */
 function markIfDone(state: State, run: ScheduleRun): void {
-  const current = state.block(run.key)?.get(col.STATE, run.offset) ?? taskState.removed;
+  const { current } = taskOfRun(state, run);
   if (current === taskState.removed || current === taskState.completed) run.isDone = true;
 }
 
@@ -176,11 +191,11 @@ function markIfDone(state: State, run: ScheduleRun): void {
  */
 export function isForeign(state: State, run: ScheduleRun, { allowed }: WithAllowedQueues): boolean {
   if (!allowed || run.isDone) return false;
-  const queue = state.block(run.key)?.queue.name;
+  const queue = taskOfRun(state, run).block?.queue.name;
   return queue !== undefined && !allowed.includes(queue);
 }
 
 export function cancelRun(state: State, { definition }: Schedule, run: ScheduleRun): void {
   const { tenant } = definition;
-  cancel(state, { tenant, key: Buffer.from(run.key, "latin1"), offset: run.offset });
+  cancel(state, { tenant, blockKey: run.key, offset: run.offset });
 }

@@ -11,14 +11,13 @@ import { mapInSlices, type Slices } from "../../../common/base/fair-scheduler.ts
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import {
   backfillKeyPrefix,
-  formatTaskId,
+  formatTaskAt,
   keyedIdIn,
   shardOfTaskId,
-  writeTaskId,
 } from "../../../common/base/task/id.ts";
 import { encodeTaskRecord, RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import { queueClosedMessage } from "../../router/create-batch.ts";
-import { keyedTaskId } from "../../router/request-hash.ts";
+import { keyedTaskId } from "../../router/keyed-ids.ts";
 import {
   type CommandWith,
   ignoreQueueError,
@@ -323,15 +322,10 @@ export class ScheduleService {
   }
 
   private taskId(blockKey: string, offset: number, shard: number): string {
-    const id = Buffer.alloc(16);
-    writeTaskId(
-      Buffer.from(blockKey, "latin1"),
-      offset,
-      shard,
-      this.deps.shards.routes.shardCount,
-      id,
+    return formatTaskAt(
+      { blockKey, offset },
+      { shard, shards: this.deps.shards.routes.shardCount },
     );
-    return formatTaskId(id);
   }
 }
 

@@ -11,6 +11,8 @@
 import { ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, enumOf, field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
+import { formatTaskId } from "../../../common/base/task/id.ts";
 import type { BlockRebuilder, PutRow } from "../../../engine/queue/module.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import { fixedSize } from "../../../engine/queue/pools.ts";
@@ -43,15 +45,7 @@ import {
 } from "./children.ts";
 import { anyEntry, StepDirectory, waitingOf } from "./directory.ts";
 import { entryKind, entryState, hasSubject, type StepEntry } from "./entry.ts";
-import {
-  addressOfId,
-  idOfTask,
-  loadTask,
-  rowOrNull,
-  type StepTaskAddress,
-  setStepsColumn,
-  TaskSteps,
-} from "./state.ts";
+import { loadTask, parseAddress, rowOrNull, setStepsColumn, TaskSteps } from "./state.ts";
 
 export const stepBacklogPrefix = "i";
 
@@ -65,7 +59,7 @@ export const stepBacklogPrefix = "i";
  */
 const itemKinds = ["report", "cancel", "delete", "wake", "repair"] as const;
 
-interface BacklogItem extends StepTaskAddress, ChildReport {
+interface BacklogItem extends TaskAddress, ChildReport {
   readonly kind: (typeof itemKinds)[number];
   /** The number of the task's rows, and its lease token, when the item was added; 0 in a report. */
   readonly number: number;
@@ -148,8 +142,8 @@ function reportToParent(state: State, block: TaskBlock, offset: number, to: numb
   if (block.get(col.RESULT, offset) === parentCanceledResult) return;
   const outcome =
     to === taskState.removed ? purgedOutcome : outcomeOfChild(state, { block, offset }, to);
-  const parent = addressOfId(ownerIdOf(block, "parent") ?? "");
-  const childId = idOfTask(state, block.key, offset);
+  const parent = parseAddress(ownerIdOf(block, "parent") ?? "");
+  const childId = formatTaskId(block.idOf(offset, state.home));
   add(state, { kind: "report", number: 0, token: 0, childId, ...parent, ...outcome });
 }
 
@@ -238,7 +232,7 @@ function repair(state: State, steps: TaskSteps): void {
     }
     isWaiting ||= entry.isAwaited;
     if (entry.kind !== entryKind.child) return true;
-    const child = loadTask(state, addressOfId(entry.subject));
+    const child = loadTask(state, parseAddress(entry.subject));
     const childState = child?.block.get(col.STATE, child.offset) ?? taskState.canceled;
     if (!isFinished(childState)) return true;
     const outcome = child ? outcomeOfChild(state, child, childState) : purgedOutcome;

@@ -3,6 +3,8 @@
 import type { Codec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../../../common/base/errors.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
+import { formatTaskAt } from "../../../common/base/task/id.ts";
 import { internalItems, rulesIn, withItem } from "../../../common/base/task/metadata.ts";
 import { stepKinds } from "../../../common/base/task/steps.ts";
 import { createBlock } from "../../../engine/queue/commands/create.ts";
@@ -15,7 +17,7 @@ import { enqueueTasks, operations } from "../../../engine/queue/transition.ts";
 import type { EntryTest } from "./directory.ts";
 import { entryKind, entryState, hasSubject, kindAt, newEntry, type StepEntry } from "./entry.ts";
 import { decodeStepName } from "./names.ts";
-import { idOfTask, type StepTaskAddress, setStepsColumn, type TaskSteps } from "./state.ts";
+import { setStepsColumn, type TaskSteps } from "./state.ts";
 
 /** Append-only: they are logged. */
 export const changeOps = {
@@ -42,7 +44,7 @@ export const changeOps = {
  * | invoke     | the child's priority             | its queue   | its task record            |
  * | suspend    |                                  |             | the names, one on each line |
  */
-export interface StepChange extends StepTaskAddress {
+export interface StepChange extends TaskAddress {
   readonly op: number;
   readonly token: number;
   readonly name: string;
@@ -251,14 +253,18 @@ function invoke(state: State, steps: TaskSteps, change: StepChange) {
   const cursor = new RecordCursor(records);
   cursor.next();
   const metadata = cursor.metadata();
-  const parentId = Buffer.from(idOfTask(state, change.blockKey, change.offset), "latin1");
+  const parentId = Buffer.from(formatTaskAt(change, state.home), "latin1");
   const rules = withItem(metadata && rulesIn(metadata), internalItems.parent, parentId);
   const child = createBlock(state, { tenant, queue, priority, count: 1, records, rules });
   if (child.code !== 0) {
     const message = "this shard has no capacity for the child's key";
     return new QueueError(codeOfNumber(child.code) ?? "internal", message);
   }
-  const step = newEntry(entryKind.child, name, idOfTask(state, child.blockKey, 0));
+  const step = newEntry(
+    entryKind.child,
+    name,
+    formatTaskAt({ blockKey: child.blockKey, offset: 0 }, state.home),
+  );
   steps.begin(step);
   steps.work += createWork;
   state.tally("step invoked");

@@ -12,7 +12,7 @@ import {
 import { resultKey, type State } from "../../../engine/queue/state/state.ts";
 import type { StepDirectory } from "./directory.ts";
 import { entryState, type StepEntry } from "./entry.ts";
-import { addressOfId, type FoundTask, loadTask, rowOrNull } from "./state.ts";
+import { type FoundTask, loadTask, parseAddress, rowOrNull } from "./state.ts";
 
 export interface ChildReport {
   /** The STATE in which the child finished. */
@@ -72,7 +72,7 @@ export function finishChildStep(
  * @returns false if the child has finished or is gone; its report is then pending
  */
 export function cancelChild(state: State, steps: StepDirectory, step: StepEntry): boolean {
-  const child = loadTask(state, addressOfId(step.subject));
+  const child = loadTask(state, parseAddress(step.subject));
   steps.work += cancelWork;
   if (!child || isFinished(child.block.get(col.STATE, child.offset))) return false;
   state.setResult(child.block, child.offset, parentCanceledResult);

@@ -13,12 +13,13 @@ import {
 } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../../../common/base/errors.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import {
   confinedToQueues,
   type WithAllowedQueues,
   withAllowedCodec,
 } from "../../../engine/queue/allowed-queues.ts";
-import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
+import { prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
 import { type Footprint, footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
@@ -31,6 +32,7 @@ import { fixedSize } from "../../../engine/queue/pools.ts";
 import type { Prefetch } from "../../../engine/queue/prefetch.ts";
 import {
   col,
+  hasTask,
   isFinished,
   isWaiting,
   type TaskBlock,
@@ -72,7 +74,8 @@ import {
   type StepEntry,
 } from "./entry.ts";
 import { checkSteps } from "./invariants.ts";
-import { hasTask, type StepTaskAddress, setStepsColumn, TaskSteps, viewOfEntry } from "./state.ts";
+import type { FoundTask } from "./state.ts";
+import { setStepsColumn, TaskSteps, viewOfEntry } from "./state.ts";
 
 export interface ChangeStepsCommand extends WithAllowedQueues {
   readonly kind: "changeSteps";
@@ -151,8 +154,8 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
       ...footprintOfChanges(growing),
       // A repeated change adds nothing. Only single changes are checked: the service splits others.
       refine(store) {
-        const [change] = growing as [StepChange];
         if (growing.length > 1) return footprintOfChanges(growing);
+        const change = state.ids.locate(growing[0] as StepChange);
         const block = store.block(change.blockKey);
         if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;
         const existing = new TaskSteps(state, block, change.offset).step(change.name);
@@ -164,7 +167,7 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
   },
   prefetch(state, { changes }) {
     let missing: Prefetch[] | null = null;
-    for (const { blockKey } of changes) missing = prefetchBlock(state, blockKey, missing);
+    for (const change of changes) missing = prefetchTask(state, change, missing);
     return missing;
   },
   apply: applyChanges,
@@ -189,14 +192,15 @@ function applyChanges(
   let index = 0;
   for (let work = 0; index < changes.length && work < constants.stepWorkBytes; index++) {
     const change = changes[index] as StepChange;
-    const block = state.block(change.blockKey);
-    const error = checkHolder(block, change, tenant, allowed);
+    const task = state.ids.locate(change);
+    const block = state.block(task.blockKey);
+    const error = checkHolder(block, task, tenant, allowed);
     if (error || !block) {
       if (change.op === changeOps.suspend) confirmRevoked(state, change, tenant, allowed);
       outcomes.push({ index, error, step: null });
       continue;
     }
-    const steps = new TaskSteps(state, block, change.offset);
+    const steps = new TaskSteps(state, block, task.offset);
     const outcome = applyStepChange(state, steps, change);
     if (outcome instanceof QueueError) outcomes.push({ index, error: outcome, step: null });
     else if (outcome) {
@@ -220,7 +224,7 @@ function confirmRevoked(
 }
 
 /** A command for one task. */
-interface TaskCommand extends StepTaskAddress {
+interface TaskCommand extends TaskAddress {
   readonly tenant: string;
 }
 
@@ -258,15 +262,18 @@ function actionResult(error: QueueError | null, isDuplicate = false): StepAction
 
 const taskFieldCodecs = { tenant: field.latin1, blockKey: field.latin1, offset: field.u8 };
 
-function blockOf(state: State, { tenant, blockKey, offset }: TaskCommand): TaskBlock | null {
+function taskOf(state: State, command: TaskCommand): FoundTask | null {
+  const { blockKey, offset } = state.ids.locate(command);
   const block = state.block(blockKey);
-  return hasTask(block, offset) && block.queue.tenant.name === tenant ? block : null;
+  return hasTask(block, offset) && block.queue.tenant.name === command.tenant
+    ? { block, offset }
+    : null;
 }
 
 function confinedToTask<C extends TaskCommand & { readonly kind: string }>(
   type: CommandType<C, StepActionResult>,
 ) {
-  const queuesOf = (state: State, command: C) => [blockOf(state, command)?.queue.name ?? ""];
+  const queuesOf = (state: State, command: C) => [taskOf(state, command)?.block.queue.name ?? ""];
   return confinedToQueues(type, queuesOf, actionResult(noSuchTask));
 }
 
@@ -280,11 +287,11 @@ const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
   number: 71,
   admission: (_, { payload }) => footprintOfBytes(payload.length),
   result: actionCodec,
-  prefetch: (state, { blockKey }) => prefetchBlock(state, blockKey, null),
+  prefetch: (state, command) => prefetchTask(state, command, null),
   apply(state, command) {
-    const block = blockOf(state, command);
-    if (!block) return actionResult(noSuchTask);
-    const steps = new TaskSteps(state, block, command.offset);
+    const task = taskOf(state, command);
+    if (!task) return actionResult(noSuchTask);
+    const steps = new TaskSteps(state, task.block, task.offset);
     const isRepeat: EntryTest = (row, at) =>
       row[at + kindAt] === entryKind.received && hasSubject(row, at, command.signalId);
     if (command.signalId !== "" && steps.select(isRepeat).length > 0)
@@ -328,11 +335,12 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
     discardsSignals: field.bool,
   }),
   number: 72,
-  admission: (_, { blockKey, offset }) => ({
+  admission: (state, command) => ({
     tasks: 1,
     queues: [],
     bytes: 1,
     refine(store) {
+      const { blockKey, offset } = state.ids.locate(command);
       const block = store.block(blockKey);
       if (!hasTask(block, offset) || !isFinished(block.get(col.STATE, offset))) return noFootprint;
       // A failed task already counts against the quota.
@@ -343,13 +351,13 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
   }),
   result: actionCodec,
   prefetch(state, command) {
-    const block = blockOf(state, command);
-    if (!block) return prefetchBlock(state, command.blockKey, null);
-    return prefetchGuards(state, [{ block, offsets: [command.offset] }]);
+    const task = taskOf(state, command);
+    if (!task) return prefetchTask(state, command, null);
+    return prefetchGuards(state, [{ block: task.block, offsets: [task.offset] }]);
   },
   apply(state, command) {
-    const block = blockOf(state, command);
-    return actionResult(block ? retry(state, block, command) : noSuchTask);
+    const task = taskOf(state, command);
+    return actionResult(task ? retry(state, task.block, state.ids.locate(command)) : noSuchTask);
   },
 };
 

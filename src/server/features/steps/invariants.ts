@@ -1,8 +1,10 @@
 /** The invariants between a shard's tasks and their steps, for tests and the simulator. */
+
 import { assert } from "../../../common/base/assert.ts";
 import { asBuffer } from "../../../common/base/bytes.ts";
 import {
   col,
+  hasTask,
   isFinished,
   type TaskBlock,
   taskState,
@@ -22,7 +24,7 @@ import {
 import { stepBacklogOf, stepBacklogPrefix } from "./backlog.ts";
 import { entriesOfRow } from "./directory.ts";
 import { entryKind, entryState } from "./entry.ts";
-import { addressOfId, hasTask } from "./state.ts";
+import { parseAddress } from "./state.ts";
 
 type Rows = ReadonlyMap<string, Uint8Array>;
 
@@ -70,7 +72,7 @@ function checkTask(
   assert(!isSuspended || waiting.some(({ isAwaited }) => isAwaited), "a suspended task has a wait");
   for (const { kind, subject } of waiting) {
     if (kind !== entryKind.child) continue;
-    const address = addressOfId(subject);
+    const address = parseAddress(subject);
     const child = blocks.get(address.blockKey);
     const isOpen =
       hasTask(child, address.offset) && !isFinished(child.get(col.STATE, address.offset));

@@ -7,7 +7,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { pickTaskOptions } from "../../../common/base/task/fields.ts";
 import {
-  blockKeyLength,
+  addressOfId,
   parseTaskId,
   shardOfTask,
   taskIdBytes,
@@ -82,9 +82,7 @@ function addItem(call: HttpCall, value: unknown, index: number, byShard: Map<num
   }
   const shard = parseTaskId(item.taskId, id) ? shardOfTask(id, 0, call.deps.router.shardCount) : -1;
   if (shard < 0) throw noSuchTask;
-  const length = blockKeyLength(id);
-  const blockKey = id.toString("latin1", 0, length);
-  const offset = length === taskIdBytes ? 0 : (id[length] as number);
+  const { blockKey, offset } = addressOfId(id);
   const token = leaseTokenOf(item.leaseToken);
   let own = byShard.get(shard);
   if (!own) {

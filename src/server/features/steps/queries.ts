@@ -3,16 +3,17 @@
 import { listOf, nullable, recordOf } from "../../../common/base/codec.ts";
 import type { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import type { Query } from "../../../engine/shard/queries/query.ts";
-import { findBlock } from "../../../engine/shard/queries/task-reads.ts";
+import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
 import { checkHolder, stepErrorCodec } from "./commands.ts";
 import { anyEntry } from "./directory.ts";
 import { entryCodec, entryKind, type StepEntry } from "./entry.ts";
-import { hasTask, type StepTaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
+import { TaskSteps, viewOfEntry } from "./state.ts";
 
 /** The property names of the arguments are wire names. */
-export interface StepLoad extends StepTaskAddress {
+export interface StepLoad extends TaskAddress {
   readonly token: number;
   /** The number of finished steps to leave out, from the first. */
   readonly skip: number;
@@ -48,8 +49,9 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
     const allowed = queues && new Set(queues);
     const loaded: LoadedSteps[] = [];
     let bytes = 0;
-    for (const task of tasks) {
+    for (const address of tasks) {
       if (bytes >= bytesMax) break;
+      const task = shard.state.ids.locate(address);
       const block = findBlock(shard, task.blockKey);
       const error = checkHolder(block, task, tenant, allowed);
       const own = block && !error ? new TaskSteps(shard.state, block, task.offset) : null;
@@ -98,7 +100,7 @@ function viewsOf(state: State, steps: TaskSteps, skip: number | null, spareBytes
   });
 }
 
-interface TaskStepsArgs extends StepTaskAddress {
+interface TaskStepsArgs extends TaskAddress {
   readonly tenant: string;
   readonly allowed?: readonly string[];
   /** Selects one step, with its whole value. */
@@ -109,10 +111,10 @@ interface TaskStepsArgs extends StepTaskAddress {
 export const taskStepsQuery: Query<TaskStepsArgs, readonly StepEntry[] | null> = {
   name: "taskSteps",
   result: nullable(listOf(entryCodec)),
-  run(shard, { tenant, allowed, blockKey, offset, name }) {
+  run(shard, { tenant, allowed, name, ...address }) {
     const { state } = shard;
-    const block = findBlock(shard, blockKey);
-    if (!hasTask(block, offset) || block.queue.tenant.name !== tenant) return null;
+    const { block, offset } = findTask(shard, address);
+    if (block?.queue.tenant.name !== tenant) return null;
     if (allowed?.includes(block.queue.name) === false) return null;
     const steps = new TaskSteps(state, block, offset);
     if (name === undefined) return viewsOf(state, steps, null);

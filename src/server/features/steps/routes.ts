@@ -20,7 +20,7 @@ import { audited, heldJson, inSlices } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { findByKeyedId, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
 import { fieldError } from "../../edge/http/validation.ts";
-import { keyedTaskId } from "../../router/request-hash.ts";
+import { keyedTaskId } from "../../router/keyed-ids.ts";
 import { retryRejection } from "./commands.ts";
 import { entryKind, type StepEntry } from "./entry.ts";
 import { checkStepName, parseStepItems, rawBytesOf } from "./items.ts";

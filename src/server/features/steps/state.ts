@@ -1,13 +1,12 @@
 /** The steps of one task, joined to its columns. Nothing per task stays in memory. */
 import { asBuffer } from "../../../common/base/bytes.ts";
 import {
-  blockKeyLength,
-  formatTaskId,
+  addressOfId,
   parseTaskId,
+  type TaskAddress,
   taskIdBytes,
-  writeTaskId,
 } from "../../../common/base/task/id.ts";
-import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import { col, hasTask, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import {
   stepFlagsOf,
@@ -18,12 +17,6 @@ import {
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
 import { type EntryTest, StepDirectory } from "./directory.ts";
 import { entryKind, entryState, hasName, kindAt, type StepEntry } from "./entry.ts";
-
-/** A task's place in its shard. */
-export interface StepTaskAddress {
-  readonly blockKey: string;
-  readonly offset: number;
-}
 
 export interface FoundTask {
   readonly block: TaskBlock;
@@ -95,13 +88,9 @@ export function viewOfEntry({ wall }: State, entry: StepEntry, source: StepEntry
   };
 }
 
-/** Returns whether a block has a task at this offset. */
-export function hasTask(block: TaskBlock | null | undefined, offset: number): block is TaskBlock {
-  return !!block && offset < block.count && block.get(col.STATE, offset) !== taskState.removed;
-}
-
 /** Loads a task without a prefetch; null if it does not exist. */
-export function loadTask(state: State, { blockKey, offset }: StepTaskAddress): FoundTask | null {
+export function loadTask(state: State, address: TaskAddress): FoundTask | null {
+  const { blockKey, offset } = state.ids.locate(address);
   state.loadBlock(blockKey);
   const block = state.block(blockKey);
   return hasTask(block, offset) ? { block, offset } : null;
@@ -110,16 +99,9 @@ export function loadTask(state: State, { blockKey, offset }: StepTaskAddress): F
 const scratchId = Buffer.alloc(taskIdBytes);
 
 /** @param id - a valid task id of this shard */
-export function addressOfId(id: string): StepTaskAddress {
+export function parseAddress(id: string): TaskAddress {
   parseTaskId(id, scratchId);
-  const length = blockKeyLength(scratchId);
-  const offset = length === taskIdBytes ? 0 : (scratchId[length] as number);
-  return { blockKey: scratchId.toString("latin1", 0, length), offset };
-}
-
-export function idOfTask({ home }: State, blockKey: string, offset: number): string {
-  writeTaskId(Buffer.from(blockKey, "latin1"), offset, home.shard, home.shards, scratchId);
-  return formatTaskId(scratchId);
+  return addressOfId(scratchId);
 }
 
 /** Returns a row as a Buffer; null if it does not exist. */

@@ -5,6 +5,7 @@
 
 import { constants } from "../../../common/base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../../common/base/errors.ts";
+import { blockKeyBytes } from "../../../common/base/task/id.ts";
 import { taskKeyIn } from "../../../common/base/task/metadata.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
@@ -16,6 +17,7 @@ import { fanOutOf } from "../../../engine/queue/footprint.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import {
   col,
+  hasTask,
   isFinished,
   isQueued,
   isWaiting,
@@ -62,6 +64,8 @@ export interface Rejection {
 interface PlannedTask {
   /** Null unless the task existed before the transaction, and still would. */
   block: TaskBlock | null;
+  /** In its block, or in the record with which the transaction creates it. */
+  offset: number;
   /** `ready` stands for `delayed` too, once the task has moved. */
   state: number;
   hasMoved: boolean;
@@ -109,14 +113,18 @@ export const tooManyValues = rejection(
   `a queue has at most ${constants.valuesPerQueue} values`,
 );
 
-/** Returns the block of a task of the queue, which it loads if necessary; null if there is none. */
-export function findQueueTask(state: State, queue: Queue, task: TaskAddress): TaskBlock | null {
-  const { blockKey, offset } = task;
-  if (blockKey === "") return null;
-  state.loadBlock(blockKey);
+/** Returns the place of a task of the queue, and loads its block. That is null if there is no such task. */
+export function findQueueTask(
+  state: State,
+  queue: Queue,
+  task: TaskAddress,
+): { readonly block: TaskBlock | null; readonly offset: number } {
+  const { blockKey, offset } = state.ids.locate(task);
+  if (blockKey.length === blockKeyBytes) state.loadBlock(blockKey);
   const block = state.block(blockKey);
-  if (block?.queue !== queue || offset >= block.count) return null;
-  return block.get(col.STATE, offset) === taskState.removed ? null : block;
+  return hasTask(block, offset) && block.queue === queue
+    ? { block, offset }
+    : { block: null, offset: 0 };
 }
 
 /** Returns whether a feature may redirect the task's moves, or follows them up after the command. */
@@ -217,9 +225,9 @@ export class TransactionCheck {
     const name = this.tasks === null ? "" : taskNameOf(address);
     let task = this.tasks?.get(name);
     if (task === undefined) {
-      const block = findQueueTask(this.state, this.queue, address);
-      const state = block === null ? taskState.removed : block.get(col.STATE, address.offset);
-      task = { block, state, hasMoved: false };
+      const { block, offset } = findQueueTask(this.state, this.queue, address);
+      const state = block === null ? taskState.removed : block.get(col.STATE, offset);
+      task = { block, offset, state, hasMoved: false };
       this.tasks?.set(name, task);
     }
     return task;
@@ -262,8 +270,7 @@ export class TransactionCheck {
 
   private checkTask(operation: TaskOperation, task: PlannedTask): Rejection | null {
     if (operation.kind === "create") return this.checkCreate(operation, task);
-    const { block, state } = task;
-    const { offset } = operation;
+    const { block, offset, state } = task;
     if (state === taskState.removed) return noSuchTask;
     switch (operation.kind) {
       case "settle":
@@ -279,7 +286,7 @@ export class TransactionCheck {
         return this.move(task, offset, taskState.removed);
       case "update":
         if (operation.onlyIfLeased && state !== taskState.leased) return needsProducer;
-        return this.checkUpdate(operation, block);
+        return this.checkUpdate(operation, task);
       case "log":
         this.workBytes += operation.report.length + this.logBytesOf(block, offset);
         return null;
@@ -305,7 +312,8 @@ export class TransactionCheck {
 
   private checkCreate(operation: LoggedCreate, task: PlannedTask): Rejection | null {
     const { state, queue } = this;
-    const owner = state.block(operation.blockKey)?.queue ?? queue;
+    const { blockKey } = state.ids.locate(operation);
+    const owner = state.block(blockKey)?.queue ?? queue;
     if (task.state !== taskState.removed || owner !== queue) return exists;
     const placed = { tenant: queue.tenant.name, queue: queue.name, priority: operation.priority };
     const code = checkQueueAccepts(state, placed);
@@ -325,6 +333,7 @@ export class TransactionCheck {
     }
     this.workBytes += (fanOut - 1) * operation.record.length;
     task.state = operation.outcome === null ? taskState.ready : finalStateOf(operation.outcome);
+    task.offset = 0;
     if (this.tasks === null) return null;
     this.records ??= new Map();
     this.records.set(operation.blockKey, operation.record);
@@ -332,10 +341,10 @@ export class TransactionCheck {
   }
 
   private checkSettle(operation: LoggedSettle, task: PlannedTask): Rejection | null {
-    const { block } = task;
+    const { block, offset } = task;
+    const { op, token, workerId } = operation;
     if (block === null || task.state !== taskState.leased) return leaseLost;
-    if (checkLease(block, operation, operation.workerId) !== 0) return leaseLost;
-    const { op, offset } = operation;
+    if (checkLease(block, { offset, token }, workerId) !== 0) return leaseLost;
     if (op === settleOps.heartbeat) return null;
     const isFinal = op === settleOps.complete || op === settleOps.fail;
     return this.move(task, offset, isFinal ? finalStateOf(operation.group) : taskState.ready);
@@ -351,8 +360,9 @@ export class TransactionCheck {
     return isVetoed ? retryRejected : null;
   }
 
-  private checkUpdate(operation: LoggedUpdate, block: TaskBlock | null): Rejection | null {
-    const { blockKey, offset, payload, attributes } = operation;
+  private checkUpdate(operation: LoggedUpdate, { block, offset }: PlannedTask): Rejection | null {
+    const { payload, attributes } = operation;
+    const blockKey = block?.key ?? operation.blockKey;
     if (payload === null && attributes === null) return null;
     this.records ??= new Map();
     const before = this.records.get(blockKey) ?? storedRecords(this.state, block as TaskBlock);

@@ -143,9 +143,9 @@ class TransactionRunner {
   /** Returns whether a pending follow-up may read or change the task. None revokes a lease unasked. */
   private mayChange(task: TaskAddress): boolean {
     if (this.changed.has(taskNameOf(task))) return true;
-    const block = findQueueTask(this.state, this.queue, task);
-    if (block === null || block.get(col.STATE, task.offset) === taskState.leased) return false;
-    return isFollowedUp(block, task.offset) || block.get(col.STATE, task.offset) > taskState.leased;
+    const { block, offset } = findQueueTask(this.state, this.queue, task);
+    if (block === null || block.get(col.STATE, offset) === taskState.leased) return false;
+    return isFollowedUp(block, offset) || block.get(col.STATE, offset) > taskState.leased;
   }
 
   /** Returns the JSON of the transaction's result; null for `{}`. */
@@ -253,8 +253,9 @@ const transactCommand: CommandType<TransactCommand, RequestResult> = {
     const retried: TaskGroup[] = [];
     for (const { operations } of command.transactions) {
       for (const operation of operations) {
-        const block = operation.kind === "retry" && queue && findQueueTask(state, queue, operation);
-        if (block) retried.push({ block, offsets: [operation.offset] });
+        if (operation.kind !== "retry" || !queue) continue;
+        const { block, offset } = findQueueTask(state, queue, operation);
+        if (block) retried.push({ block, offsets: [offset] });
       }
     }
     return retried.length === 0 ? null : prefetchGuards(state, retried);
@@ -321,7 +322,7 @@ function claimInQueue(state: State, command: ClaimInQueueCommand, at: LogPositio
   const leaseToken = state.tokenAt(at.index, at.position);
   const tasks: TaskAddress[] = [];
   for (const { block, offsets } of planner ? claim(state, planner.plan, leaseToken).grants : []) {
-    for (const offset of offsets) tasks.push({ blockKey: block.key, offset });
+    for (const offset of offsets) tasks.push(block.addressOf(offset));
   }
   const json = JSON.stringify(
     rejection ?? chargeWindow(state, queue, command.window, tasks.length),

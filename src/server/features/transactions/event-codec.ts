@@ -43,8 +43,9 @@ export function encodeEvent(out: ByteWriter, event: NewEvent, atMs: number): voi
   out.u32(0);
   out.latin1(event.operation);
   out.u48(atMs);
-  out.latin1(event.block?.key ?? "");
-  out.u8(event.offset ?? 0);
+  const task = event.block?.addressOf(event.offset ?? 0);
+  out.latin1(task?.blockKey ?? "");
+  out.u8(task?.offset ?? 0);
   out.latin1(event.block?.rules?.fields.externalId ?? "");
   out.u8(((event.from ?? 0) << 4) | (event.to ?? 0));
   out.varint(event.runAtMs ?? 0);

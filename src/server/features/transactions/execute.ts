@@ -1,5 +1,4 @@
 /** Executes the operations of a transaction that has passed its check (check.ts). */
-import { latin1Bytes } from "../../../common/base/bytes.ts";
 import { decodeProgressReport } from "../../../common/base/task/progress.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
 import { create } from "../../../engine/queue/commands/create.ts";
@@ -84,8 +83,10 @@ export class TransactionExecutor {
         };
       case "trimEvents":
         return { count: trimEvents(state, queue, operation.keep) };
-      default:
-        return this.changeTask(operation, state.block(operation.blockKey) as TaskBlock);
+      default: {
+        const located = state.ids.locate(operation);
+        return this.changeTask(located, state.block(located.blockKey) as TaskBlock);
+      }
     }
   }
 
@@ -135,27 +136,28 @@ export class TransactionExecutor {
   private create(operation: LoggedCreate): void {
     const { state, queue } = this;
     const { blockKey, priority, rank, front, outcome } = operation;
-    const command = {
-      kind: "create",
+    const { record: records, rules } = operation;
+    const tasks = {
       tenant: queue.tenant.name,
       queue: queue.name,
       priority,
-      key: latin1Bytes(blockKey),
       count: 1,
-      requestHash: null,
-      records: operation.record,
-      rules: operation.rules,
-    } as const;
+      records,
+      rules,
+    };
     const finishedAs = outcome === null ? undefined : finalStateOf(outcome);
     const eventData = operation.eventData ?? undefined;
-    create(state, command, blockKey, { rank, front, eventData, finishedAs });
-    if (outcome !== null) storeOutcome(state, state.block(blockKey) as TaskBlock, outcome);
+    create(state, tasks, blockKey, { rank, front, eventData, finishedAs });
+    if (outcome !== null) {
+      const task = state.ids.locate(operation);
+      storeOutcome(state, state.block(task.blockKey) as TaskBlock, task.offset, outcome);
+    }
     this.created++;
   }
 
   private settle(operation: LoggedSettle, block: TaskBlock): void {
     const { op, offset, keepCount } = operation;
-    settleTask(this.state, block, operation.group, {
+    settleTask(this.state, block, offset, operation.group, {
       front: operation.front,
       eventData: operation.eventData ?? undefined,
       retentionMs: operation.retentionMs ?? undefined,

@@ -1,4 +1,5 @@
 /** Transactions as they are logged. The edge has validated them and resolved all names (request.ts). */
+
 import { DecodeError } from "../../../common/base/bytes.ts";
 import {
   type Codec,
@@ -8,13 +9,10 @@ import {
   nullable,
   recordOf,
 } from "../../../common/base/codec.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 
-/** Where a task is stored in its shard. */
-export interface TaskAddress {
-  /** "" for an id that no task of the shard can have. */
-  readonly blockKey: string;
-  readonly offset: number;
-}
+/** Its `blockKey` is "" for an id that no task of the shard can have. */
+export type { TaskAddress };
 
 /** Append-only: conditions are logged with a name's index. */
 export const countNames = ["ready", "delayed", "leased", "completed", "failed", "ranked"] as const;

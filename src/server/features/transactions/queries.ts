@@ -1,15 +1,15 @@
 /** Reads tasks of a single-shard queue. The replica serializes them, so they are copied only once. */
+
 import { JsonReader } from "../../../common/api/json/reader.ts";
-import { latin1Bytes } from "../../../common/base/bytes.ts";
 import { field, listOf, nullable } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
-import { formatTaskId, taskIdBytes, writeTaskId } from "../../../common/base/task/id.ts";
+import { formatTaskAt } from "../../../common/base/task/id.ts";
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import { type Query, runQuery, type ShardData } from "../../../engine/shard/queries/query.ts";
 import {
   completeRead,
-  findBlock,
+  findTask,
   fixedOutcome,
   headOf,
   readOutcome,
@@ -37,14 +37,6 @@ export interface QueueTasksArgs extends QueueName {
 /** The reader only checks that payloads are JSON, for which it needs no secret seed. */
 const serializer = new TaskSerializer(new JsonReader(0), "v1");
 const noBytes = Buffer.alloc(0);
-const scratchId = Buffer.alloc(taskIdBytes);
-
-/** Returns the id of the task at an address. */
-export function taskIdAt({ blockKey, offset }: TaskAddress, shard: number, shards: number): string {
-  writeTaskId(latin1Bytes(blockKey), offset, shard, shards, scratchId);
-  return formatTaskId(scratchId);
-}
-
 /**
  * Returns the JSON of each task, or null if the queue does not have it. The list ends early once the
  * tasks reach `constants.listBytes`; those of a claim only if they have grown beyond a claim's size.
@@ -60,13 +52,12 @@ export async function readQueueTasks(
   const bytesMax = leaseToken === undefined ? constants.listBytes : constants.claimHttpBytes;
   const errorChars = Math.floor(constants.claimErrorChars / args.addresses.length);
   let bytes = 0;
-  for (const { blockKey, offset } of args.addresses) {
-    const block = blockKey === "" ? null : findBlock(shard, blockKey);
+  for (const address of args.addresses) {
+    const { block, offset } = findTask(shard, address);
     let read: TaskRead | null = null;
-    if (block?.queue === queue && offset < block.count) {
+    if (block?.queue === queue) {
       if (view === "ids") read = await readWithoutRecord(shard, block, offset);
-      else
-        read = tryRead(shard, block, offset) ?? (await readTask(shard, tenant, blockKey, offset));
+      else read = tryRead(shard, block, offset) ?? (await readTask(shard, tenant, address));
     }
     if (leaseToken !== undefined)
       read = read?.leaseToken === leaseToken ? withErrorUpTo(read, errorChars) : null;
@@ -112,7 +103,7 @@ function* serializeTasks(
   for (const [i, read] of reads.entries()) {
     if (read === null) texts.push(null);
     else {
-      const id = taskIdAt(addresses[i] as TaskAddress, shard.id, shard.shardCount);
+      const id = formatTaskAt(addresses[i] as TaskAddress, shard.state.home);
       texts.push(
         serializer.inQueue(Object.assign(read, { id }), view, read.result?.result ?? null),
       );

@@ -27,7 +27,7 @@ import {
 } from "../../edge/http/fields.ts";
 import { runAtMsOf } from "../../edge/http/routes/create.ts";
 import { fieldError, fieldPath, parseItem } from "../../edge/http/validation.ts";
-import { externalTaskId } from "../../router/request-hash.ts";
+import { externalTaskId } from "../../router/keyed-ids.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import { identityIn, type QueueCall, type QueueRole } from "./calls.ts";
 import type { LoggedClaim } from "./commands.ts";

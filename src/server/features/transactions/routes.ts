@@ -1,10 +1,12 @@
 /** HTTP routes that declare, change and read a single-shard queue. */
+
 import type Type from "typebox";
 import { queueSettingsSchema } from "../../../common/api/schemas/queues.ts";
 import { itemErrorJson } from "../../../common/api/wire-errors.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
+import { formatTaskAt } from "../../../common/base/task/id.ts";
 import { pickQueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { originOfRequest } from "../../edge/http/context.ts";
 import { requestedQueue } from "../../edge/http/fields.ts";
@@ -15,7 +17,7 @@ import { settingsResponse } from "../../edge/http/routes/queues.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { anyQueueUser, identityIn, type QueueCall, queueRoute } from "./calls.ts";
 import type { LoggedTransaction } from "./operations.ts";
-import { isSingleShardQuery, queueReadQuery, taskIdAt } from "./queries.ts";
+import { isSingleShardQuery, queueReadQuery } from "./queries.ts";
 import { checkValueKey, RequestConverter } from "./request.ts";
 import {
   declareQueueBody,
@@ -162,7 +164,7 @@ function claimJson(call: QueueCall, claimed: ClaimedInQueue, workerId: string): 
   const origin = originOfRequest(call.request);
   const shard = call.service.shards.shardOf(tenant, requestedQueue(call));
   for (const task of tasks) {
-    const id = taskIdAt(task, shard, deps.router.shardCount);
+    const id = formatTaskAt(task, { shard, shards: deps.router.shardCount });
     deps.holders.record({ tenant, id, leaseToken, workerId }, origin);
   }
   const token = texts.length > 0 ? `,"leaseToken":"${leaseToken}"` : "";

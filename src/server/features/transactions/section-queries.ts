@@ -71,12 +71,13 @@ async function findEntries(shard: ShardData, queue: Queue, args: SectionPageArgs
 function addressOf(shard: ShardData, { key, value }: SectionEntry): TaskAddress | null {
   if (key.startsWith(prefixes.ready)) {
     const blockKey = value.toString("latin1", 6);
-    const offset = findBlock(shard, blockKey)?.findReady(readU64(key, readyPrefixChars), 0) ?? -1;
-    return offset < 0 ? null : { blockKey, offset };
+    const block = findBlock(shard, blockKey);
+    const offset = block?.findReady(readU64(key, readyPrefixChars), 0) ?? -1;
+    return block && offset >= 0 ? block.addressOf(offset) : null;
   }
-  const address = decodeSectionRow(value);
-  const block = findBlock(shard, address.blockKey);
-  return block && sectionKeyOf(block, address.offset) === key ? address : null;
+  const { blockKey, offset } = decodeSectionRow(value);
+  const block = findBlock(shard, blockKey);
+  return block && sectionKeyOf(block, offset) === key ? block.addressOf(offset) : null;
 }
 
 function* locate(

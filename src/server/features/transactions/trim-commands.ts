@@ -66,8 +66,9 @@ function isExempt(state: State, block: TaskBlock, offset: number): boolean {
 function removeUnlessExempt(state: State, block: TaskBlock, offset: number): void {
   if (!isFinished(block.get(col.STATE, offset)) || isExempt(state, block, offset)) return;
   // Rounded, so that tasks share the rows of the retention index.
-  const retriedUntil = Math.ceil((block.createdAt + constants.repeatedCreateMs) / 1000) * 1000;
-  if (block.requestHash === null || retriedUntil <= state.counters.timeMs) {
+  const retriedUntil =
+    Math.ceil((block.createdAtOf(offset) + constants.repeatedCreateMs) / 1000) * 1000;
+  if (!block.isRepeatable || retriedUntil <= state.counters.timeMs) {
     moveTask(state, operations.retentionEnd, block, offset, taskState.removed);
     return;
   }

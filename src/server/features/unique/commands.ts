@@ -320,21 +320,8 @@ function createTask(
   let rules = withItem(retained, internalItems.unique, latin1Bytes(rule.key));
   if (!key) return createBlock(state, { tenant, queue, priority, count: 1, records, rules });
   if (outcome === "replaced") rules = withItem(rules, internalItems.replacement, noBytes);
-  const { code } = create(
-    state,
-    {
-      kind: "create",
-      tenant,
-      queue,
-      priority,
-      key: latin1Bytes(key),
-      count: 1,
-      requestHash: null,
-      records,
-      rules,
-    },
-    key,
-  );
+  const tasks = { tenant, queue, priority, count: 1, records, rules };
+  const code = create(state, tasks, key);
   return { code, blockKey: key };
 }
 

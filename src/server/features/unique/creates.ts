@@ -29,7 +29,7 @@ import {
   queueHomeOf,
 } from "../../router/create-batch.ts";
 import type { BatchOrigin, CreateHandler, HandledTasks } from "../../router/create-handler.ts";
-import { keyedTaskId } from "../../router/request-hash.ts";
+import { keyedTaskId } from "../../router/keyed-ids.ts";
 import type { CreateBatch, CreateResults, TaskToCreate } from "../../router/router.ts";
 import type { BatchTraces } from "../../router/task-traces.ts";
 

@@ -8,7 +8,7 @@ import { asBuffer, ByteWriter } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
-import { formatTaskId, taskIdBytes, writeTaskId } from "../../../common/base/task/id.ts";
+import { formatTaskId } from "../../../common/base/task/id.ts";
 import { encodeMetadata } from "../../../common/base/task/metadata.ts";
 import {
   type FinalState,
@@ -16,7 +16,7 @@ import {
   systemTenant,
   webhookDefaults,
 } from "../../../common/base/webhooks.ts";
-import { create, newBlockKey } from "../../../engine/queue/commands/create.ts";
+import { createBlock } from "../../../engine/queue/commands/create.ts";
 import { readResultRow } from "../../../engine/queue/commands/settle-groups.ts";
 import type { FollowUp, QueueModule } from "../../../engine/queue/module.ts";
 import {
@@ -122,23 +122,18 @@ function flush(state: State, { tenant, host, records, count }: Batch): void {
     backoffMaxSeconds,
     doneRetentionSeconds,
   });
-  const blockKey = newBlockKey(state);
-  const tasks = { queue: tenant, priority, count, records: records.finish(), rules };
-  const command = {
-    kind: "create",
+  createBlock(state, {
     tenant: systemTenant,
-    key: blockKey,
-    requestHash: null,
-  } as const;
-  // This bypasses the capacity check, as copies do: the finished task was already admitted.
-  create(state, { ...command, ...tasks }, blockKey.toString("latin1"), null);
+    queue: tenant,
+    priority,
+    count,
+    records: records.finish(),
+    rules,
+  });
 }
 
 function idOf(state: State, { block, offset }: FinishedTask): string {
-  const id = new Uint8Array(taskIdBytes);
-  const { shard, shards } = state.home;
-  writeTaskId(Buffer.from(block.key, "latin1"), offset, shard, shards, id);
-  return formatTaskId(id);
+  return formatTaskId(block.idOf(offset, state.home));
 }
 
 /** Returns the host of an HTTP(S) URL, without user info. */

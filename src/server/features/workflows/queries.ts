@@ -11,7 +11,7 @@ import {
   encodeDependencyResults,
 } from "../../../common/base/task/dependency-results.ts";
 import type { Grant } from "../../../common/base/task/grant.ts";
-import { formatTaskId } from "../../../common/base/task/id.ts";
+import { formatTaskAt } from "../../../common/base/task/id.ts";
 import { internalItems, withItem } from "../../../common/base/task/metadata.ts";
 import { type TaskState, taskStates } from "../../../common/base/task/state.ts";
 import type { ClaimedTasks } from "../../../engine/queue/command.ts";
@@ -33,7 +33,6 @@ import {
   type Query,
   type ShardData,
 } from "../../../engine/shard/queries/query.ts";
-import { taskIdOf } from "../../../engine/shard/queries/retained.ts";
 import { findBlock, readOutcome } from "../../../engine/shard/queries/task-reads.ts";
 import type { NewEdge } from "./new-tasks.ts";
 import {
@@ -316,7 +315,10 @@ function idOf(
   workflow: Workflow,
   { blockIndex, offset }: WorkflowMember,
 ): string {
-  return formatTaskId(taskIdOf(shard, workflow.blocks[blockIndex]?.key ?? "", offset));
+  return formatTaskAt(
+    { blockKey: workflow.blocks[blockIndex]?.key ?? "", offset },
+    shard.state.home,
+  );
 }
 
 /** Adds the results of their dependencies to claimed workflow tasks. */

@@ -6,7 +6,7 @@ import { codeOfNumber, QueueError } from "../../../common/base/errors.ts";
 import { mapInSlices } from "../../../common/base/fair-scheduler.ts";
 import { shardOfTaskId } from "../../../common/base/task/id.ts";
 import { encodeTaskRecord } from "../../../engine/queue/state/task-record.ts";
-import { keyedTaskId } from "../../router/request-hash.ts";
+import { keyedTaskId } from "../../router/keyed-ids.ts";
 import {
   type CommandWith,
   mergePage,

@@ -202,7 +202,7 @@ export class BulkRouter {
     { shard, queue, refs }: Omit<Selection, "next"> & { readonly queue: string },
   ): Promise<number> {
     const { shards } = this.deps;
-    const run = async (command: Command) => countOf(await submitStep(shards, shard, command));
+    const run = async (command: Command) => countOf(await submitSlice(shards, shard, command));
     const tasks = { tenant, queue, ids: Buffer.from(refs.map(({ id }) => id).join(""), "latin1") };
     const reason = failureReasonNumber(more.failureReason);
     switch (action.kind) {
@@ -225,10 +225,9 @@ export class BulkRouter {
         return run({ kind: "setPriority", ...tasks, priority: action.priority });
       case "cancel": {
         const results = await Promise.all(
-          refs.map(({ blockKey, offset }) => {
-            const key = Buffer.from(blockKey, "latin1");
-            return submitStep(shards, shard, { kind: "cancel", tenant, key, offset });
-          }),
+          refs.map(({ blockKey, offset }) =>
+            submitSlice(shards, shard, { kind: "cancel", tenant, blockKey, offset }),
+          ),
         );
         return results.filter((result) => result.kind === "canceled" && result.code === 0).length;
       }
@@ -237,7 +236,7 @@ export class BulkRouter {
 }
 
 /** Submits a step. The action spans all shards, so only a node that leads none redirects. */
-export function submitStep(shards: ShardClient, shard: number, command: Command) {
+export function submitSlice(shards: ShardClient, shard: number, command: Command) {
   const bytes = "ids" in command ? (command.ids as Buffer).length : 0;
   const hasEffect = (result: CommandResult) => !("count" in result) || result.count > 0;
   return shards.submit(shard, command, { bytes, forward: "ifLeading", hasEffect });

@@ -18,7 +18,7 @@ export function encodeGrants(
   suspectQueue?: string,
 ): Buffer {
   let bytes = 64;
-  for (const grant of grants) bytes += 256 + 24 * grant.count + payloadBytes(grant);
+  for (const grant of grants) bytes += 256 + 30 * grant.count + payloadBytes(grant);
   const out = new ByteWriter(bytes);
   out.u64(index);
   out.varint(grants.length);
@@ -41,11 +41,11 @@ function writeGrant(out: ByteWriter, grant: Grant): void {
   out.utf8(grant.workerId);
   out.u64(grant.leaseToken);
   out.u64(grant.leaseUntilMs);
-  out.u64(grant.createdAtMs);
   out.u64(grant.updatedAtMs);
   out.varint(count);
   out.bytes(grant.ids.subarray(0, 16 * count));
   for (let i = 0; i < count; i++) {
+    out.u48(grant.createdAtMs[i] as number);
     out.u16(grant.attempts[i] as number);
     out.u16(grant.maxAttempts[i] as number);
     out.sized(grant.payloads.subarray(grant.payloadFrom[i], grant.payloadTo[i]));
@@ -78,17 +78,18 @@ function readGrant(input: ByteReader, block: Buffer): Grant {
     workerId: input.sized().toString("utf8"),
     leaseToken: input.u64(),
     leaseUntilMs: input.u64(),
-    createdAtMs: input.u64(),
     updatedAtMs: input.u64(),
   };
   const count = input.varint();
   if (count * 16 > input.left) throw new DecodeError(`${count} tasks in a grant`);
   const ids = Buffer.from(input.bytes(16 * count));
+  const createdAtMs = new Float64Array(count);
   const attempts = new Uint16Array(count);
   const maxAttempts = new Uint16Array(count);
   const payloadFrom = new Uint32Array(count);
   const payloadTo = new Uint32Array(count);
   for (let i = 0; i < count; i++) {
+    createdAtMs[i] = input.u48();
     attempts[i] = input.u16();
     maxAttempts[i] = input.u16();
     const { length } = input.sized();
@@ -105,6 +106,7 @@ function readGrant(input: ByteReader, block: Buffer): Grant {
     ...((flags & flagSuspect) !== 0 && { isSuspect: true }),
     count,
     ids,
+    createdAtMs,
     attempts,
     maxAttempts,
     payloads: block,

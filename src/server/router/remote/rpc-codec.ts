@@ -1,20 +1,16 @@
 /**
  * The wire formats of forwarded requests and their responses. Commands use the format of the log.
  */
+
 import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
-import { encodeWith, field, optional, recordOf } from "../../../common/base/codec.ts";
+import { encodeWith, field } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import {
-  codeOfNumber,
-  errorCodes,
-  type LeaderHint,
-  QueueError,
-} from "../../../common/base/errors.ts";
-import type { CreateResult } from "../../../engine/queue/command.ts";
+import { errorCodec } from "../../../common/base/error-codec.ts";
+import type { QueueError } from "../../../common/base/errors.ts";
+import type { CreateResult, NewTasks } from "../../../engine/queue/command.ts";
 import { EntryReader, EntryWriter } from "../../../engine/queue/command-codec.ts";
 import { createdCodec } from "../../../engine/queue/commands/create.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../../engine/queue/registry.ts";
-import type { CreateDraft } from "../../../engine/shard/proposer.ts";
 
 /** The kinds of request. Never change a number: nodes of different versions talk to each other. */
 export const rpcKinds = {
@@ -77,8 +73,6 @@ export function decodeCommand(registry: ModuleRegistry, body: Buffer): Command {
   if (!command) throw new DecodeError("no command");
   return command;
 }
-
-type NewTasks = Pick<CreateDraft, "tenant" | "queue" | "priority" | "count" | "records" | "rules">;
 
 /** Encodes the body of a `create` request. */
 export function encodeDraft(draft: NewTasks): Buffer[] {
@@ -144,42 +138,11 @@ export function decodeCommandResult(
   return registry.resultCodecOf(command).decode(new ByteReader(body)) as CommandResult;
 }
 
-const errorCodec = recordOf({
-  number: field.u8,
-  message: field.utf8,
-  retryAfterSeconds: optional(field.varint),
-  field: optional(field.utf8),
-  leader: optional<LeaderHint>(
-    recordOf({
-      shard: field.varint,
-      term: field.varint,
-      leaderId: field.utf8,
-      leaderHttp: field.utf8,
-      leaderGrpc: field.utf8,
-    }),
-  ),
-});
-
 export function encodeError(error: QueueError): Buffer {
-  const { code, message, retryAfterSeconds, leader } = error;
-  const { number } = errorCodes[code];
-  return encodeWith(errorCodec, {
-    number,
-    message,
-    retryAfterSeconds,
-    field: error.field,
-    leader,
-  });
+  return encodeWith(errorCodec, error);
 }
 
 /** @throws DecodeError */
 export function decodeError(body: Buffer): QueueError {
-  const { number, message, retryAfterSeconds, leader, ...rest } = errorCodec.read(
-    new ByteReader(body),
-  );
-  return new QueueError(codeOfNumber(number) ?? "internal", message, {
-    ...(leader && { leader }),
-    ...(rest.field !== undefined && { field: rest.field }),
-    ...(retryAfterSeconds ? { retryAfterSeconds } : {}),
-  });
+  return errorCodec.read(new ByteReader(body));
 }

@@ -7,8 +7,10 @@ import type { Grant } from "../../../common/base/task/grant.ts";
 import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
 import type { ClaimCommand } from "../../../engine/queue/command.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../../engine/queue/registry.ts";
+import type { CommandCallback } from "../../../engine/shard/proposer.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
 import type { Admission } from "../admission.ts";
+import { CreateSubmission, RefusedKeys } from "../create-submission.ts";
 import { encodeGrants } from "./grant-codec.ts";
 import type { PeerRequest } from "./rpc-client.ts";
 import {
@@ -91,10 +93,20 @@ function submit(deps: PeerRequestDeps, request: PeerRequest): void {
   if (rejected) throw rejected;
   if (type?.claims?.(command) && "tenant" in command)
     deps.admission.admitForwardedClaim(shard, command.tenant);
-  deps.admission.submit(shard, command, length, {
+  const callback: CommandCallback = {
     done: (result) => request.reply([encodeCommandResult(deps.registry, command, result)]),
     failed: (error) => request.reject(error),
-  });
+  };
+  if (command.kind !== "create") {
+    deps.admission.submit(shard, command, length, callback);
+    return;
+  }
+  const refused = new RefusedKeys(
+    (queue) => shard.state.findQueue(command.tenant, queue)?.settings ?? null,
+  );
+  const submission = new CreateSubmission(deps.admission, shard, refused, callback);
+  for (const group of command.groups) submission.add(group);
+  submission.submit();
 }
 
 /** Only a tenant's commands may be forwarded. Claims have their own kind of request. */

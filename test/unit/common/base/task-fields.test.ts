@@ -20,7 +20,7 @@ import {
   encodeMetadata,
 } from "../../../../src/common/base/task/metadata.ts";
 import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
-import { requestHash } from "../../../../src/server/router/request-hash.ts";
+import { requestHash } from "../../../../src/server/router/keyed-ids.ts";
 import { anyFields, exampleFields, exampleOf, serverFields } from "../../../task-fields.ts";
 
 const protoTypes = { object: "string", text: "string", texts: "repeated string", number: "double" };

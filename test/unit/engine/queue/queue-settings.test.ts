@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { TaskFields } from "../../../../src/common/base/task/fields.ts";
 import { inheritsAttempts } from "../../../../src/common/base/task/queue-settings.ts";
 import { col } from "../../../../src/engine/queue/state/block.ts";
-import { requestHash } from "../../../../src/server/router/request-hash.ts";
+import { requestHash } from "../../../../src/server/router/keyed-ids.ts";
 import { Driver, tenant } from "./driver.ts";
 import { blockKeyOf, recordsOf } from "./ops.ts";
 

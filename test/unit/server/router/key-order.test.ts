@@ -8,7 +8,7 @@ import {
   keepsKeyOrder,
   type QueueSettings,
 } from "../../../../src/common/base/task/queue-settings.ts";
-import { keyedTaskId } from "../../../../src/server/router/request-hash.ts";
+import { keyedTaskId } from "../../../../src/server/router/keyed-ids.ts";
 import type { CreateResults, TaskToCreate } from "../../../../src/server/router/router.ts";
 import { openShards, plain, type Shards } from "./shards.ts";
 

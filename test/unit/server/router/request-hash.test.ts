@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { ByteWriter } from "../../../../src/common/base/bytes.ts";
 import { inheritsAttempts } from "../../../../src/common/base/task/queue-settings.ts";
 import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
-import { hashRequest, requestHash } from "../../../../src/server/router/request-hash.ts";
+import { hashRequest, requestHash } from "../../../../src/server/router/keyed-ids.ts";
 
 /** The record of a task with the payload `1`, without and with a delay. */
 const plain = Buffer.from("0000030131", "hex");

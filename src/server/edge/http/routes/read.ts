@@ -22,7 +22,7 @@ import { contentBytesOf } from "../../../../common/base/task/grant.ts";
 import { keyedIdIn, shardOfTaskId, shortIdDigits } from "../../../../common/base/task/id.ts";
 import { failureReasons, taskStates } from "../../../../common/base/task/state.ts";
 import { systemTenant } from "../../../../common/base/webhooks.ts";
-import { keyedTaskId } from "../../../router/request-hash.ts";
+import { keyedTaskId } from "../../../router/keyed-ids.ts";
 import type { ReadConsistency, TaskView } from "../../../router/router.ts";
 import { isTenantAdmin } from "../authorize.ts";
 import {

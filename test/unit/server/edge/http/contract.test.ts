@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { QueueError } from "../../../../../src/common/base/errors.ts";
-import { keyedTaskId } from "../../../../../src/server/router/request-hash.ts";
+import { keyedTaskId } from "../../../../../src/server/router/keyed-ids.ts";
 import { idText, taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp } from "./harness.ts";
 

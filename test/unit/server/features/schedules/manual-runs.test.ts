@@ -7,7 +7,7 @@ import {
   type Overlap,
   schedulesOf,
 } from "../../../../../src/server/features/schedules/state.ts";
-import { keyedTaskId } from "../../../../../src/server/router/request-hash.ts";
+import { keyedTaskId } from "../../../../../src/server/router/keyed-ids.ts";
 import { toCommand } from "../../../engine/queue/ops.ts";
 import { at, Harness } from "./harness.ts";
 

@@ -15,12 +15,12 @@ import type { LoggedOperation } from "../../../../../src/server/features/transac
 import { TransactionService } from "../../../../../src/server/features/transactions/service.ts";
 import { moduleRegistry } from "../../../../../src/server/node/features.ts";
 import { QueuesRestorer } from "../../../../../src/server/ops/backup/restore-queues.ts";
+import { externalTaskId } from "../../../../../src/server/router/keyed-ids.ts";
 import { encodeCommand, rpcKinds } from "../../../../../src/server/router/remote/rpc-codec.ts";
 import {
   executeForwarded,
   type PeerRequestDeps,
 } from "../../../../../src/server/router/remote/rpc-server.ts";
-import { externalTaskId } from "../../../../../src/server/router/request-hash.ts";
 import { changeAllShards } from "../../../../../src/server/router/settings-delivery.ts";
 import { ShardClient } from "../../../../../src/server/router/shard-client.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";

@@ -3,10 +3,12 @@
  * a single pass and neither builds nor sorts anything: the hashes of an object's members are
  * summed. Measured: 2 to 7 ms per MiB, against 20 to 120 ms for parsing, sorting and serializing.
  *
- * The hash has 64 bits and no secret. It only distinguishes a retry from a different request by the
+ * The hash has no secret. It only distinguishes a retry from a different request by the
  * same client, who gains nothing from a collision. Numbers are compared exactly, as decimals.
  */
 import { isUtf8 } from "node:buffer";
+import { KiB } from "./constants/index.ts";
+import { fnvBytes, fnvStart } from "./fnv1a64.ts";
 
 /** The maximum nesting depth. Deeper values are compared byte by byte. */
 const depthMax = 512;
@@ -33,33 +35,37 @@ class NotJson extends Error {}
 const notJson = new NotJson("not JSON");
 
 /** The 64 bits of a hash, as two signed integers. */
-export interface JsonHash {
+interface JsonHash {
   readonly a: number;
   readonly b: number;
 }
 
 /**
- * Hashes bytes[from..to) at once.
- * @returns a hash that is valid until the next call, or null if the input is not JSON or is nested
- *   too deeply
+ * Returns the digest by which the payloads of repeated creates are compared: 1..2^53 − 1. A payload that
+ * is not JSON, or is nested too deeply, counts as its bytes.
+ * @param sliceBytes - about how much it reads between two yields, unless one string is longer
  */
-export function hashJson(bytes: Uint8Array, from: number, to: number): JsonHash | null {
-  shared.start(bytes, from, to);
-  return shared.hashSlice(to - from + 1) ?? null;
+export function* payloadDigest(
+  payload: Uint8Array,
+  sliceBytes = 64 * KiB,
+): Generator<undefined, number, undefined> {
+  // A hasher takes longer to allocate than a short payload to hash, but cannot be shared across yields.
+  const hasher = payload.length < sliceBytes ? shared : new JsonHasher();
+  hasher.start(payload, 0, payload.length);
+  let hash = hasher.hashSlice(sliceBytes);
+  for (; hash === undefined; hash = hasher.hashSlice(sliceBytes)) yield;
+  if (hash !== null) return digestOf(hash.a, hash.b);
+  const state = { hi: 0, lo: 0 };
+  fnvStart(state);
+  for (let from = 0; from < payload.length; from += sliceBytes) {
+    if (from > 0) yield;
+    fnvBytes(state, payload, from, Math.min(from + sliceBytes, payload.length));
+  }
+  return digestOf(state.lo, state.hi);
 }
 
-/** Like `hashJson`, but hashes about `sliceBytes` at a time, or one longer string. */
-export function* hashJsonInSlices(
-  bytes: Uint8Array,
-  sliceBytes: number,
-): Generator<undefined, JsonHash | null, undefined> {
-  const hasher = new JsonHasher();
-  hasher.start(bytes, 0, bytes.length);
-  for (;;) {
-    const hash = hasher.hashSlice(sliceBytes);
-    if (hash !== undefined) return hash;
-    yield;
-  }
+function digestOf(a: number, b: number): number {
+  return (a >>> 0) * 2 ** 21 + (b >>> 11) || 1;
 }
 
 const noBytes = Buffer.alloc(0);

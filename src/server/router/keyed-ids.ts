@@ -1,0 +1,56 @@
+/** The ids of keyed tasks: those with an idempotency key or an external id. */
+
+import { hash } from "node:crypto";
+import { ByteWriter } from "../../common/base/bytes.ts";
+import { taskIdBytes } from "../../common/base/task/id.ts";
+
+/** Collects the input of one digest. */
+const scratch = new ByteWriter(2048);
+const viewed = scratch.buffer;
+/** Views of `scratch` by length, because creating one costs a third of a short digest. */
+const views = Array.from({ length: 256 }, (_, length) => viewed.subarray(0, length));
+
+/** Returns the SHA-256 of `scratch` as latin1, because a Buffer would need off-heap memory. */
+function digestScratch(): string {
+  const { buffer, length } = scratch;
+  const view = buffer === viewed ? views[length] : undefined;
+  return hash("sha256", view ?? buffer.subarray(0, length), "binary");
+}
+
+/**
+ * Returns the version 8 task id: the SHA-256 of "quorumq/1", tenant and key, each prefixed with its
+ * length (u32), truncated to 16 bytes.
+ */
+export function keyedTaskId(tenant: string, key: string): Buffer {
+  scratch.reset();
+  putPart("quorumq/1");
+  putPart(tenant);
+  putPart(key);
+  return idOfScratch();
+}
+
+/** Like `keyedTaskId`, with the queue and the external id in place of the key. */
+export function externalTaskId(tenant: string, queue: string, externalId: string): Buffer {
+  scratch.reset();
+  putPart("quorumq/1");
+  putPart(tenant);
+  putPart(queue);
+  putPart(externalId);
+  return idOfScratch();
+}
+
+function idOfScratch(): Buffer {
+  const digest = digestScratch();
+  const id = Buffer.allocUnsafe(taskIdBytes);
+  for (let i = 0; i < taskIdBytes; i++) id[i] = digest.charCodeAt(i);
+  id[6] = 0x80 | ((id[6] as number) & 15);
+  id[8] = 0x80 | ((id[8] as number) & 63);
+  return id;
+}
+
+function putPart(text: string): void {
+  const at = scratch.length;
+  scratch.u32(0);
+  scratch.text(text);
+  scratch.buffer.writeUInt32BE(scratch.length - at - 4, at);
+}
