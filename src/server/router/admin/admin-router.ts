@@ -84,7 +84,7 @@ import type {
   TaskSelection,
   TaskViewPage,
 } from "./admin.ts";
-import { countOf, submitStep } from "./bulk-actions.ts";
+import { countOf, submitSlice } from "./bulk-actions.ts";
 import {
   groupOf,
   type NodeDescription,
@@ -520,7 +520,7 @@ export class AdminRouter implements Admin {
     command: (ids: Buffer) => Command,
     onResult?: ResultListener,
   ): Promise<number> {
-    const result = await submitStep(this.deps.shards, shard, command(Buffer.concat(ids)));
+    const result = await submitSlice(this.deps.shards, shard, command(Buffer.concat(ids)));
     onResult?.(ids, result);
     return countOf(result);
   }
