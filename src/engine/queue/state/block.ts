@@ -23,7 +23,11 @@ import {
   taskIdBytes,
   writeTaskId,
 } from "../../../common/base/task/id.ts";
-import { type FailureReason, failureReasonNumber, failureReasons } from "../../../common/base/task/state.ts";
+import {
+  type FailureReason,
+  failureReasonNumber,
+  failureReasons,
+} from "../../../common/base/task/state.ts";
 import { prefixes } from "./keys.ts";
 import type { Queue } from "./queue.ts";
 import type { TaskRules } from "./task-rules.ts";

@@ -51,7 +51,7 @@ class Shard extends Driver {
   }: CreateMoveOptions & { count?: number; rules?: TaskFields } = {}) {
     const key = blockKeyOf(++this.blocks, false);
     const tasks = Array.from({ length: count }, () => task);
-    const op = { kind: "create", tenant, queue, priority: 0, key, hash: null, tasks } as const;
+    const op = { kind: "create", tenant, queue, priority: 0, key, tasks } as const;
     const command = toCommand({ ...op, ...(rules && { rules }) }) as CreateCommand;
     create(this.engine.state, command, key, options);
     await this.advance(0);

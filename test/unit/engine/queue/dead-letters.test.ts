@@ -90,7 +90,7 @@ class Scenario extends RandomScenario {
       runAtMs: 0,
     }));
     const rules = { startWithinSeconds: 1_000, doneRetentionSeconds: 100 };
-    const what = { priority: 0, key, hash: null, tasks, rules };
+    const what = { priority: 0, key, tasks, rules };
     await this.run({ kind: "create", tenant, queue: "mail", ...what });
     for (const [offset, payload] of payloads.entries()) this.tasks.push({ key, offset, payload });
   }
@@ -195,7 +195,7 @@ describe("queue settings", () => {
     for (const priority of [0, 1, 9]) {
       const key = blockKeyOf(priority, false);
       const tasks = [{ payload: "1", max: 1, delayMs: 0, runAtMs: 0 }];
-      const what = { tenant, queue: "a", priority, key, hash: null, tasks };
+      const what = { tenant, queue: "a", priority, key, tasks };
       const [created] = await engine.run(now, [{ kind: "create", ...what }]);
       ok(created?.kind === "created");
       codes.push(created.code);

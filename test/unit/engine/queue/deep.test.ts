@@ -17,7 +17,7 @@ const mail = { tenant: "acme", queue: "mail" } as const;
 function createOp(n: number, count: number, delayMs = 0): Op {
   const task = { payload: "{}", max: 1, delayMs, runAtMs: 0 };
   const tasks = Array.from({ length: count }, () => task);
-  return { kind: "create", ...mail, priority: 0, key: blockKeyOf(n, false), hash: null, tasks };
+  return { kind: "create", ...mail, priority: 0, key: blockKeyOf(n, false), tasks };
 }
 
 /** Creates all blocks in one log entry. */

@@ -47,8 +47,9 @@ export class Driver {
     await this.run({ kind: "settle", tenant, worker: "w", items });
   }
 
-  /** Returns the state of a block's first task. */
+  /** Returns the state of a block's first task, or of a keyed task. */
   stateOf(key: string): string | undefined {
-    return stateNames[this.engine.peek(key)?.get(col.STATE, 0) ?? 0];
+    const task = this.engine.find({ key, offset: 0 });
+    return stateNames[task?.block.get(col.STATE, task.offset) ?? 0];
   }
 }

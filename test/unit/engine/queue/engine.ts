@@ -13,6 +13,7 @@ import { checkInvariants, exportRows } from "../../../../src/engine/queue/invari
 import type { Prefetch } from "../../../../src/engine/queue/prefetch.ts";
 import {
   col,
+  hasTask,
   leaseExpiredResult,
   type TaskBlock,
   taskState,
@@ -24,7 +25,7 @@ import { evictBlocks, putCheckpoint, readState } from "../../../../src/engine/sh
 import { prefetchRows, type ReadAhead } from "../../../../src/engine/shard/prefetch.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import type { Trace } from "./model/task.ts";
-import { type Op, type Outcome, toCommand, toOutcome } from "./ops.ts";
+import { type Op, type Outcome, type TaskName, toCommand, toOutcome } from "./ops.ts";
 import { type TestBatch, TestKv } from "./test-kv.ts";
 
 export interface EngineOptions {
@@ -215,6 +216,13 @@ export class Engine {
     if (this.state.isKnownAbsent(key)) return undefined;
     const row = this.kv.rows.get(prefixes.block + key);
     return row && decodeBlock(key, row, (id) => this.state.queues.get(id));
+  }
+
+  /** Returns the place of a task, whose block is that of `peek`; undefined if there is no such task. */
+  find({ key, offset: named }: TaskName): { block: TaskBlock; offset: number } | undefined {
+    const { blockKey, offset } = this.state.ids.locate({ blockKey: key, offset: named });
+    const block = this.peek(blockKey);
+    return hasTask(block, offset) ? { block, offset } : undefined;
   }
 
   /** The result or error of the task's last settle. */

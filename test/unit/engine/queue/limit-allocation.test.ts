@@ -137,7 +137,7 @@ test("a limit stops saving up for a task whose worker has left, if others wait",
   const { env, work } = await begin({ rate: 100, periodSeconds: 3600 }, { a: 5 });
   await env.create(0, 1, "", "a");
   const tasks = [{ payload: "1", max: 1, delayMs: 0, runAtMs: 0 }];
-  const costly = { key: blockKeyOf(99, false), hash: null, tasks, rules: { cost: 500 } };
+  const costly = { key: blockKeyOf(99, false), tasks, rules: { cost: 500 } };
   await env.run(0, { kind: "create", tenant, queue: "a", priority: 0, ...costly });
   await work(10);
   await env.create(0, 1, "", "b");

@@ -30,7 +30,7 @@ async function begin(settings: LimitSettings) {
       const key = blockKeyOf(blocks++, false);
       queueOfBlock.set(key, queue);
       const tasks = Array(count).fill({ payload: "1", max: 1, delayMs: 0, runAtMs: 0 });
-      await run({ kind: "create", tenant, queue, priority, key, hash: null, tasks, rules });
+      await run({ kind: "create", tenant, queue, priority, key, tasks, rules });
       return { key, offset: 0 };
     },
     async claim(queue = "a"): Promise<number> {

@@ -132,7 +132,7 @@ export class MultiShardEnv {
     const task = { payload: "1", max: 1, delayMs: 0, runAtMs: 0 };
     const tasks = Array.from({ length: count }, () => task);
     const rules = of === "" ? null : { rules: { fairnessKey: of } };
-    const what = { tenant, queue, priority, key, hash: null, tasks, ...rules } as const;
+    const what = { tenant, queue, priority, key, tasks, ...rules } as const;
     await this.run(shard, { kind: "create", ...what });
     this.created += count;
   }

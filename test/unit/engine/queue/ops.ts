@@ -5,7 +5,7 @@
 
 import { ByteWriter } from "../../../../src/common/base/bytes.ts";
 import type { TaskFields } from "../../../../src/common/base/task/fields.ts";
-import { taskIdBytes, writeTaskId } from "../../../../src/common/base/task/id.ts";
+import { blockKeyBytes, taskIdBytes, writeTaskId } from "../../../../src/common/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
 import {
@@ -90,8 +90,21 @@ export interface TaskSpec {
   readonly attributes?: string | undefined;
 }
 
+/** New tasks with the same queue, priority and rules. */
+export interface GroupSpec {
+  readonly queue: string;
+  readonly priority: number;
+  /** The key of their block, or the concatenated ids of keyed tasks. */
+  readonly key: string;
+  /** Whether a client chose the key. By default, that holds for keyed tasks only. */
+  readonly isRepeatable?: boolean;
+  readonly tasks: readonly TaskSpec[];
+  readonly rules?: TaskFields;
+}
+
+/** The address that a task's id names. */
 export interface TaskName {
-  /** The block key as a latin1 string. */
+  /** The block key, or the id of a keyed task, as a latin1 string. */
   readonly key: string;
   readonly offset: number;
 }
@@ -203,17 +216,11 @@ export type Op =
   | LimitOp
   | ElectionOp
   | OwnershipOp
+  | ({ readonly kind: "create"; readonly tenant: string } & GroupSpec)
   | {
-      readonly kind: "create";
+      readonly kind: "createGroups";
       readonly tenant: string;
-      readonly queue: string;
-      readonly priority: number;
-      readonly key: string;
-      /** 16 characters, or null if the server chooses the block key. */
-      readonly hash: string | null;
-      readonly tasks: readonly TaskSpec[];
-      /** Shared by all its tasks. */
-      readonly rules?: TaskFields;
+      readonly groups: readonly GroupSpec[];
     }
   | {
       readonly kind: "claim";
@@ -311,8 +318,8 @@ export type Outcome =
   | OwnershipOutcome
   | {
       readonly kind: "created";
-      readonly code: number;
-      readonly duplicate: boolean;
+      /** By task: 0, `taskExists` or the number of an error code. */
+      readonly codes: readonly number[];
       readonly createdAt: number;
       readonly runAt: readonly number[] | null;
     }
@@ -340,7 +347,8 @@ export type Outcome =
   | ScheduleOutcome;
 
 /**
- * Returns the key of a test's n-th block, 0 ≤ n < 4096. The keys are valid, and do not sort by n.
+ * Returns the key of a test's n-th block, or the id of its n-th keyed task, 0 ≤ n < 4096. The keys
+ * are valid, and do not sort by n.
  */
 export function blockKeyOf(n: number, keyed: boolean): string {
   const bytes = Buffer.alloc(keyed ? 16 : 14, 0xa5);
@@ -369,15 +377,10 @@ export function recordsOf(tasks: readonly TaskSpec[]): Buffer {
 
 export function toCommand(op: Op): Command {
   switch (op.kind) {
-    case "create": {
-      const { kind, tenant, queue, priority, tasks } = op;
-      const requestHash = op.hash === null ? null : op.hash;
-      const key = Buffer.from(op.key, "latin1");
-      const count = tasks.length;
-      const rules = op.rules ? encodeMetadata(op.rules) : null;
-      const records = recordsOf(tasks);
-      return { kind, tenant, queue, priority, key, count, requestHash, records, rules };
-    }
+    case "create":
+      return createCommand(op.tenant, [op]);
+    case "createGroups":
+      return createCommand(op.tenant, op.groups);
     case "claim": {
       const { worker: workerId, ...command } = op;
       return { ...command, workerId };
@@ -387,12 +390,7 @@ export function toCommand(op: Op): Command {
       return { ...rest, workerId: worker, count: items.length, groups: groupsOf(items) };
     }
     case "cancel":
-      return {
-        kind: "cancel",
-        tenant: op.tenant,
-        key: Buffer.from(op.key, "latin1"),
-        offset: op.offset,
-      };
+      return { kind: "cancel", tenant: op.tenant, blockKey: op.key, offset: op.offset };
     case "retry":
       return { ...anyFailure, ...anyFinishTime, ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
     case "purge":
@@ -403,6 +401,25 @@ export function toCommand(op: Op): Command {
     default:
       return op;
   }
+}
+
+function createCommand(tenant: string, specs: readonly GroupSpec[]): Command {
+  const groups = specs.map((spec) => ({
+    tenant,
+    queue: spec.queue,
+    priority: spec.priority,
+    key: Buffer.from(spec.key, "latin1"),
+    isRepeatable: isRepeatable(spec),
+    count: spec.tasks.length,
+    records: recordsOf(spec.tasks),
+    rules: spec.rules ? encodeMetadata(spec.rules) : null,
+  }));
+  const count = groups.reduce((sum, group) => sum + group.count, 0);
+  return { kind: "create", tenant, count, groups };
+}
+
+export function isRepeatable(group: GroupSpec): boolean {
+  return group.isRepeatable ?? group.key.length !== blockKeyBytes;
 }
 
 const anyFailure = { states: 1 << taskState.failed, failureReason: 0 };
@@ -426,14 +443,17 @@ function groupsOf(items: readonly SettleItem[]): Buffer {
 
 export function toOutcome(result: CommandResult): Outcome {
   switch (result.kind) {
-    case "created":
-      return { ...result, runAt: result.runAt ? [...result.runAt] : null };
+    case "created": {
+      const { kind, codes, createdAt, runAt } = result;
+      return { kind, codes: [...codes], createdAt, runAt: runAt && [...runAt] };
+    }
     case "claimed": {
       const grants: Grant[] = [];
       for (const { block, offsets, attempts, leaseToken, leaseUntil } of result.grants) {
-        offsets.forEach((offset, i) => {
+        offsets.forEach((place, i) => {
+          const { blockKey: key, offset } = block.addressOf(place);
           const attempt = attempts[i] as number;
-          grants.push({ key: block.key, offset, attempt, token: leaseToken, until: leaseUntil });
+          grants.push({ key, offset, attempt, token: leaseToken, until: leaseUntil });
         });
       }
       return { kind: "claimed", grants };

@@ -66,7 +66,7 @@ class Ledger extends RandomScenario {
     for (const [offset, name] of all.entries()) this.tasks.set(name, { key, offset });
     const tasks = all.map((payload) => ({ payload, max, delayMs, runAtMs: 0 }));
     const rules = names.startsWith("_") ? {} : { rules: { fairnessKey: names.charAt(0) } };
-    return this.apply({ kind: "create", ...at, priority, key, hash: null, tasks, ...rules });
+    return this.apply({ kind: "create", ...at, priority, key, tasks, ...rules });
   }
 
   async claim(count = 100): Promise<string> {
@@ -202,7 +202,7 @@ describe("an ordered queue", () => {
       const ledger = await Ledger.open();
       await ledger.apply({ kind: "setQueue", tenant, queue, settings: { ordered: true } });
       const tasks = [{ payload: "", max: 3, delayMs: 0, runAtMs: 0 }];
-      const create = { kind: "create", ...at, priority: 0, hash: null, tasks } as const;
+      const create = { kind: "create", ...at, priority: 0, tasks } as const;
       const reused = { key: blockKeyOf(100, true), offset: 0 };
       await ledger.create("a1");
       await ledger.apply({ ...create, key: reused.key, rules: { fairnessKey: "a" } });

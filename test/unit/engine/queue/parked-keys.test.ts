@@ -50,7 +50,6 @@ class Mailing extends Driver {
         queue: to,
         priority,
         key,
-        hash: null,
         tasks,
         ...rules,
       } as const;

@@ -76,7 +76,6 @@ describe("shared slots", () => {
     for (let i = 0; i < count; i++) {
       const block = {
         key: `${tenant}${i}`.padEnd(14),
-        hash: null,
         rules: { fairnessKey: `key-${i}` },
       };
       await driver.run({ kind: "create", tenant, queue: "q", priority: 0, tasks, ...block });

@@ -13,7 +13,7 @@ const taskWith = (max: number) => ({ payload: "1", max, delayMs: 0, runAtMs: 0 }
 
 async function create(shard: Driver, queue: string, max: number, rules?: TaskFields) {
   const key = blockKeyOf(shard.engine.index, false);
-  const block = { tenant, queue, priority: 0, key, hash: null, tasks: [taskWith(max)] };
+  const block = { tenant, queue, priority: 0, key, tasks: [taskWith(max)] };
   await shard.run({ kind: "create", ...block, ...(rules && { rules }) });
   return key;
 }

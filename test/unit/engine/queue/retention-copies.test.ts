@@ -22,7 +22,7 @@ async function withFailed(): Promise<Engine> {
   const engine = new Engine({ readAhead: { readyRows: 64, dueRows: 64 }, evictBytes: 1e9 });
   const tasks = [{ payload: "{}", max: 1, delayMs: 0, runAtMs: 0 }];
   const create = (n: number): Op => {
-    return { kind: "create", ...mail, priority: 0, key: taskOf(n).key, hash: null, tasks };
+    return { kind: "create", ...mail, priority: 0, key: taskOf(n).key, tasks };
   };
   const claim = { queues: ["mail"], count, bytesMax: 1e8, leaseMs: 1000, worker: "w" };
   await engine.run(start, [

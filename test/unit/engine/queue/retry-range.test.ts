@@ -19,7 +19,7 @@ async function runScenario(seed: number): Promise<void> {
   const key = blockKeyOf(1, false);
   const task = { payload: "{}", max: 3, delayMs: 0, runAtMs: 0 };
   const tasks = Array.from({ length: count }, () => task);
-  await run({ kind: "create", tenant, queue, priority: 0, key, hash: null, tasks });
+  await run({ kind: "create", tenant, queue, priority: 0, key, tasks });
   const claim = { count: count - 2, bytesMax: 1e6, leaseMs: 1e6, worker: "w" };
   const claimed = await run({ kind: "claim", tenant, queues: null, ...claim });
   const token = claimed?.kind === "claimed" ? (claimed.grants[0]?.token ?? 0) : 0;

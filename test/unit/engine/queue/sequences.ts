@@ -9,13 +9,14 @@ import { backoffPolicies } from "../../../../src/common/base/task/backoff-polici
 import { encodeProgressReport } from "../../../../src/common/base/task/progress.ts";
 import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
 import type { Settings } from "../../../../src/engine/queue/command.ts";
-import { taskState } from "../../../../src/engine/queue/state/block.ts";
+import { isKeyedBlock, taskState } from "../../../../src/engine/queue/state/block.ts";
 import { encodeException } from "../../../../src/engine/queue/state/task-exceptions.ts";
 import { missedRules, overlaps } from "../../../../src/server/features/schedules/state.ts";
 import type { Model } from "./model/model.ts";
 import type { ModelTask } from "./model/task.ts";
 import {
   blockKeyOf,
+  type GroupSpec,
   type Op,
   recordsOf,
   type SettleItem,
@@ -126,7 +127,7 @@ export function toOp(
       return { kind: "retry", tenant, queue, ids, states: pick([0xff, 0xe0, 1 << 5], d) };
     }
     const failed = model.tasks().filter((task) => task.state === taskState.failed);
-    const names = failed.map(({ block, offset }) => ({ key: block.key, offset }));
+    const names = failed.map(({ name }) => name);
     const some = [...ids, ...names.slice(0, pick([1, 2, 5, 1000], d))];
     return { kind: "retry", tenant, queue, ids: some, failureReason: pick([0, 0, 1, 2, 3], b) };
   }
@@ -169,7 +170,6 @@ function updateOp(step: Step, tenant: string, model: Model): Op {
   const { key, offset } = nameOf(step, model);
   // The model does not know the records of scheduled tasks.
   const isOpaque = model.tasks().some(({ block, spec }) => block.key === key && spec.size);
-  // The longest payload moves an inline record into a row of its own.
   const text = pick([null, ...texts, "y".repeat(1100)], step.c);
   return {
     kind: "updateTask",
@@ -250,17 +250,23 @@ function scheduleOp(step: Step, tenant: string, queue: string, model: Model): Op
 }
 
 function createOp(step: Step, tenant: string, queue: string, model: Model, offset: number): Op {
-  const { a, b, c, d } = step;
-  const keyed = c % 5 === 0;
+  const n = 200 + 10 * model.created + 2 * offset;
+  const group = groupOf(step, queue, model, n);
+  if (step.d % 7 !== 0) return { kind: "create", tenant, ...group };
+  const second = groupOf({ ...step, c: step.b, d: step.a }, pick(queueNames, step.c), model, n + 1);
+  return { kind: "createGroups", tenant, groups: [group, second] };
+}
+
+/** @param unused - the number of a block key that no earlier group has */
+function groupOf({ a, b, c, d }: Step, queue: string, model: Model, unused: number): GroupSpec {
+  const keyed = c % 5 === 0 || c % 5 === 2;
   // There are few keys, so that they repeat: as the same create, as a conflict, or after the record
   // was removed.
   const repeated = keyed || c % 5 === 1;
-  const n = repeated ? 100 + (d % 6) : 200 + 5 * model.created + offset;
-  const count = keyed ? 1 : pick([1, 2, 3, 5, 5, 5, 12], d);
-  const hash =
-    repeated && (a > 20 || keyed)
-      ? `request ${tenant}${queue}${count}`.padEnd(16).slice(0, 16)
-      : null;
+  const count = pick(keyed ? [1, 1, 2, 3] : [1, 2, 3, 5, 5, 5, 12], d);
+  const ids = Array.from({ length: count }, (_, i) => blockKeyOf(100 + ((d + i * b) % 23), true));
+  const key = keyed ? ids.join("") : blockKeyOf(repeated ? 100 + (d % 6) : unused, false);
+  const isRepeatable = repeated && (a > 20 || keyed);
   const tasks: TaskSpec[] = [];
   for (let i = 0; i < count; i++) {
     const timed = (b + i * c) % 6;
@@ -271,11 +277,17 @@ function createOp(step: Step, tenant: string, queue: string, model: Model, offse
       runAtMs: timed === 1 ? Math.max(1, model.now + pick([-5, 1, 1000, 30_000], a)) : 0,
     });
   }
+  // Keyed tasks often have what the last ones of their queue had, so that they can join their block.
+  const last = [...model.blocks.values()].findLast(
+    (block) => block.queue.name === queue && isKeyedBlock(block.key),
+  );
+  if (keyed && last && c % 4 !== 0)
+    return { queue, priority: last.priority, key, isRepeatable, tasks, rules: last.rules };
   const priority = pick([0, 0, 0, 5, 9], a);
-  const key = pick([undefined, undefined, "ann", "bob", "cid"], c >> 2);
-  const cost = key === undefined ? undefined : pick([undefined, undefined, 2, 7], b);
-  const rules = { ...rulesOf(a ^ d), ...(key && { fairnessKey: key }), ...(cost && { cost }) };
-  return { kind: "create", tenant, queue, priority, key: blockKeyOf(n, keyed), hash, tasks, rules };
+  const fairnessKey = pick([undefined, undefined, "ann", "bob", "cid"], c >> 2);
+  const cost = fairnessKey === undefined ? undefined : pick([undefined, undefined, 2, 7], b);
+  const rules = { ...rulesOf(a ^ d), ...(fairnessKey && { fairnessKey }), ...(cost && { cost }) };
+  return { queue, priority, key, isRepeatable, tasks, rules };
 }
 
 /** Returns settings for a queue or a task; null half of the time. */
@@ -300,11 +312,8 @@ function rulesOf(n: number): QueueSettings | null {
 function nameOf(step: Step, model: Model): TaskName {
   const tasks = model.tasks();
   if (step.b % 16 === 15 || tasks.length === 0) return { key: blockKeyOf(300, false), offset: 0 };
-  const { block, offset } = pick(tasks, step.b + step.d);
-  return {
-    key: block.key,
-    offset: step.d % 32 === 31 && block.key.length === 14 ? offset + 1 : offset,
-  };
+  const { key, offset } = pick(tasks, step.b + step.d).name;
+  return { key, offset: step.d % 32 === 31 && key.length === 14 ? offset + 1 : offset };
 }
 
 const settleOps: readonly SettleOp[] = [
@@ -334,7 +343,7 @@ function settleOp(step: Step, model: Model, lastTokens: ReadonlyMap<string, numb
   for (let i = 0; i <= d % 6; i++) {
     const other: TaskName = nameOf({ ...step, b: b + i }, model);
     const held = c % 8 !== 0 && leased.length > 0 ? pick(leased, b + i) : null;
-    const name = held ? { key: held.block.key, offset: held.offset } : other;
+    const name = held?.name ?? other;
     const token = tokenFor(a + i, held, lastTokens.get(`${name.key} ${name.offset}`) ?? 0);
     const op = isPostponed ? "postpone" : pick(settleOps, c + (a % 4 === 0 ? i : 0));
     const result = op === "complete" || op === "fail" ? pick([null, ...texts], b + i) : null;

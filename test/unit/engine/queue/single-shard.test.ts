@@ -165,7 +165,6 @@ class Scenario extends RandomScenario {
       queue,
       priority,
       key,
-      hash: null,
       tasks,
       ...rules,
     } as const;

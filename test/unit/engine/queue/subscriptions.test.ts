@@ -92,7 +92,6 @@ for (const [setting, held] of [
     for (const [i, key] of [..."aaab"].entries()) {
       const block = {
         key: blockKeyOf(i + 1, false),
-        hash: null,
         tasks,
         rules: { fairnessKey: key },
       };

@@ -8,7 +8,8 @@
  *   show a.0 | counts q=mail | checkpoint | crash
  *
  * Lower-case labels are blocks, and upper-case labels are tasks with an idempotency key. Keys sort
- * like their labels.
+ * like their labels. `create a repeatable` stands for a block whose key a client chose, and
+ * `create K L` creates two keyed tasks with one command.
  */
 
 import { type ErrorCode, errorCodes } from "../../../../src/common/base/errors.ts";
@@ -22,8 +23,8 @@ import {
   queueSettingFields,
 } from "../../../../src/common/base/task/queue-settings.ts";
 import { failureReasons } from "../../../../src/common/base/task/state.ts";
-import type { Settings } from "../../../../src/engine/queue/command.ts";
-import { col, failureReasonOf, taskState } from "../../../../src/engine/queue/state/block.ts";
+import { type Settings, taskExists } from "../../../../src/engine/queue/command.ts";
+import { col, failureReasonOf } from "../../../../src/engine/queue/state/block.ts";
 import { defaultSettings } from "../../../../src/engine/queue/state/state.ts";
 import { Engine, type EngineOptions, stateNames } from "./engine.ts";
 import { Model } from "./model/model.ts";
@@ -226,13 +227,14 @@ export class TableRunner {
       delayMs: number("delay", 0),
       runAtMs: runAt === undefined ? 0 : epochMs + Number(runAt),
     };
-    const hash = options.get("hash")?.padEnd(16) ?? null;
-    const tasks = Array.from({ length: number("n", 1) }, () => task);
-    const key = this.key(row.names[0] as string);
+    const labels = row.names.filter((name) => name !== "repeatable");
+    const tasks = Array.from({ length: number("n", labels.length) }, () => task);
+    const key = labels.map((label) => this.key(label)).join("");
+    const origin = labels.length < row.names.length && { isRepeatable: true };
     const priority = number("prio", 0);
     const taskKey = options.get("key");
     const rules = { ...rulesOf(options), ...(taskKey && { fairnessKey: taskKey }) };
-    return { kind: "create", tenant, queue, priority, key, hash, tasks, rules };
+    return { kind: "create", tenant, queue, priority, key, tasks, rules, ...origin };
   }
 
   private tokenName(token: number): string {
@@ -250,8 +252,9 @@ export class TableRunner {
       case "scheduled":
         return outcome.code === 0 ? "ok" : codeName(outcome.code);
       case "created": {
-        if (outcome.code !== 0) return codeName(outcome.code);
-        if (outcome.duplicate) return `duplicate of ${outcome.createdAt - epochMs}`;
+        const names = outcome.codes.map((code) => (code === 0 ? "ok" : codeName(code)));
+        if (new Set(names).size > 1) return names.join(", ");
+        if (names[0] !== "ok") return names[0] as string;
         const times = outcome.runAt?.map((time) => (time === 0 ? "now" : time - epochMs));
         return times ? `ok at ${times.join(" ")}` : "ok";
       }
@@ -292,16 +295,17 @@ export class TableRunner {
   }
 
   private show(name: TaskName): string {
-    const block = this.engine.peek(name.key);
-    const state = block?.get(col.STATE, name.offset) ?? taskState.removed;
-    if (!block || state === taskState.removed) return "gone";
-    const words = [stateNames[state], `attempts=${block.get(col.ATTEMPTS, name.offset)}`];
-    const reason = failureReasonOf(block, name.offset);
+    const task = this.engine.find(name);
+    if (!task) return "gone";
+    const { block, offset } = task;
+    const state = block.get(col.STATE, offset);
+    const words = [stateNames[state], `attempts=${block.get(col.ATTEMPTS, offset)}`];
+    const reason = failureReasonOf(block, offset);
     if (reason !== null) words.splice(1, 0, reason);
-    const due = this.engine.state.wall.queueTimeOfDue(block.get(col.DUE, name.offset));
+    const due = this.engine.state.wall.queueTimeOfDue(block.get(col.DUE, offset));
     if (due > 0) words.push(`due=${due - epochMs}`);
-    if (block.workerOf(name.offset) !== "") words.push(`worker=${block.workerOf(name.offset)}`);
-    const trace = this.engine.trace(block, name.offset);
+    if (block.workerOf(offset) !== "") words.push(`worker=${block.workerOf(offset)}`);
+    const trace = this.engine.trace(block, offset);
     if (trace) words.push(trace.op);
     if (trace?.result != null) words.push(`result=${trace.result}`);
     if (trace?.error) words.push(`error=${trace.error}`);
@@ -336,6 +340,7 @@ function settled(op: string, code: number, time: number, exhausted: number): str
 }
 
 function codeName(code: number): string {
+  if (code === taskExists) return "exists";
   const codes = Object.keys(errorCodes) as ErrorCode[];
   return codes.find((name) => errorCodes[name].number === code) ?? `code ${code}`;
 }

@@ -103,7 +103,6 @@ class Scenario extends RandomScenario {
       queue,
       priority: 0,
       key,
-      hash: null,
       tasks,
       ...rules,
     });

@@ -2,6 +2,7 @@
 import type { SkippedTask } from "../../../../../src/engine/queue/command.ts";
 import { taskState } from "../../../../../src/engine/queue/state/block.ts";
 import type { Op, Outcome, SelectedTasks, TaskName } from "../ops.ts";
+import type { ModelOpenBlocks } from "./open-blocks.ts";
 import { type ModelQueue, type ModelTask, startByOf } from "./task.ts";
 
 type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
@@ -10,6 +11,7 @@ type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
 export interface Tasks {
   readonly now: number;
   readonly wallOffset: number;
+  readonly openBlocks: ModelOpenBlocks;
   stamp: number;
   wall(time: number): number;
   find(tenant: string, queue: string): ModelQueue | undefined;
@@ -71,6 +73,7 @@ export function setPriority(model: Tasks, op: Of<"setPriority">): Outcome {
     if (task.priority === op.priority) continue;
     task.priority = op.priority;
     if (task.state === ready) task.order = ++model.stamp;
+    model.openBlocks.enqueued(task);
     count++;
   }
   return { kind: "changed", count };

@@ -3,19 +3,34 @@
  * defines the task lifecycle, and the state machine must agree with it.
  */
 
+import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { errorCodes } from "../../../../../src/common/base/errors.ts";
-import { derivedBlockKey } from "../../../../../src/common/base/task/id.ts";
-import type { Settings } from "../../../../../src/engine/queue/command.ts";
+import {
+  blockKeyBytes,
+  derivedBlockKey,
+  taskIdBytes,
+} from "../../../../../src/common/base/task/id.ts";
+import { type Settings, taskExists } from "../../../../../src/engine/queue/command.ts";
 import { failureReason, taskState } from "../../../../../src/engine/queue/state/block.ts";
 import { defaultSettings } from "../../../../../src/engine/queue/state/state.ts";
 import type { ScheduleDefinition } from "../../../../../src/server/features/schedules/state.ts";
-import type { Op, Outcome, SettleItem, SettleItems, TaskName } from "../ops.ts";
+import {
+  type GroupSpec,
+  isRepeatable,
+  type Op,
+  type Outcome,
+  type SettleItem,
+  type SettleItems,
+  type TaskName,
+  type TaskSpec,
+} from "../ops.ts";
 import { isOutsideModel } from "../outside-model.ts";
 import { moveTasks, purge, retry, setPriority } from "./admin.ts";
 import { attemptOf } from "./breakers.ts";
 import { ClosedQueues } from "./closed.ts";
 import { ElectionModel } from "./election.ts";
 import { ModelLimits, type ModelWalk } from "./limits.ts";
+import { hasRoom, ModelOpenBlocks } from "./open-blocks.ts";
 import { ModelSchedules, specOf } from "./schedules.ts";
 import {
   abandonWait,
@@ -38,6 +53,7 @@ import {
   repeatsResult,
   retentionEnd,
   ruleFor,
+  sizeOf,
 } from "./task.ts";
 import { update } from "./update.ts";
 import { ModelWebhooks } from "./webhooks.ts";
@@ -49,10 +65,18 @@ const [notFound, leaseLost] = [errorCodes.not_found.number, errorCodes.lease_los
 
 type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
 
+/** A new task, or the code with which it was refused. */
+type Created = ModelTask | number;
+
+const erasedSize = sizeOf({ payload: "", max: 0, delayMs: 0, runAtMs: 0 });
+
 export class Model {
   settings: Settings = defaultSettings;
   now = 0;
   readonly blocks = new Map<string, ModelBlock>();
+  /** The stored keyed tasks, by id. */
+  private readonly keyed = new Map<string, ModelTask>();
+  readonly openBlocks = new ModelOpenBlocks();
   readonly queues: ModelQueue[] = [];
   readonly elections = new ElectionModel();
   private named = 0;
@@ -91,6 +115,7 @@ export class Model {
   apply(op: Op, timeMs: number, index: number, offset: number): Outcome {
     this.now = Math.max(this.now, timeMs);
     this.revoked = this.revoked.filter(({ until }) => until > this.now);
+    this.openBlocks.advanceTime(this.now);
     this.limits.sync();
     const outcome = this.carryOut(op, index, offset);
     this.webhooks.sync((tenant, name) => this.queue(tenant, name));
@@ -102,7 +127,9 @@ export class Model {
     if (isOutsideModel(op)) throw new Error(`${op.kind}: what holds for it has a test of its own`);
     switch (op.kind) {
       case "create":
-        return this.create(op);
+        return this.create(op.tenant, [op]);
+      case "createGroups":
+        return this.create(op.tenant, op.groups);
       case "claim":
         return this.claim(op, (index + this.tokenOffset) * 4096 + offset);
       case "settle":
@@ -169,8 +196,8 @@ export class Model {
     }
   }
 
-  newBlockKey(): string {
-    return derivedBlockKey(this.now, this.derivedBlocks++, 0).toString("latin1");
+  newBlockKey(version: 7 | 8 = 7): string {
+    return derivedBlockKey(this.now, this.derivedBlocks++, 0, version).toString("latin1");
   }
 
   /** Returns the keys of a new block of a schedule's tasks: its own, then those of its copies. */
@@ -182,24 +209,19 @@ export class Model {
   /** Creates a schedule's task. The tasks of one block become ready together. */
   createTask(
     { tenant, queue, priority, name, record }: ScheduleDefinition,
-    { key, offset }: TaskName,
+    { key }: TaskName,
     keys: readonly string[],
   ): void {
     const own = this.queue(tenant, queue);
     const known = this.blocks.get(key);
     for (const [i, to] of [own.name, ...copiesOf(own)].entries()) {
       const runKey = keys[i] ?? "";
-      let block = this.blocks.get(runKey);
-      if (!block) {
-        const derived = { priority, createdAt: this.now, hash: null, rules: {}, tasks: [] };
-        block = { key: runKey, queue: this.queue(tenant, to), ...derived };
-        this.blocks.set(runKey, block);
-      }
+      const block =
+        this.blocks.get(runKey) ??
+        this.addBlock({ key: runKey, queue: this.queue(tenant, to), priority, rules: {} });
       const order = known ? (block.tasks[0]?.order ?? 0) : ++this.stamp;
       const spec = specOf(name, record);
-      block.tasks.push(
-        newTask(block, offset, i === 0 ? spec : copiedSpec(spec, block.queue), order),
-      );
+      this.addTask(block, i === 0 ? spec : copiedSpec(spec, block.queue), order);
     }
   }
 
@@ -208,7 +230,7 @@ export class Model {
   }
 
   isRevoked({ key, offset }: TaskName): boolean {
-    return this.revoked.some(({ task }) => task.block.key === key && task.offset === offset);
+    return this.revoked.some(({ task }) => task.name.key === key && task.name.offset === offset);
   }
 
   cancelTask(tenant: string, task: TaskName): void {
@@ -222,7 +244,7 @@ export class Model {
   }
 
   task(name: TaskName): ModelTask | undefined {
-    const task = this.blocks.get(name.key)?.tasks[name.offset];
+    const task = this.keyed.get(name.key) ?? this.blocks.get(name.key)?.tasks[name.offset];
     return task?.state === removed ? undefined : task;
   }
 
@@ -248,56 +270,117 @@ export class Model {
     return this.queues.find((queue) => queue.tenant === tenant && queue.name === name);
   }
 
-  private create(op: Of<"create">): Outcome {
+  private create(tenant: string, groups: readonly GroupSpec[]): Outcome {
     this.created++;
-    const refuse = (code: number): Outcome => {
-      return {
-        kind: "created",
-        code,
-        duplicate: false,
-        createdAt: this.wall(this.now),
-        runAt: null,
-      };
-    };
-    const before = this.blocks.get(op.key);
-    if (before && op.hash === null) return refuse(errorCodes.idempotency_conflict.number);
-    if (before) {
-      const same =
-        before.hash === op.hash &&
-        before.queue.tenant === op.tenant &&
-        before.tasks.length === op.tasks.length &&
-        before.tasks.every((task) => task.state !== removed);
-      const code = same ? 0 : errorCodes.idempotency_conflict.number;
-      const createdAt = this.wall(before.createdAt);
-      return { kind: "created", code, duplicate: same, createdAt, runAt: null };
-    }
-    if (this.closed.has(op.tenant, op.queue)) return refuse(errorCodes.queue_closed.number);
-    const { key, priority, hash, rules = {} } = op;
-    const queue = this.queue(op.tenant, op.queue);
-    const block: ModelBlock = { key, queue, priority, createdAt: this.now, hash, rules, tasks: [] };
-    const order = ++this.stamp;
-    const { wallOffset } = this;
-    block.tasks = op.tasks.map((spec, offset) => newTask(block, offset, spec, order, wallOffset));
-    this.blocks.set(op.key, block);
-    for (const name of copiesOf(queue)) {
-      const to = this.queue(op.tenant, name);
-      const copy: ModelBlock = {
-        ...block,
-        key: this.newBlockKey(),
-        queue: to,
-        hash: null,
-        rules: copiedRules(block.rules, to),
-        tasks: [],
-      };
-      const copyOrder = ++this.stamp;
-      copy.tasks = op.tasks.map((spec, at) =>
-        newTask(copy, at, copiedSpec(spec, to), copyOrder, wallOffset),
-      );
-      this.blocks.set(copy.key, copy);
-    }
-    const times = block.tasks.map((task) => this.wall(task.due));
+    const results = groups.flatMap((group) => {
+      const isClosed = this.closed.has(tenant, group.queue);
+      const refusal = isClosed ? errorCodes.queue_closed.number : 0;
+      return group.key.length === blockKeyBytes
+        ? this.createBlock(tenant, group, refusal)
+        : this.createKeyed(tenant, group, refusal);
+    });
+    const codes = results.map((one) => (typeof one === "number" ? one : 0));
+    const times = results.map((one) => (typeof one === "number" ? 0 : this.wall(one.due)));
     const runAt = times.some((time) => time > 0) ? times : null;
-    return { kind: "created", code: 0, duplicate: false, createdAt: this.wall(this.now), runAt };
+    return { kind: "created", codes, createdAt: this.wall(this.now), runAt };
+  }
+
+  private createBlock(tenant: string, group: GroupSpec, refusal: number): Created[] {
+    const { key, priority, rules = {}, tasks } = group;
+    const before = this.blocks.get(key);
+    if (before) {
+      const isSame =
+        before.isRepeatable &&
+        before.queue.tenant === tenant &&
+        before.tasks.length === tasks.length;
+      return tasks.map(() => (isSame ? taskExists : errorCodes.idempotency_conflict.number));
+    }
+    if (refusal !== 0) return tasks.map(() => refusal);
+    const queue = this.queue(tenant, group.queue);
+    const block = this.addBlock({ key, queue, priority, rules }, isRepeatable(group));
+    const order = ++this.stamp;
+    const created = tasks.map((spec) => this.addTask(block, spec, order, this.wallOffset));
+    this.copy(created);
+    return created;
+  }
+
+  private createKeyed(tenant: string, group: GroupSpec, refusal: number): Created[] {
+    const { openBlocks } = this;
+    const results: Created[] = [];
+    // Consecutive new tasks of one block become ready, and are copied, together.
+    let run: ModelTask[] = [];
+    let order = 0;
+    for (const [i, spec] of group.tasks.entries()) {
+      const id = group.key.slice(i * taskIdBytes, (i + 1) * taskIdBytes);
+      const code = this.keyed.has(id) ? taskExists : refusal;
+      let block = run[0]?.block;
+      if (block && (code !== 0 || !hasRoom(block, sizeOf(spec)))) {
+        this.copy(run);
+        [run, block] = [[], undefined];
+      }
+      if (code !== 0) {
+        results.push(code);
+        continue;
+      }
+      if (!block) {
+        block = this.blockToJoin(tenant, group, spec);
+        order = openBlocks.lastOrderOf(block) || ++this.stamp;
+      }
+      const task = this.addTask(block, spec, order, this.wallOffset, id);
+      this.keyed.set(id, task);
+      run.push(task);
+      results.push(task);
+    }
+    this.copy(run);
+    openBlocks.received(group.tasks.map(sizeOf));
+    return results;
+  }
+
+  private blockToJoin(tenant: string, group: GroupSpec, spec: TaskSpec): ModelBlock {
+    const { priority, rules = {} } = group;
+    const queue = this.queue(tenant, group.queue);
+    const open = isRepeatable(group) && this.openBlocks.find(queue, priority, rules, sizeOf(spec));
+    if (open) return open;
+    const key = this.newBlockKey(8);
+    const block = this.addBlock({ key, queue, priority, rules }, isRepeatable(group));
+    if (block.isRepeatable) this.openBlocks.open(block);
+    return block;
+  }
+
+  /** Copies new tasks of one block to their queue's targets. */
+  private copy(tasks: readonly ModelTask[]): void {
+    if (!tasks[0]) return;
+    const { queue: from, priority, rules } = tasks[0].block;
+    for (const name of copiesOf(from)) {
+      const queue = this.queue(from.tenant, name);
+      const key = this.newBlockKey();
+      const block = this.addBlock({ key, queue, priority, rules: copiedRules(rules, queue) });
+      const order = ++this.stamp;
+      for (const { spec } of tasks)
+        this.addTask(block, copiedSpec(spec, queue), order, this.wallOffset);
+    }
+  }
+
+  private addBlock(
+    fields: Pick<ModelBlock, "key" | "queue" | "priority" | "rules">,
+    isRepeatable = false,
+  ): ModelBlock {
+    const block = { ...fields, isRepeatable, createdAt: this.now, tasks: [], eraseAt: 0 };
+    this.blocks.set(block.key, block);
+    return block;
+  }
+
+  private addTask(
+    block: ModelBlock,
+    spec: TaskSpec,
+    order: number,
+    wallOffset: number | null = null,
+    id: string | null = null,
+  ): ModelTask {
+    const task = newTask(block, spec, this.now, order, wallOffset, id);
+    block.tasks.push(task);
+    this.openBlocks.enqueued(task);
+    return task;
   }
 
   /** Returns the ready tasks of a queue and priority in FIFO order. */
@@ -368,10 +451,15 @@ export class Model {
 
   private settle(op: SettleItems): Outcome {
     let order = 0;
+    const blockOf = (item: SettleItem) => this.keyed.get(item.key)?.block.key ?? item.key;
     const items = op.items.map((item, i) => {
       const before = op.items[i - 1];
       // Consecutive items with the same operation, block and token become ready as one group.
-      if (before?.op !== item.op || before.key !== item.key || before.token !== item.token) {
+      if (
+        before?.op !== item.op ||
+        blockOf(before) !== blockOf(item) ||
+        before.token !== item.token
+      ) {
         order = ++this.stamp;
       }
       const outcome = this.settleOne(op, item, order);
@@ -389,9 +477,9 @@ export class Model {
 
   private confirm(op: SettleItems, item: SettleItem): void {
     const at = this.revoked.findIndex(
-      ({ task: { block, offset }, token, worker }) =>
-        block.key === item.key &&
-        offset === item.offset &&
+      ({ task: { block, name }, token, worker }) =>
+        name.key === item.key &&
+        name.offset === item.offset &&
         block.queue.tenant === op.tenant &&
         (item.token === 0 ? worker === op.worker : token === item.token),
     );
@@ -478,6 +566,7 @@ export class Model {
     task.order = wait > 0 ? 0 : order;
     task.worker = "";
     task.updated = this.now;
+    this.openBlocks.enqueued(task);
   }
 
   private cancel(op: Of<"cancel">): Outcome {
@@ -498,8 +587,8 @@ export class Model {
     const take = (groups: DueGroup[], act: (group: DueGroup) => void) => {
       const taken: DueGroup[] = [];
       for (const group of groups) {
-        if (count >= limit || (count > 0 && count + group.tasks.length > limit)) break;
-        count += group.tasks.length;
+        if (count >= limit || (count > 0 && count + group.weight > limit)) break;
+        count += group.weight;
         taken.push(group);
       }
       more = count >= limit || taken.length < groups.length;
@@ -512,8 +601,11 @@ export class Model {
       ]),
       (group) => this.wake(group),
     );
-    const ended = dueGroups(this.tasks(), this.now, (task) =>
-      task.state > leased ? [task.due] : [],
+    const ended = dueGroups(
+      this.tasks(),
+      this.now,
+      (task) => (task.state > leased ? [task.due] : []),
+      [...this.blocks.values()].filter(({ eraseAt }) => eraseAt > 0 && eraseAt <= this.now),
     );
     const remove = more
       ? () => undefined
@@ -523,6 +615,9 @@ export class Model {
           for (const task of [...this.tasks()]) {
             if (task.block === block && isOver(task)) void this.remove(task);
           }
+          if (block.eraseAt !== due) return;
+          for (const task of block.tasks) if (task.state === removed) task.size = erasedSize;
+          block.eraseAt = 0;
         });
     wake();
     remove();
@@ -566,7 +661,10 @@ export class Model {
   remove(task: ModelTask): void {
     if (task.state === leased) this.revoke(task);
     task.state = removed;
-    if (task.block.tasks.every((other) => other.state === removed))
-      this.blocks.delete(task.block.key);
+    this.keyed.delete(task.name.key);
+    const { block } = task;
+    const { eraseMs } = constants;
+    block.eraseAt ||= (Math.ceil(this.now / eraseMs) + 1) * eraseMs;
+    if (block.tasks.every((other) => other.state === removed)) this.blocks.delete(block.key);
   }
 }

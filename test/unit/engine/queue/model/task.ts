@@ -6,7 +6,14 @@ import { resolveMaxAttempts } from "../../../../../src/common/base/task/queue-se
 import { retryBackoffMs } from "../../../../../src/engine/queue/backoff.ts";
 import type { Settings } from "../../../../../src/engine/queue/command.ts";
 import { failureReason, taskState } from "../../../../../src/engine/queue/state/block.ts";
-import { type Grant, type Op, recordsOf, type SettleItem, type TaskSpec } from "../ops.ts";
+import {
+  type Grant,
+  type Op,
+  recordsOf,
+  type SettleItem,
+  type TaskName,
+  type TaskSpec,
+} from "../ops.ts";
 
 /** What a task's last settle left: a result, an error, or the mark of an expired lease. */
 export interface Trace {
@@ -18,6 +25,9 @@ export interface Trace {
 export interface ModelTask {
   readonly block: ModelBlock;
   readonly offset: number;
+  /** The address that its id names. That of a keyed task is not its place. */
+  readonly name: TaskName;
+  readonly createdAt: number;
   readonly max: number;
   size: number;
   /** What its record holds. */
@@ -62,9 +72,20 @@ export interface ModelBlock {
   readonly queue: ModelQueue;
   readonly priority: number;
   readonly createdAt: number;
-  readonly hash: string | null;
+  readonly isRepeatable: boolean;
   readonly rules: TaskFields;
-  tasks: ModelTask[];
+  /** Includes the removed ones. */
+  readonly tasks: ModelTask[];
+  /** When the records of its removed tasks are erased; 0 = it has none. */
+  eraseAt: number;
+}
+
+export function sizeOf(spec: TaskSpec): number {
+  return spec.size ?? recordsOf([spec]).length;
+}
+
+export function recordBytesOf({ tasks }: ModelBlock): number {
+  return tasks.reduce((sum, { size }) => sum + size, 0);
 }
 
 /** Returns whether the item repeats the result with which the task finished. */
@@ -87,20 +108,31 @@ export interface DueGroup {
   readonly due: number;
   readonly block: ModelBlock;
   readonly tasks: ModelTask[];
+  /** Its share of an expire command's limit. */
+  weight: number;
 }
 
-/** Groups due tasks by (due time, block), which is the unit and order of an expire command. */
+/**
+ * Groups due tasks by (due time, block), which is the unit and order of an expire command.
+ * @param erased - blocks whose erasure is due
+ */
 export function dueGroups(
   tasks: readonly ModelTask[],
   now: number,
   times: (task: ModelTask) => readonly number[],
+  erased: readonly ModelBlock[] = [],
 ): DueGroup[] {
   const groups = new Map<string, DueGroup>();
+  for (const block of erased) {
+    const weight = 1 + Math.floor(recordBytesOf(block) / 1024);
+    groups.set(`${block.eraseAt} ${block.key}`, { due: block.eraseAt, block, tasks: [], weight });
+  }
   for (const task of tasks) {
     for (const due of times(task)) {
       if (due > now) continue;
       const name = `${due} ${task.block.key}`;
-      const group = groups.get(name) ?? { due, block: task.block, tasks: [] };
+      const group = groups.get(name) ?? { due, block: task.block, tasks: [], weight: 0 };
+      group.weight++;
       group.tasks.push(task);
       groups.set(name, group);
     }
@@ -163,8 +195,9 @@ export function settingsFor(settings: Settings, block: ModelBlock): Settings {
 }
 
 /** Returns the delay in ms after the task's last attempt. */
-export function backoffOf(settings: Settings, { block, offset, attempts }: ModelTask): number {
-  return retryBackoffMs(settingsFor(settings, block), block.key, offset, attempts);
+export function backoffOf(settings: Settings, { block, name, attempts }: ModelTask): number {
+  const address = { blockKey: name.key, offset: name.offset };
+  return retryBackoffMs(settingsFor(settings, block), address, attempts);
 }
 
 /** Returns the start deadline of a task that is ready at `readyAt`; 0 = none. */
@@ -180,27 +213,31 @@ export function mustStart({ state, attempts, startBy }: ModelTask): boolean {
 }
 
 /**
- * Returns a new task of a block.
+ * Returns the next task of a block.
  * @param order - its position among the ready tasks
  * @param wallOffset - wall time minus queue time; null if the task has no time of its own
+ * @param id - that of a keyed task
  */
 export function newTask(
   block: ModelBlock,
-  offset: number,
   spec: TaskSpec,
+  now: number,
   order: number,
   wallOffset: number | null = null,
+  id: string | null = null,
 ): ModelTask {
-  const now = block.createdAt;
+  const offset = block.tasks.length;
   const at = spec.runAtMs > 0 ? spec.runAtMs - (wallOffset ?? 0) : now + spec.delayMs;
   const waits = at > now;
   const follows = waits && spec.runAtMs > 0 && wallOffset !== null;
   return {
     block,
     offset,
+    name: id === null ? { key: block.key, offset } : { key: id, offset: 0 },
+    createdAt: now,
     max: resolveMaxAttempts(spec.max, block.queue.settings),
     spec,
-    size: spec.size ?? recordsOf([spec]).length,
+    size: sizeOf(spec),
     state: waits ? taskState.delayed : taskState.ready,
     attempts: 0,
     order: waits ? 0 : order,
@@ -238,10 +275,6 @@ export function copiesOf({ settings }: ModelQueue): readonly string[] {
   return (settings?.copyTo ?? []).filter((text) => !text.includes("="));
 }
 
-/**
- * Returns the key of a block's copy. @param derived - the key that the state machine would derive
- * for the block
- */
 export function pauseQueue(
   queue: ModelQueue,
   { paused, forMs = 0 }: { readonly paused: boolean; readonly forMs?: number },
@@ -289,6 +322,6 @@ export function leaseTasks(
     task.worker = op.worker;
     task.leaseMs = leaseMs;
     task.updated = now;
-    return { key: task.block.key, offset: task.offset, attempt: task.attempts, token, until };
+    return { ...task.name, attempt: task.attempts, token, until };
   });
 }

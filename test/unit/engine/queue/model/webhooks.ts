@@ -17,10 +17,10 @@ export class ModelWebhooks {
   readonly calls: ModelCall[] = [];
   private seen = 0;
 
-  ended({ block, offset }: ModelTask, state: number, atMs: number): void {
+  ended({ block, name }: ModelTask, state: number, atMs: number): void {
     if (block.rules.webhook === undefined || state < taskState.completed) return;
     const end = taskStates[state - 1] as string;
-    this.calls.push({ key: block.key, offset, tenant: block.queue.tenant, end, atMs });
+    this.calls.push({ ...name, tenant: block.queue.tenant, end, atMs });
   }
 
   /** Creates the queues of new calls, which happens at the end of a command. */
