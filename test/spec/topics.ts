@@ -108,6 +108,13 @@ const admin: Topic = {
     [
       2,
       (g) => {
+        const task = g.task(g.pick(isFinished, isFinished, () => true));
+        return task ? request("POST /tasks/:id/retry", { id: task.name }) : null;
+      },
+    ],
+    [
+      2,
+      (g) => {
         const [from, to] = [g.model.now - g.pick(20, 500, 1e6), g.model.now].map(timeText);
         return act(g, "retry", isFinished, { from, to });
       },

@@ -41,7 +41,7 @@ export async function describeDuplicate(
 export function explainRejected(rejected: number | undefined): string | undefined {
   if (rejected === undefined) return undefined;
   const why = "the workflow was canceled or has expired, or a task that they depend on has failed";
-  return `${rejected} rejected because ${why} (see quorumq workflow retry), or a newer unique task has superseded them, or the queue is ordered and they are outside their key's home shard`;
+  return `${rejected} rejected because ${why} (see quorumq workflow retry), or another task holds their unique key or has superseded them, or the queue is ordered and they are outside their key's home shard`;
 }
 
 /** Explains why a retry matched no task. */

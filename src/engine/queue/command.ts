@@ -236,6 +236,8 @@ export interface SkippedTask {
   readonly state: number;
   /** Whether the task was selected, but a guard rejected it (guard.ts). */
   readonly isRejected: boolean;
+  /** The id of the task that holds its unique key, if it was rejected for that reason. */
+  readonly heldBy?: string;
 }
 
 export interface ChangeCountResult {

@@ -34,7 +34,9 @@ export interface RetryGuard<S> {
    * Like `veto`, but reads the store and changes nothing, so that the leader need not find quota for
    * tasks that will be rejected. If it is absent, all tasks need quota.
    */
-  predict?(store: StoreReader, groups: readonly TaskGroup[]): Veto;
+  predict?(state: S, store: StoreReader, groups: readonly TaskGroup[]): Veto;
+  /** Returns the block of the task that holds the key which a rejected task needs, if that is so. */
+  holderOf?(state: S, block: TaskBlock): TaskBlock | null;
   /** Returns whether the block's retried tasks wait (`isWaiting`) until the feature resumes them. */
   defers(block: TaskBlock): boolean;
 }

@@ -1,5 +1,6 @@
 import { shardOfTask } from "../../../src/common/base/task/id.ts";
 import type { UniqueRule } from "../../../src/common/base/task/unique.ts";
+import { anyFinishTime } from "../../../src/engine/queue/command.ts";
 import { maskOf } from "../../../src/engine/shard/queries/task-reads.ts";
 import type { CreateResults } from "../../../src/server/router/router.ts";
 import { must } from "../violation.ts";
@@ -15,6 +16,7 @@ export function runUniqueScript(client: ScriptClient): Promise<void> {
     const script = client.random.pick([
       holdUntilFinished,
       holdUntilFinished,
+      retry,
       holdForWindow,
       postpone,
       replace,
@@ -41,6 +43,26 @@ async function holdUntilFinished(client: ScriptClient, key: string): Promise<voi
   });
   const third = await create(client, { key });
   must(third.equals(second), "a unique key stays held when an older task is removed", key);
+}
+
+async function retry(client: ScriptClient, key: string): Promise<void> {
+  const { tenant, sim } = client;
+  const failedBefore = client.failedAttempts;
+  const first = await create(client, { key });
+  await client.cancel(first);
+  const second = await create(client, { key });
+  const filter = { tenant, queue, states: maskOf(["canceled"]), failureReason: 0 };
+  const command = { kind: "retry", ...filter, ...anyFinishTime, ids: first } as const;
+  const shard = shardOfTask(first, 0, sim.shardIds.length);
+  await client.submit(shard, command);
+  const { state } = await client.read(first);
+  must(state === "canceled", "a retry leaves a task whose unique key is held", key, state);
+  await client.cancel(second);
+  await client.submit(shard, command);
+  const third = await create(client, { key });
+  // A create that timed out may have taken the key first, and a cancel may have released it again.
+  const isDisturbed = client.failedAttempts > failedBefore;
+  must(third.equals(first) || isDisturbed, "a retried task takes its unique key again", key);
 }
 
 async function holdForWindow(client: ScriptClient, key: string): Promise<void> {

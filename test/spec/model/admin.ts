@@ -61,6 +61,19 @@ export function rerun(model: Model, tasks: readonly Task[]): number {
   }).length;
 }
 
+/** Reruns one finished task. Returns the error if the rules do not allow it. */
+export function rerunOne(model: Model, task: Task): Expected | undefined {
+  if (rerun(model, [task]) > 0) return undefined;
+  const [code] = model.rules.flatMap((rules) => rules.refusesRetry?.(task) ?? []);
+  return { code: code ?? "precondition_failed" };
+}
+
+/** Returns the response of a bulk retry, which names its count `name`. */
+function rerunMany(model: Model, tasks: readonly Task[], name: "retried" | "changed"): Expected {
+  const count = rerun(model, tasks);
+  return { [name]: count, rejected: tasks.length - count || undefined };
+}
+
 export const isRetriable = (task: Task): boolean => isFinished(task) && task.state !== "completed";
 
 function reschedule(model: Model, task: Task, due: number, isNow: boolean): boolean {
@@ -99,7 +112,7 @@ export const admin: Feature = (model) => {
     const count = (act: (task: Task) => boolean) => ({ changed: tasks.filter(act).length });
     const due = runAt === undefined ? model.now : timeOf(runAt);
     if (action === "retry")
-      return { changed: rerun(model, tasks.filter(state ? isFinished : isRetriable)) };
+      return rerunMany(model, tasks.filter(state ? isFinished : isRetriable), "changed");
     if (action === "delete") return { changed: purge(model, tasks) };
     if (action === "priority") return count((task) => setPriority(model, task, priority));
     if (action !== "cancel")
@@ -127,7 +140,7 @@ export const admin: Feature = (model) => {
         const selected = select(params.queue, { states: ["failed"], ...body })
           .filter(({ since }) => from === undefined || since >= timeOf(from))
           .filter(({ since }) => to === undefined || since <= timeOf(to));
-        return { retried: rerun(model, selected) };
+        return rerunMany(model, selected, "retried");
       },
       "POST /tasks/change"({ body }: Call<Change>) {
         const { queue, ids, state } = body;

@@ -81,6 +81,8 @@ interface Rules {
   excludes?(task: Task): boolean;
   /** Returns how a retry treats a task, unless it simply makes the task ready. */
   reruns?(task: Task, selected: readonly Task[]): "never" | "afterOtherTasks" | undefined;
+  /** Returns the error code of a rejected retry of one task, unless it is `precondition_failed`. */
+  refusesRetry?(task: Task): string | undefined;
   /** Returns whether `run-now` or `run-at` changes a queued task, if the feature decides that. */
   reschedules?(task: Task, isNow: boolean): boolean | undefined;
   /** Called when a worker tries to settle a lease that has ended. */

@@ -1,6 +1,6 @@
 /** steps.md: durable steps, sleeps, signals and child tasks. */
 import { timeOf, timeText } from "../protocol.ts";
-import { cancel, rerun } from "./admin.ts";
+import { cancel, rerunOne } from "./admin.ts";
 import { type Holder, holdsLease, leaseOf } from "./leases.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import {
@@ -168,11 +168,18 @@ function cancelChildren(model: Model, steps: readonly TaskStep[]): void {
 }
 
 interface Retry {
-  readonly fromStep: string;
+  readonly fromStep?: string;
   readonly discardSignals?: boolean;
 }
 
+function retryFinished(model: Model, task: Task): Expected {
+  if (task.state === "deleted") return { code: "not_found" };
+  if (!isFinished(task)) return { code: "precondition_failed" };
+  return rerunOne(model, task) ?? { id: task.id };
+}
+
 function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): Expected {
+  if (fromStep === undefined) return retryFinished(model, task);
   const own = stepsOf(task);
   const step = own.named(fromStep);
   if (task.state === "leased") return { code: "precondition_failed" };
@@ -181,9 +188,9 @@ function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): E
   if (isFinished(task)) {
     // Unlike a plain retry, one from a step keeps all earlier steps.
     Object.assign(own, { steps: [], signals: [] });
-    const isAllowed = rerun(model, [task]) > 0;
+    const refusal = rerunOne(model, task);
     Object.assign(own, { steps, signals });
-    if (!isAllowed) return { code: "precondition_failed" };
+    if (refusal) return refusal;
   } else if (task.state === "delayed" && !isWaiting(task)) model.enqueue(task, "reschedule");
   const dropped = steps.slice(steps.indexOf(step));
   own.drop(dropped, discardSignals);

@@ -11,8 +11,9 @@ interface UniqueFields extends TaskFields {
   readonly maxDelaySeconds?: number;
 }
 
-/** The latest task of a unique key. */
+/** A task as the holder of its unique key. */
 interface Holder {
+  readonly key: string;
   readonly task: Task;
   /** When the first task was created that this one has replaced, directly or not. */
   readonly firstAt: number;
@@ -23,12 +24,15 @@ interface Holder {
 const isUnclaimed = (task: Task) => isQueued(task) && task.leases.length === 0;
 
 export const uniqueTasks: Feature = (model) => {
+  /** By key, the task that was created or retried last. */
   const holders = new Map<string, Holder>();
+  /** What each task becomes when it takes its key back from another. */
+  const retakers = new Map<Task, Holder>();
   const superseded = new Set<Task>();
 
   const keyOf = ({ queue, uniqueKey }: UniqueFields) => `${queue}/${uniqueKey}`;
 
-  function holds({ task, until }: Holder, { uniqueFor }: UniqueFields): boolean {
+  function holds({ task, until }: Holder, { uniqueFor }: Pick<UniqueFields, "uniqueFor">): boolean {
     if (model.now < until && (isUnfinished(task) || task.state === "completed")) return true;
     return uniqueFor === "waiting" ? isUnclaimed(task) : isUnfinished(task);
   }
@@ -55,7 +59,9 @@ export const uniqueTasks: Feature = (model) => {
       fields: retained(fields),
       due,
     });
-    holders.set(keyOf(fields), { task, firstAt, until: model.now + toMs(fields.uniqueSeconds) });
+    const holder = { key: keyOf(fields), task, until: model.now + toMs(fields.uniqueSeconds) };
+    holders.set(holder.key, { ...holder, firstAt });
+    retakers.set(task, { ...holder, firstAt: model.now });
     if (previous && (fields.onDuplicate === "replace" || fields.onDuplicate === "postpone")) {
       previous.isSuperseded = true;
       superseded.add(previous);
@@ -80,6 +86,13 @@ export const uniqueTasks: Feature = (model) => {
     return { id: replacement.id, outcome: "replaced" };
   }
 
+  function isHeldByOther(task: Task): boolean {
+    const holder = holders.get(retakers.get(task)?.key ?? "");
+    return holder !== undefined && holder.task !== task && holds(holder, {});
+  }
+
+  const mayRetake = (task: Task) => !task.isSuperseded && !isHeldByOther(task);
+
   return {
     routes: {
       "POST /tasks/unique"({ body }: Call<UniqueFields>) {
@@ -91,7 +104,20 @@ export const uniqueTasks: Feature = (model) => {
       },
     },
 
-    reruns: (task) => (task.isSuperseded ? "never" : undefined),
+    reruns(task, selected) {
+      const key = retakers.get(task)?.key;
+      if (key === undefined) return undefined;
+      const rivals = selected.filter((one) => retakers.get(one)?.key === key && mayRetake(one));
+      return mayRetake(task) && rivals.every(({ id }) => id <= task.id) ? undefined : "never";
+    },
+
+    refusesRetry: (task) =>
+      !task.isSuperseded && isHeldByOther(task) ? "idempotency_conflict" : undefined,
+
+    moved(task, _from, cause) {
+      const own = cause === "retry" ? retakers.get(task) : undefined;
+      if (own && holders.get(own.key)?.task !== task) holders.set(own.key, own);
+    },
 
     update() {
       for (const task of superseded) if (isQueued(task)) cancel(model, task);

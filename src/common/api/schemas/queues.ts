@@ -217,7 +217,7 @@ export const retryBody = strictObject({
 
 const rejected = Optional(
   apiField.count(
-    "Number of selected tasks that were superseded, that are outside the home shard of their ordered key, or that their workflows did not allow to run again",
+    "Number of selected tasks that their unique key, ordered key or workflow did not allow to run again",
   ),
 );
 
@@ -235,9 +235,10 @@ export const retriedSchema = namedObject(
           }),
           rejected: Optional(
             apiField.boolean(
-              "True if it was superseded, or its workflow did not allow it to run again",
+              "True if its unique key, ordered key or workflow did not allow it to run again",
             ),
           ),
+          heldBy: Optional(apiField.uuid("ID of the other task that holds its unique key")),
         }),
         "The tasks from `ids` that do not match the filter, or were rejected",
       ),
@@ -356,6 +357,7 @@ export const changedTasksSchema = namedObject(
   "Changed",
   {
     changed: apiField.count("Number of tasks that this request changed"),
+    rejected,
     cursor: Optional(apiField.string("Cursor of the next request; absent after the last one")),
     more,
   },

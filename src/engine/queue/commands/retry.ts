@@ -1,7 +1,7 @@
 /** retry: reruns finished tasks with their attempts reset, if the guards allow it. */
 
 import { field, structCodec } from "../../../common/base/codec.ts";
-import { taskIdBytes } from "../../../common/base/task/id.ts";
+import { formatTaskId, taskIdBytes, writeTaskId } from "../../../common/base/task/id.ts";
 import type { RetryCommand, RetryCommandResult, SkippedTask } from "../command.ts";
 import type { Footprint } from "../footprint.ts";
 import type { StoreReader, TaskGroup } from "../guard.ts";
@@ -47,7 +47,7 @@ function footprintOfRetry(state: State, command: RetryCommand): Footprint {
       };
       let groups = select(state, command, blockOf);
       for (const guard of state.guards) {
-        const veto = guard.predict?.({ row: store.row, block: blockOf }, groups);
+        const veto = guard.predict?.(state, { row: store.row, block: blockOf }, groups);
         if (veto)
           groups = groups.filter(({ block, offsets: [offset = 0] }) => !veto(block, offset));
       }
@@ -57,6 +57,15 @@ function footprintOfRetry(state: State, command: RetryCommand): Footprint {
       return { tasks: counted.length, queues: [], bytes: groups.length * taskIdBytes };
     },
   };
+}
+
+/** Returns the id of the task that holds the key which a rejected task needs, if that is so. */
+export function holderIdOf(state: State, block: TaskBlock): string | null {
+  const [holder] = state.guards.flatMap((guard) => guard.holderOf?.(state, block) ?? []);
+  if (!holder) return null;
+  const id = Buffer.alloc(taskIdBytes);
+  writeTaskId(Buffer.from(holder.key, "latin1"), 0, state.home.shard, state.home.shards, id);
+  return formatTaskId(id);
 }
 
 function retry(state: State, command: RetryCommand): RetryCommandResult {
@@ -73,10 +82,13 @@ function retry(state: State, command: RetryCommand): RetryCommandResult {
     const [[block, offset] = [null, 0]] = findTasks(state, { ...command, ids });
     // A repeated id finds its task already retried.
     if (block && retried.delete(`${offset} ${block.key}`)) continue;
+    const isRejected = block !== null && isSelected(state, command, block, offset);
+    const heldBy = isRejected ? holderIdOf(state, block) : null;
     skipped.push({
       index,
       state: block?.get(col.STATE, offset) ?? taskState.removed,
-      isRejected: block !== null && isSelected(state, command, block, offset),
+      isRejected,
+      ...(heldBy !== null && { heldBy }),
     });
   }
   return { kind: "retried", count, skipped };
@@ -102,17 +114,20 @@ const retryCommand: CommandType<RetryCommand, RetryCommandResult> = {
     encode(out, { count, skipped }) {
       out.varint(count);
       out.varint(skipped.length);
-      for (const { index, state, isRejected } of skipped) {
+      for (const { index, state, isRejected, heldBy = "" } of skipped) {
         out.varint(index);
         out.u8(state);
         out.u8(isRejected ? 1 : 0);
+        out.latin1(heldBy);
       }
     },
     decode(input) {
       const count = input.varint();
       const skipped: SkippedTask[] = [];
       for (let left = input.varint(); left > 0; left--) {
-        skipped.push({ index: input.varint(), state: input.u8(), isRejected: input.u8() === 1 });
+        const task = { index: input.varint(), state: input.u8(), isRejected: input.u8() === 1 };
+        const heldBy = input.latin1();
+        skipped.push(heldBy === "" ? task : { ...task, heldBy });
       }
       return { kind: "retried", count, skipped };
     },

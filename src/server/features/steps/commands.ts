@@ -18,6 +18,7 @@ import {
   type WithAllowedQueues,
   withAllowedCodec,
 } from "../../../engine/queue/allowed-queues.ts";
+import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
 import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
 import { type Footprint, footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
 import {
@@ -353,8 +354,15 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
   },
 };
 
-export const retryRejection =
-  "the task's workflow, unique key or ordered key does not allow it to run again";
+/** @param heldBy - the id of the task that holds the unique key, if that is the reason */
+export function retryRejection(heldBy: string | null): QueueError {
+  if (heldBy !== null) {
+    const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
+    return new QueueError("idempotency_conflict", text);
+  }
+  const text = "the task's workflow, unique key or ordered key does not allow it to run again";
+  return new QueueError("precondition_failed", text);
+}
 
 function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   const { offset, name, discardsSignals } = command;
@@ -365,7 +373,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   const first = new TaskSteps(state, block, offset).step(name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
   if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {
-    return new QueueError("precondition_failed", retryRejection);
+    return retryRejection(holderIdOf(state, block));
   }
   if (current === taskState.delayed && !isWaiting(block, offset)) {
     enqueueTasks(state, operations.reschedule, block, [offset]);

@@ -147,7 +147,10 @@ export const stepRoutes = [
   }),
 ];
 
-/** Runs the queue's retry for one task. @throws QueueError not_found, precondition_failed */
+/**
+ * Runs the queue's retry for one task.
+ * @throws QueueError not_found, precondition_failed, idempotency_conflict
+ */
 async function retryFinished(call: StepCall, id: Buffer): Promise<void> {
   const { tenant, queue } = await readVisibleTask(call, id);
   const selection = {
@@ -159,9 +162,8 @@ async function retryFinished(call: StepCall, id: Buffer): Promise<void> {
   const [skipped] = (await call.deps.admin.retry(tenant, queue, selection)).others;
   if (skipped === undefined) return;
   if (skipped.state === null) throw taskNotFound();
-  const message = skipped.rejected
-    ? retryRejection
-    : `the task is ${skipped.state}: only a finished task can be retried`;
+  if (skipped.rejected) throw retryRejection(skipped.heldBy ?? null);
+  const message = `the task is ${skipped.state}: only a finished task can be retried`;
   throw new QueueError("precondition_failed", message);
 }
 

@@ -154,6 +154,8 @@ export class TransactionCheck {
   private values: Map<string, Buffer | null> | null = null;
   private newValues = 0;
   private hasMovedWorkflowTask = false;
+  /** The unique keys that retried tasks take. */
+  private retakenKeys: Set<string> | null = null;
   private operationCount = 0;
 
   constructor(state: State, queue: Queue) {
@@ -341,10 +343,17 @@ export class TransactionCheck {
     return this.move(task, offset, isFinal ? finalStateOf(operation.group) : taskState.ready);
   }
 
-  /** A workflow's guard judges by the other tasks' states, which must therefore be current. */
+  /** The guards judge by the states of other tasks, which must therefore be current. */
   private checkGuards({ block }: PlannedTask, offset: number): Rejection | null {
     if (block === null) return null;
     if (ownerIdOf(block, "workflow") && this.hasMovedWorkflowTask) return retryRejected;
+    const uniqueKey = ownerIdOf(block, "unique");
+    if (uniqueKey !== null) {
+      this.retakenKeys ??= new Set();
+      const name = `${block.queue.id} ${uniqueKey}`;
+      if (this.retakenKeys.has(name)) return retryRejected;
+      this.retakenKeys.add(name);
+    }
     const groups = [{ block, offsets: [offset] }];
     const { state } = this;
     const isVetoed = state.guards.some((guard) => guard.veto(state, groups)(block, offset));

@@ -31,8 +31,9 @@ import {
 } from "../../../common/base/task/unique.ts";
 import { create, createBlock } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
+import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
 import { type Footprint, noFootprint } from "../../../engine/queue/footprint.ts";
-import type { RetryGuard } from "../../../engine/queue/guard.ts";
+import type { RetryGuard, StoreReader, TaskGroup, Veto } from "../../../engine/queue/guard.ts";
 import {
   type CommandType,
   type FollowUp,
@@ -40,8 +41,15 @@ import {
   recoverIfValid,
 } from "../../../engine/queue/module.ts";
 import { type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
-import { col, isQueued, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
-import { prefixes } from "../../../engine/queue/state/keys.ts";
+import type { Prefetch } from "../../../engine/queue/prefetch.ts";
+import {
+  col,
+  isFinished,
+  isQueued,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
+import { prefixes, readU48, u48String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { enqueueTasks, moveTask, operations } from "../../../engine/queue/transition.ts";
 
@@ -76,7 +84,7 @@ export interface UniqueResult {
   readonly runAtMs: number;
 }
 
-/** The latest task of a key. */
+/** The task of a key that was created or retried last. */
 interface Holder {
   readonly blockKey: string;
   /** The creation time of the first task in this chain of replacements. */
@@ -94,6 +102,13 @@ function holderKey({
   rule,
 }: Pick<CreateUniqueCommand, "tenant" | "queue" | "rule">) {
   return `${holderPrefix}${tenant}\0${queue}\0${rule.key}`;
+}
+
+/** Returns the key of the holder's row for a task's unique key; null if it has none. */
+function holderKeyOf(block: TaskBlock): string | null {
+  const key = ownerIdOf(block, "unique");
+  const { tenant, name } = block.queue;
+  return key === null ? null : `${holderPrefix}${tenant.name}\0${name}\0${key}`;
 }
 
 function loadedBlock(state: State, key: string): TaskBlock | undefined {
@@ -204,7 +219,7 @@ function footprintOfUnique(state: State, command: CreateUniqueCommand): Footprin
       const row = store.row(holderKey(command));
       const holder = row && decodeHolder(row);
       const block = holder && store.block(holder.blockKey);
-      if (!holder || !block || !holds(state, rule, holder, block)) return footprint;
+      if (!holder || !block || !holds(state, rule.scope, holder, block)) return footprint;
       return rule.onDuplicate === "replace" && isUnstarted(block)
         ? { ...footprint, tasks: 0 }
         : noFootprint;
@@ -222,7 +237,7 @@ function createOne(state: State, command: CreateUniqueCommand): UniqueResult {
   const { key } = command;
   if (rule.onDuplicate === "replace" && key && block && isLaterInRun(block.key, key))
     return resultOf(0, block.key);
-  if (!holder || !block || !holds(state, rule, holder, block)) {
+  if (!holder || !block || !holds(state, rule.scope, holder, block)) {
     const code = checkQueueAccepts(state, command);
     if (code !== 0) return resultOf(code);
     const created = createHolder(state, command, state.counters.timeMs, "created", rowKey);
@@ -275,7 +290,12 @@ function isUnstarted(block: TaskBlock): boolean {
   return isQueued(block.get(col.STATE, 0)) && block.get(col.TOKEN, 0) === 0;
 }
 
-function holds(state: State, { scope }: UniqueRule, holder: Holder, block: TaskBlock): boolean {
+function holds(
+  state: State,
+  scope: UniqueRule["scope"],
+  holder: Holder,
+  block: TaskBlock,
+): boolean {
   const current = block.get(col.STATE, 0);
   // Work that was not done must not keep anyone from requesting it again.
   const isUnsuccessful = current > taskState.completed;
@@ -318,6 +338,8 @@ function createTask(
   const { tenant, queue, priority, rule, record: records, key } = command;
   const retained = withRetention(state, command);
   let rules = withItem(retained, internalItems.unique, latin1Bytes(rule.key));
+  if (rule.windowMs > 0)
+    rules = withItem(rules, internalItems.uniqueWindow, latin1Bytes(u48String(rule.windowMs)));
   if (!key) return createBlock(state, { tenant, queue, priority, count: 1, records, rules });
   if (outcome === "replaced") rules = withItem(rules, internalItems.replacement, noBytes);
   const { code } = create(
@@ -384,23 +406,79 @@ const followUp: FollowUp = {
   },
 };
 
-/** A superseded task would run after the newer one. */
+/** Reads rows and blocks within a command, where a prefetch has loaded most of them. */
+function readerOf(state: State): StoreReader {
+  return {
+    row: (key) => (state.isRowLoaded(key) ? state.loadedRow(key) : state.readRow(key)) ?? null,
+    block: (key) => loadedBlock(state, key) ?? null,
+  };
+}
+
+/** Returns the other task that holds a task's key, if any. One that is running always does. */
+function otherHolder(state: State, store: StoreReader, block: TaskBlock): TaskBlock | null {
+  const rowKey = holderKeyOf(block);
+  const row = rowKey === null ? null : store.row(rowKey);
+  const holder = row && decodeHolder(row);
+  if (!holder || holder.blockKey === block.key) return null;
+  const other = store.block(holder.blockKey);
+  return other && holds(state, "unfinished", holder, other) ? other : null;
+}
+
+/** Allows one task per key: the newest of those that are not superseded and find the key free. */
+function vetoOf(state: State, store: StoreReader, groups: readonly TaskGroup[]): Veto {
+  const takers = new Map<string, string>();
+  for (const { block, offsets } of groups) {
+    const rowKey = holderKeyOf(block);
+    if (rowKey === null || offsets.length === 0 || block.isSuperseded(0)) continue;
+    const isNewest = block.key > (takers.get(rowKey) ?? "");
+    if (isNewest && otherHolder(state, store, block) === null) takers.set(rowKey, block.key);
+  }
+  return (block) => {
+    const rowKey = holderKeyOf(block);
+    return rowKey !== null && takers.get(rowKey) !== block.key;
+  };
+}
+
+/** A retried task needs its key. A superseded task never gets it: it would run after the newer one. */
 const guard: RetryGuard<State> = {
-  prefetch: () => null,
-  veto: () => (block, offset) => block.isSuperseded(offset),
-  predict: () => (block, offset) => block.isSuperseded(offset),
+  prefetch(state, blocks) {
+    let missing: Prefetch[] | null = null;
+    for (const key of new Set(blocks.flatMap((block) => holderKeyOf(block) ?? []))) {
+      const row = state.loadedRow(key);
+      if (row) missing = prefetchBlock(state, decodeHolder(row).blockKey, missing);
+      else if (!state.isRowLoaded(key)) {
+        missing ??= [];
+        missing.push({ kind: "row", key, isSmall: true });
+      }
+    }
+    return missing;
+  },
+  veto: (state, groups) => vetoOf(state, readerOf(state), groups),
+  predict: (state, store, groups) => vetoOf(state, store, groups),
+  holderOf: (state, block) =>
+    block.isSuperseded(0) ? null : otherHolder(state, readerOf(state), block),
   defers: () => false,
 };
+
+/** Makes a retried task the holder of its key again. */
+function retakeKey(state: State, block: TaskBlock): void {
+  const rowKey = holderKeyOf(block) as string;
+  const row = readerOf(state).row(rowKey);
+  if (row && decodeHolder(row).blockKey === block.key) return;
+  const { key: blockKey, createdAt, rules } = block;
+  const window = rules && itemIn(rules.bytes, internalItems.uniqueWindow);
+  const untilMs = window ? createdAt + readU48(window.toString("latin1"), 0) : 0;
+  state.overlay.replace(rowKey, encodeRow(holderRow, { blockKey, firstMs: createdAt, untilMs }));
+}
 
 function createOwners(state: State): Owners {
   return {
     kind: "unique",
     // A task holds its key only while it exists.
     needsFinishedTasks: true,
-    blockDropped(block) {
-      const { tenant, name } = block.queue;
-      const key = ownerIdOf(block, "unique");
-      state.pendingFollowUps.add(`${holderPrefix}${tenant.name}\0${name}\0${key}`);
+    blockDropped: (block) => void state.pendingFollowUps.add(holderKeyOf(block) as string),
+    tasksMoved(block, { from, to }) {
+      if (isFinished(from) && isQueued(to)) retakeKey(state, block);
     },
   };
 }

@@ -17,7 +17,7 @@ export const workflowGuard: RetryGuard<State> = {
     return rows.length > 0 ? rows : ids.flatMap((id) => prefetchWorkflow(state, id) ?? []);
   },
   veto: (state, groups) => vetoOf(state, groups, (id) => loadWorkflow(state, id)),
-  predict: (store, groups) => vetoOf(store, groups, (id) => readWorkflow(store, id)),
+  predict: (_state, store, groups) => vetoOf(store, groups, (id) => readWorkflow(store, id)),
   defers: (block) => workflowIdOf(block) !== null,
 };
 

@@ -84,7 +84,7 @@ import type {
   TaskSelection,
   TaskViewPage,
 } from "./admin.ts";
-import { countOf, submitStep } from "./bulk-actions.ts";
+import { countOf, skippedBy, submitStep } from "./bulk-actions.ts";
 import {
   groupOf,
   type NodeDescription,
@@ -339,11 +339,11 @@ export class AdminRouter implements Admin {
     const others: RetryOutcome["others"][number][] = [];
     let rejected = 0;
     const onResult: ResultListener = (ids, result) => {
-      for (const { index, state, isRejected } of result.kind === "retried" ? result.skipped : []) {
+      for (const { index, state, isRejected, heldBy } of skippedBy(result)) {
         if (isRejected) rejected++;
         if (selection.ids === null) continue;
         const task = { id: ids[index] as Buffer, state: taskStates[state - 1] ?? null };
-        others.push({ ...task, ...(isRejected && { rejected: true }) });
+        others.push({ ...task, ...(isRejected && { rejected: true }), ...(heldBy && { heldBy }) });
       }
     };
     const count = await this.sweep({ tenant, queue, selection, finished, command, onResult });

@@ -104,6 +104,8 @@ export interface RetryOutcome {
     readonly id: Buffer;
     readonly state: TaskState | null;
     readonly rejected?: true;
+    /** The id of the task that holds its unique key. */
+    readonly heldBy?: string;
   }[];
 }
 

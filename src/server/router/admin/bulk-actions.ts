@@ -8,7 +8,7 @@ import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { TaskState } from "../../../common/base/task/state.ts";
 import { failureReasonNumber } from "../../../common/base/task/state.ts";
-import { anyFinishTime } from "../../../engine/queue/command.ts";
+import { anyFinishTime, type SkippedTask } from "../../../engine/queue/command.ts";
 import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
 import { scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
 import type { Scan, SearchFilter, TaskRef } from "../../../engine/shard/queries/listing.ts";
@@ -56,6 +56,12 @@ export interface BulkRouterDeps extends Pick<Effects, "clock" | "timers"> {
   readonly shards: ShardClient;
 }
 
+/** What a step has done so far. Only a retry rejects tasks (engine/queue/guard.ts). */
+interface Tally {
+  changed: number;
+  rejected: number;
+}
+
 interface Selection {
   readonly shard: number;
   readonly refs: readonly TaskRef[];
@@ -95,21 +101,22 @@ export class BulkRouter {
   }
 
   /** Runs one step. `next` is the cursor of the following step, or null after the last. */
-  async change(tenant: string, step: BulkSlice): Promise<{ changed: number; next: Buffer | null }> {
+  async change(tenant: string, step: BulkSlice): Promise<Tally & { next: Buffer | null }> {
+    const tally = { changed: 0, rejected: 0 };
     if (step.ids) {
-      const changed = await this.changeAll(tenant, step, this.groupByShard(step.ids));
-      return { changed, next: null };
+      await this.changeAll(tenant, step, this.groupByShard(step.ids), tally);
+      return { ...tally, next: null };
     }
     const { clock } = this.deps;
     const untilMs = clock.monotonicMs() + stepMs;
     let { after, limit } = step;
-    for (let changed = 0; ; ) {
+    for (;;) {
       const chosen = await this.findNext(tenant, { ...step, after, limit });
-      changed += await this.changeAll(tenant, step, [chosen]);
+      await this.changeAll(tenant, step, [chosen], tally);
       limit -= chosen.refs.length;
       after = chosen.next;
       const isOver = limit <= 0 || clock.monotonicMs() >= untilMs;
-      if (after === null || isOver) return { changed, next: after };
+      if (after === null || isOver) return { ...tally, next: after };
     }
   }
 
@@ -117,17 +124,18 @@ export class BulkRouter {
     tenant: string,
     { action, filter }: BulkSlice,
     chosen: readonly Omit<Selection, "next">[],
-  ): Promise<number> {
-    let changed = 0;
+    tally: Tally,
+  ): Promise<void> {
     for (const { shard, refs } of chosen) {
       const byQueue = await this.byQueue(tenant, shard, refs);
       for (const [queue, some] of byQueue) {
         const { allowed, queue: only } = filter;
         if (allowed?.has(queue) === false || (only !== null && only !== queue)) continue;
-        changed += await this.act(tenant, action, filter, { shard, queue, refs: some });
+        const done = await this.act(tenant, action, filter, { shard, queue, refs: some });
+        tally.changed += done.changed;
+        tally.rejected += done.rejected;
       }
     }
-    return changed;
   }
 
   private scan(
@@ -200,9 +208,13 @@ export class BulkRouter {
     action: BulkAction,
     { states, more }: BulkFilter,
     { shard, queue, refs }: Omit<Selection, "next"> & { readonly queue: string },
-  ): Promise<number> {
+  ): Promise<Tally> {
     const { shards } = this.deps;
-    const run = async (command: Command) => countOf(await submitStep(shards, shard, command));
+    const run = async (command: Command) => {
+      const result = await submitStep(shards, shard, command);
+      const rejected = skippedBy(result).filter(({ isRejected }) => isRejected);
+      return { changed: countOf(result), rejected: rejected.length };
+    };
     const tasks = { tenant, queue, ids: Buffer.from(refs.map(({ id }) => id).join(""), "latin1") };
     const reason = failureReasonNumber(more.failureReason);
     switch (action.kind) {
@@ -230,7 +242,10 @@ export class BulkRouter {
             return submitStep(shards, shard, { kind: "cancel", tenant, key, offset });
           }),
         );
-        return results.filter((result) => result.kind === "canceled" && result.code === 0).length;
+        const canceled = results.filter(
+          (result) => result.kind === "canceled" && result.code === 0,
+        );
+        return { changed: canceled.length, rejected: 0 };
       }
     }
   }
@@ -247,4 +262,9 @@ export function submitStep(shards: ShardClient, shard: number, command: Command)
 export function countOf(result: CommandResult): number {
   if ("count" in result) return result.count;
   throw new QueueError("internal", `no count in ${result.kind}`);
+}
+
+/** Returns the tasks that a step of a retry left unchanged. */
+export function skippedBy(result: CommandResult): readonly SkippedTask[] {
+  return result.kind === "retried" ? result.skipped : [];
 }

@@ -70,16 +70,21 @@ test("a step continues in the next shard until it reaches its limit", async () =
   const filter = { ...all, queue: "c", states: ["ready"] } as const;
   const step = { action: { kind: "cancel" }, filter, ids: null, after: null } as const;
   assert.equal((await many.change("t", { ...step, limit: 3 })).changed, 3);
-  assert.deepEqual(await many.change("t", { ...step, limit: 1000 }), { changed: 1, next: null });
+  assert.deepEqual(await many.change("t", { ...step, limit: 1000 }), {
+    changed: 1,
+    rejected: 0,
+    next: null,
+  });
 });
 
 test("tasks given by id are changed in any shard, but only in the caller's queues", async () => {
   const ids = await node.create("t", [{ queue: "a" }, { queue: "b" }, { queue: "a" }]);
   const step = { action: { kind: "cancel" }, ids, after: null, limit: 1000 } as const;
   const filter = { ...all, allowed: new Set(["a"]) };
-  assert.deepEqual(await many.change("t", { ...step, filter }), { changed: 2, next: null });
+  assert.deepEqual(await many.change("t", { ...step, filter }), { changed: 2, rejected: 0, next: null });
   assert.deepEqual(await many.change("other", { ...step, filter: all }), {
     changed: 0,
+    rejected: 0,
     next: null,
   });
 });

@@ -76,11 +76,7 @@ export const bulkRoutes = [
           queue,
           options,
         );
-        const notRetried = others.map(({ id, state, rejected: isRejected }) => ({
-          id: formatTaskId(id),
-          state,
-          ...(isRejected && { rejected: isRejected }),
-        }));
+        const notRetried = others.map((task) => ({ ...task, id: formatTaskId(task.id) }));
         return {
           retried: count,
           ...(rejected > 0 && { rejected }),
@@ -209,8 +205,12 @@ function changeTasks(call: HttpCall<unknown, ChangeBody>) {
   const limit = clampOrDefault(body.limit, constants.sliceTasks, constants.sliceTasks);
   const change = { action: actionOf(call), filter, ids, after, limit };
   return runQueueAction(call, `${action} tasks`, body.queue, async () => {
-    const { changed, next } = await call.deps.bulk.change(tenant, change);
-    return { changed, ...(next && { cursor: call.context.cursors.encode(scope, next) }) };
+    const { changed, rejected, next } = await call.deps.bulk.change(tenant, change);
+    return {
+      changed,
+      ...(rejected > 0 && { rejected }),
+      ...(next && { cursor: call.context.cursors.encode(scope, next) }),
+    };
   });
 }
 

@@ -17,6 +17,6 @@ export class FakeBulkActions implements BulkActions {
 
   change(_tenant: string, step: BulkSlice) {
     this.steps.push(step);
-    return Promise.resolve({ changed: 3, next: this.next });
+    return Promise.resolve({ changed: 3, rejected: 0, next: this.next });
   }
 }

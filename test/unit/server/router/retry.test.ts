@@ -1,0 +1,104 @@
+/** Retries together with unique keys, ordered queues and rights, through the HTTP API of a node. */
+import { deepEqual, equal, match } from "node:assert/strict";
+import { describe, test } from "node:test";
+import { restrictedTo } from "../features/batches/node.ts";
+import { assertHas, StepNode } from "../features/steps/harness.ts";
+
+const failure = { state: "failed", error: "no" };
+const retryOne = "POST /tasks/:id/retry";
+const retryQueue = "POST /queues/:queue/retry";
+
+/** Creates a task, and lets it fail. Returns its id. */
+async function failed(node: StepNode, fields: { queue?: string; [field: string]: unknown } = {}) {
+  const lease = await node.lease(fields);
+  await node.finish(lease, failure);
+  return lease.id;
+}
+
+describe("a retried unique task", () => {
+  const unique = { uniqueKey: "k" };
+
+  test("is refused with the holder's id until that has finished", async () => {
+    const node = await StepNode.start(4);
+    const first = await node.lease(unique);
+    await node.op(first, "save", "a");
+    await node.finish(first, failure);
+    const holder = await node.lease(unique);
+    await node.restart();
+    for (const body of [{}, { fromStep: "a" }]) {
+      const refusal = await node.send(retryOne, first.id, body);
+      equal(refusal.code, "idempotency_conflict");
+      match(JSON.stringify(refusal), new RegExp(holder.id));
+    }
+    assertHas(await node.must(retryQueue, "q"), { retried: 0, rejected: 1 });
+    assertHas(await node.must(retryQueue, "q", { ids: [first.id] }), {
+      notRetried: [{ id: first.id, state: "failed", rejected: true, heldBy: holder.id }],
+    });
+    const change = { action: "retry", queue: "q" };
+    assertHas(await node.must("POST /tasks/change", "", change), { changed: 0, rejected: 1 });
+    await node.finish(holder);
+    equal((await node.must(retryOne, first.id)).state, "ready");
+    await node.check();
+  });
+
+  for (const isPurged of [false, true]) {
+    test(`holds its key again after a later task was ${isPurged ? "purged" : "canceled"}`, async () => {
+      const node = await StepNode.start(4);
+      const fields = { ...unique, uniqueSeconds: 60 };
+      const first = await failed(node, fields);
+      await node.wait(30_000);
+      await node.change(isPurged ? "delete" : "cancel", (await node.create(fields)).id);
+      await node.must(retryOne, first);
+      await node.restart();
+      equal((await node.create(fields)).id, first);
+      await node.finish(await node.claim());
+      equal((await node.create(fields)).id, first);
+      await node.wait(31_000);
+      equal((await node.create(fields))["outcome"], "created");
+      await node.check();
+    });
+  }
+
+  test("is the only one of its key that a bulk retry runs", async () => {
+    const node = await StepNode.start(4);
+    await failed(node, unique);
+    const newest = await failed(node, unique);
+    await failed(node, { uniqueKey: "other" });
+    assertHas(await node.must(retryQueue, "q"), { retried: 2, rejected: 1 });
+    equal((await node.task(newest)).state, "ready");
+  });
+
+  test("is the only one of its key that a transaction may retry", async () => {
+    const node = await StepNode.start(4);
+    await node.must("PUT /queues/:queue", "q", { singleShard: true });
+    const ids = [await failed(node, unique), await failed(node, unique)];
+    const operations = ids.map((id) => ({ op: "retry", id }));
+    const transactions = [operations, ...operations.map((one) => [one])].map((operations) => ({
+      operations,
+    }));
+    const { results } = await node.must("POST /queues/:queue/transactions", "q", { transactions });
+    deepEqual(
+      results.map(({ code }) => code),
+      ["precondition_failed", undefined, "precondition_failed"],
+    );
+  });
+});
+
+test("a restricted token retries only the failed tasks of its queues", async () => {
+  const node = await StepNode.start(4);
+  const [own, other] = [await failed(node), await failed(node, { queue: "other" })];
+  await failed(node);
+  const { identity } = node;
+  node.identity = restrictedTo("q");
+  equal((await node.send(retryOne, other)).code, "not_found");
+  assertHas(await node.must(retryQueue, "q", { ids: [other] }), {
+    notRetried: [{ id: other, state: null }],
+  });
+  equal(await node.change("retry", other), 0);
+  assertHas(await node.must(retryOne, own), { state: "ready", failureReason: undefined });
+  equal((await node.send(retryOne, own)).code, "precondition_failed");
+  const change = { action: "retry", failureReason: "permanent" };
+  assertHas(await node.must("POST /tasks/change", "", change), { changed: 1 });
+  node.identity = identity;
+  assertHas(await node.task(other), { state: "failed", failureReason: "permanent" });
+});
