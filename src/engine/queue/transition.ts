@@ -16,6 +16,7 @@ import type { QueueEvent } from "./state/activity.ts";
 import {
   col,
   columnCount,
+  creationOrderOf,
   failureReason,
   isDeadLetter,
   isFinished,
@@ -633,7 +634,8 @@ export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Pref
 
 /**
  * Reruns finished tasks, except those that a guard refuses. The tasks of a group become ready
- * together, unless a guard defers them. No task may be given twice.
+ * together, unless a guard defers them. The tasks of an ordered key take their positions in the
+ * order of their creation. No task may be given twice.
  * @returns for each group, the number of its tasks that were rejected
  */
 export function retryTasks(
@@ -649,9 +651,21 @@ export function retryTasks(
       return { block, offsets: offsets.filter((offset) => !veto(block, offset)) };
     });
   }
-  return allowed.map(({ block, offsets }, i) => {
+  for (const { block, offsets } of withOrderedKeysSorted(allowed)) {
     const isDeferred = guards.some((guard) => guard.defers(block));
     enqueueTasks(state, operations.retry, block, offsets, isDeferred ? never : 0, options);
-    return (groups[i] as TaskGroup).offsets.length - offsets.length;
-  });
+  }
+  return allowed.map(({ offsets }, i) => (groups[i] as TaskGroup).offsets.length - offsets.length);
+}
+
+/** The groups of other queues come first, as they were given. */
+function withOrderedKeysSorted(groups: readonly TaskGroup[]): TaskGroup[] {
+  const orderOf = ({ block, offsets: [first = 0] }: TaskGroup) =>
+    block.queue.settings?.ordered === true
+      ? creationOrderOf(block) + block.key + String.fromCharCode(first)
+      : "";
+  return groups
+    .map((group) => ({ group, order: orderOf(group) }))
+    .sort((a, b) => Number(a.order > b.order) - Number(a.order < b.order))
+    .map(({ group }) => group);
 }

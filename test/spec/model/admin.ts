@@ -52,7 +52,10 @@ export function startOver(model: Model, task: Task, due: number | null): void {
 
 /** Reruns finished tasks, which the rules judge together. Returns how many they allow. */
 export function rerun(model: Model, tasks: readonly Task[]): number {
-  const selected = tasks.filter((task) => !model.rules.some((one) => one.excludes?.(task)));
+  // ordering.md: they take their positions in the order of their creation.
+  const selected = model.tasks
+    .filter((task) => tasks.includes(task))
+    .filter((task) => !model.rules.some((one) => one.excludes?.(task)));
   const verdicts = selected.map((task) => model.rules.map((one) => one.reruns?.(task, selected)));
   return selected.filter((task, i) => {
     if (verdicts[i]?.includes("never")) return false;

@@ -11,8 +11,10 @@ const isSameKey = (a: Task, b: Task) =>
 export const ordering: Feature = (model) => {
   /** The tasks that have a position, in the order in which they took it. */
   let positions = new Set<Task>();
-  /** When each task took its position, and whether a client's request listed it. */
+  /** When each task took its position, and whether its request gave it a defined order. */
   const joinedIn = new Map<Task, { readonly step: number; readonly isListed: boolean }>();
+  /** For the tasks that took a position when they were created: whether a client listed them. */
+  const createdInOrder = new Map<Task, boolean>();
 
   const isOrdered = ({ queue, fields }: Task) =>
     model.settings(queue).ordered === true && fields.fairnessKey !== undefined;
@@ -24,7 +26,7 @@ export const ordering: Feature = (model) => {
 
   const headOf = (task: Task) => [...positions].find((other) => isSameKey(other, task));
 
-  /** Of the tasks that took their positions at once, only those of a batch have a defined order. */
+  /** Of the tasks that took their positions at once, only those of a batch or a retry have a defined order. */
   function isTied(a: Task, b: Task): boolean {
     const [one, other] = [joinedIn.get(a), joinedIn.get(b)];
     return isSameKey(a, b) && one?.step === other?.step && !(one?.isListed && other?.isListed);
@@ -87,7 +89,8 @@ export const ordering: Feature = (model) => {
       const isNew = cause === "create" || cause === "retry";
       if (isNew && isOrdered(task) && task.origin !== "workflow" && !positions.has(task)) {
         positions.add(task);
-        const isListed = cause === "create" && task.origin === "client";
+        if (cause === "create") createdInOrder.set(task, task.origin === "client");
+        const isListed = createdInOrder.get(task) === true;
         joinedIn.set(task, { step: model.step, isListed });
       }
       if (!isUnfinished(task) && !blocks(task)) positions.delete(task);

@@ -155,6 +155,7 @@ function addBlock(
     queue,
     priority: command.priority,
     createdAt: state.counters.timeMs,
+    arrival: isKeyed && queue.settings?.ordered === true ? state.nextSeq() : 0,
     requestHash: command.requestHash,
     rules,
     columns: state.columns.allocate(command.count, queue.index ? columnCountMax : columnCount),

@@ -3,9 +3,9 @@
  * of most blocks change together, so a row takes about 60 bytes regardless of their number.
  *
  *   queue id u32, priority u8, count u16, created u48
- *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules)
+ *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules, 16 arrival)
  *   [column count u8, if there are more than 12]
- *   record bytes varint, [request hash 16], [rules sized: task-rules.ts]
+ *   record bytes varint, [request hash 16], [rules sized: task-rules.ts], [arrival varint]
  *   workers: count varint, each UTF-8 sized
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
  *   [records]
@@ -26,7 +26,8 @@ const flagHash = 1;
 const flagInline = 2;
 const flagColumns = 4;
 const flagRules = 8;
-const knownFlags = flagHash | flagInline | flagColumns | flagRules;
+const flagArrival = 16;
+const knownFlags = flagHash | flagInline | flagColumns | flagRules | flagArrival;
 /** The columns that every row has. A row with more stores its column count. */
 const baseColumns = 12;
 const modeZero = 0;
@@ -43,11 +44,12 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   const columns = usedColumns(block);
   const flags = (block.requestHash ? flagHash : 0) | (block.inlineRecords ? flagInline : 0);
   const more = (columns > baseColumns ? flagColumns : 0) | (block.rules ? flagRules : 0);
-  out.u8(flags | more);
+  out.u8(flags | more | (block.arrival > 0 ? flagArrival : 0));
   if (columns > baseColumns) out.u8(columns);
   out.varint(block.recordBytes);
   if (block.requestHash) out.string(block.requestHash);
   if (block.rules) out.sized(block.rules.bytes);
+  if (block.arrival > 0) out.varint(block.arrival);
   out.varint(block.workers.length);
   for (const worker of block.workers) out.utf8(worker);
   for (let c = 0; c < columns; c++) encodeColumn(out, block, c);
@@ -114,6 +116,7 @@ export function decodeBlock(
   const recordBytes = input.varint();
   const requestHash = flags & flagHash ? input.string(16) : null;
   const rules = flags & flagRules ? readRules(input.sized()) : null;
+  const arrival = flags & flagArrival ? input.varint() : 0;
   const workers: string[] = [];
   const workerCount = input.varint();
   for (let i = 0; i < workerCount; i++) workers.push(input.utf8());
@@ -129,6 +132,7 @@ export function decodeBlock(
     queue,
     priority,
     createdAt,
+    arrival,
     requestHash,
     rules,
     columns,
@@ -155,6 +159,7 @@ export function statesInRow(row: Buffer): number {
   input.varint();
   if (flags & flagHash) input.bytes(16);
   if (flags & flagRules) input.sized();
+  if (flags & flagArrival) input.varint();
   for (let workers = input.varint(); workers > 0; workers--) input.sized();
   // The first column is STATE.
   const mode = input.u8();

@@ -134,6 +134,8 @@ export class TaskBlock {
   readonly queue: Queue;
   readonly priority: number;
   readonly createdAt: number;
+  /** Orders the blocks that were created with a key in an ordered queue; 0 for all others. */
+  readonly arrival: number;
   /** The hash of the create request, if that may be repeated. */
   readonly requestHash: string | null;
   /** The settings that its tasks override; null = none. */
@@ -167,6 +169,7 @@ export class TaskBlock {
     this.queue = fields.queue;
     this.priority = fields.priority;
     this.createdAt = fields.createdAt;
+    this.arrival = fields.arrival ?? 0;
     this.requestHash = fields.requestHash;
     this.rules = fields.rules ?? null;
     this.columns = fields.columns;
@@ -375,11 +378,23 @@ export interface BlockFields {
   readonly queue: Queue;
   readonly priority: number;
   readonly createdAt: number;
+  readonly arrival?: number;
   readonly requestHash: string | null;
   readonly rules?: TaskRules | null;
   readonly columns: Float64Array;
   readonly inlineRecords: Buffer | null;
   readonly recordBytes: number;
+}
+
+/** The length of a `creationOrderOf`. */
+export const creationOrderBytes = 12;
+
+/**
+ * Returns a string that sorts the blocks of an ordered key as they were created. Their keys do not:
+ * those are hashes of idempotency keys, or have the time of a client's clock.
+ */
+export function creationOrderOf({ createdAt, arrival }: TaskBlock): string {
+  return u48String(createdAt) + u48String(arrival);
 }
 
 /** The finished states other than failed. */

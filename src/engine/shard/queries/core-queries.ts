@@ -146,6 +146,16 @@ export const queueNamesQuery: Query<PageArgs, readonly string[]> = {
     firstByName(state.tenants.get(page.tenant)?.queues.keys() ?? [], String, page),
 };
 
+/** Returns the names of the ordered queues among those that a filter covers. */
+export const orderedQueuesQuery: Query<{ tenant: string; queue: string | null }, string[]> = {
+  name: "orderedQueues",
+  run({ state }, { tenant, queue }) {
+    const all = state.tenants.get(tenant)?.queues;
+    const queues = queue === null ? [...(all?.values() ?? [])] : [all?.get(queue)];
+    return queues.flatMap((one) => (one?.settings?.ordered === true ? one.name : []));
+  },
+};
+
 /** Counts a queue's tasks. The result is null if the shard does not know the queue. */
 export const queueCountsQuery: Query<QueueCountsArgs, QueueSummary | null> = {
   name: "queueCounts",
@@ -255,6 +265,7 @@ export const coreQueries: readonly Query[] = [
   scanQuery,
   tasksQuery,
   queueNamesQuery,
+  orderedQueuesQuery,
   queueCountsQuery,
   retainedQuery,
   totalsQuery,

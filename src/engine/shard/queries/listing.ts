@@ -12,7 +12,7 @@ import { oneSlice, type Slices } from "../../../common/base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, taskIdBytes } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
 import type { FailureReason } from "../../../common/base/task/state.ts";
-import { col, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import { col, creationOrderOf, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { decodeBlock, statesInRow } from "../../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../../queue/state/keys.ts";
 import type { Queue, Tenant } from "../../queue/state/queue.ts";
@@ -54,6 +54,8 @@ export interface ScanFilter {
   /** If not null, only tasks with this tag match, which requires reading each block's records. */
   readonly tag: string | null;
   readonly more?: SearchFilter;
+  /** Whether a scan in id order returns each task's `creationOrderOf` as its position. */
+  readonly withCreationOrder?: boolean;
 }
 
 export interface SearchFilter {
@@ -135,7 +137,8 @@ export async function scanTasks(
     for (const block of blocks) {
       const candidates = () => refsOf(shard, block, wanted.states, after);
       for (const ref of matcher ? await matcher.select(block, candidates) : candidates()) {
-        if (refs.push(ref) === bounds.limit) return { refs, end: ref.id };
+        const found = filter.withCreationOrder ? { ...ref, position: creationOrderOf(block) } : ref;
+        if (refs.push(found) === bounds.limit) return { refs, end: ref.id };
       }
       if (matcher?.isSpent) return { refs, end: positionAfter(block.key) };
     }

@@ -23,6 +23,7 @@ import {
   type BatchRecordRow,
   type BatchRecordState,
   batchBlocksPrefix,
+  blockKeyOfEntry,
   batchesOf,
   type StoredBatch,
 } from "./state.ts";
@@ -147,11 +148,11 @@ export interface BatchTaskResult {
 export interface BatchResultsPart {
   readonly results: BatchTaskResult[];
   bytes: number;
-  /** A block key and the offset of its last examined task; null at the end of the part. */
+  /** A block's `batchEntryOf` and the offset of its last examined task; null at the end of the part. */
   next: string | null;
 }
 
-/** Reads the tasks of a part in the order of their ids, from a bounded number of blocks. */
+/** Reads the tasks of a part in the order of its index, from a bounded number of blocks. */
 export const batchResultsQuery: Query<BatchResultsArgs, BatchResultsPart> = {
   name: "batchResults",
   async run(shard, args) {
@@ -230,9 +231,9 @@ class ResultsPage {
   }
 
   /** Returns a block, unless its key now belongs to other tasks or the token does not allow it. */
-  private find(key: string): TaskBlock | null {
+  private find(entry: string): TaskBlock | null {
     const { tenant, id, allowed } = this.args;
-    const block = findBlock(this.shard, key);
+    const block = findBlock(this.shard, blockKeyOfEntry(entry));
     if (!block || ownerIdOf(block, "batch") !== id || block.queue.tenant.name !== tenant)
       return null;
     return allowed?.includes(block.queue.name) === false ? null : block;

@@ -12,6 +12,7 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import {
   type BatchCounts,
   batchBlocksPrefix,
+  batchEntryOf,
   batchCountsCodec,
   batchesOf,
   batchKeyOf,
@@ -44,7 +45,7 @@ export class BatchRebuilder implements BlockRebuilder {
       const state = block.get(col.STATE, i);
       if (state !== taskState.removed) (part.counts.tasks[state] as number)++;
     }
-    this.put(batchBlocksPrefix(key) + block.key, Buffer.alloc(0));
+    this.put(batchBlocksPrefix(key) + batchEntryOf(block), Buffer.alloc(0));
   }
 
   finish(): void {

@@ -25,7 +25,8 @@ import {
 } from "../../../engine/queue/named-objects.ts";
 import { type MoveSeries, type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
 import { type Pool, stringBytes } from "../../../engine/queue/pools.ts";
-import { isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import { taskIdBytes } from "../../../common/base/task/id.ts";
+import { creationOrderBytes, creationOrderOf,  isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../../engine/queue/state/due-heap.ts";
 import { QueueNames } from "../../../engine/queue/state/queue-names.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
@@ -278,9 +279,18 @@ export function batchKeyOf(block: TaskBlock): string {
   return namedKey(block.queue.tenant.name, ownerIdOf(block, "batch") ?? "");
 }
 
-/** Returns the start of the keys of a part's index rows. The block key follows. */
+/** Returns the start of the keys of a part's index rows. A block's `batchEntryOf` follows. */
 export function batchBlocksPrefix(key: string): string {
   return `${batchPrefixes.block}${key}\0`;
+}
+
+/** Sorts the blocks of an ordered key as they were created, which is how a retry must visit them. */
+export function batchEntryOf(block: TaskBlock): string {
+  return block.arrival === 0 ? block.key : creationOrderOf(block) + block.key;
+}
+
+export function blockKeyOfEntry(entry: string): string {
+  return entry.length > taskIdBytes ? entry.slice(creationOrderBytes) : entry;
 }
 
 const noValue = Buffer.alloc(0);
@@ -315,13 +325,13 @@ export class ShardBatches implements Owners {
   blockDropped(block: TaskBlock): void {
     const part = this.changedPart(block);
     part.counts.blocks--;
-    this.state.overlay.remove(batchBlocksPrefix(part.key) + block.key);
+    this.state.overlay.remove(batchBlocksPrefix(part.key) + batchEntryOf(block));
   }
 
   blockAdded(block: TaskBlock): void {
     const part = this.changedPart(block);
     part.counts.blocks++;
-    this.state.overlay.put(batchBlocksPrefix(part.key) + block.key, noValue);
+    this.state.overlay.put(batchBlocksPrefix(part.key) + batchEntryOf(block), noValue);
     if (part.knownQueue !== block.queue.name) this.addQueue(part.key, block.queue.name);
     part.knownQueue = block.queue.name;
   }

@@ -28,7 +28,7 @@ import {
   retryTasks,
   Transition,
 } from "../../../engine/queue/transition.ts";
-import { type BatchPart, batchBlocksPrefix, batchesOf, batchKeyOf, sweptStates } from "./state.ts";
+import { type BatchPart, batchBlocksPrefix, batchesOf, batchKeyOf, blockKeyOfEntry, sweptStates } from "./state.ts";
 
 export interface SweepBatchCommand {
   readonly kind: "sweepBatch";
@@ -76,8 +76,9 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
   let missing: Prefetch[] | null = null;
   let [selected, scanned] = [0, 0];
   for (const [i, key] of keys.entries()) {
-    missing = prefetchBlock(state, key, missing);
-    const block = state.block(key);
+    const blockKey = blockKeyOfEntry(key);
+    missing = prefetchBlock(state, blockKey, missing);
+    const block = state.block(blockKey);
     const offsets = block
       ? select(part, block, key === cursor ? cursorOffset : 0, isFailedOnly)
       : [];
@@ -96,16 +97,20 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
 }
 
 function select(
-  { key, row }: BatchPart,
+  part: BatchPart,
   block: TaskBlock,
   from: number,
   isFailedOnly: boolean,
 ): number[] {
+  const { key, row } = part;
   // The block at the cursor may have been purged, and its key used again.
   if (batchKeyOf(block) !== key) return [];
   // An open batch may grow faster than it is swept.
   if (row.sweep === "retry" && block.createdAt > row.sweepMs) return [];
   if (isFailedOnly && block.queue.settings?.deadLetterQueue) return [];
+  // The failed tasks of an ordered key must not overtake earlier ones that wait for quota.
+  const waitingStates = sweptStates.retry & ~(1 << taskState.failed);
+  if (isFailedOnly && block.arrival > 0 && part.countOf(waitingStates) > 0) return [];
   const states = isFailedOnly ? 1 << taskState.failed : sweptStates[row.sweep];
   const mayHaveRerun = row.hasSweptFailed || row.failedCursor !== "";
   const offsets: number[] = [];

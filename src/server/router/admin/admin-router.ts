@@ -23,6 +23,7 @@ import { anyFinishTime } from "../../../engine/queue/command.ts";
 import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
 import {
   compactionQuery,
+  orderedQueuesQuery,
   queueCountsQuery,
   queueNamesQuery,
   retainedQuery,
@@ -92,6 +93,7 @@ import {
   type PlacementView,
   type StatusInputs,
 } from "./cluster-status.ts";
+import { scanOldest } from "./creation-order.ts";
 
 export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly shards: ShardClient;
@@ -116,6 +118,8 @@ interface Sweep {
   readonly queue: string;
   readonly selection: TaskSelection;
   readonly finished?: SearchFilter["finished"];
+  /** Whether the tasks of an ordered queue must be taken in the order of their creation. */
+  readonly keepsOrder?: boolean;
   readonly command: (ids: Buffer) => Command;
   readonly onResult?: ResultListener;
 }
@@ -346,7 +350,8 @@ export class AdminRouter implements Admin {
         others.push({ ...task, ...(isRejected && { rejected: true }), ...(heldBy && { heldBy }) });
       }
     };
-    const count = await this.sweep({ tenant, queue, selection, finished, command, onResult });
+    const sweep = { tenant, queue, selection, finished, keepsOrder: true, command, onResult };
+    const count = await this.sweep(sweep);
     return { count, rejected, others };
   }
 
@@ -368,23 +373,31 @@ export class AdminRouter implements Admin {
   }
 
   private async sweepShard(sweep: Sweep, source: ShardReads, limit: number): Promise<number> {
-    const { tenant, queue, selection, finished, command, onResult } = sweep;
+    const { tenant, queue, selection, finished, keepsOrder, command, onResult } = sweep;
     const { states, failureReason: reason, signal } = selection;
     const more = { ...(reason && { failureReason: reason }), ...(finished && { finished }) };
     const filter = { tenant, queue, states: maskOf(states), tag: null, more };
     // Stop at the initial count. Tasks created meanwhile may or may not be affected.
     const tasks = (await source.query(queueCountsQuery, { tenant, queue }))?.tasks ?? 0;
     const max = Math.min(limit, tasks);
+    const ordered = keepsOrder ? await source.query(orderedQueuesQuery, { tenant, queue }) : [];
+    const scanNext = (after: string, left: number): Promise<Scan> => {
+      if (ordered.length > 0)
+        return scanOldest(source, filter, ordered, { after, limit: constants.orderedRetryTasks });
+      const limit = Math.min(left, constants.sliceTasks);
+      const bounds = { after, limit, rows: constants.listRowsExamined };
+      return source.query(scanQuery, { filter, bounds });
+    };
     let count = 0;
     for (let after: string | null = ""; after !== null && count < max && !signal.aborted; ) {
-      const bounds = {
-        after,
-        limit: Math.min(max - count, constants.sliceTasks),
-        rows: constants.listRowsExamined,
-      };
-      const scan: Scan = await source.query(scanQuery, { filter, bounds });
-      const ids = scan.refs.map((ref) => Buffer.from(ref.id, "latin1"));
-      if (ids.length > 0) count += await this.step(source.id, ids, command, onResult);
+      const scan: Scan = await scanNext(after, max - count);
+      const found = scan.refs.map((ref) => Buffer.from(ref.id, "latin1"));
+      // At least one step follows a scan, so that a request makes progress however long that took.
+      while (found.length > 0 && count < max) {
+        const ids = found.splice(0, Math.min(max - count, constants.sliceTasks));
+        count += await this.step(source.id, ids, command, onResult);
+        if (signal.aborted) break;
+      }
       after = scan.end;
     }
     return count;

@@ -10,16 +10,20 @@ import type { TaskState } from "../../../common/base/task/state.ts";
 import { failureReasonNumber } from "../../../common/base/task/state.ts";
 import { anyFinishTime, type SkippedTask } from "../../../engine/queue/command.ts";
 import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
-import { scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
-import type { Scan, SearchFilter, TaskRef } from "../../../engine/shard/queries/listing.ts";
+import { orderedQueuesQuery, scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
+import type { Scan, ScanFilter, SearchFilter, TaskRef } from "../../../engine/shard/queries/listing.ts";
 import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import { maskOf } from "../../../engine/shard/queries/task-reads.ts";
 import type { ShardClient } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import { locateTask } from "../task-reads.ts";
+import { scanOldest } from "./creation-order.ts";
 
 /** The time after which a step ends even if it has not reached its limit, in ms. */
 const stepMs = 1_000;
+
+/** The passes over a shard, as numbered in a cursor. */
+const passes = { byId: 0, byCreation: 1 } as const;
 
 export interface BulkFilter {
   readonly queue: string | null;
@@ -65,7 +69,13 @@ interface Tally {
 interface Selection {
   readonly shard: number;
   readonly refs: readonly TaskRef[];
+  /** The queues whose tasks are left to a later pass. */
+  readonly deferred?: readonly string[];
   readonly next: Buffer | null;
+}
+
+function scanFilterOf(tenant: string, { states, ...rest }: BulkFilter): ScanFilter {
+  return { tenant, states: maskOf(states), ...rest };
 }
 
 export class BulkRouter {
@@ -87,7 +97,7 @@ export class BulkRouter {
       const reads = routes.reads(shard);
       await reads.barrier();
       for (let after: string | null = ""; after !== null; ) {
-        const scan: Scan = await this.scan(tenant, filter, reads, after, constants.listPage);
+        const scan: Scan = await this.scan(scanFilterOf(tenant, filter), reads, after, constants.listPage);
         count += scan.refs.length;
         after = scan.end;
         const isOver = signal.aborted || clock.monotonicMs() > untilMs;
@@ -126,11 +136,12 @@ export class BulkRouter {
     chosen: readonly Omit<Selection, "next">[],
     tally: Tally,
   ): Promise<void> {
-    for (const { shard, refs } of chosen) {
+    for (const { shard, refs, deferred } of chosen) {
       const byQueue = await this.byQueue(tenant, shard, refs);
       for (const [queue, some] of byQueue) {
         const { allowed, queue: only } = filter;
         if (allowed?.has(queue) === false || (only !== null && only !== queue)) continue;
+        if (deferred?.includes(queue)) continue;
         const done = await this.act(tenant, action, filter, { shard, queue, refs: some });
         tally.changed += done.changed;
         tally.rejected += done.rejected;
@@ -138,30 +149,37 @@ export class BulkRouter {
     }
   }
 
-  private scan(
-    tenant: string,
-    { queue, states, tag, more, allowed }: BulkFilter,
-    reads: ShardReads,
-    after: string,
-    limit: number,
-  ): Promise<Scan> {
-    const filter = { tenant, queue, allowed, states: maskOf(states), tag, more };
+  private scan(filter: ScanFilter, reads: ShardReads, after: string, limit: number): Promise<Scan> {
     const bounds = { after, limit, rows: constants.listRowsExamined };
     return reads.query(scanQuery, { filter, bounds });
   }
 
-  /** Finds the next matching tasks of one shard. The first byte of a cursor is the shard number. */
-  private async findNext(tenant: string, { filter, after, limit }: BulkSlice): Promise<Selection> {
+  /**
+   * Finds the next matching tasks of one shard. A cursor has the shard number, the pass and the
+   * position. A retry leaves the ordered queues to a second pass, which takes their oldest tasks first.
+   */
+  private async findNext(tenant: string, step: BulkSlice): Promise<Selection> {
+    const { action, after, limit } = step;
     const { routes } = this;
-    const shard = after?.[0] ?? 0;
+    const [shard = 0, pass = passes.byId] = after ?? [];
+    const from = after?.toString("latin1", 2) ?? "";
     const reads = routes.reads(shard);
     await reads.barrier();
-    const from = after?.toString("latin1", 1) ?? "";
-    const { refs, end } = await this.scan(tenant, filter, reads, from, limit);
-    const isLast = end === null && shard + 1 >= routes.shardCount;
-    const next = end === null ? Buffer.of(shard + 1) : Buffer.from(`\0${end}`, "latin1");
-    if (end !== null) next[0] = shard;
-    return { shard, refs, next: isLast ? null : next };
+    const filter = scanFilterOf(tenant, step.filter);
+    const { queue } = filter;
+    const ordered =
+      action.kind === "retry" ? await reads.query(orderedQueuesQuery, { tenant, queue }) : [];
+    const cursor = (ofPass: number, position: string) =>
+      Buffer.from(String.fromCharCode(shard, ofPass) + position, "latin1");
+    const nextShard = shard + 1 < routes.shardCount ? Buffer.of(shard + 1) : null;
+    if (pass === passes.byCreation) {
+      const { refs, end } = await scanOldest(reads, filter, ordered, { after: from, limit });
+      return { shard, refs, next: end === null ? nextShard : cursor(pass, end) };
+    }
+    const nextPass = ordered.length > 0 ? cursor(passes.byCreation, "") : nextShard;
+    if (queue !== null && ordered.length > 0) return { shard, refs: [], next: nextPass };
+    const { refs, end } = await this.scan(filter, reads, from, limit);
+    return { shard, refs, deferred: ordered, next: end === null ? nextPass : cursor(pass, end) };
   }
 
   private groupByShard(ids: readonly Buffer[]): readonly Selection[] {

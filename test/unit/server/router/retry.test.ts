@@ -1,8 +1,9 @@
 /** Retries together with unique keys, ordered queues and rights, through the HTTP API of a node. */
 import { deepEqual, equal, match } from "node:assert/strict";
 import { describe, test } from "node:test";
+import { constants } from "../../../../src/common/base/constants/index.ts";
 import { restrictedTo } from "../features/batches/node.ts";
-import { assertHas, StepNode } from "../features/steps/harness.ts";
+import { assertHas, type Body, StepNode } from "../features/steps/harness.ts";
 
 const failure = { state: "failed", error: "no" };
 const retryOne = "POST /tasks/:id/retry";
@@ -81,6 +82,89 @@ describe("a retried unique task", () => {
       results.map(({ code }) => code),
       ["precondition_failed", undefined, "precondition_failed"],
     );
+  });
+});
+
+describe("a bulk retry keeps the order of an ordered key", () => {
+  /** Creates tasks whose ids are hashes, in one instant, and cancels them. Returns their ids. */
+  async function canceledTasks(node: StepNode, count: number, fields: object = {}) {
+    await node.must("PUT /queues/:queue", "q", { ordered: true, onFailure: "skip" });
+    const all = Array.from({ length: count }, (_, payload) => {
+      return { queue: "q", payload, fairnessKey: "a", idempotencyKey: `${payload}`, ...fields };
+    });
+    const ids: string[] = [];
+    while (all.length > 0) {
+      const { results } = await node.must("POST /tasks/bulk", "", { tasks: all.splice(0, 500) });
+      ids.push(...results.map(({ task }) => (task as Body).id));
+    }
+    await changeAll(node, { action: "cancel", queue: "q" });
+    await node.restart();
+    return ids;
+  }
+
+  async function changeAll(node: StepNode, body: object): Promise<void> {
+    let cursor: unknown;
+    do ({ cursor } = await node.must("POST /tasks/change", "", { ...body, cursor }));
+    while (cursor !== undefined);
+  }
+
+  async function assertRunInOrder(node: StepNode, ids: readonly string[]): Promise<void> {
+    for (const id of ids) {
+      const lease = await node.claim();
+      equal(lease.id, id);
+      await node.finish(lease);
+    }
+    await node.check();
+  }
+
+  const states = ["canceled"];
+  const change = { action: "retry", state: "canceled", limit: 5 };
+  const retries: Record<string, (node: StepNode, ids: string[]) => Promise<unknown>> = {
+    "by ids": (node, ids) => node.must(retryQueue, "q", { states, ids: ids.toReversed() }),
+    async "with a limit"(node) {
+      for (const limit of [5, 5, 5]) await node.must(retryQueue, "q", { states, limit });
+    },
+    "over the pages of a queue": (node) => changeAll(node, { ...change, queue: "q" }),
+    async "over the pages of all queues"(node) {
+      const { id } = await node.create({ queue: "other" });
+      await node.change("cancel", id);
+      await changeAll(node, change);
+      equal((await node.task(id)).state, "ready");
+    },
+  };
+
+  for (const [name, retry] of Object.entries(retries)) {
+    test(name, async () => {
+      const node = await StepNode.start(4);
+      const ids = await canceledTasks(node, 12);
+      await retry(node, ids);
+      await assertRunInOrder(node, ids);
+    });
+  }
+
+  test("of failed tasks", async () => {
+    const node = await StepNode.start(4);
+    await node.must("PUT /queues/:queue", "q", { ordered: true, onFailure: "skip" });
+    const ids: string[] = [];
+    for (const idempotencyKey of "abcdefgh")
+      ids.push(await failed(node, { fairnessKey: "a", idempotencyKey }));
+    await node.must(retryQueue, "q");
+    await assertRunInOrder(node, ids);
+  });
+
+  test("over several commands", async () => {
+    const node = await StepNode.start();
+    const ids = await canceledTasks(node, constants.sliceTasks + 200);
+    assertHas(await node.must(retryQueue, "q", { states }), { retried: ids.length });
+    await assertRunInOrder(node, ids.slice(0, 40));
+  });
+
+  test("in a batch", async () => {
+    const node = await StepNode.start();
+    await node.must("POST /batches", "", { id: "b" });
+    const ids = await canceledTasks(node, 2 * constants.batchWindowBlocks, { batchId: "b" });
+    await node.must("POST /batches/:id/retry", "b");
+    await assertRunInOrder(node, ids.slice(0, 40));
   });
 });
 
