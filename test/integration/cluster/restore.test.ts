@@ -183,6 +183,25 @@ test("a resource that was released after the backup is not owned after a restore
   assert.deepEqual(await release(owned), { released: 0 });
 });
 
+test("a restored failed task has its reason, and its retry respects its unique key", async () => {
+  cluster = await Cluster.start({ nodes: 1, shards: 1 });
+  const [node] = cluster.nodes as [ClusterNode];
+  type Task = { id: string; leaseToken: string };
+  const create = () => call<Task>(node, "/v1/tasks", { queue: "mail", payload: 1, uniqueKey: "k" });
+  const { id } = await create();
+  const { leaseToken } = await call<Task>(node, "/v1/tasks/claim", claim);
+  await call(node, `/v1/tasks/${id}/result`, { leaseToken, state: "failed", error: "no" });
+  const holder = await create();
+  await backUp(node);
+  await restore(node);
+  await node.start();
+  const retry = () => call(node, "/v1/queues/mail/retry", { failureReason: "permanent" });
+  assert.deepEqual(await retry(), { retried: 0, rejected: 1, more: false });
+  await call(node, `/v1/tasks/${holder.id}/cancel`, {});
+  assert.deepEqual(await retry(), { retried: 1, more: false });
+  assert.equal((await create()).id, id);
+});
+
 test("a restore releases the leases of tasks that were created separately", async () => {
   cluster = await Cluster.start({ nodes: 1, shards: 1 });
   const [node] = cluster.nodes as [ClusterNode];

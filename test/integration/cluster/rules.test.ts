@@ -97,6 +97,26 @@ test("a key's breaker opens after consecutive failures, whichever node served it
   assert.deepEqual((await http.queues.get("calls")).openKeyBreakers, ["customer-7"]);
 });
 
+test("a failed task keeps its reason, and its retry its unique key, across failovers", async () => {
+  const enqueue = () => http.tasks.enqueue("broken", 1, { uniqueKey: "k", maxAttempts: 1 });
+  const failOver = async () => {
+    const leader = await cluster.leader();
+    await leader.kill();
+    await cluster.leader();
+    await leader.start();
+  };
+  const { id } = await enqueue();
+  const claimed = await http.workers.claim({ queues: ["broken"], waitSeconds: 10 });
+  assert.ok(claimed);
+  await http.workers.nack(claimed.id, { leaseToken: claimed.leaseToken });
+  await (await enqueue()).cancel();
+  await failOver();
+  assert.equal((await http.tasks.get(id)).failureReason, "out_of_attempts");
+  assert.equal((await http.tasks.retry(id)).state, "ready");
+  await failOver();
+  assert.equal((await enqueue()).id, id);
+});
+
 test("a task that no worker starts in time expires, and waiting callers are notified", async () => {
   const { id } = await http.tasks.enqueue("late", 1, { startWithinSeconds: 0.5 });
   const { task, result } = await http.tasks.getResult(id, { waitSeconds: 20 });

@@ -34,6 +34,18 @@ class ClientTest(Case):
         options |= {"run_at": datetime.now(timezone.utc), "tags": [], "attributes": {}}
         self.assertEqual({"queue", "payload", *encode_options(options)}, fields - set_by_server)
 
+    def test_a_finished_task_is_retried_unless_its_unique_key_is_held(self):
+        tasks = self.client.tasks
+        first = tasks.enqueue(self.queue, 1, unique_key="k")
+        with self.assertRaisesRegex(QuorumQError, "precondition_failed"):
+            tasks.retry(first.id)
+        first.cancel()
+        holder = tasks.enqueue(self.queue, 2, unique_key="k")
+        with self.assertRaisesRegex(QuorumQError, f"idempotency_conflict.*{holder.id}"):
+            tasks.retry(first.id)
+        holder.cancel()
+        self.assertEqual(tasks.retry(first.id).state, "ready")
+
     def test_durations_and_times_are_converted(self):
         at = datetime(2001, 1, 1, tzinfo=timezone(timedelta(hours=2)))
         at = at.replace(year=datetime.now(timezone.utc).year + 2)
