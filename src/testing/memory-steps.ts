@@ -130,9 +130,12 @@ export class MemorySteps implements StepLink {
       if (result instanceof Error) throw result;
       return { state: "completed", result: afterJson(result) };
     } catch (error) {
-      const failureReason = error instanceof FailTask ? "permanent" : "out_of_attempts";
-      const childFailure = { failureReason, exception: exceptionOf(error) } as const;
-      return { state: "failed", error: describeThrown(error), childFailure };
+      return {
+        state: "failed",
+        error: describeThrown(error),
+        childFailureReason: error instanceof FailTask ? "permanent" : "out_of_attempts",
+        childException: exceptionOf(error),
+      };
     }
   }
 
@@ -146,7 +149,7 @@ export class MemorySteps implements StepLink {
     const step = { name, kind, ...outcome };
     this.finished.push(step);
     // A copy, since the handler may change the result.
-    this.recorded.push(afterJson({ ...step, childFailure: undefined }) as RecordedStep);
+    this.recorded.push(afterJson({ ...step, childException: undefined }) as RecordedStep);
     return step;
   }
 }

@@ -1,5 +1,7 @@
 /** The public types of the steps of `runHandler`. They refer to none of the SDK's internal types. */
 
+import type { FailureReason } from "../common/base/task/state.ts";
+
 export interface StepOptions {
   /**
    * The results of the steps that earlier attempts have completed, and the values of variables, by name.
@@ -25,4 +27,5 @@ export interface RecordedStep {
   readonly state: "completed" | "failed" | "timed_out";
   readonly result?: unknown;
   readonly error?: string | undefined;
+  readonly childFailureReason?: FailureReason | undefined;
 }

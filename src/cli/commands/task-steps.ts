@@ -117,6 +117,7 @@ function stepFields(step: StepRecord): readonly (readonly [string, Cell | undefi
     ["signal", step.signal],
     ["child", step.childId],
     ["child's state", step.childState],
+    ["child's failure reason", step.childFailureReason],
     ["error", step.error],
     [step.resultBase64 === undefined ? "result" : "result, base64", resultOf(step)],
   ];

@@ -302,6 +302,8 @@ export class Transition {
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
+    // Before the hooks, which copy the reason into the step of the task's parent.
+    if (to === failed) state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
     const mayUseSteps = block.rules?.owner || block.hasOptionalColumns;
     if (mayUseSteps && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
     if (from === failed) this.leaveFailed(offset);
@@ -329,15 +331,14 @@ export class Transition {
       }
       this.indexStartDeadline(offset, 1);
     }
-    if (to === failed) this.enterFailed(operation, offset);
+    if (to === failed) this.enterFailed(offset);
     if (!isFinished(to) || (block.rules === null && settings === null)) return;
     if (!operation.isImport) onTaskFinished(state, block, offset);
     for (const observer of state.observersOf(queue)) observer.taskFinished?.(block, offset);
   }
 
-  private enterFailed(operation: Operation, offset: number): void {
+  private enterFailed(offset: number): void {
     const { block, state } = this;
-    state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
     if (isDeadLetter(block, offset)) block.queue.deadLetters++;
     indexFailure(state, block, offset);
   }

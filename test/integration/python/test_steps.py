@@ -275,6 +275,22 @@ class StepTest(StepCase):
         handle.cancel()
         until(lambda: self.client.tasks.get(child.id).state == "canceled")
 
+    def test_a_failed_child_keeps_its_reason_after_it_was_purged(self):
+        def handler(payload, context):
+            if payload == "child":
+                raise FailTask("declined")
+            try:
+                context.step.invoke(self.queue, "child")
+            except TaskFailedError as error:
+                reason = error.failure_reason
+            path = f"/queues/{self.queue}/purge"
+            if self.client.request("POST", path, {"states": ["failed"]})["purged"] > 0:
+                raise RetryTask("again", delay_seconds=0)
+            return reason
+
+        self.work(handler)
+        self.assertEqual(self.enqueue().result(DEADLINE), "permanent")
+
     def test_a_running_step_on_another_thread_delays_the_suspension(self):
         started, calls = threading.Event(), []
 

@@ -59,7 +59,8 @@ function describe(step: TaskStep) {
     step;
   const end = state === "waiting" && { until: until === undefined ? undefined : timeText(until) };
   const outcome = { result, provisional, ...(kind === "run" && { error, errorName }) };
-  return { name, kind, state, childId: child?.id, childState, ...end, ...outcome };
+  const ofChild = { childId: child?.id, childState, childFailureReason: step.childFailureReason };
+  return { name, kind, state, ...ofChild, ...end, ...outcome };
 }
 
 /** Creates the step of an item whose name is new. */
@@ -248,6 +249,7 @@ export const steps: Feature = (model) => ({
       if (step.child !== task || !isPending(step)) continue;
       finishStep(model, step, outcome === "completed" ? "completed" : "failed");
       step.childState = outcome;
+      step.childFailureReason = task.failureReason ?? undefined;
       step.result = task.result;
     }
   },

@@ -1,6 +1,6 @@
 /** steps.md: the steps and signals of one task, and when its waits end. */
 import type { Model } from "./model.ts";
-import type { State, Task } from "./task.ts";
+import type { FailureReason, State, Task } from "./task.ts";
 
 export interface TaskStep {
   readonly name: string;
@@ -11,6 +11,7 @@ export interface TaskStep {
   readonly signal?: string;
   readonly child?: Task;
   childState?: State;
+  childFailureReason?: FailureReason | undefined;
   readonly startedAt: number;
   finishedAt?: number | undefined;
   result?: string | undefined;

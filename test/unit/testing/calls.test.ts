@@ -2,8 +2,10 @@
 import { deepEqual, equal, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import {
+  type Client,
   defineTask,
   FailTask,
+  RetryTask,
   type TaskFailedError,
 } from "../../../src/clients/typescript/index.ts";
 import {
@@ -99,6 +101,20 @@ test("a signal aborts a call whose source or callback has stalled", async (t) =>
     client.queues.update("other", () => stall(updating), { abortSignal: updating.signal }),
     reason,
   );
+});
+
+test("the error of a failed child keeps its reason after the child was purged", async (t) => {
+  const parent = defineTask({
+    name: "parent",
+    async handler(_, { step, task }) {
+      const error = await step.invoke(broken, {}).catch((thrown: unknown) => thrown);
+      if (task.attempt > 1) return (error as TaskFailedError).failureReason;
+      await client.queues.purge(broken.name, { states: ["failed"] });
+      throw new RetryTask("again", { delaySeconds: 0 });
+    },
+  });
+  const { client }: { client: Client } = await start(t, { tasks: [broken, parent] });
+  equal(await (await client.tasks.enqueue(parent, {})).result(), "permanent");
 });
 
 test("the error of a failed child has its reason and its exception", async (t) => {

@@ -189,8 +189,9 @@ class StepLog:
         return ended
 
     async def child(self, summary: Task) -> Task:
-        """Returns the record of a child, or `summary` if it cannot be read."""
-        return await with_history(self._batcher.transport, summary)
+        """Returns the record of a child, or `summary` if it is gone or has another outcome."""
+        child = await with_history(self._batcher.transport, summary)
+        return child if child.failure_reason == summary.failure_reason else summary
 
     async def send(self, operation: str, fields: Json) -> Json:
         holder = {"taskId": self._task.id, "leaseToken": self._task.raw["leaseToken"]}

@@ -145,6 +145,7 @@ class StepCalls:
                 "id": step["childId"],
                 "queue": definition.name,
                 "state": step["childState"],
+                "failureReason": step.get("childFailureReason"),
                 "payload": new.fields["payload"],
                 "error": step.get("error"),
                 "createdAt": step["startedAt"],

@@ -251,9 +251,9 @@ async function invoke(
 
 function childErrorOf(step: StoredStep, queue: string): TaskFailedError {
   const { childId: id = "", childState: state = "failed", error, result } = step;
-  return markStoredFailure(
-    new TaskFailedError({ id, queue, state, error, ...step.childFailure }, result),
-  );
+  const { childFailureReason: failureReason, childException: exception } = step;
+  const child = { id, queue, state, error, failureReason, ...(exception && { exception }) };
+  return markStoredFailure(new TaskFailedError(child, result));
 }
 
 async function variable(execution: StepExecution, name: string, initial: unknown) {

@@ -88,9 +88,7 @@ export class LeaseLink implements StepLink, ItemQueue {
     if (step.childId === undefined || step.childState !== "failed") return step;
     // The child may have been deleted or retried, or the token may not allow reading it.
     const child = await http.call("getTask", [step.childId]).catch(() => null);
-    if (child?.state !== "failed") return step;
-    const { failureReason, exception } = child;
-    return { ...step, childFailure: { failureReason, ...(exception && { exception }) } };
+    return child?.state === "failed" ? { ...step, childException: child.exception } : step;
   }
 
   suspend(names: readonly string[]): void {

@@ -1,6 +1,6 @@
 /** How the steps of a handler reach their store: a server, a sandbox's worker, or a test's memory. */
 
-import type { TaskState } from "../../../common/base/task/state.ts";
+import type { FailureReason, TaskState } from "../../../common/base/task/state.ts";
 import { type FailedTask, QuorumQError } from "../errors.ts";
 import type { ClientEffects } from "../system.ts";
 import type { TaskContext } from "../worker/worker-task.ts";
@@ -14,8 +14,9 @@ export interface StoredOutcome {
   readonly result?: unknown;
   readonly error?: string | undefined;
   readonly errorName?: string | undefined;
+  readonly childFailureReason?: FailureReason | undefined;
   /** From the record of a failed child, which `StepLink.read` adds if it is still available. */
-  readonly childFailure?: Pick<FailedTask, "failureReason" | "exception">;
+  readonly childException?: FailedTask["exception"];
 }
 
 /** What a handler needs of a step, in the format of the HTTP API. */

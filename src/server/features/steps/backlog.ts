@@ -82,6 +82,7 @@ const itemCodec = recordOf<BacklogItem>({
   token: field.varint,
   childId: field.latin1,
   childState: field.u8,
+  childReason: field.u8,
   value: field.rest,
 });
 
@@ -108,8 +109,8 @@ export function loadBacklogRow(state: State, key: string): void {
 
 function itemOf(kind: BacklogItem["kind"], block: TaskBlock, offset: number): BacklogItem {
   const [number, token] = [stepNumberOf(block, offset), block.get(col.TOKEN, offset)];
-  const blockKey = block.key;
-  return { kind, blockKey, offset, number, token, childId: "", childState: 0, value: noValue };
+  const noReport = { childId: "", childState: 0, childReason: 0, value: noValue };
+  return { kind, blockKey: block.key, offset, number, token, ...noReport };
 }
 
 function add(state: State, item: BacklogItem): void {

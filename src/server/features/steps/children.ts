@@ -17,6 +17,8 @@ import { addressOfId, type FoundTask, loadTask, rowOrNull } from "./state.ts";
 export interface ChildReport {
   /** The STATE in which the child finished. */
   readonly childState: number;
+  /** Its FAILURE_REASON; 0 unless it has failed. */
+  readonly childReason: number;
   /** Its result if it completed, otherwise its error. */
   readonly value: Buffer;
 }
@@ -26,8 +28,8 @@ const noValue = Buffer.alloc(0);
 /** The work of canceling a task, in the unit of `constants.stepWorkBytes`. */
 const cancelWork = 2048;
 
-function failure(childState: number, error: string): ChildReport {
-  return { childState, value: Buffer.from(error) };
+function failure(childState: number, error: string, childReason = 0): ChildReport {
+  return { childState, childReason, value: Buffer.from(error) };
 }
 
 export const purgedOutcome = failure(taskState.canceled, "PURGED");
@@ -43,12 +45,13 @@ export function outcomeOfChild(
   if (childState === taskState.expired) return failure(childState, "EXPIRED");
   if (reference === parentCanceledResult) return parentCanceledOutcome;
   if (childState === taskState.canceled) return failure(childState, "CANCELED");
-  if (reference === leaseExpiredResult) return failure(childState, "LEASE_EXPIRED");
+  const childReason = block.getOptional(col.FAILURE_REASON, offset);
+  if (reference === leaseExpiredResult) return failure(childState, "LEASE_EXPIRED", childReason);
   const row = reference < 256 ? null : rowOrNull(state, resultKey(Math.floor(reference / 256)));
-  if (!row) return { childState, value: noValue };
+  if (!row) return { childState, childReason, value: noValue };
   const { result, error } = readResultRow(row, reference % 256);
   const value = childState === taskState.completed ? splitResult(result).result : error;
-  return { childState, value: value ?? noValue };
+  return { childState, childReason, value: value ?? noValue };
 }
 
 /** Finishes a child's step, which is being changed, with the child's outcome. */
@@ -56,12 +59,13 @@ export function finishChildStep(
   state: State,
   steps: StepDirectory,
   step: StepEntry,
-  { childState, value }: ChildReport,
+  { childState, childReason, value }: ChildReport,
 ): void {
   const fits = steps.hasCapacity(value.length);
   step.state =
     fits && childState === taskState.completed ? entryState.completed : entryState.failed;
   step.link = childState;
+  step.childReason = childReason;
   step.finishedMs = state.counters.timeMs;
   steps.setValue(step, fits ? value : Buffer.from("RESULT_TOO_LARGE"));
 }

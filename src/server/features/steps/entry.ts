@@ -4,7 +4,7 @@
  *
  *   size u32, kind u8, state u8 (128 = awaited, 64 = provisional), name length u8, subject length u8,
  *   name, subject
- *   varints: due, sequence, finish order, attempt, start, finish, link, value bytes
+ *   varints: due, sequence, finish order, attempt, start, finish, link, child's reason, value bytes
  *   [value]
  */
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
@@ -44,6 +44,8 @@ export interface StepEntry {
   finishedMs: number;
   /** The sequence of the signal that a wait has consumed, or the final STATE of a child; else 0. */
   link: number;
+  /** The FAILURE_REASON of a failed child; else 0. */
+  childReason: number;
   /** The size of the result, error or payload; 0 = none. */
   valueBytes: number;
   /** Null if there is none, or if it has a row of its own. */
@@ -75,6 +77,7 @@ export const entryCodec: Codec<StepEntry> = {
     out.varint(entry.startedMs);
     out.varint(entry.finishedMs);
     out.varint(entry.link);
+    out.varint(entry.childReason);
     out.varint(entry.valueBytes);
     if (entry.value) out.bytes(entry.value);
     out.buffer.writeUInt32BE(out.length - from, from);
@@ -97,6 +100,7 @@ export const entryCodec: Codec<StepEntry> = {
       startedMs: input.varint(),
       finishedMs: input.varint(),
       link: input.varint(),
+      childReason: input.varint(),
       valueBytes: input.varint(),
       value: null,
     };
@@ -122,6 +126,7 @@ export function newEntry(kind: number, name: string, subject = ""): StepEntry {
     startedMs: 0,
     finishedMs: 0,
     link: 0,
+    childReason: 0,
     valueBytes: 0,
     value: null,
   };

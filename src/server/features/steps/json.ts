@@ -1,6 +1,6 @@
 /** Serializes steps and signals by hand, so that their values are copied verbatim. */
 import { formatTime } from "../../../common/base/rfc3339.ts";
-import { taskStates } from "../../../common/base/task/state.ts";
+import { failureReasons, taskStates } from "../../../common/base/task/state.ts";
 import { stepKinds, stepStates } from "../../../common/base/task/steps.ts";
 import type { HttpCall } from "../../edge/http/route.ts";
 import { entryKind, entryState, type StepEntry } from "./entry.ts";
@@ -22,6 +22,8 @@ export function stepJson({ context }: HttpCall, step: StepEntry): string {
   if (kind === entryKind.child) json += `,"childId":"${step.subject}"`;
   if (kind === entryKind.child && step.link > 0)
     json += `,"childState":"${taskStates[step.link - 1]}"`;
+  if (step.childReason > 0)
+    json += `,"childFailureReason":"${failureReasons[step.childReason - 1]}"`;
   if (value === null) return `${json}${step.valueBytes > 0 ? omitted : ""}}`;
   if (step.state === entryState.failed)
     return `${json},"error":${JSON.stringify(value.toString())}}`;

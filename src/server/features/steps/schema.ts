@@ -11,6 +11,7 @@ import {
 } from "../../../common/api/schemas/common.ts";
 import { exampleTask, newTaskFields, taskOptionFields } from "../../../common/api/schemas/tasks.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { failureReasons } from "../../../common/base/task/state.ts";
 import { stepKinds, stepStates } from "../../../common/base/task/steps.ts";
 import { finalStates } from "../../../common/base/webhooks.ts";
 
@@ -142,6 +143,7 @@ export const stepSchema = namedObject(
     provisional: Optional(boolean("True until a worker has confirmed the signal of this wait")),
     childId: Optional(apiField.uuid("ID of the child task")),
     childState: Optional(oneOf(finalStates, "The state in which the child finished")),
+    childFailureReason: Optional(oneOf(failureReasons, "Why the child failed")),
     result: Optional(json("The step's result, the signal's payload or the child's result")),
     resultBase64: Optional(string("Replaces a child's result that is not JSON (sent over gRPC)")),
     error: Optional(string("Why the step failed")),
