@@ -303,7 +303,8 @@ export class Transition {
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
     // Before the hooks, which copy the reason into the step of the task's parent.
-    if (to === failed) state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
+    if (to === failed)
+      state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
     const mayUseSteps = block.rules?.owner || block.hasOptionalColumns;
     if (mayUseSteps && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
     if (from === failed) this.leaveFailed(offset);
@@ -662,7 +663,7 @@ export function retryTasks(
 /** The groups of other queues come first, as they were given. */
 function withOrderedKeysSorted(groups: readonly TaskGroup[]): TaskGroup[] {
   const orderOf = ({ block, offsets: [first = 0] }: TaskGroup) =>
-    block.queue.settings?.ordered === true
+    holdsTasks(block.queue.settings)
       ? creationOrderOf(block) + block.key + String.fromCharCode(first)
       : "";
   return groups

@@ -14,7 +14,7 @@ import {
   taskKeyIn,
 } from "../../../common/base/task/metadata.ts";
 import { ownerIn } from "../../../common/base/task/owner.ts";
-import {
+import { holdsTasks,
   copyTargetOf,
   inheritsAttempts,
   queueSettingFields,
@@ -155,7 +155,7 @@ function addBlock(
     queue,
     priority: command.priority,
     createdAt: state.counters.timeMs,
-    arrival: isKeyed && queue.settings?.ordered === true ? state.nextSeq() : 0,
+    arrival: isKeyed && holdsTasks(queue.settings) ? state.nextSeq() : 0,
     requestHash: command.requestHash,
     rules,
     columns: state.columns.allocate(command.count, queue.index ? columnCountMax : columnCount),

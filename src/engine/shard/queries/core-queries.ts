@@ -13,6 +13,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { firstByName } from "../../../common/base/fair-scheduler.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import type { TaskOwner } from "../../../common/base/task/owner.ts";
+import { holdsTasks } from "../../../common/base/task/queue-settings.ts";
 import { failureReasons, taskStates } from "../../../common/base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
@@ -152,7 +153,7 @@ export const orderedQueuesQuery: Query<{ tenant: string; queue: string | null },
   run({ state }, { tenant, queue }) {
     const all = state.tenants.get(tenant)?.queues;
     const queues = queue === null ? [...(all?.values() ?? [])] : [all?.get(queue)];
-    return queues.flatMap((one) => (one?.settings?.ordered === true ? one.name : []));
+    return queues.flatMap((one) => (one && holdsTasks(one.settings) ? one.name : []));
   },
 };
 

@@ -12,7 +12,13 @@ import { oneSlice, type Slices } from "../../../common/base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, taskIdBytes } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
 import type { FailureReason } from "../../../common/base/task/state.ts";
-import { col, creationOrderOf, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import {
+  col,
+  creationOrderOf,
+  failureReasonOf,
+  type TaskBlock,
+  taskState,
+} from "../../queue/state/block.ts";
 import { decodeBlock, statesInRow } from "../../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../../queue/state/keys.ts";
 import type { Queue, Tenant } from "../../queue/state/queue.ts";

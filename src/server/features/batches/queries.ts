@@ -23,8 +23,8 @@ import {
   type BatchRecordRow,
   type BatchRecordState,
   batchBlocksPrefix,
-  blockKeyOfEntry,
   batchesOf,
+  blockKeyOfEntry,
   type StoredBatch,
 } from "./state.ts";
 

@@ -12,8 +12,8 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import {
   type BatchCounts,
   batchBlocksPrefix,
-  batchEntryOf,
   batchCountsCodec,
+  batchEntryOf,
   batchesOf,
   batchKeyOf,
   batchPartCodec,

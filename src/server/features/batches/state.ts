@@ -17,6 +17,7 @@ import { encodeRow, enumOf, field, listOf, recordOf } from "../../../common/base
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { fnvModOfString } from "../../../common/base/fnv1a64.ts";
+import { taskIdBytes } from "../../../common/base/task/id.ts";
 import {
   type NamedObject,
   NamedSet,
@@ -25,8 +26,13 @@ import {
 } from "../../../engine/queue/named-objects.ts";
 import { type MoveSeries, type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
 import { type Pool, stringBytes } from "../../../engine/queue/pools.ts";
-import { taskIdBytes } from "../../../common/base/task/id.ts";
-import { creationOrderBytes, creationOrderOf,  isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import {
+  creationOrderBytes,
+  creationOrderOf,
+  isFinished,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../../engine/queue/state/due-heap.ts";
 import { QueueNames } from "../../../engine/queue/state/queue-names.ts";
 import type { State } from "../../../engine/queue/state/state.ts";

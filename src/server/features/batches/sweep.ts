@@ -28,7 +28,14 @@ import {
   retryTasks,
   Transition,
 } from "../../../engine/queue/transition.ts";
-import { type BatchPart, batchBlocksPrefix, batchesOf, batchKeyOf, blockKeyOfEntry, sweptStates } from "./state.ts";
+import {
+  type BatchPart,
+  batchBlocksPrefix,
+  batchesOf,
+  batchKeyOf,
+  blockKeyOfEntry,
+  sweptStates,
+} from "./state.ts";
 
 export interface SweepBatchCommand {
   readonly kind: "sweepBatch";
@@ -96,12 +103,7 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
   return { missing, groups, cursor: null };
 }
 
-function select(
-  part: BatchPart,
-  block: TaskBlock,
-  from: number,
-  isFailedOnly: boolean,
-): number[] {
+function select(part: BatchPart, block: TaskBlock, from: number, isFailedOnly: boolean): number[] {
   const { key, row } = part;
   // The block at the cursor may have been purged, and its key used again.
   if (batchKeyOf(block) !== key) return [];

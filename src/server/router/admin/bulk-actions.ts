@@ -10,8 +10,17 @@ import type { TaskState } from "../../../common/base/task/state.ts";
 import { failureReasonNumber } from "../../../common/base/task/state.ts";
 import { anyFinishTime, type SkippedTask } from "../../../engine/queue/command.ts";
 import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
-import { orderedQueuesQuery, scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
-import type { Scan, ScanFilter, SearchFilter, TaskRef } from "../../../engine/shard/queries/listing.ts";
+import {
+  orderedQueuesQuery,
+  scanQuery,
+  tasksQuery,
+} from "../../../engine/shard/queries/core-queries.ts";
+import type {
+  Scan,
+  ScanFilter,
+  SearchFilter,
+  TaskRef,
+} from "../../../engine/shard/queries/listing.ts";
 import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import { maskOf } from "../../../engine/shard/queries/task-reads.ts";
 import type { ShardClient } from "../shard-client.ts";
@@ -97,7 +106,12 @@ export class BulkRouter {
       const reads = routes.reads(shard);
       await reads.barrier();
       for (let after: string | null = ""; after !== null; ) {
-        const scan: Scan = await this.scan(scanFilterOf(tenant, filter), reads, after, constants.listPage);
+        const scan: Scan = await this.scan(
+          scanFilterOf(tenant, filter),
+          reads,
+          after,
+          constants.listPage,
+        );
         count += scan.refs.length;
         after = scan.end;
         const isOver = signal.aborted || clock.monotonicMs() > untilMs;

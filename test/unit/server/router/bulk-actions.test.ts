@@ -81,7 +81,11 @@ test("tasks given by id are changed in any shard, but only in the caller's queue
   const ids = await node.create("t", [{ queue: "a" }, { queue: "b" }, { queue: "a" }]);
   const step = { action: { kind: "cancel" }, ids, after: null, limit: 1000 } as const;
   const filter = { ...all, allowed: new Set(["a"]) };
-  assert.deepEqual(await many.change("t", { ...step, filter }), { changed: 2, rejected: 0, next: null });
+  assert.deepEqual(await many.change("t", { ...step, filter }), {
+    changed: 2,
+    rejected: 0,
+    next: null,
+  });
   assert.deepEqual(await many.change("other", { ...step, filter: all }), {
     changed: 0,
     rejected: 0,

@@ -14,7 +14,12 @@ const endings: Record<string, [(node: StepNode, id: string) => Promise<unknown>,
   ],
   "loses its last lease": [
     (node) => node.claim("kids").then(() => node.wait(31_000)),
-    { state: "failed", childState: "failed", childFailureReason: "out_of_attempts", error: "LEASE_EXPIRED" },
+    {
+      state: "failed",
+      childState: "failed",
+      childFailureReason: "out_of_attempts",
+      error: "LEASE_EXPIRED",
+    },
   ],
   expires: [(node) => node.wait(11_000), { childState: "expired", error: "EXPIRED" }],
   "is canceled": [(node, id) => node.change("cancel", id), { error: "CANCELED" }],
