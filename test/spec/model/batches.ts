@@ -131,7 +131,11 @@ class Batch {
   }
 }
 
-type Route = (batch: Batch, model: Model) => Expected | undefined;
+interface Listed {
+  readonly results?: readonly { readonly taskId: string }[];
+}
+
+type Route = (batch: Batch, model: Model, response: Listed) => Expected | undefined;
 
 const routesOfBatch: Readonly<Record<string, Route>> = {
   "POST /batches/:id/close"(batch) {
@@ -154,8 +158,11 @@ const routesOfBatch: Readonly<Record<string, Route>> = {
     batch.delete();
     return { deleted: true };
   },
-  "GET /batches/:id/results"({ tasks }) {
-    tasks.sort((a, b) => a.shard - b.shard || (a.id < b.id ? -1 : 1));
+  "GET /batches/:id/results"({ tasks }, _model, { results = [] }) {
+    // batches.md defines no order. It is that of the ids, unless a key may have been ordered.
+    const hasKeys = tasks.some(({ fields }) => fields.fairnessKey !== undefined);
+    const indexOf = ({ id }: Task) => (hasKeys ? results.findIndex((one) => one.taskId === id) : 0);
+    tasks.sort((a, b) => a.shard - b.shard || indexOf(a) - indexOf(b) || (a.id < b.id ? -1 : 1));
     return { results: tasks.map(({ id, state, result }) => ({ taskId: id, state, result })) };
   },
 };
@@ -170,9 +177,9 @@ export const batches: Feature = (model) => {
 
   const routes = Object.entries(routesOfBatch).map(([route, act]) => [
     route,
-    ({ params: { id } }: Call) => {
+    ({ params: { id }, response }: Call<object, Listed>) => {
       const batch = find(id);
-      return batch ? (act(batch, model) ?? { id }) : { code: "not_found" };
+      return batch ? (act(batch, model, response) ?? { id }) : { code: "not_found" };
     },
   ]);
 

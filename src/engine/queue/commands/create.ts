@@ -14,8 +14,9 @@ import {
   taskKeyIn,
 } from "../../../common/base/task/metadata.ts";
 import { ownerIn } from "../../../common/base/task/owner.ts";
-import { holdsTasks,
+import {
   copyTargetOf,
+  holdsTasks,
   inheritsAttempts,
   queueSettingFields,
   resolveMaxAttempts,
