@@ -47,7 +47,7 @@ export async function assertAcceptsTasks(
   const { host = "127.0.0.1", token, tls } = deployment;
   const servers = await launchAll(deployment);
   try {
-    await Promise.all(servers.map(untilReady));
+    await Promise.all(servers.map((server) => untilReady(server)));
     const access = { ...(token && { token }), ...(tls && { tls }) };
     for (const { ports } of servers) {
       const endpoints = `${tls ? "https" : "http"}://${host}:${ports.http}`;

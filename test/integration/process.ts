@@ -10,6 +10,8 @@ import { fileURLToPath } from "node:url";
 export const entry = fileURLToPath(new URL("../../dist/main.cjs", import.meta.url));
 /** A start or a command that takes longer counts as stuck. */
 const timeoutMs = 60_000;
+/** More frequent probes would take CPU time from the starting server. */
+const readyPollMs = 75;
 
 /** Every secret in these tests contains this text, which no server may write. */
 export const canary = "canary-5f1d";
@@ -188,26 +190,27 @@ export async function launchServer(
   return { url, ports, pid: child.pid ?? 0, output, signal, closeOutput, ended };
 }
 
-/** Waits until /readyz returns 200. @throws if the server exits first, or on timeout */
-export async function untilReady({ url, ended, output, signal }: Server): Promise<void> {
+/** Waits until a probe returns 200. @throws if the server exits first, or on timeout */
+export async function untilReady(server: Server, probe = "/readyz"): Promise<void> {
+  const { url, ended, output, signal } = server;
   const state = { hasEnded: false };
   void ended.then(() => {
     state.hasEnded = true;
   });
   const deadline = performance.now() + timeoutMs;
-  while (!(await isReady(url))) {
+  while (!(await isReady(url + probe))) {
     if (state.hasEnded || performance.now() > deadline) {
       signal("SIGKILL");
       const { code } = await ended;
       throw new Error(`not ready (${code}): ${output.stderr}${output.stdout}`);
     }
-    await new Promise((resolve) => setTimeout(resolve, 20));
+    await new Promise((resolve) => setTimeout(resolve, readyPollMs));
   }
 }
 
 async function isReady(url: string): Promise<boolean> {
   try {
-    return (await fetch(`${url}/readyz`)).ok;
+    return (await fetch(url)).ok;
   } catch {
     return false; // not listening yet
   }

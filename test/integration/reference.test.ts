@@ -164,14 +164,16 @@ describe("the examples in src/docs", () => {
 
   test("a queue gets a limit, and a task names its key", async () => {
     const node = await startServer(join(directory.path, "limits"));
-    const script = blocks.take("sh", "limit set stripe").replace(/^quorumq/gm, "npx quorumq");
+    const script = blocks
+      .take("sh", "limit set stripe")
+      .replace(/^quorumq/gm, "node dist/main.cjs");
     const env = {
       ...process.env,
       QUORUMQ_URL: node.url,
     };
     const sets = (blocks.take("sh", "--breaker") + blocks.take("sh", "--copy-to")).replace(
       /^quorumq/gm,
-      "npx quorumq",
+      "node dist/main.cjs",
     );
     await run("bash", ["-euc", sets], { cwd: root, env });
     const { stdout } = await run("bash", ["-euc", script], { cwd: root, env });

@@ -34,19 +34,26 @@ interface Task {
   readonly attemptHistory: readonly { number: number; outcome: string; error: string }[];
 }
 
-async function enqueue(queue: string, payload: string, ...flags: string[]): Promise<string> {
-  const { code, stdout, stderr } = await run(["enqueue", queue, payload, ...flags]);
-  assert.equal(code, 0, stderr);
-  return stdout.trim();
+/** These helpers use HTTP, because starting a command takes longer than most of the tests. */
+async function call<T>(path: string, body?: string): Promise<T> {
+  const post = { method: "POST", headers: { "content-type": "application/json" } };
+  const response = await fetch(`${server.url}/v1${path}`, body ? { ...post, body } : {});
+  const text = await response.text();
+  assert.ok(response.ok, text);
+  return JSON.parse(text) as T;
 }
 
-async function taskOf(id: string): Promise<Task> {
-  return JSON.parse((await run(["--json", "task", "get", id])).stdout) as Task;
+/** @param payload - JSON */
+async function enqueue(queue: string, payload: string, options: object = {}): Promise<string> {
+  const body = JSON.stringify({ queue, payload: JSON.parse(payload), ...options });
+  return (await call<{ id: string }>("/tasks", body)).id;
 }
+
+const taskOf = (id: string) => call<Task>(`/tasks/${id}`);
 
 async function resultOf(id: string): Promise<unknown> {
-  const { stdout } = await run(["--json", "task", "result", id]);
-  return (JSON.parse(stdout) as { result: { result?: unknown } | null }).result?.result;
+  const { result } = await call<{ result: { result?: unknown } | null }>(`/tasks/${id}/result`);
+  return result?.result;
 }
 
 test("the command gets the payload on standard input and the task in the environment; its output is the result", async () => {
@@ -131,7 +138,7 @@ test("exit code 75 postpones the task for as long as the command says, and uses 
 });
 
 test("a task's own time limit overrides the worker's", async () => {
-  const id = await enqueue("own-limit", "1", "--time-limit", "0.3");
+  const id = await enqueue("own-limit", "1", { timeLimitSeconds: 0.3 });
   await run(["work", "own-limit", "-n", "1", "--time-limit", "60", "--exec", "sleep 600"]);
   assert.equal((await taskOf(id)).error, "exceeded its time limit of 0.3 s");
 });

@@ -2,7 +2,13 @@
 import assert from "node:assert/strict";
 import type { Cluster, ClusterNode } from "./cluster.ts";
 
+/** Adds a node that has been launched. The request alone would wait only 15 s for its start. */
 export async function addMember(via: ClusterNode, node: ClusterNode): Promise<void> {
+  await node.listening();
+  await addMemberAtOnce(via, node);
+}
+
+export async function addMemberAtOnce(via: ClusterNode, node: ClusterNode): Promise<void> {
   const response = await fetch(`${via.url}/v1/admin/members`, {
     method: "POST",
     headers: { "content-type": "application/json" },

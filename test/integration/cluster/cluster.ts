@@ -43,6 +43,7 @@ export interface GroupStatus {
 }
 
 const timeoutMs = 60_000;
+const pollMsMax = 100;
 /** How long `describe` waits for a node, which may be paused, and how much of its log it shows. */
 const describeMs = 3_000;
 const describedLines = 20;
@@ -115,6 +116,11 @@ export class ClusterNode {
 
   async ready(): Promise<void> {
     if (this.server) await untilReady(this.server);
+  }
+
+  /** Waits until the node responds, which it does before it has joined a cluster. */
+  async listening(): Promise<void> {
+    if (this.server) await untilReady(this.server, "/livez");
   }
 
   async end(signal: NodeJS.Signals): Promise<number | string> {
@@ -296,11 +302,12 @@ export class Cluster {
   /** Polls until the callback returns a value. @throws after `withinMs` */
   async until<T>(what: string, poll: () => Promise<T | null>, withinMs = timeoutMs): Promise<T> {
     const end = performance.now() + withinMs;
-    for (;;) {
+    // Most polls are requests, whose CPU time would prolong a long wait.
+    for (let pauseMs = 10; ; pauseMs = Math.min(pauseMs + 2, pollMsMax)) {
       const found = await poll();
       if (found !== null) return found;
       if (performance.now() > end) throw new Error(`${what}: not within ${withinMs} ms`);
-      await new Promise((resolve) => setTimeout(resolve, 10));
+      await new Promise((resolve) => setTimeout(resolve, pauseMs));
     }
   }
 

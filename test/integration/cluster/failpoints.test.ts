@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import { isNightly } from "../../prerequisites.ts";
-import { addMember, removeMember, votersAre } from "./admin.ts";
+import { addMember, addMemberAtOnce, removeMember, votersAre } from "./admin.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { FailingBuild, type Failpoint, failpoints } from "./failpoints.ts";
 import { Ledger } from "./ledger.ts";
@@ -86,7 +86,7 @@ async function atJoin(testCluster: Cluster, point: Failpoint): Promise<void> {
   const victim = point.scene === "newcomer joins" ? newcomer : leader;
   build.arm(victim, point);
   await newcomer.launch({ RAFT_BOOTSTRAP: "false" });
-  const added = addMember(other, newcomer).catch(() => undefined);
+  const added = addMemberAtOnce(other, newcomer).catch(() => undefined);
   await untilCrashed(victim, point);
   await added;
   await (victim === newcomer ? victim.launch({ RAFT_BOOTSTRAP: "false" }) : victim.start());

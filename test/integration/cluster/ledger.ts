@@ -7,12 +7,13 @@
 import assert from "node:assert/strict";
 import { isNightly } from "../../prerequisites.ts";
 import type { Cluster } from "./cluster.ts";
+import { Pacer } from "./pacer.ts";
 import { isRetryable, type Reply, sendUntilServed } from "./requests.ts";
 
 /** Short, so that a paused node does not hold a client for long; a claim waits for a second. */
 const requestMs = 1_500;
-/** The time between a producer's creates. Unpaced, the load takes the CPU of restarting nodes. */
-const createIntervalMs = isNightly ? 0 : 10;
+/** The time after which a failed request is repeated. */
+const retryMs = isNightly ? 10 : 50;
 
 export class Ledger {
   /** Ids of acknowledged tasks, by key. */
@@ -31,6 +32,7 @@ export class Ledger {
   /** Whether a leader with a full disk may reject requests until another node takes over. */
   mayBeFull = false;
   private readonly cluster: Cluster;
+  private readonly pacer = new Pacer();
   private readonly running: Promise<void>[] = [];
   /** Number of outstanding creates. Clients retry them until they get a response. */
   private pendingCreates = 0;
@@ -100,11 +102,11 @@ export class Ledger {
           break;
         }
         if (response && !this.mayRetry(response)) this.problem("create", response);
-        await this.pause(10);
+        await this.pause(retryMs);
       }
       this.pendingCreates--;
       if (this.created.size - this.settled.size > this.backlogMax) await this.pause(20);
-      else if (createIntervalMs > 0) await this.pause(createIntervalMs);
+      await this.pacer.pause();
     }
   }
 
@@ -125,7 +127,7 @@ export class Ledger {
       if (response?.status !== 200) {
         if (response && response.status !== 204 && !this.mayRetry(response))
           this.problem("claim", response);
-        if (response?.status !== 204) await this.pause(10);
+        if (response?.status !== 204) await this.pause(retryMs);
         continue;
       }
       this.lastClaimMs = performance.now();
@@ -159,7 +161,7 @@ export class Ledger {
         this.problem(`result of ${task.id}`, response);
         return;
       }
-      await this.pause(10);
+      await this.pause(retryMs);
     }
   }
 
@@ -173,14 +175,13 @@ export class Ledger {
   }
 
   /** Waits until `more` further tasks are settled, which shows that the load is running. */
-  async progress(more = 200, withinMs = 20_000): Promise<void> {
+  async progress(more = isNightly ? 200 : 100, withinMs = 20_000): Promise<void> {
     const target = this.settled.size + more;
     const isThere = async () => (this.settled.size >= target ? true : null);
-    await this.cluster
-      .until(`${more} more tasks are settled`, isThere, withinMs)
-      .catch(async (error) => {
-        throw new Error(`${String(error)}; ${await this.describe()}`);
-      });
+    const progress = this.cluster.until(`${more} more tasks are settled`, isThere, withinMs);
+    await this.pacer.hurry(progress).catch(async (error) => {
+      throw new Error(`${String(error)}; ${await this.describe()}`);
+    });
   }
 
   /** Stops the load, waits until all acknowledged tasks are settled, and checks every one. */

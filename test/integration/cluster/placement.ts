@@ -93,7 +93,6 @@ export async function addNodes(cluster: Cluster, ids: readonly string[], env: En
   const nodes: ClusterNode[] = [];
   for (const id of ids) nodes.push(await cluster.prepare(id, env));
   await Promise.all(nodes.map((node) => node.launch()));
-  for (const node of nodes)
-    await cluster.until("it listens", () => node.groups().catch(() => null));
+  for (const node of nodes) await node.listening();
   for (const node of nodes) await addMember(cluster.up[0] as ClusterNode, node);
 }

@@ -12,13 +12,15 @@ import {
 } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import type { Cluster } from "./cluster.ts";
+import { Pacer } from "./pacer.ts";
+import { sendUntilServed } from "./requests.ts";
 
 const clientCount = 8;
 
 interface LoadSetup {
   /** Number of nodes whose addresses the clients get; they must learn the others. */
   readonly known?: number;
-  /** Time between the creates of one client. */
+  /** Time between the creates of one client, also in the nightly run. */
   readonly pauseMs?: number;
   /** Must outlast the longest outage. A task whose delivery is lost waits as long. */
   readonly leaseSeconds?: number;
@@ -44,6 +46,7 @@ export class SdkLoad {
   /** Can be replaced before `start`. */
   http: Pick<Client["tasks"], "enqueue" | "getResult">;
   private readonly cluster: Cluster;
+  private readonly pacer = new Pacer();
   private readonly running: Promise<void>[] = [];
   private readonly pauseMs: number;
   private isOver = false;
@@ -88,6 +91,7 @@ export class SdkLoad {
         this.created.set(payload, id);
       });
       if (this.pauseMs > 0) await new Promise((resolve) => setTimeout(resolve, this.pauseMs));
+      await this.pacer.pause();
     }
   }
 
@@ -104,6 +108,7 @@ export class SdkLoad {
         const { result } = await this.http.getResult(id, { waitSeconds: 60 });
         assert.equal(result?.result, payload);
       });
+      await this.pacer.pause();
     }
   }
 
@@ -125,10 +130,11 @@ export class SdkLoad {
   /** Waits until `more` further tasks are completed. */
   async progress(more = 150): Promise<void> {
     const target = this.completed.size + more;
-    await this.cluster.until(`${more} more tasks are completed`, async () => {
+    const progress = this.cluster.until(`${more} more tasks are completed`, async () => {
       assert.deepEqual(this.failures, []);
       return this.completed.size >= target ? true : null;
     });
+    await this.pacer.hurry(progress);
   }
 
   /** Stops the load, waits until all created tasks are completed, and checks every one. */
@@ -137,10 +143,12 @@ export class SdkLoad {
     await Promise.all(this.running);
     assert.deepEqual(this.failures, []);
     const ids = [...this.created.values()];
-    await this.cluster.until("every task is completed", async () => {
-      // The completion of a lost task may never be reported.
-      assert.deepEqual(this.lost, []);
-      return ids.every((id) => this.completed.has(id)) ? true : null;
+    const left = () => ids.filter((id) => !this.completed.has(id));
+    // The completion of a lost task may never be reported.
+    const isOver = async () => left().length === 0 || this.lost.length > 0 || null;
+    await this.cluster.until("every task is completed", isOver).catch(async (error) => {
+      const { body } = await sendUntilServed(`${this.cluster.up[0]?.url}/v1/tasks/${left()[0]}`);
+      throw new Error(`${error}: ${left().length} are left, such as\n${JSON.stringify(body)}`);
     });
     await this.end();
     assert.deepEqual(this.lost, []);

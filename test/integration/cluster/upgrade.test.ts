@@ -82,7 +82,7 @@ test("R5: under load the cluster is upgraded, downgraded and upgraded again; not
   const late = await cluster.prepare("n4", { QUORUMQ_STORAGE_NUM_SHARDS: "2" });
   await late.launch();
   // The request waits for the node only for a limited time.
-  await cluster.until("n4 has started", () => late.groups().catch(() => null));
+  await late.listening();
   const member = { id: late.id, raft: `127.0.0.1:${late.raftPort}` };
   const { status, body } = await sendUntilServed(`${n1.url}/v1/admin/members`, member);
   assert.match(String(body["error"]), /n4 runs an older release/);
