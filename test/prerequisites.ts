@@ -70,3 +70,8 @@ export function timeLimit(targetMs: number): number {
 export function iterations(full: number): number {
   return isNightly ? full : Math.ceil(full / 5);
 }
+
+/** Returns the named variants of a test: all in the nightly run, and otherwise the first. */
+export function variants<T>(all: Readonly<Record<string, T>>): readonly [string, T][] {
+  return Object.entries(all).slice(0, isNightly ? undefined : 1);
+}

@@ -37,8 +37,10 @@ const nightlyOnly = [
   "fuzz.",
   "peers.",
   "batches/modes.",
+  "bullmq/nestjs.",
   "cluster/clock.",
   "cluster/failpoints.",
+  "cluster/finding-work.",
   "cluster/full-disk.",
   "cluster/hashed.",
   "cluster/limit-sharing.",
@@ -47,6 +49,7 @@ const nightlyOnly = [
   "cluster/slow-disk.",
   "cluster/stalls.",
   "cluster/transfers.",
+  "dashboard/failover.",
 ];
 
 /**
@@ -174,7 +177,7 @@ function describeFailure(failure) {
 
 function printSummary() {
   const { passed, failed, skipped, durations } = totals;
-  const slowest = durations.sort((a, b) => b[1] - a[1]).slice(0, 15);
+  const slowest = durations.sort((a, b) => b[1] - a[1]).slice(0, 30);
   if (slowest.length > 1) {
     for (const [name, ms] of slowest) console.log(`time: ${(ms / 1000).toFixed(0)} s ${name}`);
   }

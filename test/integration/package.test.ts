@@ -11,6 +11,7 @@ import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { brokenLinks, markdownFiles } from "../markdown.ts";
+import { isNightly } from "../prerequisites.ts";
 import { launchServer, makeDirectory, type Server, startServer, untilReady } from "./process.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -259,7 +260,7 @@ client.tasks.enqueue(cut, { id: "1" });
     const options = ["--noEmit", "--strict", "--target", "es2022", "--types", "node", "types.ts"];
     const kinds = {
       "ts-5.0": ["commonjs node", "node16 node16", "esnext bundler"],
-      "ts-5.6": ["nodenext nodenext"],
+      "ts-5.6": isNightly ? ["nodenext nodenext"] : [],
       "ts-7": ["commonjs bundler", "nodenext nodenext"],
     };
     for (const [compiler, settings] of Object.entries(kinds)) {

@@ -10,7 +10,7 @@ import {
   type WorkerOptions,
 } from "../../src/clients/typescript/index.ts";
 import { homeShardOfKey } from "../../src/common/base/task/home-shard.ts";
-import { program, requires } from "../prerequisites.ts";
+import { isNightly, program, requires } from "../prerequisites.ts";
 import { createFeatureState } from "./feature-state.ts";
 import { launchServer, makeDirectory, runQuorumq, startServer } from "./process.ts";
 import {
@@ -301,69 +301,77 @@ test("a hung process makes the node unready and gets no connections until it res
   await until("ready", async () => /"ready"/.test(await readiness()));
 });
 
-test("a process that hangs does not outlive its node", async () => {
-  node = await startMultiProcess(`${directory.path}/data`);
-  const children = childrenOf(node);
-  process.kill(children[0] as number, "SIGSTOP");
-  node.signal("SIGTERM");
-  await until("the stop has begun", () => node.output.stdout.includes("stopping"));
-  node.signal("SIGTERM");
-  try {
-    await until("no process is left", () => !children.some(runs));
-  } finally {
-    // A leftover process would keep the node's output open, and the test would hang.
-    for (const pid of children.filter(runs)) process.kill(pid, "SIGKILL");
-  }
-});
-
-test(
-  "a stopped process dies with a primary that is killed",
-  requires(program("setpriv")),
-  async () => {
+if (isNightly) {
+  test("a process that hangs does not outlive its node", async () => {
     node = await startMultiProcess(`${directory.path}/data`);
     const children = childrenOf(node);
     process.kill(children[0] as number, "SIGSTOP");
-    node.signal("SIGKILL");
+    node.signal("SIGTERM");
+    await until("the stop has begun", () => node.output.stdout.includes("stopping"));
+    node.signal("SIGTERM");
     try {
       await until("no process is left", () => !children.some(runs));
     } finally {
+      // A leftover process would keep the node's output open, and the test would hang.
       for (const pid of children.filter(runs)) process.kill(pid, "SIGKILL");
     }
-  },
-);
+  });
+}
 
-test(
-  "a process that temporarily ran out of file descriptors gets connections again",
-  requires(program("prlimit")),
-  async () => {
-    node = await startMultiProcess(`${directory.path}/data`);
-    const [child] = childrenOf(node);
-    const limitFiles = (max: number) =>
-      execFileSync("prlimit", [`--pid=${child}`, `--nofile=${max}:`]);
-    limitFiles(3);
-    // Every third connection is lost on its way to that process.
-    for (let i = 0; i < 900; i++) {
-      const socket = connect(node.ports.grpc, "127.0.0.1").on("error", () => undefined);
-      await new Promise((resolve) => socket.once("data", resolve).once("close", resolve));
-      socket.destroy();
-    }
-    limitFiles(1024);
-    for (const producer of await producersOf(node)) await producer.close();
-    const metrics = await (await fetch(`${node.url}/metrics`)).text();
-    assert.match(metrics, /^quorumq_queue_tasks\{shard="1".*"ready"\} 1$/m);
-  },
-);
+if (isNightly) {
+  test(
+    "a stopped process dies with a primary that is killed",
+    requires(program("setpriv")),
+    async () => {
+      node = await startMultiProcess(`${directory.path}/data`);
+      const children = childrenOf(node);
+      process.kill(children[0] as number, "SIGSTOP");
+      node.signal("SIGKILL");
+      try {
+        await until("no process is left", () => !children.some(runs));
+      } finally {
+        for (const pid of children.filter(runs)) process.kill(pid, "SIGKILL");
+      }
+    },
+  );
+}
 
-test("a damaged store of another process stops the start, with that process's reason and exit code", async () => {
-  for (const producer of await start()) await producer.close();
-  node.signal("SIGTERM");
-  await node.ended;
-  const path = `${directory.path}/data`;
-  writeFileSync(`${path}/shard-2/vote`, "damaged");
-  const { code, stderr } = await (await launchServer(path, withProcesses)).ended;
-  assert.equal(code, 74);
-  assert.match(stderr, /shard-2\/vote[\s\S]*shard process 2 exited with code 74/);
-});
+if (isNightly) {
+  test(
+    "a process that temporarily ran out of file descriptors gets connections again",
+    requires(program("prlimit")),
+    async () => {
+      node = await startMultiProcess(`${directory.path}/data`);
+      const [child] = childrenOf(node);
+      const limitFiles = (max: number) =>
+        execFileSync("prlimit", [`--pid=${child}`, `--nofile=${max}:`]);
+      limitFiles(3);
+      // Every third connection is lost on its way to that process.
+      for (let i = 0; i < 900; i++) {
+        const socket = connect(node.ports.grpc, "127.0.0.1").on("error", () => undefined);
+        await new Promise((resolve) => socket.once("data", resolve).once("close", resolve));
+        socket.destroy();
+      }
+      limitFiles(1024);
+      for (const producer of await producersOf(node)) await producer.close();
+      const metrics = await (await fetch(`${node.url}/metrics`)).text();
+      assert.match(metrics, /^quorumq_queue_tasks\{shard="1".*"ready"\} 1$/m);
+    },
+  );
+}
+
+if (isNightly) {
+  test("a damaged store of another process stops the start, with that process's reason and exit code", async () => {
+    for (const producer of await start()) await producer.close();
+    node.signal("SIGTERM");
+    await node.ended;
+    const path = `${directory.path}/data`;
+    writeFileSync(`${path}/shard-2/vote`, "damaged");
+    const { code, stderr } = await (await launchServer(path, withProcesses)).ended;
+    assert.equal(code, 74);
+    assert.match(stderr, /shard-2\/vote[\s\S]*shard process 2 exited with code 74/);
+  });
+}
 
 test("every process uses TLS, and reloads tokens on SIGHUP", async () => {
   const certs = `${directory.path}/certs`;
@@ -452,16 +460,18 @@ test("a tenant's quotas hold for all processes together", async () => {
   assert.equal((await errorsOf("second")).length, 13);
 });
 
-test("a tenant's rate limit holds for all processes together", async () => {
-  node = await startMultiProcess(`${directory.path}/data`, {
-    QUORUMQ_TENANTS_BYTES_PER_SECOND: "1000",
+if (isNightly) {
+  test("a tenant's rate limit holds for all processes together", async () => {
+    node = await startMultiProcess(`${directory.path}/data`, {
+      QUORUMQ_TENANTS_BYTES_PER_SECOND: "1000",
+    });
+    // The first connection goes to a shard process, and the primary serves HTTP.
+    const producer = createClient({ grpc: node.endpoints[0] });
+    closers.push(() => producer.close());
+    await producer.tasks.enqueue("large", "x".repeat(100_000));
+    await until("the primary has charged the bytes", async () => {
+      const response = await fetch(`${node.url}/v1/queues/large/stats`);
+      return response.status === 429;
+    });
   });
-  // The first connection goes to a shard process, and the primary serves HTTP.
-  const producer = createClient({ grpc: node.endpoints[0] });
-  closers.push(() => producer.close());
-  await producer.tasks.enqueue("large", "x".repeat(100_000));
-  await until("the primary has charged the bytes", async () => {
-    const response = await fetch(`${node.url}/v1/queues/large/stats`);
-    return response.status === 429;
-  });
-});
+}

@@ -8,6 +8,7 @@ import { connect, type Socket } from "node:net";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { variants } from "../prerequisites.ts";
 import { callOn, framed } from "../unit/server/edge/grpc/raw-http2.ts";
 import { sized } from "./attacks/hostile-frames.ts";
 import { fetchJson, RawStream, request, targetEnv, tokens } from "./attacks/target.ts";
@@ -85,7 +86,7 @@ const modes: Readonly<Record<string, Env>> = {
   "two processes": { QUORUMQ_STORAGE_NUM_SHARDS: "2", QUORUMQ_PROCESSES: "shards" },
 };
 
-for (const [mode, settings] of Object.entries(modes)) {
+for (const [mode, settings] of variants(modes)) {
   test(`hoarded connections take neither the store's descriptors nor another tenant's (${mode})`, async () => {
     const ports = await freePorts();
     const url = `http://127.0.0.1:${ports.http}`;

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createClient } from "../../src/clients/typescript/index.ts";
+import { variants } from "../prerequisites.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster/cluster.ts";
 
 let cluster: Cluster;
@@ -141,7 +142,7 @@ const setups: Record<string, ClusterSetup> = {
   "a hash-routed pair": { nodes: 2, hashed: true, env: { QUORUMQ_ROUTING: "forward" } },
 };
 
-for (const [name, setup] of Object.entries(setups)) {
+for (const [name, setup] of variants(setups)) {
   test(`every way in which a task becomes claimable wakes a claim, on ${name}`, async () => {
     cluster = await Cluster.start(setup);
     // A listing succeeds once the node reaches every shard.

@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { afterEach, test } from "node:test";
 import { promisify } from "node:util";
+import { isNightly } from "../../prerequisites.ts";
 import { type Env, entry, freePort } from "../process.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 
@@ -55,37 +56,44 @@ test("all nodes move, two swap their addresses, and one moves while the others k
   });
 });
 
-test("a node reports a member that it cannot find, and `member update` restores the majority", async () => {
-  cluster = await Cluster.start();
-  const [n1, n2, n3] = [cluster.node("n1"), cluster.node("n2"), cluster.node("n3")];
-  await Promise.all([n2.kill(), n3.kill()]);
-  const port = await freePort();
-  // Its raft.peers still has the old address, which it announces.
-  await n2.launch({ RAFT_BIND_ADDR: local(port) });
-  const warning = new RegExp(`node n1: cannot reach n2 at ${local(n2.raftPort)} .*raft\\.peers`);
-  await cluster.until("a warning in the log", async () => warning.test(n1.log) || null);
-  const warned = async () => JSON.stringify(await get(n1, "/health"));
-  await cluster.until("the warning", async () => warning.test(await warned()) || null);
+if (isNightly) {
+  test("a node reports a member that it cannot find, and `member update` restores the majority", async () => {
+    cluster = await Cluster.start();
+    const [n1, n2, n3] = [cluster.node("n1"), cluster.node("n2"), cluster.node("n3")];
+    await Promise.all([n2.kill(), n3.kill()]);
+    const port = await freePort();
+    // Its raft.peers still has the old address, which it announces.
+    await n2.launch({ RAFT_BIND_ADDR: local(port) });
+    const warning = new RegExp(`node n1: cannot reach n2 at ${local(n2.raftPort)} .*raft\\.peers`);
+    await cluster.until("a warning in the log", async () => warning.test(n1.log) || null);
+    const warned = async () => JSON.stringify(await get(n1, "/health"));
+    await cluster.until("the warning", async () => warning.test(await warned()) || null);
 
-  await assert.rejects(cli(n1, "member", "update", "n9", "--raft", local(port)), { code: 4 });
-  await cli(n1, "--timeout", "60", "member", "update", "n2", "--raft", local(port));
-  await Promise.all([n1.ready(), n2.ready()]);
-  await cluster.until("the end of the warning", async () => !warning.test(await warned()) || null);
-});
+    await assert.rejects(cli(n1, "member", "update", "n9", "--raft", local(port)), { code: 4 });
+    await cli(n1, "--timeout", "60", "member", "update", "n2", "--raft", local(port));
+    await Promise.all([n1.ready(), n2.ready()]);
+    await cluster.until(
+      "the end of the warning",
+      async () => !warning.test(await warned()) || null,
+    );
+  });
+}
 
-test("commands end with the reason if an address accepts connections and never responds", async () => {
-  cluster = await Cluster.start({ nodes: 1 });
-  const silent = createServer((socket) => socket.resume().on("error", () => undefined));
-  cluster.onStop(() => silent.close());
-  await once(silent.listen(0, "127.0.0.1"), "listening");
-  const address = local((silent.address() as AddressInfo).port);
-  const hole = { url: `http://${address}` };
-  const add = ["member", "add", "n2", "--raft", address];
-  await Promise.all([
-    assert.rejects(cli(cluster.node("n1"), "--timeout", "60", ...add), {
-      stderr: /waiting for n2 at .*n2 did not respond at/s,
-    }),
-    assert.rejects(cli(hole, "--timeout", "1", ...add), { code: 69 }),
-    assert.rejects(cli(hole, "--timeout", "1", "backup", "-"), { code: 69 }),
-  ]);
-});
+if (isNightly) {
+  test("commands end with the reason if an address accepts connections and never responds", async () => {
+    cluster = await Cluster.start({ nodes: 1 });
+    const silent = createServer((socket) => socket.resume().on("error", () => undefined));
+    cluster.onStop(() => silent.close());
+    await once(silent.listen(0, "127.0.0.1"), "listening");
+    const address = local((silent.address() as AddressInfo).port);
+    const hole = { url: `http://${address}` };
+    const add = ["member", "add", "n2", "--raft", address];
+    await Promise.all([
+      assert.rejects(cli(cluster.node("n1"), "--timeout", "60", ...add), {
+        stderr: /waiting for n2 at .*n2 did not respond at/s,
+      }),
+      assert.rejects(cli(hole, "--timeout", "1", ...add), { code: 69 }),
+      assert.rejects(cli(hole, "--timeout", "1", "backup", "-"), { code: 69 }),
+    ]);
+  });
+}

@@ -3,12 +3,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ClaimedTaskRecord } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
+import { variants } from "../../prerequisites.ts";
 import { Cluster } from "./cluster.ts";
 
 const tasks = 24;
 const setups = { "with Raft": { shards: 4 }, "without copies": { hashed: true } };
 
-for (const [name, setup] of Object.entries(setups)) {
+for (const [name, setup] of variants(setups)) {
   test(`${name}: the breaker opens on all shards, admits one probe task, and closes`, async (t) => {
     const cluster = await Cluster.start(setup);
     t.after(() => cluster.stop());

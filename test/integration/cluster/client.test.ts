@@ -10,22 +10,24 @@ let cluster: Cluster;
 
 afterEach(() => cluster.stop());
 
-test("R5: a rolling restart of all three under load causes no error in the SDK", async (t) => {
-  cluster = await Cluster.start({ shards: 2 });
-  const load = new SdkLoad(cluster);
-  await load.start();
-  for (let round = 0; round < (isNightly ? 5 : 1); round++) {
-    for (const node of cluster.nodes) {
-      await load.progress();
-      assert.equal(await node.end("SIGTERM"), 0);
-      await load.progress();
-      await node.start();
+if (isNightly) {
+  test("R5: a rolling restart of all three under load causes no error in the SDK", async (t) => {
+    cluster = await Cluster.start({ shards: 2 });
+    const load = new SdkLoad(cluster);
+    await load.start();
+    for (let round = 0; round < 5; round++) {
+      for (const node of cluster.nodes) {
+        await load.progress();
+        assert.equal(await node.end("SIGTERM"), 0);
+        await load.progress();
+        await node.start();
+      }
     }
-  }
-  await load.verify();
-  t.diagnostic(`${load.created.size} tasks, slowest call ${Math.round(load.slowestMs)} ms`);
-  assert.ok(load.slowestMs < timeLimit(3_000), `slowest call ${load.slowestMs} ms`);
-});
+    await load.verify();
+    t.diagnostic(`${load.created.size} tasks, slowest call ${Math.round(load.slowestMs)} ms`);
+    assert.ok(load.slowestMs < timeLimit(3_000), `slowest call ${load.slowestMs} ms`);
+  });
+}
 
 test("R1: the loss of a leader costs its clients latency, but no error", async (t) => {
   cluster = await Cluster.start();
@@ -43,24 +45,26 @@ test("R1: the loss of a leader costs its clients latency, but no error", async (
   assert.ok(load.slowestMs < timeLimit(3_000), `slowest call ${load.slowestMs} ms`);
 });
 
-test("a client with one configured node learns the others, and continues without that node", async () => {
-  cluster = await Cluster.start();
-  const load = new SdkLoad(cluster, { known: 1 });
-  const nodes = new Set<string>();
-  load.worker.on("cluster", (event) => {
-    for (const { id } of event.nodes) nodes.add(id);
+if (isNightly) {
+  test("a client with one configured node learns the others, and continues without that node", async () => {
+    cluster = await Cluster.start();
+    const load = new SdkLoad(cluster, { known: 1 });
+    const nodes = new Set<string>();
+    load.worker.on("cluster", (event) => {
+      for (const { id } of event.nodes) nodes.add(id);
+    });
+    await load.start();
+    await load.progress();
+    const [first] = cluster.nodes;
+    assert.ok(first);
+    await first.kill();
+    await load.progress();
+    await first.start();
+    await load.progress();
+    await load.verify();
+    assert.deepEqual([...nodes].sort(), ["n1", "n2", "n3"]);
   });
-  await load.start();
-  await load.progress();
-  const [first] = cluster.nodes;
-  assert.ok(first);
-  await first.kill();
-  await load.progress();
-  await first.start();
-  await load.progress();
-  await load.verify();
-  assert.deepEqual([...nodes].sort(), ["n1", "n2", "n3"]);
-});
+}
 
 test("R12: clients leave a leader that hangs with open connections", async (t) => {
   cluster = await Cluster.start();

@@ -4,6 +4,7 @@ import { afterEach, test } from "node:test";
 import { createClient } from "../../../src/clients/typescript/index.ts";
 import { MiB } from "../../../src/common/base/constants/index.ts";
 import { httpClient } from "../../http-client.ts";
+import { variants } from "../../prerequisites.ts";
 import { runCli } from "../cli/run.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 
@@ -53,7 +54,7 @@ const modes: Record<string, ClusterSetup> = {
   "a hash-routed cluster": { hashed: true },
 };
 
-for (const [mode, setup] of Object.entries(modes)) {
+for (const [mode, setup] of variants(modes)) {
   test(`quorumq compact rewrites every store of ${mode}`, async () => {
     cluster = await Cluster.start(setup);
     const env = { QUORUMQ_URL: cluster.node("n1").url };

@@ -16,7 +16,7 @@ test("R1: the leader is killed repeatedly; no acknowledged task is lost", async 
   const ledger = new Ledger(cluster);
   ledger.start();
   const gaps: number[] = [];
-  for (let i = 0; i < (isNightly ? 20 : 3); i++) {
+  for (let i = 0; i < (isNightly ? 20 : 2); i++) {
     await ledger.progress();
     const leader = await cluster.leader();
     await leader.kill();
@@ -34,7 +34,7 @@ test("R2: followers are killed repeatedly; clients notice nothing", async () => 
   cluster = await Cluster.start();
   const ledger = new Ledger(cluster);
   ledger.start();
-  for (let i = 0; i < (isNightly ? 20 : 2); i++) {
+  for (let i = 0; i < (isNightly ? 20 : 1); i++) {
     await ledger.progress(100);
     const followers = await cluster.followers();
     const follower = followers[i % followers.length];
@@ -59,7 +59,7 @@ test("R3: all nodes are killed at once; all acknowledged tasks are there after t
   cluster = await Cluster.start({ shards: 3 });
   const ledger = new Ledger(cluster);
   ledger.start();
-  for (let i = 0; i < (isNightly ? 20 : 2); i++) {
+  for (let i = 0; i < (isNightly ? 20 : 1); i++) {
     await ledger.progress();
     await Promise.all(cluster.nodes.map((node) => node.kill()));
     await Promise.all(cluster.nodes.map((node) => node.start()));
@@ -105,18 +105,20 @@ test("R11, R12: a leader that is paused for 0.2 s continues; after 3 s another o
   await ledger.verify();
 });
 
-test("R28: a node that is stopped under load transfers its leadership, exits with 0, and nothing is lost", async () => {
-  cluster = await Cluster.start({ shards: 2 });
-  const ledger = new Ledger(cluster);
-  ledger.start();
-  for (const node of cluster.nodes) {
-    await ledger.progress();
-    assert.equal(await node.end("SIGTERM"), 0);
-    await ledger.progress(50);
-    await node.start();
-  }
-  await ledger.verify();
-});
+if (isNightly) {
+  test("R28: a node that is stopped under load transfers its leadership, exits with 0, and nothing is lost", async () => {
+    cluster = await Cluster.start({ shards: 2 });
+    const ledger = new Ledger(cluster);
+    ledger.start();
+    for (const node of cluster.nodes) {
+      await ledger.progress();
+      assert.equal(await node.end("SIGTERM"), 0);
+      await ledger.progress(50);
+      await node.start();
+    }
+    await ledger.verify();
+  });
+}
 
 test("R28: a leader whose worker is busy for long transfers at once, and the worker's task continues", async () => {
   cluster = await Cluster.start();

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { isNightly } from "../../prerequisites.ts";
 import { createFeatureState } from "../feature-state.ts";
-import { addMember, removeMember, votersAre } from "./admin.ts";
+import { addMember, addMemberAtOnce, removeMember, votersAre } from "./admin.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { Ledger } from "./ledger.ts";
 
@@ -39,65 +39,69 @@ test("a single node with data grows to three without downtime, then survives the
   await ledger.verify();
 });
 
-test("schedules, limits, queue settings, unique keys and workflows survive growing to three nodes and shrinking to another one", async () => {
-  cluster = await Cluster.start({ nodes: 1, shards: 2 });
-  let asked = cluster.node("n1");
-  const checkRules = await createFeatureState(() => asked.url);
-  for (const id of ["n2", "n3"]) {
-    const node = await cluster.prepare(id, { QUORUMQ_STORAGE_NUM_SHARDS: "2" });
-    await node.launch();
-    await addMember(asked, node);
-  }
-  asked = cluster.node("n3");
-  await asked.ready();
-  await votersAre(cluster, asked, ["n1", "n2", "n3"]);
-  for (const id of ["n1", "n2"]) await removeMember(asked, id);
-  await votersAre(cluster, asked, ["n3"]);
-  for (const shard of [0, 1]) {
-    await cluster.until("n3 leads", async () => (await cluster.leader(shard)) === asked || null);
-  }
-  for (const id of ["n1", "n2"]) await cluster.node(id).kill();
-  await checkRules();
-});
+if (isNightly) {
+  test("schedules, limits, queue settings, unique keys and workflows survive growing to three nodes and shrinking to another one", async () => {
+    cluster = await Cluster.start({ nodes: 1, shards: 2 });
+    let asked = cluster.node("n1");
+    const checkRules = await createFeatureState(() => asked.url);
+    for (const id of ["n2", "n3"]) {
+      const node = await cluster.prepare(id, { QUORUMQ_STORAGE_NUM_SHARDS: "2" });
+      await node.launch();
+      await addMember(asked, node);
+    }
+    asked = cluster.node("n3");
+    await asked.ready();
+    await votersAre(cluster, asked, ["n1", "n2", "n3"]);
+    for (const id of ["n1", "n2"]) await removeMember(asked, id);
+    await votersAre(cluster, asked, ["n3"]);
+    for (const shard of [0, 1]) {
+      await cluster.until("n3 leads", async () => (await cluster.leader(shard)) === asked || null);
+    }
+    for (const id of ["n1", "n2"]) await cluster.node(id).kill();
+    await checkRules();
+  });
+}
 
-test("a node that ran without Raft grows after one restart with it", async () => {
-  const off = {
-    RAFT_ENABLED: "false",
-    RAFT_PEERS: "",
-    RAFT_PEER_HTTP_ADDRS: "",
-    RAFT_PEER_GRPC_ADDRS: "",
-  };
-  cluster = await Cluster.start({ nodes: 1, env: off });
-  const [alone] = cluster.nodes as [ClusterNode];
-  const made = await fetch(`${alone.url}/v1/tasks`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify({ queue: "q", payload: "kept" }),
+if (isNightly) {
+  test("a node that ran without Raft grows after one restart with it", async () => {
+    const off = {
+      RAFT_ENABLED: "false",
+      RAFT_PEERS: "",
+      RAFT_PEER_HTTP_ADDRS: "",
+      RAFT_PEER_GRPC_ADDRS: "",
+    };
+    cluster = await Cluster.start({ nodes: 1, env: off });
+    const [alone] = cluster.nodes as [ClusterNode];
+    const made = await fetch(`${alone.url}/v1/tasks`, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ queue: "q", payload: "kept" }),
+    });
+    const { id } = (await made.json()) as { readonly id: string };
+    await alone.end("SIGTERM");
+    const raftEnv = { RAFT_ENABLED: "true", RAFT_PEERS: `n1=127.0.0.1:${alone.raftPort}` };
+    await alone.start(raftEnv);
+    for (const name of ["n2", "n3"]) {
+      const node = await cluster.prepare(name);
+      await node.launch();
+      await addMember(alone, node);
+    }
+    await votersAre(cluster, alone, ["n1", "n2", "n3"]);
+    await alone.kill();
+    const other = cluster.node("n2");
+    const read = await cluster.until("a read", async () => {
+      const response = await fetch(`${other.url}/v1/tasks/${id}`);
+      return response.ok ? ((await response.json()) as { readonly payload: string }) : null;
+    });
+    assert.equal(read.payload, "kept");
   });
-  const { id } = (await made.json()) as { readonly id: string };
-  await alone.end("SIGTERM");
-  const raftEnv = { RAFT_ENABLED: "true", RAFT_PEERS: `n1=127.0.0.1:${alone.raftPort}` };
-  await alone.start(raftEnv);
-  for (const name of ["n2", "n3"]) {
-    const node = await cluster.prepare(name);
-    await node.launch();
-    await addMember(alone, node);
-  }
-  await votersAre(cluster, alone, ["n1", "n2", "n3"]);
-  await alone.kill();
-  const other = cluster.node("n2");
-  const read = await cluster.until("a read", async () => {
-    const response = await fetch(`${other.url}/v1/tasks/${id}`);
-    return response.ok ? ((await response.json()) as { readonly payload: string }) : null;
-  });
-  assert.equal(read.payload, "kept");
-});
+}
 
 test("R18: the leader is removed under load, and rejoins with an empty disk as a new member", async () => {
   cluster = await Cluster.start();
   const ledger = new Ledger(cluster);
   ledger.start();
-  for (let i = 0; i < 2; i++) {
+  for (let i = 0; i < (isNightly ? 2 : 1); i++) {
     await ledger.progress(100);
     const leader = await cluster.leader();
     const [via] = await cluster.followers();
@@ -128,14 +132,14 @@ async function growToFive(): Promise<void> {
   const [n4, n5] = newcomers as [ClusterNode, ClusterNode];
   const via = async () => (await cluster.followers()).find((node) => !newcomers.includes(node));
   // killed while it is a learner
-  const first = addMember((await via()) as ClusterNode, n4).catch(() => undefined);
+  const first = addMemberAtOnce((await via()) as ClusterNode, n4).catch(() => undefined);
   await n4.kill();
   await n4.launch();
   await first;
   // the leader is killed in the middle of the change
   const leader = await cluster.leader();
   const other = (await via()) as ClusterNode;
-  const second = addMember(other, n5).catch(() => undefined);
+  const second = addMemberAtOnce(other, n5).catch(() => undefined);
   await leader.kill();
   await second;
   await ledger.progress(50);
@@ -191,7 +195,7 @@ test("5.4-14 a member that reaches no other serves no writes, and waits for the 
 });
 
 test("a change that names an unknown node or shard is rejected with a reason", async () => {
-  cluster = await Cluster.start();
+  cluster = await Cluster.start({ nodes: 1 });
   const [node] = cluster.nodes as [ClusterNode];
   const gone = await fetch(`${node.url}/v1/admin/members/n9`, { method: "DELETE" });
   assert.equal(gone.status, 404);
@@ -240,14 +244,16 @@ test("a node removes itself on request and confirms it, as does every other node
   );
 });
 
-test("a cluster that has not applied any command accepts a new member", async () => {
-  cluster = await Cluster.start({ nodes: 1 });
-  const [first] = cluster.nodes as [ClusterNode];
-  for (const id of ["n2", "n3"]) {
-    const node = await cluster.prepare(id);
-    await node.launch();
-    await addMember(first, node);
-  }
-  await votersAre(cluster, first, ["n1", "n2", "n3"]);
-  await Promise.all(cluster.nodes.map((node) => node.ready()));
-});
+if (isNightly) {
+  test("a cluster that has not applied any command accepts a new member", async () => {
+    cluster = await Cluster.start({ nodes: 1 });
+    const [first] = cluster.nodes as [ClusterNode];
+    for (const id of ["n2", "n3"]) {
+      const node = await cluster.prepare(id);
+      await node.launch();
+      await addMember(first, node);
+    }
+    await votersAre(cluster, first, ["n1", "n2", "n3"]);
+    await Promise.all(cluster.nodes.map((node) => node.ready()));
+  });
+}

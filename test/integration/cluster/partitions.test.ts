@@ -1,7 +1,7 @@
 /** R6 of the catalogue of process faults: partitioned networks. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { isNightly } from "../../prerequisites.ts";
+import { isNightly, variants } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { Ledger } from "./ledger.ts";
 import { healAll, leadership, part, silence } from "./network.ts";
@@ -40,7 +40,7 @@ const ways = {
     silence(cluster, other, one),
 };
 
-for (const [way, cut] of Object.entries(ways).slice(0, isNightly ? 3 : 2)) {
+for (const [way, cut] of variants(ways)) {
   test(`R6: a leader that is cut off ${way} acknowledges nothing, and another one is elected`, async (t) => {
     const ledger = await begin();
     for (let i = 0; i < (isNightly ? 5 : 1); i++) {

@@ -1,6 +1,7 @@
 /** Shards move between real nodes while they serve. long/placement.test.ts has larger clusters. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
+import { isNightly } from "../../prerequisites.ts";
 import { Cluster } from "./cluster.ts";
 import { Ledger } from "./ledger.ts";
 import {
@@ -39,23 +40,25 @@ test("a new node takes its share, a drained one holds nothing, and it gets its s
   await ledger.verify();
 });
 
-test("an unreplicated cluster with a backlog becomes replicated, and survives the loss of a disk", async () => {
-  cluster = await Cluster.start({ hashed: true });
-  await untilSettled(cluster);
-  const ledger = new Ledger(cluster);
-  ledger.start(4, 0);
-  await cluster.until("a backlog", async () => ledger.created.size >= 200 || null);
-  await setReplicas(cluster, 3);
+if (isNightly) {
+  test("an unreplicated cluster with a backlog becomes replicated, and survives the loss of a disk", async () => {
+    cluster = await Cluster.start({ hashed: true });
+    await untilSettled(cluster);
+    const ledger = new Ledger(cluster);
+    ledger.start(4, 0);
+    await cluster.until("a backlog", async () => ledger.created.size >= 200 || null);
+    await setReplicas(cluster, 3);
 
-  const lost = cluster.node("n2");
-  await lost.kill();
-  lost.wipe();
-  await lost.launch({ QUORUMQ_REJOIN: "true" });
-  await untilSettled(
-    cluster,
-    ({ nodes }) => nodes.length === 3 && nodes.every((n) => n.isConnected),
-  );
-  assert.deepEqual(shardsOnDisk(lost), [0, 1, 2]);
-  ledger.start(0, 4);
-  await ledger.verify();
-});
+    const lost = cluster.node("n2");
+    await lost.kill();
+    lost.wipe();
+    await lost.launch({ QUORUMQ_REJOIN: "true" });
+    await untilSettled(
+      cluster,
+      ({ nodes }) => nodes.length === 3 && nodes.every((n) => n.isConnected),
+    );
+    assert.deepEqual(shardsOnDisk(lost), [0, 1, 2]);
+    ledger.start(0, 4);
+    await ledger.verify();
+  });
+}

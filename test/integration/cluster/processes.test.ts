@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { present } from "../../../src/common/base/assert.ts";
+import { isNightly } from "../../prerequisites.ts";
 import { childrenOf, runs } from "../shard-processes.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { SdkLoad } from "./sdk-load.ts";
@@ -44,23 +45,25 @@ test("nodes with one, two and three processes lose nothing when a process is kil
   await load.verify();
 });
 
-test("the shards of a node that leaves move out of its processes and into those of others", async () => {
-  cluster = await Cluster.start({
-    shards: 12,
-    env: { QUORUMQ_PROCESSES: "2", QUORUMQ_REPLICAS: "1" },
+if (isNightly) {
+  test("the shards of a node that leaves move out of its processes and into those of others", async () => {
+    cluster = await Cluster.start({
+      shards: 12,
+      env: { QUORUMQ_PROCESSES: "2", QUORUMQ_REPLICAS: "1" },
+    });
+    for (const node of cluster.nodes) await untilChildLogs(node, "became shard leader");
+    const load = new SdkLoad(cluster, { known: 2 });
+    await load.start();
+    await load.progress();
+    const first = cluster.node("n1");
+    await cluster.until("n3 is removed", async () => {
+      const { status } = await fetch(`${first.url}/v1/admin/members/n3`, { method: "DELETE" });
+      return status === 200 || status === 404 || null;
+    });
+    await untilChildLogs(cluster.node("n3"), "dropping a replica");
+    await untilChildLogs(first, "creating a replica");
+    await cluster.node("n3").kill();
+    await load.progress();
+    await load.verify();
   });
-  for (const node of cluster.nodes) await untilChildLogs(node, "became shard leader");
-  const load = new SdkLoad(cluster, { known: 2 });
-  await load.start();
-  await load.progress();
-  const first = cluster.node("n1");
-  await cluster.until("n3 is removed", async () => {
-    const { status } = await fetch(`${first.url}/v1/admin/members/n3`, { method: "DELETE" });
-    return status === 200 || status === 404 || null;
-  });
-  await untilChildLogs(cluster.node("n3"), "dropping a replica");
-  await untilChildLogs(first, "creating a replica");
-  await cluster.node("n3").kill();
-  await load.progress();
-  await load.verify();
-});
+}

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { httpClient } from "../../http-client.ts";
+import { variants } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 import { untilSettled } from "./placement.ts";
 
@@ -47,7 +48,7 @@ async function termsOf({ nodes }: Cluster): Promise<string> {
     .join();
 }
 
-for (const [name, setup] of Object.entries(setups)) {
+for (const [name, setup] of variants(setups)) {
   test(`${name}: every node enforces the quotas, and schedules report it and resume`, async () => {
     cluster = await Cluster.start(setup);
     const { nodes } = cluster;

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createClient } from "../../../src/clients/typescript/index.ts";
+import { isNightly } from "../../prerequisites.ts";
 import { runQuorumq } from "../process.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { isEven, shardsOnDisk, untilSettled } from "./placement.ts";
@@ -106,35 +107,37 @@ test("restored nodes do not serve beside another cluster, and the others join on
   assert.ok((await claimToken(n1)) > before);
 });
 
-test("a restored node hands shards to the others if there are more nodes than replicas", async () => {
-  cluster = await Cluster.start({ nodes: 4, shards: 4, env: { ...env, QUORUMQ_REPLICAS: "3" } });
-  const [n1, n2, n3, n4] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode, ClusterNode];
-  await untilSettled(cluster, (placement) => isEven(placement, 4));
-  const ids: string[] = [];
-  for (let payload = 0; payload < 40; payload++) {
-    const task = { queue: "mail", payload, idempotencyKey: `k${payload}` };
-    ids.push((await call<{ id: string }>(n1, "/v1/tasks", task)).id);
-  }
-  await backUp(n1);
+if (isNightly) {
+  test("a restored node hands shards to the others if there are more nodes than replicas", async () => {
+    cluster = await Cluster.start({ nodes: 4, shards: 4, env: { ...env, QUORUMQ_REPLICAS: "3" } });
+    const [n1, n2, n3, n4] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode, ClusterNode];
+    await untilSettled(cluster, (placement) => isEven(placement, 4));
+    const ids: string[] = [];
+    for (let payload = 0; payload < 40; payload++) {
+      const task = { queue: "mail", payload, idempotencyKey: `k${payload}` };
+      ids.push((await call<{ id: string }>(n1, "/v1/tasks", task)).id);
+    }
+    await backUp(n1);
 
-  await Promise.all([n1, n2, n4].map((node) => node.kill()));
-  for (const node of [n1, n2, n4]) node.wipe();
-  await restore(n3);
-  await Promise.all(cluster.nodes.map((node) => node.launch()));
-  await untilSettled(
-    cluster,
-    (placement) => isEven(placement, 4) && placement.shards.every((s) => s.voters.length === 3),
-  );
-  assert.equal(shardsOnDisk(n3).length, 3);
+    await Promise.all([n1, n2, n4].map((node) => node.kill()));
+    for (const node of [n1, n2, n4]) node.wipe();
+    await restore(n3);
+    await Promise.all(cluster.nodes.map((node) => node.launch()));
+    await untilSettled(
+      cluster,
+      (placement) => isEven(placement, 4) && placement.shards.every((s) => s.voters.length === 3),
+    );
+    assert.equal(shardsOnDisk(n3).length, 3);
 
-  // The other nodes must now have every task.
-  await n3.kill();
-  const claimed: string[] = [];
-  while (claimed.length < ids.length) {
-    claimed.push((await call<{ id: string }>(n2, "/v1/tasks/claim", claim)).id);
-  }
-  assert.deepEqual(claimed.toSorted(), ids.toSorted());
-});
+    // The other nodes must now have every task.
+    await n3.kill();
+    const claimed: string[] = [];
+    while (claimed.length < ids.length) {
+      claimed.push((await call<{ id: string }>(n2, "/v1/tasks/claim", claim)).id);
+    }
+    assert.deepEqual(claimed.toSorted(), ids.toSorted());
+  });
+}
 
 test("each restore of one backup raises the tokens, and revokes the resources", async () => {
   cluster = await Cluster.start({ nodes: 1, shards: 4 });

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createClient } from "../../../src/clients/typescript/index.ts";
-import { timeLimit } from "../../prerequisites.ts";
+import { isNightly, timeLimit } from "../../prerequisites.ts";
 import { type Child, Cleanup, lineOf, startChild } from "../storage-probes/machine.ts";
 import { Cluster } from "./cluster.ts";
 
@@ -60,40 +60,42 @@ test("R25: another worker gets the tasks of a killed one", async () => {
   await lineOf(second, new RegExp(`^completed ${id}$`));
 });
 
-test("R25: a worker that was paused beyond its lease can settle nothing, whichever node leads then", async () => {
-  cluster = await Cluster.start({ env });
-  const first = startWorker("first");
-  const id = await enqueue("paused");
-  const before = await claimed(first, id);
-  first.process.kill("SIGSTOP");
-  const pausedMs = performance.now();
-  const second = startWorker("second");
-  const leader = await cluster.leader();
-  await leader.kill();
-  const after = await claimed(second, id);
-  assert.ok(after.token > before.token);
-  const lateMs = after.atMs - pausedMs - leaseSeconds * 1_000;
-  assert.ok(lateMs < timeLimit(slackMs), `${lateMs} ms after the lease`);
-  // the worker still has the old token, and tries to settle with it
-  first.process.kill("SIGCONT");
-  first.process.stdin?.write("end\n");
-  await lineOf(first, new RegExp(`^lost ${id} `));
-  const url = cluster.up[0]?.url;
-  const task = (await (await fetch(`${url}/v1/tasks/${id}`)).json()) as Record<string, unknown>;
-  assert.deepEqual([task["state"], task["workerId"]], ["leased", "second"]);
-  const late = await fetch(`${url}/v1/tasks/${id}/result`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify({ state: "completed", leaseToken: String(before.token) }),
+if (isNightly) {
+  test("R25: a worker that was paused beyond its lease can settle nothing, whichever node leads then", async () => {
+    cluster = await Cluster.start({ env });
+    const first = startWorker("first");
+    const id = await enqueue("paused");
+    const before = await claimed(first, id);
+    first.process.kill("SIGSTOP");
+    const pausedMs = performance.now();
+    const second = startWorker("second");
+    const leader = await cluster.leader();
+    await leader.kill();
+    const after = await claimed(second, id);
+    assert.ok(after.token > before.token);
+    const lateMs = after.atMs - pausedMs - leaseSeconds * 1_000;
+    assert.ok(lateMs < timeLimit(slackMs), `${lateMs} ms after the lease`);
+    // the worker still has the old token, and tries to settle with it
+    first.process.kill("SIGCONT");
+    first.process.stdin?.write("end\n");
+    await lineOf(first, new RegExp(`^lost ${id} `));
+    const url = cluster.up[0]?.url;
+    const task = (await (await fetch(`${url}/v1/tasks/${id}`)).json()) as Record<string, unknown>;
+    assert.deepEqual([task["state"], task["workerId"]], ["leased", "second"]);
+    const late = await fetch(`${url}/v1/tasks/${id}/result`, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ state: "completed", leaseToken: String(before.token) }),
+    });
+    assert.deepEqual(
+      [late.status, ((await late.json()) as { code: string }).code],
+      [409, "lease_lost"],
+    );
+    second.process.stdin?.write("end\n");
+    await lineOf(second, new RegExp(`^completed ${id}$`));
+    assert.ok(!first.output.includes(`completed ${id}`));
   });
-  assert.deepEqual(
-    [late.status, ((await late.json()) as { code: string }).code],
-    [409, "lease_lost"],
-  );
-  second.process.stdin?.write("end\n");
-  await lineOf(second, new RegExp(`^completed ${id}$`));
-  assert.ok(!first.output.includes(`completed ${id}`));
-});
+}
 
 test("R26: a storm of retries with one key, through all nodes while the leader crashes, creates one task", async () => {
   cluster = await Cluster.start({ shards: 2 });

@@ -170,7 +170,7 @@ describe("without --yes", () => {
 });
 
 describe("flipped bits in tables", () => {
-  for (const seed of isNightly ? Array.from({ length: 40 }, (_, i) => i + 1) : [1, 2]) {
+  for (const seed of isNightly ? Array.from({ length: 40 }, (_, i) => i + 1) : [1]) {
     test(`lose only the damaged rows: ${seed}`, async () => {
       let state = seed;
       const random = () => {
@@ -214,14 +214,8 @@ describe("missing or damaged files", () => {
     ["all of the store", (_, store) => rmSync(store, { recursive: true }), 0],
     ["all of the shard", (shard) => rmSync(shard, { recursive: true }), -1],
   ];
-  const shortForm = [
-    "all of the vote",
-    "the header",
-    "its MANIFEST",
-    "half of a table",
-    "all of the",
-  ];
-  const isChosen = (name: string) => isNightly || shortForm.some((start) => name.startsWith(start));
+  const shortForm = ["all of the vote", "its MANIFEST", "half of a table", "all of the shard"];
+  const isChosen = (name: string) => isNightly || shortForm.includes(name);
   for (const [name, how, share] of cases.filter(([name]) => isChosen(name))) {
     test(`${name}: the remaining tasks are served`, async () => {
       const path = damagedCopy(how);

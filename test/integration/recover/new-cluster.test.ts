@@ -1,6 +1,7 @@
 /** `recover --force-new-cluster`: two of three disks are lost, and the third continues. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
+import { isNightly } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { type Ended, runQuorumq } from "../process.ts";
 
@@ -148,32 +149,34 @@ test("the remaining node becomes a cluster of its own, and grows again", async (
   );
 });
 
-test("entries that the node never received are lost, its own remain, and it yields to the former members", async () => {
-  cluster = await Cluster.start({ shards });
-  const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
-  const before = await make(n1, "before", 10);
-  await caughtUp(n1);
-  await n1.kill();
-  const after = await make(n2, "after", 10);
-  await n2.kill();
-  await n3.kill();
-  const done = await recover(n1, "--force-new-cluster", "--yes");
-  assert.equal(done.code, 0, done.stderr);
-  await n1.start();
-  for (const { id } of before) assert.equal(await state(n1, id), "ready");
-  for (const { id } of after) assert.equal(await state(n1, id), "gone");
-  // The others return with their old data, and are a majority of the old cluster.
-  await n2.launch();
-  await n3.launch();
-  await n2.ready();
-  assert.equal(await state(n2, after[0]?.id ?? ""), "ready");
-  await cluster.until("n1 stops serving", async () =>
-    (await n1.groups()).every(({ isLeader, voters }) => !isLeader && voters.join() === "n1")
-      ? true
-      : null,
-  );
-  assert.match(await (await fetch(`${n1.url}/readyz`)).text(), /belong to another cluster/);
-});
+if (isNightly) {
+  test("entries that the node never received are lost, its own remain, and it yields to the former members", async () => {
+    cluster = await Cluster.start({ shards });
+    const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
+    const before = await make(n1, "before", 10);
+    await caughtUp(n1);
+    await n1.kill();
+    const after = await make(n2, "after", 10);
+    await n2.kill();
+    await n3.kill();
+    const done = await recover(n1, "--force-new-cluster", "--yes");
+    assert.equal(done.code, 0, done.stderr);
+    await n1.start();
+    for (const { id } of before) assert.equal(await state(n1, id), "ready");
+    for (const { id } of after) assert.equal(await state(n1, id), "gone");
+    // The others return with their old data, and are a majority of the old cluster.
+    await n2.launch();
+    await n3.launch();
+    await n2.ready();
+    assert.equal(await state(n2, after[0]?.id ?? ""), "ready");
+    await cluster.until("n1 stops serving", async () =>
+      (await n1.groups()).every(({ isLeader, voters }) => !isLeader && voters.join() === "n1")
+        ? true
+        : null,
+    );
+    assert.match(await (await fetch(`${n1.url}/readyz`)).text(), /belong to another cluster/);
+  });
+}
 
 test("--accept-loss is rejected while other nodes have replicas, and for a node without a cluster", async () => {
   cluster = await Cluster.start({ shards });

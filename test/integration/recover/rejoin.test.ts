@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, test } from "node:test";
+import { isNightly } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { Ledger } from "../cluster/ledger.ts";
 
@@ -89,17 +90,21 @@ test("a node with a damaged store sets it aside and copies the state from the ot
   await ledger.verify();
 });
 
-test("an initial member with a wiped disk and --rejoin does not bootstrap, and becomes a member again", async () => {
-  cluster = await Cluster.start({ shards });
-  const [n1, n2] = cluster.nodes as [ClusterNode, ClusterNode];
-  await n1.kill();
-  n1.wipe();
-  await n1.start({ ...rejoin, RAFT_BOOTSTRAP: "true" });
-  await isWhole(n2);
-  assert.ok(!n1.log.includes("bootstrapping the cluster"));
-});
+if (isNightly) {
+  test("an initial member with a wiped disk and --rejoin does not bootstrap, and becomes a member again", async () => {
+    cluster = await Cluster.start({ shards });
+    const [n1, n2] = cluster.nodes as [ClusterNode, ClusterNode];
+    await n1.kill();
+    n1.wipe();
+    await n1.start({ ...rejoin, RAFT_BOOTSTRAP: "true" });
+    await isWhole(n2);
+    assert.ok(!n1.log.includes("bootstrapping the cluster"));
+  });
+}
 
-test("new nodes with --rejoin bootstrap a cluster", async () => {
-  cluster = await Cluster.start({ shards, env: rejoin });
-  await isWhole(cluster.nodes[0] as ClusterNode);
-});
+if (isNightly) {
+  test("new nodes with --rejoin bootstrap a cluster", async () => {
+    cluster = await Cluster.start({ shards, env: rejoin });
+    await isWhole(cluster.nodes[0] as ClusterNode);
+  });
+}
