@@ -1,6 +1,6 @@
 /**
  * Implements `Admin` by querying all shards and merging the results by id or name. Actions on many
- * tasks are logged in sequential steps of at most `constants.sliceTasks`, so that other work can run
+ * tasks are logged in sequential slices of at most `constants.sliceTasks`, so that other work can run
  * between them.
  */
 
@@ -85,7 +85,7 @@ import type {
   TaskSelection,
   TaskViewPage,
 } from "./admin.ts";
-import { countOf, skippedBy, submitStep } from "./bulk-actions.ts";
+import { countOf, skippedBy, submitSlice } from "./bulk-actions.ts";
 import {
   groupOf,
   type NodeDescription,
@@ -392,10 +392,10 @@ export class AdminRouter implements Admin {
     for (let after: string | null = ""; after !== null && count < max && !signal.aborted; ) {
       const scan: Scan = await scanNext(after, max - count);
       const found = scan.refs.map((ref) => Buffer.from(ref.id, "latin1"));
-      // At least one step follows a scan, so that a request makes progress however long that took.
+      // At least one slice follows a scan, so that a request makes progress however long that took.
       while (found.length > 0 && count < max) {
         const ids = found.splice(0, Math.min(max - count, constants.sliceTasks));
-        count += await this.step(source.id, ids, command, onResult);
+        count += await this.submitIds(source.id, ids, command, onResult);
         if (signal.aborted) break;
       }
       after = scan.end;
@@ -496,7 +496,7 @@ export class AdminRouter implements Admin {
             return { kind: "purge", tenant, queue, ids: some, states, failureReason: 0 };
           };
           if (selection.allowed?.has(queue) === false) continue;
-          if (ids.length > 0) count += await this.step(source.id, ids, command);
+          if (ids.length > 0) count += await this.submitIds(source.id, ids, command);
         }
         from = found.next;
         await this.yieldToLoop();
@@ -522,18 +522,18 @@ export class AdminRouter implements Admin {
     let count = 0;
     for (const [shard, own] of byShard) {
       if (selection.signal.aborted) break;
-      count += await this.step(shard, own, command, onResult);
+      count += await this.submitIds(shard, own, command, onResult);
     }
     return count;
   }
 
-  private async step(
+  private async submitIds(
     shard: number,
     ids: readonly Buffer[],
     command: (ids: Buffer) => Command,
     onResult?: ResultListener,
   ): Promise<number> {
-    const result = await submitStep(this.deps.shards, shard, command(Buffer.concat(ids)));
+    const result = await submitSlice(this.deps.shards, shard, command(Buffer.concat(ids)));
     onResult?.(ids, result);
     return countOf(result);
   }

@@ -85,7 +85,7 @@ export interface TaskSelection {
   /** If present, only failed tasks with this reason are selected. */
   readonly failureReason?: FailureReason | undefined;
   readonly limit: number;
-  /** Stops the action between two steps, for example when the caller disconnects. */
+  /** Stops the action between two slices, for example when the caller disconnects. */
   readonly signal: AbortSignal;
 }
 

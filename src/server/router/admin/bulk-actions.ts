@@ -1,6 +1,6 @@
 /**
  * Bulk actions on the tasks that match a filter. The caller counts them first, then changes them
- * with one call per step of at most `constants.sliceTasks`, so it can show progress and stop.
+ * with one call per slice of at most `constants.sliceTasks`, so it can show progress and stop.
  */
 
 import { constants } from "../../../common/base/constants/index.ts";
@@ -28,8 +28,8 @@ import type { ShardRoutes } from "../shard-routes.ts";
 import { locateTask } from "../task-reads.ts";
 import { scanOldest } from "./creation-order.ts";
 
-/** The time after which a step ends even if it has not reached its limit, in ms. */
-const stepMs = 1_000;
+/** The time after which a slice ends even if it has not reached its limit, in ms. */
+const sliceMs = 1_000;
 
 /** The passes over a shard, as numbered in a cursor. */
 const passes = { byId: 0, byCreation: 1 } as const;
@@ -56,7 +56,7 @@ export interface BulkSlice {
   readonly filter: BulkFilter;
   /** Task ids of 16 bytes each, or null for the tasks that match the filter. */
   readonly ids: readonly Buffer[] | null;
-  /** The `next` of the previous step, or null for the first step. */
+  /** The `next` of the previous slice, or null for the first slice. */
   readonly after: Buffer | null;
   /** From 1 to `constants.sliceTasks`. */
   readonly limit: number;
@@ -69,7 +69,7 @@ export interface BulkRouterDeps extends Pick<Effects, "clock" | "timers"> {
   readonly shards: ShardClient;
 }
 
-/** What a step has done so far. Only a retry rejects tasks (engine/queue/guard.ts). */
+/** What a slice has done so far. Only a retry rejects tasks (engine/queue/guard.ts). */
 interface Tally {
   changed: number;
   rejected: number;
@@ -124,19 +124,19 @@ export class BulkRouter {
     return { count, isExact: true };
   }
 
-  /** Runs one step. `next` is the cursor of the following step, or null after the last. */
-  async change(tenant: string, step: BulkSlice): Promise<Tally & { next: Buffer | null }> {
+  /** Runs one slice. `next` is the cursor of the following slice, or null after the last. */
+  async change(tenant: string, slice: BulkSlice): Promise<Tally & { next: Buffer | null }> {
     const tally = { changed: 0, rejected: 0 };
-    if (step.ids) {
-      await this.changeAll(tenant, step, this.groupByShard(step.ids), tally);
+    if (slice.ids) {
+      await this.changeAll(tenant, slice, this.groupByShard(slice.ids), tally);
       return { ...tally, next: null };
     }
     const { clock } = this.deps;
-    const untilMs = clock.monotonicMs() + stepMs;
-    let { after, limit } = step;
+    const untilMs = clock.monotonicMs() + sliceMs;
+    let { after, limit } = slice;
     for (;;) {
-      const chosen = await this.findNext(tenant, { ...step, after, limit });
-      await this.changeAll(tenant, step, [chosen], tally);
+      const chosen = await this.findNext(tenant, { ...slice, after, limit });
+      await this.changeAll(tenant, slice, [chosen], tally);
       limit -= chosen.refs.length;
       after = chosen.next;
       const isOver = limit <= 0 || clock.monotonicMs() >= untilMs;
@@ -172,14 +172,14 @@ export class BulkRouter {
    * Finds the next matching tasks of one shard. A cursor has the shard number, the pass and the
    * position. A retry leaves the ordered queues to a second pass, which takes their oldest tasks first.
    */
-  private async findNext(tenant: string, step: BulkSlice): Promise<Selection> {
-    const { action, after, limit } = step;
+  private async findNext(tenant: string, slice: BulkSlice): Promise<Selection> {
+    const { action, after, limit } = slice;
     const { routes } = this;
     const [shard = 0, pass = passes.byId] = after ?? [];
     const from = after?.toString("latin1", 2) ?? "";
     const reads = routes.reads(shard);
     await reads.barrier();
-    const filter = scanFilterOf(tenant, step.filter);
+    const filter = scanFilterOf(tenant, slice.filter);
     const { queue } = filter;
     const ordered =
       action.kind === "retry" ? await reads.query(orderedQueuesQuery, { tenant, queue }) : [];
@@ -243,7 +243,7 @@ export class BulkRouter {
   ): Promise<Tally> {
     const { shards } = this.deps;
     const run = async (command: Command) => {
-      const result = await submitStep(shards, shard, command);
+      const result = await submitSlice(shards, shard, command);
       const rejected = skippedBy(result).filter(({ isRejected }) => isRejected);
       return { changed: countOf(result), rejected: rejected.length };
     };
@@ -271,7 +271,7 @@ export class BulkRouter {
         const results = await Promise.all(
           refs.map(({ blockKey, offset }) => {
             const key = Buffer.from(blockKey, "latin1");
-            return submitStep(shards, shard, { kind: "cancel", tenant, key, offset });
+            return submitSlice(shards, shard, { kind: "cancel", tenant, key, offset });
           }),
         );
         const canceled = results.filter(
@@ -283,20 +283,20 @@ export class BulkRouter {
   }
 }
 
-/** Submits a step. The action spans all shards, so only a node that leads none redirects. */
-export function submitStep(shards: ShardClient, shard: number, command: Command) {
+/** Submits a slice. The action spans all shards, so only a node that leads none redirects. */
+export function submitSlice(shards: ShardClient, shard: number, command: Command) {
   const bytes = "ids" in command ? (command.ids as Buffer).length : 0;
   const hasEffect = (result: CommandResult) => !("count" in result) || result.count > 0;
   return shards.submit(shard, command, { bytes, forward: "ifLeading", hasEffect });
 }
 
-/** Returns the number of tasks that a step changed. */
+/** Returns the number of tasks that a slice changed. */
 export function countOf(result: CommandResult): number {
   if ("count" in result) return result.count;
   throw new QueueError("internal", `no count in ${result.kind}`);
 }
 
-/** Returns the tasks that a step of a retry left unchanged. */
+/** Returns the tasks that a slice of a retry left unchanged. */
 export function skippedBy(result: CommandResult): readonly SkippedTask[] {
   return result.kind === "retried" ? result.skipped : [];
 }
