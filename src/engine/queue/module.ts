@@ -23,7 +23,7 @@ import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { Queue } from "./state/queue.ts";
 import type { State, WallPositions } from "./state/state.ts";
-import type { StepHooks } from "./state/task-steps.ts";
+import type { Attachments } from "./attachments.ts";
 import type { TaskIndex } from "./task-index.ts";
 
 /** Any command or result. */
@@ -205,8 +205,8 @@ export interface QueueModule {
   readonly createLimiters?: (host: LimiterHost) => Limiters;
   /** Creates the hooks that hold tasks back (holds.ts). At most one module provides this. */
   readonly createHolds?: (state: State) => TaskHolds;
-  /** Creates the hooks of steps (state/task-steps.ts). At most one module provides this. */
-  readonly createStepHooks?: (state: State) => StepHooks;
+  /** Creates the hooks for tasks with rows of their own (attachments.ts). At most one module provides this. */
+  readonly createAttachments?: (state: State) => Attachments;
   /** Creates the hooks for the tasks that the module's objects own (owners.ts). */
   readonly createOwners?: (state: State) => Owners;
   /** Creates the index of a shard's tasks (task-index.ts). At most one module provides this. */

@@ -37,6 +37,8 @@ export interface Owners {
   blockAdded?(block: TaskBlock): void;
   /** Called when a block has lost its last task. */
   blockDropped?(block: TaskBlock): void;
+  /** Called before the columns of a task change, unless it repeats a create, claim or complete. */
+  beforeMove?(block: TaskBlock, offset: number, from: number, to: number): void;
   /** Called after the columns of the tasks have changed. */
   tasksMoved?(block: TaskBlock, series: MoveSeries): void;
   /** Returns whether tasks of the block that finish now are retained until the owner releases them. */

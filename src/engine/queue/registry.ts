@@ -165,13 +165,13 @@ export class ModuleRegistry {
     state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
     state.observers = this.modules.flatMap(({ createObserver }) => createObserver?.(state) ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);
-    for (const { createHolds, createStepHooks, createOwners, createTaskIndex } of this.modules) {
+    for (const { createHolds, createAttachments, createOwners, createTaskIndex } of this.modules) {
       state.holds = createHolds?.(state) ?? state.holds;
       const owners = createOwners?.(state);
       if (owners) state.owners.set(owners.kind, owners);
       if (owners?.heldQueues) state.heldQueues.push(owners.heldQueues);
       state.index = createTaskIndex?.(state) ?? state.index;
-      state.steps = createStepHooks?.(state) ?? state.steps;
+      state.attachments = createAttachments?.(state) ?? state.attachments;
     }
     return state;
   }

@@ -31,7 +31,6 @@ import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
-import { usesSteps } from "./state/task-steps.ts";
 import { indexFailure, isIndexedByCreation, unindexFailure } from "./state/time-indexes.ts";
 import { wallDueBase } from "./state/wall-time.ts";
 import type { TaskIndex } from "./task-index.ts";
@@ -305,8 +304,8 @@ export class Transition {
     // Before the hooks, which copy the reason into the step of the task's parent.
     if (to === failed)
       state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
-    const mayUseSteps = block.rules?.owner || block.hasOptionalColumns;
-    if (mayUseSteps && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
+    state.ownersOf(block)?.beforeMove?.(block, offset, from, to);
+    if (block.hasOptionalColumns) state.attachmentsOf(block, offset)?.beforeMove(block, offset, from, to);
     if (from === failed) this.leaveFailed(offset);
     const { queue } = block;
     const { settings } = queue;

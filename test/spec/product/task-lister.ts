@@ -39,7 +39,7 @@ export class TaskLister {
     for (const ref of (await scanTasks(shard, filter, bounds)).refs) {
       const block = findBlock(shard, ref.blockKey);
       const head = present(
-        block && headOf(shard.state.wall, block, ref.offset),
+        block && headOf(shard.state, block, ref.offset),
         "a listed task exists",
       );
       const { queue, state, failureReason, priority, attempts, maxAttempts, createdAtMs } = head;

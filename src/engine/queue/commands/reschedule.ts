@@ -5,7 +5,6 @@ import type { ChangeCountResult } from "../command.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
 import type { State } from "../state/state.ts";
-import { stepFlags, stepFlagsOf, suspendedFlags } from "../state/task-steps.ts";
 import { enqueueTasks, operations } from "../transition.ts";
 import type { TaskRefs } from "./task-refs.ts";
 import { findTasks, prefetchTasks } from "./task-refs.ts";
@@ -15,7 +14,7 @@ const changedCodec = structCodec<ChangeCountResult>("changed", { count: field.va
 
 export interface RescheduleCommand extends TaskRefs {
   readonly kind: "reschedule";
-  /** Unix time in ms. A time in the past makes the tasks ready now. Only 0 ends the sleep of a step. */
+  /** Unix time in ms. A time in the past makes the tasks ready now. Only 0 wakes a suspended task. */
   readonly atMs: number;
 }
 
@@ -33,12 +32,10 @@ const reschedule: CommandType<RescheduleCommand, ChangeCountResult> = {
     const atMs = state.dueAt(command.atMs);
     let count = 0;
     for (const [block, offset] of findTasks(state, command)) {
-      const flags = stepFlagsOf(block, offset);
-      if (flags & suspendedFlags) {
-        // At another time the task would only suspend again, so its sleep itself must end.
-        if (command.atMs !== 0 || (flags & stepFlags.awaitsSleep) === 0) continue;
-        state.steps.endSleep(block, offset);
-        count++;
+      const attachments = state.attachmentsOf(block, offset);
+      if (attachments?.waitsFor(block, offset)) {
+        // At another time the task would only suspend again, so its wait itself must end.
+        if (command.atMs === 0 && attachments.wake(block, offset)) count++;
         continue;
       }
       if (!canReschedule(state, block, offset, atMs)) continue;

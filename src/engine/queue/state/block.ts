@@ -75,8 +75,8 @@ export const col = {
   SUPERSEDED: 17,
   /** The task's position among the tasks that take turns with it (holds.ts); 0 = none. */
   POSITION: 18,
-  /** Which rows of steps the task has, and whether it is suspended (task-steps.ts); 0 = none. */
-  STEPS: 19,
+  /** Which rows a module keeps for the task, and whether it is suspended (attachments.ts); 0 = none. */
+  ATTACHMENT: 19,
   /** For an indexed task: the task's rank within its priority, smallest first. */
   RANK: 20,
   /** For an indexed task: the queue time of the last claim; 0 = none since the last retry. */

@@ -49,7 +49,7 @@ import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
-import { noStepHooks, type StepHooks } from "./task-steps.ts";
+import { type Attachments, hasAttachment } from "../attachments.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
 
 /** The wall times up to which a module has done its work. */
@@ -174,8 +174,8 @@ export class State {
   private readonly observerSets: (readonly TaskObserver[])[] = [[]];
   /** The hooks that hold tasks back. Set once, by the registry. */
   holds: TaskHolds = noHolds;
-  /** The hooks of steps and child tasks. Set once, by the registry. */
-  steps: StepHooks = noStepHooks;
+  /** The hooks for tasks with an ATTACHMENT. Set once, by the registry. */
+  attachments: Attachments | null = null;
   /** The features whose objects own tasks. Set once, by the registry. */
   readonly owners = new Map<OwnerKind, Owners>();
   /** Their `heldQueues`. */
@@ -361,6 +361,11 @@ export class State {
   /** Returns the hooks of the block's owner, if it has one. */
   ownersOf({ rules }: TaskBlock): Owners | undefined {
     return rules?.owner ? this.owners.get(rules.owner.kind) : undefined;
+  }
+
+  /** Returns the hooks of the task's attachment, if it has one. */
+  attachmentsOf(block: TaskBlock, offset: number): Attachments | null {
+    return hasAttachment(block, offset) ? this.attachments : null;
   }
 
   /** Drops a block whose last task was removed, together with its rows. */

@@ -488,7 +488,7 @@ export async function readTasks(
   const block = findBlock(shard, blockKey);
   if (block?.queue.tenant.name !== tenant) return refs.map(() => null);
   const seen = refs.map(({ offset }) => ({
-    head: headOf(shard.state.wall, block, offset),
+    head: headOf(shard.state, block, offset),
     result: block.get(col.RESULT, offset),
   }));
   const records = shard.records.tryRead(block) ?? (await shard.records.read(block));

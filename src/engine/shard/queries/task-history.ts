@@ -62,8 +62,8 @@ export function versionTagOf(
   const parts = [col.ATTEMPTS, col.TOKEN, col.UPDATED, col.DUE].map((column) =>
     block.get(column, offset).toString(36),
   );
-  const steps = block.getOptional(col.STEPS, offset);
-  if (steps > 0) parts.push(steps.toString(36));
+  const attachment = block.getOptional(col.ATTACHMENT, offset);
+  if (attachment > 0) parts.push(attachment.toString(36));
   return [state, ...parts, block.getOptional(col.HISTORY, offset)].join(".");
 }
 

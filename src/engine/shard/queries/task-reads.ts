@@ -18,9 +18,9 @@ import {
 } from "../../queue/state/block.ts";
 import { decodeBlock } from "../../queue/state/block-codec.ts";
 import { keyBytes, prefixes } from "../../queue/state/keys.ts";
-import { resultKey } from "../../queue/state/state.ts";
+import { resultKey, type State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
-import { stepNumberOf, suspensionOf } from "../../queue/state/task-steps.ts";
+import type { Attachments } from "../../queue/attachments.ts";
 import type { WallTime } from "../../queue/state/wall-time.ts";
 import type { ShardData } from "./query.ts";
 
@@ -49,7 +49,7 @@ export interface TaskRead {
   readonly runAtMs: number;
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
-  /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, or `suspensionOf`. */
+  /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, or `Attachments.waitsFor`. */
   readonly waitsFor?: string;
   readonly hasSteps?: true;
   /** These three are kept only for indexed tasks (engine/queue/task-index.ts), and are absent if 0. */
@@ -84,7 +84,7 @@ export async function readTask(
   for (let i = 0; i < readAttempts; i++) {
     const block = findBlock(shard, blockKey);
     if (!block || offset >= block.count || block.queue.tenant.name !== tenant) return null;
-    const head = headOf(shard.state.wall, block, offset);
+    const head = headOf(shard.state, block, offset);
     if (!head) return null;
     const reference = block.get(col.RESULT, offset);
     const records = shard.records.tryRead(block) ?? (await shard.records.read(block));
@@ -131,7 +131,9 @@ export interface Outcome {
 export type Head = Omit<TaskRead, "payload" | "error" | "metadata" | "result">;
 
 /** Returns the columns of a task, or null if it was removed. */
-export function headOf(wall: WallTime, block: TaskBlock, offset: number): Head | null {
+export function headOf(shard: State, block: TaskBlock, offset: number): Head | null {
+  const { wall } = shard;
+  const attachments = shard.attachmentsOf(block, offset);
   const state = stateNames[block.get(col.STATE, offset)];
   if (!state) return null;
   const leased = state === "leased";
@@ -151,7 +153,7 @@ export function headOf(wall: WallTime, block: TaskBlock, offset: number): Head |
     updatedAtMs: wall.of(block.get(col.UPDATED, offset)),
     ...(state === "ready" && block.queue.limiter && heldBy(block, offset)),
     ...(isHeld(block, offset) && { waitsFor: waitsForEarlierTask }),
-    ...(stepNumberOf(block, offset) > 0 && stepsOf(block, offset)),
+    ...(attachments?.rowsOf(block, offset) && attachedFields(attachments, block, offset)),
     ...(block.hasOptionalColumns && indexColumns(wall, block, offset)),
   };
 }
@@ -169,8 +171,8 @@ function indexColumns(wall: WallTime, block: TaskBlock, offset: number): IndexCo
   };
 }
 
-function stepsOf(block: TaskBlock, offset: number): Pick<Head, "waitsFor" | "hasSteps"> {
-  const waitsFor = suspensionOf(block, offset);
+function attachedFields(attachments: Attachments, block: TaskBlock, offset: number): Pick<Head, "waitsFor" | "hasSteps"> {
+  const waitsFor = attachments.waitsFor(block, offset);
   return { hasSteps: true, ...(waitsFor && { waitsFor }) };
 }
 

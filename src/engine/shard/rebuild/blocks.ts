@@ -35,7 +35,6 @@ import type { Queue } from "../../queue/state/queue.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
-import { stepDirectoryKey, stepNumberOf } from "../../queue/state/task-steps.ts";
 import { addDiagnosticCounts, failureKeys } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
@@ -200,7 +199,7 @@ class BlocksRebuild {
       this.writer.put(keyBytes(block.payloadKey), block.inlineRecords ? noValue : records);
     await this.keepResults(block);
     await this.keepHistory(block);
-    await this.keepSteps(block);
+    await this.keepAttachments(block);
     await this.putIndexes(block);
     this.count(block);
     for (const rebuilder of this.rebuilders) rebuilder.add(block);
@@ -244,13 +243,13 @@ class BlocksRebuild {
     }
   }
 
-  /** Copies the rows of its tasks' steps, replacing a missing directory with an empty one. */
-  private async keepSteps(block: TaskBlock): Promise<void> {
+  /** Copies the rows attached to its tasks, replacing a missing first row with an empty one. */
+  private async keepAttachments(block: TaskBlock): Promise<void> {
     for (let i = 0; i < block.count; i++) {
-      const number = stepNumberOf(block, i);
-      if (number === 0) continue;
-      this.report.maxSeq = Math.max(this.report.maxSeq, number);
-      const prefix = stepDirectoryKey(number);
+      const rows = this.state.attachmentsOf(block, i)?.rowsOf(block, i);
+      if (!rows) continue;
+      const { key: prefix, seq } = rows;
+      this.report.maxSeq = Math.max(this.report.maxSeq, seq);
       if (!(await this.source.get(keyBytes(prefix)))) {
         this.writer.put(keyBytes(prefix), noValue);
         continue;

@@ -12,7 +12,8 @@ import { ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, enumOf, field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { BlockRebuilder, PutRow } from "../../../engine/queue/module.ts";
-import { ownerIdOf } from "../../../engine/queue/owners.ts";
+import type { Attachments } from "../../../engine/queue/attachments.ts";
+import { type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
 import { fixedSize } from "../../../engine/queue/pools.ts";
 import {
   col,
@@ -25,14 +26,14 @@ import {
 import { readU48, u48String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import {
-  type StepHooks,
+  awaitedStepOf,
   stepDirectoryKey,
   stepFlags,
   stepFlagsOf,
   stepNumberOf,
   stepNumberUnit,
   suspendedFlags,
-} from "../../../engine/queue/state/task-steps.ts";
+} from "./column.ts";
 import {
   type ChildReport,
   cancelChild,
@@ -118,12 +119,25 @@ function add(state: State, item: BacklogItem): void {
   state.pendingFollowUps.add(stepBacklogPrefix);
 }
 
-export function createStepHooks(state: State): StepHooks {
+/** Returns whether a move finishes a task, or removes one that has not finished. */
+function endsTask(from: number, to: number): boolean {
+  return (to === taskState.removed || isFinished(to)) && !isFinished(from);
+}
+
+/** A task owns the children that it has invoked. */
+export function createParents(state: State): Owners {
+  return {
+    kind: "parent",
+    beforeMove(block, offset, from, to) {
+      if (endsTask(from, to)) reportToParent(state, block, offset, to);
+    },
+  };
+}
+
+export function createStepHooks(state: State): Attachments {
   return {
     beforeMove(block, offset, from, to) {
-      const isLeaving = to === taskState.removed || isFinished(to);
-      const isEnd = isLeaving && !isFinished(from);
-      if (isEnd && ownerIdOf(block, "parent")) reportToParent(state, block, offset, to);
+      const isEnd = endsTask(from, to);
       const number = stepNumberOf(block, offset);
       if (number === 0) return;
       let flags = stepFlagsOf(block, offset) & ~suspendedFlags;
@@ -140,7 +154,16 @@ export function createStepHooks(state: State): StepHooks {
       if (isFinished(from) && isQueued(to)) flags |= stepFlags.isRetried;
       setStepsColumn(state, block, offset, number * stepNumberUnit + flags);
     },
-    endSleep: (block, offset) => add(state, itemOf("wake", block, offset)),
+    waitsFor: awaitedStepOf,
+    wake(block, offset) {
+      const isAsleep = (stepFlagsOf(block, offset) & stepFlags.awaitsSleep) !== 0;
+      if (isAsleep) add(state, itemOf("wake", block, offset));
+      return isAsleep;
+    },
+    rowsOf(block, offset) {
+      const seq = stepNumberOf(block, offset);
+      return seq === 0 ? null : { key: stepDirectoryKey(seq), seq };
+    },
   };
 }
 

@@ -10,7 +10,7 @@ import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.t
 import { col, taskState, untilResumed } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
-import { stepFlags } from "../../../engine/queue/state/task-steps.ts";
+import { stepFlags } from "./column.ts";
 import { enqueueTasks, operations } from "../../../engine/queue/transition.ts";
 import type { EntryTest } from "./directory.ts";
 import { entryKind, entryState, hasSubject, kindAt, newEntry, type StepEntry } from "./entry.ts";
@@ -300,7 +300,7 @@ function suspend(state: State, steps: TaskSteps, { value }: StepChange): QueueEr
   enqueueTasks(state, operations.suspend, block, [offset], hasEnded ? 0 : dueMs);
   // A superseded unique task was canceled instead.
   if (!hasEnded && block.get(col.STATE, offset) === taskState.delayed) {
-    setStepsColumn(state, block, offset, block.get(col.STEPS, offset) + flags);
+    setStepsColumn(state, block, offset, block.get(col.ATTACHMENT, offset) + flags);
   }
   state.tally("step suspended");
   return null;

@@ -38,7 +38,7 @@ import {
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { stepRowsPrefix } from "../../../engine/queue/state/task-steps.ts";
+import { stepRowsPrefix } from "./column.ts";
 import {
   enqueueTasks,
   operations,
@@ -46,6 +46,7 @@ import {
   retryTasks,
 } from "../../../engine/queue/transition.ts";
 import {
+  createParents,
   createStepHooks,
   createStepsRebuilder,
   loadBacklogRow,
@@ -398,7 +399,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
 
 /** Hides the steps from `retryTasks`, which would drop the failed ones, or all of a completed task. */
 function retryKeepingSteps(state: State, block: TaskBlock, offset: number): boolean {
-  const column = block.get(col.STEPS, offset);
+  const column = block.get(col.ATTACHMENT, offset);
   setStepsColumn(state, block, offset, 0);
   const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
   setStepsColumn(state, block, offset, column);
@@ -435,7 +436,8 @@ export const stepsModule = {
     command: () => ({ kind: "continueSteps" }),
   },
   followUp: { prefix: stepBacklogPrefix, prefetch: () => null, apply: processStepBacklog },
-  createStepHooks,
+  createAttachments: createStepHooks,
+  createOwners: createParents,
   createRebuilder: createStepsRebuilder,
   check: checkSteps,
 } as const satisfies QueueModule;

@@ -11,7 +11,7 @@ import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts"
 import { constants } from "../../../common/base/constants/index.ts";
 import { u32String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { stepDirectoryKey, stepFlags } from "../../../engine/queue/state/task-steps.ts";
+import { stepDirectoryKey, stepFlags } from "./column.ts";
 import {
   dueOfEntry,
   entryCodec,

@@ -18,7 +18,7 @@ import {
   stepNumberOf,
   stepRowsPrefix,
   suspendedFlags,
-} from "../../../engine/queue/state/task-steps.ts";
+} from "./column.ts";
 import { stepBacklogOf, stepBacklogPrefix } from "./backlog.ts";
 import { entriesOfRow } from "./directory.ts";
 import { entryKind, entryState } from "./entry.ts";

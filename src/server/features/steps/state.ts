@@ -14,7 +14,7 @@ import {
   stepNumberOf,
   stepNumberUnit,
   suspendedFlags,
-} from "../../../engine/queue/state/task-steps.ts";
+} from "./column.ts";
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
 import { type EntryTest, StepDirectory } from "./directory.ts";
 import { entryKind, entryState, hasName, kindAt, type StepEntry } from "./entry.ts";
@@ -75,8 +75,8 @@ export class TaskSteps extends StepDirectory {
 }
 
 export function setStepsColumn(state: State, block: TaskBlock, offset: number, value: number) {
-  if (block.getOptional(col.STEPS, offset) === value) return;
-  state.setOptional(block, col.STEPS, offset, value);
+  if (block.getOptional(col.ATTACHMENT, offset) === value) return;
+  state.setOptional(block, col.ATTACHMENT, offset, value);
   state.touch(block);
 }
 

@@ -26,7 +26,7 @@ import { webhookOf } from "../../../engine/queue/state/on-finish.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { logKey } from "../../../engine/queue/state/task-history.ts";
-import { suspensionOf, usesSteps } from "../../../engine/queue/state/task-steps.ts";
+import { hasAttachment } from "../../../engine/queue/attachments.ts";
 import type {
   LoggedCondition,
   LoggedCreate,
@@ -122,7 +122,7 @@ export function findQueueTask(state: State, queue: Queue, task: TaskAddress): Ta
 /** Returns whether a feature may redirect the task's moves, or follows them up after the command. */
 export function isFollowedUp(block: TaskBlock, offset: number): boolean {
   const { rules, queue } = block;
-  if (webhookOf(block) !== undefined || usesSteps(block, offset)) return true;
+  if (webhookOf(block) !== undefined || hasAttachment(block, offset)) return true;
   if (rules === null) return false;
   if (rules.owner !== null) return true;
   const isOrdered = queue.settings?.ordered === true || block.getOptional(col.POSITION, offset) > 0;
@@ -271,7 +271,7 @@ export class TransactionCheck {
       case "settle":
         return this.checkSettle(operation, task);
       case "reschedule": {
-        const waits = block && (isWaiting(block, offset) || suspensionOf(block, offset) !== null);
+        const waits = block && (isWaiting(block, offset) || this.state.attachmentsOf(block, offset)?.waitsFor(block, offset));
         return isQueued(state) && !waits ? this.move(task, offset, taskState.ready) : wrongState;
       }
       case "retry":

@@ -79,14 +79,14 @@ export async function readQueueTasks(
 
 /** Returns null if the task is not entirely in memory. */
 function tryRead(shard: ShardData, block: TaskBlock, offset: number): TaskRead | null {
-  const head = headOf(shard.state.wall, block, offset);
+  const head = headOf(shard.state, block, offset);
   const outcome = fixedOutcome(block.get(col.RESULT, offset));
   const records = head && outcome && shard.records.tryRead(block);
   return records ? completeRead(head, records, offset, outcome) : null;
 }
 
 async function readWithoutRecord(shard: ShardData, block: TaskBlock, offset: number) {
-  const head = headOf(shard.state.wall, block, offset);
+  const head = headOf(shard.state, block, offset);
   if (head === null) return null;
   const reference = head.state === "completed" ? 0 : block.get(col.RESULT, offset);
   const error = (await readOutcome(shard, reference))?.error ?? "";

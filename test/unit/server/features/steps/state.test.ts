@@ -6,7 +6,7 @@ import { stepStates } from "../../../../../src/common/base/task/steps.ts";
 import type { TaskBlock } from "../../../../../src/engine/queue/state/block.ts";
 import { keyBytes, prefixes, u32String } from "../../../../../src/engine/queue/state/keys.ts";
 import { encodeTaskRecord } from "../../../../../src/engine/queue/state/task-record.ts";
-import { stepDirectoryKey } from "../../../../../src/engine/queue/state/task-steps.ts";
+import { stepDirectoryKey } from "../../../../../src/server/features/steps/column.ts";
 import { rebuildBlocks } from "../../../../../src/engine/shard/rebuild/blocks.ts";
 import { rebuildOtherRows } from "../../../../../src/engine/shard/rebuild/rows.ts";
 import { stepBacklogOf } from "../../../../../src/server/features/steps/backlog.ts";

@@ -1,12 +1,11 @@
 /**
- * What the core knows about durable steps: the STEPS column, and the hooks that features/steps
- * implements. A task that has neither steps nor a parent reaches none of them.
+ * What steps keep in a task's ATTACHMENT column.
  *
  * The column is the number of the task's rows times 64, plus `stepFlags`. The number is never reused,
  * unlike a block key, so the rows of a removed task can be deleted later.
  */
-import { col, type TaskBlock } from "./block.ts";
-import { u48String } from "./keys.ts";
+import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
+import { u48String } from "../../../engine/queue/state/keys.ts";
 
 export const stepFlags = {
   /** The kinds of steps for which a suspended task waits. Every move clears them. */
@@ -35,33 +34,17 @@ export function stepDirectoryKey(number: number): string {
 
 /** Returns the number of the task's rows; 0 if it has none. */
 export function stepNumberOf(block: TaskBlock, offset: number): number {
-  return Math.floor(block.getOptional(col.STEPS, offset) / stepNumberUnit);
+  return Math.floor(block.getOptional(col.ATTACHMENT, offset) / stepNumberUnit);
 }
 
 export function stepFlagsOf(block: TaskBlock, offset: number): number {
-  return block.getOptional(col.STEPS, offset) % stepNumberUnit;
-}
-
-/** Returns whether the task has steps or a parent. */
-export function usesSteps(block: TaskBlock, offset: number): boolean {
-  if (block.rules?.owner?.kind === "parent") return true;
-  return block.hasOptionalColumns && block.getOptional(col.STEPS, offset) > 0;
+  return block.getOptional(col.ATTACHMENT, offset) % stepNumberUnit;
 }
 
 /** Returns what a suspended task waits for; null for any other task. */
-export function suspensionOf(block: TaskBlock, offset: number) {
+export function awaitedStepOf(block: TaskBlock, offset: number) {
   const flags = stepFlagsOf(block, offset);
   if (flags & stepFlags.awaitsChild) return "child";
   if (flags & stepFlags.awaitsSignal) return "signal";
   return flags & stepFlags.awaitsSleep ? "sleep" : null;
 }
-
-export interface StepHooks {
-  /** Called before the columns of a task with steps or a parent change. It must move no task. */
-  beforeMove(block: TaskBlock, offset: number, from: number, to: number): void;
-  /** Ends the sleep for which a suspended task waits. */
-  endSleep(block: TaskBlock, offset: number): void;
-}
-
-/** Stands in if no module provides steps. */
-export const noStepHooks: StepHooks = { beforeMove: () => undefined, endSleep: () => undefined };
