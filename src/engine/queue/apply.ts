@@ -19,7 +19,9 @@ import type { State } from "./state/state.ts";
 export function beginEntry(state: State, leaderTimeMs: number): void {
   if (leaderTimeMs > state.counters.timeMs) state.counters.timeMs = leaderTimeMs;
   state.revoked.advanceTime();
-  for (const part of state.active) part.beginEntry();
+  for (const part of state.active) {
+    if (part.isChanged || part.dueMs <= state.counters.timeMs) part.beginEntry();
+  }
 }
 
 /** Applies commands in order. Call `prefetch` until it returns null, then `apply`. */

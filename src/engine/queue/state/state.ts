@@ -258,7 +258,7 @@ export class State {
   }
 
   /**
-   * Includes a module's state in every later entry and checkpoint. Call it on first use. Replicas
+   * Includes a module's state in the later entries and checkpoints. Call it on first use. Replicas
    * may do so at different times, so its methods must have no effect while it is unused, and must
    * not depend on the order in which modules were activated.
    */
@@ -268,7 +268,7 @@ export class State {
 
   /** Lets the active modules react to the changes of a command. */
   endCommand(): void {
-    for (const part of this.active) part.endCommand?.();
+    for (const part of this.active) if (part.isChanged) part.endCommand?.();
   }
 
   /** Makes the active modules write their changed rows to the overlay. */

@@ -24,6 +24,7 @@ export class Breakers {
    */
   readonly lastSuccessMs = new Map<Limiter, number>();
   private readonly host: LimiterHost;
+  private readonly limiters: { isChanged: boolean };
   private readonly due = new DueHeap<Breaker>();
   /** Changed since the last `refresh`. */
   private readonly changed = new Map<Breaker, Limiter>();
@@ -31,8 +32,10 @@ export class Breakers {
   private readonly unsaved = new Set<Breaker>();
   private readonly slots: TenantSlots;
 
-  constructor(host: LimiterHost) {
+  /** @param limiters - the state whose `endCommand` calls `refresh` */
+  constructor(host: LimiterHost, limiters: { isChanged: boolean }) {
     this.host = host;
+    this.limiters = limiters;
     this.slots = new TenantSlots(breakerPool, host.memory);
   }
 
@@ -49,6 +52,11 @@ export class Breakers {
     return this.due.first?.dueMs ?? Number.POSITIVE_INFINITY;
   }
 
+  private markChanged(breaker: Breaker, limiter: Limiter): void {
+    this.changed.set(breaker, limiter);
+    this.limiters.isChanged = true;
+  }
+
   /** Applies a queue's new breaker settings. */
   setRule(limiter: Limiter, rule: BreakerRule | null): void {
     const before = limiter.breakerRule;
@@ -62,14 +70,14 @@ export class Breakers {
       else if (isRetimed) {
         breaker.retime(rule.openMs, this.host.counters.timeMs);
       }
-      this.changed.set(breaker, limiter);
+      this.markChanged(breaker, limiter);
     }
   }
 
   started(limiter: Limiter, block: TaskBlock, leaseToken: number): void {
     for (const key of new Set(["", taskKeyOf(block)])) {
       const breaker = limiter.breakers.get(key);
-      if (breaker?.started(leaseToken)) this.changed.set(breaker, limiter);
+      if (breaker?.started(leaseToken)) this.markChanged(breaker, limiter);
     }
   }
 
@@ -83,7 +91,7 @@ export class Breakers {
       const rule = { threshold, openMs: limiter.breakerRule?.openMs ?? 0 };
       if (!breaker.ended(outcome, leaseToken, this.host.counters.timeMs, rule)) continue;
       if (!limiter.breakers.has(key) && !this.add(limiter, breaker)) continue;
-      this.changed.set(breaker, limiter);
+      this.markChanged(breaker, limiter);
     }
   }
 
@@ -93,7 +101,7 @@ export class Breakers {
     const breaker = limiter.breakers.get("") ?? new Breaker(limiter.queue, "");
     if (!breaker.maybeMove(move, this.host.counters.timeMs)) return false;
     if (!limiter.breakers.has("") && !this.add(limiter, breaker)) return false;
-    this.changed.set(breaker, limiter);
+    this.markChanged(breaker, limiter);
     return true;
   }
 
@@ -127,7 +135,7 @@ export class Breakers {
     for (let first = this.due.first; first && first.dueMs <= timeMs; first = this.due.first) {
       this.due.remove(first);
       const limiter = limiterOf(first);
-      if (limiter) this.changed.set(first, limiter);
+      if (limiter) this.markChanged(first, limiter);
     }
   }
 
@@ -169,7 +177,7 @@ export class Breakers {
     breaker.changedMs = input.u48();
     breaker.isSaved = true;
     if (breaker.failures > 0) this.keep(limiter, breaker);
-    this.changed.set(breaker, limiter);
+    this.markChanged(breaker, limiter);
   }
 
   /** Called once, after all rows are loaded. */

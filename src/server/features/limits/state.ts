@@ -58,6 +58,9 @@ import { type KeyQueueRow, putRow } from "./rows.ts";
 import { shareOf } from "./sharing.ts";
 
 export class ShardLimiters implements Limiters, ActiveState {
+  dueMs = Number.POSITIVE_INFINITY;
+  isChanged = false;
+  unsavedRows = 0;
   /** By `limitKey`. */
   readonly limits = new Map<string, Limit>();
   /** The limits that have settings. */
@@ -86,7 +89,7 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   constructor(host: LimiterHost) {
     this.host = host;
-    this.breakers = new Breakers(host);
+    this.breakers = new Breakers(host, this);
     this.timers = new KeyTimers(host);
     this.parking = new Parking(host, this, this.timers);
     this.evictedPools = new EvictedPools(host, this.timers);
@@ -94,10 +97,6 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   get keyQueueCount(): number {
     return this.keyQueueIds.size;
-  }
-
-  get unsavedRows(): number {
-    return this.unsaved.size + this.breakers.unsavedRows + this.parking.unsavedRows;
   }
 
   /** The next queue time at which a pool or breaker is due, in ms; Infinity = none. */
@@ -176,7 +175,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       unkeyed.ready = queue.ready[priority] as number;
       limiter.keyQueues.set(keyQueueName(priority, ""), unkeyed);
       limiter.available[priority] = 0;
-      this.keyQueues.add(unkeyed);
+      this.markChanged(unkeyed);
     }
     const keyQueue = new KeyQueue(limiter, priority, key, this.nextKeyQueueId());
     roundRobin.users++;
@@ -215,11 +214,11 @@ export class ShardLimiters implements Limiters, ActiveState {
     }
     if (keyQueue === null) {
       (limiter.available[priority] as number) += count;
-      this.limiters.add(limiter);
+      this.markLimiter(limiter);
       return;
     }
     keyQueue.ready += count;
-    this.keyQueues.add(keyQueue);
+    this.markChanged(keyQueue);
     this.parking.touch(keyQueue);
   }
 
@@ -239,14 +238,14 @@ export class ShardLimiters implements Limiters, ActiveState {
     if (keyQueue === null || keyQueue.key === "") return;
     keyQueue.leased += count;
     if (count < 0) this.parking.touch(keyQueue);
-    for (const other of keyQueue.lock?.keyQueues ?? []) this.keyQueues.add(other);
-    this.keyQueues.add(keyQueue);
+    for (const other of keyQueue.lock?.keyQueues ?? []) this.markChanged(other);
+    this.markChanged(keyQueue);
     for (const pool of keyQueue.pools) this.lease(pool, count);
   }
 
   private lease(pool: PermitPool, count: number): void {
     pool.leased += count;
-    this.pools.add(pool);
+    this.markPool(pool);
   }
 
   /** Returns the pools from which the block's tasks take permits. */
@@ -271,7 +270,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       if (keyQueue) keyQueue.lastToken = leaseToken;
     }
     for (const pool of this.poolsOf(block)) {
-      if (pool.use(count * costOf(block), timeMs)) this.pools.add(pool);
+      if (pool.use(count * costOf(block), timeMs)) this.markPool(pool);
     }
   }
 
@@ -281,7 +280,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     if (more === 0) return;
     for (const pool of this.poolsOf(block)) {
       const isRateLimited = more > 0 ? pool.use(more, timeMs) : pool.refund(-more, sinceMs, timeMs);
-      if (isRateLimited) this.pools.add(pool);
+      if (isRateLimited) this.markPool(pool);
     }
   }
 
@@ -299,14 +298,14 @@ export class ShardLimiters implements Limiters, ActiveState {
     for (const limiter of need > 1 ? pool.limit.limiters : [])
       if (limiter.queue.id === task.queueId) limiter.lastCost = need;
     pool.savesFor = task;
-    this.pools.add(pool);
+    this.markPool(pool);
   }
 
   /** Forgets the pool's costly task. If that task is still first, the next claim finds it again. */
   stopSaving(pool: PermitPool): void {
     pool.need = 1;
     pool.savesFor = null;
-    this.pools.add(pool);
+    this.markPool(pool);
   }
 
   private stopSavingFor({ id }: Queue): void {
@@ -316,7 +315,7 @@ export class ShardLimiters implements Limiters, ActiveState {
   /** Moves a key queue that has completed its turn to the end of the round robin. */
   endTurn(keyQueue: KeyQueue): void {
     keyQueue.taken = 0;
-    this.keyQueues.add(keyQueue);
+    this.markChanged(keyQueue);
     if (keyQueue.ready > 0) this.parking.enqueue(keyQueue, false);
   }
 
@@ -330,12 +329,23 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   markChanged(keyQueue: KeyQueue): void {
     this.keyQueues.add(keyQueue);
+    this.isChanged = true;
+  }
+
+  private markPool(pool: PermitPool): void {
+    this.pools.add(pool);
+    this.isChanged = true;
+  }
+
+  private markLimiter(limiter: Limiter): void {
+    this.limiters.add(limiter);
+    this.isChanged = true;
   }
 
   /** Records that a claim ended during a key queue's turn, after `taken` tasks. */
   suspendTurn(keyQueue: KeyQueue, taken: number): void {
     keyQueue.taken = taken;
-    this.keyQueues.add(keyQueue);
+    this.markChanged(keyQueue);
   }
 
   // Operator settings
@@ -374,7 +384,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     pool?.expire(this.host.counters.timeMs);
     change();
     pool?.applyRule();
-    if (pool) this.pools.add(pool);
+    if (pool) this.markPool(pool);
   }
 
   /** Sets this shard's allocation of a limit. */
@@ -440,7 +450,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     pool.override = override;
     pool.window.retime(before, pool.rate, timeMs);
     if (pool.savesFor) this.stopSaving(pool);
-    this.pools.add(pool);
+    this.markPool(pool);
   }
 
   private poolOf(limit: Limit, key: string): PermitPool {
@@ -451,7 +461,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       limit.keys.set(key, pool);
       if (limit.remotePools.has(pool))
         limit.memory.charge(remoteKeyPool, limit.tenant, remoteKeyBytes);
-      if (this.evictedPools.take(pool)) this.pools.add(pool);
+      if (this.evictedPools.take(pool)) this.markPool(pool);
     }
     return pool;
   }
@@ -509,7 +519,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       JSON.stringify([[...new Set(names)], rule]);
     if (!isSame) this.parking.unblockAll(limiter);
     this.breakers.setRule(limiter, rule);
-    this.limiters.add(limiter);
+    this.markLimiter(limiter);
     const before = limiter.limits;
     for (const pool of limiter.pools) this.lease(pool, -queue.occupied);
     for (const limit of before) limit.limiters.delete(limiter);
@@ -541,7 +551,7 @@ export class ShardLimiters implements Limiters, ActiveState {
         saveKey(overlay, limit, key);
       }
       pool.applyRule();
-      this.pools.add(pool);
+      this.markPool(pool);
     }
     memory.charge(remoteKeyPool, tenant, remoteKeyBytes * remotePools.size);
     const limiters = [...limit.limiters].sort((a, b) => a.queue.id - b.queue.id);
@@ -558,7 +568,7 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   /** Attaches a key queue to the pools of its key. */
   private join(keyQueue: KeyQueue): void {
-    this.keyQueues.add(keyQueue);
+    this.markChanged(keyQueue);
     if (keyQueue.key === "") return;
     if (keyQueue.limiter.queue.settings?.ordered === true) attachLock(this.host, keyQueue);
     const limits = keyQueue.limiter.limits.filter(
@@ -582,7 +592,7 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   pauseChanged(queue: Queue): void {
     const limiter = this.byQueue.get(queue);
-    if (limiter) this.limiters.add(limiter);
+    if (limiter) this.markLimiter(limiter);
     this.stopSavingFor(queue);
   }
 
@@ -593,7 +603,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     const { timeMs } = this.host.counters;
     for (let pool = this.due.first; pool && pool.dueMs <= timeMs; pool = this.due.first) {
       this.due.remove(pool);
-      this.pools.add(pool);
+      this.markPool(pool);
     }
     this.breakers.advanceTime(({ queue }) => this.byQueue.get(queue));
     this.endCommand();
@@ -602,19 +612,26 @@ export class ShardLimiters implements Limiters, ActiveState {
   endCommand(): void {
     this.host.wake(this);
     this.refresh();
+    this.isChanged = this.needsRefresh;
+    this.dueMs = this.nextMs;
+    this.unsavedRows = this.unsaved.size + this.breakers.unsavedRows + this.parking.unsavedRows;
+  }
+
+  private get needsRefresh(): boolean {
+    const changed = this.pools.size + this.keyQueues.size + this.limiters.size;
+    return changed > 0 || this.breakers.hasChanged;
   }
 
   /** Recomputes which tasks can be claimed. */
   refresh(): void {
-    const changed = this.pools.size + this.keyQueues.size + this.limiters.size;
-    if (changed > 0 || this.breakers.hasChanged) this.refreshAll();
+    if (this.needsRefresh) this.refreshAll();
   }
 
   /** Returns the key queues that joined or left their round robin. */
   private refreshAll(): readonly KeyQueue[] {
     for (const [{ key }, limiter] of this.breakers.refresh()) {
-      this.limiters.add(limiter);
-      for (const keyQueue of limiter.keyQueuesOf(key)) this.keyQueues.add(keyQueue);
+      this.markLimiter(limiter);
+      for (const keyQueue of limiter.keyQueuesOf(key)) this.markChanged(keyQueue);
     }
     for (const pool of this.pools) this.refreshPool(pool);
     if (this.pools.size > 0) this.pools = new Set();
@@ -654,9 +671,9 @@ export class ShardLimiters implements Limiters, ActiveState {
       pool.savesFor = null;
       this.saving.delete(pool);
     }
-    for (const keyQueue of pool.keyQueues) this.keyQueues.add(keyQueue);
+    for (const keyQueue of pool.keyQueues) this.markChanged(keyQueue);
     if (key === null && wasBlocked !== pool.isBlocked) {
-      for (const limiter of limit.limiters) this.limiters.add(limiter);
+      for (const limiter of limit.limiters) this.markLimiter(limiter);
     }
     this.wait(pool, isSpent);
     this.unsaved.add(pool);
@@ -694,7 +711,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     const roundRobin = limiter.roundRobins[priority] ?? null;
     // The key queue was dropped together with its round robin.
     if (roundRobin === null) return keyQueue.hasTurn;
-    this.limiters.add(limiter);
+    this.markLimiter(limiter);
     this.unsaved.add(keyQueue);
     let open = isActive ? keyQueue.ready : 0;
     for (const pool of keyQueue.pools) open = Math.min(open, pool.free);
@@ -763,6 +780,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     this.unsaved.clear();
     this.breakers.save();
     this.parking.save();
+    this.unsavedRows = 0;
   }
 
   /** Loads a key queue from its row. */
@@ -788,7 +806,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       return;
     }
     limiter.keyQueues.set(keyQueueName(priority, ""), keyQueue);
-    this.keyQueues.add(keyQueue);
+    this.markChanged(keyQueue);
   }
 
   /** Loads a breaker from its row. */
@@ -799,7 +817,7 @@ export class ShardLimiters implements Limiters, ActiveState {
   providePool(limit: Limit, key: string | null): PermitPool {
     const pool = key === null ? limit.all : this.poolOf(limit, key);
     pool.isSaved = true;
-    this.pools.add(pool);
+    this.markPool(pool);
     return pool;
   }
 

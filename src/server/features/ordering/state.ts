@@ -153,6 +153,7 @@ interface QueueKeys {
 }
 
 export class ShardKeyOrder implements TaskHolds, ActiveState {
+  dueMs = Number.POSITIVE_INFINITY;
   /** The number of keys whose tasks have positions. */
   keyCount = 0;
   residentCount = 0;
@@ -182,7 +183,7 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     const id = orderedKeyId(queueId, key);
     const cached = this.cache.get(id);
     const ordered = cached ?? this.readStored(id);
-    if (ordered && !cached) this.cache.set(id, ordered);
+    if (ordered && !cached) this.addToCache(ordered);
     return ordered;
   }
 
@@ -194,9 +195,15 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     return ordered;
   }
 
-  /** Bounds the cache of stored keys. */
+  private addToCache(ordered: OrderedKey): void {
+    this.cache.set(ordered.id, ordered);
+    if (this.cache.size > 2 * constants.residentKeys) this.dueMs = 0;
+  }
+
+  /** Clears the cache of stored keys, which has exceeded its bound. */
   beginEntry(): void {
-    if (this.cache.size > 2 * constants.residentKeys) this.cache.clear();
+    this.cache.clear();
+    this.dueMs = Number.POSITIVE_INFINITY;
   }
 
   storedCounts(queueId: number): StoredCounts {
@@ -396,8 +403,9 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     const { id, key, rows } = ordered;
     if (rows === "none") return;
     const [map, name] = rows === "resident" ? [all, key] : [this.cache, id];
-    if (change > 0) map.set(name, ordered);
-    else map.delete(name);
+    if (change < 0) map.delete(name);
+    else if (rows === "resident") all.set(key, ordered);
+    else this.addToCache(ordered);
     if (rows === "resident") this.residentCount += change;
     else stored.all += change;
     if (rows === "blocked") stored.blocked += change;
