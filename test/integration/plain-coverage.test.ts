@@ -9,7 +9,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { Session } from "node:inspector/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, before, test } from "node:test";
+import { after, before, describe, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
@@ -96,9 +96,9 @@ interface Protocol {
   settle(task: Message): Promise<unknown>;
 }
 
-async function post(path: string, body: object): Promise<Message> {
+async function post(path: string, body: object, method = "POST"): Promise<Message> {
   const response = await fetch(`http://${addresses.http.replace("http://", "")}/v1${path}`, {
-    method: "POST",
+    method,
     headers: { "content-type": "application/json" },
     body: JSON.stringify(body),
   });
@@ -149,43 +149,95 @@ async function openGrpc(): Promise<Protocol> {
   };
 }
 
-for (const [name, open] of Object.entries({ HTTP: openHttp, gRPC: openGrpc })) {
-  test(`a plain create, claim and settle over ${name} execute no file of a feature`, async (t) => {
-    const protocol = await open();
-    const executed = new Map<string, string[]>();
-    const measure = async <Result>(operation: string, run: () => Promise<Result>) => {
-      await takeExecutedFiles();
-      const result = await run();
-      executed.set(operation, await takeExecutedFiles());
-      return result;
-    };
-    // The first round creates the queue. The second one replaces its results.
-    for (const key of ["first", "second"]) {
-      await measure("create", () => protocol.create({}));
-      await measure("create with an idempotency key", () =>
-        protocol.create({ idempotencyKey: `${name} ${key}` }),
-      );
-      for (let i = 0; i < 2; i++) {
-        const task = await measure("claim", () => protocol.claim());
-        await measure("settle", () => protocol.settle(task));
-      }
+async function checkPlainOperations(t: TestContext, open: () => Promise<Protocol>): Promise<void> {
+  const protocol = await open();
+  const executed = new Map<string, string[]>();
+  const measure = async <Result>(operation: string, run: () => Promise<Result>) => {
+    await takeExecutedFiles();
+    const result = await run();
+    executed.set(operation, await takeExecutedFiles());
+    return result;
+  };
+  // The first round creates the queue. The second one replaces its results.
+  for (const key of ["first", "second"]) {
+    await measure("create", () => protocol.create({}));
+    await measure("create with an idempotency key", () =>
+      protocol.create({ idempotencyKey: `${t.name} ${key}` }),
+    );
+    for (let i = 0; i < 2; i++) {
+      const task = await measure("claim", () => protocol.claim());
+      await measure("settle", () => protocol.settle(task));
     }
-    for (const [operation, files] of executed) t.diagnostic(`${operation}: ${files.length} files`);
-    for (const [operation, files] of executed) {
-      assert.ok(
-        files.includes("engine/queue/transition.ts"),
-        `the coverage of a ${operation} is recorded`,
-      );
-      assert.deepEqual(
-        files.filter((file) => optionalFiles.some((pattern) => pattern.test(file))),
-        [],
-        operation,
-      );
-    }
-  });
+  }
+  for (const [operation, files] of executed) t.diagnostic(`${operation}: ${files.length} files`);
+  for (const [operation, files] of executed) {
+    assert.ok(
+      files.includes("engine/queue/transition.ts"),
+      `the coverage of a ${operation} is recorded`,
+    );
+    assert.deepEqual(
+      files.filter((file) => optionalFiles.some((pattern) => pattern.test(file))),
+      [],
+      operation,
+    );
+  }
 }
 
-// Last, because a shard's limiters take part in every entry from their first use on.
+/** Leaves waiting and leased tasks of every feature in other queues. */
+async function useFeaturesElsewhere(): Promise<void> {
+  const create = (queue: string, fields: Message = {}) =>
+    post("/tasks", { queue, payload: 1, ...fields });
+  const claim = (queue: string) => post("/tasks/claim", { queues: [queue] });
+  await post("/limits/l", { concurrency: 1, rate: 1, keyConcurrency: 1 }, "PUT");
+  const settings = {
+    limited: { limits: ["l"] },
+    keyed: {},
+    ordered: { ordered: true },
+    breaker: { breakerFailures: 1 },
+    indexed: { singleShard: true, eventLogSize: 100 },
+  };
+  for (const [queue, fields] of Object.entries(settings)) {
+    await post(`/queues/${queue}`, fields, "PUT");
+    for (const fairnessKey of ["a", "a", "b"]) await create(queue, { fairnessKey });
+    const { id, leaseToken } = await claim(queue);
+    if (queue === "breaker")
+      await post(`/tasks/${id}/result`, { state: "failed", error: "e", leaseToken });
+  }
+  const first = { name: "first", queue: "graph", payload: 1 };
+  await post("/workflows", { tasks: [first, { ...first, name: "second", after: ["first"] }] });
+  await post("/batches", { id: "b" });
+  await create("members", { batchId: "b" });
+  await post("/tasks/unique", { queue: "unique", payload: 1, uniqueKey: "u" });
+  await create("hooked", { webhook: "https://receiver.example/done" });
+  await post("/workers/subscriptions", {
+    callbackUrl: "https://worker.example/wake",
+    queues: ["idle"],
+  });
+  await create("parents");
+  const { id: taskId, leaseToken } = await claim("parents");
+  const task = { queue: "children", payload: 1 };
+  await post("/tasks/steps", {
+    items: [{ taskId, leaseToken, op: "invoke", name: "child", task }],
+  });
+  for (const queue of ["graph", "members", "unique", "hooked", "children"]) await claim(queue);
+}
+
+const protocols = Object.entries({ HTTP: openHttp, gRPC: openGrpc });
+
+for (const [name, open] of protocols) {
+  test(`a plain create, claim and settle over ${name} execute no file of a feature`, (t) =>
+    checkPlainOperations(t, open));
+}
+
+describe("while other queues of the shard use features", () => {
+  before(useFeaturesElsewhere);
+  for (const [name, open] of protocols) {
+    test(`a plain create, claim and settle over ${name} execute none of their files`, (t) =>
+      checkPlainOperations(t, open));
+  }
+});
+
+// Last, because the queue of the plain tasks gets a limiter.
 test("a create with a fairness key executes only the limiters of all features", async (t) => {
   const protocol = await openHttp();
   await protocol.create({ fairnessKey: "k" });
