@@ -201,7 +201,7 @@ module.exports = {
     rule(
       "schemas-are-portable",
       { path: inSrc(...schemas) },
-      { path: "^src/", pathNot: inSrc("common/base/", "common/api/", ...schemas) },
+      { path: "^src/", pathNot: inSrc("common/base/", "common/api/", "server/features/[^/]+/constants\\.ts", ...schemas) },
     ),
     rule(
       "node-knows-features-through-the-list",

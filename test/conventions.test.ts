@@ -90,17 +90,24 @@ function pureSources(): Set<Source> {
 }
 
 describe("code", () => {
-  test("the core names no workflow, batch or single-shard queue outside the shared tables", () => {
-    const core = /^src\/(.+\/)?(base|queue|shard|router|raft|storage|transport)\//;
-    const tables =
-      /\/base\/(constants\/|errors\.ts|task\/(fields|home-shard|metadata|owner|queue-settings|references)\.ts)/;
-    const names = /workflow|single.?shard|batchId|"batch"|batch_closed|eventLog|maxCompleted/gi;
-    const files = inSrc.filter(({ path }) => core.test(path) && !tables.test(path));
-    assert.ok(files.some(({ path }) => path.endsWith("engine/queue/transition.ts")));
-    const found = files.flatMap(({ path, code }) =>
-      (code.match(names) ?? []).map((name) => `${path}: ${name}`),
-    );
-    assert.deepEqual(found, []);
+  test("only the shared tables name workflows, batches or single-shard queues below the features", () => {
+    const below = /^src\/(common|engine|server\/(auth|edge|monitoring|router))\//;
+    const tables = [
+      "common/api/schemas/queues.ts",
+      "common/api/schemas/tasks.ts",
+      "common/base/constants/index.ts",
+      "common/base/errors.ts",
+      "common/base/task/fields.ts",
+      "common/base/task/home-shard.ts",
+      "common/base/task/metadata.ts",
+      "common/base/task/owner.ts",
+      "common/base/task/queue-settings.ts",
+      "common/base/task/references.ts",
+      "server/auth/rights.ts",
+    ];
+    const names = /workflow|single.?shard|batchId|"batch"|batch_closed|eventLog|maxCompleted/i;
+    const found = inSrc.filter(({ path, code }) => below.test(path) && names.test(code));
+    assert.deepEqual(found.map(({ path }) => path.slice("src/".length)).sort(), tables);
   });
 
   test("the core and the features' state machines are deterministic and synchronous", () => {

@@ -12,6 +12,7 @@
 import type { ByteReader, ByteWriter } from "../../common/base/bytes.ts";
 import type { Calendar } from "../../common/base/calendar.ts";
 import { structCodec } from "../../common/base/codec.ts";
+import type { Attachments } from "./attachments.ts";
 import type { Footprint, JobAdmission } from "./footprint.ts";
 import type { RetryGuard } from "./guard.ts";
 import type { TaskHolds } from "./holds.ts";
@@ -23,7 +24,6 @@ import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { Queue } from "./state/queue.ts";
 import type { State, WallPositions } from "./state/state.ts";
-import type { Attachments } from "./attachments.ts";
 import type { TaskIndex } from "./task-index.ts";
 
 /** Any command or result. */

@@ -305,7 +305,8 @@ export class Transition {
     if (to === failed)
       state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
     state.ownersOf(block)?.beforeMove?.(block, offset, from, to);
-    if (block.hasOptionalColumns) state.attachmentsOf(block, offset)?.beforeMove(block, offset, from, to);
+    if (block.hasOptionalColumns)
+      state.attachmentsOf(block, offset)?.beforeMove(block, offset, from, to);
     if (from === failed) this.leaveFailed(offset);
     const { queue } = block;
     const { settings } = queue;

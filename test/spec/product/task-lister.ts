@@ -38,10 +38,7 @@ export class TaskLister {
     const tasks: ListedTask[] = [];
     for (const ref of (await scanTasks(shard, filter, bounds)).refs) {
       const block = findBlock(shard, ref.blockKey);
-      const head = present(
-        block && headOf(shard.state, block, ref.offset),
-        "a listed task exists",
-      );
+      const head = present(block && headOf(shard.state, block, ref.offset), "a listed task exists");
       const { queue, state, failureReason, priority, attempts, maxAttempts, createdAtMs } = head;
       let known = this.contents.get(ref.id);
       // An idempotency key yields the same id again after its first task was deleted.

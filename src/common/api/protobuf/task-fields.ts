@@ -48,8 +48,7 @@ export function readTaskField(
 ): TaskFields | null {
   let value: number | string;
   if (field.form === "number") value = reader.double();
-  // Thousands of consecutive tasks have the same batch.
-  else value = field.name === "batchId" ? reader.name() : reader.text();
+  else value = field.form === "text" && field.isShared ? reader.name() : reader.text();
   if (value === "" || value === 0) return into;
   const fields = (into ?? {}) as Record<string, unknown>;
   const before = fields[field.name];

@@ -1,14 +1,13 @@
 /**
- * Every size limit and timeout of the system, with its unit and its reason. If a value is
- * configurable, the constant is the default and `*Max` is the highest accepted value. On a small
- * machine, budget.ts lowers the bounds on memory and connections.
+ * The size limits and timeouts of the system, each with its unit and its reason. A feature may keep
+ * those that only it uses in its `constants.ts`. If a value is configurable, the constant is the
+ * default and `*Max` is the highest accepted value. On a small machine, budget.ts lowers the bounds
+ * on memory and connections.
  */
 
 import { assert } from "../assert.ts";
-import { batchConstants } from "./batches.ts";
 import { clientConstants } from "./client.ts";
 import { electionConstants } from "./elections.ts";
-import { eventLogConstants } from "./event-log.ts";
 import { identityConstants } from "./identity.ts";
 import { importConstants } from "./import.ts";
 import { outboundConstants } from "./outbound.ts";
@@ -17,9 +16,8 @@ import { scheduleConstants } from "./schedules.ts";
 import { stepConstants } from "./steps.ts";
 import { telemetryConstants } from "./telemetry.ts";
 import { tenancyConstants } from "./tenancy.ts";
-import { transactionConstants } from "./transactions.ts";
+import { sharedTransactionConstants } from "./transactions.ts";
 import { webhookConstants } from "./webhooks.ts";
-import { workflowConstants } from "./workflows.ts";
 
 export const KiB = 1024;
 export const GiB = 1024 * 1024 * 1024;
@@ -51,7 +49,7 @@ export const constants = {
   /** The payload bytes of existing unique tasks after which a batch response includes no more. */
   uniqueResponseBytes: 4 * MiB,
   /** Items in a list within a batch item. The longest is a workflow task's `after`. */
-  itemListItems: workflowConstants.workflowTasks - 1,
+  itemListItems: 1_999,
   /** Artifacts per result. */
   artifacts: 32,
   /** Tasks in one claim. */
@@ -646,7 +644,6 @@ export const constants = {
   rejectionLogEntries: 1024,
   ...clientConstants,
   ...electionConstants,
-  ...batchConstants,
   ...identityConstants,
   ...importConstants,
   ...outboundConstants,
@@ -654,10 +651,8 @@ export const constants = {
   ...scheduleConstants,
   ...telemetryConstants,
   ...webhookConstants,
-  ...workflowConstants,
   ...stepConstants,
-  ...transactionConstants,
-  ...eventLogConstants,
+  ...sharedTransactionConstants,
   ...placementConstants,
 } as const;
 

@@ -105,6 +105,8 @@ interface StringRule {
   readonly form: "text";
   /** What the value refers to, which determines the right to set it. */
   readonly names: Reference;
+  /** Whether thousands of consecutive tasks have the same value, so that decoders cache it. */
+  readonly isShared?: true;
   /** The allowed values, for an enumeration. */
   readonly choices?: readonly string[];
   /** Description for error messages, such as "an http or https URL". */
@@ -371,6 +373,7 @@ export const taskFields: {
   batchId: {
     form: "text",
     names: "batchMember",
+    isShared: true,
     kind: "a batch's ID",
     charsMax: 128,
     pattern: "^[A-Za-z0-9._:-]+$",

@@ -17,6 +17,9 @@ export function homeShardOfQueue(tenant: string, queue: string, shards: number):
   return shards === 1 ? 0 : fnvModOfString(`${tenant}\0${queue}`, shards);
 }
 
+/** The setting with which a queue requires its home shard. */
+export const homeShardSetting = "singleShard";
+
 /** Returns the shard that must store all tasks of a queue with these settings; null = any. */
 export function requiredShardOf(
   tenant: string,
@@ -24,5 +27,5 @@ export function requiredShardOf(
   settings: QueueSettings | null | undefined,
   shards: number,
 ): number | null {
-  return settings?.singleShard ? homeShardOfQueue(tenant, queue, shards) : null;
+  return settings?.[homeShardSetting] ? homeShardOfQueue(tenant, queue, shards) : null;
 }

@@ -19,6 +19,7 @@ import { Slab } from "../../../common/base/slab.ts";
 import type { OwnerKind, TaskOwner } from "../../../common/base/task/owner.ts";
 import { needsTaskIndex } from "../../../common/base/task/queue-settings.ts";
 import type { ActiveState } from "../active-state.ts";
+import { type Attachments, hasAttachment } from "../attachments.ts";
 import type { Settings } from "../command.ts";
 import type { RetryGuard } from "../guard.ts";
 import { noHolds, type TaskHolds } from "../holds.ts";
@@ -49,7 +50,6 @@ import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
-import { type Attachments, hasAttachment } from "../attachments.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
 
 /** The wall times up to which a module has done its work. */

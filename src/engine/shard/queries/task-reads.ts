@@ -5,6 +5,7 @@ import {
   taskStates,
   waitsForEarlierTask,
 } from "../../../common/base/task/state.ts";
+import type { Attachments } from "../../queue/attachments.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
 import {
@@ -20,7 +21,6 @@ import { decodeBlock } from "../../queue/state/block-codec.ts";
 import { keyBytes, prefixes } from "../../queue/state/keys.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
-import type { Attachments } from "../../queue/attachments.ts";
 import type { WallTime } from "../../queue/state/wall-time.ts";
 import type { ShardData } from "./query.ts";
 
@@ -171,7 +171,11 @@ function indexColumns(wall: WallTime, block: TaskBlock, offset: number): IndexCo
   };
 }
 
-function attachedFields(attachments: Attachments, block: TaskBlock, offset: number): Pick<Head, "waitsFor" | "hasSteps"> {
+function attachedFields(
+  attachments: Attachments,
+  block: TaskBlock,
+  offset: number,
+): Pick<Head, "waitsFor" | "hasSteps"> {
   const waitsFor = attachments.waitsFor(block, offset);
   return { hasSteps: true, ...(waitsFor && { waitsFor }) };
 }

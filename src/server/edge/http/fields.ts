@@ -6,6 +6,7 @@ import { exceedsBytes } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes, QueueError } from "../../../common/base/errors.ts";
 import { parseTime } from "../../../common/base/rfc3339.ts";
+import { homeShardSetting } from "../../../common/base/task/home-shard.ts";
 import { parseTaskId } from "../../../common/base/task/id.ts";
 import {
   inheritedAttempts,
@@ -220,8 +221,8 @@ export function rejectOrderedKey(
 }
 
 /**
- * Checks a task that is stored with its schedule, workflow, parent or batch, in a shard that its
- * queue does not determine.
+ * Checks a task that is stored with an object of a feature, in a shard that its queue does not
+ * determine.
  * @param what - the kind of task, in the plural
  * @throws QueueError invalid_argument if the queue needs its tasks in a certain shard
  */
@@ -232,8 +233,8 @@ export function checkAnyShardAllowed(
   path = "",
 ): void {
   const { router } = call.deps;
-  if (router.shardCount > 1 && router.queueSettings(call.tenant, task.queue)?.singleShard) {
-    const rule = `must not have the setting singleShard, because ${what} may be stored in any shard`;
+  if (router.shardCount > 1 && router.queueSettings(call.tenant, task.queue)?.[homeShardSetting]) {
+    const rule = `must not have the setting ${homeShardSetting}, because ${what} may be stored in any shard`;
     throw fieldError(fieldPath(path, "queue"), `${rule}: use another queue, or an ordinary task`);
   }
   rejectOrderedKey(call, task, what, path);

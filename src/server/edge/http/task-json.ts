@@ -10,12 +10,7 @@ import { formatTime } from "../../../common/base/rfc3339.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
 import { decodeDependencyResults } from "../../../common/base/task/dependency-results.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
-import {
-  decodeMetadata,
-  externalIdIn,
-  internalItems,
-  itemIn,
-} from "../../../common/base/task/metadata.ts";
+import { decodeMetadata, internalItems, itemIn } from "../../../common/base/task/metadata.ts";
 import { systemTenant, webhookQueue } from "../../../common/base/webhooks.ts";
 import type { TaskHistoryView } from "../../router/admin/task-history.ts";
 import type { Grant, ResultView, TaskState, TaskView } from "../../router/router.ts";
@@ -51,20 +46,6 @@ export class TaskSerializer {
     return length > bytesMax ? this.write(task, `"payloadBytes":${length}`, "") : this.task(task);
   }
 
-  /** Serializes a task of a single-shard queue with its result, or with `ids` without its payload. */
-  inQueue(task: TaskView, view: "ids" | "full", stored: Buffer | null): string {
-    if (view === "ids") return this.write(task, "", "");
-    const { result } = splitResult(stored);
-    const more = result !== null && result.length > 0 ? `,${this.resultValue(result)}` : "";
-    // Only HTTP requests, which were validated, create or update a task with an external id.
-    const isJson = externalIdIn(task.metadata) !== "";
-    return this.write(
-      task,
-      isJson ? `"payload":${task.payload.toString()}` : this.payload(task.payload),
-      more,
-    );
-  }
-
   /** Serializes a task with its progress and attempt history. */
   withHistory(task: TaskView, history: TaskHistoryView | null): string {
     const more =
@@ -80,7 +61,8 @@ export class TaskSerializer {
     return this.write(task, this.payload(task.payload), more);
   }
 
-  private write(task: TaskView, payload: string, more: string): string {
+  /** Serializes a task with these members for its payload, and any `more` that start with a comma. */
+  write(task: TaskView, payload: string, more: string): string {
     // Webhook deliveries belong to the system tenant, in a queue named after the client's tenant.
     const isDelivery = task.tenant === systemTenant;
     const [queue, tenant] = isDelivery ? [webhookQueue, task.queue] : [task.queue, task.tenant];
@@ -128,7 +110,7 @@ export class TaskSerializer {
     return this.write(task, this.payload(task.payload), token + this.results(task.metadata));
   }
 
-  /** Serializes the outcomes of a workflow task's dependencies. */
+  /** Serializes the outcomes of a task's dependencies. */
   private results(metadata: Buffer | null): string {
     const item = metadata && itemIn(metadata, internalItems.results);
     if (!item) return "";

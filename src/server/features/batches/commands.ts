@@ -1,4 +1,5 @@
 /** The commands of batches. Clients change a record; reconcile.ts submits the other commands. */
+
 import { asBuffer, ByteReader } from "../../../common/base/bytes.ts";
 import {
   encodeRow,
@@ -8,7 +9,6 @@ import {
   recordOf,
   structCodec,
 } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../../common/base/errors.ts";
 import { rulesIn } from "../../../common/base/task/metadata.ts";
 import { confinedToQueues } from "../../../engine/queue/allowed-queues.ts";
@@ -30,6 +30,7 @@ import type { Prefetch } from "../../../engine/queue/prefetch.ts";
 import { col } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
+import { batchConstants } from "./constants.ts";
 import { BatchRebuilder, checkBatches, recoverResidentRow } from "./rebuild.ts";
 import {
   type BatchDirective,
@@ -410,8 +411,8 @@ const expireBatch: CommandType<ExpireBatchCommand, DoneResult> = {
     const { row } = record;
     if (followUpKeysOf(record).some((blockKey) => isUnfinishedTask(state, blockKey))) {
       // A follow-up task must be able to read its batch. The pauses between the checks double.
-      const pauseMs = Math.max(timeMs - row.finishedMs, constants.batchRetryMs);
-      row.expiresMs = timeMs + Math.min(pauseMs, constants.batchFollowUpCheckMsMax);
+      const pauseMs = Math.max(timeMs - row.finishedMs, batchConstants.batchRetryMs);
+      row.expiresMs = timeMs + Math.min(pauseMs, batchConstants.batchFollowUpCheckMsMax);
       batchesOf(state).saveRecord(record);
     } else change(state, record, row.state === "open" ? "cancel" : "delete");
     return doneResult;

@@ -2,11 +2,12 @@
  * Reconciles a batch whenever its record or a part reports a change in a shard that this node leads.
  * A new leader reconciles all batches of its shard, which completes whatever a crash has interrupted.
  */
-import { constants } from "../../../common/base/constants/index.ts";
+
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
 import { type Job, type JobDeps, startPeriodicJob } from "../../router/periodic-job.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
+import { batchConstants } from "./constants.ts";
 import { reconcileBatches } from "./reconcile.ts";
 import { batchesOf, batchTopicPrefix } from "./state.ts";
 
@@ -44,7 +45,7 @@ class BatchCoordinator implements Job {
       }),
     ];
     this.checkLeadership();
-    const timing = { busyMs: constants.batchAuditMs, idleMs: constants.batchAuditMs };
+    const timing = { busyMs: batchConstants.batchAuditMs, idleMs: batchConstants.batchAuditMs };
     const audit = startPeriodicJob(deps, timing, async () => {
       for (const shard of shards.routes.holdsAll ? [] : shards.routes.replicas()) {
         if (shard.leads && shard.group.reportedMembers().voters.length === 1) this.addAll(shard);
@@ -82,7 +83,7 @@ class BatchCoordinator implements Job {
       const keys: string[] = [];
       for (const key of this.changed) {
         this.changed.delete(key);
-        if (keys.push(key) === constants.batchesPerRound) break;
+        if (keys.push(key) === batchConstants.batchesPerRound) break;
       }
       for (const { key, record, error } of await reconcileBatches(shards, { tenant: "", keys })) {
         if (record?.state === "deleted") this.watchDeletion(key);
@@ -107,18 +108,18 @@ class BatchCoordinator implements Job {
         return;
       }
       const timer = this.deps.timers.after(pauseMs, () => {
-        checkAfter(Math.min(2 * pauseMs, constants.batchRetryMsMax));
+        checkAfter(Math.min(2 * pauseMs, batchConstants.batchRetryMsMax));
         this.add(key);
       });
       this.deletions.set(key, timer);
     };
-    if (!this.deletions.has(key)) checkAfter(constants.batchRetryMs);
+    if (!this.deletions.has(key)) checkAfter(batchConstants.batchRetryMs);
   }
 
   private postpone(key: string): void {
     if (this.isStopped || this.led.size === 0) return;
     this.postponed.add(key);
-    this.retryTimer ??= this.deps.timers.after(constants.batchRetryMs, () => {
+    this.retryTimer ??= this.deps.timers.after(batchConstants.batchRetryMs, () => {
       this.retryTimer = null;
       for (const one of this.postponed) this.add(one);
       this.postponed.clear();

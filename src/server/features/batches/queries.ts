@@ -1,7 +1,6 @@
 /** Reads of batches. The queries use JSON, so property names are wire names. */
 
 import { asBuffer } from "../../../common/base/bytes.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { firstByName, mapInSlices } from "../../../common/base/fair-scheduler.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
@@ -18,6 +17,7 @@ import { readRange } from "../../../engine/shard/queries/listing.ts";
 import type { PageArgs, Query, ShardData } from "../../../engine/shard/queries/query.ts";
 import { taskIdOf } from "../../../engine/shard/queries/retained.ts";
 import { findBlock, fixedOutcome, maskOf } from "../../../engine/shard/queries/task-reads.ts";
+import { batchConstants } from "./constants.ts";
 import {
   type BatchPartRow,
   type BatchRecordRow,
@@ -162,7 +162,7 @@ export const batchResultsQuery: Query<BatchResultsArgs, BatchResultsPart> = {
     let after = args.after.slice(0, -1);
     // The previous page may have ended within this block.
     let rest = after === "" ? [] : [after];
-    for (let i = 0; i < constants.batchResultWindows; i++) {
+    for (let i = 0; i < batchConstants.batchResultWindows; i++) {
       const { keys, isLast } = await blockKeysAfter(shard, batchBlocksPrefix(key), after);
       if (await shard.inSlices(args.tenant, page.add([...rest, ...keys]))) break;
       if (isLast) return page.end();
@@ -174,13 +174,15 @@ export const batchResultsQuery: Query<BatchResultsArgs, BatchResultsPart> = {
 
 function blockKeysAfter(shard: ShardData, prefix: string, after: string) {
   const { overlay } = shard.state;
-  const range = rangeAfter(overlay, prefix, after, constants.batchWindowBlocks);
+  const range = rangeAfter(overlay, prefix, after, batchConstants.batchWindowBlocks);
   const stored = { gte: keyBytes(range.gte), lt: keyBytes(range.lt), limit: range.limit };
   return readRange(shard, stored, (rows) => {
     const found = rows.map((row) => row.key.toString("latin1"));
     const lt = rows.length < range.limit ? range.lt : `${found.at(-1)}\0`;
     const all = rowKeysIn(overlay, { ...range, lt }, found);
-    const keys = all.slice(0, constants.batchWindowBlocks).map((key) => key.slice(prefix.length));
+    const keys = all
+      .slice(0, batchConstants.batchWindowBlocks)
+      .map((key) => key.slice(prefix.length));
     return { keys, isLast: lt === range.lt && keys.length === all.length };
   });
 }
@@ -245,7 +247,7 @@ class ResultsPage {
     const state = taskStates[value - 1] as TaskState;
     const outcome = this.outcomeOf(block.get(col.RESULT, offset));
     const bytes = splitResult(outcome.result).result ?? Buffer.alloc(0);
-    const result = bytes.length > constants.batchResultBytes ? null : bytes.toString("base64");
+    const result = bytes.length > batchConstants.batchResultBytes ? null : bytes.toString("base64");
     const error =
       outcome.error || (state === "canceled" || state === "expired" ? state.toUpperCase() : "");
     const taskId = formatTaskId(taskIdOf(this.shard, block.key, offset));

@@ -1,8 +1,8 @@
 /** HTTP routes of batches: any number of tasks, with counts and follow-up tasks. */
+
 import type Type from "typebox";
 import { apiField, deletedSchema, emptyBody, naming } from "../../../common/api/schemas/common.ts";
 import { ByteWriter } from "../../../common/base/bytes.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { mapInSlices } from "../../../common/base/fair-scheduler.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { pickTaskOptions } from "../../../common/base/task/fields.ts";
@@ -25,6 +25,7 @@ import {
 import { inSlices, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
 import type { BatchAction, FollowUpTask } from "./commands.ts";
+import { batchConstants } from "./constants.ts";
 import type { BatchTaskResult } from "./queries.ts";
 import {
   type batchFollowUpBody,
@@ -71,7 +72,7 @@ export const batchRoutes = [
       const { view, isNew } = await service.create(callerOf(call), {
         id,
         retentionMs: delayMsOf(retentionSeconds),
-        closeWithinMs: delayMsOf(closeWithinSeconds) || constants.batchCloseWithinMs,
+        closeWithinMs: delayMsOf(closeWithinSeconds) || batchConstants.batchCloseWithinMs,
         onSuccess: followUpOf(call, id, body.onSuccess, "onSuccess"),
         onFinish: followUpOf(call, id, body.onFinish, "onFinish"),
       });
@@ -159,7 +160,7 @@ function actionRoute(action: Exclude<BatchAction, "delete">, summary: string) {
 }
 
 function change(call: BatchCall, action: BatchAction): Promise<BatchView | null> {
-  return longPoll(call, constants.batchActionMs, (wait) =>
+  return longPoll(call, batchConstants.batchActionMs, (wait) =>
     call.service.change(callerOf(call), idOf(call), action, wait),
   );
 }

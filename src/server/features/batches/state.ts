@@ -12,9 +12,9 @@
  *
  * Records and parts are in memory. Everything that grows with the tasks stays on disk.
  */
+
 import { asBuffer, ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, enumOf, field, listOf, recordOf } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { fnvModOfString } from "../../../common/base/fnv1a64.ts";
 import { taskIdBytes } from "../../../common/base/task/id.ts";
@@ -36,6 +36,7 @@ import {
 import { DueHeap, type DueItem } from "../../../engine/queue/state/due-heap.ts";
 import { QueueNames } from "../../../engine/queue/state/queue-names.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { batchConstants } from "./constants.ts";
 
 export const batchPool: Pool = {
   name: "batches",
@@ -209,9 +210,9 @@ export const batchQueuesCodec = listOf(field.latin1);
 
 /** Returns the list of a batch's queues with one more, or the same list if that adds nothing. */
 export function withBatchQueue(queues: readonly string[], queue: string): readonly string[] {
-  if (queues.length > constants.batchQueues || queues.includes(queue)) return queues;
+  if (queues.length > batchConstants.batchQueues || queues.includes(queue)) return queues;
   // No token can allow the name "".
-  return [...queues, queues.length < constants.batchQueues ? queue : ""];
+  return [...queues, queues.length < batchConstants.batchQueues ? queue : ""];
 }
 
 export class BatchPart {

@@ -28,6 +28,7 @@ import {
   retryTasks,
   Transition,
 } from "../../../engine/queue/transition.ts";
+import { batchConstants } from "./constants.ts";
 import {
   type BatchPart,
   batchBlocksPrefix,
@@ -72,11 +73,11 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
   const isAhead = isFailedOnly && row.failedCursor >= row.cursor;
   const [cursor, cursorOffset] = isAhead ? [row.failedCursor, 0] : [row.cursor, row.cursorOffset];
   const prefix = batchBlocksPrefix(part.key);
-  const range = rangeAfter(state.overlay, prefix, cursor, constants.batchWindowBlocks);
+  const range = rangeAfter(state.overlay, prefix, cursor, batchConstants.batchWindowBlocks);
   const stored = state.loadedRanges.get(range.gte);
   if (!stored) return { missing: [{ kind: "range", ...range }], groups: [], cursor: null };
   const keys = rowKeysIn(state.overlay, range, stored)
-    .slice(0, constants.batchWindowBlocks)
+    .slice(0, batchConstants.batchWindowBlocks)
     .map((rowKey) => rowKey.slice(prefix.length));
   if (cursorOffset > 0) keys.unshift(cursor);
   const groups: TaskGroup[] = [];
@@ -97,7 +98,7 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
     const isFull =
       selected >= limit ||
       scanned >= scannedPerTask * constants.sliceTasks ||
-      i + 1 === constants.batchWindowBlocks;
+      i + 1 === batchConstants.batchWindowBlocks;
     if (isFull || missing?.length === loadedBlocksMax) return { missing, groups, cursor: key };
   }
   return { missing, groups, cursor: null };

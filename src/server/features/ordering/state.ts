@@ -402,10 +402,10 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
   private count({ all, stored }: QueueKeys, ordered: OrderedKey, change: 1 | -1): void {
     const { id, key, rows } = ordered;
     if (rows === "none") return;
-    const [map, name] = rows === "resident" ? [all, key] : [this.cache, id];
-    if (change < 0) map.delete(name);
-    else if (rows === "resident") all.set(key, ordered);
-    else this.addToCache(ordered);
+    if (rows === "resident" && change > 0) all.set(key, ordered);
+    else if (rows === "resident") all.delete(key);
+    else if (change > 0) this.addToCache(ordered);
+    else this.cache.delete(id);
     if (rows === "resident") this.residentCount += change;
     else stored.all += change;
     if (rows === "blocked") stored.blocked += change;

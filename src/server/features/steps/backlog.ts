@@ -11,8 +11,8 @@
 import { ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, enumOf, field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import type { BlockRebuilder, PutRow } from "../../../engine/queue/module.ts";
 import type { Attachments } from "../../../engine/queue/attachments.ts";
+import type { BlockRebuilder, PutRow } from "../../../engine/queue/module.ts";
 import { type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
 import { fixedSize } from "../../../engine/queue/pools.ts";
 import {
@@ -26,6 +26,14 @@ import {
 import { readU48, u48String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import {
+  type ChildReport,
+  cancelChild,
+  finishChildStep,
+  outcomeOfChild,
+  parentCanceledOutcome,
+  purgedOutcome,
+} from "./children.ts";
+import {
   awaitedStepOf,
   stepDirectoryKey,
   stepFlags,
@@ -34,14 +42,6 @@ import {
   stepNumberUnit,
   suspendedFlags,
 } from "./column.ts";
-import {
-  type ChildReport,
-  cancelChild,
-  finishChildStep,
-  outcomeOfChild,
-  parentCanceledOutcome,
-  purgedOutcome,
-} from "./children.ts";
 import { anyEntry, StepDirectory, waitingOf } from "./directory.ts";
 import { entryKind, entryState, hasSubject, type StepEntry } from "./entry.ts";
 import {

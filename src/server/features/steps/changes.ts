@@ -10,8 +10,8 @@ import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.t
 import { col, taskState, untilResumed } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
-import { stepFlags } from "./column.ts";
 import { enqueueTasks, operations } from "../../../engine/queue/transition.ts";
+import { stepFlags } from "./column.ts";
 import type { EntryTest } from "./directory.ts";
 import { entryKind, entryState, hasSubject, kindAt, newEntry, type StepEntry } from "./entry.ts";
 import { decodeStepName } from "./names.ts";

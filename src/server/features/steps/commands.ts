@@ -38,7 +38,6 @@ import {
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { stepRowsPrefix } from "./column.ts";
 import {
   enqueueTasks,
   operations,
@@ -63,6 +62,7 @@ import {
   tooManyValueBytes,
 } from "./changes.ts";
 import { cancelChild } from "./children.ts";
+import { stepRowsPrefix } from "./column.ts";
 import { anyEntry, type EntryTest, waitingOf } from "./directory.ts";
 import {
   entryCodec,

@@ -11,6 +11,7 @@ import {
 import { decodeBlock } from "../../../engine/queue/state/block-codec.ts";
 import { prefixes, u32String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { stepBacklogOf, stepBacklogPrefix } from "./backlog.ts";
 import {
   stepDirectoryKey,
   stepFlags,
@@ -19,7 +20,6 @@ import {
   stepRowsPrefix,
   suspendedFlags,
 } from "./column.ts";
-import { stepBacklogOf, stepBacklogPrefix } from "./backlog.ts";
 import { entriesOfRow } from "./directory.ts";
 import { entryKind, entryState } from "./entry.ts";
 import { addressOfId, hasTask } from "./state.ts";

@@ -9,13 +9,8 @@ import {
 } from "../../../common/base/task/id.ts";
 import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import {
-  stepFlagsOf,
-  stepNumberOf,
-  stepNumberUnit,
-  suspendedFlags,
-} from "./column.ts";
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
+import { stepFlagsOf, stepNumberOf, stepNumberUnit, suspendedFlags } from "./column.ts";
 import { type EntryTest, StepDirectory } from "./directory.ts";
 import { entryKind, entryState, hasName, kindAt, type StepEntry } from "./entry.ts";
 

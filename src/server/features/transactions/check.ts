@@ -7,6 +7,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../../common/base/errors.ts";
 import { taskKeyIn } from "../../../common/base/task/metadata.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
+import { hasAttachment } from "../../../engine/queue/attachments.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
 import { hasKeyCapacity } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
@@ -26,7 +27,7 @@ import { webhookOf } from "../../../engine/queue/state/on-finish.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { logKey } from "../../../engine/queue/state/task-history.ts";
-import { hasAttachment } from "../../../engine/queue/attachments.ts";
+import { transactionConstants } from "./constants.ts";
 import type {
   LoggedCondition,
   LoggedCreate,
@@ -96,7 +97,7 @@ const retryRejected = rejection(
 );
 const tooMuchWork = rejection(
   "payload_too_large",
-  `the transaction reads and rewrites more than ${constants.transactionBytes} bytes: split it`,
+  `the transaction reads and rewrites more than ${transactionConstants.transactionBytes} bytes: split it`,
 );
 const noEventLog = rejection("precondition_failed", "the queue has no event log", "eventLogSize");
 export const notAnInteger = rejection(
@@ -106,7 +107,7 @@ export const notAnInteger = rejection(
 );
 export const tooManyValues = rejection(
   "overloaded",
-  `a queue has at most ${constants.valuesPerQueue} values`,
+  `a queue has at most ${transactionConstants.valuesPerQueue} values`,
 );
 
 /** Returns the block of a task of the queue, which it loads if necessary; null if there is none. */
@@ -185,7 +186,7 @@ export class TransactionCheck {
   }
 
   private checkWork(): Rejection | null {
-    return this.workBytes > constants.transactionBytes ? tooMuchWork : null;
+    return this.workBytes > transactionConstants.transactionBytes ? tooMuchWork : null;
   }
 
   private checkCondition(condition: LoggedCondition): Rejection | null {
@@ -271,7 +272,10 @@ export class TransactionCheck {
       case "settle":
         return this.checkSettle(operation, task);
       case "reschedule": {
-        const waits = block && (isWaiting(block, offset) || this.state.attachmentsOf(block, offset)?.waitsFor(block, offset));
+        const waits =
+          block &&
+          (isWaiting(block, offset) ||
+            this.state.attachmentsOf(block, offset)?.waitsFor(block, offset));
         return isQueued(state) && !waits ? this.move(task, offset, taskState.ready) : wrongState;
       }
       case "retry":

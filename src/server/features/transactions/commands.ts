@@ -33,6 +33,7 @@ import {
   taskNameOf,
   tooManyValues,
 } from "./check.ts";
+import { transactionConstants } from "./constants.ts";
 import { changeValue, TransactionExecutor } from "./execute.ts";
 import {
   conditionsCodec,
@@ -131,7 +132,7 @@ class TransactionRunner {
 
   /** Returns whether a transaction other than the first must be left to the next command. */
   mustStopAt({ conditions, operations }: LoggedTransaction): boolean {
-    if (this.workBytes > constants.transactionWorkBytes) return true;
+    if (this.workBytes > transactionConstants.transactionWorkBytes) return true;
     if (this.state.pendingFollowUps.size === 0) return false;
     return (
       conditions.some(

@@ -1,8 +1,8 @@
 /** The upkeep of the event logs (event-log.ts). */
+
 import { assert } from "../../../common/base/assert.ts";
 import { asBuffer, ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, field, structCodec } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -13,6 +13,7 @@ import {
 } from "../../../engine/queue/module.ts";
 import { readU32 } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { transactionConstants } from "./constants.ts";
 import { decodeEvent } from "./event-codec.ts";
 import {
   chunkHeaderBytes,
@@ -37,7 +38,7 @@ const sweepEvents: CommandType<SweepEventsCommand, DoneResult> = {
   apply(state, { queueId }) {
     const eventLogs = eventLogsOf(state);
     const log = eventLogs.byQueue.get(queueId);
-    if (log) eventLogs.sweep(log, constants.sweepRows);
+    if (log) eventLogs.sweep(log, transactionConstants.sweepRows);
     return doneResult;
   },
 };

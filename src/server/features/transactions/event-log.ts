@@ -14,7 +14,6 @@
 import { present } from "../../../common/base/assert.ts";
 import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
 import { encodeRow, field, recordOf } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import type { TaskObserver } from "../../../engine/queue/observer.ts";
 import type { ModuleState } from "../../../engine/queue/pools.ts";
 import { col, isFinished, taskState, untilResumed } from "../../../engine/queue/state/block.ts";
@@ -23,6 +22,7 @@ import { storedOutcome } from "../../../engine/queue/state/outcome.ts";
 import type { DeferredRows, Overlay } from "../../../engine/queue/state/overlay.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { transactionConstants } from "./constants.ts";
 import { encodeEvent, type NewEvent } from "./event-codec.ts";
 
 export const eventLogPrefixes = { header: "$", chunk: "%" } as const;
@@ -109,7 +109,10 @@ export class EventLog {
   get hasExcess(): boolean {
     const { firstChunk, firstChunkEnd, tailChunk, dropped, end, bytes } = this.header;
     if (firstChunk === tailChunk) return false;
-    return firstChunkEnd <= Math.max(dropped, end - this.size) || bytes > constants.eventLogBytes;
+    return (
+      firstChunkEnd <= Math.max(dropped, end - this.size) ||
+      bytes > transactionConstants.eventLogBytes
+    );
   }
 
   chunkKey(chunk: number): string {
@@ -133,7 +136,9 @@ export class EventLog {
   chunkAfter(after: number): number {
     const { firstChunk, tailChunk, tailStart } = this.header;
     // Chunks are usually full, and then this bound is the answer.
-    let high = tailChunk - Math.max(0, Math.ceil((tailStart - after) / constants.eventChunkEvents));
+    let high =
+      tailChunk -
+      Math.max(0, Math.ceil((tailStart - after) / transactionConstants.eventChunkEvents));
     if (this.startOf(high) <= after) return high;
     let low = firstChunk;
     while (high - low > 1) {
@@ -153,8 +158,8 @@ export class EventLog {
     this.topic ||= eventLogTopic(queue.tenant.name, queue.name);
     state.events.changed(this.topic);
     const isFull =
-      header.end - header.tailStart >= constants.eventChunkEvents ||
-      tail.length >= constants.eventChunkBytes;
+      header.end - header.tailStart >= transactionConstants.eventChunkEvents ||
+      tail.length >= transactionConstants.eventChunkBytes;
     if (isFull) this.closeTail();
     return isFull;
   }
@@ -192,7 +197,11 @@ export class EventLog {
   /** Deletes up to `max` excess chunks. */
   deleteExcess(max: number): void {
     const { header } = this;
-    for (let i = 0, bytes = 0; i < max && bytes < constants.sweepBytes && this.hasExcess; i++) {
+    for (
+      let i = 0, bytes = 0;
+      i < max && bytes < transactionConstants.sweepBytes && this.hasExcess;
+      i++
+    ) {
       const { length } = this.readChunk(header.firstChunk);
       this.state.overlay.remove(this.chunkKey(header.firstChunk++));
       bytes += length;

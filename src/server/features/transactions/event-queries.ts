@@ -3,7 +3,6 @@
 import { JsonReader } from "../../../common/api/json/reader.ts";
 import { ByteReader } from "../../../common/base/bytes.ts";
 import { field, recordOf } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../../common/base/task/id.ts";
@@ -11,6 +10,7 @@ import { taskStates } from "../../../common/base/task/state.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import type { WaitingQuery } from "../../../engine/shard/queries/query.ts";
 import { TaskSerializer } from "../../edge/http/task-json.ts";
+import { transactionConstants } from "./constants.ts";
 import { decodeEvent, type StoredEvent, skipEvent } from "./event-codec.ts";
 import {
   chunkHeaderBytes,
@@ -71,13 +71,13 @@ export function readEventLog(state: State, args: EventLogArgs): EventLogRead {
 /** Serializes the events after a number, and returns the number of the last one that it examined. */
 function scan(state: State, log: EventLog, after: number, { operation, limit }: EventLogArgs) {
   const { epoch, end } = log.header;
-  const last = Math.min(end, after + constants.eventScanEvents);
+  const last = Math.min(end, after + transactionConstants.eventScanEvents);
   let chunk = log.chunkAfter(after);
   let input = new ByteReader(log.readChunk(chunk), chunkHeaderBytes);
   for (let number = log.startOf(chunk); number < after; number++) skipEvent(input);
   const texts: string[] = [];
   let [number, bytes] = [after, 0];
-  while (number < last && texts.length < limit && bytes < constants.eventScanBytes) {
+  while (number < last && texts.length < limit && bytes < transactionConstants.eventScanBytes) {
     if (input.left === 0) input = new ByteReader(log.readChunk(++chunk), chunkHeaderBytes);
     const { at } = input;
     const event = decodeEvent(input, operation);

@@ -1,10 +1,13 @@
 /** Reads tasks of a single-shard queue. The replica serializes them, so they are copied only once. */
+
 import { JsonReader } from "../../../common/api/json/reader.ts";
 import { latin1Bytes } from "../../../common/base/bytes.ts";
 import { field, listOf, nullable } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
+import { splitResult } from "../../../common/base/task/artifacts.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../../common/base/task/id.ts";
+import { externalIdIn } from "../../../common/base/task/metadata.ts";
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import { type Query, runQuery, type ShardData } from "../../../engine/shard/queries/query.ts";
 import {
@@ -17,6 +20,7 @@ import {
   type TaskRead,
 } from "../../../engine/shard/queries/task-reads.ts";
 import { TaskSerializer } from "../../edge/http/task-json.ts";
+import { transactionConstants } from "./constants.ts";
 import type { TaskAddress } from "./operations.ts";
 import { sectionCounts } from "./section-index.ts";
 import { findSingleShardQueue, type QueueName, requireSingleShardQueue } from "./single-shard.ts";
@@ -58,7 +62,7 @@ export async function readQueueTasks(
   const queue = requireSingleShardQueue(shard.state, args);
   const reads: (TaskRead | null)[] = [];
   const bytesMax = leaseToken === undefined ? constants.listBytes : constants.claimHttpBytes;
-  const errorChars = Math.floor(constants.claimErrorChars / args.addresses.length);
+  const errorChars = Math.floor(transactionConstants.claimErrorChars / args.addresses.length);
   let bytes = 0;
   for (const { blockKey, offset } of args.addresses) {
     const block = blockKey === "" ? null : findBlock(shard, blockKey);
@@ -103,6 +107,19 @@ function sizeOf({ payload, metadata, result }: TaskRead): number {
   return payload.length + (metadata?.length ?? 0) + (result?.result?.length ?? 0);
 }
 
+/** Serializes a task with its result, or with `ids` without its payload. */
+function serializeTask(task: TaskRead & { readonly id: string }, view: TaskDetail): string {
+  if (view === "ids") return serializer.write(task, "", "");
+  const { result } = splitResult(task.result?.result ?? null);
+  const more = result !== null && result.length > 0 ? `,${serializer.resultValue(result)}` : "";
+  // Only HTTP requests, which were validated, create or update a task with an external id.
+  const isJson = externalIdIn(task.metadata) !== "";
+  const payload = isJson
+    ? `"payload":${task.payload.toString()}`
+    : serializer.payload(task.payload);
+  return serializer.write(task, payload, more);
+}
+
 function* serializeTasks(
   shard: ShardData,
   { addresses, view }: QueueTasksArgs,
@@ -113,9 +130,7 @@ function* serializeTasks(
     if (read === null) texts.push(null);
     else {
       const id = taskIdAt(addresses[i] as TaskAddress, shard.id, shard.shardCount);
-      texts.push(
-        serializer.inQueue(Object.assign(read, { id }), view, read.result?.result ?? null),
-      );
+      texts.push(serializeTask(Object.assign(read, { id }), view));
     }
     yield;
   }

@@ -31,6 +31,7 @@ import { externalTaskId } from "../../router/request-hash.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import { identityIn, type QueueCall, type QueueRole } from "./calls.ts";
 import type { LoggedClaim } from "./commands.ts";
+import { transactionConstants } from "./constants.ts";
 import {
   countNames,
   type LoggedCondition,
@@ -137,8 +138,8 @@ export class RequestConverter {
         ),
       };
       const { loggedBytes, storedBytes, grows } = sizeOfTransaction(transaction);
-      if (loggedBytes > constants.transactionBytes)
-        throw fieldTooLarge(path, constants.transactionBytes);
+      if (loggedBytes > transactionConstants.transactionBytes)
+        throw fieldTooLarge(path, transactionConstants.transactionBytes);
       const noSpace = !grows && this.call.service.checkResultSize(storedBytes);
       return noSpace ? rejectedTransaction(noSpace) : transaction;
     } catch (error) {
@@ -151,8 +152,8 @@ export class RequestConverter {
     const { window } = body;
     const leaseMs = delayMsOf(body.leaseSeconds);
     const conditions = this.conditions(body.conditions, "claim");
-    if (sizeOfConditions(conditions) > constants.transactionCommandBytes)
-      throw fieldTooLarge("claim.conditions", constants.transactionCommandBytes);
+    if (sizeOfConditions(conditions) > transactionConstants.transactionCommandBytes)
+      throw fieldTooLarge("claim.conditions", transactionConstants.transactionCommandBytes);
     return {
       count: body.count,
       bytesMax: this.call.deps.router.nodeBudget.buffers.claimHttpBytes,
@@ -443,8 +444,8 @@ function eventDataOf(json: RawJson | undefined, path: string, name: string): Buf
   if (json === undefined || isRawNull(json)) return null;
   const { bytes, from, to } = json;
   if (bytes[from] !== 123) throw fieldError(`${path}.${name}`, "must be a JSON object");
-  if (to - from > constants.eventDataBytes)
-    throw fieldTooLarge(`${path}.${name}`, constants.eventDataBytes);
+  if (to - from > transactionConstants.eventDataBytes)
+    throw fieldTooLarge(`${path}.${name}`, transactionConstants.eventDataBytes);
   return bytes.subarray(from, to);
 }
 

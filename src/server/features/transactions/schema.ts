@@ -1,4 +1,5 @@
 /** Schemas of transactions, reads and declarations. clients/typescript/http/types/transactions.ts explains them. */
+
 import Type, { Optional } from "typebox";
 import {
   apiField,
@@ -19,6 +20,7 @@ import { heartbeatBody } from "../../../common/api/schemas/workers.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
+import { transactionConstants } from "./constants.ts";
 import { valuePageSchema } from "./event-schema.ts";
 
 export const operationNames = [
@@ -187,7 +189,10 @@ export const claimBody = strictObject({
 export const transactionsBody = strictObject({
   session: Optional(
     plain(
-      apiField.label(constants.sessionChars, "A random name that makes requests safe to repeat"),
+      apiField.label(
+        transactionConstants.sessionChars,
+        "A random name that makes requests safe to repeat",
+      ),
     ),
   ),
   sequence: count("With session: higher for each new request, and equal for a repeated one"),

@@ -1,12 +1,12 @@
 /** Lists and counts the tasks in a section of a single-shard queue. */
 
 import { field, listOf, nullable, recordOf } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { prefixes, readU64, readyPrefixChars } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { Query, ShardData } from "../../../engine/shard/queries/query.ts";
 import { findBlock } from "../../../engine/shard/queries/task-reads.ts";
+import { transactionConstants } from "./constants.ts";
 import { readQueueTasks, type TaskAddress, type TaskDetail } from "./queries.ts";
 import { rankMax } from "./ranks.ts";
 import { decodeSectionRow, sectionCounts, sectionKeyOf } from "./section-index.ts";
@@ -41,15 +41,15 @@ export interface SectionPageView {
 /** The fewest rows that a read asks for after the first one, which found rows of moved tasks. */
 const rereadRows = 256;
 
-/** Returns the entries of a page. It ends early after `constants.sectionReads` reads. */
+/** Returns the entries of a page. It ends early after `transactionConstants.sectionReads` reads. */
 async function findEntries(shard: ShardData, queue: Queue, args: SectionPageArgs) {
   const { isDescending, limit } = args;
   const found: SectionEntry[] = [];
   let { after, offset } = args;
-  for (let read = 0; read < constants.sectionReads; read++) {
+  for (let read = 0; read < transactionConstants.sectionReads; read++) {
     // One more than the page shows whether another page follows.
     const wanted = Math.max(offset + limit + 1 - found.length, read * rereadRows);
-    const rows = Math.min(wanted, constants.sectionReadRows);
+    const rows = Math.min(wanted, transactionConstants.sectionReadRows);
     const { entries, scannedTo } = await scanSection(shard, queue, args, {
       after,
       isDescending,
@@ -133,8 +133,12 @@ export const sectionCountQuery: Query<
     if (counted !== null) return { count: counted, next: null };
     let count = 0;
     let next: string | null = args.after;
-    for (let read = 0; read < constants.sectionReads && next !== null; read++) {
-      const range = { after: next, isDescending: false, rows: constants.sectionReadRows };
+    for (let read = 0; read < transactionConstants.sectionReads && next !== null; read++) {
+      const range = {
+        after: next,
+        isDescending: false,
+        rows: transactionConstants.sectionReadRows,
+      };
       const batch: SectionBatch = await scanSection(shard, queue, args, range);
       count += batch.entries.length;
       next = batch.scannedTo;

@@ -1,4 +1,4 @@
-/** The rules for the setting `singleShard` that depend on a queue's tasks or on other queues. */
+/** The rules for the setting `singleShard`, and for the settings that require it. */
 
 import { QueueError } from "../../../common/base/errors.ts";
 import {
@@ -19,6 +19,10 @@ export async function checkSingleShard(
   next: QueueSettings,
   facts: QueueFacts,
 ): Promise<void> {
+  for (const setting of ["eventLogSize", "maxCompleted", "maxFailed"] as const) {
+    if (!next[setting] || next.singleShard) continue;
+    throw invalid(setting, `${setting === "eventLogSize" ? "" : "above 0 "}requires singleShard`);
+  }
   const queues = await facts.queues();
   const settingsOf = (queue: string) => queues?.get(queue)?.settings ?? null;
   const [was, is] = [settingsOf(name)?.singleShard === true, next.singleShard === true];

@@ -1,4 +1,5 @@
 /** Submits the commands of one request (commands.ts): usually two, which share a log entry. */
+
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
@@ -9,6 +10,7 @@ import type {
   RequestResult,
   TransactCommand,
 } from "./commands.ts";
+import { transactionConstants } from "./constants.ts";
 import { type LoggedTransaction, rejectedTransaction } from "./operations.ts";
 import { queueTasksQuery } from "./queries.ts";
 import type { RequestPart, StoredClaim } from "./sessions.ts";
@@ -218,8 +220,8 @@ function nextCommand(all: readonly LoggedTransaction[], from: number, countMax: 
     const more = sizeOfTransaction(transaction).loggedBytes;
     operations += transaction.operations.length;
     const isFull =
-      bytes + more > constants.transactionCommandBytes ||
-      operations > constants.transactionCommandOperations;
+      bytes + more > transactionConstants.transactionCommandBytes ||
+      operations > transactionConstants.transactionCommandOperations;
     if (to > from && isFull) break;
     bytes += more;
   }

@@ -7,6 +7,7 @@
  * whose create may still be repeated, because only its block recognizes the repetition; its retention
  * is shortened to the end of that time.
  */
+
 import { asBuffer } from "../../../common/base/bytes.ts";
 import { field, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
@@ -31,6 +32,7 @@ import { pendingOffsets, webhookOf } from "../../../engine/queue/state/on-finish
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { moveTask, operations, Transition } from "../../../engine/queue/transition.ts";
+import { transactionConstants } from "./constants.ts";
 import {
   createRetentionObserver,
   pendingRemovals,
@@ -66,7 +68,8 @@ function isExempt(state: State, block: TaskBlock, offset: number): boolean {
 function removeUnlessExempt(state: State, block: TaskBlock, offset: number): void {
   if (!isFinished(block.get(col.STATE, offset)) || isExempt(state, block, offset)) return;
   // Rounded, so that tasks share the rows of the retention index.
-  const retriedUntil = Math.ceil((block.createdAt + constants.repeatedCreateMs) / 1000) * 1000;
+  const retriedUntil =
+    Math.ceil((block.createdAt + transactionConstants.repeatedCreateMs) / 1000) * 1000;
   if (block.requestHash === null || retriedUntil <= state.counters.timeMs) {
     moveTask(state, operations.retentionEnd, block, offset, taskState.removed);
     return;

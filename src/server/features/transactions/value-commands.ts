@@ -1,8 +1,8 @@
 /** Deletes the rows of values that have expired, or whose queue is no longer a single-shard queue. */
+
 import { assert } from "../../../common/base/assert.ts";
 import { ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, field, structCodec } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -17,6 +17,7 @@ import type { DueNode } from "../../../engine/queue/state/due-index.ts";
 import { readU32, u32String, u48String } from "../../../engine/queue/state/keys.ts";
 import { type RowRange, rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { transactionConstants } from "./constants.ts";
 import {
   decodeValue,
   deleteValueRow,
@@ -49,7 +50,7 @@ function dueTimers(state: State): DueNode[] | null {
   const { timers } = state.moduleState(valuesState);
   const { timeMs } = state.counters;
   const due: DueNode[] = [];
-  while (due.length < constants.sweepRows) {
+  while (due.length < transactionConstants.sweepRows) {
     const node = timers.at(due.length);
     if (!node && timers.mayHoldBefore(timeMs)) return null;
     if (!node || node.due > timeMs) break;
@@ -71,7 +72,7 @@ const expireValues: CommandType<ExpireValuesCommand, DoneResult> = {
       assert(row !== null, "a timer belongs to a value");
       deleteValueRow(state, rowKey, row);
       bytes += row.value.length;
-      if (bytes >= constants.sweepBytes) break;
+      if (bytes >= transactionConstants.sweepBytes) break;
     }
     return doneResult;
   },
@@ -81,7 +82,12 @@ const expireValues: CommandType<ExpireValuesCommand, DoneResult> = {
 function sweepRange(state: State, queueId: number): RowRange | null {
   const { clearedAt, sweptTo } = valueSummaryOf(state, queueId);
   if (clearedAt === 0) return null;
-  return rangeAfter(state.overlay, valueRowPrefix(queueId), sweptTo, constants.sweepRows);
+  return rangeAfter(
+    state.overlay,
+    valueRowPrefix(queueId),
+    sweptTo,
+    transactionConstants.sweepRows,
+  );
 }
 
 const sweepValues: CommandType<SweepValuesCommand, DoneResult> = {
@@ -98,14 +104,15 @@ const sweepValues: CommandType<SweepValuesCommand, DoneResult> = {
     const summary = valueSummaryOf(state, queueId);
     const rowKeys = rowKeysIn(state.overlay, range, state.loadedRanges.get(range.gte) ?? []);
     let bytes = 0;
-    for (const rowKey of rowKeys.slice(0, constants.sweepRows)) {
+    for (const rowKey of rowKeys.slice(0, transactionConstants.sweepRows)) {
       const row = readValueRow(state, rowKey);
       if (row && row.revision < summary.clearedAt) deleteValueRow(state, rowKey, row);
       summary.sweptTo = rowKey.slice(valueRowPrefix(queueId).length);
       bytes += row?.value.length ?? 0;
-      if (bytes >= constants.sweepBytes) break;
+      if (bytes >= transactionConstants.sweepBytes) break;
     }
-    const isDone = rowKeys.length < constants.sweepRows && bytes < constants.sweepBytes;
+    const isDone =
+      rowKeys.length < transactionConstants.sweepRows && bytes < transactionConstants.sweepBytes;
     saveValueSummary(state, queueId, isDone ? { ...summary, clearedAt: 0, sweptTo: "" } : summary);
     return doneResult;
   },

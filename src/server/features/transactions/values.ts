@@ -5,11 +5,11 @@
  */
 import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
 import { encodeRow, field, recordOf } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { DueIndex } from "../../../engine/queue/state/due-index.ts";
 import { readU32, u32String } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { transactionConstants } from "./constants.ts";
 
 export const valuePrefixes = { value: "&", summary: "(", timer: ")" } as const;
 
@@ -108,7 +108,7 @@ export function readValue(
 /** Returns how many more values the queue may have. Check it before putting a client's new key. */
 export function freeValues(state: State, queue: Queue): number {
   const count = state.moduleState(valuesState).summaries.get(queue.id)?.count ?? 0;
-  return Math.max(0, constants.valuesPerQueue - count);
+  return Math.max(0, transactionConstants.valuesPerQueue - count);
 }
 
 /**

@@ -4,7 +4,6 @@
  */
 
 import { asBuffer } from "../../../common/base/bytes.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { cancelTask } from "../../../engine/queue/commands/admin.ts";
 import { readResultRow } from "../../../engine/queue/commands/settle-groups.ts";
 import {
@@ -18,6 +17,7 @@ import {
 } from "../../../engine/queue/state/block.ts";
 import { resultKey, type State } from "../../../engine/queue/state/state.ts";
 import { enqueueTasks, operations, Transition } from "../../../engine/queue/transition.ts";
+import { workflowConstants } from "./constants.ts";
 import { findBlocked, isRevivable } from "./guard.ts";
 import {
   deadlinePrefix,
@@ -232,9 +232,9 @@ export class WorkflowAdvancer {
     for (const { before } of after) {
       const { name, resultBytes } = this.flow.members[before] as WorkflowMember;
       results += resultBytes;
-      overhead += constants.workflowResultOverheadBytes + name.length;
+      overhead += workflowConstants.workflowResultOverheadBytes + name.length;
     }
-    return Math.min(results, constants.workflowResultBytes) + overhead;
+    return Math.min(results, workflowConstants.workflowResultBytes) + overhead;
   }
 
   private cancelAll(): void {

@@ -1,7 +1,7 @@
 /** The tasks submitted to a workflow: their log format and their validation. */
 
 import { type Codec, enumOf, field, listOf, recordOf } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
+import { workflowConstants } from "./constants.ts";
 import { type Edge, type FailureRule, failureRules } from "./state.ts";
 
 export interface NewEdge {
@@ -62,7 +62,7 @@ export function encodedTaskBytes(tasks: readonly NewWorkflowTask[]): number {
   return bytes;
 }
 
-export const tooManyEdges = `tasks: a workflow has at most ${constants.workflowEdges} dependencies`;
+export const tooManyEdges = `tasks: a workflow has at most ${workflowConstants.workflowEdges} dependencies`;
 
 /** The edges of each new task. New tasks are numbered after the workflow's existing ones. */
 export type ResolvedEdges = readonly (readonly Edge[])[];
@@ -77,8 +77,8 @@ export function resolveGraph(
   tasks: readonly NewWorkflowTask[],
 ): ResolvedEdges | string {
   const first = existing.names.size;
-  if (first + tasks.length > constants.workflowTasks)
-    return `tasks: a workflow has at most ${constants.workflowTasks} tasks`;
+  if (first + tasks.length > workflowConstants.workflowTasks)
+    return `tasks: a workflow has at most ${workflowConstants.workflowTasks} tasks`;
   const indexes = new Map<string, number>();
   for (let i = 0; i < tasks.length; i++) {
     const { name } = tasks[i] as NewWorkflowTask;
@@ -105,7 +105,7 @@ export function resolveGraph(
     resolved.push(edges);
     edgeCount += after.length;
   }
-  if (edgeCount > constants.workflowEdges) return tooManyEdges;
+  if (edgeCount > workflowConstants.workflowEdges) return tooManyEdges;
   const stuck = isSorted ? -1 : findCycle(resolved, first);
   if (stuck < 0) return resolved;
   return `tasks[${stuck}].after: ${tasks[stuck]?.name} waits for itself through a dependency cycle`;

@@ -4,7 +4,6 @@
  */
 
 import { asBuffer, ByteReader } from "../../../common/base/bytes.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { mapInSlices, oneSlice, type Slices } from "../../../common/base/fair-scheduler.ts";
 import {
   type DependencyResult,
@@ -35,6 +34,7 @@ import {
 } from "../../../engine/shard/queries/query.ts";
 import { taskIdOf } from "../../../engine/shard/queries/retained.ts";
 import { findBlock, readOutcome } from "../../../engine/shard/queries/task-reads.ts";
+import { workflowConstants } from "./constants.ts";
 import type { NewEdge } from "./new-tasks.ts";
 import {
   decodeProgress,
@@ -367,7 +367,7 @@ class ResultReader {
 
   async before({ after }: WorkflowMember): Promise<DependencyResult[]> {
     const results: DependencyResult[] = [];
-    let left: number = constants.workflowResultBytes;
+    let left: number = workflowConstants.workflowResultBytes;
     for (const { before } of after) {
       const member = this.workflow.members[before];
       if (!member) continue;

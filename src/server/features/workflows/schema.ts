@@ -1,4 +1,5 @@
 /** Request and response schemas of workflows. */
+
 import Type, { Optional } from "typebox";
 import {
   apiField,
@@ -10,6 +11,7 @@ import {
 import { newTaskFields, taskOptionFields } from "../../../common/api/schemas/tasks.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
+import { workflowConstants } from "./constants.ts";
 
 const { boolean, count, list, oneOf, string, time } = apiField;
 
@@ -23,7 +25,7 @@ export const workflowTaskBody = strictObject(
           Type.String({ pattern: "^[A-Za-z0-9._:-]{1,128}(=(cancel|run|fail))?$" }),
         ),
         {
-          maxItems: constants.workflowTasks - 1,
+          maxItems: workflowConstants.workflowTasks - 1,
           description:
             "Names of the tasks that must finish first. If one fails, this task is canceled; " +
             "with `name=run` it runs anyway, and with `name=fail` the workflow fails too",

@@ -16,6 +16,7 @@ import {
 } from "../../router/shard-client.ts";
 import type { WorkflowAccess } from "./access.ts";
 import type { WorkflowResult } from "./commands.ts";
+import { workflowConstants } from "./constants.ts";
 import { encodedTaskBytes, type NewEdge, type NewWorkflowTask, tooManyEdges } from "./new-tasks.ts";
 import {
   findWorkflowsQuery,
@@ -56,7 +57,7 @@ export class WorkflowService {
   private readonly bytesMax: number;
 
   constructor(shards: ShardClient, payloadBytes: number = constants.payloadBytes) {
-    this.bytesMax = Math.max(constants.workflowBytes, payloadBytes);
+    this.bytesMax = Math.max(workflowConstants.workflowBytes, payloadBytes);
     this.shards = shards;
   }
 
@@ -172,7 +173,7 @@ function checkSize(tasks: readonly WorkflowTaskInput[], bytesMax: number): void 
     bytes += payload.to - payload.from;
     edges += after.length;
   }
-  if (edges > constants.workflowEdges) {
+  if (edges > workflowConstants.workflowEdges) {
     throw new QueueError("invalid_argument", tooManyEdges, { field: "tasks" });
   }
   if (bytes <= bytesMax) return;

@@ -9,12 +9,12 @@
  */
 
 import { asBuffer, ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import { type Pool, type PoolLedger, stringBytes } from "../../../engine/queue/pools.ts";
 import { never, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../../engine/queue/state/due-heap.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { workflowConstants } from "./constants.ts";
 
 /**
  * What happens to a task when a predecessor fails. Stored by index.
@@ -361,7 +361,7 @@ export class Workflows {
    * @param slotsMax - `State.slotsMax`, so that the cache is smaller on a node with little memory
    */
   keep(flow: Workflow, slotsMax: number): void {
-    const max = Math.min(constants.workflowCachedTasks, slotsMax);
+    const max = Math.min(workflowConstants.workflowCachedTasks, slotsMax);
     const { id } = flow;
     this.forget(id);
     const weight = flow.members.length + 4;

@@ -1,4 +1,5 @@
 /** Retention by count, requeued leases and ranks, where they meet other features or a bound. */
+
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
@@ -12,6 +13,7 @@ import { type CreateMoveOptions, create } from "../../../../src/engine/queue/com
 import { col, never, type TaskBlock, taskState } from "../../../../src/engine/queue/state/block.ts";
 import type { Queue } from "../../../../src/engine/queue/state/queue.ts";
 import { RecordCursor } from "../../../../src/engine/queue/state/task-record.ts";
+import { transactionConstants } from "../../../../src/server/features/transactions/constants.ts";
 import {
   backNumberMax,
   frontNumberMax,
@@ -96,7 +98,7 @@ describe("retention by count", () => {
     const op = { kind: "create", tenant, queue, priority: 0, key, tasks: [task] } as const;
     await shard.run({ ...op, hash: "a".repeat(16) });
     await shard.work();
-    await shard.advance(constants.repeatedCreateMs - 1000);
+    await shard.advance(transactionConstants.repeatedCreateMs - 1000);
     await shard.restart();
     await shard.run({ ...op, hash: "a".repeat(16) });
     equal(shard.stateOf(key), "completed");
@@ -115,7 +117,7 @@ describe("retention by count", () => {
     await shard.work();
     await shard.work();
     equal(shard.engine.peek(key)?.live, 3);
-    await shard.advance(constants.repeatedCreateMs + 1000);
+    await shard.advance(transactionConstants.repeatedCreateMs + 1000);
     equal(sectionCounts(shard.queue).completed, 1);
     await shard.work();
     equal(sectionCounts(shard.queue).completed, 1);

@@ -1,7 +1,9 @@
 /** Retries together with unique keys, ordered queues and rights, through the HTTP API of a node. */
+
 import { deepEqual, equal, match } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
+import { batchConstants } from "../../../../src/server/features/batches/constants.ts";
 import { restrictedTo } from "../features/batches/node.ts";
 import { assertHas, type Body, StepNode } from "../features/steps/harness.ts";
 
@@ -162,7 +164,7 @@ describe("a bulk retry keeps the order of an ordered key", () => {
   test("in a batch", async () => {
     const node = await StepNode.start();
     await node.must("POST /batches", "", { id: "b" });
-    const ids = await canceledTasks(node, 2 * constants.batchWindowBlocks, { batchId: "b" });
+    const ids = await canceledTasks(node, 2 * batchConstants.batchWindowBlocks, { batchId: "b" });
     await node.must("POST /batches/:id/retry", "b");
     await assertRunInOrder(node, ids.slice(0, 40));
   });

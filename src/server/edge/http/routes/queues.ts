@@ -217,10 +217,6 @@ function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): 
   if (settings.onFailure !== undefined && settings.ordered === undefined) {
     throw fieldError("onFailure", "requires ordered");
   }
-  for (const name of ["eventLogSize", "maxCompleted", "maxFailed"] as const) {
-    if (!settings[name] || settings.singleShard) continue;
-    throw fieldError(name, `${name === "eventLogSize" ? "" : "above 0 "}requires singleShard`);
-  }
   const targets = copyTo.map((text) => copyTargetOf(text).queue);
   if (targets.includes(queue)) throw fieldError("copyTo", "names the queue itself");
   if (new Set(targets).size < targets.length) throw fieldError("copyTo", "names a queue twice");

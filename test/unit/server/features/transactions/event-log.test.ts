@@ -1,10 +1,11 @@
 /** The event log of a single-shard queue: what it records, how it is trimmed, and how it is read. */
+
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import type { QueueEventRecord } from "../../../../../src/common/api/generated/types.ts";
-import { constants } from "../../../../../src/common/base/constants/index.ts";
 import type { Queue } from "../../../../../src/engine/queue/state/queue.ts";
 import { resumeShards } from "../../../../../src/engine/shard/rebuild/resume.ts";
+import { transactionConstants } from "../../../../../src/server/features/transactions/constants.ts";
 import {
   eventLogsOf,
   logEvent,
@@ -18,7 +19,7 @@ import { moduleRegistry } from "../../../../../src/server/node/features.ts";
 import { Driver, tenant } from "../../../engine/queue/driver.ts";
 import type { Grant, SettleItem } from "../../../engine/queue/ops.ts";
 
-const chunk = constants.eventChunkEvents;
+const chunk = transactionConstants.eventChunkEvents;
 
 async function start(eventLogSize = 10_000): Promise<Driver> {
   const driver = new Driver();
@@ -168,14 +169,14 @@ describe("reading", () => {
 
   test("a filter examines a bounded number of events, and advances the cursor", async () => {
     const driver = await start(100_000);
-    publish(driver, 1, constants.eventScanEvents + 1);
+    publish(driver, 1, transactionConstants.eventScanEvents + 1);
     const { events, number, isAtEnd } = read(driver, "start", { operation: "claim" });
-    assert.deepEqual([events, number, isAtEnd], [[], constants.eventScanEvents, false]);
+    assert.deepEqual([events, number, isAtEnd], [[], transactionConstants.eventScanEvents, false]);
   });
 
   test("a page is bounded in bytes", async () => {
     const driver = await start();
-    publish(driver, 1, 5, constants.eventScanBytes / 2);
+    publish(driver, 1, 5, transactionConstants.eventScanBytes / 2);
     assert.deepEqual(read(driver, "start").numbers, [1, 2]);
   });
 
@@ -220,16 +221,16 @@ describe("trimming", () => {
 
   test("a log is bounded in bytes", async () => {
     const driver = await start();
-    const data = Buffer.alloc(constants.eventLogBytes / 32);
+    const data = Buffer.alloc(transactionConstants.eventLogBytes / 32);
     const { state } = driver.engine;
     for (let i = 0; i < 34; i++) logEvent(state, queueOf(driver), { operation: "publish", data });
     const { dropped, bytes } = eventLogsOf(state).byQueue.get(queueOf(driver).id)?.header ?? {};
     assert.equal(dropped, 3);
-    assert.ok((bytes ?? 0) <= constants.eventLogBytes);
+    assert.ok((bytes ?? 0) <= transactionConstants.eventLogBytes);
   });
 
   test("a trim takes effect at once, and its rows go in bounded steps", async () => {
-    const total = (constants.sweepRows + 50) * chunk;
+    const total = (transactionConstants.sweepRows + 50) * chunk;
     const driver = await start(total);
     publish(driver, 1, total);
     const { epoch } = read(driver, "end");

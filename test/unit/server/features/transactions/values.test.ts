@@ -1,10 +1,11 @@
 /** The values of a single-shard queue. */
+
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { constants } from "../../../../../src/common/base/constants/index.ts";
 import type { Queue } from "../../../../../src/engine/queue/state/queue.ts";
 import type { ShardData } from "../../../../../src/engine/shard/queries/query.ts";
 import { resumeShards } from "../../../../../src/engine/shard/rebuild/resume.ts";
+import { transactionConstants } from "../../../../../src/server/features/transactions/constants.ts";
 import { valuesModule } from "../../../../../src/server/features/transactions/value-commands.ts";
 import { valuePageQuery } from "../../../../../src/server/features/transactions/value-queries.ts";
 import {
@@ -88,7 +89,7 @@ test("a revision is never reused: not after a deletion, a restart or a restore",
 
 test("an expired value is absent at once, and its rows go in bounded slices", async () => {
   const driver = await start();
-  for (let i = 0; i < constants.sweepRows + 1; i++) put(driver, `k${i}`, "v", 10);
+  for (let i = 0; i < transactionConstants.sweepRows + 1; i++) put(driver, `k${i}`, "v", 10);
   put(driver, "renewed", "v", 10);
   put(driver, "renewed", "v", 60_000);
   put(driver, "kept", "v", 10);
@@ -101,7 +102,10 @@ test("an expired value is absent at once, and its rows go in bounded slices", as
   await driver.advance(1_000);
   assert.equal(await runJob(driver), 2);
   assert.deepEqual([get(driver, "renewed"), get(driver, "kept")], ["v", "v"]);
-  assert.equal(freeValues(driver.engine.state, queueOf(driver)), constants.valuesPerQueue - 2);
+  assert.equal(
+    freeValues(driver.engine.state, queueOf(driver)),
+    transactionConstants.valuesPerQueue - 2,
+  );
   await driver.advance(60_000);
   await runJob(driver);
   deleteValue(driver.engine.state, queueOf(driver), "kept");
@@ -110,7 +114,7 @@ test("an expired value is absent at once, and its rows go in bounded slices", as
 
 test("turning singleShard off clears the values, and spares those that are put meanwhile", async () => {
   const driver = await start();
-  for (let i = 0; i < 2 * constants.sweepRows; i++) {
+  for (let i = 0; i < 2 * transactionConstants.sweepRows; i++) {
     put(driver, `k${i}`, "old", i % 2 ? 60_000 : 0);
     if (i === 300) await driver.restart();
   }

@@ -1,13 +1,12 @@
-/** Workflow constants (see index.ts). */
-const KiB = 1024;
-const MiB = 1024 * KiB;
+/** The size limits and timeouts of workflows. */
+import { constants, KiB, MiB } from "../../../common/base/constants/index.ts";
 
 export const workflowConstants = {
   /**
    * Tasks per workflow, including added ones. One step may release or cancel all, at 1 ms per
    * 1,000.
    */
-  workflowTasks: 2_000,
+  workflowTasks: constants.itemListItems + 1,
   /** Dependencies per workflow: an average of 10 per task. */
   workflowEdges: 20_000,
   /**

@@ -1,5 +1,5 @@
-/** Constants of batches of tasks (see index.ts). */
-const KiB = 1024;
+/** The size limits and timeouts of batches. */
+import { KiB } from "../../../common/base/constants/index.ts";
 
 export const batchConstants = {
   /** The default time after which a batch that is still open is canceled. */

@@ -1,0 +1,41 @@
+/** The size limits and timeouts of transactions, event logs and values. */
+import { KiB, MiB } from "../../../common/base/constants/index.ts";
+
+export const transactionConstants = {
+  /** The `data` of an event. */
+  eventDataBytes: 64 * KiB,
+  sessionChars: 128,
+  /** The transactions in one command, unless it has a single one. It must fit in a peer frame. */
+  transactionCommandBytes: 4 * MiB,
+  /** The operations in one command, unless it has a single transaction: about 10 ms. */
+  transactionCommandOperations: 512,
+  /** The work after which a command leaves the rest to the next, in bytes copied: about 10 ms. */
+  transactionWorkBytes: 4 * MiB,
+  /** The most that one transaction may store, or read and rewrite. It cannot be split. */
+  transactionBytes: 12 * MiB,
+  /** The last errors of the tasks of one claim, in characters. Each task gets an equal share. */
+  claimErrorChars: 512 * KiB,
+  /**
+   * How long after its creation retention by count keeps a task whose create may be repeated, in ms.
+   * It covers the retries of the SDK and of the CLI.
+   */
+  repeatedCreateMs: 600_000,
+  /** The rows of a queue's index that a list or a count reads at once: about 2 ms. */
+  sectionReadRows: 2_048,
+  /** The number of such reads after which it returns a cursor. */
+  sectionReads: 16,
+  /** A chunk ends with the event that reaches either bound. Each checkpoint rewrites the open one. */
+  eventChunkEvents: 128,
+  eventChunkBytes: 16 * KiB,
+  /** The bytes of one queue's log, from which the oldest events are dropped whatever their number. */
+  eventLogBytes: 256 * MiB,
+  /** The events that one read examines, so that a filter cannot make it long: about 2 ms. */
+  eventScanEvents: 16_384,
+  /** The bytes that one read examines or returns. It ends with the event that reaches them. */
+  eventScanBytes: 2 * MiB,
+  /** The chunks or values that one command deletes, and their bytes: a few ms. */
+  sweepRows: 256,
+  sweepBytes: 4 * MiB,
+  /** Values per queue. They are on disk; the bound only stops a runaway client. */
+  valuesPerQueue: 10_000_000,
+} as const;
