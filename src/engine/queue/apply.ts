@@ -21,7 +21,9 @@ export function beginEntry(state: State, leaderTimeMs: number): void {
   if (leaderTimeMs > state.counters.timeMs) state.counters.timeMs = leaderTimeMs;
   state.revoked.advanceTime();
   state.openBlocks.advanceTime(state.counters.timeMs);
-  for (const part of state.active) part.beginEntry();
+  for (const part of state.active) {
+    if (part.isChanged || part.dueMs <= state.counters.timeMs) part.beginEntry();
+  }
 }
 
 /** Applies commands in order. Call `prefetch` until it returns null, then `apply`. */

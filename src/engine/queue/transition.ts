@@ -17,6 +17,7 @@ import type { QueueEvent } from "./state/activity.ts";
 import {
   col,
   columnCount,
+  creationOrderOf,
   failureReason,
   isDeadLetter,
   isFinished,
@@ -31,7 +32,6 @@ import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
-import { usesSteps } from "./state/task-steps.ts";
 import { indexFailure, isIndexedByCreation, unindexFailure } from "./state/time-indexes.ts";
 import { wallDueBase } from "./state/wall-time.ts";
 import type { TaskIndex } from "./task-index.ts";
@@ -305,8 +305,12 @@ export class Transition {
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
-    const mayUseSteps = block.rules?.owner || block.hasOptionalColumns;
-    if (mayUseSteps && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
+    // Before the hooks, which copy the reason into the step of the task's parent.
+    if (to === failed)
+      state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
+    state.ownersOf(block)?.beforeMove?.(block, offset, from, to);
+    if (block.hasOptionalColumns)
+      state.attachmentsOf(block, offset)?.beforeMove(block, offset, from, to);
     if (from === failed) this.leaveFailed(offset);
     const { queue } = block;
     const { settings } = queue;
@@ -332,15 +336,14 @@ export class Transition {
       }
       this.indexStartDeadline(offset, 1);
     }
-    if (to === failed) this.enterFailed(operation, offset);
+    if (to === failed) this.enterFailed(offset);
     if (!isFinished(to) || (block.rules === null && settings === null)) return;
     if (!operation.isImport) onTaskFinished(state, block, offset);
     for (const observer of state.observersOf(queue)) observer.taskFinished?.(block, offset);
   }
 
-  private enterFailed(operation: Operation, offset: number): void {
+  private enterFailed(offset: number): void {
     const { block, state } = this;
-    state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
     if (isDeadLetter(block, offset)) block.queue.deadLetters++;
     indexFailure(state, block, offset);
   }
@@ -660,7 +663,8 @@ export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Pref
 
 /**
  * Reruns finished tasks, except those that a guard refuses. The tasks of a group become ready
- * together, unless a guard defers them. No task may be given twice.
+ * together, unless a guard defers them. The tasks of an ordered key take their positions in the
+ * order of their creation. No task may be given twice.
  * @returns for each group, the number of its tasks that were rejected
  */
 export function retryTasks(
@@ -676,9 +680,21 @@ export function retryTasks(
       return { block, offsets: offsets.filter((offset) => !veto(block, offset)) };
     });
   }
-  return allowed.map(({ block, offsets }, i) => {
+  for (const { block, offsets } of withOrderedKeysSorted(allowed)) {
     const isDeferred = guards.some((guard) => guard.defers(block));
     enqueueTasks(state, operations.retry, block, offsets, isDeferred ? never : 0, options);
-    return (groups[i] as TaskGroup).offsets.length - offsets.length;
-  });
+  }
+  return allowed.map(({ offsets }, i) => (groups[i] as TaskGroup).offsets.length - offsets.length);
+}
+
+/** The groups of other queues come first, as they were given. */
+function withOrderedKeysSorted(groups: readonly TaskGroup[]): TaskGroup[] {
+  const orderOf = ({ block, offsets: [first = 0] }: TaskGroup) =>
+    holdsTasks(block.queue.settings)
+      ? creationOrderOf(block) + block.key + String.fromCharCode(first)
+      : "";
+  return groups
+    .map((group) => ({ group, order: orderOf(group) }))
+    .sort((a, b) => Number(a.order > b.order) - Number(a.order < b.order))
+    .map(({ group }) => group);
 }

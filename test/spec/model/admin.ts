@@ -52,13 +52,29 @@ export function startOver(model: Model, task: Task, due: number | null): void {
 
 /** Reruns finished tasks, which the rules judge together. Returns how many they allow. */
 export function rerun(model: Model, tasks: readonly Task[]): number {
-  const selected = tasks.filter((task) => !model.rules.some((one) => one.excludes?.(task)));
+  // ordering.md: they take their positions in the order of their creation.
+  const selected = model.tasks
+    .filter((task) => tasks.includes(task))
+    .filter((task) => !model.rules.some((one) => one.excludes?.(task)));
   const verdicts = selected.map((task) => model.rules.map((one) => one.reruns?.(task, selected)));
   return selected.filter((task, i) => {
     if (verdicts[i]?.includes("never")) return false;
     startOver(model, task, verdicts[i]?.includes("afterOtherTasks") ? null : model.now);
     return true;
   }).length;
+}
+
+/** Reruns one finished task. Returns the error if the rules do not allow it. */
+export function rerunOne(model: Model, task: Task): Expected | undefined {
+  if (rerun(model, [task]) > 0) return undefined;
+  const [code] = model.rules.flatMap((rules) => rules.refusesRetry?.(task) ?? []);
+  return { code: code ?? "precondition_failed" };
+}
+
+/** Returns the response of a bulk retry, which names its count `name`. */
+function rerunMany(model: Model, tasks: readonly Task[], name: "retried" | "changed"): Expected {
+  const count = rerun(model, tasks);
+  return { [name]: count, rejected: tasks.length - count || undefined };
 }
 
 export const isRetriable = (task: Task): boolean => isFinished(task) && task.state !== "completed";
@@ -99,7 +115,7 @@ export const admin: Feature = (model) => {
     const count = (act: (task: Task) => boolean) => ({ changed: tasks.filter(act).length });
     const due = runAt === undefined ? model.now : timeOf(runAt);
     if (action === "retry")
-      return { changed: rerun(model, tasks.filter(state ? isFinished : isRetriable)) };
+      return rerunMany(model, tasks.filter(state ? isFinished : isRetriable), "changed");
     if (action === "delete") return { changed: purge(model, tasks) };
     if (action === "priority") return count((task) => setPriority(model, task, priority));
     if (action !== "cancel")
@@ -127,7 +143,7 @@ export const admin: Feature = (model) => {
         const selected = select(params.queue, { states: ["failed"], ...body })
           .filter(({ since }) => from === undefined || since >= timeOf(from))
           .filter(({ since }) => to === undefined || since <= timeOf(to));
-        return { retried: rerun(model, selected) };
+        return rerunMany(model, selected, "retried");
       },
       "POST /tasks/change"({ body }: Call<Change>) {
         const { queue, ids, state } = body;

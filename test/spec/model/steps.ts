@@ -1,6 +1,6 @@
 /** steps.md: durable steps, sleeps, signals and child tasks. */
 import { timeOf, timeText } from "../protocol.ts";
-import { cancel, rerun } from "./admin.ts";
+import { cancel, rerunOne } from "./admin.ts";
 import { type Holder, holdsLease, leaseOf } from "./leases.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import {
@@ -59,7 +59,8 @@ function describe(step: TaskStep) {
     step;
   const end = state === "waiting" && { until: until === undefined ? undefined : timeText(until) };
   const outcome = { result, provisional, ...(kind === "run" && { error, errorName }) };
-  return { name, kind, state, childId: child?.id, childState, ...end, ...outcome };
+  const ofChild = { childId: child?.id, childState, childFailureReason: step.childFailureReason };
+  return { name, kind, state, ...ofChild, ...end, ...outcome };
 }
 
 /** Creates the step of an item whose name is new. */
@@ -168,11 +169,18 @@ function cancelChildren(model: Model, steps: readonly TaskStep[]): void {
 }
 
 interface Retry {
-  readonly fromStep: string;
+  readonly fromStep?: string;
   readonly discardSignals?: boolean;
 }
 
+function retryFinished(model: Model, task: Task): Expected {
+  if (task.state === "deleted") return { code: "not_found" };
+  if (!isFinished(task)) return { code: "precondition_failed" };
+  return rerunOne(model, task) ?? { id: task.id };
+}
+
 function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): Expected {
+  if (fromStep === undefined) return retryFinished(model, task);
   const own = stepsOf(task);
   const step = own.named(fromStep);
   if (task.state === "leased") return { code: "precondition_failed" };
@@ -181,9 +189,9 @@ function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): E
   if (isFinished(task)) {
     // Unlike a plain retry, one from a step keeps all earlier steps.
     Object.assign(own, { steps: [], signals: [] });
-    const isAllowed = rerun(model, [task]) > 0;
+    const refusal = rerunOne(model, task);
     Object.assign(own, { steps, signals });
-    if (!isAllowed) return { code: "precondition_failed" };
+    if (refusal) return refusal;
   } else if (task.state === "delayed" && !isWaiting(task)) model.enqueue(task, "reschedule");
   const dropped = steps.slice(steps.indexOf(step));
   own.drop(dropped, discardSignals);
@@ -241,6 +249,7 @@ export const steps: Feature = (model) => ({
       if (step.child !== task || !isPending(step)) continue;
       finishStep(model, step, outcome === "completed" ? "completed" : "failed");
       step.childState = outcome;
+      step.childFailureReason = task.failureReason ?? undefined;
       step.result = task.result;
     }
   },

@@ -21,6 +21,7 @@ import {
 import { ownerIn } from "../../../common/base/task/owner.ts";
 import {
   copyTargetOf,
+  holdsTasks,
   inheritsAttempts,
   queueSettingFields,
   resolveMaxAttempts,
@@ -277,7 +278,7 @@ function keyedAppender(
 
 /** Returns whether the queue numbers its tasks as they are created, which needs a block for each create. */
 function keepsPositions({ settings, index }: Queue): boolean {
-  return settings?.ordered === true || index !== null;
+  return holdsTasks(settings) || index !== null;
 }
 
 function hasSameRules(own: TaskRules | null, encoded: Buffer | null | undefined): boolean {
@@ -297,6 +298,8 @@ function emptyBlock(
   isRepeatable: boolean,
 ): TaskBlock {
   const queue = queueOf(state, tasks);
+  const rules = tasks.rules ? readRules(tasks.rules) : null;
+  const hasKey = rules?.fields.fairnessKey !== undefined;
   const block = new TaskBlock({
     key,
     count: 0,
@@ -305,7 +308,8 @@ function emptyBlock(
     priority: tasks.priority,
     createdAt: state.counters.timeMs,
     isRepeatable,
-    rules: tasks.rules ? readRules(tasks.rules) : null,
+    arrival: hasKey && holdsTasks(queue.settings) ? state.nextSeq() : 0,
+    rules,
     columns: state.columns.allocate(capacity, queue.index ? columnCountMax : columnCount),
     ids: isKeyedBlock(key) ? state.kept.allocate(capacity * keyedItemBytes) : null,
     recordBytes: 0,

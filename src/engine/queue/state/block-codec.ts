@@ -3,7 +3,7 @@
  * of most blocks change together, so a row takes about 60 bytes regardless of their number.
  *
  *   queue id u32, priority u8, count u16, created u48
- *   column count u8, repeatable u8, record bytes varint, erase time varint
+ *   column count u8, repeatable u8, record bytes varint, erase time varint, arrival varint
  *   rules sized (task-rules.ts), empty if there are none
  *   workers: count varint, each UTF-8 sized
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
@@ -43,6 +43,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   out.u8(block.isRepeatable ? 1 : 0);
   out.varint(block.recordBytes);
   out.varint(block.eraseAt);
+  out.varint(block.arrival);
   field.sizedOrNull.write(out, block.rules?.bytes ?? null);
   out.varint(block.workers.length);
   for (const worker of block.workers) out.utf8(worker);
@@ -108,6 +109,7 @@ export function decodeBlock(
   const isRepeatable = input.u8() === 1;
   const recordBytes = input.varint();
   const eraseAt = input.varint();
+  const arrival = input.varint();
   const encodedRules = field.sizedOrNull.read(input);
   const rules = encodedRules && readRules(encodedRules);
   const workers: string[] = [];
@@ -126,6 +128,7 @@ export function decodeBlock(
     queue,
     priority,
     createdAt,
+    arrival,
     isRepeatable,
     rules,
     columns,
@@ -148,8 +151,7 @@ export function statesInRow(row: Buffer): number {
   input.bytes(5);
   const count = input.u16();
   input.bytes(8);
-  input.varint();
-  input.varint();
+  for (let i = 0; i < 3; i++) input.varint();
   input.sized();
   for (let workers = input.varint(); workers > 0; workers--) input.sized();
   // The first column is STATE.

@@ -28,7 +28,7 @@ import {
   failureReasonNumber,
   failureReasons,
 } from "../../../common/base/task/state.ts";
-import { prefixes } from "./keys.ts";
+import { prefixes, u48String } from "./keys.ts";
 import type { Queue } from "./queue.ts";
 import type { TaskRules } from "./task-rules.ts";
 
@@ -87,8 +87,8 @@ export const col = {
   SUPERSEDED: 17,
   /** The task's position among the tasks that take turns with it (holds.ts); 0 = none. */
   POSITION: 18,
-  /** Which rows of steps the task has, and whether it is suspended (task-steps.ts); 0 = none. */
-  STEPS: 19,
+  /** Which rows a module keeps for the task, and whether it is suspended (attachments.ts); 0 = none. */
+  ATTACHMENT: 19,
   /** For an indexed task: the task's rank within its priority, smallest first. */
   RANK: 20,
   /** For an indexed task: the queue time of the last claim; 0 = none since the last retry. */
@@ -169,6 +169,8 @@ export class TaskBlock {
   readonly createdAt: number;
   /** Whether a client chose its tasks' ids, and may repeat their creation. */
   readonly isRepeatable: boolean;
+  /** Orders the blocks that were created with a key in an ordered queue; 0 for all others. */
+  readonly arrival: number;
   /** The settings that its tasks override; null = none. */
   readonly rules: TaskRules | null;
   /** Column c of task i is columns[c × capacity + i]. Replaced when tasks or columns are added. */
@@ -204,6 +206,7 @@ export class TaskBlock {
     this.priority = fields.priority;
     this.createdAt = fields.createdAt;
     this.isRepeatable = fields.isRepeatable;
+    this.arrival = fields.arrival ?? 0;
     this.rules = fields.rules ?? null;
     this.columns = fields.columns;
     this.ids = fields.ids;
@@ -431,10 +434,22 @@ export interface BlockFields {
   readonly priority: number;
   readonly createdAt: number;
   readonly isRepeatable: boolean;
+  readonly arrival?: number;
   readonly rules?: TaskRules | null;
   readonly columns: Float64Array;
   readonly ids: Buffer | null;
   readonly recordBytes: number;
+}
+
+/** The length of a `creationOrderOf`. */
+export const creationOrderBytes = 12;
+
+/**
+ * Returns a string that sorts the blocks of an ordered key as they were created. Their keys do not:
+ * those may have the time of a client's clock.
+ */
+export function creationOrderOf({ createdAt, arrival }: TaskBlock): string {
+  return u48String(createdAt) + u48String(arrival);
 }
 
 /** The finished states other than failed. */

@@ -19,6 +19,7 @@ import { Slab } from "../../../common/base/slab.ts";
 import type { OwnerKind, TaskOwner } from "../../../common/base/task/owner.ts";
 import { needsTaskIndex } from "../../../common/base/task/queue-settings.ts";
 import type { ActiveState } from "../active-state.ts";
+import { type Attachments, hasAttachment } from "../attachments.ts";
 import type { Settings } from "../command.ts";
 import type { RetryGuard } from "../guard.ts";
 import { noHolds, type TaskHolds } from "../holds.ts";
@@ -53,7 +54,6 @@ import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
-import { noStepHooks, type StepHooks } from "./task-steps.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
 
 /** The wall times up to which a module has done its work. */
@@ -180,8 +180,8 @@ export class State {
   private readonly observerSets: (readonly TaskObserver[])[] = [[]];
   /** The hooks that hold tasks back. Set once, by the registry. */
   holds: TaskHolds = noHolds;
-  /** The hooks of steps and child tasks. Set once, by the registry. */
-  steps: StepHooks = noStepHooks;
+  /** The hooks for tasks with an ATTACHMENT. Set once, by the registry. */
+  attachments: Attachments | null = null;
   /** The features whose objects own tasks. Set once, by the registry. */
   readonly owners = new Map<OwnerKind, Owners>();
   /** Their `heldQueues`. */
@@ -264,7 +264,7 @@ export class State {
   }
 
   /**
-   * Includes a module's state in every later entry and checkpoint. Call it on first use. Replicas
+   * Includes a module's state in the later entries and checkpoints. Call it on first use. Replicas
    * may do so at different times, so its methods must have no effect while it is unused, and must
    * not depend on the order in which modules were activated.
    */
@@ -274,7 +274,7 @@ export class State {
 
   /** Lets the active modules react to the changes of a command. */
   endCommand(): void {
-    for (const part of this.active) part.endCommand?.();
+    for (const part of this.active) if (part.isChanged) part.endCommand?.();
   }
 
   /** Makes the active modules write their changed rows to the overlay. */
@@ -374,6 +374,11 @@ export class State {
   /** Returns the hooks of the block's owner, if it has one. */
   ownersOf({ rules }: TaskBlock): Owners | undefined {
     return rules?.owner ? this.owners.get(rules.owner.kind) : undefined;
+  }
+
+  /** Returns the hooks of the task's attachment, if it has one. */
+  attachmentsOf(block: TaskBlock, offset: number): Attachments | null {
+    return hasAttachment(block, offset) ? this.attachments : null;
   }
 
   /** Drops a block whose last task was removed, together with its rows. */

@@ -13,6 +13,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { firstByName } from "../../../common/base/fair-scheduler.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import type { TaskOwner } from "../../../common/base/task/owner.ts";
+import { holdsTasks } from "../../../common/base/task/queue-settings.ts";
 import { failureReasons, taskStates } from "../../../common/base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import { createdTasksQuery } from "./created-tasks.ts";
@@ -147,6 +148,16 @@ export const queueNamesQuery: Query<PageArgs, readonly string[]> = {
     firstByName(state.tenants.get(page.tenant)?.queues.keys() ?? [], String, page),
 };
 
+/** Returns the names of the ordered queues among those that a filter covers. */
+export const orderedQueuesQuery: Query<{ tenant: string; queue: string | null }, string[]> = {
+  name: "orderedQueues",
+  run({ state }, { tenant, queue }) {
+    const all = state.tenants.get(tenant)?.queues;
+    const queues = queue === null ? [...(all?.values() ?? [])] : [all?.get(queue)];
+    return queues.flatMap((one) => (one && holdsTasks(one.settings) ? one.name : []));
+  },
+};
+
 /** Counts a queue's tasks. The result is null if the shard does not know the queue. */
 export const queueCountsQuery: Query<QueueCountsArgs, QueueSummary | null> = {
   name: "queueCounts",
@@ -255,6 +266,7 @@ export const coreQueries: readonly Query[] = [
   scanQuery,
   tasksQuery,
   queueNamesQuery,
+  orderedQueuesQuery,
   queueCountsQuery,
   retainedQuery,
   totalsQuery,

@@ -14,7 +14,13 @@ import { oneSlice, type Slices } from "../../../common/base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, type TaskAddress } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
 import type { FailureReason } from "../../../common/base/task/state.ts";
-import { col, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import {
+  col,
+  creationOrderOf,
+  failureReasonOf,
+  type TaskBlock,
+  taskState,
+} from "../../queue/state/block.ts";
 import { decodeBlock, statesInRow } from "../../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../../queue/state/keys.ts";
 import type { Queue, Tenant } from "../../queue/state/queue.ts";
@@ -56,6 +62,8 @@ export interface ScanFilter {
   /** If not null, only tasks with this tag match, which requires reading each block's records. */
   readonly tag: string | null;
   readonly more?: SearchFilter;
+  /** Whether the tasks' positions start with `creationOrderOf`. The scan's order and end stay the same. */
+  readonly withCreationOrder?: boolean;
 }
 
 export interface SearchFilter {
@@ -136,7 +144,10 @@ export async function scanTasks(
     for (const block of blocks) {
       const candidates = () => refsOf(shard, block, wanted, after);
       for (const ref of matcher ? await matcher.select(block, candidates) : candidates()) {
-        if (refs.push(ref) === bounds.limit) return { refs, end: ref.position as string };
+        const found = filter.withCreationOrder
+          ? { ...ref, position: creationOrderOf(block) + ref.position }
+          : ref;
+        if (refs.push(found) === bounds.limit) return { refs, end: ref.position as string };
       }
       if (matcher?.isSpent) return { refs, end: positionAfter(block.key) };
     }
@@ -494,7 +505,7 @@ export async function readTasks(
   const block = findBlock(shard, blockKey);
   if (block?.queue.tenant.name !== tenant) return refs.map(() => null);
   const seen = refs.map(({ offset }) => ({
-    head: offset < block.count ? headOf(shard.state.wall, block, offset) : null,
+    head: offset < block.count ? headOf(shard.state, block, offset) : null,
     result: block.get(col.RESULT, offset),
   }));
   const records = shard.records.tryRead(block) ?? (await shard.records.read(block));

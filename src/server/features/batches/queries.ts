@@ -1,7 +1,6 @@
 /** Reads of batches. The queries use JSON, so property names are wire names. */
 
 import { asBuffer } from "../../../common/base/bytes.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { firstByName, mapInSlices } from "../../../common/base/fair-scheduler.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
@@ -17,12 +16,14 @@ import { resultKey } from "../../../engine/queue/state/state.ts";
 import { readRange } from "../../../engine/shard/queries/listing.ts";
 import type { PageArgs, Query, ShardData } from "../../../engine/shard/queries/query.ts";
 import { findBlock, fixedOutcome, maskOf } from "../../../engine/shard/queries/task-reads.ts";
+import { batchConstants } from "./constants.ts";
 import {
   type BatchPartRow,
   type BatchRecordRow,
   type BatchRecordState,
   batchBlocksPrefix,
   batchesOf,
+  blockKeyOfEntry,
   type StoredBatch,
 } from "./state.ts";
 
@@ -146,11 +147,11 @@ export interface BatchTaskResult {
 export interface BatchResultsPart {
   readonly results: BatchTaskResult[];
   bytes: number;
-  /** A block key and the offset of its last examined task; null at the end of the part. */
+  /** A block's `batchEntryOf` and the offset of its last examined task; null at the end of the part. */
   next: string | null;
 }
 
-/** Reads the tasks of a part in the order of their ids, from a bounded number of blocks. */
+/** Reads the tasks of a part in the order of its index, from a bounded number of blocks. */
 export const batchResultsQuery: Query<BatchResultsArgs, BatchResultsPart> = {
   name: "batchResults",
   async run(shard, args) {
@@ -160,7 +161,7 @@ export const batchResultsQuery: Query<BatchResultsArgs, BatchResultsPart> = {
     let after = args.after.slice(0, -1);
     // The previous page may have ended within this block.
     let rest = after === "" ? [] : [after];
-    for (let i = 0; i < constants.batchResultWindows; i++) {
+    for (let i = 0; i < batchConstants.batchResultWindows; i++) {
       const { keys, isLast } = await blockKeysAfter(shard, batchBlocksPrefix(key), after);
       if (await shard.inSlices(args.tenant, page.add([...rest, ...keys]))) break;
       if (isLast) return page.end();
@@ -172,13 +173,15 @@ export const batchResultsQuery: Query<BatchResultsArgs, BatchResultsPart> = {
 
 function blockKeysAfter(shard: ShardData, prefix: string, after: string) {
   const { overlay } = shard.state;
-  const range = rangeAfter(overlay, prefix, after, constants.batchWindowBlocks);
+  const range = rangeAfter(overlay, prefix, after, batchConstants.batchWindowBlocks);
   const stored = { gte: keyBytes(range.gte), lt: keyBytes(range.lt), limit: range.limit };
   return readRange(shard, stored, (rows) => {
     const found = rows.map((row) => row.key.toString("latin1"));
     const lt = rows.length < range.limit ? range.lt : `${found.at(-1)}\0`;
     const all = rowKeysIn(overlay, { ...range, lt }, found);
-    const keys = all.slice(0, constants.batchWindowBlocks).map((key) => key.slice(prefix.length));
+    const keys = all
+      .slice(0, batchConstants.batchWindowBlocks)
+      .map((key) => key.slice(prefix.length));
     return { keys, isLast: lt === range.lt && keys.length === all.length };
   });
 }
@@ -229,9 +232,9 @@ class ResultsPage {
   }
 
   /** Returns a block, unless its key now belongs to other tasks or the token does not allow it. */
-  private find(key: string): TaskBlock | null {
+  private find(entry: string): TaskBlock | null {
     const { tenant, id, allowed } = this.args;
-    const block = findBlock(this.shard, key);
+    const block = findBlock(this.shard, blockKeyOfEntry(entry));
     if (!block || ownerIdOf(block, "batch") !== id || block.queue.tenant.name !== tenant)
       return null;
     return allowed?.includes(block.queue.name) === false ? null : block;
@@ -243,7 +246,7 @@ class ResultsPage {
     const state = taskStates[value - 1] as TaskState;
     const outcome = this.outcomeOf(block.get(col.RESULT, offset));
     const bytes = splitResult(outcome.result).result ?? Buffer.alloc(0);
-    const result = bytes.length > constants.batchResultBytes ? null : bytes.toString("base64");
+    const result = bytes.length > batchConstants.batchResultBytes ? null : bytes.toString("base64");
     const error =
       outcome.error || (state === "canceled" || state === "expired" ? state.toUpperCase() : "");
     const taskId = formatTaskId(block.idOf(offset, this.shard.state.home));

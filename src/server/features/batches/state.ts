@@ -12,11 +12,12 @@
  *
  * Records and parts are in memory. Everything that grows with the tasks stays on disk.
  */
+
 import { asBuffer, ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, enumOf, field, listOf, recordOf } from "../../../common/base/codec.ts";
-import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { fnvModOfString } from "../../../common/base/fnv1a64.ts";
+import { taskIdBytes } from "../../../common/base/task/id.ts";
 import {
   type NamedObject,
   NamedSet,
@@ -25,10 +26,17 @@ import {
 } from "../../../engine/queue/named-objects.ts";
 import { type MoveSeries, type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
 import { type Pool, stringBytes } from "../../../engine/queue/pools.ts";
-import { isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import {
+  creationOrderBytes,
+  creationOrderOf,
+  isFinished,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../../engine/queue/state/due-heap.ts";
 import { QueueNames } from "../../../engine/queue/state/queue-names.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { batchConstants } from "./constants.ts";
 
 export const batchPool: Pool = {
   name: "batches",
@@ -202,9 +210,9 @@ export const batchQueuesCodec = listOf(field.latin1);
 
 /** Returns the list of a batch's queues with one more, or the same list if that adds nothing. */
 export function withBatchQueue(queues: readonly string[], queue: string): readonly string[] {
-  if (queues.length > constants.batchQueues || queues.includes(queue)) return queues;
+  if (queues.length > batchConstants.batchQueues || queues.includes(queue)) return queues;
   // No token can allow the name "".
-  return [...queues, queues.length < constants.batchQueues ? queue : ""];
+  return [...queues, queues.length < batchConstants.batchQueues ? queue : ""];
 }
 
 export class BatchPart {
@@ -278,9 +286,18 @@ export function batchKeyOf(block: TaskBlock): string {
   return namedKey(block.queue.tenant.name, ownerIdOf(block, "batch") ?? "");
 }
 
-/** Returns the start of the keys of a part's index rows. The block key follows. */
+/** Returns the start of the keys of a part's index rows. A block's `batchEntryOf` follows. */
 export function batchBlocksPrefix(key: string): string {
   return `${batchPrefixes.block}${key}\0`;
+}
+
+/** Sorts the blocks of an ordered key as they were created, which is how a retry must visit them. */
+export function batchEntryOf(block: TaskBlock): string {
+  return block.arrival === 0 ? block.key : creationOrderOf(block) + block.key;
+}
+
+export function blockKeyOfEntry(entry: string): string {
+  return entry.length > taskIdBytes ? entry.slice(creationOrderBytes) : entry;
 }
 
 const noValue = Buffer.alloc(0);
@@ -315,13 +332,13 @@ export class ShardBatches implements Owners {
   blockDropped(block: TaskBlock): void {
     const part = this.changedPart(block);
     part.counts.blocks--;
-    this.state.overlay.remove(batchBlocksPrefix(part.key) + block.key);
+    this.state.overlay.remove(batchBlocksPrefix(part.key) + batchEntryOf(block));
   }
 
   blockAdded(block: TaskBlock): void {
     const part = this.changedPart(block);
     part.counts.blocks++;
-    this.state.overlay.put(batchBlocksPrefix(part.key) + block.key, noValue);
+    this.state.overlay.put(batchBlocksPrefix(part.key) + batchEntryOf(block), noValue);
     if (part.knownQueue !== block.queue.name) this.addQueue(part.key, block.queue.name);
     part.knownQueue = block.queue.name;
   }

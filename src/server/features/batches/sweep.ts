@@ -28,7 +28,15 @@ import {
   retryTasks,
   Transition,
 } from "../../../engine/queue/transition.ts";
-import { type BatchPart, batchBlocksPrefix, batchesOf, batchKeyOf, sweptStates } from "./state.ts";
+import { batchConstants } from "./constants.ts";
+import {
+  type BatchPart,
+  batchBlocksPrefix,
+  batchesOf,
+  batchKeyOf,
+  blockKeyOfEntry,
+  sweptStates,
+} from "./state.ts";
 
 export interface SweepBatchCommand {
   readonly kind: "sweepBatch";
@@ -65,19 +73,20 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
   const isAhead = isFailedOnly && row.failedCursor >= row.cursor;
   const [cursor, cursorOffset] = isAhead ? [row.failedCursor, 0] : [row.cursor, row.cursorOffset];
   const prefix = batchBlocksPrefix(part.key);
-  const range = rangeAfter(state.overlay, prefix, cursor, constants.batchWindowBlocks);
+  const range = rangeAfter(state.overlay, prefix, cursor, batchConstants.batchWindowBlocks);
   const stored = state.loadedRanges.get(range.gte);
   if (!stored) return { missing: [{ kind: "range", ...range }], groups: [], cursor: null };
   const keys = rowKeysIn(state.overlay, range, stored)
-    .slice(0, constants.batchWindowBlocks)
+    .slice(0, batchConstants.batchWindowBlocks)
     .map((rowKey) => rowKey.slice(prefix.length));
   if (cursorOffset > 0) keys.unshift(cursor);
   const groups: TaskGroup[] = [];
   let missing: Prefetch[] | null = null;
   let [selected, scanned] = [0, 0];
   for (const [i, key] of keys.entries()) {
-    missing = prefetchBlock(state, key, missing);
-    const block = state.block(key);
+    const blockKey = blockKeyOfEntry(key);
+    missing = prefetchBlock(state, blockKey, missing);
+    const block = state.block(blockKey);
     const offsets = block
       ? select(part, block, key === cursor ? cursorOffset : 0, isFailedOnly)
       : [];
@@ -89,23 +98,22 @@ function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
     const isFull =
       selected >= limit ||
       scanned >= scannedPerTask * constants.sliceTasks ||
-      i + 1 === constants.batchWindowBlocks;
+      i + 1 === batchConstants.batchWindowBlocks;
     if (isFull || missing?.length === loadedBlocksMax) return { missing, groups, cursor: key };
   }
   return { missing, groups, cursor: null };
 }
 
-function select(
-  { key, row }: BatchPart,
-  block: TaskBlock,
-  from: number,
-  isFailedOnly: boolean,
-): number[] {
+function select(part: BatchPart, block: TaskBlock, from: number, isFailedOnly: boolean): number[] {
+  const { key, row } = part;
   // The block at the cursor may have been purged, and its key used again.
   if (batchKeyOf(block) !== key) return [];
   // An open batch may grow faster than it is swept.
   if (row.sweep === "retry" && block.createdAt > row.sweepMs) return [];
   if (isFailedOnly && block.queue.settings?.deadLetterQueue) return [];
+  // The failed tasks of an ordered key must not overtake earlier ones that wait for quota.
+  const waitingStates = sweptStates.retry & ~(1 << taskState.failed);
+  if (isFailedOnly && block.arrival > 0 && part.countOf(waitingStates) > 0) return [];
   const states = isFailedOnly ? 1 << taskState.failed : sweptStates[row.sweep];
   const mayHaveRerun = row.hasSweptFailed || row.failedCursor !== "";
   const offsets: number[] = [];

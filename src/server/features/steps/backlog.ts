@@ -13,8 +13,9 @@ import { encodeRow, enumOf, field, recordOf } from "../../../common/base/codec.t
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
+import type { Attachments } from "../../../engine/queue/attachments.ts";
 import type { BlockRebuilder, PutRow } from "../../../engine/queue/module.ts";
-import { ownerIdOf } from "../../../engine/queue/owners.ts";
+import { type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
 import { fixedSize } from "../../../engine/queue/pools.ts";
 import {
   col,
@@ -27,15 +28,6 @@ import {
 import { readU48, u48String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import {
-  type StepHooks,
-  stepDirectoryKey,
-  stepFlags,
-  stepFlagsOf,
-  stepNumberOf,
-  stepNumberUnit,
-  suspendedFlags,
-} from "../../../engine/queue/state/task-steps.ts";
-import {
   type ChildReport,
   cancelChild,
   finishChildStep,
@@ -43,6 +35,15 @@ import {
   parentCanceledOutcome,
   purgedOutcome,
 } from "./children.ts";
+import {
+  awaitedStepOf,
+  stepDirectoryKey,
+  stepFlags,
+  stepFlagsOf,
+  stepNumberOf,
+  stepNumberUnit,
+  suspendedFlags,
+} from "./column.ts";
 import { anyEntry, StepDirectory, waitingOf } from "./directory.ts";
 import { entryKind, entryState, hasSubject, type StepEntry } from "./entry.ts";
 import { loadTask, parseAddress, rowOrNull, setStepsColumn, TaskSteps } from "./state.ts";
@@ -76,6 +77,7 @@ const itemCodec = recordOf<BacklogItem>({
   token: field.varint,
   childId: field.latin1,
   childState: field.u8,
+  childReason: field.u8,
   value: field.rest,
 });
 
@@ -102,8 +104,8 @@ export function loadBacklogRow(state: State, key: string): void {
 
 function itemOf(kind: BacklogItem["kind"], block: TaskBlock, offset: number): BacklogItem {
   const [number, token] = [stepNumberOf(block, offset), block.get(col.TOKEN, offset)];
-  const blockKey = block.key;
-  return { kind, blockKey, offset, number, token, childId: "", childState: 0, value: noValue };
+  const noReport = { childId: "", childState: 0, childReason: 0, value: noValue };
+  return { kind, blockKey: block.key, offset, number, token, ...noReport };
 }
 
 function add(state: State, item: BacklogItem): void {
@@ -111,12 +113,25 @@ function add(state: State, item: BacklogItem): void {
   state.pendingFollowUps.add(stepBacklogPrefix);
 }
 
-export function createStepHooks(state: State): StepHooks {
+/** Returns whether a move finishes a task, or removes one that has not finished. */
+function endsTask(from: number, to: number): boolean {
+  return (to === taskState.removed || isFinished(to)) && !isFinished(from);
+}
+
+/** A task owns the children that it has invoked. */
+export function createParents(state: State): Owners {
+  return {
+    kind: "parent",
+    beforeMove(block, offset, from, to) {
+      if (endsTask(from, to)) reportToParent(state, block, offset, to);
+    },
+  };
+}
+
+export function createStepHooks(state: State): Attachments {
   return {
     beforeMove(block, offset, from, to) {
-      const isLeaving = to === taskState.removed || isFinished(to);
-      const isEnd = isLeaving && !isFinished(from);
-      if (isEnd && ownerIdOf(block, "parent")) reportToParent(state, block, offset, to);
+      const isEnd = endsTask(from, to);
       const number = stepNumberOf(block, offset);
       if (number === 0) return;
       let flags = stepFlagsOf(block, offset) & ~suspendedFlags;
@@ -133,7 +148,16 @@ export function createStepHooks(state: State): StepHooks {
       if (isFinished(from) && isQueued(to)) flags |= stepFlags.isRetried;
       setStepsColumn(state, block, offset, number * stepNumberUnit + flags);
     },
-    endSleep: (block, offset) => add(state, itemOf("wake", block, offset)),
+    waitsFor: awaitedStepOf,
+    wake(block, offset) {
+      const isAsleep = (stepFlagsOf(block, offset) & stepFlags.awaitsSleep) !== 0;
+      if (isAsleep) add(state, itemOf("wake", block, offset));
+      return isAsleep;
+    },
+    rowsOf(block, offset) {
+      const seq = stepNumberOf(block, offset);
+      return seq === 0 ? null : { key: stepDirectoryKey(seq), seq };
+    },
   };
 }
 

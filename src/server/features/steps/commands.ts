@@ -19,6 +19,7 @@ import {
   type WithAllowedQueues,
   withAllowedCodec,
 } from "../../../engine/queue/allowed-queues.ts";
+import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
 import { prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
 import { type Footprint, footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
 import {
@@ -39,7 +40,6 @@ import {
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { stepRowsPrefix } from "../../../engine/queue/state/task-steps.ts";
 import {
   enqueueTasks,
   operations,
@@ -47,6 +47,7 @@ import {
   retryTasks,
 } from "../../../engine/queue/transition.ts";
 import {
+  createParents,
   createStepHooks,
   createStepsRebuilder,
   loadBacklogRow,
@@ -63,6 +64,7 @@ import {
   tooManyValueBytes,
 } from "./changes.ts";
 import { cancelChild } from "./children.ts";
+import { stepRowsPrefix } from "./column.ts";
 import { anyEntry, type EntryTest, waitingOf } from "./directory.ts";
 import {
   entryCodec,
@@ -361,8 +363,15 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
   },
 };
 
-export const retryRejection =
-  "the task's workflow, unique key or ordered key does not allow it to run again";
+/** @param heldBy - the id of the task that holds the unique key, if that is the reason */
+export function retryRejection(heldBy: string | null): QueueError {
+  if (heldBy !== null) {
+    const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
+    return new QueueError("idempotency_conflict", text);
+  }
+  const text = "the task's workflow, unique key or ordered key does not allow it to run again";
+  return new QueueError("precondition_failed", text);
+}
 
 function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   const { offset, name, discardsSignals } = command;
@@ -373,7 +382,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   const first = new TaskSteps(state, block, offset).step(name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
   if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {
-    return new QueueError("precondition_failed", retryRejection);
+    return retryRejection(holderIdOf(state, block));
   }
   if (current === taskState.delayed && !isWaiting(block, offset)) {
     enqueueTasks(state, operations.reschedule, block, [offset]);
@@ -398,7 +407,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
 
 /** Hides the steps from `retryTasks`, which would drop the failed ones, or all of a completed task. */
 function retryKeepingSteps(state: State, block: TaskBlock, offset: number): boolean {
-  const column = block.get(col.STEPS, offset);
+  const column = block.get(col.ATTACHMENT, offset);
   setStepsColumn(state, block, offset, 0);
   const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
   setStepsColumn(state, block, offset, column);
@@ -435,7 +444,8 @@ export const stepsModule = {
     command: () => ({ kind: "continueSteps" }),
   },
   followUp: { prefix: stepBacklogPrefix, prefetch: () => null, apply: processStepBacklog },
-  createStepHooks,
+  createAttachments: createStepHooks,
+  createOwners: createParents,
   createRebuilder: createStepsRebuilder,
   check: checkSteps,
 } as const satisfies QueueModule;

@@ -13,6 +13,7 @@ import {
 import { decodeBlock } from "../../../engine/queue/state/block-codec.ts";
 import { prefixes, u32String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { stepBacklogOf, stepBacklogPrefix } from "./backlog.ts";
 import {
   stepDirectoryKey,
   stepFlags,
@@ -20,8 +21,7 @@ import {
   stepNumberOf,
   stepRowsPrefix,
   suspendedFlags,
-} from "../../../engine/queue/state/task-steps.ts";
-import { stepBacklogOf, stepBacklogPrefix } from "./backlog.ts";
+} from "./column.ts";
 import { entriesOfRow } from "./directory.ts";
 import { entryKind, entryState } from "./entry.ts";
 import { parseAddress } from "./state.ts";

@@ -8,13 +8,8 @@ import {
 } from "../../../common/base/task/id.ts";
 import { col, hasTask, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import {
-  stepFlagsOf,
-  stepNumberOf,
-  stepNumberUnit,
-  suspendedFlags,
-} from "../../../engine/queue/state/task-steps.ts";
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
+import { stepFlagsOf, stepNumberOf, stepNumberUnit, suspendedFlags } from "./column.ts";
 import { type EntryTest, StepDirectory } from "./directory.ts";
 import { entryKind, entryState, hasName, kindAt, type StepEntry } from "./entry.ts";
 
@@ -68,8 +63,8 @@ export class TaskSteps extends StepDirectory {
 }
 
 export function setStepsColumn(state: State, block: TaskBlock, offset: number, value: number) {
-  if (block.getOptional(col.STEPS, offset) === value) return;
-  state.setOptional(block, col.STEPS, offset, value);
+  if (block.getOptional(col.ATTACHMENT, offset) === value) return;
+  state.setOptional(block, col.ATTACHMENT, offset, value);
   state.touch(block);
 }
 

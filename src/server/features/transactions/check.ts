@@ -8,6 +8,7 @@ import { type ErrorCode, errorCodes } from "../../../common/base/errors.ts";
 import { blockKeyBytes } from "../../../common/base/task/id.ts";
 import { taskKeyIn } from "../../../common/base/task/metadata.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
+import { hasAttachment } from "../../../engine/queue/attachments.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
 import { hasKeyCapacity } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
@@ -28,7 +29,7 @@ import { webhookOf } from "../../../engine/queue/state/on-finish.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { logKey } from "../../../engine/queue/state/task-history.ts";
-import { suspensionOf, usesSteps } from "../../../engine/queue/state/task-steps.ts";
+import { transactionConstants } from "./constants.ts";
 import type {
   LoggedCondition,
   LoggedCreate,
@@ -100,7 +101,7 @@ const retryRejected = rejection(
 );
 const tooMuchWork = rejection(
   "payload_too_large",
-  `the transaction reads and rewrites more than ${constants.transactionBytes} bytes: split it`,
+  `the transaction reads and rewrites more than ${transactionConstants.transactionBytes} bytes: split it`,
 );
 const noEventLog = rejection("precondition_failed", "the queue has no event log", "eventLogSize");
 export const notAnInteger = rejection(
@@ -110,7 +111,7 @@ export const notAnInteger = rejection(
 );
 export const tooManyValues = rejection(
   "overloaded",
-  `a queue has at most ${constants.valuesPerQueue} values`,
+  `a queue has at most ${transactionConstants.valuesPerQueue} values`,
 );
 
 /** Returns the place of a task of the queue, and loads its block. That is null if there is no such task. */
@@ -130,7 +131,7 @@ export function findQueueTask(
 /** Returns whether a feature may redirect the task's moves, or follows them up after the command. */
 export function isFollowedUp(block: TaskBlock, offset: number): boolean {
   const { rules, queue } = block;
-  if (webhookOf(block) !== undefined || usesSteps(block, offset)) return true;
+  if (webhookOf(block) !== undefined || hasAttachment(block, offset)) return true;
   if (rules === null) return false;
   if (rules.owner !== null) return true;
   const isOrdered = queue.settings?.ordered === true || block.getOptional(col.POSITION, offset) > 0;
@@ -162,6 +163,8 @@ export class TransactionCheck {
   private values: Map<string, Buffer | null> | null = null;
   private newValues = 0;
   private hasMovedWorkflowTask = false;
+  /** The unique keys that retried tasks take. */
+  private retakenKeys: Set<string> | null = null;
   private operationCount = 0;
 
   constructor(state: State, queue: Queue) {
@@ -191,7 +194,7 @@ export class TransactionCheck {
   }
 
   private checkWork(): Rejection | null {
-    return this.workBytes > constants.transactionBytes ? tooMuchWork : null;
+    return this.workBytes > transactionConstants.transactionBytes ? tooMuchWork : null;
   }
 
   private checkCondition(condition: LoggedCondition): Rejection | null {
@@ -276,7 +279,10 @@ export class TransactionCheck {
       case "settle":
         return this.checkSettle(operation, task);
       case "reschedule": {
-        const waits = block && (isWaiting(block, offset) || suspensionOf(block, offset) !== null);
+        const waits =
+          block &&
+          (isWaiting(block, offset) ||
+            this.state.attachmentsOf(block, offset)?.waitsFor(block, offset));
         return isQueued(state) && !waits ? this.move(task, offset, taskState.ready) : wrongState;
       }
       case "retry":
@@ -350,10 +356,17 @@ export class TransactionCheck {
     return this.move(task, offset, isFinal ? finalStateOf(operation.group) : taskState.ready);
   }
 
-  /** A workflow's guard judges by the other tasks' states, which must therefore be current. */
+  /** The guards judge by the states of other tasks, which must therefore be current. */
   private checkGuards({ block }: PlannedTask, offset: number): Rejection | null {
     if (block === null) return null;
     if (ownerIdOf(block, "workflow") && this.hasMovedWorkflowTask) return retryRejected;
+    const uniqueKey = ownerIdOf(block, "unique");
+    if (uniqueKey !== null) {
+      this.retakenKeys ??= new Set();
+      const name = `${block.queue.id} ${uniqueKey}`;
+      if (this.retakenKeys.has(name)) return retryRejected;
+      this.retakenKeys.add(name);
+    }
     const groups = [{ block, offsets: [offset] }];
     const { state } = this;
     const isVetoed = state.guards.some((guard) => guard.veto(state, groups)(block, offset));

@@ -1,6 +1,6 @@
 /**
  * Bulk actions on the tasks that match a filter. The caller counts them first, then changes them
- * with one call per step of at most `constants.sliceTasks`, so it can show progress and stop.
+ * with one call per slice of at most `constants.sliceTasks`, so it can show progress and stop.
  */
 
 import { constants } from "../../../common/base/constants/index.ts";
@@ -8,18 +8,31 @@ import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { TaskState } from "../../../common/base/task/state.ts";
 import { failureReasonNumber } from "../../../common/base/task/state.ts";
-import { anyFinishTime } from "../../../engine/queue/command.ts";
+import { anyFinishTime, type SkippedTask } from "../../../engine/queue/command.ts";
 import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
-import { scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
-import type { Scan, SearchFilter, TaskRef } from "../../../engine/shard/queries/listing.ts";
+import {
+  orderedQueuesQuery,
+  scanQuery,
+  tasksQuery,
+} from "../../../engine/shard/queries/core-queries.ts";
+import type {
+  Scan,
+  ScanFilter,
+  SearchFilter,
+  TaskRef,
+} from "../../../engine/shard/queries/listing.ts";
 import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import { maskOf } from "../../../engine/shard/queries/task-reads.ts";
 import type { ShardClient } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import { locateTask } from "../task-reads.ts";
+import { scanOldest } from "./creation-order.ts";
 
-/** The time after which a step ends even if it has not reached its limit, in ms. */
-const stepMs = 1_000;
+/** The time after which a slice ends even if it has not reached its limit, in ms. */
+const sliceMs = 1_000;
+
+/** The passes over a shard, as numbered in a cursor. */
+const passes = { byId: 0, byCreation: 1 } as const;
 
 export interface BulkFilter {
   readonly queue: string | null;
@@ -43,7 +56,7 @@ export interface BulkSlice {
   readonly filter: BulkFilter;
   /** Task ids of 16 bytes each, or null for the tasks that match the filter. */
   readonly ids: readonly Buffer[] | null;
-  /** The `next` of the previous step, or null for the first step. */
+  /** The `next` of the previous slice, or null for the first slice. */
   readonly after: Buffer | null;
   /** From 1 to `constants.sliceTasks`. */
   readonly limit: number;
@@ -56,10 +69,22 @@ export interface BulkRouterDeps extends Pick<Effects, "clock" | "timers"> {
   readonly shards: ShardClient;
 }
 
+/** What a slice has done so far. Only a retry rejects tasks (engine/queue/guard.ts). */
+interface Tally {
+  changed: number;
+  rejected: number;
+}
+
 interface Selection {
   readonly shard: number;
   readonly refs: readonly TaskRef[];
+  /** The queues whose tasks are left to a later pass. */
+  readonly deferred?: readonly string[];
   readonly next: Buffer | null;
+}
+
+function scanFilterOf(tenant: string, { states, ...rest }: BulkFilter): ScanFilter {
+  return { tenant, states: maskOf(states), ...rest };
 }
 
 export class BulkRouter {
@@ -81,7 +106,12 @@ export class BulkRouter {
       const reads = routes.reads(shard);
       await reads.barrier();
       for (let after: string | null = ""; after !== null; ) {
-        const scan: Scan = await this.scan(tenant, filter, reads, after, constants.listPage);
+        const scan: Scan = await this.scan(
+          scanFilterOf(tenant, filter),
+          reads,
+          after,
+          constants.listPage,
+        );
         count += scan.refs.length;
         after = scan.end;
         const isOver = signal.aborted || clock.monotonicMs() > untilMs;
@@ -94,22 +124,23 @@ export class BulkRouter {
     return { count, isExact: true };
   }
 
-  /** Runs one step. `next` is the cursor of the following step, or null after the last. */
-  async change(tenant: string, step: BulkSlice): Promise<{ changed: number; next: Buffer | null }> {
-    if (step.ids) {
-      const changed = await this.changeAll(tenant, step, this.groupByShard(step.ids));
-      return { changed, next: null };
+  /** Runs one slice. `next` is the cursor of the following slice, or null after the last. */
+  async change(tenant: string, slice: BulkSlice): Promise<Tally & { next: Buffer | null }> {
+    const tally = { changed: 0, rejected: 0 };
+    if (slice.ids) {
+      await this.changeAll(tenant, slice, this.groupByShard(slice.ids), tally);
+      return { ...tally, next: null };
     }
     const { clock } = this.deps;
-    const untilMs = clock.monotonicMs() + stepMs;
-    let { after, limit } = step;
-    for (let changed = 0; ; ) {
-      const chosen = await this.findNext(tenant, { ...step, after, limit });
-      changed += await this.changeAll(tenant, step, [chosen]);
+    const untilMs = clock.monotonicMs() + sliceMs;
+    let { after, limit } = slice;
+    for (;;) {
+      const chosen = await this.findNext(tenant, { ...slice, after, limit });
+      await this.changeAll(tenant, slice, [chosen], tally);
       limit -= chosen.refs.length;
       after = chosen.next;
       const isOver = limit <= 0 || clock.monotonicMs() >= untilMs;
-      if (after === null || isOver) return { changed, next: after };
+      if (after === null || isOver) return { ...tally, next: after };
     }
   }
 
@@ -117,43 +148,52 @@ export class BulkRouter {
     tenant: string,
     { action, filter }: BulkSlice,
     chosen: readonly Omit<Selection, "next">[],
-  ): Promise<number> {
-    let changed = 0;
-    for (const { shard, refs } of chosen) {
+    tally: Tally,
+  ): Promise<void> {
+    for (const { shard, refs, deferred } of chosen) {
       const byQueue = await this.byQueue(tenant, shard, refs);
       for (const [queue, some] of byQueue) {
         const { allowed, queue: only } = filter;
         if (allowed?.has(queue) === false || (only !== null && only !== queue)) continue;
-        changed += await this.act(tenant, action, filter, { shard, queue, refs: some });
+        if (deferred?.includes(queue)) continue;
+        const done = await this.act(tenant, action, filter, { shard, queue, refs: some });
+        tally.changed += done.changed;
+        tally.rejected += done.rejected;
       }
     }
-    return changed;
   }
 
-  private scan(
-    tenant: string,
-    { queue, states, tag, more, allowed }: BulkFilter,
-    reads: ShardReads,
-    after: string,
-    limit: number,
-  ): Promise<Scan> {
-    const filter = { tenant, queue, allowed, states: maskOf(states), tag, more };
+  private scan(filter: ScanFilter, reads: ShardReads, after: string, limit: number): Promise<Scan> {
     const bounds = { after, limit, rows: constants.listRowsExamined };
     return reads.query(scanQuery, { filter, bounds });
   }
 
-  /** Finds the next matching tasks of one shard. The first byte of a cursor is the shard number. */
-  private async findNext(tenant: string, { filter, after, limit }: BulkSlice): Promise<Selection> {
+  /**
+   * Finds the next matching tasks of one shard. A cursor has the shard number, the pass and the
+   * position. A retry leaves the ordered queues to a second pass, which takes their oldest tasks first.
+   */
+  private async findNext(tenant: string, slice: BulkSlice): Promise<Selection> {
+    const { action, after, limit } = slice;
     const { routes } = this;
-    const shard = after?.[0] ?? 0;
+    const [shard = 0, pass = passes.byId] = after ?? [];
+    const from = after?.toString("latin1", 2) ?? "";
     const reads = routes.reads(shard);
     await reads.barrier();
-    const from = after?.toString("latin1", 1) ?? "";
-    const { refs, end } = await this.scan(tenant, filter, reads, from, limit);
-    const isLast = end === null && shard + 1 >= routes.shardCount;
-    const next = end === null ? Buffer.of(shard + 1) : Buffer.from(`\0${end}`, "latin1");
-    if (end !== null) next[0] = shard;
-    return { shard, refs, next: isLast ? null : next };
+    const filter = scanFilterOf(tenant, slice.filter);
+    const { queue } = filter;
+    const ordered =
+      action.kind === "retry" ? await reads.query(orderedQueuesQuery, { tenant, queue }) : [];
+    const cursor = (ofPass: number, position: string) =>
+      Buffer.from(String.fromCharCode(shard, ofPass) + position, "latin1");
+    const nextShard = shard + 1 < routes.shardCount ? Buffer.of(shard + 1) : null;
+    if (pass === passes.byCreation) {
+      const { refs, end } = await scanOldest(reads, filter, ordered, { after: from, limit });
+      return { shard, refs, next: end === null ? nextShard : cursor(pass, end) };
+    }
+    const nextPass = ordered.length > 0 ? cursor(passes.byCreation, "") : nextShard;
+    if (queue !== null && ordered.length > 0) return { shard, refs: [], next: nextPass };
+    const { refs, end } = await this.scan(filter, reads, from, limit);
+    return { shard, refs, deferred: ordered, next: end === null ? nextPass : cursor(pass, end) };
   }
 
   private groupByShard(ids: readonly Buffer[]): readonly Selection[] {
@@ -200,9 +240,13 @@ export class BulkRouter {
     action: BulkAction,
     { states, more }: BulkFilter,
     { shard, queue, refs }: Omit<Selection, "next"> & { readonly queue: string },
-  ): Promise<number> {
+  ): Promise<Tally> {
     const { shards } = this.deps;
-    const run = async (command: Command) => countOf(await submitSlice(shards, shard, command));
+    const run = async (command: Command) => {
+      const result = await submitSlice(shards, shard, command);
+      const rejected = skippedBy(result).filter(({ isRejected }) => isRejected);
+      return { changed: countOf(result), rejected: rejected.length };
+    };
     const tasks = { tenant, queue, ids: Buffer.from(refs.map(({ id }) => id).join(""), "latin1") };
     const reason = failureReasonNumber(more.failureReason);
     switch (action.kind) {
@@ -229,21 +273,29 @@ export class BulkRouter {
             submitSlice(shards, shard, { kind: "cancel", tenant, blockKey, offset }),
           ),
         );
-        return results.filter((result) => result.kind === "canceled" && result.code === 0).length;
+        const canceled = results.filter(
+          (result) => result.kind === "canceled" && result.code === 0,
+        );
+        return { changed: canceled.length, rejected: 0 };
       }
     }
   }
 }
 
-/** Submits a step. The action spans all shards, so only a node that leads none redirects. */
+/** Submits a slice. The action spans all shards, so only a node that leads none redirects. */
 export function submitSlice(shards: ShardClient, shard: number, command: Command) {
   const bytes = "ids" in command ? (command.ids as Buffer).length : 0;
   const hasEffect = (result: CommandResult) => !("count" in result) || result.count > 0;
   return shards.submit(shard, command, { bytes, forward: "ifLeading", hasEffect });
 }
 
-/** Returns the number of tasks that a step changed. */
+/** Returns the number of tasks that a slice changed. */
 export function countOf(result: CommandResult): number {
   if ("count" in result) return result.count;
   throw new QueueError("internal", `no count in ${result.kind}`);
+}
+
+/** Returns the tasks that a slice of a retry left unchanged. */
+export function skippedBy(result: CommandResult): readonly SkippedTask[] {
+  return result.kind === "retried" ? result.skipped : [];
 }
