@@ -84,6 +84,8 @@ export class Producer {
         batch.send(null, (results) => {
           const left: string[] = [];
           for (const [i, key] of keys.entries()) {
+            const isConflict = results.codes[i] === errorCodes.idempotency_conflict.number;
+            must(!isConflict, "a repeated create does not conflict with itself", key);
             if (results.codes[i] === 0) {
               sim.counts.acknowledged++;
               const id = formatTaskId(results.ids, 16 * i);
