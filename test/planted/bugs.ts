@@ -284,6 +284,14 @@ export const planted: readonly Planted[] = [
     file: "src/engine/shard/proposals.ts",
     find: "if (proposal.term === entry.term) return proposal.callbacks;",
     put: "if (proposal.term <= entry.term) return proposal.callbacks;",
+    // A new leader's first entry is empty. Applying it usually fails all older proposals.
+    also: [
+      {
+        file: "src/engine/shard/shard.ts",
+        find: "if (last) this.proposals.failBefore(last.term);",
+        put: 'if (last && this.consensus.raft.role === "leader") this.proposals.failBefore(last.term);',
+      },
+    ],
   },
   {
     id: "P4",

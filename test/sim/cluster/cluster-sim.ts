@@ -8,7 +8,7 @@
 import { type ShardId, toShardId } from "../../../src/common/base/brand.ts";
 import { constants } from "../../../src/common/base/constants/index.ts";
 import { shardFrames } from "../../../src/engine/shard/replication/replica-frames.ts";
-import type { NodeAddress } from "../../../src/engine/transport/transport.ts";
+import { type NodeAddress, nodeGroup } from "../../../src/engine/transport/transport.ts";
 import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { VirtualTime } from "../clock.ts";
 import type { Figures } from "../play.ts";
@@ -23,6 +23,7 @@ import { runFanOutScript } from "./fan-out-workload.ts";
 import { runBatchScript } from "./http/batch-workload.ts";
 import { runSingleShardScript } from "./http/single-shard-workload.ts";
 import { runStepsScript } from "./http/steps-workload.ts";
+import { KeepaliveChecker } from "./keepalive-checker.ts";
 import { LevelChecker } from "./level-checker.ts";
 import { LimitWorkload } from "./limit-workload.ts";
 import { MemberOperator } from "./member-operator.ts";
@@ -144,10 +145,15 @@ export class ClusterSim {
     this.raftChecker = new RaftChecker(this.nodes, this.shardIds);
     this.roleChecker = new RoleChecker(this.nodes, this.net, () => this.time.nowUs);
     this.stateChecker = new StateChecker(scenario.compareEvery);
-    this.net.onSent = (from, group, type, body) => {
-      this.guard(() => this.raftChecker.sent(from, group, type, body));
-      const isOffer = type === shardFrames.snapshotOffer && group < shards;
-      if (isOffer) this.nemesis.snapshotOffered(toShardId(group));
+    const keepaliveChecker = new KeepaliveChecker();
+    this.net.onSent = (from, to, group, type, body) => {
+      this.guard(() => {
+        if (group === nodeGroup) keepaliveChecker.sent(from, to, type, body);
+        else this.raftChecker.sent(from, group, type, body);
+      });
+      if (group >= shards) return;
+      if (type === shardFrames.snapshotOffer) this.nemesis.snapshotOffered(toShardId(group));
+      if (type === shardFrames.snapshotChunk) this.nemesis.chunkSent(toShardId(group), from, to);
     };
     this.operator = new MemberOperator(this);
     this.levelChecker = new LevelChecker(this.operator.members);

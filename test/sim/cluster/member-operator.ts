@@ -3,7 +3,7 @@
  * node's member service. Makes one change at a time, so that no group loses more than one replica.
  */
 import type { ShardId } from "../../../src/common/base/brand.ts";
-import type { QueueError } from "../../../src/common/base/errors.ts";
+import { QueueError } from "../../../src/common/base/errors.ts";
 import type { MemberService } from "../../../src/server/cluster/member-service.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
@@ -13,6 +13,10 @@ import type { SimNode } from "./sim-node.ts";
 /** Request timeout in ms; longer than a member service keeps retrying. */
 const timeoutMs = 25_000;
 const pollMs = 50;
+/** Delays after an election at which the leader is asked to update its members, in ms. */
+const updateDelaysMs = [0, 20, 200];
+/** How long a new member stays down, in ms: until the others have restarted and elected leaders. */
+const absenceMs = 4_000;
 
 export class MemberOperator {
   /** Nodes that should be members. */
@@ -23,12 +27,14 @@ export class MemberOperator {
   /** A separate stream, so that regression seeds still reproduce their bugs. */
   private readonly targetRandom: Stream;
   private readonly rejoinRandom: Stream;
+  private readonly upgradeRandom: Stream;
 
   constructor(sim: ClusterSim) {
     this.sim = sim;
     this.random = new Stream(sim.scenario.seed, "member operator");
     this.targetRandom = new Stream(sim.scenario.seed, "member operator's node to ask");
     this.rejoinRandom = new Stream(sim.scenario.seed, "member operator's rejoins");
+    this.upgradeRandom = new Stream(sim.scenario.seed, "member operator's upgrades");
   }
 
   /** Replaces a live, crashed or lost node with an empty one. */
@@ -85,6 +91,28 @@ export class MemberOperator {
         sim.dropNode(node);
       }
     });
+  }
+
+  /**
+   * Asks a new leader to record the addresses of all members again, at once. The reconciler waits
+   * until a leader serves and makes one change at a time, so it never tests the shard's own guards.
+   */
+  elected(node: SimNode, shard: ShardId): void {
+    const { sim } = this;
+    if (!sim.scenario.hasMemberUpdates) return;
+    for (const ms of updateDelaysMs) {
+      sim.time.after(ms * 1000, () => {
+        const group = node.shards[shard]?.group;
+        if (!group || node.state !== "up" || sim.draining) return;
+        sim.guard(() => {
+          for (const member of group.members) {
+            group.addMember(member).catch((error: unknown) => {
+              if (!(error instanceof QueueError)) sim.fail(error);
+            });
+          }
+        });
+      });
+    }
   }
 
   private act(action: () => Promise<void>): void {
@@ -150,6 +178,22 @@ export class MemberOperator {
     );
     members.add(node);
     sim.trace(`added ${node.name}`);
+    if (sim.upgrades.isInProgress && this.upgradeRandom.chance(0.5)) await this.upgradeOthers(node);
+  }
+
+  /**
+   * Upgrades all other nodes while a new member is down. It is not promoted in the meantime, so a
+   * node without a vote is the only one that holds back the feature level.
+   */
+  private async upgradeOthers(node: SimNode): Promise<void> {
+    const { sim } = this;
+    sim.trace(`all nodes but ${node.name} get the new release`);
+    node.isSupervised = false;
+    node.crash("kill");
+    sim.upgrades.upgradeAllBut(node);
+    await sim.sleep(absenceMs);
+    node.isSupervised = true;
+    if (node.state === "down") node.start();
   }
 
   /** Retries the action on random nodes until it succeeds. */

@@ -1,7 +1,8 @@
 /** Injects the faults of a cluster's scenario during the fault phase. */
-import type { ShardId } from "../../../src/common/base/brand.ts";
+import type { ShardId, StoreId } from "../../../src/common/base/brand.ts";
 import { Stream } from "../random.ts";
 import type { ClusterSim } from "./cluster-sim.ts";
+import { coreOf } from "./raft-checker.ts";
 import type { Fault } from "./scenario.ts";
 import type { SimNode } from "./sim-node.ts";
 
@@ -15,6 +16,8 @@ const weights: Partial<Record<Fault, number>> = { crash: 2, partition: 3, isolat
 const crashEvents = [1, 3, 10, 40];
 /** Latency multipliers of a stalled disk. A write may outlive the term in which it began. */
 const stalls = [40, 40, 1_000];
+/** How long a snapshot is delayed, in ms: longer than a leadership transfer usually takes. */
+const snapshotDelayMs = 500;
 
 export class Nemesis {
   private readonly sim: ClusterSim;
@@ -224,6 +227,32 @@ export class Nemesis {
     sim.time.after(detailRandom.around(300) * 1000, () => {
       if (!sim.draining) this.transferLeadership(shard, false);
     });
+  }
+
+  /**
+   * Makes a snapshot obsolete before it is installed: delays it, and transfers leadership to a voter
+   * that still has the entries that the receiver lacks. Such a voter is too rare to pick at random.
+   */
+  chunkSent(shard: ShardId, from: StoreId, to: StoreId): void {
+    const { sim } = this;
+    if (!sim.scenario.faults.has("transfer") || sim.draining) return;
+    const replicaOf = (id: StoreId) => {
+      const node = sim.nodes.find(({ storeId }) => storeId === id);
+      const consensus = node?.shards[shard]?.consensus;
+      return node && consensus && { name: node.name, consensus, core: coreOf(consensus.raft) };
+    };
+    const [sender, receiver] = [from, to].map(replicaOf);
+    if (sender?.core.role !== "leader" || !receiver) return;
+    const needed = receiver.core.log.lastIndex() + 1;
+    const target = sender.core.membership.voters.find((id) => {
+      const firstIndex = replicaOf(id)?.core.log.firstIndex() ?? Number.POSITIVE_INFINITY;
+      return id !== from && id !== to && firstIndex <= needed;
+    });
+    if (target === undefined) return;
+    sim.trace(`the log overtakes the snapshot for ${receiver.name}/${shard}`);
+    sim.net.clog(sender.name, receiver.name, sim.time.nowUs + snapshotDelayMs * 1000);
+    // The sender is in the middle of a call.
+    sim.time.after(0, () => replicaOf(from)?.consensus.transferLeadership(target));
   }
 
   /** Injects the last fault, from which the cluster must recover by itself. */

@@ -58,7 +58,8 @@ export class SimNet {
   /** Called when the layer above rejects a frame that no correct node sends. */
   onRejected: (text: string) => void = () => undefined;
   /** Called when a transport accepts a frame for sending. */
-  onSent: (from: StoreId, group: number, type: number, body: Buffer) => void = () => undefined;
+  onSent: (from: StoreId, to: StoreId, group: number, type: number, body: Buffer) => void = () =>
+    undefined;
 
   constructor(time: VirtualTime, random: Stream, profile: NetProfile) {
     this.time = time;

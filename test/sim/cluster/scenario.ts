@@ -55,6 +55,8 @@ export interface ClusterScenario {
   readonly hasSingleShardQueues: boolean;
   /** Whether the workload of waiting claims runs; true for another fourth of the seeds. */
   readonly hasQuietQueues: boolean;
+  /** Whether new leaders are asked for overlapping membership changes; true for every 32nd seed. */
+  readonly hasMemberUpdates: boolean;
   /**
    * Whether clients are rare and the features' workloads start only near the end, so that faults
    * hit quiescent groups; true for every eighth seed.
@@ -122,7 +124,9 @@ export function clusterScenario(seed: number): ClusterScenario {
     hasScripts: seed % 4 === 3,
     hasSingleShardQueues: seed % 16 === 1 || seed % 16 === 5,
     hasQuietQueues: seed % 4 === 0,
-    readEveryMs: 60,
+    hasMemberUpdates: seed % 32 === 21,
+    // A linearizable read sends heartbeats, so frequent ones hide faults of quiescent groups.
+    readEveryMs: isMostlyIdle ? pick("readEvery", [60, 5_000]) : 60,
     leaseMs: 2_000,
     claimWaitMs: 500,
     delayMaxMs: 3_000,
@@ -191,6 +195,7 @@ export function longScenario(seed: number): ClusterScenario {
     hasScripts: seed % 4 === 1,
     hasSingleShardQueues: false,
     hasQuietQueues: false,
+    hasMemberUpdates: false,
     readEveryMs: 1_000,
     leaseMs: 15_000,
     claimWaitMs: 2_500,
@@ -199,6 +204,9 @@ export function longScenario(seed: number): ClusterScenario {
     compareEvery: 1024,
   };
 }
+
+/** The interval between Raft ticks on every node, in ms. */
+export const raftTickMs = 50;
 
 /** The true time at the start of a run, in ms. */
 export const epochMs = 1_800_000_000_000;

@@ -57,7 +57,7 @@ import { type CrashKind, VirtualDisk } from "../virtual-disk.ts";
 import type { ClusterSim } from "./cluster-sim.ts";
 import { nextLevel, nextLevels, nextRegistry } from "./next-release.ts";
 import { journaled, metrics, openAlive, quiet, transferLeadership } from "./process-parts.ts";
-import { epochMs } from "./scenario.ts";
+import { epochMs, raftTickMs } from "./scenario.ts";
 import { simCalendar } from "./schedule-workload.ts";
 import type { SimTransport } from "./sim-transport.ts";
 
@@ -182,7 +182,7 @@ export class SimNode {
   start(): void {
     const proc = new ProcessTime(this.machine, (error) => this.died(proc, error));
     this.proc = proc;
-    this.ticker = new Ticker(proc, 50);
+    this.ticker = new Ticker(proc, raftTickMs);
     this.state = "starting";
     this.sim.trace(`${this.name} starts`);
     this.open(proc)
@@ -278,7 +278,9 @@ export class SimNode {
         this.sim.checks.role(this, liveShard(shard));
         listener.leadership(shard, leads);
         const isNew = shard.stats().role === "leader" && !shard.leads;
-        if (isNew) this.sim.reader.elected(this);
+        if (!isNew) return;
+        this.sim.reader.elected(this);
+        this.sim.operator.elected(this, shard.id);
       },
       members: (shard: Shard) => {
         this.sim.checks.members(this, liveShard(shard));
@@ -336,7 +338,7 @@ export class SimNode {
         readAhead,
         logKeepBytes,
         durability: { kind: "always" },
-        tickMs: 50,
+        tickMs: raftTickMs,
         electionTicks: 6,
         checksJobs: true,
       },

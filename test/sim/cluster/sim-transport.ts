@@ -104,7 +104,7 @@ export class SimTransport implements Transport {
     if (!connection) return false;
     const waiting = connection.sendQueue(this, channel).waitingBytes;
     if (waiting > 0 && waiting + body.length > waitingBytesMax[channel]) return false;
-    this.net.onSent(this.identity.storeId, group, type, body);
+    this.net.onSent(this.identity.storeId, to, group, type, body);
     this.net.send(connection, this, { channel, group, type, body });
     return true;
   }
