@@ -106,7 +106,8 @@ export class MemberOperator {
         if (!group || node.state !== "up" || sim.draining) return;
         sim.guard(() => {
           for (const member of group.members) {
-            group.addMember(member).catch((error: unknown) => {
+            const update = { type: "update", id: member.storeId } as const;
+            group.changeMembers([update], [member]).catch((error: unknown) => {
               if (!(error instanceof QueueError)) sim.fail(error);
             });
           }
