@@ -629,6 +629,8 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   /** Returns the key queues that joined or left their round robin. */
   private refreshAll(): readonly KeyQueue[] {
+    // A claim unparks keys before it is applied, and may then wait for rows.
+    this.host.wake(this);
     for (const [{ key }, limiter] of this.breakers.refresh()) {
       this.markLimiter(limiter);
       for (const keyQueue of limiter.keyQueuesOf(key)) this.markChanged(keyQueue);
