@@ -13,7 +13,7 @@ import type { ModelTask } from "../unit/engine/queue/model/model.ts";
 import { formatView, isRejection } from "./checkers/responses.ts";
 import { formatName, type ShardOracle, type Watch } from "./checkers/shard-oracle.ts";
 import type { Environment, Service } from "./environment.ts";
-import { taskKeys, taskRules } from "./producer.ts";
+import { isSentOnce, taskKeys, taskRules } from "./producer.ts";
 import type { Stream } from "./random.ts";
 import { must } from "./violation.ts";
 
@@ -96,7 +96,7 @@ export class Operator {
   private cancel(service: Service, oracle: ShardOracle, task: ModelTask): void {
     const { env } = this;
     const sentAt = oracle.lastIndex;
-    const name = nameOf(task);
+    const { name } = task;
     const request = env.request("cancel", service, () => undefined);
     env.history.willCancel(formatTaskId(oracle.idOf(name)));
     const checkLogged = (code: number) => {
@@ -127,7 +127,7 @@ export class Operator {
   /** Reads a task. The response must match a state that the task had after the request was sent. */
   private read(service: Service, oracle: ShardOracle, task: ModelTask, withResult: boolean): void {
     const { env, random } = this;
-    const name = nameOf(task);
+    const { name } = task;
     const watch = service.isUpToDate(oracle) ? oracle.watch(name) : null;
     const waitMs = random.pick([0, 200, 2_000]);
     const done = () => {
@@ -175,7 +175,7 @@ export class Operator {
     const { tenant, name } = task.block.queue;
     const limit = this.random.pick([1, 1_000]);
     const states = this.random.pick([["failed"], ["failed", "expired"], ["canceled"]] as const);
-    const ids = this.random.chance(0.3) ? [oracle.idOf(nameOf(task))] : null;
+    const ids = this.random.chance(0.3) ? [oracle.idOf(task.name)] : null;
     const choice = { ids, states, limit, signal: neverAborted };
     this.send("retry", service, service.admin.retry(tenant, name, choice), ({ count }) => {
       must(count <= limit, "a retry respects its limit", count, limit);
@@ -183,18 +183,19 @@ export class Operator {
   }
 
   private purge(service: Service, oracle: ShardOracle, task: ModelTask): void {
-    // A purged task with an idempotency key may be created again under the same id, as a new task.
-    if (task.block.hash !== null) return;
+    // If its create is repeated, a purged task is created again under the same id, as a new task.
+    const payload = oracle.payloads.get(formatName(task.name)) ?? "";
+    if (task.block.isRepeatable && !isSentOnce(payload)) return;
     const { tenant, name } = task.block.queue;
     const choice = {
-      ids: [oracle.idOf(nameOf(task))],
+      ids: [oracle.idOf(task.name)],
       states: null,
       limit: 10,
       signal: neverAborted,
     };
     this.send("purge", service, service.admin.purge(tenant, name, choice), (count) => {
       const isGone =
-        oracle.purged.has(formatName(nameOf(task))) || oracle.task(nameOf(task)) === undefined;
+        oracle.purged.has(formatName(task.name)) || oracle.task(task.name) === undefined;
       must(count <= 1 && isGone, "a purged task is gone", count);
     });
   }
@@ -207,7 +208,7 @@ export class Operator {
     const { tenant, name } = task.block.queue;
     const filter = { queue: name, states: null, tag: null, more: {}, allowed: null };
     const action = { kind: "priority", priority: random.pick([0, 4, 9]) } as const;
-    const step = { action, filter, ids: [oracle.idOf(nameOf(task))], after: null, limit: 1 };
+    const step = { action, filter, ids: [oracle.idOf(task.name)], after: null, limit: 1 };
     this.send("priority", service, service.many.change(tenant, step), ({ changed }) => {
       must(changed <= 1, "a priority change affects at most one task", changed);
     });
@@ -310,8 +311,4 @@ function pickTask(oracle: ShardOracle, random: Stream): ModelTask | undefined {
   const candidates = random.chance(0.7) ? blocks.slice(-10) : blocks;
   const live = random.pick(candidates).tasks.filter(({ state }) => state !== taskState.removed);
   return live.length > 0 ? random.pick(live) : undefined;
-}
-
-function nameOf(task: ModelTask): { readonly key: string; readonly offset: number } {
-  return { key: task.block.key, offset: task.offset };
 }

@@ -1,6 +1,6 @@
 /**
- * A client that creates tasks: immediate, delayed, with run ids, and with duplicate or conflicting
- * idempotency keys.
+ * A client that creates tasks: immediate, delayed, with run ids, and with new, duplicate or
+ * conflicting idempotency keys.
  */
 import { codeOfNumber } from "../../src/common/base/errors.ts";
 import type { TaskFields } from "../../src/common/base/task/fields.ts";
@@ -40,18 +40,25 @@ const costs = [undefined, undefined, 2, 5];
 const keys = 6;
 const dayMs = 86_400_000;
 
+/** Returns whether a payload is that of a keyed task whose create is never repeated, so that it may be removed. */
+export function isSentOnce(payload: string): boolean {
+  return payload.startsWith("once");
+}
+
 export class Producer {
   private readonly env: Environment;
   private readonly random: Stream;
   /** Separate streams, so that these draws do not change the rest of a seed's run. */
   private readonly keyRandom: Stream;
   private readonly webhookRandom: Stream;
+  private readonly idRandom: Stream;
   private readonly blockKeys: BlockKeySource;
 
   constructor(env: Environment, number: number) {
     this.env = env;
     this.keyRandom = env.stream(`keys ${number}`);
     this.webhookRandom = env.stream(`webhooks ${number}`);
+    this.idRandom = env.stream(`idempotency keys ${number}`);
     this.random = env.stream(`producer ${number}`);
     this.blockKeys = createBlockKeySource(this.random.source);
   }
@@ -69,11 +76,15 @@ export class Producer {
     const tenant = random.pick(this.env.scenario.tenants);
     if (random.chance(0.2)) return this.blockFrame(tenant, service);
     const items: SentTask[] = [];
+    const newKeyShare = this.idRandom.pick([0, 0.5, 1]);
     for (let i = random.pick([1, 1, 2, 3, 9]); i > 0; i--) {
-      const isKeyed = this.retainsTasks && random.chance(0.2);
-      items.push(isKeyed ? this.keyed(tenant) : this.plain(service));
+      if (this.retainsTasks && random.chance(0.2)) items.push(this.keyed(tenant));
+      else if (this.idRandom.chance(newKeyShare)) items.push(this.withNewKey(service));
+      else items.push(this.plain(service));
     }
-    const retries = items.every(({ task }) => task.idempotencyKey !== null) ? 3 : 0;
+    const isRepeatable = ({ payload, task }: SentTask) =>
+      task.idempotencyKey !== null && !isSentOnce(payload);
+    const retries = items.every(isRepeatable) ? 3 : 0;
     return { tenant, items, runId: null, retries };
   }
 
@@ -88,6 +99,14 @@ export class Producer {
 
   private plain(service: Service): SentTask {
     return { payload: this.payload(`p${this.env.nextOp()}`), task: this.task(service) };
+  }
+
+  /** Most of these tasks have no rules and the same priority, so that they share blocks. */
+  private withNewKey(service: Service): SentTask {
+    const idempotencyKey = `once${this.env.nextOp()}`;
+    const common = this.idRandom.chance(0.8) && { priority: 0, metadata: null };
+    const task = { ...this.task(service), ...common, idempotencyKey };
+    return { payload: this.payload(idempotencyKey), task };
   }
 
   private payload(marker: string): string {
@@ -124,10 +143,12 @@ export class Producer {
    * Returns the task that belongs to a random idempotency key or, occasionally, a conflicting one.
    */
   private keyed(tenant: string): SentTask {
-    const { random } = this;
-    const number = random.between(0, keys - 1);
+    const { random, idRandom, env } = this;
+    // Keys are added throughout the run, so that some are first used shortly before each fault.
+    const number = random.between(0, keys + Math.floor(env.time.nowUs / 500_000));
     const other = random.chance(0.15);
-    const queue = this.env.scenario.queues[0] as string;
+    const { queues } = env.scenario;
+    const queue = idRandom.chance(0.1) ? idRandom.pick(queues) : (queues[0] as string);
     const delayMs = random.pick([0, 0, 100]);
     return {
       payload: `k ${tenant} ${number} ${other ? "other" : "same"}`,

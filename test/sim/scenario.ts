@@ -50,7 +50,10 @@ export function createScenario(seed: number): Scenario {
   const random = new Stream(seed, "scenario");
   const probability = random.pick([0.15, 0.4, 0.7]);
   const interval = random.chance(0.25);
-  const limits = limitsOf(random);
+  const limits: ConstantOverrides = {
+    ...limitsOf(random),
+    ...blockLimitsOf(new Stream(seed, "blocks")),
+  };
   return {
     seed,
     faultMs: random.between(1_500, 8_000),
@@ -89,6 +92,10 @@ function settingsOf(random: Stream): Settings {
     doneRetentionMs: random.chance(0.2) ? random.pick([1_000, 4_000]) : tenYearsMs,
     failedRetentionMs: random.chance(0.1) ? 3_000 : tenYearsMs,
   };
+}
+
+function blockLimitsOf(random: Stream): ConstantOverrides {
+  return { eraseMs: random.pick([200, 1_000]), keyedBlockTasks: random.pick([5, 64, 64]) };
 }
 
 function limitsOf(random: Stream): ConstantOverrides {

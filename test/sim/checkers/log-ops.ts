@@ -2,14 +2,22 @@
  * Converts logged commands to operations of the reference model; the inverse of test/unit/engine/queue/ops.ts.
  */
 
-import { taskIdBytes, taskIdVersion } from "../../../src/common/base/task/id.ts";
+import { asBuffer } from "../../../src/common/base/bytes.ts";
+import { addressOfId, blockKeyBytes, taskIdBytes } from "../../../src/common/base/task/id.ts";
 import { decodeMetadata } from "../../../src/common/base/task/metadata.ts";
-import type { CreateCommand, SettleCommand } from "../../../src/engine/queue/command.ts";
+import type { CreateGroup, SettleCommand } from "../../../src/engine/queue/command.ts";
 import { settleOps } from "../../../src/engine/queue/command.ts";
 import { SettleGroupReader } from "../../../src/engine/queue/commands/settle-groups.ts";
 import type { Command } from "../../../src/engine/queue/registry.ts";
 import { RecordCursor } from "../../../src/engine/queue/state/task-record.ts";
-import type { Op, SettleItem, SettleOp, TaskName, TaskSpec } from "../../unit/engine/queue/ops.ts";
+import type {
+  GroupSpec,
+  Op,
+  SettleItem,
+  SettleOp,
+  TaskName,
+  TaskSpec,
+} from "../../unit/engine/queue/ops.ts";
 
 const opNames = new Map(
   Object.entries(settleOps).map(([name, number]) => [number as number, name as SettleOp]),
@@ -18,7 +26,7 @@ const opNames = new Map(
 export function toOp(command: Command): Op {
   switch (command.kind) {
     case "create":
-      return createOp(command);
+      return { kind: "createGroups", tenant: command.tenant, groups: command.groups.map(specOf) };
     case "claim": {
       const { workerId: worker, ...op } = command;
       return { ...op, worker };
@@ -28,8 +36,8 @@ export function toOp(command: Command): Op {
       return { ...op, worker, items: itemsOf(command) };
     }
     case "cancel": {
-      const { kind, tenant, key, offset } = command;
-      return { kind, tenant, key: key.toString("latin1"), offset };
+      const { kind, tenant, blockKey: key, offset } = command;
+      return { kind, tenant, key, offset };
     }
     case "retry":
     case "reschedule":
@@ -41,20 +49,19 @@ export function toOp(command: Command): Op {
   }
 }
 
-function createOp(command: CreateCommand): Op {
-  const { kind, tenant, queue, priority, requestHash, records } = command;
+function specOf(group: CreateGroup): GroupSpec {
+  const { queue, priority, isRepeatable, records } = group;
   const tasks: TaskSpec[] = [];
   const cursor = new RecordCursor(records);
-  for (let i = 0; i < command.count; i++) {
+  for (let i = 0; i < group.count; i++) {
     cursor.next();
     const { maxAttempts: max, delayMs, runAtMs, size } = cursor;
     const payload = records.toString("utf8", cursor.payloadFrom, cursor.payloadTo);
     tasks.push({ payload, max, delayMs, runAtMs, size });
   }
-  const hash = requestHash;
-  const key = command.key.toString("latin1");
-  const rules = command.rules ? decodeMetadata(command.rules) : {};
-  return { kind, tenant, queue, priority, key, hash, tasks, rules };
+  const key = group.key.toString("latin1");
+  const rules = group.rules ? decodeMetadata(group.rules) : {};
+  return { queue, priority, key, isRepeatable, tasks, rules };
 }
 
 function itemsOf(command: SettleCommand): SettleItem[] {
@@ -81,9 +88,14 @@ function namesOf(ids: Buffer): TaskName[] {
   return names;
 }
 
-/** Returns the block key and offset of the task whose id is ids[at..at+16). */
+/** Returns the address that the id at ids[at..at+16) names. */
 export function nameOf(ids: Uint8Array, at: number): TaskName {
-  const keyed = taskIdVersion(ids, at) === 8;
-  const key = Buffer.from(ids.subarray(at, at + (keyed ? 16 : 14))).toString("latin1");
-  return { key, offset: keyed ? 0 : (ids[at + 14] as number) };
+  const { blockKey: key, offset } = addressOfId(asBuffer(ids), at);
+  return { key, offset };
+}
+
+/** Returns the address of a group's task. */
+export function nameInGroup({ key }: GroupSpec, index: number): TaskName {
+  if (key.length === blockKeyBytes) return { key, offset: index };
+  return { key: key.slice(index * taskIdBytes, (index + 1) * taskIdBytes), offset: 0 };
 }

@@ -1,6 +1,7 @@
 /** Checks every response against the outcome that the oracle derives from the durable log. */
 import { errorCodes } from "../../../src/common/base/errors.ts";
 import { formatTaskId } from "../../../src/common/base/task/id.ts";
+import { taskExists } from "../../../src/engine/queue/command.ts";
 import { keyedTaskId } from "../../../src/server/router/keyed-ids.ts";
 import type {
   CreateResults,
@@ -62,15 +63,20 @@ export function checkCreated(
   const isWanted = wanted === null || nameOf(wanted, 0).key === name.key;
   must(isWanted, "a task gets the requested id", payload);
   const duplicate = results.duplicates[item] === 1;
-  const created = oracle.creates.get(name.key) ?? [];
-  const match = created.find(
-    ({ index, outcome }) =>
-      index > (sentAt[oracle.shard] as number) &&
+  const created = oracle.creates.get(formatName(name)) ?? [];
+  const match = created.find(({ index, outcome }) => {
+    if (index <= (sentAt[oracle.shard] as number)) return false;
+    if (outcome.code === taskExists) {
+      const isRepeat = outcome.queue === task.queue && outcome.payload === payload;
+      return isRepeat ? code === 0 && duplicate : code === errorCodes.idempotency_conflict.number;
+    }
+    return (
       outcome.code === code &&
-      outcome.duplicate === duplicate &&
+      !duplicate &&
       (code !== 0 || outcome.createdAt === results.createdAtMs[item]) &&
-      (outcome.runAt?.[name.offset] ?? 0) === results.runAtMs[item],
-  );
+      outcome.runAt === results.runAtMs[item]
+    );
+  });
   must(
     match !== undefined,
     "a create response matches the log",
@@ -113,6 +119,13 @@ export function checkGrants(env: Environment, grants: readonly Grant[]): void {
         "a lease's expiry matches the log",
         match.until,
         grant.leaseUntilMs,
+      );
+      const createdAt = oracle.createdAt.get(formatName(name));
+      must(
+        createdAt === grant.createdAtMs[i],
+        "a grant has its task's creation time",
+        id,
+        createdAt,
       );
       const from = grant.payloadFrom[i] as number;
       const payload = grant.payloads.toString("utf8", from, grant.payloadTo[i] as number);

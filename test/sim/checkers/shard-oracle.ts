@@ -12,11 +12,11 @@ import { taskState } from "../../../src/engine/queue/state/block.ts";
 import { readU64 } from "../../../src/engine/queue/state/keys.ts";
 import { moduleRegistry } from "../../../src/server/node/features.ts";
 import { Model, type ModelTask } from "../../unit/engine/queue/model/model.ts";
-import type { Grant, Op, Outcome, TaskName } from "../../unit/engine/queue/ops.ts";
+import type { Grant, GroupSpec, Op, Outcome, TaskName } from "../../unit/engine/queue/ops.ts";
 import { must } from "../violation.ts";
 import { BreakerChecker } from "./breakers.ts";
 import { LimitChecker } from "./limits.ts";
-import { toOp } from "./log-ops.ts";
+import { nameInGroup, toOp } from "./log-ops.ts";
 
 /** A row of the stored log: term u64, type u8, entry. */
 export interface LogRow {
@@ -26,6 +26,17 @@ export interface LogRow {
 
 type Created = Extract<Outcome, { kind: "created" }>;
 type Settled = Extract<Outcome, { kind: "settled" }>;
+
+/** What a create command did about one of its tasks. */
+export interface Creation {
+  /** 0, `taskExists` or the number of an error code. */
+  readonly code: number;
+  readonly createdAt: number;
+  readonly runAt: number;
+  /** The queue and the payload of the task that had the id afterwards. */
+  readonly queue: string | undefined;
+  readonly payload: string | undefined;
+}
 
 /** An outcome, with the log index at which it was decided. */
 export interface At<T> {
@@ -43,7 +54,7 @@ export class ShardOracle {
   lastTerm = 0;
   lastTimeMs = 0;
   /** Outcomes, keyed by a field of the response. */
-  readonly creates = new Map<string, At<Created>[]>();
+  readonly creates = new Map<string, At<Creation>[]>();
   readonly claims = new Map<number, readonly Grant[]>();
   /** Wall time minus queue time at each claim, by lease token. */
   readonly claimOffsets = new Map<number, number>();
@@ -51,6 +62,8 @@ export class ShardOracle {
   readonly cancels = new Map<string, At<number>[]>();
   /** Payload of each task, by `formatName`. */
   readonly payloads = new Map<string, string>();
+  /** Creation time of each task as clients see it, by `formatName`. */
+  readonly createdAt = new Map<string, number>();
   /** Worker ids of claims that got tasks, and of settles. */
   readonly workers = new Set<string>();
   /** Purged tasks, by `formatName`. */
@@ -114,12 +127,8 @@ export class ShardOracle {
   }
 
   private record(index: number, op: Op, outcome: Outcome): void {
-    if (op.kind === "create" && outcome.kind === "created") {
-      listOf(this.creates, op.key).push({ index, outcome });
-      if (outcome.code !== 0 || outcome.duplicate) return;
-      op.tasks.forEach(({ payload }, offset) => {
-        this.payloads.set(formatName({ key: op.key, offset }), payload);
-      });
+    if (op.kind === "createGroups" && outcome.kind === "created") {
+      this.recordCreate(index, op.groups, outcome);
     } else if (op.kind === "claim" && outcome.kind === "claimed") {
       const [first] = outcome.grants;
       if (!first) return;
@@ -141,6 +150,26 @@ export class ShardOracle {
       this.breakerChecker.changed();
     } else if (op.kind === "purge") {
       for (const id of op.ids) if (!this.model.task(id)) this.purged.add(formatName(id));
+    }
+  }
+
+  private recordCreate(index: number, groups: readonly GroupSpec[], created: Created): void {
+    let item = 0;
+    for (const group of groups) {
+      for (const [i, spec] of group.tasks.entries()) {
+        const name = nameInGroup(group, i);
+        const code = created.codes[item] as number;
+        const runAt = created.runAt?.[item] ?? 0;
+        item++;
+        if (code === 0) {
+          this.payloads.set(formatName(name), spec.payload);
+          this.createdAt.set(formatName(name), created.createdAt);
+        }
+        const queue = this.task(name)?.block.queue.name;
+        const payload = this.payloads.get(formatName(name));
+        const outcome = { code, createdAt: created.createdAt, runAt, queue, payload };
+        listOf(this.creates, formatName(name)).push({ index, outcome });
+      }
     }
   }
 

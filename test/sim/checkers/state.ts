@@ -13,6 +13,7 @@ import { readRecord } from "../../../src/engine/storage/record.ts";
 import { moduleRegistry } from "../../../src/server/node/features.ts";
 import type { SortedRows } from "../../../src/testing/node/sorted-rows.ts";
 import type { Model, ModelTask } from "../../unit/engine/queue/model/model.ts";
+import { recordBytesOf } from "../../unit/engine/queue/model/task.ts";
 import { must } from "../violation.ts";
 
 const names = Object.keys(taskState);
@@ -48,6 +49,10 @@ export function checkState(model: Model, state: State, stored: SortedRows): void
       found.createdAt,
       block.createdAt,
     );
+    must(found.count === block.tasks.length, "block size", found.count, block.tasks.length);
+    must(found.eraseAt === block.eraseAt, "time of erasure", found.eraseAt, block.eraseAt);
+    const bytes = recordBytesOf(block);
+    must(found.recordBytes === bytes, "size of a block's records", found.recordBytes, bytes);
     for (const task of block.tasks) checkTask(task, found, state);
   }
 }
@@ -66,7 +71,7 @@ function checkWebhookDeliveries(
   for (const [key, block] of blocks) {
     if (block.queue.tenant.name !== systemTenant) continue;
     blocks.delete(key);
-    const records = block.inlineRecords ?? rows.get(block.payloadKey) ?? Buffer.alloc(0);
+    const records = rows.get(block.payloadKey) ?? Buffer.alloc(0);
     const cursor = new RecordCursor(Buffer.from(records));
     for (let i = 0; i < block.count; i++) {
       cursor.next();
@@ -84,7 +89,7 @@ function checkWebhookDeliveries(
   must(got === want, "one webhook delivery per finished task", found.length, expected.length);
 }
 
-function checkTask(task: ModelTask, block: TaskBlock, { wall }: State): void {
+function checkTask(task: ModelTask, block: TaskBlock, { wall, ids }: State): void {
   const { offset } = task;
   if (task.state === taskState.removed) {
     must(
@@ -94,6 +99,11 @@ function checkTask(task: ModelTask, block: TaskBlock, { wall }: State): void {
     );
     return;
   }
+  const place = ids.locate({ blockKey: task.name.key, offset: task.name.offset });
+  const isFound = place.blockKey === block.key && place.offset === offset;
+  must(isFound, "the id of an idempotency key is recognized", place.offset, offset);
+  const createdAt = block.createdAtOf(offset);
+  must(createdAt === task.createdAt, "task creation time", createdAt, task.createdAt);
   const got = [
     names[block.get(col.STATE, offset)],
     block.get(col.ATTEMPTS, offset),

@@ -1,5 +1,6 @@
 /** Safety checks on the responses that clients receive, and on the state of replicas. */
 import type { ShardId } from "../../../src/common/base/brand.ts";
+import { shardOfTaskId } from "../../../src/common/base/task/id.ts";
 import { exportRows } from "../../../src/engine/queue/invariants.ts";
 import { prefixes } from "../../../src/engine/queue/state/keys.ts";
 import { NO_ONE } from "../../../src/engine/raft/types.ts";
@@ -146,6 +147,19 @@ export class Checks {
   /** Records that a worker sent a nack, which may end the lease early. */
   returnsTask(id: string, token: number): void {
     this.returned.add(`${id} ${token}`);
+  }
+}
+
+/**
+ * Checks that a node's replicas find the task of every acknowledged idempotency key.
+ * @param created - see `Checks.created`
+ */
+export function recognizesKeys(node: SimNode, created: ReadonlyMap<string, string>): void {
+  for (const [key, text] of created) {
+    const id = Buffer.from(text.replaceAll("-", ""), "hex");
+    const replica = node.shards[shardOfTaskId(id, 0, node.shards.length)];
+    const queue = replica?.queueOf("t", id.toString("latin1"));
+    must(queue === "q", "an acknowledged key is recognized", node.name, key, queue);
   }
 }
 

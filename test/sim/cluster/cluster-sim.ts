@@ -15,7 +15,7 @@ import type { Figures } from "../play.ts";
 import { Stream } from "../random.ts";
 import { TraceHash } from "../trace.ts";
 import { must } from "../violation.ts";
-import { Checks, sameRows, sameStates } from "./checks.ts";
+import { Checks, recognizesKeys, sameRows, sameStates } from "./checks.ts";
 import { Producer, Reader, Worker } from "./clients.ts";
 import { ClockChecker } from "./clock-checker.ts";
 import { ElectionWorkload } from "./election-workload.ts";
@@ -24,6 +24,7 @@ import { runBatchScript } from "./http/batch-workload.ts";
 import { runSingleShardScript } from "./http/single-shard-workload.ts";
 import { runStepsScript } from "./http/steps-workload.ts";
 import { KeepaliveChecker } from "./keepalive-checker.ts";
+import { runKeyedScript } from "./keyed-workload.ts";
 import { LevelChecker } from "./level-checker.ts";
 import { LimitWorkload } from "./limit-workload.ts";
 import { MemberOperator } from "./member-operator.ts";
@@ -79,6 +80,7 @@ const featureScripts = {
   ledgers: runOrderedScript,
   steps: runStepsScript,
   batches: runBatchScript,
+  keys: runKeyedScript,
 };
 
 export class ClusterSim {
@@ -268,6 +270,7 @@ export class ClusterSim {
     await this.until("wall time follows the clocks", () => clocks.isFollowed, followMs);
     await this.until("replicas converge after the upgrade", () => this.hasConverged(), raiseMs);
     for (const shard of this.shardIds) sameStates([...this.operator.members], shard);
+    for (const node of this.operator.members) recognizesKeys(node, this.checks.created);
     for (const node of nodes) node.stop();
     await this.until("all nodes stop", () => nodes.every(({ state }) => state === "down"), drainMs);
     return this.report();
@@ -481,7 +484,9 @@ export async function simulateCluster(
   scenario: ClusterScenario,
   log: ((line: string) => void) | null = null,
 ): Promise<ClusterReport> {
-  const { residentKeys } = constants;
+  const { residentKeys, eraseMs } = constants;
+  // Most runs are shorter than a minute.
+  Object.assign(constants, { eraseMs: 1_000 });
   // In two of five seeds, nearly all task keys are stored on disk.
   if (scenario.seed % 5 < 2) Object.assign(constants, { residentKeys: scenario.seed % 5 });
   try {
@@ -490,6 +495,6 @@ export async function simulateCluster(
     sim.compare();
     return report;
   } finally {
-    Object.assign(constants, { residentKeys });
+    Object.assign(constants, { residentKeys, eraseMs });
   }
 }

@@ -46,8 +46,8 @@ export interface ClusterScenario {
   /** Durations of partitions; each partition picks one at random. */
   readonly holdsMs: readonly number[];
   /**
-   * Whether the unique-task, fan-out, retry, ordered, steps and batch workloads run; true for every
-   * fourth seed. Extra clients change every event of a run, so each environment uses a remainder that
+   * Whether the unique-task, fan-out, retry, ordered, steps, batch and keyed workloads run; true for
+   * every fourth seed. Extra clients change every event of a run, so each environment uses a remainder that
    * none of its earlier regression seeds has.
    */
   readonly hasScripts: boolean;

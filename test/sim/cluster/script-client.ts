@@ -139,8 +139,7 @@ export class ScriptClient {
   /** @returns the canceled task */
   async cancel(id: Buffer): Promise<TaskView> {
     const { shard, blockKey, offset } = locateTask(id, this.sim.shardIds.length);
-    const key = Buffer.from(blockKey, "latin1");
-    await this.submit(shard, { kind: "cancel", tenant: this.tenant, key, offset });
+    await this.submit(shard, { kind: "cancel", tenant: this.tenant, blockKey, offset });
     const task = await this.read(id);
     must(task.state === "canceled", "a canceled task has the state canceled", task.id, task.state);
     return task;

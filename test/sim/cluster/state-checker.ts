@@ -2,9 +2,11 @@
  * Compares the states of a shard's replicas while they run. At the same applied index they must be
  * equal, also after a restart or a snapshot, and rows, indexes and counts must agree with each other.
  */
+import { ByteWriter } from "../../../src/common/base/bytes.ts";
 import { crc32c } from "../../../src/common/base/crc32c.ts";
 import { isDerivedBlock } from "../../../src/common/base/task/id.ts";
 import { checkInvariants, exportRows } from "../../../src/engine/queue/invariants.ts";
+import { isKeyedBlock } from "../../../src/engine/queue/state/block.ts";
 import type { EntryApplier } from "../../../src/engine/shard/applier.ts";
 import type { LiveShard } from "../../../src/engine/shard/shard.ts";
 import { moduleRegistry } from "../../../src/server/node/features.ts";
@@ -80,6 +82,7 @@ export class StateChecker {
 
 /** Returns whether the state machine derived a key. */
 function isUniqueKind(key: string): boolean {
+  if (isKeyedBlock(key)) return true;
   return key.charCodeAt(6) >> 3 === 0b01111 && isDerivedBlock(Buffer.from(key, "latin1"));
 }
 
@@ -90,7 +93,7 @@ function internalsOf(shard: LiveShard): {
   return shard as unknown as { applier: EntryApplier; closed: boolean };
 }
 
-/** Returns an order-independent digest of the rows and counters. */
+/** Returns an order-independent digest of the rows, counters and open blocks. */
 function digestOf(node: SimNode, { id, state }: LiveShard): string {
   const rows = exportRows(
     state,
@@ -100,5 +103,7 @@ function digestOf(node: SimNode, { id, state }: LiveShard): string {
   checkInvariants(state, rows, moduleRegistry);
   let sum = 0;
   for (const [key, value] of rows) sum += crc32c(value, 0, value.length, crc32c(Buffer.from(key)));
-  return JSON.stringify([rows.size, sum, state.counters]);
+  const open = new ByteWriter(64);
+  state.openBlocks.encode(open);
+  return JSON.stringify([rows.size, sum, state.counters, open.finish().toString("hex")]);
 }

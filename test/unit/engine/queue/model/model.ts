@@ -118,7 +118,10 @@ export class Model {
     this.openBlocks.advanceTime(this.now);
     this.limits.sync();
     const outcome = this.carryOut(op, index, offset);
-    this.webhooks.sync((tenant, name) => this.queue(tenant, name));
+    this.webhooks.sync((tenant, name) => {
+      this.queue(tenant, name);
+      this.derivedBlocks++;
+    });
     this.limits.sync();
     return outcome;
   }
