@@ -146,6 +146,60 @@ const idempotency: Topic = {
   ],
 };
 
+const isKeyed = ({ origin, fields }: Task) =>
+  origin === "client" && fields.idempotencyKey !== undefined;
+
+/** Creates keyed tasks with the same options, in requests between which other things may happen. */
+function createNeighbors(g: Generator): Step | null {
+  if (!g.hasRoom) return null;
+  const fields = g.taskFields();
+  const keyed = () => ({ ...fields, payload: g.name("t"), idempotencyKey: g.name("i") });
+  const bulk = () => request("POST /tasks/bulk", {}, { tasks: g.several(1, 3, keyed) });
+  const between = g.pick<() => Step | null>(
+    () => null,
+    () => claim(g),
+    () => request("POST /tasks", {}, { ...fields, payload: g.name("t") }),
+    () => act(g, "purge", isKeyed),
+    () => ({ kind: "wait", ms: 400 }),
+    () => ({ kind: "restart", ms: 0 }),
+  );
+  g.plan(between, bulk);
+  return bulk();
+}
+
+/** Repeats a key, now and then with another queue, payload or option, or with its updated payload. */
+function repeatKey(g: Generator): Step | null {
+  const task = g.task(isKeyed);
+  if (!task || !isKeyed(task)) return null;
+  const payloads = [{ payload: g.name("t") }, { payload: task.contents.payload }];
+  const changed = g.maybe<object>(0.6, { queue: g.queue() }, { maxAttempts: 7 }, ...payloads);
+  return request("POST /tasks", {}, { ...task.fields, ...changed });
+}
+
+const readKeyed = (g: Generator) => onTask(g, "GET /tasks/:id/result", isKeyed);
+
+/** Purges a task, and reads the others after it has been erased. */
+function awaitErasure(g: Generator): Step | null {
+  const purge = g.uses(schedules) ? null : act(g, "purge", isKeyed);
+  const pass = g.pick<Step>({ kind: "wait", ms: 121_000 }, { kind: "restart", ms: 121_000 });
+  if (purge) g.plan(() => pass, readKeyed, readKeyed, repeatKey);
+  return purge;
+}
+
+/** Keyed tasks that the product stores together. */
+const sharedBlocks: Topic = {
+  share: 0.25,
+  stream: "shared-blocks",
+  steps: [
+    [7, createNeighbors],
+    [4, repeatKey],
+    [3, readKeyed],
+    [2, (g) => act(g, "purge", isKeyed)],
+    [1, (g) => onTask(g, "POST /tasks/:id/update", isKeyed, { payload: g.name("u") })],
+    [0.7, awaitErasure],
+  ],
+};
+
 const pauses: Topic = {
   share: 0.25,
   steps: [
@@ -561,6 +615,7 @@ export const topics: Readonly<Record<string, Topic>> = {
   basics,
   admin,
   idempotency,
+  sharedBlocks,
   pauses,
   draining,
   limits,

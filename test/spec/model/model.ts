@@ -251,6 +251,7 @@ export class Model {
       queue: fields.queue,
       origin,
       fields,
+      createdAt: this.now,
       scheduledAt,
       maxAttempts: inherited ?? this.option(fields, "maxAttempts"),
       contents: { payload: fields.payload, attributes: fields.attributes },

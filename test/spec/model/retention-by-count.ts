@@ -9,10 +9,9 @@ const retryMs = 600_000;
 export const retentionByCount: Feature = (model) => {
   /** The finished tasks that newer ones have displaced. Each is deleted once no feature keeps it. */
   const displaced = new Set<Task>();
-  const createdAt = new Map<Task, number>();
   const retriedUntil = (task: Task) =>
     task.origin === "client" && task.fields.idempotencyKey !== undefined
-      ? (createdAt.get(task) ?? model.now) + retryMs
+      ? task.createdAt + retryMs
       : null;
 
   function maxFor({ queue, state }: Task): number | undefined {
@@ -46,7 +45,6 @@ export const retentionByCount: Feature = (model) => {
     },
 
     update() {
-      for (const task of model.tasks) if (!createdAt.has(task)) createdAt.set(task, model.now);
       displaceOldest();
       // A unique task holds its key only while it exists, so only time removes it.
       for (const task of displaced) {

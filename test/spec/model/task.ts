@@ -108,6 +108,7 @@ export interface Task {
   readonly queue: string;
   readonly origin: Origin;
   readonly fields: TaskFields;
+  readonly createdAt: number;
   readonly scheduledAt: number | undefined;
   readonly maxAttempts: number;
   /** Its payload and attributes now. `fields` has those with which it was created. */
