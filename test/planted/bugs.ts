@@ -2,6 +2,7 @@
  * Bugs that other implementations had (B numbers) or that this code could have, as changes of a line
  * or two. The simulator must find each one, with random seeds and without a checker made for it.
  */
+import { blockBugs } from "./block-bugs.ts";
 import { clockBugs } from "./clock-bugs.ts";
 import { electionBugs } from "./election-bugs.ts";
 import { limitBugs } from "./limit-bugs.ts";
@@ -199,8 +200,8 @@ export const planted: readonly Planted[] = [
     id: "B60",
     what: "a repeated create with a key is rejected, so its producer never learns of the task",
     file: "src/engine/queue/commands/create.ts",
-    find: "if (existing && command.requestHash !== null) return repeated(state, existing, command);",
-    put: "if (existing && command.requestHash === null) return repeated(state, existing, command);",
+    find: "? taskExists : code;",
+    put: "? errorCodes.idempotency_conflict.number : code;",
   },
   {
     id: "B59",
@@ -404,6 +405,7 @@ export const planted: readonly Planted[] = [
   },
   ...storageBugs,
   ...queueBugs,
+  ...blockBugs,
   ...upgradeBugs,
   ...workflowBugs,
   ...uniqueBugs,

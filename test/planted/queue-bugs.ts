@@ -15,8 +15,8 @@ export const queueBugs: readonly Planted[] = [
     id: "ID1",
     what: "the keys that the state machine derives do not depend on the shard",
     file: "src/engine/queue/commands/create.ts",
-    find: "counters.derivedBlocks++, home.shard)",
-    put: "counters.derivedBlocks++, 0 * home.shard)",
+    find: "counters.derivedBlocks++, home.shard,",
+    put: "counters.derivedBlocks++, 0 * home.shard,",
   },
   {
     id: "B52",
@@ -49,9 +49,9 @@ export const queueBugs: readonly Planted[] = [
   {
     id: "B56",
     what: "a repeated key with another body gets the first request's response",
-    file: "src/engine/queue/commands/create.ts",
-    find: "    block.requestHash === command.requestHash &&\n",
-    put: "    block.requestHash !== null &&\n",
+    file: "src/server/router/repeats.ts",
+    find: "task.digest !== (yield* payloadDigest(payload))",
+    put: "0 === (yield* payloadDigest(payload))",
     world: "node",
   },
   {
