@@ -143,7 +143,8 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
     attributes: nullable(field.utf8),
   }),
   number: 10,
-  admission(state, { blockKey, payload, attributes }) {
+  admission(state, command) {
+    const { blockKey, payload, attributes } = state.ids.locate(command);
     const rewritten = state.block(blockKey)?.recordBytes ?? 0;
     return footprintOfBytes(rewritten + (payload?.length ?? 0) + (attributes?.length ?? 0));
   },
