@@ -372,15 +372,19 @@ export class CreateBatchBuilder implements CreateBatch {
         if (bytes > 0 && bytes + group.writer.length > sliceBytes) break;
         bytes += group.writer.length;
         tasks += group.items.length;
+        const malformed = invalid ?? (group.runId && this.checkRunId(group.runId, group));
+        if (malformed) {
+          // It can never be created, so the later tasks of its key need not wait for it.
+          results.failItems(group.items, malformed);
+          continue;
+        }
         try {
-          const error = invalid ?? (group.runId && this.checkRunId(group.runId, group));
-          if (error) throw error;
           const firstId = runId ? runIdOfBlock(runId, sent, deps.shardCount) : group.runId;
           this.sendGroup(group, firstId, shouldForward, commands, batch);
         } catch (error) {
           if (!(error instanceof QueueError)) throw error;
           this.refused.add(group, error);
-          for (const item of group.items) results.fail(item, item + 1, error);
+          results.failItems(group.items, error);
         }
       }
       // What was admitted in this slice may no longer be in the next.
@@ -393,11 +397,11 @@ export class CreateBatchBuilder implements CreateBatch {
 
   /** Gives a keyed task a group of its own if another shard has its idempotency key, or may have it. */
   private splitAtMovedTask(index: number): void {
-    const { deps, tenant, groups } = this;
+    const { deps, groups } = this;
     if (deps.shardCount === 1) return;
     const group = groups[index] as Group;
     const moved = (group.idempotent as IdempotentCreate[]).findIndex((create) => {
-      deps.idempotentIds.findLocally(tenant, create);
+      deps.idempotentIds.findLocally(create);
       return create.isFound || create.error !== null;
     });
     if (moved >= 0 && group.items.length > 1)
@@ -676,8 +680,7 @@ class SentGroups implements CreateCallback {
 
   failed(error: QueueError): void {
     const { results, wait } = this.batch;
-    for (const { items } of this.groups)
-      for (const item of items) results.fail(item, item + 1, error);
+    for (const { items } of this.groups) results.failItems(items, error);
     wait.completeOne();
   }
 
@@ -766,6 +769,10 @@ export class CreateResultColumns implements CreateResults {
     this.errors ??= new ItemErrors(this.count);
     this.errors.set(from, to, error);
     this.codes.fill(errorCodes[error.code].number, from, to);
+  }
+
+  failItems(items: readonly number[], error: QueueError): void {
+    for (const item of items) this.fail(item, item + 1, error);
   }
 
   error(i: number): QueueError | undefined {

@@ -8,6 +8,7 @@ import type { Timers } from "../../common/base/effects.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { homeShardOfKey } from "../../common/base/task/home-shard.ts";
 import { keyedIdIn, shardOfTaskId } from "../../common/base/task/id.ts";
+import { idRowKey } from "../../engine/queue/state/id-index.ts";
 import { existingTasksQuery } from "../../engine/shard/queries/core-queries.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
 
@@ -46,14 +47,14 @@ export class IdempotentIds {
   }
 
   /** Gives the create the id under which a local replica has its idempotency key, if one does. */
-  findLocally(tenant: string, create: IdempotentCreate): void {
+  findLocally(create: IdempotentCreate): void {
     const { routes } = this;
     if (routes.shardCount === 1) return;
     const own = shardOfTaskId(create.id, 0, routes.shardCount);
     for (const replica of routes.replicas()) {
       if (replica.id === own) continue;
       const id = keyedIdIn(create.baseId, replica.id, routes.shardCount);
-      if (replica.queueOf(tenant, id.toString("latin1")) !== null) useExisting(create, id);
+      if (replica.store.row(idRowKey(id, 0))) useExisting(create, id);
     }
   }
 

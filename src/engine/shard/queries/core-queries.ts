@@ -12,6 +12,7 @@ import {
 import { constants } from "../../../common/base/constants/index.ts";
 import { firstByName } from "../../../common/base/fair-scheduler.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
+import { addressOfId } from "../../../common/base/task/id.ts";
 import type { TaskOwner } from "../../../common/base/task/owner.ts";
 import { holdsTasks } from "../../../common/base/task/queue-settings.ts";
 import { failureReasons, taskStates } from "../../../common/base/task/state.ts";
@@ -39,7 +40,7 @@ import {
   type VersionTagArgs,
   versionTagOf,
 } from "./task-history.ts";
-import { queueOfBlock, type ResultView, type TaskRead } from "./task-reads.ts";
+import { findTask, type ResultView, type TaskRead } from "./task-reads.ts";
 import {
   readTotals,
   readWorkers,
@@ -212,9 +213,10 @@ export const versionTagQuery: Query<VersionTagArgs, string> = {
 export const existingTasksQuery: Query<{ tenant: string; ids: readonly string[] }, boolean[]> = {
   name: "existingTasks",
   run: (shard, { tenant, ids }) =>
-    ids.map(
-      (id) => queueOfBlock(shard, tenant, Buffer.from(id, "hex").toString("latin1")) !== null,
-    ),
+    ids.map((id) => {
+      const { block } = findTask(shard, addressOfId(Buffer.from(id, "hex")));
+      return block?.queue.tenant.name === tenant;
+    }),
 };
 
 /** Returns for each owner whether it uses a queue which is not allowed. */

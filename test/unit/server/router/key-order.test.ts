@@ -1,5 +1,5 @@
 /** The shard and the order in which the router stores the tasks of a key, with four shards. */
-import { deepEqual, equal, ok, rejects } from "node:assert/strict";
+import { deepEqual, equal, ok } from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask, writeTaskId } from "../../../../src/common/base/task/id.ts";
@@ -8,6 +8,7 @@ import {
   keepsKeyOrder,
   type QueueSettings,
 } from "../../../../src/common/base/task/queue-settings.ts";
+import { existingTasksQuery } from "../../../../src/engine/shard/queries/core-queries.ts";
 import { keyedTaskId } from "../../../../src/server/router/keyed-ids.ts";
 import type { CreateResults, TaskToCreate } from "../../../../src/server/router/router.ts";
 import { openShards, plain, type Shards } from "./shards.ts";
@@ -82,17 +83,17 @@ test("pipelined creates keep their order, whatever their options", async () => {
   );
 });
 
-test("an idempotency key leads to the key's home shard, and cannot be reused elsewhere", async () => {
+test("an idempotency key leads to the key's home shard, where a repeat with another key finds it", async () => {
   const request = { idempotencyKey: reusedKey };
   const [id] = await shards.create(tenant, [task("plain", "a", request)]);
   ok(id);
   equal(shardOfTask(id, 0, count), home);
   deepEqual(await shards.create(tenant, [task("plain", "a", request)]), [id]);
-  const conflict = { code: "idempotency_conflict" };
-  await rejects(shards.create(tenant, [task("plain", otherKey, request)]), conflict);
-  await rejects(shards.create(tenant, [{ queue: "plain", ...request }]), conflict);
+  deepEqual(await shards.create(tenant, [task("plain", otherKey, request)]), [id]);
+  deepEqual(await shards.create(tenant, [{ queue: "plain", ...request }]), [id]);
   const twice = ["a", otherKey].map((key) => task("plain", key, { idempotencyKey: "twice" }));
-  await rejects(shards.create(tenant, twice), conflict);
+  const [first, second] = await shards.create(tenant, twice);
+  deepEqual(second, first);
 });
 
 test("a run id of another shard is rejected by an ordered queue", async () => {
@@ -180,11 +181,16 @@ test("a task that was purged while it ran does not decide the id of the next one
     (key) => shardOfTask(keyedTaskId(tenant, key), 0, count) !== home,
   );
   ok(idempotencyKey);
-  await shards.create(tenant, [task("purged", "a", { idempotencyKey })]);
+  const [purged] = await shards.create(tenant, [task("purged", "a", { idempotencyKey })]);
+  ok(purged);
   await shards.claim(tenant, "purged", 1);
   const { signal } = new AbortController();
   const choice = { ids: null, states: ["leased"] as const, limit: 1, signal };
   equal(await shards.admin.purge(tenant, "purged", choice), 1);
+  const ids = [purged.toString("hex")];
+  deepEqual(await shards.router.routes.reads(home).query(existingTasksQuery, { tenant, ids }), [
+    false,
+  ]);
   // A node without a replica of the old task's shard would choose this id too.
   deepEqual(await shards.create(tenant, [{ queue: "purged", idempotencyKey }]), [
     keyedTaskId(tenant, idempotencyKey),
