@@ -2,11 +2,12 @@
  * The sources from which a list finds the newest tasks (engine/queue/state/time-indexes.ts).
  *
  * A position is a latin1 string that sorts like the list in reverse: a time u48, the block key, the
- * offset and the shard. A source returns blocks in descending order of their tasks' positions.
+ * offset and the shard. A source returns blocks, and lowers its floor as it goes.
  */
 
+import { constants } from "../../../common/base/constants/index.ts";
 import { effectiveSettings } from "../../queue/rules.ts";
-import { taskState } from "../../queue/state/block.ts";
+import { isKeyedBlock, taskState } from "../../queue/state/block.ts";
 import { blockKeyFrom } from "../../queue/state/due-index.ts";
 import { endOfPrefix, keyBytes, prefixes, readU48, u48String } from "../../queue/state/keys.ts";
 import { failurePrefix } from "../../queue/state/time-indexes.ts";
@@ -23,7 +24,8 @@ const retentionStepMs = 60_000;
 export const endOfList = "";
 
 export interface ListCandidate {
-  readonly blockKey: string;
+  /** Null for a row that another source covers. */
+  readonly blockKey: string | null;
   /** Set if the row stands for one task, and not for all of the block. */
   readonly offset?: number;
   /** The source's floor after this candidate. */
@@ -41,12 +43,18 @@ export interface Source {
 /** Returns the sources of a list by creation time. */
 export function creationSources(shard: ShardData, wanted: BlockFilter, before: string): Source[] {
   const [time, rest] = [before.slice(0, timeChars), before.slice(timeChars)];
-  // A block key starts with the time of its position.
+  // A version 7 key starts with the time of its position.
   const keyEnd = rest.startsWith(time) ? rest : rest < time ? time : `${time}\xff`;
-  const candidates = candidatesOf(shard, prefixes.block, keyEnd, (blockKey) => {
-    return { blockKey, floor: blockKey.slice(0, timeChars) + blockKey };
-  });
-  const sources: Source[] = [{ floor: before, candidates }];
+  const blocks = candidatesOf(shard, prefixes.block, keyEnd, (key) => ({
+    blockKey: isKeyedBlock(key) ? null : key,
+    floor: key.slice(0, timeChars) + key,
+  }));
+  // Keyed tasks join a block while it is open, so an older block may have newer tasks.
+  const keyed = candidatesOf(shard, prefixes.block, `${time}\xff`, (key) => ({
+    blockKey: isKeyedBlock(key) ? key : null,
+    floor: u48String(readU48(key, 0) + constants.openBlockMs),
+  }));
+  const sources: Source[] = [blocks, keyed].map((candidates) => ({ floor: before, candidates }));
   const floor = unindexedFloor(wanted);
   if (floor === endOfList) return sources;
   const all = candidatesOf(shard, prefixes.block, null, (blockKey) => ({ blockKey, floor }));

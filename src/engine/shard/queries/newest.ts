@@ -187,6 +187,7 @@ export class NewestWalk {
   private *add(candidates: readonly ListCandidate[]): Slices<void> {
     let block: TaskBlock | undefined;
     for (const { blockKey, offset } of candidates) {
+      if (blockKey === null) continue;
       if (blockKey !== block?.key) block = readBlock(this.shard, blockKey, this.wanted);
       if (!block) continue;
       if (offset !== undefined) this.addTask(block, offset);
@@ -198,7 +199,7 @@ export class NewestWalk {
 
   private addTask(block: TaskBlock, offset: number): void {
     if (!selects(this.shard.state, this.wanted, block, offset)) return;
-    const timeMs = this.isByFinish ? block.get(col.UPDATED, offset) : creationMs(block);
+    const timeMs = this.isByFinish ? block.get(col.UPDATED, offset) : creationMs(block, offset);
     if (timeMs < this.cutoffMs) return;
     const position = u48String(timeMs) + block.key + String.fromCharCode(offset, this.shard.id);
     if (position < this.before && position >= this.cutoff)
@@ -217,9 +218,10 @@ function newestFirst(a: PositionedTask, b: PositionedTask): number {
   return a.position < b.position ? 1 : -1;
 }
 
-/** The time in the block's key decides, because the blocks are stored in its order. */
-function creationMs(block: TaskBlock): number {
-  return isIndexedByCreation(block) ? readU48(block.key, 0) : block.createdAt;
+/** The time in a version 7 id decides, because the blocks are stored in its order. */
+function creationMs(block: TaskBlock, offset: number): number {
+  const isInKey = block.ids === null && isIndexedByCreation(block);
+  return isInKey ? readU48(block.key, 0) : block.createdAtOf(offset);
 }
 
 /** Returns false if the queue's counts show that it has no task in any of the states. */

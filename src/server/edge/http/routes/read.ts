@@ -81,7 +81,7 @@ const listQuery = {
   ),
   order: apiField.oneOf(
     ["oldest", "newest"],
-    "oldest (default): by ID; newest: by finish time for a finished state, otherwise by creation time",
+    "oldest (default): in about the order of creation; newest: by finish time for a finished state, otherwise by creation time",
   ),
   from: plain(apiField.time("Only tasks created at or after this time")),
   to: plain(apiField.time("Only tasks created before this time")),

@@ -50,7 +50,7 @@ async function assertOrdered(api: Api): Promise<void> {
     assert.ok(all.length > 0);
     assert.deepEqual(
       newest.map(({ id }) => id).sort(),
-      all.map(({ id }) => id),
+      all.map(({ id }) => id).sort(),
       JSON.stringify(filter),
     );
     assert.deepEqual(newest.map(timeOf), all.map(timeOf).sort().reverse(), JSON.stringify(filter));
@@ -98,7 +98,14 @@ test("the newest tasks are found among more rows than a page examines", async ()
   };
   await api.create("q", { idempotencyKey: "failure" });
   const failed = await api.fail("q");
-  await api.createMany("q", 400, (i) => ({ idempotencyKey: `k${i}` }));
+  // Tasks with different rules have a block each.
+  for (let second = 0; second < 10; second++) {
+    await api.createMany("q", 40, (i) => ({
+      idempotencyKey: `k${second} ${i}`,
+      maxCrashes: i + 1,
+    }));
+    await api.advance(1000);
+  }
   await api.settleMany("q", 399, { state: "completed" });
   await api.advance(5);
   const completed = await api.complete("q");
