@@ -45,8 +45,8 @@ const smallItems = 256;
 const smallBytes = 128 * KiB;
 
 /**
- * Returns whether a frame of tasks or results is cheap whatever it contains: about 4 ms if every
- * task has its own queue, and otherwise less than 1 ms.
+ * Returns whether a frame of tasks or results is cheap whatever it contains: a few ms if every
+ * task has its own queue or fields, and otherwise less than 1 ms. Payloads and results are only copied.
  */
 export function isSmall(frame: { readonly count: number; readonly buffer: Buffer }): boolean {
   return frame.count <= smallItems && frame.buffer.length <= smallBytes;
