@@ -1,14 +1,13 @@
 /**
- * Measures the CPU time of a create with an idempotency key, per MiB of request body: parsing the
- * body, then computing the task ID and request hash. Uses worst-case payloads.
+ * Measures the CPU time of a repeated create, per MiB of request body: parsing the body, then computing
+ * the digest by which its payload is compared. Uses worst-case payloads.
  *
  *   npx tsx bench/micro/keyed.ts [rounds]
  */
 
 import { JsonReader } from "../../src/common/api/json/reader.ts";
-import { ByteWriter } from "../../src/common/base/bytes.ts";
-import { encodeTaskRecord } from "../../src/engine/queue/state/task-record.ts";
-import { keyedTaskId, requestHash } from "../../src/server/router/keyed-ids.ts";
+import { finishSlices } from "../../src/common/base/fair-scheduler.ts";
+import { payloadDigest } from "../../src/common/base/json-hash.ts";
 
 const MiB = 1024 * 1024;
 const rounds = Number(process.argv[2] ?? 30);
@@ -51,7 +50,7 @@ const shape = {
   keepUnknown: true,
 };
 
-/** Returns the best times over all rounds, in ms per MiB: for parsing, and for the ID and hash. */
+/** Returns the best times over all rounds, in ms per MiB: for parsing, and for the digest. */
 function time(payload: string): [number, number] {
   const body = Buffer.from(`{"command":"q","idempotencyKey":"k","payload":${payload}}`);
   const read: number[] = [];
@@ -60,11 +59,7 @@ function time(payload: string): [number, number] {
     const started = performance.now();
     const { payload: raw } = reader.parse(body, shape) as { payload: { from: number; to: number } };
     const readAt = performance.now();
-    const records = new ByteWriter(512);
-    const task = { maxAttempts: 5, delayMs: 0, runAtMs: 0, metadata: null };
-    encodeTaskRecord(records, task, body, raw.from, raw.to);
-    keyedTaskId("t", "k");
-    requestHash("q", 0, records.finish(), true);
+    finishSlices(payloadDigest(body.subarray(raw.from, raw.to)));
     read.push(readAt - started);
     hash.push(performance.now() - readAt);
   }

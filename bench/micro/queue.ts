@@ -75,10 +75,16 @@ class Bench {
     this.keys.next(this.timeMs, key, 0);
     const out = new ByteWriter(frame * 110);
     for (let i = 0; i < frame; i++) encodeTaskRecord(out, task, payload, 0, payload.length);
-    const command = { kind: "create", tenant: "acme", queue: "mail", priority: 0 } as const;
-    const rest = { key, count: frame, requestHash: null, records: out.finish() };
-    const result = this.run({ ...command, ...rest });
-    if (result.kind !== "created" || result.code !== 0) throw new Error("not created");
+    const tasks = {
+      tenant: "acme",
+      queue: "mail",
+      priority: 0,
+      count: frame,
+      records: out.finish(),
+    };
+    const groups = [{ ...tasks, key, isRepeatable: false }];
+    const result = this.run({ kind: "create", tenant: "acme", count: frame, groups });
+    if (result.kind !== "created" || result.codes[0] !== 0) throw new Error("not created");
   }
 
   private claim(): ClaimResult {

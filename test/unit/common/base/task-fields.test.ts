@@ -7,21 +7,14 @@ import { readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import fc from "fast-check";
 import { createTaskBody } from "../../../../src/common/api/schemas/tasks.ts";
-import { ByteWriter, DecodeError } from "../../../../src/common/base/bytes.ts";
+import { DecodeError } from "../../../../src/common/base/bytes.ts";
 import {
   findInvalidField,
   protoNameOf,
-  type TaskFields,
   taskFieldList,
 } from "../../../../src/common/base/task/fields.ts";
-import {
-  comparedMetadata,
-  decodeMetadata,
-  encodeMetadata,
-} from "../../../../src/common/base/task/metadata.ts";
-import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
-import { requestHash } from "../../../../src/server/router/keyed-ids.ts";
-import { anyFields, exampleFields, exampleOf, serverFields } from "../../../task-fields.ts";
+import { decodeMetadata, encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
+import { anyFields, exampleOf, serverFields } from "../../../task-fields.ts";
 
 const protoTypes = { object: "string", text: "string", texts: "repeated string", number: "double" };
 
@@ -43,15 +36,6 @@ describe("each row", () => {
       assert.ok(field.create < 256, "one byte stands for the field in the log");
     });
 
-    test(`${field.name}: a repeated create conflicts only if the field's effective value differs`, () => {
-      const other = { ...exampleFields, [field.name]: exampleOf(field, 2) };
-      assert.notDeepEqual(other, exampleFields);
-      for (const isKeyed of [true, false]) {
-        const isSame = hashOf(other, isKeyed) === hashOf(exampleFields, isKeyed);
-        assert.equal(isSame, !field.isCompared);
-      }
-    });
-
     test(`${field.name}: has a rule, which its schema has too`, () => {
       assert.equal(findInvalidField({ [field.name]: exampleOf(field) }), null);
       const broken = field.form === "number" ? field.maximum + 1 : "\n";
@@ -63,13 +47,6 @@ describe("each row", () => {
     });
   }
 });
-
-function hashOf(fields: TaskFields, isKeyed: boolean): string {
-  const out = new ByteWriter();
-  const task = { maxAttempts: 5, delayMs: 0, runAtMs: 0, metadata: encodeMetadata(fields) };
-  encodeTaskRecord(out, task, Buffer.from("{}"), 0, 2);
-  return requestHash("q", 0, out.finish(), isKeyed);
-}
 
 describe("task metadata", () => {
   test("decodes all fields, and absent metadata means no fields", () => {
@@ -93,7 +70,6 @@ describe("task metadata", () => {
   test("may hold fields of later versions", () => {
     const later = Buffer.concat([Buffer.alloc(6), Buffer.of(255, 2, 7, 7)]);
     assert.deepEqual(decodeMetadata(later), {});
-    assert.equal(comparedMetadata(later), null);
   });
 
   test("is rejected if it is truncated", () => {

@@ -62,9 +62,14 @@ async function forget(): Promise<void> {
   for (const { state } of node.shards) state.blocks.clear();
 }
 
+/** Tasks with different rules, so that each has a block of its own. */
+const separateTasks = Array.from({ length: 500 }, (_, i) => ({
+  metadata: encodeMetadata({ maxCrashes: i + 1 }),
+}));
+
 describe("list", () => {
   for (const shards of [1, 3]) {
-    test(`returns every task once, by id, over ${shards} shards and pages of any size`, async () => {
+    test(`returns every task once and in one order, over ${shards} shards and pages of any size`, async () => {
       node = await openShards(shards);
       const ids: Buffer[] = [];
       for (let i = 0; i < 30; i++) {
@@ -73,16 +78,30 @@ describe("list", () => {
         if (i === 15) await forget();
       }
       await node.create("other", [{}, {}]);
-      for (const limit of [1, 7, 1000]) {
+      const listed = (await pages({ limit: 1000 })).tasks.map((task) => task.id);
+      assert.deepEqual(listed.toSorted(), texts(ids));
+      const unkeyed = listed.filter((id) => id[14] === "7");
+      assert.deepEqual(unkeyed, unkeyed.toSorted());
+      for (const limit of [1, 7]) {
         const { tasks } = await pages({ limit });
         assert.deepEqual(
           tasks.map((task) => task.id),
-          texts(ids),
+          listed,
         );
       }
       assert.equal((await pages({}, "nobody")).tasks.length, 0);
     });
   }
+
+  test("returns keyed tasks in the order of their creation", async () => {
+    node = await openShards(1);
+    const keys = Array.from({ length: 150 }, (_, i) => ({ idempotencyKey: `k${i}` }));
+    const ids = await node.create("t", keys);
+    assert.deepEqual(
+      (await pages({ limit: 50 })).tasks.map((task) => task.id),
+      ids.map((id) => formatTaskId(id)),
+    );
+  });
 
   test("a last page that is exactly full has no cursor", async () => {
     node = await openShards(2);
@@ -133,16 +152,12 @@ describe("list", () => {
       ids.push(...made.filter((_, place) => [1, 2, 4].includes(place)));
       if (i === 7) await forget();
     }
-    // Too large to be stored inline in their block rows.
     const large = JSON.stringify("x".repeat(constants.listTagBytes / 20));
     for (let i = 0; i < 45; i++) await node.create("t", [i === 44 ? withTags("far") : {}], large);
     await forget();
     for (const limit of [1, 5, 1000]) {
       const { tasks } = await pages({ tag: "red", limit });
-      assert.deepEqual(
-        tasks.map((task) => task.id),
-        texts(ids),
-      );
+      assert.deepEqual(tasks.map((task) => task.id).sort(), texts(ids));
     }
     assert.equal((await pages({ tag: "blue", state: "failed" })).tasks.length, 0);
     assert.equal((await pages({ tag: "green" })).tasks.length, 0);
@@ -176,10 +191,7 @@ describe("list", () => {
 
   test("a page reads at most 20,000 rows: it may be empty and still not be the last", async () => {
     node = await openShards(1);
-    for (let i = 0; i < 41; i++) {
-      const keys = Array.from({ length: 500 }, (_, j) => ({ idempotencyKey: `${i}-${j}` }));
-      await node.create("t", keys);
-    }
+    for (let i = 0; i < 41; i++) await node.create("t", separateTasks);
     const page = await node.admin.list("t", { ...all, state: "failed" });
     assert.deepEqual(page.tasks, []);
     assert.ok(page.next !== null);
@@ -198,10 +210,7 @@ describe("list", () => {
 
   test("never blocks the event loop", async () => {
     node = await openShards(1);
-    for (let i = 0; i < 30; i++) {
-      const keys = Array.from({ length: 500 }, (_, j) => ({ idempotencyKey: `${i}-${j}` }));
-      await node.create("t", keys);
-    }
+    for (let i = 0; i < 30; i++) await node.create("t", separateTasks);
     let turns = 0;
     const count = () => {
       turns++;

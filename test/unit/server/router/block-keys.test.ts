@@ -83,9 +83,9 @@ async function storeCollisions({ router }: Shards, key: Buffer): Promise<Map<str
     const block = { tenant: "t", queue: "q", priority: 0, count: 3, records: recordsOf(tasks) };
     await new ShardClient(router).submit(shard, {
       kind: "create",
-      ...block,
-      key,
-      requestHash: null,
+      tenant: "t",
+      count: 3,
+      groups: [{ ...block, key, isRepeatable: false }],
     });
   }
   return payloads;
@@ -109,7 +109,10 @@ createBlockKeySource(createSeededRandom(1)).next(1_000, clientKey, 0);
 test("blocks that share a client's key are listed, paged and changed separately", async (t) => {
   const shards = await openShards(shardCount);
   t.after(() => shards.close());
-  const expected = [...(await storeCollisions(shards, clientKey))].sort();
+  // By offset, and then by shard.
+  const expected = [...(await storeCollisions(shards, clientKey))].sort(
+    ([, a], [, b]) => (Number(a) % 10) - (Number(b) % 10),
+  );
   for (const limit of [1, 2, 5, 100]) {
     assert.deepEqual(await listAll(shards, limit), expected);
     assert.deepEqual(await listAll(shards, limit, { text: "q" }), expected);

@@ -239,7 +239,7 @@ for (const size of [3, 50]) {
       const queue = cluster.shard(1).create("q", 1);
       cluster
         .node(1)
-        .router.leaseCanceled(cluster.shard(1).asShard, "k".repeat(14), 0, queue, 7, "w");
+        .router.leaseCanceled(cluster.shard(1).asShard, Buffer.alloc(16), queue, 7, "w");
       cluster.run();
       assert.deepEqual(workers, ["w"]);
     });

@@ -25,7 +25,7 @@ const grant: Grant = {
   workerId: "w",
   leaseToken: 7,
   leaseUntilMs: 9,
-  createdAtMs: 5,
+  createdAtMs: Float64Array.of(4, 5),
   updatedAtMs: 6,
   count: 2,
   ids: Buffer.alloc(32, 1),

@@ -9,6 +9,7 @@ import { errorCodes, QueueError } from "../../../../src/common/base/errors.ts";
 import { isWarningVisible } from "../../../../src/common/base/health-warning.ts";
 import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
+import type { CreateResult } from "../../../../src/engine/queue/command.ts";
 import { remoteKeyPool } from "../../../../src/engine/queue/pools.ts";
 import type { Command } from "../../../../src/engine/queue/registry.ts";
 import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
@@ -16,6 +17,7 @@ import { findElection } from "../../../../src/server/features/elections/state.ts
 import { schedulePool } from "../../../../src/server/features/schedules/state.ts";
 import { findFullPools } from "../../../../src/server/monitoring/pool-monitor.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
+import { CreateSubmission, RefusedKeys } from "../../../../src/server/router/create-submission.ts";
 import { PoolGuard } from "../../../../src/server/router/pool-guard.ts";
 import {
   changeAllShards,
@@ -93,12 +95,23 @@ describe("a tenant that fills a pool", () => {
     const header = { maxAttempts: 1, delayMs: 0, runAtMs: 0, metadata: null };
     const out = new ByteWriter(64);
     encodeTaskRecord(out, header, Buffer.from("1"), 0, 1);
-    const task = { queue: "q", priority: 0, count: 1, records: out.finish(), requestHash: null };
+    const task = { queue: "q", priority: 0, count: 1, records: out.finish(), isRepeatable: false };
     let created = 0;
     const createInFirstShard = (tenant: string, taskKey: string) => {
       const key = Buffer.from(blockKeyOf(++created, false), "latin1");
       const rules = taskKey === "" ? null : encodeMetadata({ fairnessKey: taskKey });
-      return client.submit(0, { kind: "create", tenant, key, rules, ...task });
+      return new Promise((resolve, failed) => {
+        const done = ({ errors }: CreateResult) => (errors ? failed(errors.get(0)) : resolve(null));
+        const { admission, routes } = node.router;
+        const submission = new CreateSubmission(
+          admission,
+          routes.target(0, false),
+          new RefusedKeys(() => null),
+          { done, failed },
+        );
+        submission.add({ tenant, key, rules, ...task });
+        submission.submit();
+      });
     };
     await assert.rejects(async () => {
       for (const key of [first, ...others]) await createInFirstShard("acme", key);

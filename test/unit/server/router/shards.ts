@@ -65,7 +65,7 @@ export class Shards {
   admin: AdminRouter;
   private directory: DataDirectory | null = null;
 
-  private readonly bounds: Pick<RouterDeps, "nodeBudget" | "tenants">;
+  private readonly bounds: Pick<RouterDeps, "nodeBudget" | "tenants" | "cluster">;
 
   constructor(bounds: Shards["bounds"] = {}) {
     this.bounds = bounds;

@@ -38,8 +38,7 @@ export class HandShard {
   readonly shardCount = 2;
   readonly state = moduleRegistry.createState(true);
   readonly records = {
-    tryRead: (run: TaskBlock) =>
-      run.inlineRecords ?? this.state.overlay.get(run.payloadKey) ?? undefined,
+    tryRead: (run: TaskBlock) => this.state.overlay.get(run.payloadKey) ?? undefined,
   };
   leads = true;
   /** The pending commands, oldest first. */
@@ -94,9 +93,14 @@ export class HandShard {
     const task = { maxAttempts: 5, delayMs: 0, runAtMs: 0, metadata: null };
     for (let i = 0; i < count; i++) encodeTaskRecord(out, task, Buffer.from("1"), 0, 1);
     const records = out.finish();
-    const fixed = { kind: "create", tenant: "t", requestHash: null } as const;
     const rules = taskKey === "" ? null : encodeMetadata({ fairnessKey: taskKey });
-    this.apply({ ...fixed, queue: name, priority, key, count, records, rules });
+    const tasks = { tenant: "t", queue: name, priority, count, records, rules };
+    this.apply({
+      kind: "create",
+      tenant: "t",
+      count,
+      groups: [{ ...tasks, key, isRepeatable: false }],
+    });
     return this.state.findQueue("t", name) as Queue;
   }
 

@@ -30,7 +30,8 @@ export function exampleGrant(payloads: readonly Buffer[], shape: GrantShape): Gr
     tenant: "acme",
     ...rest,
     leaseUntilMs: Date.UTC(2026, 0, 2, 3, 4, 5, 6),
-    createdAtMs: 1_767_000_000_001,
+    // Tasks that joined a block together share their time.
+    createdAtMs: payloads.map((_, i) => 1_767_000_000_001 + (i >> 1)),
     updatedAtMs: 1_767_000_001_000,
     count,
     ids,

@@ -326,7 +326,7 @@ export class ScriptedRouter implements Router {
       workerId: request.workerId,
       leaseToken: ++this.token,
       leaseUntilMs: (this.suspects.size > 0 ? 1_767_000_000_000 : Date.now()) + request.leaseMs,
-      createdAtMs: 1_767_000_000_000,
+      createdAtMs: [1_767_000_000_000],
       updatedAtMs: 1_767_000_000_000,
       count: 1,
       isSuspect: this.suspects.has(one),

@@ -204,7 +204,8 @@ describe("a late command", () => {
 test("`recover` counts the tasks of a lost block as purged", async () => {
   const node = await BatchNode.start(1);
   await node.open();
-  await node.spread(3);
+  // Each priority has its own block.
+  await node.add(3, (priority) => ({ priority }));
   await node.work();
   const { state } = node.shards[0] as BatchNode["shards"][number];
   const rebuilder = new BatchRebuilder((rowKey, row) => {

@@ -113,7 +113,7 @@ export class Harness {
     const times: string[] = [];
     for (const block of this.state.blocks.values()) {
       if (block.queue.name !== queue) continue;
-      const records = block.inlineRecords ?? this.state.overlay.get(block.payloadKey);
+      const records = this.state.overlay.get(block.payloadKey);
       const cursor = new RecordCursor(Buffer.from(records ?? []));
       for (let i = 0; i < block.count; i++) {
         cursor.next();
@@ -129,8 +129,11 @@ export class Harness {
     const claim = { kind: "claim", tenant: "t", queues: null, count: 100, bytesMax: 1e6 } as const;
     const claimed = this.apply({ ...claim, leaseMs: 1000, workerId: "w" });
     assert.ok(claimed.kind === "claimed");
-    return claimed.grants.flatMap(({ block: { key }, offsets, leaseToken: token }) =>
-      [...offsets].map((offset) => ({ key, offset, token })),
+    return claimed.grants.flatMap(({ block, offsets, leaseToken: token }) =>
+      [...offsets].map((place) => {
+        const { blockKey: key, offset } = block.addressOf(place);
+        return { key, offset, token };
+      }),
     );
   }
 
@@ -143,8 +146,7 @@ export class Harness {
   /** Claims and cancels all ready tasks, and confirms that their handlers have ended. */
   finish(): void {
     for (const task of this.claim()) {
-      const key = Buffer.from(task.key, "latin1");
-      this.apply({ kind: "cancel", tenant: "t", key, offset: task.offset });
+      this.apply({ kind: "cancel", tenant: "t", blockKey: task.key, offset: task.offset });
       this.confirm(task);
     }
   }

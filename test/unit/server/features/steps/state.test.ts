@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { ByteWriter } from "../../../../../src/common/base/bytes.ts";
 import { stepStates } from "../../../../../src/common/base/task/steps.ts";
-import type { TaskBlock } from "../../../../../src/engine/queue/state/block.ts";
 import { keyBytes, prefixes, u32String } from "../../../../../src/engine/queue/state/keys.ts";
+import type { State } from "../../../../../src/engine/queue/state/state.ts";
 import { encodeTaskRecord } from "../../../../../src/engine/queue/state/task-record.ts";
 import { rebuildBlocks } from "../../../../../src/engine/shard/rebuild/blocks.ts";
 import { rebuildOtherRows } from "../../../../../src/engine/shard/rebuild/rows.ts";
@@ -12,7 +12,7 @@ import { stepBacklogOf } from "../../../../../src/server/features/steps/backlog.
 import { changeOps, type StepChange } from "../../../../../src/server/features/steps/changes.ts";
 import { stepDirectoryKey } from "../../../../../src/server/features/steps/column.ts";
 import { anyEntry } from "../../../../../src/server/features/steps/directory.ts";
-import { addressOfId, TaskSteps } from "../../../../../src/server/features/steps/state.ts";
+import { parseAddress, TaskSteps } from "../../../../../src/server/features/steps/state.ts";
 import { moduleRegistry } from "../../../../../src/server/node/features.ts";
 import { Driver, tenant } from "../../../engine/queue/driver.ts";
 import type { Grant } from "../../../engine/queue/ops.ts";
@@ -48,12 +48,15 @@ async function start(): Promise<{ driver: Driver; lease: Grant }> {
   // A version 8 id, so that it can be a parent's.
   const key = "parent\x80a\x80bcdefgh";
   const tasks = [{ payload: "1", max: 5, delayMs: 0, runAtMs: 0 }];
-  await driver.run({ kind: "create", tenant, queue: "q", priority: 0, key, hash: null, tasks });
+  await driver.run({ kind: "create", tenant, queue: "q", priority: 0, key, tasks });
   return { driver, lease: (await driver.claim("q"))[0] as Grant };
 }
 
-const stepsOf = ({ engine }: Driver, { key }: Grant) =>
-  new TaskSteps(engine.state, engine.peek(key) as TaskBlock, 0);
+function stepsOf({ engine }: Driver, lease: Grant): TaskSteps {
+  const task = engine.find(lease);
+  assert.ok(task);
+  return new TaskSteps(engine.state, task.block, task.offset);
+}
 
 const statesOf = (driver: Driver, lease: Grant) =>
   stepsOf(driver, lease)
@@ -92,14 +95,14 @@ test("a step of the wall clock moves a sleep until a time, but not one for a dur
 
 describe("recover", () => {
   /** Suspends a parent with a large step and a child, loses a row, and rebuilds the store. */
-  async function recoverWithout(rowOf: (steps: TaskSteps) => string) {
+  async function recoverWithout(rowOf: (steps: TaskSteps, state: State) => string) {
     const { driver, lease } = await start();
     const { engine } = driver;
     const large = { op: changeOps.save, name: "large", value: Buffer.alloc(5_000, 49) };
     await change(driver, lease, [large, invoke("kid"), suspend("kid")]);
     engine.checkpoint();
     const { rows } = engine.kv;
-    rows.del(rowOf(stepsOf(driver, lease)));
+    rows.del(rowOf(stepsOf(driver, lease), engine.state));
     const batch = engine.kv.batch();
     for (let i = 0; i < rows.size; i++) {
       if (!rows.keyAt(i).startsWith(prefixes.meta)) batch.del(keyBytes(rows.keyAt(i)));
@@ -125,8 +128,8 @@ describe("recover", () => {
   });
 
   test("resumes a parent whose child is lost", async () => {
-    const childRow = (steps: TaskSteps) =>
-      prefixes.block + addressOfId(steps.step("kid")?.subject ?? "").blockKey;
+    const childRow = (steps: TaskSteps, { ids }: State) =>
+      prefixes.block + ids.locate(parseAddress(steps.step("kid")?.subject ?? "")).blockKey;
     assert.equal(await recoverWithout(childRow), "ready large:completed kid:failed");
   });
 

@@ -37,7 +37,7 @@ async function create(driver: Driver, count: number, delayMs = 0): Promise<void>
     delayMs,
     runAtMs: 0,
   }));
-  await driver.run({ kind: "create", tenant, queue: "q", priority: 0, key, hash: null, tasks });
+  await driver.run({ kind: "create", tenant, queue: "q", priority: 0, key, tasks });
 }
 
 async function settle(driver: Driver, grants: readonly Grant[], how: Partial<SettleItem>) {

@@ -335,7 +335,7 @@ export function granted(workerId: string, payloads: readonly (string | Buffer)[]
     workerId,
     leaseToken: 4096,
     leaseUntilMs: nowMs + 300_000,
-    createdAtMs: nowMs,
+    createdAtMs: parts.map(() => nowMs),
     updatedAtMs: nowMs,
     count: parts.length,
     ids: Buffer.concat(parts.map((_, i) => idBytes(i + 1))),

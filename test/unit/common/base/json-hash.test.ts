@@ -1,28 +1,22 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import {
-  hashJson,
-  hashJsonInSlices,
-  type JsonHash,
-} from "../../../../src/server/router/json-hash.ts";
+import { finishSlices } from "../../../../src/common/base/fair-scheduler.ts";
+import { payloadDigest } from "../../../../src/common/base/json-hash.ts";
 import { iterations, timeLimit } from "../../../prerequisites.ts";
 
-/** Hashes in slices, and checks that hashing at once ignores the bytes around the value. */
-function hashBytes(bytes: Buffer, sliceBytes: number): string | null {
-  const textOf = (hash: JsonHash | null) => hash && `${hash.a} ${hash.b}`;
-  const slices = hashJsonInSlices(bytes, sliceBytes);
-  let slice = slices.next();
-  while (!slice.done) slice = slices.next();
-  for (const around of bytes.length < 1000 ? ['"', "0", "e", ".", "]", "}", ","] : []) {
-    const padded = Buffer.concat([Buffer.from(around), bytes, Buffer.from(around.repeat(9))]);
-    assert.equal(textOf(hashJson(padded, 1, 1 + bytes.length)), textOf(slice.value));
-  }
-  return textOf(slice.value);
+function hashBytes(bytes: Buffer, sliceBytes: number): number {
+  return finishSlices(payloadDigest(bytes, sliceBytes));
 }
 
-function hash(text: string, sliceBytes = text.length + 1): string | undefined {
-  return hashBytes(Buffer.from(text), sliceBytes) ?? undefined;
+function hash(text: string, sliceBytes?: number): number {
+  return finishSlices(payloadDigest(Buffer.from(text), sliceBytes));
+}
+
+/** Trailing whitespace changes the hash of anything but JSON. */
+function isReadAsJson(text: string | Buffer): boolean {
+  const bytes = Buffer.from(text);
+  return hashBytes(bytes, 1 << 20) === hashBytes(Buffer.concat([bytes, Buffer.from(" ")]), 1 << 20);
 }
 
 /** Serializes the same value with different whitespace, key order, escapes and number formats. */
@@ -60,7 +54,7 @@ test("equal values have equal hashes, in any notation", () => {
 });
 
 test("different values have different hashes", () => {
-  const seen = new Map<string, string>();
+  const seen = new Map<number, string>();
   const canonical = (value: unknown): string =>
     JSON.stringify(value, (_, one: unknown) =>
       typeof one === "object" && one !== null && !Array.isArray(one)
@@ -70,7 +64,7 @@ test("different values have different hashes", () => {
   fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       const text = canonical(JSON.parse(JSON.stringify(value)));
-      const key = hash(text) ?? "";
+      const key = hash(text);
       assert.equal(seen.get(key) ?? text, text);
       seen.set(key, text);
     }),
@@ -108,20 +102,20 @@ test("small differences change the hash", () => {
     ...["1", "-1", "10", "100", "0.1", "0.01", "1.1", "11", "1e10", "1e-10", '"1"', "1.01", "1001"],
     ...['"a"', '"aa"', '"\\u0000"', '"\\u0001"', '"é"', '"e\u0301"', '"😀"', '"\\ud83d"'],
   ];
-  const hashes = texts.map(hash);
-  assert.ok(hashes.every((one) => one !== undefined));
+  const hashes = texts.map((text) => hash(text));
+  assert.ok(texts.every(isReadAsJson));
   assert.equal(new Set(hashes).size, texts.length);
 });
 
 test("200,000 small objects have distinct hashes", () => {
-  const seen = new Set<string>();
+  const seen = new Set<number>();
   for (let i = 0; i < 1000; i++) {
-    for (let j = 0; j < 200; j++) seen.add(hash(`{"order":${i},"line":${j}}`) ?? "");
+    for (let j = 0; j < 200; j++) seen.add(hash(`{"order":${i},"line":${j}}`));
   }
   assert.equal(seen.size, 200_000);
 });
 
-test("input that JSON.parse rejects has no hash", () => {
+test("input that JSON.parse rejects is compared by its bytes", () => {
   const damaged = fc
     .tuple(
       fc.json({ maxDepth: 4 }),
@@ -141,13 +135,14 @@ test("input that JSON.parse rejects has no hash", () => {
       } catch {
         isJson = false;
       }
-      assert.equal(hash(text) !== undefined, isJson, text);
+      assert.equal(isReadAsJson(text), isJson, text);
+      assert.equal(hash(text, 1), hash(text), `${text} in the smallest slices`);
     }),
     { numRuns: iterations(5000) },
   );
-  assert.equal(hashBytes(Buffer.from([0x22, 0xff, 0x22]), 10), null);
-  assert.equal(hash(`${"[".repeat(513)}${"]".repeat(513)}`), undefined);
-  assert.notEqual(hash(`${"[".repeat(512)}${"]".repeat(512)}`), undefined);
+  assert.equal(isReadAsJson(Buffer.from([0x22, 0xff, 0x22])), false);
+  assert.equal(isReadAsJson(`${"[".repeat(513)}${"]".repeat(513)}`), false);
+  assert.equal(isReadAsJson(`${"[".repeat(512)}${"]".repeat(512)}`), true);
 });
 
 test("1 MiB is hashed in a few ms, whatever its content", () => {
