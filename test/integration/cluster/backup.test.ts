@@ -22,6 +22,7 @@ interface TaskJson {
   readonly state: string;
   readonly leaseToken: string;
   readonly attempts: number;
+  readonly duplicate?: boolean;
 }
 
 async function call<T>(url: string, path: string, body?: unknown): Promise<T | null> {
@@ -58,6 +59,19 @@ function createOn(url: string) {
   };
 }
 
+/** Creates tasks with idempotency keys, which share blocks. Returns their ids and whether they existed. */
+async function createKeyed(url: string) {
+  const tasks = Array.from({ length: 20 }, (_, n) => ({
+    queue: "keyed",
+    payload: n,
+    idempotencyKey: `k${n}`,
+  }));
+  const response = await call<{ results: { task?: TaskJson }[] }>(url, "/tasks/bulk", { tasks });
+  const found = (response?.results ?? []).flatMap(({ task }) => task ?? []);
+  if (found.length < tasks.length) return null;
+  return found.map(({ id, duplicate = false }) => ({ id, duplicate }));
+}
+
 async function idsOn(url: string): Promise<readonly string[]> {
   const ids: string[] = [];
   for (let cursor = ""; ; ) {
@@ -80,6 +94,7 @@ test("a backup under load has every task acknowledged before it, once, and no le
   const claimed = await cluster.until("a leased task", () =>
     call<TaskJson>(leader.url, "/tasks/claim", { queues: ["mail"], leaseSeconds: 600 }),
   );
+  const keyed = await cluster.until("keyed tasks", () => createKeyed(leader.url));
   const before = created.slice();
   const file = `${directory.path}/tasks.tar.gz`;
   const backup = await runQuorumq(["backup", file, "--url", other.url]);
@@ -112,6 +127,10 @@ test("a backup under load has every task acknowledged before it, once, and no le
     before.filter((id) => !kept.has(id)),
     [],
     "acknowledged, and not there",
+  );
+  assert.deepEqual(
+    await createKeyed(restored.url),
+    keyed.map(({ id }) => ({ id, duplicate: true })),
   );
   const task = await call<TaskJson>(restored.url, `/tasks/${claimed.id}`);
   assert.equal(task?.state, "ready");

@@ -121,8 +121,7 @@ for (const [mode, setup] of [
       const create = (key = "") =>
         http.tasks.enqueue("ledger", 1, { fairnessKey: key, idempotencyKey });
       const { id } = await create(first);
-      for (const key of others) await assert.rejects(create(key), { code: "idempotency_conflict" });
-      assert.equal((await create(first)).id, id);
+      for (const key of [...others, first]) assert.equal((await create(key)).id, id);
       assert.equal((await http.tasks.getByIdempotencyKey(idempotencyKey)).id, id);
     }
   });

@@ -84,7 +84,7 @@ test("fields set over gRPC are shown over HTTP", async () => {
   assert.deepEqual(fieldsOf(shown), sentFields);
 });
 
-test("a repeated key conflicts only if a compared field differs", async () => {
+test("a repeated key is a duplicate whichever field differs", async () => {
   const http = httpClient(owner.url);
   const first = { ...sentFields, idempotencyKey: "one" };
   const { id } = await http.tasks.enqueue("keyed", 1, first);
@@ -93,8 +93,7 @@ test("a repeated key conflicts only if a compared field differs", async () => {
       ...first,
       ...fieldValuesOf({ [field.name]: exampleOf(field, 2) }),
     });
-    if (field.isCompared) await assert.rejects(again, { code: "idempotency_conflict" });
-    else assert.equal((await again).id, id, field.name);
+    assert.equal((await again).id, id, field.name);
   }
 });
 

@@ -127,6 +127,8 @@ test("the remaining node becomes a cluster of its own, and grows again", async (
     const { leaseToken } = task;
     await post(n1, `/tasks/${task.id}/result`, { state: "completed", leaseToken });
   }
+  // Their keys are recognized, so that this adds no task.
+  await make(n1, "kept", 20);
   const again = await claimAll(n1);
   assert.equal(again.length, made.length - claimed.tasks.length);
   const highest = Math.max(...claimed.tasks.map(({ leaseToken }) => Number(leaseToken)));

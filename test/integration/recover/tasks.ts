@@ -28,6 +28,18 @@ const queues = ["mail", "images", "reports"];
 /** Large enough for several blocks per table. */
 export const filler = "x".repeat(120);
 
+/** The tasks with idempotency keys share blocks, as do the others. */
+function requestOf(n: number) {
+  return {
+    queue: queues[n % queues.length],
+    payload: { n, text: `${n}-${filler}` },
+    maxAttempts: n % 4 === 0 ? 1 : 5,
+    priority: n % 3,
+    ...(n % 10 === 9 && { delaySeconds: 3600 }),
+    ...(n % 5 < 2 && { idempotencyKey: `k${n}` }),
+  };
+}
+
 export class Tasks {
   readonly acknowledged = new Map<string, Acknowledged>();
   private number = 0;
@@ -62,17 +74,7 @@ export class Tasks {
   }
 
   private async create(server: Server, count: number): Promise<void> {
-    const tasks = Array.from({ length: count }, () => {
-      const n = this.number++;
-      const isLater = n % 10 === 9;
-      return {
-        queue: queues[n % queues.length],
-        payload: { n, text: `${n}-${filler}` },
-        maxAttempts: n % 4 === 0 ? 1 : 5,
-        priority: n % 3,
-        ...(isLater && { delaySeconds: 3600 }),
-      };
-    });
+    const tasks = Array.from({ length: count }, () => requestOf(this.number++));
     const { results } = await this.call<{ results: { task: TaskJson }[] }>(server, "/tasks/bulk", {
       tasks,
     });
@@ -147,6 +149,16 @@ export class Tasks {
     // A recovered payload must be the right one; another task's payload is worse than a loss.
     assert.deepEqual(task.payload, { n, text: `${n}-${filler}` });
     assert.equal(task.queue, queues[n % queues.length]);
+    const request = requestOf(n);
+    if (request.idempotencyKey) {
+      const repeat = await this.call<TaskJson & { duplicate?: true }>(
+        server,
+        "/tasks",
+        request,
+        202,
+      );
+      assert.deepEqual([repeat.id, repeat.duplicate], [task.id, true], "its key is recognized");
+    }
     if (task.state !== acknowledged.state) return `${acknowledged.state} is ${task.state}`;
     if (acknowledged.result === null) return "same";
     const result = await fetch(`${server.url}/v1/tasks/${task.id}/result`);
