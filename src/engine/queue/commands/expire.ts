@@ -192,8 +192,10 @@ export function expire(state: State, plan: ExpirePlan): ExpireResult {
     moveInOrder(state, timed);
     timed = [];
   }
-  for (const node of plan.retention) {
-    removeFinished(state, state.block(node.blockKey) as TaskBlock, node.due);
+  for (const { blockKey, due } of plan.retention) {
+    // A block that was planned for erasure may have lost its last task at an earlier time.
+    const block = state.block(blockKey);
+    if (block) removeFinished(state, block, due);
   }
   return { kind: "expired", count: plan.tasks, more: plan.more };
 }

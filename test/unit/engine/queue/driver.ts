@@ -8,8 +8,12 @@ import type { Grant, Op, Outcome, SettleOp } from "./ops.ts";
 export const tenant = "acme";
 
 export class Driver {
-  readonly engine = new Engine({ readAhead: { dueRows: 4, readyRows: 4 }, evictBytes: 0 });
+  readonly engine: Engine;
   now = 1_000_000;
+
+  constructor({ evictBytes = 0 } = {}) {
+    this.engine = new Engine({ readAhead: { dueRows: 4, readyRows: 4 }, evictBytes });
+  }
 
   /** Applies a command, and checks the invariants. */
   async run(op: Op): Promise<Outcome> {
