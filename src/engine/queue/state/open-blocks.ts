@@ -13,7 +13,7 @@ import type { Queue } from "./queue.ts";
 
 export interface OpenBlock {
   readonly key: string;
-  /** The block's ready row, if no other has entered the list after it; otherwise 0. */
+  /** The block's ready row, if it still exists and no other has entered the list after it; otherwise 0. */
   lastSeq: number;
 }
 

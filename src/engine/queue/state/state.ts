@@ -566,7 +566,11 @@ export class State {
     queue.setReady(priority, left);
     if (queue.limiter !== null) this.limiters.readyChanged(block, priority, -count);
     else if (left === 0 && !queue.paused) clearClaimable(queue, priority);
-    if (block.findReady(seq, 0) < 0) this.listOf(block, priority).remove(this.overlay, seq);
+    if (block.findReady(seq, 0) < 0) {
+      this.listOf(block, priority).remove(this.overlay, seq);
+      const open = this.openBlocks.of(queue, priority);
+      if (open?.lastSeq === seq) open.lastSeq = 0;
+    }
     this.touchQueue(queue);
   }
 
