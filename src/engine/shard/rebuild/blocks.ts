@@ -13,6 +13,7 @@ import {
   col,
   doneStates,
   isFinished,
+  isKeyedBlock,
   isPending,
   type TaskBlock,
   taskState,
@@ -59,6 +60,8 @@ export interface BlocksReport {
   withoutQueue: number;
   /** Kept tasks whose result or error is missing. */
   withoutResult: number;
+  /** Tasks dropped because a newer task has their id, which means that they had been removed. */
+  duplicateIds: number;
   /** Index rows that were missing, and index rows that pointed to nothing. */
   missingRows: number;
   strayRows: number;
@@ -90,6 +93,7 @@ export async function rebuildBlocks(
 ): Promise<BlocksReport> {
   const work = new BlocksRebuild(source, writer, quarantine, registry);
   await work.readQueues();
+  await work.findDisputedIds();
   await work.keepBlocks();
   await work.findOrphans();
   work.putQueues();
@@ -106,6 +110,7 @@ class BlocksRebuild {
     withoutState: 0,
     withoutQueue: 0,
     withoutResult: 0,
+    duplicateIds: 0,
     missingRows: 0,
     strayRows: 0,
     maxSeq: 0,
@@ -124,6 +129,8 @@ class BlocksRebuild {
   private indexRows = 0;
   /** Blocks whose row exists but is unreadable. */
   private readonly broken = new Set<string>();
+  /** By the key of each id row that is missing or wrong for some task: the newest block with that id. */
+  private readonly disputedIds = new Map<string, string>();
 
   constructor(
     source: Kv,
@@ -165,6 +172,28 @@ class BlocksRebuild {
     this.report.maxSeq = keyQueues.maxSeq;
   }
 
+  /**
+   * An outdated block row may hold a task that was removed, and whose id a later task has. The id's
+   * row then fails to lead to at least one of the two. Block keys sort by time.
+   */
+  async findDisputedIds(): Promise<void> {
+    const { source, disputedIds } = this;
+    for await (const { key, value } of rowsOf(source, prefixes.block)) {
+      const blockKey = key.toString("latin1", 1);
+      const block = isKeyedBlock(blockKey) ? this.decode(blockKey, value) : null;
+      for (let i = 0; block && i < block.count; i++) {
+        if (block.get(col.STATE, i) === taskState.removed) continue;
+        const [id, place] = idRowOf(block, i);
+        if (disputedIds.has(id) || !(await source.get(keyBytes(id)))?.equals(place))
+          disputedIds.set(id, blockKey);
+      }
+    }
+  }
+
+  private decode(blockKey: string, row: Buffer): TaskBlock | null {
+    return tryDecode(() => decodeBlock(blockKey, row, (id) => this.queues.get(id)));
+  }
+
   async keepBlocks(): Promise<void> {
     for await (const { key, value } of rowsOf(this.source, prefixes.block)) {
       await this.keepBlock(key, value);
@@ -175,7 +204,7 @@ class BlocksRebuild {
   private async keepBlock(key: Buffer, row: Buffer): Promise<void> {
     const { report } = this;
     const blockKey = key.toString("latin1", 1);
-    const block = tryDecode(() => decodeBlock(blockKey, row, (id) => this.queues.get(id)));
+    const block = this.decode(blockKey, row);
     if (!block) {
       const hasUnknownQueue = row.length >= rowHeaderBytes && !this.queues.has(row.readUInt32BE(0));
       this.quarantine(
@@ -194,6 +223,11 @@ class BlocksRebuild {
       report.withoutPayload += block.live;
       return;
     }
+    if (this.removeDuplicates(block)) {
+      this.quarantine("a block with ids of newer tasks", key, row);
+      this.quarantine("payloads of a block with ids of newer tasks", keyBytes(block.payloadKey), records);
+      if (block.live === 0) return;
+    }
     this.writer.put(keyBytes(block.payloadKey), records);
     await this.keepResults(block);
     await this.keepHistory(block);
@@ -204,6 +238,21 @@ class BlocksRebuild {
     this.scratch.reset();
     encodeBlock(this.scratch, block);
     this.writer.put(key, this.scratch.copy());
+  }
+
+  /** Removes the tasks whose ids belong to a newer block. Returns whether there were any. */
+  private removeDuplicates(block: TaskBlock): boolean {
+    const { live } = block;
+    for (let i = 0; block.ids !== null && i < block.count; i++) {
+      const owner = this.disputedIds.get(idRowOf(block, i)[0]) ?? block.key;
+      if (owner <= block.key || block.get(col.STATE, i) === taskState.removed) continue;
+      for (let c = 0; c < block.width; c++) block.set(c, i, 0);
+      block.live--;
+      // A time in the past: the first `expire` erases the record.
+      block.eraseAt ||= block.createdAt;
+    }
+    this.report.duplicateIds += live - block.live;
+    return block.live < live;
   }
 
   /** Copies a block's results and clears references to missing ones. */

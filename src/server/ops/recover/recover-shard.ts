@@ -346,6 +346,7 @@ export function lossesOf(report: RebuildReport): string[] {
     [report.withoutPayload, "tasks whose payload is missing"],
     [report.withoutState, "tasks whose state is missing"],
     [report.withoutQueue, "tasks whose queue name is missing"],
+    [report.duplicateIds, "tasks whose id a newer task has"],
     [report.brokenRuns, "blocks of up to 256 tasks whose state is corrupt"],
     [report.withoutResult, "results or errors of tasks that are kept"],
     [report.brokenRows, "rows of other features"],

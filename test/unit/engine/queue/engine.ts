@@ -179,19 +179,24 @@ export class Engine {
   /** Simulates a crash and a restart. @param landed - whether the pending checkpoint was written */
   async crash(landed: boolean): Promise<void> {
     if (landed) this.pending?.batch.land();
+    const charged = chargesOf(this.state);
+    await this.open();
+    assert.deepEqual(chargesOf(this.state), charged, "a restart charges the same memory");
+  }
+
+  /** Reads the state from the store, and applies the log entries after it. */
+  async open(): Promise<void> {
     this.pending = null;
     this.generation = 0;
     this.durable = 0;
     const first = { compactedIndex: 0, compactedTerm: 0 };
     const { state, applied } = await readState(this.kv, first, moduleRegistry, this.state.home);
-    const charged = chargesOf(this.state);
     this.state = state;
     this.applier = new Applier(state, moduleRegistry);
     for (let i = applied.index; i < this.log.length; i++) {
       const { data, outcomes } = this.log[i] as LogEntry;
       assert.deepEqual(await this.applyEntry(data, i + 1), outcomes, `replay of entry ${i + 1}`);
     }
-    assert.deepEqual(chargesOf(state), charged, "a restart charges the same memory");
   }
 
   /** Every row that a checkpoint would leave in the store now. Does not change the state. */

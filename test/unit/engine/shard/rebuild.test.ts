@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { toStoreId } from "../../../../src/common/base/brand.ts";
+import { taskExists } from "../../../../src/engine/queue/command.ts";
 import { checkInvariants, exportRows } from "../../../../src/engine/queue/invariants.ts";
 import { keyBytes, prefixes } from "../../../../src/engine/queue/state/keys.ts";
 import { emptyMembership } from "../../../../src/engine/raft/conf-change.ts";
@@ -21,6 +22,7 @@ import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { createMemoryKv } from "../../../sim/memory-kv.ts";
 import { Stream } from "../../../sim/random.ts";
 import { VirtualDisk } from "../../../sim/virtual-disk.ts";
+import { KeyedShard, keyed } from "../queue/keyed-shard.ts";
 import { openShards } from "../../server/router/shards.ts";
 
 type Rows = ReadonlyMap<string, Buffer>;
@@ -224,4 +226,83 @@ describe("a shard's store", () => {
     assert.equal(built.report.lastKnown, index + 9);
     assert.deepEqual(built.report.gaps.at(-1), { from: index + 3, to: index + 3 });
   });
+});
+
+describe("a store with keyed tasks", () => {
+  function savedRows({ engine }: KeyedShard): Promise<Map<string, Buffer>> {
+    engine.checkpoint();
+    return rowsOf(engine.kv);
+  }
+
+  const only = (rows: Rows, ...wanted: string[]) =>
+    [...rows].filter(([key]) => wanted.includes(key.charAt(0)));
+
+  /** Rebuilds and checks a store, and starts a shard on it. */
+  async function recover(rows: Rows, now: number) {
+    const built = await rebuild(rows);
+    await check(built);
+    const shard = new KeyedShard();
+    const rebuilt = await rowsOf(built.kv);
+    for (const [key, row] of rebuilt) shard.engine.kv.rows.put(key, row);
+    await shard.engine.open();
+    shard.now = now;
+    return { shard, rebuilt, report: built.report };
+  }
+
+  /** Returns a shard with the blocks [0, 1, 2] and [3, 4], from which task 1 was purged. */
+  async function withTwoBlocks(): Promise<KeyedShard> {
+    const shard = new KeyedShard();
+    await shard.add([0, 1, 2]);
+    await shard.advance(1000);
+    await shard.add([3, 4]);
+    await shard.purge(keyed(1));
+    return shard;
+  }
+
+  test("gets back its id rows and its erasure rows", async () => {
+    const source = await withTwoBlocks();
+    const rows = await savedRows(source);
+    const lost = only(rows, prefixes.id, prefixes.retention);
+    for (const [key] of lost) rows.delete(key);
+    const { shard, rebuilt, report } = await recover(rows, source.now);
+    assert.deepEqual(only(rebuilt, prefixes.id, prefixes.retention), lost);
+    assert.deepEqual([report.missingRows, report.strayRows, report.duplicateIds], [5, 0, 0]);
+    assert.deepEqual(await shard.add([0, 1]), [taskExists, 0]);
+    await shard.advance(120_000);
+    assert.deepEqual(shard.rows(prefixes.retention), []);
+  });
+
+  for (const prefix of [prefixes.block, prefixes.payload]) {
+    test(`frees the ids of an open block whose row ${prefix} is missing`, async () => {
+      const source = await withTwoBlocks();
+      const rows = await savedRows(source);
+      rows.delete(prefix + source.placeOf(keyed(3)).block.key);
+      const { shard } = await recover(rows, source.now + 1);
+      assert.deepEqual(await shard.add([2, 3, 4]), [taskExists, 0, 0]);
+      assert.deepEqual(await shard.drain(), [0, 2, 3, 4]);
+    });
+  }
+
+  for (const idRows of ["current", "outdated", "missing"]) {
+    test(`keeps the newer of two tasks with one id, if the id rows are ${idRows}`, async () => {
+      const source = new KeyedShard();
+      await source.add([0, 1]);
+      await source.add([2], { priority: 1 });
+      const outdated = await savedRows(source);
+      await source.purge(keyed(0), keyed(2));
+      await source.advance(1000);
+      await source.add([10, 12], { key: keyed(0).key + keyed(2).key });
+      const current = await savedRows(source);
+      const rows = new Map([...current, ...only(outdated, prefixes.block, prefixes.payload)]);
+      for (const [key, row] of only(outdated, prefixes.id)) {
+        if (idRows === "outdated") rows.set(key, row);
+        if (idRows === "missing") rows.delete(key);
+      }
+      const { shard, report } = await recover(rows, source.now);
+      assert.deepEqual([report.tasks, report.duplicateIds], [3, 2]);
+      await shard.advance(0);
+      assert.ok(only(await savedRows(shard), prefixes.payload).every(([, row]) => !row.includes("<0>")));
+      assert.deepEqual(await shard.drain(), [1, 10, 12]);
+    });
+  }
 });
