@@ -225,7 +225,11 @@ class BlocksRebuild {
     }
     if (this.removeDuplicates(block)) {
       this.quarantine("a block with ids of newer tasks", key, row);
-      this.quarantine("payloads of a block with ids of newer tasks", keyBytes(block.payloadKey), records);
+      this.quarantine(
+        "payloads of a block with ids of newer tasks",
+        keyBytes(block.payloadKey),
+        records,
+      );
       if (block.live === 0) return;
     }
     this.writer.put(keyBytes(block.payloadKey), records);

@@ -28,9 +28,12 @@ it("is an integer from 0 to the limit for every policy, and always the same for 
       attempts,
       (policy, base, cap, bytes, at, n) => {
         const key = Buffer.from(bytes).toString("latin1");
-        const delay = retryBackoffMs(settings(policy, base, cap), key, at, n);
+        const delay = retryBackoffMs(settings(policy, base, cap), { blockKey: key, offset: at }, n);
         assert.ok(Number.isSafeInteger(delay) && delay >= 0 && delay <= cap, `${delay}`);
-        assert.equal(retryBackoffMs(settings(policy, base, cap), key, at, n), delay);
+        assert.equal(
+          retryBackoffMs(settings(policy, base, cap), { blockKey: key, offset: at }, n),
+          delay,
+        );
       },
     ),
   );
@@ -40,10 +43,13 @@ it("stays within the range that the jitter allows", () => {
   fc.assert(
     fc.property(offset, attempts, (at, n) => {
       const whole = Math.min(5_000 * 2 ** (n - 1), 900_000);
-      assert.equal(retryBackoffMs(settings("exponential"), "k", at, n), whole);
-      const equal = retryBackoffMs(settings("exp_equal_jitter"), "k", at, n);
+      assert.equal(
+        retryBackoffMs(settings("exponential"), { blockKey: "k", offset: at }, n),
+        whole,
+      );
+      const equal = retryBackoffMs(settings("exp_equal_jitter"), { blockKey: "k", offset: at }, n);
       assert.ok(equal >= whole / 2 && equal <= whole, `${equal} of ${whole}`);
-      const full = retryBackoffMs(settings("exp_full_jitter"), "k", at, n);
+      const full = retryBackoffMs(settings("exp_full_jitter"), { blockKey: "k", offset: at }, n);
       assert.ok(full >= 0 && full <= whole, `${full} of ${whole}`);
     }),
   );
@@ -57,7 +63,11 @@ function sample(): number[] {
     key[7] = block;
     for (let at = 0; at < 250; at++) {
       delays.push(
-        retryBackoffMs(settings("exp_full_jitter", 10_000), key.toString("latin1"), at, 1),
+        retryBackoffMs(
+          settings("exp_full_jitter", 10_000),
+          { blockKey: key.toString("latin1"), offset: at },
+          1,
+        ),
       );
     }
   }
@@ -84,7 +94,9 @@ it("spreads the tasks of a block evenly over the whole delay", () => {
 it("differs from attempt to attempt", () => {
   const delays = new Set<number>();
   for (let n = 1; n <= 600; n++)
-    delays.add(retryBackoffMs(settings("exp_full_jitter", 900_000), "k", 3, n));
+    delays.add(
+      retryBackoffMs(settings("exp_full_jitter", 900_000), { blockKey: "k", offset: 3 }, n),
+    );
   assert.ok(delays.size > 590, `${delays.size}`);
 });
 

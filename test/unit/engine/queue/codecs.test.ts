@@ -4,12 +4,14 @@ import fc from "fast-check";
 import { ByteWriter, DecodeError } from "../../../../src/common/base/bytes.ts";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { backoffPolicies } from "../../../../src/common/base/task/backoff-policies.ts";
+import { derivedBlockKey } from "../../../../src/common/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import { EntryReader, EntryWriter } from "../../../../src/engine/queue/command-codec.ts";
 import type { Command } from "../../../../src/engine/queue/registry.ts";
 import {
   columnCount,
   columnCountMax,
+  keyedItemBytes,
   TaskBlock,
   taskState,
 } from "../../../../src/engine/queue/state/block.ts";
@@ -25,6 +27,7 @@ import {
   type RecordHeader,
 } from "../../../../src/engine/queue/state/task-record.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
+import { blockKeyOf } from "./ops.ts";
 
 /** Objects with a prototype, as the code creates them. */
 const plain = <T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }) =>
@@ -33,7 +36,7 @@ const bytes = (maxLength: number) => fc.uint8Array({ maxLength }).map((b) => Buf
 const name = fc.stringMatching(/^[A-Za-z0-9._:-]{1,128}$/);
 const tenant = fc.stringMatching(/^[a-z0-9][a-z0-9-]{0,62}$/);
 const worker = fc.string({ unit: "grapheme", maxLength: 40 });
-const key = fc.constantFrom(14, 16).map((size) => Buffer.alloc(size, 7));
+const blockKey = fc.constantFrom(14, 16).map((size) => "\xf7".repeat(size));
 const u16 = fc.nat({ max: 65_535 });
 const ms = fc.nat({ max: 2 ** 47 });
 
@@ -45,18 +48,29 @@ const settings = plain({
   failedRetentionMs: ms,
 });
 const ids = fc.nat({ max: 5 }).map((n) => Buffer.alloc(16 * n, 9));
-const command: fc.Arbitrary<Command> = fc.oneof(
-  plain({
-    kind: fc.constant("create" as const),
-    tenant,
-    queue: name,
-    priority: fc.nat({ max: 9 }),
-    key,
-    count: fc.integer({ min: 1, max: 256 }),
-    requestHash: fc.option(fc.constant("\xf3".repeat(16))),
-    records: bytes(300),
-    rules: fc.option(bytes(30).filter(({ length }) => length > 0)),
+const group = fc
+  .record({ count: fc.integer({ min: 1, max: 256 }), isKeyed: fc.boolean() })
+  .chain(({ count, isKeyed }) =>
+    plain({
+      queue: name,
+      priority: fc.nat({ max: 9 }),
+      count: fc.constant(count),
+      key: fc.constant(Buffer.alloc(isKeyed ? 16 * count : 14, 7)),
+      isRepeatable: fc.boolean(),
+      records: bytes(300),
+      rules: fc.option(bytes(30).filter(({ length }) => length > 0)),
+    }),
+  );
+const create = fc.tuple(tenant, fc.array(group, { minLength: 1, maxLength: 3 })).map(
+  ([own, groups]): Command => ({
+    kind: "create",
+    tenant: own,
+    count: groups.reduce((sum, { count }) => sum + count, 0),
+    groups: groups.map((one) => ({ ...one, tenant: own })),
   }),
+);
+const command: fc.Arbitrary<Command> = fc.oneof(
+  create,
   plain({
     kind: fc.constant("claim" as const),
     tenant,
@@ -74,7 +88,7 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     count: fc.nat({ max: constants.sliceTasks }),
     groups: bytes(300),
   }),
-  plain({ kind: fc.constant("cancel" as const), tenant, key, offset: fc.nat({ max: 255 }) }),
+  plain({ kind: fc.constant("cancel" as const), tenant, blockKey, offset: fc.nat({ max: 255 }) }),
   plain({ kind: fc.constant("expire" as const), limit: u16 }),
   plain({
     kind: fc.constant("retry" as const),
@@ -248,31 +262,28 @@ describe("block rows", () => {
         minLength: 4,
         maxLength: 4,
       }),
-      hash: fc.option(fc.constant("\xf5".repeat(16))),
-      inline: fc.option(bytes(50)),
+      isRepeatable: fc.boolean(),
+      ids: fc.option(bytes(50).map((some) => Buffer.alloc(count * keyedItemBytes, `${some}.`))),
+      eraseAt: ms,
       priority: fc.nat({ max: 9 }),
       createdAt: ms,
     }),
   );
 
-  it("reads a row with a column count, and rejects unknown columns", () => {
+  const plainFields = { key: blockKeyOf(1, false), queue, isRepeatable: false, ids: null };
+
+  it("rejects unknown columns", () => {
     const columns = new Float64Array(columnCount).fill(1);
-    const fields = { key: "k".repeat(14), count: 1, queue, priority: 0, createdAt: 1 };
-    const one = new TaskBlock({
-      ...fields,
-      columns,
-      requestHash: null,
-      inlineRecords: null,
-      recordBytes: 3,
-    });
+    const fields = { ...plainFields, count: 1, capacity: 1, priority: 0, createdAt: 1 };
+    const one = new TaskBlock({ ...fields, columns, recordBytes: 3 });
     one.workers = ["w"];
     const out = new ByteWriter(256);
     encodeBlock(out, one);
-    // The flags follow queue id, priority, count and time; 4 means that the number of columns follows.
+    // The number of columns follows queue id, priority, count and time.
     const row = out.finish();
     const withColumns = (count: number) =>
-      Buffer.concat([row.subarray(0, 13), Buffer.of(4, count), row.subarray(14)]);
-    assert.equal(row[13], 0);
+      Buffer.concat([row.subarray(0, 13), Buffer.of(count), row.subarray(14)]);
+    assert.equal(row[13], columnCount);
     const found = decodeBlock(one.key, withColumns(columnCount), () => queue);
     assert.deepEqual(found.columns, one.columns);
     const later = new RegExp(`${columnCountMax + 1} columns: a later release wrote it`, "u");
@@ -280,24 +291,26 @@ describe("block rows", () => {
     assert.throws(() => decodeBlock(one.key, more, () => queue), later);
   });
 
-  it("decodes every column, worker and record, and counts the remaining tasks", () => {
+  it("decodes every column, worker and id, and counts the remaining tasks", () => {
     fc.assert(
       fc.property(block, ({ columns, states, holders, workers, ...rest }) => {
         const count = states.length;
         columns[0] = states;
         columns[6] = holders;
         const before = new TaskBlock({
-          key: "k".repeat(14),
+          key: derivedBlockKey(1, 1, 0, rest.ids ? 8 : 7).toString("latin1"),
           count,
+          capacity: count,
           queue,
           priority: rest.priority,
           createdAt: rest.createdAt,
-          requestHash: rest.hash,
+          isRepeatable: rest.isRepeatable,
           columns: Float64Array.from(columns.flat()),
-          inlineRecords: rest.inline,
+          ids: rest.ids,
           recordBytes: 1234,
         });
         before.workers = [...workers];
+        before.eraseAt = rest.eraseAt;
         const named = holders.map((_, i) => before.workerOf(i));
         const out = new ByteWriter(16);
         encodeBlock(out, before);
@@ -310,8 +323,8 @@ describe("block rows", () => {
         assert.equal(after.live, states.filter((state) => state !== taskState.removed).length);
         const inRow = states.reduce((mask, state) => mask | (1 << state), 0);
         assert.equal(statesInRow(out.copy()), inRow, "the states without the run");
-        const { priority, createdAt, requestHash, inlineRecords, recordBytes } = after;
-        const got = { priority, createdAt, hash: requestHash, inline: inlineRecords, recordBytes };
+        const { priority, createdAt, isRepeatable, eraseAt, recordBytes } = after;
+        const got = { priority, createdAt, isRepeatable, eraseAt, ids: after.ids, recordBytes };
         assert.deepEqual(got, { ...rest, recordBytes: 1234 });
         const again = new ByteWriter(16);
         encodeBlock(again, after);
@@ -322,8 +335,8 @@ describe("block rows", () => {
 
   it("rejects a row with truncated columns, and one of an unknown queue", () => {
     const columns = new Float64Array(columnCount * 3).map((_, i) => i);
-    const fields = { key: "k".repeat(14), count: 3, queue, priority: 1, createdAt: 9 };
-    const rest = { requestHash: null, columns, inlineRecords: null, recordBytes: 1 };
+    const fields = { ...plainFields, count: 3, capacity: 3, priority: 1, createdAt: 9 };
+    const rest = { columns, recordBytes: 1 };
     const out = new ByteWriter(16);
     const one = new TaskBlock({ ...fields, ...rest });
     one.columns.fill(0, 18, 21);
@@ -338,14 +351,8 @@ describe("block rows", () => {
   it("needs few bytes while its tasks have equal values", () => {
     const columns = new Float64Array(columnCount * 256);
     columns.fill(2, 0, 256);
-    const fields = { key: "k".repeat(14), count: 256, queue, priority: 1, createdAt: 9 };
-    const block256 = new TaskBlock({
-      ...fields,
-      requestHash: null,
-      columns,
-      inlineRecords: null,
-      recordBytes: 30_000,
-    });
+    const fields = { ...plainFields, count: 256, capacity: 256, priority: 1, createdAt: 9 };
+    const block256 = new TaskBlock({ ...fields, columns, recordBytes: 30_000 });
     const out = new ByteWriter(16);
     encodeBlock(out, block256);
     assert.ok(out.length <= 60, `${out.length} bytes`);

@@ -9,7 +9,7 @@ import {
   withItem,
 } from "../../../../src/common/base/task/metadata.ts";
 import { Applier, beginEntry } from "../../../../src/engine/queue/apply.ts";
-import type { CreateCommand } from "../../../../src/engine/queue/command.ts";
+import type { CreateGroup } from "../../../../src/engine/queue/command.ts";
 import type { State } from "../../../../src/engine/queue/state/state.ts";
 import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
@@ -41,7 +41,7 @@ function copyTo(queue: string, copies: readonly string[]): void {
 }
 
 /** Creates one task per list of tags. */
-function create(tags: readonly (readonly string[])[], more: Partial<CreateCommand> = {}): void {
+function create(tags: readonly (readonly string[])[], more: Partial<CreateGroup> = {}): void {
   const out = new ByteWriter(256);
   for (const own of tags) {
     const task = {
@@ -52,17 +52,17 @@ function create(tags: readonly (readonly string[])[], more: Partial<CreateComman
     };
     encodeTaskRecord(out, task, Buffer.from(own.join()), 0, own.join().length);
   }
-  apply({
-    kind: "create",
+  const group = {
     tenant,
     queue: "orders",
     priority: 0,
     key: Buffer.from(blockKeyOf(index, false), "latin1"),
     count: tags.length,
-    requestHash: null,
+    isRepeatable: false,
     records: out.finish(),
     ...more,
-  });
+  };
+  apply({ kind: "create", tenant, count: group.count, groups: [group] });
 }
 
 function counts(): Readonly<Record<string, number>> {
@@ -82,7 +82,8 @@ function runScenario(seed: number): void {
     const kinds = [[], ["card"], ["new", "card"], ["cards"]];
     const tags = Array.from({ length: pick([1, 2, 5]) }, () => pick(kinds));
     const key = Buffer.from(blockKeyOf(1000 + i, false), "latin1");
-    const request = pick([{}, { key, requestHash: "h".repeat(16) }]);
+    const ids = Buffer.from(tags.map((_, n) => blockKeyOf(10 * i + n, true)).join(""), "latin1");
+    const request = pick([{}, { key, isRepeatable: true }, { key: ids, isRepeatable: true }]);
     create(tags, request);
     if ("key" in request) create(tags, request);
     expected.orders += tags.length;

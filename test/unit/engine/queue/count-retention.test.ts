@@ -8,11 +8,10 @@ import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
 import type { UniqueRule } from "../../../../src/common/base/task/unique.ts";
 import { systemTenant } from "../../../../src/common/base/webhooks.ts";
-import type { CreateCommand } from "../../../../src/engine/queue/command.ts";
 import { type CreateMoveOptions, create } from "../../../../src/engine/queue/commands/create.ts";
+import { storedRecords } from "../../../../src/engine/queue/commands/update.ts";
 import { col, never, type TaskBlock, taskState } from "../../../../src/engine/queue/state/block.ts";
 import type { Queue } from "../../../../src/engine/queue/state/queue.ts";
-import { RecordCursor } from "../../../../src/engine/queue/state/task-record.ts";
 import { transactionConstants } from "../../../../src/server/features/transactions/constants.ts";
 import {
   backNumberMax,
@@ -26,7 +25,7 @@ import { sectionCounts } from "../../../../src/server/features/transactions/sect
 import { setRank } from "../../../../src/server/features/transactions/section-module.ts";
 import { trimFinishedModule } from "../../../../src/server/features/transactions/trim-commands.ts";
 import { Driver, tenant } from "./driver.ts";
-import { blockKeyOf, recordsOf, type SettleOp, toCommand } from "./ops.ts";
+import { blockKeyOf, recordsOf, type SettleOp, toGroup } from "./ops.ts";
 
 const queue = "q";
 const singleShard = true;
@@ -53,9 +52,8 @@ class Shard extends Driver {
   }: CreateMoveOptions & { count?: number; rules?: TaskFields } = {}) {
     const key = blockKeyOf(++this.blocks, false);
     const tasks = Array.from({ length: count }, () => task);
-    const op = { kind: "create", tenant, queue, priority: 0, key, tasks } as const;
-    const command = toCommand({ ...op, ...(rules && { rules }) }) as CreateCommand;
-    create(this.engine.state, command, key, options);
+    const group = toGroup(tenant, { queue, priority: 0, key, tasks, ...(rules && { rules }) });
+    create(this.engine.state, group, key, options);
     await this.advance(0);
     return key;
   }
@@ -96,23 +94,23 @@ describe("retention by count", () => {
     const shard = await Shard.open({ maxCompleted: 0 });
     const key = blockKeyOf(1, true);
     const op = { kind: "create", tenant, queue, priority: 0, key, tasks: [task] } as const;
-    await shard.run({ ...op, hash: "a".repeat(16) });
+    await shard.run(op);
     await shard.work();
     await shard.advance(transactionConstants.repeatedCreateMs - 1000);
     await shard.restart();
-    await shard.run({ ...op, hash: "a".repeat(16) });
+    await shard.run(op);
     equal(shard.stateOf(key), "completed");
     await shard.advance(2000);
     equal(shard.stateOf(key), "removed");
-    await shard.run({ ...op, hash: "b".repeat(16) });
+    await shard.run(op);
     await shard.work("fail");
     equal(shard.stateOf(key), "failed");
   });
 
   test("a repeated block is recognized although some of its tasks exceed the count", async () => {
     const shard = await Shard.open({ singleShard, maxCompleted: 1 });
-    const [key, hash, tasks] = [blockKeyOf(1, false), "a".repeat(16), [task, task, task]];
-    const op = { kind: "create", tenant, queue, priority: 0, key, hash, tasks } as const;
+    const [key, isRepeatable, tasks] = [blockKeyOf(1, false), true, [task, task, task]];
+    const op = { kind: "create", tenant, queue, priority: 0, key, isRepeatable, tasks } as const;
     await shard.run(op);
     await shard.work();
     await shard.work();
@@ -130,9 +128,8 @@ describe("retention by count", () => {
     equal(shard.stateOf(key), "removed");
     const blocks = [...shard.engine.state.blocks.values()];
     const [delivery] = blocks.filter((block) => block.queue.tenant.name === systemTenant);
-    const cursor = new RecordCursor(delivery?.inlineRecords as Buffer);
-    cursor.next();
-    ok(cursor.records.includes('"error":"no"'));
+    ok(delivery);
+    ok(storedRecords(shard.engine.state, delivery).includes('"error":"no"'));
   });
 
   for (const maxFailed of [0, 1]) {

@@ -127,7 +127,7 @@ class Scenario extends RandomScenario {
     const rows = this.engine.exported();
     const copies = claimed.grants.map(({ key, offset }) => {
       const block = this.engine.peek(key);
-      const records = block?.inlineRecords ?? rows.get(block?.payloadKey ?? "");
+      const records = rows.get(block?.payloadKey ?? "");
       ok(block && records);
       deepEqual(block.rules?.fields, { doneRetentionSeconds: 100 });
       const cursor = new RecordCursor(Buffer.from(records));
@@ -198,7 +198,7 @@ describe("queue settings", () => {
       const what = { tenant, queue: "a", priority, key, tasks };
       const [created] = await engine.run(now, [{ kind: "create", ...what }]);
       ok(created?.kind === "created");
-      codes.push(created.code);
+      codes.push(...created.codes);
     }
     deepEqual(codes, [errorCodes.invalid_argument.number, 0, 0]);
   });

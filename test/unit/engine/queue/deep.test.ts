@@ -114,15 +114,18 @@ it("the checks find a missing row, an additional row and a wrong count", async (
       const key = engine.kv.rows.keyAt(i);
       if (key.startsWith(prefix)) engine.kv.rows.del(key);
     }
-    assert.throws(() => engine.check(), /a required row exists/, prefix);
+    assert.throws(() => engine.check(), /a required row exists|a block has its records/, prefix);
   }
-  for (const prefix of [prefixes.payload, prefixes.result, prefixes.retention, prefixes.failed]) {
+  for (const prefix of [
+    prefixes.payload,
+    prefixes.result,
+    prefixes.retention,
+    prefixes.failed,
+    prefixes.id,
+  ]) {
     const engine = await make();
     engine.kv.rows.put(`${prefix}${"z".repeat(20)}`, Buffer.alloc(0));
     assert.throws(() => engine.check(), /a row without a task/, prefix);
-    if (prefix !== prefixes.retention) continue;
-    engine.kv.rows.put(`${prefix}${"z".repeat(20)}`, Buffer.from("z"));
-    assert.throws(() => engine.check(), /a copy equals its block/);
   }
   const engine = await make();
   const queue = engine.state.findQueue("acme", "mail");

@@ -30,7 +30,13 @@ for (const kind of ["plain", "keyed"]) {
   const settleAll = (shard: KeyedShard, grants: readonly Grant[], op: SettleOp) => {
     const items = grants.map((grant, n) => {
       const result = op === "complete" || op === "fail" ? `result <${n}>` : null;
-      return { ...grant, op, ms: 3_600_000, result, error: op === "complete" ? "" : `error <${n}>` };
+      return {
+        ...grant,
+        op,
+        ms: 3_600_000,
+        result,
+        error: op === "complete" ? "" : `error <${n}>`,
+      };
     });
     return shard.run({ kind: "settle", tenant, worker: "w", items });
   };

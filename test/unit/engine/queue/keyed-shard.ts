@@ -21,9 +21,22 @@ interface AddOptions extends Partial<GroupSpec> {
 export class KeyedShard extends Driver {
   /** Creates keyed tasks with one command, and returns their codes. */
   async add(numbers: readonly number[], { delayMs = 0, bytes = 0, ...more }: AddOptions = {}) {
-    const tasks = numbers.map((n) => ({ payload: `<${n}>`.padEnd(bytes), max: 5, delayMs, runAtMs: 0 }));
+    const tasks = numbers.map((n) => ({
+      payload: `<${n}>`.padEnd(bytes),
+      max: 5,
+      delayMs,
+      runAtMs: 0,
+    }));
     const key = numbers.map((n) => keyed(n).key).join("");
-    const outcome = await this.run({ kind: "create", tenant, queue, priority: 0, key, tasks, ...more });
+    const outcome = await this.run({
+      kind: "create",
+      tenant,
+      queue,
+      priority: 0,
+      key,
+      tasks,
+      ...more,
+    });
     ok(outcome.kind === "created");
     return outcome.codes;
   }

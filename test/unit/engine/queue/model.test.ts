@@ -16,7 +16,7 @@ import { Model } from "./model/model.ts";
 import type { ModelQueue } from "./model/task.ts";
 import type { Op } from "./ops.ts";
 import { recordsOf } from "./ops.ts";
-import { type Event, type Step, steps, toOp } from "./sequences.ts";
+import { type Event, type Step, steps, toOp, withOpenBlocks } from "./sequences.ts";
 
 const startMs = 1_700_000_000_000;
 
@@ -40,6 +40,8 @@ class Pair {
   readonly model = new Model();
   /** Last lease token of each claimed task. */
   private readonly tokens = new Map<string, number>();
+  /** The keyed tasks that joined the block of an earlier log entry. */
+  readonly joins = new Set<string>();
   private now = startMs;
 
   private readonly adapt: (op: Op) => Op;
@@ -104,9 +106,14 @@ class Pair {
     const { engine, model } = this;
     const counts = new Map<ModelQueue, number[]>();
     for (const task of model.tasks()) {
-      const block = engine.peek(task.block.key);
-      assert.ok(block, "the block exists");
-      const { offset } = task;
+      const found = engine.find(task.name);
+      assert.ok(found, "the task exists");
+      const { block, offset } = found;
+      assert.deepEqual(
+        [block.key, offset, block.createdAtOf(offset), block.eraseAt],
+        [task.block.key, task.offset, task.createdAt, task.block.eraseAt],
+      );
+      if (block.ids !== null && task.createdAt > block.createdAt) this.joins.add(task.name.key);
       const got = [
         block.get(col.STATE, offset),
         block.get(col.ATTEMPTS, offset),
@@ -168,6 +175,22 @@ function property(name: string, options: EngineOptions, runs: number): void {
 property("agrees with the model when nothing stays in memory", tiny, 1000);
 property("agrees with the model when some blocks stay in memory", some, 700);
 property("agrees with the model when all stays in memory", plenty, 500);
+
+it("agrees with the model when most tasks are keyed and share open blocks", async () => {
+  let joins = 0;
+  const any = fc.asyncProperty(
+    steps(60),
+    fc.constantFrom(tiny, some, plenty),
+    async (all, options) => {
+      const pair = new Pair(options);
+      await pair.runScenario(all.map(withOpenBlocks));
+      joins += pair.joins.size;
+    },
+  );
+  const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(700));
+  await fc.assert(any, { numRuns, includeErrorInReport: true });
+  assert.ok(joins > numRuns / 2, `${joins} tasks joined a block`);
+});
 
 /**
  * Removes what blocks single keys. A key on disk is found to be blocked only when a claim reaches

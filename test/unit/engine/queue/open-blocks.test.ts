@@ -27,7 +27,10 @@ describe("keyed tasks of separate commands", () => {
       await shard.add([n]);
     }
     const { block, payload, ready, id } = prefixes;
-    deepEqual([block, payload, ready, id].map((prefix) => shard.rows(prefix).length), [1, 1, 1, 10]);
+    deepEqual(
+      [block, payload, ready, id].map((prefix) => shard.rows(prefix).length),
+      [1, 1, 1, 10],
+    );
     await shard.restart();
     for (const n of range(0, 10)) {
       const place = shard.placeOf(keyed(n));
@@ -73,7 +76,8 @@ describe("keyed tasks of separate commands", () => {
 describe("a task that enters the list between two keyed tasks keeps its place:", () => {
   const cases: Record<string, (shard: KeyedShard) => Promise<() => Promise<unknown>>> = {
     "a plain task": async (shard) => () => shard.addPlain([9]),
-    "a keyed task with other rules": async (shard) => () => shard.add([9], { rules: { maxCrashes: 3 } }),
+    "a keyed task with other rules": async (shard) => () =>
+      shard.add([9], { rules: { maxCrashes: 3 } }),
     async "a retry from the open block"(shard) {
       await shard.add([9]);
       const [grant] = await shard.claim(queue);
@@ -329,7 +333,10 @@ describe("an id", () => {
 
   test("is not mistaken for another one with the same hint", async () => {
     const shard = new KeyedShard({ evictBytes: 1e9 });
-    const [one, other] = ["a", "b"].map((last) => keyed(0).key.slice(0, -1) + last) as [string, string];
+    const [one, other] = ["a", "b"].map((last) => keyed(0).key.slice(0, -1) + last) as [
+      string,
+      string,
+    ];
     await shard.add([0], { key: one });
     const [first] = await shard.claim(queue);
     ok(first);
@@ -384,10 +391,11 @@ describe("settles of keyed tasks", () => {
     await shard.purge(keyed(2), keyed(3));
     await shard.add([3]);
     await shard.restart();
-    const { revoked } = shard.engine.state;
-    equal(revoked.size, 3);
+    const revoked = () =>
+      range(0, 5).filter((n) => shard.engine.state.revoked.has(keyed(n).key, 0));
+    deepEqual(revoked(), [1, 2, 3]);
     deepEqual(await shard.complete(grants), [0, leaseLost, notFound, leaseLost, 0]);
-    equal(revoked.size, 0);
+    deepEqual(revoked(), []);
     deepEqual(
       [0, 1, 3, 4].map((n) => shard.resultOf(keyed(n))),
       ["result of <0>", null, null, "result of <4>"],

@@ -11,6 +11,7 @@ import type { QueueSettings } from "../../../../src/common/base/task/queue-setti
 import {
   anyFinishTime,
   type ChangeCountResult,
+  type CreateGroup,
   type OptionalSettleColumns,
   type RetryCommandResult,
   type Settings,
@@ -403,8 +404,8 @@ export function toCommand(op: Op): Command {
   }
 }
 
-function createCommand(tenant: string, specs: readonly GroupSpec[]): Command {
-  const groups = specs.map((spec) => ({
+export function toGroup(tenant: string, spec: GroupSpec): CreateGroup {
+  return {
     tenant,
     queue: spec.queue,
     priority: spec.priority,
@@ -413,7 +414,11 @@ function createCommand(tenant: string, specs: readonly GroupSpec[]): Command {
     count: spec.tasks.length,
     records: recordsOf(spec.tasks),
     rules: spec.rules ? encodeMetadata(spec.rules) : null,
-  }));
+  };
+}
+
+function createCommand(tenant: string, specs: readonly GroupSpec[]): Command {
+  const groups = specs.map((spec) => toGroup(tenant, spec));
   const count = groups.reduce((sum, group) => sum + group.count, 0);
   return { kind: "create", tenant, count, groups };
 }

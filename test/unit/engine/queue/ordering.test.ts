@@ -282,7 +282,7 @@ describe("an ordered queue", () => {
     const ledger = await Ledger.open();
     ledger.state.home = { shard: (homeShardOfKey("a", 4) + 1) % 4, shards: 4 };
     const outcome = await ledger.create("a1");
-    equal(outcome?.kind === "created" && outcome.code, errorCodes.no_leader.number);
+    deepEqual(outcome?.kind === "created" && outcome.codes, [errorCodes.no_leader.number]);
   });
 });
 

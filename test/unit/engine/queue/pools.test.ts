@@ -47,14 +47,12 @@ for (const [name, kind] of Object.entries<PoolObject>(poolObjects)) {
 
 test("the number of limits is bounded for each tenant, and not for the shard", async () => {
   const driver = new Driver();
-  const kinds = [poolObjects["closed queues"], poolObjects.limits];
-  for (const { add } of kinds) {
-    for (let from = 0; from < constants.namedLimits; from += 2_000) {
-      await apply(driver, ...Array.from({ length: 2_000 }, (_, i) => add("acme", from + i)));
-    }
+  const { add } = poolObjects.limits;
+  for (let from = 0; from < constants.namedLimits; from += 2_000) {
+    await apply(driver, ...Array.from({ length: 2_000 }, (_, i) => add("acme", from + i)));
   }
-  for (const { add } of kinds) assert.equal((await apply(driver, add("other", 0))).code, 0);
-  const beyond = await apply(driver, poolObjects.limits.add("acme", constants.namedLimits));
+  assert.equal((await apply(driver, add("other", 0))).code, 0);
+  const beyond = await apply(driver, add("acme", constants.namedLimits));
   assert.equal(beyond.code, errorCodes.overloaded.number);
 });
 

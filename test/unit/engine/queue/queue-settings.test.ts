@@ -4,9 +4,8 @@ import { test } from "node:test";
 import type { TaskFields } from "../../../../src/common/base/task/fields.ts";
 import { inheritsAttempts } from "../../../../src/common/base/task/queue-settings.ts";
 import { col } from "../../../../src/engine/queue/state/block.ts";
-import { requestHash } from "../../../../src/server/router/keyed-ids.ts";
 import { Driver, tenant } from "./driver.ts";
-import { blockKeyOf, recordsOf } from "./ops.ts";
+import { blockKeyOf } from "./ops.ts";
 
 const unset = inheritsAttempts + 5;
 const taskWith = (max: number) => ({ payload: "1", max, delayMs: 0, runAtMs: 0 });
@@ -80,14 +79,6 @@ test("the copy of a dead-letter copy does not get the attempts of the queue in b
     await shard.run({ kind: "copyDeadLetters", keys: [grant?.key ?? ""] });
   }
   deepEqual(await next(shard, "lost"), { max: 5 });
-});
-
-test("a retry matches its first request whether or not it inherits its attempts", () => {
-  for (const asJson of [false, true]) {
-    const hashOf = (max: number) =>
-      requestHash("mail", 0, recordsOf([taskWith(max), taskWith(max)]), asJson);
-    deepEqual(hashOf(unset), hashOf(5));
-  }
 });
 
 for (const [name, pausesMs, endMs] of [

@@ -8,6 +8,7 @@ import { createHash } from "node:crypto";
 import { it } from "node:test";
 import { setImmediate as nextIteration } from "node:timers/promises";
 import fc from "fast-check";
+import { ByteWriter } from "../../../../src/common/base/bytes.ts";
 import { EntryWriter } from "../../../../src/engine/queue/command-codec.ts";
 import { BacklogReader } from "../../../../src/engine/shard/backlog-reader.ts";
 import { RecordReader } from "../../../../src/engine/shard/record-reader.ts";
@@ -46,7 +47,7 @@ function recordLog(seed: number): Buffer[] {
   return log;
 }
 
-/** Hashes everything that is replicated: rows, queues, round-robin cursors and counters. */
+/** Hashes everything that is replicated: rows, queues, round-robin cursors, open blocks and counters. */
 function stateHash(engine: Engine): string {
   const { state } = engine;
   const hash = createHash("sha256");
@@ -60,6 +61,9 @@ function stateHash(engine: Engine): string {
     const row = { id, name, paused, ready, delayed, leased, failed, ended };
     hash.update(JSON.stringify({ ...row, tenant: tenant?.name, cursor: tenant?.cursor }));
   }
+  const open = new ByteWriter(64);
+  state.openBlocks.encode(open);
+  hash.update(open.finish());
   return hash.update(JSON.stringify([state.counters, state.settings])).digest("hex");
 }
 

@@ -69,6 +69,17 @@ export const steps = (length: number): fc.Arbitrary<Step[]> =>
     { minLength: 1, maxLength: length, size: "max" },
   );
 
+/**
+ * Changes a step so that more steps create keyed tasks, and blocks stay open for many of them. The
+ * few long pauses are long enough for an erasure.
+ */
+export function withOpenBlocks(step: Step): Step {
+  const { a, b, c, d } = step;
+  const action = step.action > 35 && d % 2 === 0 ? 0 : step.action;
+  const dt = (a + d) % 16 === 15 ? 2 * step.dt : 1 + (Math.abs(step.dt) % 11);
+  return { ...step, action, dt, c: action < 9 && b % 8 !== 7 ? c - (c % 5) : c };
+}
+
 const tenants = ["acme", "bolt"];
 const queueNames = ["mail", "pdf", "sms"];
 const workers = ["w1", "w2", "w3"];

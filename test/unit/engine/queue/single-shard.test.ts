@@ -6,7 +6,6 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { formatTaskId } from "../../../../src/common/base/task/id.ts";
 import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
-import type { CreateCommand } from "../../../../src/engine/queue/command.ts";
 import { create } from "../../../../src/engine/queue/commands/create.ts";
 import { col, type TaskBlock, taskState } from "../../../../src/engine/queue/state/block.ts";
 import type { State } from "../../../../src/engine/queue/state/state.ts";
@@ -18,7 +17,7 @@ import { keepAtMost } from "../../../../src/server/features/transactions/trim-co
 import { iterations } from "../../../prerequisites.ts";
 import { tenant } from "./driver.ts";
 import { Engine } from "./engine.ts";
-import { blockKeyOf, type Op, type Outcome, type TaskName, taskIdOf, toCommand } from "./ops.ts";
+import { blockKeyOf, type Op, type Outcome, type TaskName, taskIdOf, toGroup } from "./ops.ts";
 import { RandomScenario } from "./random-scenario.ts";
 import { countSection, listSection, recover } from "./sections.ts";
 
@@ -159,17 +158,9 @@ class Scenario extends RandomScenario {
       return { payload: "1", max: 1, delayMs: runAtMs > 0 ? 0 : delayMs, runAtMs };
     });
     const rules = fairnessKey === "" ? {} : { rules: { fairnessKey } };
-    const op = {
-      kind: "create",
-      tenant,
-      queue,
-      priority,
-      key,
-      tasks,
-      ...rules,
-    } as const;
+    const group = toGroup(tenant, { queue, priority, key, tasks, ...rules });
     await this.change(key, (state) => {
-      equal(create(state, toCommand(op) as CreateCommand, key, { rank, front }).code, 0);
+      equal(create(state, group, key, { rank, front }), 0);
     });
   }
 

@@ -143,7 +143,7 @@ class Scenario extends RandomScenario {
       const block = this.engine.peek(key);
       equal(block?.queue.name, tenant);
       equal(block?.get(col.MAX_ATTEMPTS, offset), 20);
-      const records = block?.inlineRecords ?? rows.get(block?.payloadKey ?? "");
+      const records = rows.get(block?.payloadKey ?? "");
       ok(records);
       const cursor = new RecordCursor(Buffer.from(records));
       for (let i = 0; i <= offset; i++) cursor.next();

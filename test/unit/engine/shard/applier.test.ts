@@ -159,8 +159,9 @@ test("a replica that stops inside an entry completes each of its commands exactl
 test("a claim of many blocks gets its response before the settle after it is applied", async () => {
   const createOf = (i: number): Command => {
     const key = Buffer.from([0, 0, 0, 0, 0, 1, 0x70, i, 0x80, 0, 0, 0, 0, 0]);
-    const tasks = { count: 1, records: Buffer.from([0, 0, 1, 0]), requestHash: null, rules: null };
-    return { kind: "create", tenant: "t", queue: "q", priority: 0, key, ...tasks };
+    const tasks = { count: 1, records: Buffer.from([0, 0, 1, 0]), isRepeatable: false };
+    const groups = [{ tenant: "t", queue: "q", priority: 0, key, ...tasks }];
+    return { kind: "create", tenant: "t", count: 1, groups };
   };
   const worker = { tenant: "t", workerId: "w" };
   const request = {

@@ -96,6 +96,13 @@ test("long-lived rows are saved in small batches", () => {
   assert.deepEqual([written, state.lastingRows], [1, 0]);
 });
 
+test("a checkpoint follows when the open blocks were closed for their size", () => {
+  state.openBlocks.awaitsCheckpoint = true;
+  change(1);
+  change(1);
+  assert.equal(written, 1);
+});
+
 test("only a small checkpoint with many schedules suggests a garbage collection", () => {
   state.lastingRows = constants.checkpointLongLivedRows;
   change(1);
@@ -135,9 +142,10 @@ function addBlock(key: string, taskStates: readonly number[]): TaskBlock {
     queue: state.findQueue("a", "q") ?? state.addQueue("a", "q"),
     priority: 0,
     createdAt: 0,
-    requestHash: null,
+    capacity: count,
+    isRepeatable: false,
     columns: state.columns.allocate(count),
-    inlineRecords: null,
+    ids: null,
     recordBytes: 0,
   });
   block.columns.set(taskStates);

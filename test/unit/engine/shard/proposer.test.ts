@@ -25,7 +25,7 @@ function draft(tenant: string, bytes = 100, told: string[] = []): CreateDraft {
     priority: 0,
     count: 1,
     records: Buffer.alloc(bytes),
-    done: (result, key, place) => told.push(`${result.code} ${key.toString("hex")} ${place}`),
+    done: (result, key, place) => told.push(`${result.codes} ${key.toString("hex")} ${place}`),
     failed: (error) => told.push(error.code),
   };
 }
@@ -37,8 +37,8 @@ function commands(entry: ProposedEntry | null): CreateCommand[] {
   return all;
 }
 
-const created = (code: number): CreateResult => {
-  return { kind: "created", code, duplicate: false, createdAt: 1, runAt: null };
+const created = (code: number, count = 1): CreateResult => {
+  return { kind: "created", codes: new Uint8Array(count).fill(code), createdAt: 1, runAt: null };
 };
 
 test("creates for one queue share a block, in arrival order", () => {
@@ -49,8 +49,8 @@ test("creates for one queue share a block, in arrival order", () => {
   const entry = all.take(1000);
   const [command] = commands(entry);
   assert.equal(command?.count, 2);
-  entry?.callbacks[0]?.done(created(0));
-  const key = command?.key.toString("hex");
+  entry?.callbacks[0]?.done(created(0, 2));
+  const key = command?.groups[0]?.key.toString("hex");
   assert.deepEqual(told, [`0 ${key} 0`, `0 ${key} 1`]);
   assert.ok(all.isEmpty);
 });
@@ -131,9 +131,9 @@ test("a block whose key collides gets another one, invisibly to its callers", ()
   assert.deepEqual(told, []);
   const entry = all.take(1000);
   const [after] = commands(entry);
-  assert.notDeepEqual(after?.key, before?.key);
+  assert.notDeepEqual(after?.groups[0]?.key, before?.groups[0]?.key);
   entry?.callbacks[0]?.done(created(0));
-  assert.deepEqual(told, [`0 ${after?.key.toString("hex")} 0`]);
+  assert.deepEqual(told, [`0 ${after?.groups[0]?.key.toString("hex")} 0`]);
 });
 
 test("running out of keys fails the create, and so does losing leadership", () => {

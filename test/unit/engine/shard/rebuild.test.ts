@@ -22,8 +22,8 @@ import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { createMemoryKv } from "../../../sim/memory-kv.ts";
 import { Stream } from "../../../sim/random.ts";
 import { VirtualDisk } from "../../../sim/virtual-disk.ts";
-import { KeyedShard, keyed } from "../queue/keyed-shard.ts";
 import { openShards } from "../../server/router/shards.ts";
+import { KeyedShard, keyed } from "../queue/keyed-shard.ts";
 
 type Rows = ReadonlyMap<string, Buffer>;
 
@@ -301,7 +301,9 @@ describe("a store with keyed tasks", () => {
       const { shard, report } = await recover(rows, source.now);
       assert.deepEqual([report.tasks, report.duplicateIds], [3, 2]);
       await shard.advance(0);
-      assert.ok(only(await savedRows(shard), prefixes.payload).every(([, row]) => !row.includes("<0>")));
+      assert.ok(
+        only(await savedRows(shard), prefixes.payload).every(([, row]) => !row.includes("<0>")),
+      );
       assert.deepEqual(await shard.drain(), [1, 10, 12]);
     });
   }

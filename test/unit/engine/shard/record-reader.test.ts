@@ -30,7 +30,7 @@ test("records that were read ahead belong to their block, and are bounded", asyn
   const state = { overlay: new Overlay() } as State;
   const reader = new RecordReader(state, { getMany } as unknown as Kv, MiB);
   const blockOf = (i: number) =>
-    ({ payloadKey: `P${i}`, recordBytes: 1000, count: 1, live: 1 }) as TaskBlock;
+    ({ payloadKey: `P${i}`, recordBytes: 1000, count: 2, live: 2 }) as TaskBlock;
   const blocks = Array.from({ length: 1000 }, (_, i) => blockOf(i));
   for (let i = 0; i < blocks.length; i += 50) await reader.readAhead(blocks.slice(i, i + 50));
   assert.equal(reader.tryRead(blockOf(999)), undefined, "a new block with the same id");
