@@ -55,9 +55,11 @@ export function putCheckpoint(
   const frozen = state.overlay.isFrozen ? state.savingBlocks : [];
   state.savingBlocks = frozen.length > 0 ? [...frozen, ...state.dirtyBlocks] : state.dirtyBlocks;
   state.saveActive();
-  state.overlay.freeze((key, value) => {
-    if (value === null) batch.del(scratchKey(key));
-    else batch.put(scratchKey(key), value);
+  state.overlay.freeze((key, value, isOverwrite) => {
+    // The compactor looks only where rows were deleted, and must also find what was erased from a row.
+    const isErased = isOverwrite && (key[0] === prefixes.payload || key[0] === prefixes.result);
+    if (value === null || isErased) batch.del(scratchKey(key));
+    if (value !== null) batch.put(scratchKey(key), value);
   });
   for (const block of state.dirtyBlocks) {
     block.dirty = false;

@@ -163,7 +163,7 @@ export class Overlay {
   }
 
   /** Starts a checkpoint, and passes each of its changes to `visit`; null = removed. */
-  freeze(visit: (key: string, value: Uint8Array | null) => void): void {
+  freeze(visit: (key: string, value: Uint8Array | null, isOverwrite: boolean) => void): void {
     this.putDeferred();
     const changes = this.active;
     assert(this.frozen === null || this.isThawPending, "one checkpoint at a time", changes.size);
@@ -172,7 +172,7 @@ export class Overlay {
     this.isThawPending = false;
     this.active = new Changes();
     this.changeBytes = 0;
-    changes.forEach((change, key) => void visit(key, rowOf(change)));
+    changes.forEach((change, key) => void visit(key, rowOf(change), change instanceof Overwrite));
   }
 
   /** Drops the frozen changes, once their checkpoint is durable. */
