@@ -36,7 +36,7 @@ async function readCreated(
   const records = shard.records.tryRead(first.block) ?? (await shard.records.read(first.block));
   // The task may have been updated or removed during the read.
   const { block, offset } = findTask(shard, address);
-  if (!records || block?.key !== first.block.key) return null;
+  if (!records || block?.key !== first.block.key || offset !== first.offset) return null;
   const digest =
     block.getOptional(col.CREATED_DIGEST, offset) ||
     (await shard.inSlices(tenant, payloadDigest(payloadAt(records, offset))));
