@@ -24,17 +24,19 @@ import { revokedLeasePool, revokedLeasePrefix } from "../state/revoked-leases.ts
 import type { State } from "../state/state.ts";
 import { recordAttempt } from "../state/task-history.ts";
 import { moveTask, operations } from "../transition.ts";
-import { findTasks, matchesFilter, prefetchTask, prefetchTasks } from "./task-refs.ts";
+import {
+  findTasks,
+  matchesFilter,
+  prefetchedTask,
+  prefetchTask,
+  prefetchTasks,
+} from "./task-refs.ts";
 import { setQueuePaused } from "./timed-pause.ts";
 
 /** Cancels a task whose block is in memory. */
 export function cancel(state: State, command: Omit<CancelCommand, "kind">): CancelResult {
-  const { blockKey, offset } = state.ids.locate(command);
-  const block = state.block(blockKey);
-  if (!block || offset >= block.count || block.queue.tenant.name !== command.tenant) {
-    return canceled(errorCodes.not_found.number);
-  }
-  return cancelTask(state, block, offset);
+  const task = prefetchedTask(state, command);
+  return task ? cancelTask(state, task.block, task.offset) : canceled(errorCodes.not_found.number);
 }
 
 /** Cancels a task of a block that is in memory. */

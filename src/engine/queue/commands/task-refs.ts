@@ -1,8 +1,13 @@
 /** Looks up the tasks that a command refers to by id. */
-import { addressOfId, type TaskAddress, taskIdBytes } from "../../../common/base/task/id.ts";
+import {
+  addressOfId,
+  blockKeyBytes,
+  type TaskAddress,
+  taskIdBytes,
+} from "../../../common/base/task/id.ts";
 import type { SelectingCommand } from "../command.ts";
 import type { Prefetch } from "../prefetch.ts";
-import { col, type TaskBlock } from "../state/block.ts";
+import { col, hasTask, type TaskBlock, type TaskPlace } from "../state/block.ts";
 import type { State } from "../state/state.ts";
 
 export interface TaskRefs {
@@ -31,6 +36,25 @@ export function prefetchTask(
   missing: Prefetch[] | null,
 ): Prefetch[] | null {
   return prefetchBlock(state, state.ids.locate(task).blockKey, missing);
+}
+
+/** Returns a task whose block is in memory; null if the tenant has no such task. */
+export function prefetchedTask(
+  state: State,
+  task: TaskAddress & { readonly tenant: string },
+): TaskPlace | null {
+  const { blockKey, offset } = state.ids.locate(task);
+  const block = state.block(blockKey);
+  const isOwn = hasTask(block, offset) && block.queue.tenant.name === task.tenant;
+  return isOwn ? { block, offset } : null;
+}
+
+/** Loads a task without a prefetch; null if it does not exist. */
+export function loadTask(state: State, address: TaskAddress): TaskPlace | null {
+  const { blockKey, offset } = state.ids.locate(address);
+  if (blockKey.length === blockKeyBytes) state.loadBlock(blockKey);
+  const block = state.block(blockKey);
+  return hasTask(block, offset) ? { block, offset } : null;
 }
 
 /**

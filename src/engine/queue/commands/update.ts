@@ -7,6 +7,7 @@ import { errorCodes } from "../../../common/base/errors.ts";
 import { finishSlices } from "../../../common/base/fair-scheduler.ts";
 import { payloadDigest } from "../../../common/base/json-hash.ts";
 import { mergeAttributes } from "../../../common/base/task/attributes.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { attributesIn, withAttributes } from "../../../common/base/task/metadata.ts";
 import { footprintOfBytes } from "../footprint.ts";
 import type { CommandType, QueueModule } from "../module.ts";
@@ -20,7 +21,7 @@ import {
 } from "../state/task-record.ts";
 import { Transition } from "../transition.ts";
 import { withOnlyItems } from "./settle-groups.ts";
-import { prefetchTask } from "./task-refs.ts";
+import { prefetchedTask, prefetchTask } from "./task-refs.ts";
 
 export interface RecordEdit {
   /** Replaces the payload. The caller has checked its size. */
@@ -118,11 +119,9 @@ export function updatedRecords(records: Buffer, offset: number, update: RecordEd
   return out.length > Math.max(records.length, constants.blockBytes) ? null : out.finish();
 }
 
-export interface UpdateTaskCommand {
+export interface UpdateTaskCommand extends TaskAddress {
   readonly kind: "updateTask";
   readonly tenant: string;
-  readonly blockKey: string;
-  readonly offset: number;
   /** See `RecordEdit`; null = unchanged. */
   readonly payload: Buffer | null;
   readonly attributes: string | null;
@@ -144,18 +143,16 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
   }),
   number: 10,
   admission(state, command) {
-    const { blockKey, payload, attributes } = state.ids.locate(command);
-    const rewritten = state.block(blockKey)?.recordBytes ?? 0;
+    const { payload, attributes } = command;
+    const rewritten = prefetchedTask(state, command)?.block.recordBytes ?? 0;
     return footprintOfBytes(rewritten + (payload?.length ?? 0) + (attributes?.length ?? 0));
   },
   prefetch: (state, command) => prefetchTask(state, command, null),
   apply(state, command) {
-    const { tenant, blockKey, offset, payload, attributes } = state.ids.locate(command);
-    const block = state.block(blockKey);
-    const isOwn = block?.queue.tenant.name === tenant && offset < block.count;
-    if (!isOwn || block.get(col.STATE, offset) === taskState.removed) {
-      return { kind: "taskUpdated", code: errorCodes.not_found.number };
-    }
+    const task = prefetchedTask(state, command);
+    if (!task) return { kind: "taskUpdated", code: errorCodes.not_found.number };
+    const { block, offset } = task;
+    const { payload, attributes } = command;
     const update = { payload: payload ?? undefined, attributes: attributes ?? undefined };
     const code = updateTask(state, block, offset, update);
     if (code === 0) {

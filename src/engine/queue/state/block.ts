@@ -103,8 +103,8 @@ export const col = {
   CREATED_DIGEST: 25,
 } as const;
 
-/** A task that finished in the current command (`State.finishedTasks`). */
-export interface FinishedTask {
+/** A task, by its block and its offset there. */
+export interface TaskPlace {
   readonly block: TaskBlock;
   readonly offset: number;
 }

@@ -34,12 +34,12 @@ import {
   ColumnAllocator,
   col,
   columnCountMax,
-  type FinishedTask,
   type Home,
   isFinished,
   keyedItemBytes,
   never,
   type TaskBlock,
+  type TaskPlace,
   taskState,
 } from "./block.ts";
 import { decodeBlock } from "./block-codec.ts";
@@ -140,7 +140,7 @@ export class State {
    */
   readonly pendingFollowUps = new Set<string>();
   /** Tasks with a webhook that finished in the current command (on-finish.ts). */
-  readonly finishedTasks: FinishedTask[] = [];
+  readonly finishedTasks: TaskPlace[] = [];
   /** This shard's number and the number of shards, which determine the last byte of task ids. */
   home: Home = { shard: 0, shards: 1 };
   /** The memory that tenants' objects use. `apply` must not read it. */

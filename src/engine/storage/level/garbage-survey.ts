@@ -7,7 +7,7 @@
  */
 import { constants, KiB, MiB } from "../../../common/base/constants/index.ts";
 
-/** Covers a prefix and the longest block key. */
+/** Covers a prefix and a task id. */
 export const positionBytes = 17;
 
 /** The positions from `from` up to, but excluding, `to`. */

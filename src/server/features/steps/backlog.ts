@@ -14,6 +14,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
 import type { Attachments } from "../../../engine/queue/attachments.ts";
+import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
 import type { BlockRebuilder, PutRow } from "../../../engine/queue/module.ts";
 import { type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
 import { fixedSize } from "../../../engine/queue/pools.ts";
@@ -46,7 +47,7 @@ import {
 } from "./column.ts";
 import { anyEntry, StepDirectory, waitingOf } from "./directory.ts";
 import { entryKind, entryState, hasSubject, type StepEntry } from "./entry.ts";
-import { loadTask, parseAddress, rowOrNull, setStepsColumn, TaskSteps } from "./state.ts";
+import { parseAddress, rowOrNull, setStepsColumn, TaskSteps } from "./state.ts";
 
 export const stepBacklogPrefix = "i";
 

@@ -2,17 +2,19 @@
 import { splitResult } from "../../../common/base/task/artifacts.ts";
 import { cancelTask } from "../../../engine/queue/commands/admin.ts";
 import { readResultRow } from "../../../engine/queue/commands/settle-groups.ts";
+import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
 import {
   col,
   isFinished,
   leaseExpiredResult,
   parentCanceledResult,
+  type TaskPlace,
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import { resultKey, type State } from "../../../engine/queue/state/state.ts";
 import type { StepDirectory } from "./directory.ts";
 import { entryState, type StepEntry } from "./entry.ts";
-import { type FoundTask, loadTask, parseAddress, rowOrNull } from "./state.ts";
+import { parseAddress, rowOrNull } from "./state.ts";
 
 export interface ChildReport {
   /** The STATE in which the child finished. */
@@ -38,7 +40,7 @@ export const parentCanceledOutcome = failure(taskState.canceled, "PARENT_CANCELE
 /** Returns the outcome of a child that has, or is about to get, the final STATE `childState`. */
 export function outcomeOfChild(
   state: State,
-  { block, offset }: FoundTask,
+  { block, offset }: TaskPlace,
   childState: number,
 ): ChildReport {
   const reference = block.get(col.RESULT, offset);

@@ -3,16 +3,10 @@
  * run again without repeating them. A suspended task is an ordinary delayed task.
  */
 
-import {
-  type Codec,
-  field,
-  listOf,
-  nullable,
-  recordOf,
-  structCodec,
-} from "../../../common/base/codec.ts";
+import { field, listOf, nullable, recordOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { codeOfNumber, errorCodes, QueueError } from "../../../common/base/errors.ts";
+import { errorCodec } from "../../../common/base/error-codec.ts";
+import { QueueError } from "../../../common/base/errors.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import {
   confinedToQueues,
@@ -20,7 +14,7 @@ import {
   withAllowedCodec,
 } from "../../../engine/queue/allowed-queues.ts";
 import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
-import { prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
+import { prefetchedTask, prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
 import { type Footprint, footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
@@ -76,7 +70,6 @@ import {
   type StepEntry,
 } from "./entry.ts";
 import { checkSteps } from "./invariants.ts";
-import type { FoundTask } from "./state.ts";
 import { setStepsColumn, TaskSteps, viewOfEntry } from "./state.ts";
 
 export interface ChangeStepsCommand extends WithAllowedQueues {
@@ -98,18 +91,6 @@ export interface StepsChangedResult {
   readonly count: number;
   readonly outcomes: readonly ChangeOutcome[];
 }
-
-export const stepErrorCodec: Codec<QueueError> = {
-  write(out, error) {
-    out.u8(errorCodes[error.code].number);
-    out.utf8(error.message);
-    out.latin1(error.field ?? "");
-  },
-  read(input) {
-    const [code, message, name] = [codeOfNumber(input.u8()), input.utf8(), input.latin1()];
-    return new QueueError(code ?? "internal", message, name === "" ? {} : { field: name });
-  },
-};
 
 export const noSuchTask = new QueueError("not_found", "no such task");
 const leaseLost = new QueueError("lease_lost", "the task is not leased with this token");
@@ -178,7 +159,7 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
     outcomes: listOf(
       recordOf<ChangeOutcome>({
         index: field.varint,
-        error: nullable(stepErrorCodec),
+        error: nullable(errorCodec),
         step: nullable(entryCodec),
       }),
     ),
@@ -254,7 +235,7 @@ export interface StepActionResult {
 }
 
 const actionCodec = structCodec<StepActionResult>("stepAction", {
-  error: nullable(stepErrorCodec),
+  error: nullable(errorCodec),
   isDuplicate: field.bool,
 });
 
@@ -264,18 +245,12 @@ function actionResult(error: QueueError | null, isDuplicate = false): StepAction
 
 const taskFieldCodecs = { tenant: field.latin1, blockKey: field.latin1, offset: field.u8 };
 
-function taskOf(state: State, command: TaskCommand): FoundTask | null {
-  const { blockKey, offset } = state.ids.locate(command);
-  const block = state.block(blockKey);
-  return hasTask(block, offset) && block.queue.tenant.name === command.tenant
-    ? { block, offset }
-    : null;
-}
-
 function confinedToTask<C extends TaskCommand & { readonly kind: string }>(
   type: CommandType<C, StepActionResult>,
 ) {
-  const queuesOf = (state: State, command: C) => [taskOf(state, command)?.block.queue.name ?? ""];
+  const queuesOf = (state: State, command: C) => [
+    prefetchedTask(state, command)?.block.queue.name ?? "",
+  ];
   return confinedToQueues(type, queuesOf, actionResult(noSuchTask));
 }
 
@@ -291,7 +266,7 @@ const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
   result: actionCodec,
   prefetch: (state, command) => prefetchTask(state, command, null),
   apply(state, command) {
-    const task = taskOf(state, command);
+    const task = prefetchedTask(state, command);
     if (!task) return actionResult(noSuchTask);
     const steps = new TaskSteps(state, task.block, task.offset);
     const isRepeat: EntryTest = (row, at) =>
@@ -353,12 +328,12 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
   }),
   result: actionCodec,
   prefetch(state, command) {
-    const task = taskOf(state, command);
+    const task = prefetchedTask(state, command);
     if (!task) return prefetchTask(state, command, null);
     return prefetchGuards(state, [{ block: task.block, offsets: [task.offset] }]);
   },
   apply(state, command) {
-    const task = taskOf(state, command);
+    const task = prefetchedTask(state, command);
     return actionResult(task ? retry(state, task.block, state.ids.locate(command)) : noSuchTask);
   },
 };

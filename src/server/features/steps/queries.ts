@@ -1,13 +1,14 @@
 /** Reads of the steps and signals of tasks. Entries are returned as `viewOfEntry` converts them. */
 
 import { listOf, nullable, recordOf } from "../../../common/base/codec.ts";
+import { errorCodec } from "../../../common/base/error-codec.ts";
 import type { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import type { Query } from "../../../engine/shard/queries/query.ts";
 import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
-import { checkHolder, stepErrorCodec } from "./commands.ts";
+import { checkHolder } from "./commands.ts";
 import { anyEntry } from "./directory.ts";
 import { entryCodec, entryKind, type StepEntry } from "./entry.ts";
 import { TaskSteps, viewOfEntry } from "./state.ts";
@@ -41,7 +42,7 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
   name: "loadSteps",
   result: listOf(
     recordOf<LoadedSteps>({
-      error: nullable(stepErrorCodec),
+      error: nullable(errorCodec),
       steps: listOf(entryCodec),
     }),
   ),

@@ -6,17 +6,12 @@ import {
   type TaskAddress,
   taskIdBytes,
 } from "../../../common/base/task/id.ts";
-import { col, hasTask, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
 import { stepFlagsOf, stepNumberOf, stepNumberUnit, suspendedFlags } from "./column.ts";
 import { type EntryTest, StepDirectory } from "./directory.ts";
 import { entryKind, entryState, hasName, kindAt, type StepEntry } from "./entry.ts";
-
-export interface FoundTask {
-  readonly block: TaskBlock;
-  readonly offset: number;
-}
 
 export class TaskSteps extends StepDirectory {
   readonly block: TaskBlock;
@@ -81,14 +76,6 @@ export function viewOfEntry({ wall }: State, entry: StepEntry, source: StepEntry
     valueBytes: source.valueBytes,
     value: source.value,
   };
-}
-
-/** Loads a task without a prefetch; null if it does not exist. */
-export function loadTask(state: State, address: TaskAddress): FoundTask | null {
-  const { blockKey, offset } = state.ids.locate(address);
-  state.loadBlock(blockKey);
-  const block = state.block(blockKey);
-  return hasTask(block, offset) ? { block, offset } : null;
 }
 
 const scratchId = Buffer.alloc(taskIdBytes);

@@ -5,7 +5,7 @@
 
 import { constants } from "../../../common/base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../../common/base/errors.ts";
-import { blockKeyBytes } from "../../../common/base/task/id.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { taskKeyIn } from "../../../common/base/task/metadata.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
 import { hasAttachment } from "../../../engine/queue/attachments.ts";
@@ -13,12 +13,12 @@ import { settleOps } from "../../../engine/queue/command.ts";
 import { hasKeyCapacity } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
 import { checkLease } from "../../../engine/queue/commands/settle.ts";
+import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
 import { storedRecords, updatedRecords } from "../../../engine/queue/commands/update.ts";
 import { fanOutOf } from "../../../engine/queue/footprint.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import {
   col,
-  hasTask,
   isFinished,
   isQueued,
   isWaiting,
@@ -37,7 +37,6 @@ import type {
   LoggedSettle,
   LoggedTransaction,
   LoggedUpdate,
-  TaskAddress,
   TaskOperation,
   ValueOperation,
 } from "./operations.ts";
@@ -120,12 +119,8 @@ export function findQueueTask(
   queue: Queue,
   task: TaskAddress,
 ): { readonly block: TaskBlock | null; readonly offset: number } {
-  const { blockKey, offset } = state.ids.locate(task);
-  if (blockKey.length === blockKeyBytes) state.loadBlock(blockKey);
-  const block = state.block(blockKey);
-  return hasTask(block, offset) && block.queue === queue
-    ? { block, offset }
-    : { block: null, offset: 0 };
+  const found = loadTask(state, task);
+  return found?.block.queue === queue ? found : { block: null, offset: 0 };
 }
 
 /** Returns whether a feature may redirect the task's moves, or follows them up after the command. */

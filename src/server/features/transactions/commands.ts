@@ -13,6 +13,7 @@ import {
   structCodec,
 } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { type ClaimCommand, settleOps } from "../../../engine/queue/command.ts";
 import { ClaimPlanner, claim } from "../../../engine/queue/commands/claim.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../../../engine/queue/footprint.ts";
@@ -39,7 +40,6 @@ import {
   conditionsCodec,
   type LoggedCondition,
   type LoggedTransaction,
-  type TaskAddress,
   transactionCodec,
 } from "./operations.ts";
 import {

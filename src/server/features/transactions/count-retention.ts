@@ -2,8 +2,8 @@
 import type { TaskObserver } from "../../../engine/queue/observer.ts";
 import {
   col,
-  type FinishedTask,
   type TaskBlock,
+  type TaskPlace,
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
@@ -16,7 +16,7 @@ export const retentionFollowUp = "!";
 
 /** What the follow-up of the current command has to do. */
 class PendingRemovals {
-  readonly tasks: FinishedTask[] = [];
+  readonly tasks: TaskPlace[] = [];
   readonly queues = new Set<Queue>();
 }
 

@@ -11,9 +11,6 @@ import {
 } from "../../../common/base/codec.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 
-/** Its `blockKey` is "" for an id that no task of the shard can have. */
-export type { TaskAddress };
-
 /** Append-only: conditions are logged with a name's index. */
 export const countNames = ["ready", "delayed", "leased", "completed", "failed", "ranked"] as const;
 
@@ -148,7 +145,10 @@ function unionOf<T extends { readonly kind: string }>(kinds: FieldsByKind<T>): C
   };
 }
 
-/** Block keys rarely repeat, and would only displace the names that `field.latin1` caches. */
+/**
+ * "" stands for an id that no task of the shard can have. Block keys rarely repeat, and would only
+ * displace the names that `field.latin1` caches.
+ */
 const blockKey: Codec<string> = {
   write: (out, value) => out.latin1(value),
   read: (input) => input.string(input.varint()),

@@ -5,7 +5,7 @@ import { field, listOf, nullable } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
-import { formatTaskAt } from "../../../common/base/task/id.ts";
+import { formatTaskAt, type TaskAddress } from "../../../common/base/task/id.ts";
 import { externalIdIn } from "../../../common/base/task/metadata.ts";
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import { type Query, runQuery, type ShardData } from "../../../engine/shard/queries/query.ts";
@@ -20,12 +20,9 @@ import {
 } from "../../../engine/shard/queries/task-reads.ts";
 import { TaskSerializer } from "../../edge/http/task-json.ts";
 import { transactionConstants } from "./constants.ts";
-import type { TaskAddress } from "./operations.ts";
 import { sectionCounts } from "./section-index.ts";
 import { findSingleShardQueue, type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 import { valuesQuery } from "./value-queries.ts";
-
-export type { TaskAddress };
 
 /** `ids` leaves out payload, attributes and result. */
 export type TaskDetail = "ids" | "full";

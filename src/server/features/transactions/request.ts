@@ -8,6 +8,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { boundException } from "../../../common/base/task/exception.ts";
 import { pickTaskFields, type TaskFields, taskFields } from "../../../common/base/task/fields.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { keyedIdIn, parseTaskId, shardOfTask, taskIdBytes } from "../../../common/base/task/id.ts";
 import { encodeMetadata, rulesIn } from "../../../common/base/task/metadata.ts";
 import { encodeProgressReport } from "../../../common/base/task/progress.ts";
@@ -40,7 +41,6 @@ import {
   type LoggedSettle,
   type LoggedTransaction,
   rejectedTransaction,
-  type TaskAddress,
   type TaskOperation,
 } from "./operations.ts";
 import {

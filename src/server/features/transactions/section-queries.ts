@@ -2,12 +2,13 @@
 
 import { field, listOf, nullable, recordOf } from "../../../common/base/codec.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { prefixes, readU64, readyPrefixChars } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { Query, ShardData } from "../../../engine/shard/queries/query.ts";
 import { findBlock } from "../../../engine/shard/queries/task-reads.ts";
 import { transactionConstants } from "./constants.ts";
-import { readQueueTasks, type TaskAddress, type TaskDetail } from "./queries.ts";
+import { readQueueTasks, type TaskDetail } from "./queries.ts";
 import { rankMax } from "./ranks.ts";
 import { decodeSectionRow, sectionCounts, sectionKeyOf } from "./section-index.ts";
 import {

@@ -2,12 +2,14 @@
  * What a shard remembers of a session: how far its last request has come, and the results so far. It is
  * a value of the queue under a reserved key, which expires after `constants.sessionMs`.
  */
+
 import { ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, field, listOf, nullable, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { type TaskAddress, taskAddressCodec } from "./operations.ts";
+import { taskAddressCodec } from "./operations.ts";
 import type { QueueName } from "./single-shard.ts";
 import { putValue, readValue } from "./values.ts";
 

@@ -22,10 +22,10 @@ import type { FollowUp, QueueModule } from "../../../engine/queue/module.ts";
 import {
   cancelReasonOf,
   col,
-  type FinishedTask,
   failureReasonOf,
   leaseExpiredResult,
   type TaskBlock,
+  type TaskPlace,
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import { followUpPrefixes } from "../../../engine/queue/state/keys.ts";
@@ -59,7 +59,7 @@ const followUp: FollowUp = {
 };
 
 /** Returns the task's final state, or null if a follow-up has already retried it. */
-function finalStateOf({ block, offset }: FinishedTask): FinalState | null {
+function finalStateOf({ block, offset }: TaskPlace): FinalState | null {
   const current = block.get(col.STATE, offset);
   return finalStates[current - taskState.completed] ?? null;
 }
@@ -77,12 +77,7 @@ interface Delivery {
   readonly url: string;
 }
 
-function add(
-  state: State,
-  batches: Map<string, Batch>,
-  task: FinishedTask,
-  delivery: Delivery,
-): void {
+function add(state: State, batches: Map<string, Batch>, task: TaskPlace, delivery: Delivery): void {
   const tenant = task.block.queue.tenant.name;
   const host = hostOf(delivery.url);
   const name = `${tenant} ${host}`;
@@ -94,7 +89,7 @@ function add(
   batch ??= { tenant, host, records: new ByteWriter(512), count: 0 };
   batches.set(name, batch);
   batch.count++;
-  const taskId = idOf(state, task);
+  const taskId = formatTaskId(task.block.idOf(task.offset, state.home));
   const body = bodyOf(state, task, taskId, delivery.end);
   const { maxAttempts = webhookDefaults.maxAttempts } = settingsOf(state, tenant);
   const metadata = encodeMetadata({ webhook: delivery.url, tags: [taskId] });
@@ -132,10 +127,6 @@ function flush(state: State, { tenant, host, records, count }: Batch): void {
   });
 }
 
-function idOf(state: State, { block, offset }: FinishedTask): string {
-  return formatTaskId(block.idOf(offset, state.home));
-}
-
 /** Returns the host of an HTTP(S) URL, without user info. */
 function hostOf(url: string): string {
   const [, name = "", port = ""] = /^https?:\/\/(?:[^/?#]*@)?([^/?#:]*)([^/?#]*)/u.exec(url) ?? [];
@@ -146,7 +137,7 @@ function hostOf(url: string): string {
  * Returns the JSON body, with `type` and `timestamp` of Standard Webhooks. A receiver cannot say
  * which names it expects, so the body also has codeQ's.
  */
-function bodyOf(state: State, task: FinishedTask, taskId: string, end: FinalState): Buffer {
+function bodyOf(state: State, task: TaskPlace, taskId: string, end: FinalState): Buffer {
   const { block } = task;
   const time = formatTime(state.wallMs);
   const status = end === "completed" ? "COMPLETED" : "FAILED";
@@ -166,7 +157,7 @@ interface Outcome {
 }
 
 /** Reads the result from the overlay, where the finishing command has just written it. */
-function outcomeOf(state: State, { block, offset }: FinishedTask, end: FinalState): Outcome {
+function outcomeOf(state: State, { block, offset }: TaskPlace, end: FinalState): Outcome {
   const reference = block.get(col.RESULT, offset);
   const reason = cancelReasonOf(reference);
   if (reason !== null) return { result: null, error: reason };

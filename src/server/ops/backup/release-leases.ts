@@ -93,7 +93,7 @@ async function releaseAll(shard: Shard): Promise<RestoredShard> {
 async function releaseQueue(shard: Shard, tenant: string, queue: string): Promise<number> {
   const filter = { tenant, queue, states: maskOf(["leased"]), tag: null };
   let released = 0;
-  const leased = listInIdOrder(shard, filter, constants.sliceTasks);
+  const leased = listInBlockOrder(shard, filter, constants.sliceTasks);
   for await (const page of readTaskPages(shard, filter.tenant, leased)) {
     const writer = new SettleGroupWriter();
     for (const { id, task } of page) if (task) writer.release(id, 0, task.leaseToken);
@@ -106,8 +106,8 @@ async function releaseQueue(shard: Shard, tenant: string, queue: string): Promis
 /** A page that spans blocks holds at most this many bytes of payloads and fields. */
 const pageBytes = 256 * 1024;
 
-/** Yields all tasks that match the filter in the order of their ids, in pages of at most `limit`. */
-export async function* listInIdOrder({ reads }: Shard, filter: ScanFilter, limit: number) {
+/** Yields all tasks that match the filter in the order of their blocks, in pages of at most `limit`. */
+export async function* listInBlockOrder({ reads }: Shard, filter: ScanFilter, limit: number) {
   for (let after: string | null = ""; after !== null; ) {
     const bounds = { after, limit, rows: constants.listRowsExamined };
     const scan: Scan = await reads.query(scanQuery, { filter, bounds });

@@ -30,7 +30,7 @@ import {
   sectionPageQuery,
 } from "../../features/transactions/section-queries.ts";
 import { locateTask } from "../../router/task-reads.ts";
-import { listInIdOrder, readTaskPages } from "./release-leases.ts";
+import { listInBlockOrder, readTaskPages } from "./release-leases.ts";
 
 export interface QueuesTarget {
   /** Base URL of a node. */
@@ -269,7 +269,7 @@ async function* listWaiting(shard: Shard, queue: Queue) {
     const filter = { tenant, queue: name, states: maskOf([state]), tag: null };
     const pages = queue.index
       ? listInQueueOrder(shard, tenant, name, state)
-      : listInIdOrder(shard, filter, pageTasks);
+      : listInBlockOrder(shard, filter, pageTasks);
     for await (const refs of pages) {
       yield isOrdered ? await shard.reads.query(unpositionedTasksQuery, { refs }) : refs;
     }

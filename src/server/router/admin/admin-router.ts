@@ -173,7 +173,7 @@ export class AdminRouter implements Admin {
     const { found, end } = mergeScans(scans, query.limit, (a, b) => a < b);
     const page = await this.readPage(readers, tenant, query, found, end);
     if (query.order !== "newest") return page;
-    // Only the scan in id order is fast enough for a short id, which rarely has two tasks.
+    // Only the scan in block order is fast enough for a short id, which rarely has two tasks.
     const tasks = page.tasks.toSorted((a, b) => b.createdAtMs - a.createdAtMs);
     return { ...page, tasks, isExact: true };
   }

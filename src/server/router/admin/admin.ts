@@ -20,7 +20,7 @@ export interface ListQuery {
   /** If not null, only tasks with this tag match. */
   readonly tag: string | null;
   readonly more?: SearchFilter;
-  /** Defaults to id order. See engine/shard/queries/newest.ts. */
+  /** Defaults to the oldest first. See engine/shard/queries/newest.ts. */
   readonly order?: "oldest" | "newest";
   /** From 1 to `constants.listPage`. */
   readonly limit: number;
