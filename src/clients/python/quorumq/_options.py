@@ -20,6 +20,7 @@ class EnqueueOptions(TypedDict, total=False):
     delay_seconds: Duration | None
     run_at: datetime | None
     idempotency_key: str | None
+    """A repeat returns the first task, or fails if its queue or payload differs."""
     fairness_key: str | None
     cost: int | None
     tags: Sequence[str] | None

@@ -43,7 +43,8 @@ export interface TaskOptions extends TaskFieldsInput, UniqueFields {
   /**
    * A key of 1..256 bytes that deduplicates creates: the same key returns the same task for as long
    * as its record is retained, across processes and your own retries. The SDK's internal retries
-   * are safe without it.
+   * are safe without it. A repeat with another queue or payload fails with `idempotency_conflict`.
+   * Its options are ignored.
    */
   readonly idempotencyKey?: string | undefined;
 }

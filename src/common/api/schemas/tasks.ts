@@ -104,7 +104,7 @@ export const createTaskBody = strictObject(
         "idempotencyKey",
         apiField.nonEmpty(
           constants.idempotencyKeyBytes,
-          "Repeating a request with this key returns the same task",
+          "A repeat with this key returns the same task; another queue or payload gets 409",
         ),
       ),
     ),

@@ -60,7 +60,7 @@ export const createRoutes = [
         "idempotencyKey",
         apiField.nonEmpty(
           constants.idempotencyKeyBytes,
-          "Repeating a request with this key returns the same task; a different request gets 409",
+          "A repeat with this key returns the same task; another queue or payload gets 409",
         ),
       ),
     },

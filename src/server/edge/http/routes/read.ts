@@ -111,7 +111,7 @@ export const readRoutes = [
   route({
     id: "listTasks",
     endpoint: "GET /tasks",
-    summary: "List tasks, ordered by ID or starting with the newest",
+    summary: "List tasks, starting with the oldest or the newest",
     role: "any",
     queues: "allowed",
     query: listQuery,
