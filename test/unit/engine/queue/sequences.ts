@@ -131,7 +131,8 @@ export function toOp(
       return { kind: "setPriority", tenant, queue, ids, priority: pick([9, 0, 5, 3], d) };
     }
     if (c % 4 === 1 && ids.length > 0) {
-      const [fromMs, toMs] = [model.now - pick([0, 300, 9000], d), model.now - pick([0, 300], b)];
+      const fromMs = Math.max(0, model.now - pick([0, 300, 9000], d));
+      const toMs = Math.max(0, model.now - pick([0, 300], b));
       return { kind: "retry", tenant, queue, ids, states: pick([0x1ff, 0x10], a), fromMs, toMs };
     }
     if (c % 2 === 0 && ids.length > 0) {
