@@ -70,11 +70,13 @@ export const settleOps = {
   fail: 2,
   nack: 3,
   abandon: 4,
-  /** An abandon by the server, for a worker that it could not reach. Never backs off. */
+  /** Returns a task that no worker has started. Never backs off. */
   release: 5,
   heartbeat: 6,
   /** Delays a task without counting the attempt. */
   postpone: 7,
+  /** Makes the lease's expiry a release, unless the lease has been or will be renewed. */
+  markUnstarted: 8,
 } as const;
 
 /**
@@ -87,7 +89,7 @@ export const settleOps = {
  * - fail: error sized, result as above
  * - nack, postpone: delay ms + 1 varint (0 = use the backoff policy, nack only), reason sized
  * - heartbeat: extension ms varint (0 = the claimed length)
- * - abandon, release: nothing
+ * - abandon, release, markUnstarted: nothing
  */
 export interface SettleCommand extends OptionalSettleColumns {
   readonly kind: "settle";

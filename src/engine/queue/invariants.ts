@@ -217,7 +217,8 @@ function checkTask(block: TaskBlock, offset: number, state: number): void {
   assert(attempts >= 0 && attempts <= block.get(col.MAX_ATTEMPTS, offset), "attempts", attempts);
   const seq = block.get(col.SEQ, offset);
   const due = block.get(col.DUE, offset);
-  assert(seq > 0 === (state === taskState.ready), "only ready tasks have a sequence", state, seq);
+  if (state !== taskState.leased)
+    assert(seq > 0 === (state === taskState.ready), "ready tasks have a sequence", state, seq);
   assert(due > 0 === (state !== taskState.ready), "only ready tasks have no due time", state, due);
   if (state === taskState.leased) {
     assert(attempts > 0 && block.get(col.TOKEN, offset) > 0, "a lease has a token", attempts);

@@ -132,7 +132,7 @@ export const operations = withLogNames({
   }),
   /** An abandon or a postpone. */
   handBack: operation([leased], queued, handedBack),
-  /** The server could not deliver the task to the worker that claimed it. */
+  /** The task did not reach the worker that claimed it, or was prefetched and never started. */
   release: operation([leased], [ready], { attempts: "refund" }),
 
   // Time
@@ -196,6 +196,8 @@ export class Transition {
   private readyCount = 0;
   /** In a queue with an index: the tasks that become ready, each in a row of its own. */
   private placed: number[] | null = null;
+  /** The released tasks that return to their former rows; see `State.reenterReady`. */
+  private returned: { readonly seq: number; readonly hasRow: boolean }[] | null = null;
   private failedChange = 0;
   private hasFinished = false;
   private hasRemoved = false;
@@ -229,8 +231,8 @@ export class Transition {
   }
 
   /**
-   * Moves a task to the state `to`. A task that becomes ready goes to the end of its list. It may be
-   * held instead (holds.ts).
+   * Moves a task to the state `to`. A task that becomes ready goes to the end of its list, unless it
+   * was prefetched and is released. It may be held instead (holds.ts).
    * @param untilMs - the queue time at which the delay or lease ends; `never` if its owner ends the delay
    */
   move(operation: Operation, offset: number, to: number, untilMs = 0): void {
@@ -357,6 +359,13 @@ export class Transition {
 
   /** Returns the sequence number of the ready row that a task enters. */
   private nextSeq(offset: number, index: TaskIndex | null): number {
+    const { block } = this;
+    const former = this.operation === operations.release ? block.get(col.SEQ, offset) : 0;
+    if (former > 0 && block.hasPlainPlace(offset)) {
+      this.returned ??= [];
+      this.returned.push({ seq: former, hasRow: block.findReady(former, 0) >= 0 });
+      return former;
+    }
     if (index === null) {
       this.readyCount++;
       this.readySeq ||= this.state.nextSeq();
@@ -364,7 +373,7 @@ export class Transition {
     }
     if (this.placed === null) this.placed = [offset];
     else this.placed.push(offset);
-    return index.nextReadySeq(this.block, offset, this.options?.front === true);
+    return index.nextReadySeq(block, offset, this.options?.front === true);
   }
 
   private reportMove(
@@ -412,6 +421,9 @@ export class Transition {
     this.updateRows(state.due, this.dueChanges);
     this.updateRows(state.retention, this.retentionChanges);
     if (this.readyCount > 0) state.addReady(block, this.readySeq, this.readyCount);
+    if (this.returned !== null) {
+      for (const { seq, hasRow } of this.returned) state.reenterReady(block, seq, hasRow);
+    }
     if (this.placed !== null) {
       for (const offset of this.placed)
         state.enterReady(block, block.priorityOf(offset), block.get(col.SEQ, offset), 1);

@@ -246,6 +246,9 @@ function lease(
   }
   segment.from = (offsets[count - 1] as number) + 1;
   transition.commit();
+  if (command.freeSlots !== undefined && block.hasPlainPlace(offsets[0] as number)) {
+    for (const offset of offsets) block.set(col.SEQ, offset, segment.seq);
+  }
   state.events.claimedFrom(pick.list);
   return { block, offsets, attempts, leaseToken, leaseUntil, isSuspect: hasSuspect };
 }

@@ -264,6 +264,10 @@ function expireLease(
   offset: number,
   leased: number,
 ): void {
+  if (block.get(col.LEASE, offset) === 0) {
+    transition.move(operations.release, offset, taskState.ready);
+    return;
+  }
   const now = state.counters.timeMs;
   const isExcused = isCrashExcused(block, offset, leased);
   state.setResult(block, offset, leaseExpiredResult);
@@ -298,11 +302,9 @@ function expireLease(
  * Returns whether the task's last attempt never reached a worker (common/base/task/provisional-lease.ts).
  */
 function wasNeverStarted(block: TaskBlock, offset: number): boolean {
-  const leaseMs = block.get(col.LEASE, offset);
-  if (!isProvisional(leaseMs)) return false;
+  if (!isProvisional(block.get(col.LEASE, offset))) return false;
   const isLast = block.get(col.ATTEMPTS, offset) >= block.get(col.MAX_ATTEMPTS, offset);
-  // A heartbeat would have moved DUE, but not UPDATED, which is the time of the claim.
-  return isLast && block.get(col.DUE, offset) === block.get(col.UPDATED, offset) + leaseMs;
+  return isLast && !block.isLeaseRenewed(offset);
 }
 
 /** Counts an expired lease. Returns whether the task has reached `maxCrashes` in a row. */

@@ -9,6 +9,7 @@ import { assert, unreachable } from "../../../common/base/assert.ts";
 import { asBuffer, DecodeError } from "../../../common/base/bytes.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { decodeProgressReport } from "../../../common/base/task/progress.ts";
+import { initialLeaseMs } from "../../../common/base/task/provisional-lease.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import { type SettleCommand, type SettleResult, settleOps } from "../command.ts";
 import type { ResultCodec } from "../module.ts";
@@ -147,7 +148,7 @@ function settleResultOf(count: number): SettleResult {
   };
 }
 
-/** A rejected settle, other than a heartbeat, confirms that a revoked lease's handler has ended. */
+/** A rejected settle that would end a lease confirms that a revoked lease's handler has ended. */
 export function confirmRevoked(
   state: State,
   command: SettleCommand,
@@ -158,6 +159,7 @@ export function confirmRevoked(
     for (let i = 0; i < reader.count; i++, item++) {
       reader.nextItem();
       if (codes[item] === 0 || reader.op === settleOps.heartbeat) continue;
+      if (reader.op === settleOps.markUnstarted) continue;
       state.revoked.confirm(command, reader);
     }
   }
@@ -303,7 +305,14 @@ class GroupSettler {
     const { block, reader, state, result, transition } = this;
     const { op, offset } = reader;
     const now = state.counters.timeMs;
+    if (op === settleOps.markUnstarted) {
+      if (block.isLeaseRenewed(offset)) return;
+      block.set(col.LEASE, offset, 0);
+      state.touch(block);
+      return;
+    }
     if (op === settleOps.heartbeat) {
+      if (block.get(col.LEASE, offset) === 0) this.markStarted(offset);
       const until = now + (reader.ms || block.get(col.LEASE, offset));
       transition.setDue(offset, until);
       state.activities.of(block.queue, now).leases.renewed(block.get(col.UPDATED, offset));
@@ -347,6 +356,12 @@ class GroupSettler {
       default:
         unreachable(op as never);
     }
+  }
+
+  /** The worker has the task after all: its report of the start was lost. */
+  private markStarted(offset: number): void {
+    this.block.set(col.LEASE, offset, initialLeaseMs);
+    this.state.touch(this.block);
   }
 
   private nack(item: number, offset: number): void {

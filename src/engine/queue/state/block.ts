@@ -56,7 +56,10 @@ export const col = {
   /** The number of claims, not counting abandoned ones. */
   ATTEMPTS: 1,
   MAX_ATTEMPTS: 2,
-  /** The sequence number of a ready task's ready row. */
+  /**
+   * The sequence number of a ready task's ready row. A prefetched task keeps it while it is leased,
+   * and returns to that row if it is released.
+   */
   SEQ: 3,
   /** When the task's delay, lease or retention ends, depending on its state. */
   DUE: 4,
@@ -71,7 +74,7 @@ export const col = {
   UPDATED: 9,
   /** Consecutive abandons. */
   ABANDONS: 10,
-  /** The claimed lease length, in ms. */
+  /** The claimed lease length, in ms; 0 if the worker is known not to have started the task. */
   LEASE: 11,
   /** The time at which the task expires unless a worker has started it; 0 = never. */
   START_BY: 12,
@@ -385,6 +388,18 @@ export class TaskBlock {
     let found = 0;
     for (let i = 0; i < this.count; i++) if (isDeadLetter(this, i)) found++;
     return found;
+  }
+
+  /** A heartbeat moves DUE, but not UPDATED, which is the time of the claim. */
+  isLeaseRenewed(offset: number): boolean {
+    const claimedUntil = this.get(col.UPDATED, offset) + this.get(col.LEASE, offset);
+    return this.get(col.DUE, offset) !== claimedUntil;
+  }
+
+  /** Returns whether the task's place in its queue depends only on when it became ready. */
+  hasPlainPlace(offset: number): boolean {
+    const { queue } = this;
+    return queue.index === null && !queue.isLimited && this.priorityOf(offset) === this.priority;
   }
 
   /** Returns the first offset ≥ `from` of a task in the ready row `seq`; -1 if there is none. */

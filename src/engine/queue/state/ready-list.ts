@@ -216,6 +216,12 @@ export class ReadyList {
     this.windows.rows++;
   }
 
+  /** Records that a task has returned to a row, possibly before `Segment.from`. */
+  rewind(seq: number): void {
+    const segment = this.items[this.positionOf(seq)];
+    if (segment?.seq === seq) segment.from = 0;
+  }
+
   /** Removes a row after its last task has left it. */
   remove(overlay: Overlay, seq: number): void {
     overlay.remove(this.keyOf(seq));

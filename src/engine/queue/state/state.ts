@@ -547,6 +547,23 @@ export class State {
       this.listOf(block, priority).insert(this.overlay, seq, block.key, this.counters.timeMs);
       if (open) open.lastSeq = open.key === block.key ? seq : 0;
     }
+    this.countReady(block, priority, count);
+  }
+
+  /**
+   * Like `addReady`, for one task that returns to the row that it has left.
+   * @param hasRow - whether other tasks are still in that row
+   */
+  reenterReady(block: TaskBlock, seq: number, hasRow: boolean): void {
+    if (block.rules !== null) this.limiters.openKeyQueue(block, block.priority);
+    const list = this.listOf(block, block.priority);
+    if (hasRow) list.rewind(seq);
+    else list.insert(this.overlay, seq, block.key, this.counters.timeMs);
+    this.countReady(block, block.priority, 1);
+  }
+
+  private countReady(block: TaskBlock, priority: number, count: number): void {
+    const { queue } = block;
     const before = queue.setReady(priority, (queue.ready[priority] as number) + count);
     if (queue.limiter !== null) this.limiters.readyChanged(block, priority, count);
     else if (before === 0 && !queue.paused) setClaimable(queue, priority);

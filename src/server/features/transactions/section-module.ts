@@ -96,8 +96,8 @@ function checkTask(state: State, block: TaskBlock, i: number, rows: Rows): void 
   const key = sectionKeyOf(block, i);
   const row = key === null ? undefined : rows.get(key);
   assert(!row || encodeSectionRow(block, i).equals(row), "an index row points to its task", i);
+  if (block.get(col.STATE, i) !== taskState.ready) return;
   const seq = block.get(col.SEQ, i);
-  if (seq === 0) return;
   const rank = block.get(col.RANK, i);
   assert(rankOfSeq(seq) === rank, "a sequence encodes the rank", seq, rank);
   const isAlone = block.findReady(seq, 0) === i && block.findReady(seq, i + 1) < 0;

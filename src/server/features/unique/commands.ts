@@ -265,7 +265,7 @@ function replace(
   // Create first, or a key without other tasks would lose its turn in the round robin.
   const result = createHolder(state, command, firstMs, "replaced");
   if (result.code !== 0) return result;
-  const seq = old.get(col.SEQ, 0);
+  const seq = old.get(col.STATE, 0) === taskState.ready ? old.get(col.SEQ, 0) : 0;
   supersede(state, old);
   const block = state.block(result.blockKey) as TaskBlock;
   if (seq !== 0 && block.get(col.STATE, 0) === taskState.ready) {

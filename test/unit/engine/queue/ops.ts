@@ -117,6 +117,7 @@ export type SettleOp =
   | "postpone"
   | "abandon"
   | "release"
+  | "markUnstarted"
   | "heartbeat";
 
 export interface SettleItem extends TaskName {
@@ -234,6 +235,7 @@ export type Op =
       /** The worker gave no lease length. */
       readonly usesDefaultLease?: boolean;
       readonly leavesSuspects?: boolean | undefined;
+      readonly freeSlots?: number | undefined;
     }
   | ({ readonly kind: "settle" } & SettleItems)
   | ({ readonly kind: "cancel"; readonly tenant: string } & TaskName)

@@ -549,6 +549,8 @@ export class Model {
       case "heartbeat":
         task.due = this.now + (item.ms || task.leaseMs);
         return { time: this.wall(task.due), exhausted: 0 };
+      case "markUnstarted":
+        throw new Error("the model's workers do not prefetch");
     }
   }
 
