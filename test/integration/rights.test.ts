@@ -391,7 +391,7 @@ describe("tasks of a queue that a token may not access", () => {
           // The other tenant has its own queues, of any name.
           const isTask = kind === "producer" || name === "ready";
           const isOpen =
-            ["hello", "stop", "receipt"].includes(name) || (who === "outsider" && isTask);
+            ["hello", "stop", "receipt", "start"].includes(name) || (who === "outsider" && isTask);
           const expected = isTask
             ? /permission_denied|PERMISSION_DENIED|PermissionDenied/u
             : /not_found/u;
@@ -675,6 +675,8 @@ function hostile({ leased, leaseToken }: Closed) {
       abandon: task,
       stop: {},
       receipt: {},
+      start: { count: 1 },
+      release: task,
     },
     producer: { hello: {}, create, create_batch: { tasks: [create] } },
   } as const;

@@ -35,8 +35,16 @@ export class DeferredTransport implements WorkerTransport {
     });
   }
 
-  ready(count: number, freeSlots?: number): void {
-    this.chosen?.ready(count, freeSlots);
+  ready(count: number, freeSlots?: number, reportsStarts?: boolean): void {
+    this.chosen?.ready(count, freeSlots, reportsStarts);
+  }
+
+  reportStart(count: number): void {
+    this.chosen?.reportStart(count);
+  }
+
+  release(claim: Claim): void {
+    this.chosen?.release(claim);
   }
 
   receipt(): void {

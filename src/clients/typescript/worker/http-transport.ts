@@ -163,6 +163,14 @@ export class HttpTransport implements WorkerTransport {
     return http.request({ ...spec, observer }, { abortSignal: signal });
   }
 
+  reportStart(): void {
+    // Nothing is prefetched over HTTP.
+  }
+
+  release(claim: Claim): void {
+    this.abandon(claim);
+  }
+
   receipt(): void {
     // Claims over HTTP get their full lease at once.
   }

@@ -28,6 +28,8 @@ export interface SettlementResult {
 }
 
 export interface SettlerEvents {
+  /** Returns whether settlements wait for the next iteration, because more are about to follow. */
+  defersFlush(): boolean;
   finished(held: LeasedTask, end: SettlementResult): void;
   /**
    * This iteration's settlements were written. Anything written now shares their packet and commit.
@@ -255,7 +257,15 @@ export class Settler {
     this.unsent.push(held);
     if (this.isFlushDue) return;
     this.isFlushDue = true;
+    this.flushSoon();
+  }
+
+  private flushSoon(): void {
     this.effects.timers.soon(() => {
+      if (this.events.defersFlush()) {
+        this.flushSoon();
+        return;
+      }
       this.isFlushDue = false;
       // During a backoff, new settlements wait for the retry.
       if (this.retryTimer === null) this.flush();

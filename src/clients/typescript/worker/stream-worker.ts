@@ -2,7 +2,10 @@
  * The worker behind `createWorker`: it claims tasks, runs the handler for each, settles them and
  * emits events. One Ready is outstanding at a time, for as many tasks as there are free slots.
  *
- * With prefetch, the Ready also asks for tasks to buffer. Tasks of limited queues are granted only
+ * Without the `prefetch` option, the Ready also asks for what `PrefetchPolicy` allows. Those tasks
+ * wait in a `PrefetchBuffer`, and the next Ready is sent only when that is empty and a slot is free.
+ *
+ * With the option, the Ready always asks for tasks to buffer. Tasks of limited queues are granted only
  * into free slots, and a worker with a full buffer never has one. When the server reports such
  * tasks, the worker therefore empties its buffer, and claims only into free slots for a while.
  */
@@ -31,6 +34,8 @@ import {
   type Worker,
   type WorkerOptions,
 } from "./options.ts";
+import { PrefetchBuffer } from "./prefetch-buffer.ts";
+import { PrefetchPolicy } from "./prefetch-policy.ts";
 import { type SettlementResult, Settler, type SettlerEvents } from "./settler.ts";
 import { graceMsOf, isTerminatedChild, type StopOptions } from "./shutdown.ts";
 import { WorkSpans } from "./spans.ts";
@@ -63,6 +68,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly stepHost: StepHost;
   private readonly concurrency: number;
   private readonly capacity: number;
+  private readonly mayAutoPrefetch: boolean;
+  private readonly policy: PrefetchPolicy;
+  private readonly buffer: PrefetchBuffer;
   private readonly claimSize: number;
   private readonly failureDelayMs: number;
   /** Waiting and running tasks, by id. */
@@ -81,6 +89,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   /** The payload bytes of the tasks started since the last response or yield. */
   private startedBytes = 0;
   private isYielding = false;
+  /** Whether the worker yields so that buffered tasks can start. */
+  private isStartingBuffered = false;
   /** Number of tasks that the outstanding Ready requested. A server must not send more. */
   private requested = 0;
   private requestedMs = 0;
@@ -134,7 +144,16 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     checkTimeLimit(options.timeLimitSeconds);
     checkQueues(options.queues ?? []);
     this.stream = this.openStream(connection);
+    // A single handler keeps the queue's order exactly, and shared slots are not known in advance.
+    this.mayAutoPrefetch =
+      options.prefetch === undefined && this.concurrency > 1 && shared === null;
+    this.policy = new PrefetchPolicy(this.concurrency);
+    this.buffer = new PrefetchBuffer(effects, this.stream, this.policy, () =>
+      this.scheduleRequest(),
+    );
     const events: SettlerEvents = {
+      // The results of a whole response thus share one commit.
+      defersFlush: () => this.startBuffered(),
       finished: (held, end) => this.settled(held, end),
       sent: () => this.requestTasks(),
       denied: (error, taskId) => this.report(error, taskId),
@@ -175,6 +194,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.started?.catch(() => undefined);
     this.starting?.reject(new QuorumQError("closed", "the worker was stopped"));
     this.starting = null;
+    this.buffer.release();
     for (const held of [...this.waiting.splice(0), ...this.unconfirmed]) {
       this.settle(held, { kind: "abandon" });
     }
@@ -251,6 +271,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.isReadyPending = false;
     this.settler.opened(sizeLimitsOf(cluster));
     this.leases.opened();
+    // Only the stream that delivered them could report their start.
+    this.buffer.release();
     for (const claim of this.endedOffline.splice(0)) this.stream.abandon(claim);
     this.scheduleRequest();
     this.emit("connected", { nodeId: cluster.nodeId });
@@ -305,6 +327,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       this.stream.move(new QuorumQError("internal", text));
       return;
     }
+    const nowMs = this.effects.clock.monotonicMs();
+    this.policy.delivered(nowMs, tasks.count === this.requested, this.running);
     this.requested = 0;
     this.isReadyPending = false;
     this.startedBytes = 0;
@@ -315,13 +339,46 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       this.stream.receipt();
       this.yieldToSocket();
     }
+    const isBuffered = this.mayAutoPrefetch && this.declaredSlots > 0;
+    const count = isBuffered ? Math.min(tasks.count, this.declaredSlots) : tasks.count;
+    if (count < tasks.count) this.buffer.fill(tasks, count, nowMs);
+    if (this.stopping !== null) this.buffer.release();
+    this.accept(tasks, 0, count);
+    this.runWaiting();
+    this.scheduleRequest();
+  }
+
+  /**
+   * Gives the free slots to buffered tasks, which start once their announcement has left.
+   * @returns whether such tasks are about to start
+   */
+  private startBuffered(): boolean {
+    if (this.buffer.isEmpty || this.isYielding || !this.stream.isOpen)
+      return this.isStartingBuffered;
+    const free = this.concurrency - this.takenSlots;
+    const range = free > 0 ? this.buffer.take(free) : null;
+    if (range === null) return false;
+    this.isStartingBuffered = true;
+    this.yieldToSocket();
+    this.accept(range.tasks, range.from, range.to);
+    return true;
+  }
+
+  /** A handler whose task was lost is still running, so it keeps its slot. */
+  private get takenSlots(): number {
+    return this.waiting.length + this.unconfirmed.size + this.running;
+  }
+
+  /** Takes charge of a range of delivered tasks. */
+  private accept(tasks: DeliveredTasks, from: number, to: number): void {
     const confirms = this.stream.protocol === "grpc";
     let lease: NewLease | undefined;
     const hasListener = this.has("claimed");
-    for (let i = 0; i < tasks.count; i++) {
+    for (let i = from; i < to; i++) {
       const task = this.decode(tasks, i);
       if (task === null) continue;
       const lengthMs = this.leaseMsOf(task);
+      this.policy.accepted(task.payload.length, lengthMs);
       if (lease?.lengthMs !== lengthMs) lease = this.leases.newLease(lengthMs, this.requestedMs);
       if (this.adoptRedelivery(task, lease)) continue;
       const held = new LeasedTask(task, lease);
@@ -331,8 +388,6 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       else this.waiting.push(held);
       if (hasListener) this.emit("claimed", { task: held.workerTask });
     }
-    this.runWaiting();
-    this.scheduleRequest();
   }
 
   private leaseMsOf({ fullLeaseMs, fields }: ReceivedTask): number {
@@ -458,8 +513,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     timers.soon(() =>
       timers.soon(() => {
         this.isYielding = false;
+        this.isStartingBuffered = false;
         this.startedBytes = 0;
         this.runWaiting();
+        if (!this.buffer.isEmpty) this.scheduleRequest();
       }),
     );
   }
@@ -681,11 +738,12 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   private requestTasks(): void {
     if (this.isReadyPending || this.stopping !== null || !this.stream.isOpen) return;
-    if (this.settler.isDenied) return;
-    // A handler whose task was lost is still running, so it keeps its slot.
-    const taken = this.waiting.length + this.unconfirmed.size + this.running;
+    this.startBuffered();
+    if (this.settler.isDenied || !this.buffer.isEmpty || this.stopping !== null) return;
+    const taken = this.takenSlots;
+    const isGrpc = this.stream.protocol === "grpc";
     // An HTTP claim cannot keep the tasks of limited queues out of the buffer.
-    const prefetches = this.capacity > this.concurrency && this.stream.protocol === "grpc";
+    const prefetches = this.capacity > this.concurrency && isGrpc;
     const free =
       (prefetches && this.unbufferedLeft === 0 ? this.capacity : this.concurrency) - taken;
     const holdable = constants.clientHeldTasks - this.settler.size - this.live.size;
@@ -693,10 +751,13 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const count = Math.min(free, this.claimSize, holdable, share);
     if (count <= 0) return;
     this.isReadyPending = true;
-    this.requested = count;
     this.requestedMs = this.effects.clock.monotonicMs();
-    this.declaredSlots = prefetches ? Math.min(count, Math.max(0, this.concurrency - taken)) : 0;
-    this.stream.ready(count, prefetches ? this.declaredSlots : undefined);
+    const extra = this.mayAutoPrefetch && isGrpc ? this.policy.requested(this.requestedMs) : 0;
+    this.requested = Math.min(count + extra, this.claimSize, holdable);
+    const reportsStarts = this.requested > count;
+    const declares = prefetches || reportsStarts;
+    this.declaredSlots = declares ? Math.min(count, Math.max(0, this.concurrency - taken)) : 0;
+    this.stream.ready(this.requested, declares ? this.declaredSlots : undefined, reportsStarts);
     this.watchDrained();
   }
 
@@ -723,6 +784,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   }
 
   private canceled(taskId: string, leaseToken: number): void {
+    if (this.buffer.has({ id: taskId, leaseToken })) {
+      // The others are claimed again. The rejected release of this one confirms the cancellation.
+      this.buffer.release();
+      this.scheduleRequest();
+    }
     const held = this.live.get(taskId);
     if (held === undefined || held.claim.leaseToken !== leaseToken) return;
     held.isRevoked = true;

@@ -43,7 +43,7 @@ export interface TransportEvents {
   tasks(tasks: DeliveredTasks): void;
   /** Called with the acks for one frame of results, in the same order. */
   resultAcks(acks: { decode(): SettleAcks }): void;
-  /** Called with the ack for a nack, heartbeat or abandon. */
+  /** Called with the ack for a nack, heartbeat, abandon or release. */
   ack(ack: SettleAcks): void;
   /** Called when a task is canceled, which ends its lease. */
   canceled(taskId: string, leaseToken: number): void;
@@ -68,8 +68,13 @@ export interface WorkerTransport {
    * Requests 1..1000 tasks. The server responds once, as soon as any are available.
    * @param freeSlots - for a worker that prefetches, how many tasks it can start at once. It gets
    *   no more from limited queues. With 0 the response may be empty; see `TaskFrame.needsSlots`.
+   * @param reportsStarts - whether the worker calls `reportStart` before any further task starts
    */
-  ready(count: number, freeSlots?: number): void;
+  ready(count: number, freeSlots?: number, reportsStarts?: boolean): void;
+  /** Announces that the first `count` tasks of the last response may have started from now on. */
+  reportStart(count: number): void;
+  /** Returns a prefetched task that was never started, as if it had not been claimed. */
+  release(claim: Claim): void;
   /** Confirms that the tasks have arrived. See `WorkerStreamOptions.sendsReceipts`. */
   receipt(): void;
   /** Sends one frame of results. The server responds with one ack batch in the same order. */

@@ -20,6 +20,7 @@ import {
   encodeNack,
   encodeReceipt,
   encodeResultBatch,
+  encodeStart,
   encodeStop,
   type ResultInput,
 } from "../../../common/api/protobuf/settle-coder.ts";
@@ -122,11 +123,13 @@ export function createWorkerStream(
       return session.isOpen;
     },
     connect: () => session.connect(),
-    ready(count, freeSlots) {
+    ready(count, freeSlots, reportsStarts) {
       // No delivery is in flight now, so a move loses none.
       if (!session.moveHome())
-        session.write(encodeReady({ queues, leaseSeconds, count, freeSlots }));
+        session.write(encodeReady({ queues, leaseSeconds, count, freeSlots, reportsStarts }));
     },
+    reportStart: (count) => session.write(encodeStart(count)),
+    release: ({ id, leaseToken }) => session.write(encodeAbandon(id, leaseToken, "release")),
     receipt: () => session.write(encodeReceipt()),
     results: (results) => session.write(encodeResultBatch(results)),
     complete: (tasks) => session.write(encodeCompletions(tasks)),

@@ -215,7 +215,11 @@ export class SettleAckWriter extends AckWriter {
   constructor(frame: SettleFrame, columns: SettleColumns, from = 0) {
     const { count, kind } = frame;
     const isBatch = kind === "result_batch";
-    super(count, isBatch ? ackArms.resultBatch : ackArms[kind], isBatch);
+    super(
+      count,
+      isBatch ? ackArms.resultBatch : ackArms[kind === "release" ? "abandon" : kind],
+      isBatch,
+    );
     this.frame = frame;
     this.columns = columns;
     this.from = from;

@@ -47,6 +47,12 @@ export interface ReceiptEvent {
   readonly kind: "receipt";
 }
 
+/** Announces that the first `count` tasks of the last frame may have started from now on. */
+export interface StartEvent {
+  readonly kind: "start";
+  readonly count: number;
+}
+
 /** Events that the server reads. Frames are lazy cursors: advancing one may throw DecodeError. */
 export type ProducerClientEvent = ProducerHello | CreateFrame | UnsetEvent | MalformedEvent;
 export type WorkerClientEvent =
@@ -55,6 +61,7 @@ export type WorkerClientEvent =
   | SettleFrame
   | StopEvent
   | ReceiptEvent
+  | StartEvent
   | UnsetEvent
   | MalformedEvent;
 

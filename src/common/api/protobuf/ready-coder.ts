@@ -17,6 +17,7 @@ const leaseSecondsTag = varintTag(2);
 const countTag = varintTag(3);
 const prefetchesTag = varintTag(65);
 const freeSlotsTag = varintTag(66);
+const reportsStartsTag = varintTag(67);
 
 /** Field number of the arm in WorkerClientEvent. */
 export const readyArm = 2;
@@ -30,6 +31,8 @@ export interface ReadyEvent {
   readonly count: number;
   /** The number of tasks that can start at once; absent if the worker does not prefetch. */
   readonly freeSlots?: number | undefined;
+  /** Whether the worker sends a `start` event before it starts tasks beyond `freeSlots`. */
+  readonly reportsStarts?: boolean | undefined;
 }
 
 /** @throws DecodeError if it is malformed or names more than `constants.claimQueues` queues */
@@ -40,6 +43,7 @@ export function decodeReady(buffer: Buffer, arm: Arm): ReadyEvent {
   let count = 0;
   let prefetches = false;
   let freeSlots = 0;
+  let reportsStarts = false;
   while (reader.at < reader.end) {
     const tag = reader.tag();
     if (tag === queuesTag) {
@@ -51,9 +55,10 @@ export function decodeReady(buffer: Buffer, arm: Arm): ReadyEvent {
     else if (tag === countTag) count = reader.int32();
     else if (tag === prefetchesTag) prefetches = reader.bool();
     else if (tag === freeSlotsTag) freeSlots = reader.int32();
+    else if (tag === reportsStartsTag) reportsStarts = reader.bool();
     else reader.skip(tag);
   }
-  if (prefetches) return { kind: "ready", queues, leaseSeconds, count, freeSlots };
+  if (prefetches) return { kind: "ready", queues, leaseSeconds, count, freeSlots, reportsStarts };
   return { kind: "ready", queues, leaseSeconds, count };
 }
 
@@ -69,6 +74,7 @@ export function encodeReady(ready: Omit<ReadyEvent, "kind">): Buffer {
   if (ready.freeSlots !== undefined) {
     putNumberField(writer, 65, 1);
     putNumberField(writer, 66, ready.freeSlots);
+    if (ready.reportsStarts) putNumberField(writer, 67, 1);
   }
   return finishFrame(writer, readyArm);
 }

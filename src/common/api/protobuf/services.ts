@@ -16,7 +16,7 @@ import type { MalformedEvent, ProducerClientEvent, WorkerClientEvent } from "./e
 import { decodeReady, readyArm } from "./ready-coder.ts";
 import type { ProducerServerEvent, WorkerServerEvent } from "./received-ack-coder.ts";
 import { decodeCreateAcks, decodeSettleAcks } from "./received-ack-coder.ts";
-import { SettleFrame, settleArms } from "./settle-coder.ts";
+import { decodeStartCount, SettleFrame, settleArms } from "./settle-coder.ts";
 import { decodeTasks, taskArms } from "./task-coder.ts";
 import { findArm } from "./wire.ts";
 
@@ -97,6 +97,8 @@ function readWorkerClientEvent(bytes: Buffer): WorkerClientEvent {
       return { kind: "stop" };
     case settleArms.receipt:
       return { kind: "receipt" };
+    case settleArms.start:
+      return { kind: "start", count: decodeStartCount(bytes, arm) };
     default:
       return new SettleFrame(bytes, arm);
   }
@@ -105,8 +107,7 @@ function readWorkerClientEvent(bytes: Buffer): WorkerClientEvent {
 function isWorkerClientArm(field: number): boolean {
   return (
     (field >= controlArms.hello && field <= settleArms.resultBatch) ||
-    field === settleArms.stop ||
-    field === settleArms.receipt
+    (field >= settleArms.stop && field <= settleArms.release)
   );
 }
 

@@ -38,21 +38,30 @@ export const settleArms = {
   resultBatch: 7,
   stop: 20,
   receipt: 21,
+  start: 22,
+  release: 23,
 } as const;
 
-export type SettleFrameKind = "result" | "nack" | "heartbeat" | "abandon" | "result_batch";
+export type SettleFrameKind =
+  | "result"
+  | "nack"
+  | "heartbeat"
+  | "abandon"
+  | "release"
+  | "result_batch";
 
 const kindsByArm: Readonly<Record<number, SettleFrameKind>> = {
   [settleArms.result]: "result",
   [settleArms.nack]: "nack",
   [settleArms.heartbeat]: "heartbeat",
   [settleArms.abandon]: "abandon",
+  [settleArms.release]: "release",
 };
 
 const noBytes = new Uint8Array(0);
 /** An explicit progress of 0, because an empty message would be omitted. */
 const emptyProgress = Buffer.of(doubleTag(1), 0, 0, 0, 0, 0, 0, 0, 0);
-/** Tags of fields that all five events have. */
+/** Tags of fields that all these events have. */
 const taskIdTag = sizedTag(1);
 const leaseTokenTag = varintTag(20);
 /** Tags of Result. */
@@ -77,7 +86,7 @@ const progressTextTag = sizedTag(2);
 /** Tag of ResultBatch.results. */
 const resultsTag = sizedTag(1);
 
-/** One of the five events as received, and a cursor over its items. */
+/** One of these events as received, and a cursor over its items. */
 export class SettleFrame {
   readonly kind: SettleFrameKind;
   readonly buffer: Buffer;
@@ -218,7 +227,8 @@ export class SettleFrame {
   }
 
   private readOtherField(reader: WireReader, tag: number): void {
-    if (tag === secondsTag && this.kind !== "abandon") this.seconds = reader.int32();
+    if (tag === secondsTag && (this.kind === "nack" || this.kind === "heartbeat"))
+      this.seconds = reader.int32();
     else if (tag === reasonTag && this.kind === "nack") this.readText(reader);
     else if (tag === immediateTag && this.kind === "nack") this.immediate = reader.bool();
     else if (tag === postponeTag && this.kind === "nack") this.postpone = reader.bool();
@@ -360,12 +370,35 @@ function putProgress(writer: ByteWriter, note: ProgressReport): void {
   putNumberField(writer, 23, logDropped);
 }
 
-/** Encodes an `abandon` event. */
-export function encodeAbandon(taskId: string, leaseToken: number): Buffer {
+/** Encodes an `abandon` or a `release` event. */
+export function encodeAbandon(
+  taskId: string,
+  leaseToken: number,
+  kind: "abandon" | "release" = "abandon",
+): Buffer {
   const writer = frameWriter(64);
   putTextField(writer, 1, taskId);
   putNumberField(writer, 20, leaseToken);
-  return finishFrame(writer, settleArms.abandon);
+  return finishFrame(writer, settleArms[kind]);
+}
+
+/** Encodes a `start` event. */
+export function encodeStart(count: number): Buffer {
+  const writer = frameWriter(8);
+  putNumberField(writer, 1, count);
+  return finishFrame(writer, settleArms.start);
+}
+
+/** @throws DecodeError if the `start` event is malformed */
+export function decodeStartCount(buffer: Buffer, arm: Arm): number {
+  const reader = new WireReader(buffer, arm.from, arm.to);
+  let count = 0;
+  while (reader.at < reader.end) {
+    const tag = reader.tag();
+    if (tag === varintTag(1)) count = reader.varint();
+    else reader.skip(tag);
+  }
+  return count;
 }
 
 /** Encodes a `receipt` event. */

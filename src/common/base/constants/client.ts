@@ -145,6 +145,15 @@ export const clientConstants = {
    * queues wait, so that the round robin over queues and shards reaches them.
    */
   clientUnbufferedTasksMin: 16,
+  /** How long a task that a worker has prefetched by itself may wait before it is released. */
+  clientPrefetchMs: 200,
+  /** The payload bytes that a worker prefetches by itself, estimated from the previous claim. */
+  clientPrefetchBytes: 1 * MiB,
+  /** The consecutive claims that must justify a prefetch: at first, and after a release. */
+  clientPrefetchClaims: 8,
+  clientPrefetchRetryClaims: 64,
+  /** The shortest lease with which a worker prefetches by itself, so that its node can mark it. */
+  clientPrefetchLeaseMs: 5_000,
   /** Delay between ending a client's stream and closing its connection. */
   clientLingerMs: 1_000,
   /**

@@ -9,6 +9,11 @@
  *    `grpcReceiptMs` asks for none. It is presumed to arrive unless the stream closes.
  * 3. Leases that are still held two ticks later are extended. Most tasks are settled by then, and
  *    cost nothing.
+ *
+ * A worker that prefetches by itself also reports which tasks of its buffer it starts. The leases of
+ * the others are not extended. At that tick, or when the stream closes, they are marked as unstarted
+ * instead, so that their expiry costs no attempt. They are not released at once, because a report may
+ * have been lost with the connection; the worker then settles or renews the lease on its next stream.
  */
 import type { LeaseTerms } from "../../../common/api/protobuf/task-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
@@ -32,6 +37,17 @@ export interface RequestedLease {
   readonly fullMs: number;
   /** Whether `fullMs` is the server's default, which a task's or queue's setting overrides. */
   readonly usesDefaultLease: boolean;
+  /** The position in the frame from which the worker reports the starts of tasks, if it does. */
+  readonly bufferFrom?: number | undefined;
+}
+
+/** The last frame of a worker that reports starts. */
+interface BufferedFrame {
+  readonly grants: readonly Pick<Grant, "ids" | "count" | "leaseToken">[];
+  /** The number of tasks at its beginning that may have started. */
+  started: number;
+  /** Whether a tick has passed since it was sent. */
+  isDue: boolean;
 }
 
 interface Extension {
@@ -59,6 +75,7 @@ export class InitialLeases {
   /** The last frame whose leases need no extension any more. */
   private extended = 0;
   private sweeps = 0;
+  private buffered: BufferedFrame | null = null;
 
   constructor(deps: InitialLeaseDeps) {
     this.deps = deps;
@@ -87,6 +104,11 @@ export class InitialLeases {
         if (isLast) held.extend(grant.ids, i * 16, untilMs);
       }
     }
+    if (requested.bufferFrom !== undefined) {
+      // Without their payloads, which need not stay in memory.
+      const leases = grants.map(({ ids, count, leaseToken }) => ({ ids, count, leaseToken }));
+      this.buffered = { grants: leases, started: requested.bufferFrom, isDue: false };
+    }
     const nowMs = clock.monotonicMs();
     const isBusy = nowMs - this.sentAtMs < constants.grpcReceiptMs;
     this.sentAtMs = nowMs;
@@ -111,6 +133,11 @@ export class InitialLeases {
     this.confirmed = this.pendingReceipts.shift() ?? this.confirmed;
   }
 
+  /** Called when the first `count` tasks of the last frame may have started. */
+  onStart(count: number): void {
+    if (this.buffered !== null) this.buffered.started = Math.max(this.buffered.started, count);
+  }
+
   /**
    * Called when a worker's heartbeat is submitted. An extension after it could shorten the lease.
    * @param extendMs - 0 for the length of the claim
@@ -129,13 +156,34 @@ export class InitialLeases {
   /** Called on every sweep. */
   sweep(): void {
     if (++this.sweeps % constants.grpcInitialLeaseSweeps !== 0) return;
+    if (this.buffered?.isDue === false) this.buffered.isDue = true;
+    else this.markUnstarted();
     this.extend(this.due);
     this.due = Math.max(this.confirmed, this.presumed);
   }
 
   /** Called when the stream has closed, and its leases remain. */
   onClosed(): void {
+    this.markUnstarted();
     this.extend(this.confirmed);
+  }
+
+  private markUnstarted(): void {
+    const { buffered } = this;
+    if (buffered === null) return;
+    this.buffered = null;
+    const { held, newBatch } = this.deps;
+    const batch = newBatch();
+    let position = 0;
+    for (const { ids, count, leaseToken } of buffered.grants) {
+      for (let at = 0; at < count * 16; at += 16) {
+        if (position++ < buffered.started || held.token(ids, at) !== leaseToken) continue;
+        batch.markUnstarted(ids, at, leaseToken);
+        held.extend(ids, at, held.endMs(ids, at));
+      }
+    }
+    // If this fails, the expiry counts like that of any lost delivery.
+    if (batch.count > 0) batch.send(() => undefined);
   }
 
   /** Extends the initial leases of the frames up to this one. */

@@ -19,6 +19,8 @@ const scopes: Readonly<Record<SettleFrameKind, Scope>> = {
   nack: "codeq:nack",
   heartbeat: "codeq:heartbeat",
   abandon: "codeq:abandon",
+  // It only undoes a claim, as the end of a stream does.
+  release: "codeq:claim",
 };
 
 /** Maximum number of single settles that are sent together. */
@@ -210,6 +212,9 @@ function addItem(batch: SettleBatch, frame: SettleFrame, deps: SettleQueueDeps):
     }
     case "abandon":
       batch.abandon(frame.id, 0, frame.leaseToken);
+      return null;
+    case "release":
+      batch.release(frame.id, 0, frame.leaseToken);
       return null;
   }
 }

@@ -230,6 +230,9 @@ export class WorkerHandler {
       case "receipt":
         this.initialLeases.onReceipt();
         return;
+      case "start":
+        this.initialLeases.onStart(event.count);
+        return;
       case "stop":
         this.hasStopped = true;
         this.core.end(okStatus);
@@ -292,10 +295,12 @@ export class WorkerHandler {
     );
   }
 
-  private leaseOf({ leaseSeconds }: ReadyEvent): RequestedLease {
-    if (leaseSeconds <= 0) return { fullMs: this.deps.rules.leaseMs, usesDefaultLease: true };
+  private leaseOf({ leaseSeconds, freeSlots, reportsStarts }: ReadyEvent): RequestedLease {
+    const bufferFrom = reportsStarts ? Math.max(0, freeSlots ?? 0) : undefined;
+    if (leaseSeconds <= 0)
+      return { fullMs: this.deps.rules.leaseMs, usesDefaultLease: true, bufferFrom };
     const seconds = clamp(leaseSeconds, constants.leaseSecondsMin, constants.leaseSecondsMax);
-    return { fullMs: seconds * 1000, usesDefaultLease: false };
+    return { fullMs: seconds * 1000, usesDefaultLease: false, bufferFrom };
   }
 
   private requestOf(ready: ReadyEvent, { fullMs, usesDefaultLease }: RequestedLease): ClaimRequest {

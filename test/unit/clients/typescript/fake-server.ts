@@ -273,12 +273,13 @@ export class FakeServer {
     }
     const kind: string = event.event;
     this.settles.push({ kind, message: event[kind] });
-    if (this.holdAcks) return;
+    if (this.holdAcks || kind === "start") return;
     if (kind === "result_batch") {
       const acks = event.result_batch.results.map((item: Message) => this.settleAck(kind, item));
       call.write({ result_ack_batch: { acks } });
     } else {
-      call.write({ [`${kind}_ack`]: this.settleAck(kind, event[kind]) });
+      const arm = kind === "release" ? "abandon_ack" : `${kind}_ack`;
+      call.write({ [arm]: this.settleAck(kind, event[kind]) });
     }
   }
 

@@ -315,6 +315,7 @@ test("writes settles that protobufjs reads", () => {
         count: 7,
         prefetches: false,
         free_slots: 0,
+        reports_starts: false,
       });
     }),
   );

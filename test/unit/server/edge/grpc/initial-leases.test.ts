@@ -11,9 +11,12 @@ import type { SettleBatch, SettleResults } from "../../../../../src/server/route
 function setUp() {
   const state = { nowMs: 0, code: 0, extensions: [] as string[] };
   const held = new StreamLeases();
-  const batch = {
+  const batch: Partial<SettleBatch> = {
     heartbeat: (id: Uint8Array, _at: number, _token: number, ms: number) =>
       void state.extensions.push(`${id[15]}: ${ms}`),
+    count: 1,
+    markUnstarted: (ids: Uint8Array, at: number) =>
+      void state.extensions.push(`${ids[at + 15]}: unstarted`),
     send: (done: (results: SettleResults) => void) => {
       const codes = new Uint8Array(8).fill(state.code);
       done({ codes, times: new Float64Array(8) } as SettleResults);
@@ -57,6 +60,20 @@ test("a lease is extended once, soon after the receipt", () => {
   pass(10);
   assert.equal(state.extensions.length, 1);
 });
+
+for (const end of ["the stream closes", "the worker is silent"]) {
+  test(`buffered tasks without a reported start are marked, not extended, if ${end}`, () => {
+    const { state, held, leases, pass } = setUp();
+    const grants = [1, 2, 3, 4].map((number) => grant(number));
+    leases.deliver(grants, { ...requested, bufferFrom: 1 });
+    leases.onReceipt();
+    leases.onStart(2);
+    held.delete(grant(4).ids, 0);
+    if (end === "the stream closes") leases.onClosed();
+    else pass(10);
+    assert.deepEqual(state.extensions.sort(), ["1: 300000", "2: 300000", "3: unstarted"]);
+  });
+}
 
 test("a delivery without a receipt keeps its short lease, also when the stream closes", () => {
   const { state, leases, pass } = setUp();

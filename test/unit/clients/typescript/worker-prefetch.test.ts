@@ -1,0 +1,109 @@
+/** What a worker does with the tasks that it has prefetched by itself. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { WorkerOptions } from "../../../../src/clients/typescript/index.ts";
+import { effects, manualHandler, results, server, start } from "./worker-harness.ts";
+
+const released = () => server.settlesOf("release").map((one) => one.task_id);
+const reported = () => server.settlesOf("start").map((one) => one.count);
+
+/** Answers the outstanding Ready in full, 10 ms after it was sent. */
+async function answer(readys: number) {
+  await server.until(() => server.readys.length === readys);
+  effects.advance(10);
+  const tasks = Array.from({ length: server.readys.at(-1).count }, (_, i) => {
+    const id = `01890a5d-ac96-774b-bcce-${String(readys * 100 + i).padStart(12, "0")}`;
+    return { id, command: "mail", payload: Buffer.from("1"), attempts: 1, lease_token: 4096 };
+  });
+  server.sendToWorkers({ task_batch: { tasks } });
+  return tasks;
+}
+
+/** Returns a worker whose ninth Ready is outstanding. Its handlers stall once `stall` is called. */
+async function warmUp(options: Partial<WorkerOptions> = {}) {
+  const manual = manualHandler();
+  let stalls = false;
+  const worker = await start(
+    (task, context) => (stalls ? manual.handler(task, context) : undefined),
+    {
+      concurrency: 2,
+      manual: true,
+      ...options,
+    },
+  );
+  for (let readys = 1; readys <= 8; readys++) await answer(readys);
+  await server.until(() => server.readys.length === 9);
+  const claimed: string[] = [];
+  worker.on("claimed", ({ task }) => claimed.push(task.id));
+  /** Delivers two tasks that stall, and returns the two in the buffer. */
+  const stall = async () => {
+    stalls = true;
+    const started = new Promise((resolve) => worker.once("started", resolve));
+    const tasks = await answer(9);
+    await started;
+    return tasks.slice(2);
+  };
+  return { worker, manual, claimed, stall };
+}
+
+test("short handlers double the claim, whose results are sent together", async () => {
+  await warmUp();
+  const { count, free_slots, reports_starts } = server.readys[8];
+  assert.deepEqual([count, free_slots, reports_starts], [4, 2, true]);
+  const tasks = await answer(9);
+  await server.until(() => server.readys.length === 10);
+  const [report, batch] = server.settles.slice(-2);
+  assert.deepEqual([report?.kind, report?.message.count], ["start", 4]);
+  assert.equal(batch?.message.results.length, 4);
+  assert.deepEqual(
+    results()
+      .slice(-4)
+      .map((one) => one.task_id),
+    tasks.map(({ id }) => id),
+  );
+  assert.equal(server.readys[9].count, 4);
+});
+
+for (const options of [{ prefetch: 0 }, { concurrency: 1 }]) {
+  test(`nothing is prefetched with ${JSON.stringify(options)}`, async () => {
+    await warmUp(options);
+    assert.ok(server.readys.every(({ prefetches }) => !prefetches));
+  });
+}
+
+test("behind stalled handlers, tasks are released after 200 ms, and the prefetch ends", async () => {
+  const { manual, claimed, stall } = await warmUp();
+  const buffered = await stall();
+  effects.advance(200);
+  await server.until(() => released().length === 2);
+  assert.deepEqual(
+    released(),
+    buffered.map(({ id }) => id),
+  );
+  manual.open();
+  await server.until(() => server.readys.length === 10);
+  assert.equal(server.readys[9].prefetches, false);
+  assert.deepEqual([claimed.length, reported()], [2, []]);
+});
+
+for (const cause of ["a blocked event loop", "a cancellation", "a stop", "a new stream"]) {
+  test(`after ${cause}, buffered tasks are released and never start`, async () => {
+    const { worker, manual, claimed, stall } = await warmUp();
+    const buffered = await stall();
+    if (cause === "a blocked event loop") {
+      effects.nowMs += 200;
+      manual.open();
+    } else if (cause === "a cancellation") server.cancel(buffered[1] as (typeof buffered)[number]);
+    else if (cause === "a stop") void worker.stop();
+    else {
+      worker.once("disconnected", () => setImmediate(() => effects.advance(150)));
+      server.reset();
+    }
+    await server.until(() => released().length === 2);
+    assert.deepEqual(
+      released(),
+      buffered.map(({ id }) => id),
+    );
+    assert.deepEqual([claimed.length, reported()], [2, []]);
+  });
+}
