@@ -30,7 +30,7 @@ export const blockBugs: readonly Planted[] = [
     file: "src/engine/queue/state/state.ts",
     find: "if (open) open.lastSeq = open.key === block.key ? seq : 0;",
     put: "if (open?.key === block.key) open.lastSeq = seq;",
-    world: "spec",
+    world: "node",
   },
   {
     id: "OB5",

@@ -1,7 +1,7 @@
 /** The steps, task fields and settings that the generator draws for each feature. */
 import type { Generator, Topic } from "./generator.ts";
 import { isRetriable } from "./model/admin.ts";
-import { isFinished, isQueued, isUnfinished, type Task } from "./model/task.ts";
+import { isFinished, isQueued, isUnfinished, type Task, type TaskFields } from "./model/task.ts";
 import { stepsOf } from "./model/task-steps.ts";
 import { type ApiRequest, timeText } from "./protocol.ts";
 import { claimRoute, type Step } from "./steps.ts";
@@ -149,12 +149,16 @@ const idempotency: Topic = {
 const isKeyed = ({ origin, fields }: Task) =>
   origin === "client" && fields.idempotencyKey !== undefined;
 
+function keyedLike(g: Generator, fields: TaskFields): TaskFields {
+  return { ...fields, payload: g.name("t"), idempotencyKey: g.name("i") };
+}
+
 /** Creates keyed tasks with the same options, in requests between which other things may happen. */
 function createNeighbors(g: Generator): Step | null {
   if (!g.hasRoom) return null;
   const fields = g.taskFields();
-  const keyed = () => ({ ...fields, payload: g.name("t"), idempotencyKey: g.name("i") });
-  const bulk = () => request("POST /tasks/bulk", {}, { tasks: g.several(1, 3, keyed) });
+  const bulk = () =>
+    request("POST /tasks/bulk", {}, { tasks: g.several(1, 3, () => keyedLike(g, fields)) });
   const between = g.pick<() => Step | null>(
     () => null,
     () => claim(g),
@@ -176,14 +180,26 @@ function repeatKey(g: Generator): Step | null {
   return request("POST /tasks", {}, { ...task.fields, ...changed });
 }
 
-const readKeyed = (g: Generator) => onTask(g, "GET /tasks/:id/result", isKeyed);
-
-/** Purges a task, and reads the others after it has been erased. */
-function awaitErasure(g: Generator): Step | null {
-  const purge = g.uses(schedules) ? null : act(g, "purge", isKeyed);
-  const pass = g.pick<Step>({ kind: "wait", ms: 121_000 }, { kind: "restart", ms: 121_000 });
-  if (purge) g.plan(() => pass, readKeyed, readKeyed, repeatKey);
-  return purge;
+/** Creates neighbors, completes some, purges one, and reads all after it has been erased. */
+function eraseNeighbor(g: Generator): Step | null {
+  // Schedules would run a hundred times during the wait.
+  if (g.uses(schedules) || !g.hasRoom) return null;
+  const fields = { ...g.taskFields(), priority: 9 };
+  const tasks = g.several(2, 4, () => keyedLike(g, fields));
+  const { queue } = fields;
+  const ids = tasks.map(({ payload }) => payload);
+  const complete = (id: string) => () => {
+    const body = { leaseToken: "latest", state: "completed", result: g.name("r") };
+    return request("POST /tasks/:id/result", { id }, body);
+  };
+  g.plan(
+    () => request(claimRoute, {}, { queues: [queue], count: 3, workerId: "w1" }),
+    ...ids.filter(() => g.random.chance(0.7)).map(complete),
+    () => request("POST /tasks/change", {}, { action: "delete", ids: [g.pick(...ids)] }),
+    () => ({ kind: g.pick("wait", "restart"), ms: 121_000 }),
+    ...ids.map((id) => () => request("GET /tasks/:id/result", { id })),
+  );
+  return request("POST /tasks/bulk", {}, { tasks });
 }
 
 /** Keyed tasks that the product stores together. */
@@ -193,10 +209,10 @@ const sharedBlocks: Topic = {
   steps: [
     [7, createNeighbors],
     [4, repeatKey],
-    [3, readKeyed],
+    [3, (g) => onTask(g, "GET /tasks/:id/result", isKeyed)],
     [2, (g) => act(g, "purge", isKeyed)],
     [1, (g) => onTask(g, "POST /tasks/:id/update", isKeyed, { payload: g.name("u") })],
-    [0.7, awaitErasure],
+    [1, eraseNeighbor],
   ],
 };
 
