@@ -82,8 +82,11 @@ export class LevelChecker {
     }
     if (level === 0) return;
     const listed = [node.name, ...shard.group.members.map(({ nodeId }) => nodeId)];
-    for (const { name } of this.members) {
-      must(listed.includes(name), "a rejoining node holds back the level", node.name, name);
+    for (const { name, storeId } of this.members) {
+      // An added node is in the table, and announces its levels, before a group has it as a learner.
+      const isReady = storeId !== null && (node.announcedBy(storeId)?.reads ?? 0) >= level;
+      const isCounted = listed.includes(name) || isReady;
+      must(isCounted, "a rejoining node holds back the level", node.name, name);
     }
     const { voters, votersOutgoing, learners } = membership;
     for (const id of [...voters, ...votersOutgoing, ...learners]) {
