@@ -15,6 +15,7 @@ export const blockBugs: readonly Planted[] = [
     file: "src/engine/queue/state/overlay.ts",
     find: "new GrowingRow(read(key), isNewRow(before))",
     put: "new GrowingRow(read(key), true)",
+    world: "node",
   },
   {
     id: "OB3",

@@ -43,6 +43,7 @@ export class Operator {
   private readonly limitRandom: Stream;
   private readonly breakerRandom: Stream;
   private readonly priorityRandom: Stream;
+  private readonly blockRandom: Stream;
 
   constructor(env: Environment) {
     this.env = env;
@@ -50,6 +51,7 @@ export class Operator {
     this.limitRandom = env.stream("limits");
     this.breakerRandom = env.stream("breakers");
     this.priorityRandom = env.stream("priorities");
+    this.blockRandom = env.stream("purged blocks");
   }
 
   start(): void {
@@ -60,6 +62,7 @@ export class Operator {
       this.act(service);
       if (env.scenario.actions && this.limitRandom.chance(0.3)) this.setLimit(service);
       if (env.scenario.actions && this.priorityRandom.chance(0.3)) this.setPriority(service);
+      if (env.scenario.actions && this.blockRandom.chance(0.2)) this.purgeGrownBlock(service);
     }
     env.after(random.around(2 * env.scenario.clientEveryMs), () => this.start());
   }
@@ -77,7 +80,7 @@ export class Operator {
     if (act < 2) this.cancel(service, oracle, task);
     else if (act < 10) this.read(service, oracle, task, act < 4);
     else if (act === 10) this.retry(service, oracle, task);
-    else this.purge(service, oracle, task);
+    else this.purge(service, oracle, [task]);
   }
 
   private clear(service: Service): void {
@@ -182,22 +185,32 @@ export class Operator {
     });
   }
 
-  private purge(service: Service, oracle: ShardOracle, task: ModelTask): void {
+  /** @param tasks - of one block */
+  private purge(service: Service, oracle: ShardOracle, tasks: readonly ModelTask[]): void {
     // If its create is repeated, a purged task is created again under the same id, as a new task.
-    const payload = oracle.payloads.get(formatName(task.name)) ?? "";
-    if (task.block.isRepeatable && !isSentOnce(payload)) return;
-    const { tenant, name } = task.block.queue;
-    const choice = {
-      ids: [oracle.idOf(task.name)],
-      states: null,
-      limit: 10,
-      signal: neverAborted,
-    };
-    this.send("purge", service, service.admin.purge(tenant, name, choice), (count) => {
-      const isGone =
-        oracle.purged.has(formatName(task.name)) || oracle.task(task.name) === undefined;
-      must(count <= 1 && isGone, "a purged task is gone", count);
+    const mayGo = ({ block, name }: ModelTask) =>
+      !block.isRepeatable || isSentOnce(oracle.payloads.get(formatName(name)) ?? "");
+    const queue = tasks[0]?.block.queue;
+    if (!queue || !tasks.every(mayGo)) return;
+    const ids = tasks.map(({ name }) => oracle.idOf(name));
+    const choice = { ids, states: null, limit: 1_000, signal: neverAborted };
+    this.send("purge", service, service.admin.purge(queue.tenant, queue.name, choice), (count) => {
+      const areGone = tasks.every(({ name }) => oracle.task(name) === undefined);
+      must(count <= tasks.length && areGone, "a purged task is gone", count);
     });
+  }
+
+  /** Purges the block that a keyed task has joined last, usually before a checkpoint has seen it grow. */
+  private purgeGrownBlock(service: Service): void {
+    const oracle = this.blockRandom.pick(this.env.oracles);
+    const grownAt = ({ tasks, createdAt }: ModelTask["block"]) => {
+      const last = tasks.at(-1)?.createdAt ?? 0;
+      return last > createdAt ? last : 0;
+    };
+    const grown = [...oracle.model.blocks.values()].filter((block) => grownAt(block) > 0);
+    const [newest] = grown.sort((a, b) => grownAt(b) - grownAt(a));
+    const live = newest?.tasks.filter(({ state }) => state !== taskState.removed) ?? [];
+    this.purge(service, oracle, live);
   }
 
   private setPriority(service: Service): void {
