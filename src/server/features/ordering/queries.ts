@@ -12,7 +12,7 @@ import type { Queue } from "../../../engine/queue/state/queue.ts";
 import { rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import { readRange, type Scan, type TaskRef } from "../../../engine/shard/queries/listing.ts";
 import type { PageArgs, Query, ShardData } from "../../../engine/shard/queries/query.ts";
-import { findBlock } from "../../../engine/shard/queries/task-reads.ts";
+import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
 import { idsIn, keyRange } from "./key-range.ts";
 import { firstAt, keyOrderOf, type OrderedKey, orderPrefixes, positionRowKey } from "./state.ts";
 
@@ -108,7 +108,10 @@ export const positionedTasksQuery: Query<{ queueId: number; after: string }, Sca
 export const unpositionedTasksQuery: Query<{ refs: readonly TaskRef[] }, TaskRef[]> = {
   name: "unpositionedTasks",
   run: (shard, { refs }) =>
-    refs.filter((ref) => !findBlock(shard, ref.blockKey)?.getOptional(col.POSITION, ref.offset)),
+    refs.filter((ref) => {
+      const { block, offset } = findTask(shard, ref);
+      return !block?.getOptional(col.POSITION, offset);
+    }),
 };
 
 function waitingAt(shard: ShardData, rowKey: string): TaskRef[] {
