@@ -159,10 +159,15 @@ const routesOfBatch: Readonly<Record<string, Route>> = {
     return { deleted: true };
   },
   "GET /batches/:id/results"({ tasks }, _model, { results = [] }) {
-    // batches.md defines no order. It is that of the ids, unless a key may have been ordered.
+    // batches.md defines no order. It is that of creation, unless a key may have been ordered. Within
+    // one request, generated ids come first, in their order, and then those of idempotency keys.
     const hasKeys = tasks.some(({ fields }) => fields.fairnessKey !== undefined);
-    const indexOf = ({ id }: Task) => (hasKeys ? results.findIndex((one) => one.taskId === id) : 0);
-    tasks.sort((a, b) => a.shard - b.shard || indexOf(a) - indexOf(b) || (a.id < b.id ? -1 : 1));
+    const indexOf = ({ id }: Task) => results.findIndex((one) => one.taskId === id);
+    const rankOf = (task: Task) => (task.fields.idempotencyKey === undefined ? -1 : indexOf(task));
+    const byCreation = (a: Task, b: Task) =>
+      a.createdAt - b.createdAt || rankOf(a) - rankOf(b) || (a.id < b.id ? -1 : 1);
+    const compare = hasKeys ? (a: Task, b: Task) => indexOf(a) - indexOf(b) : byCreation;
+    tasks.sort((a, b) => a.shard - b.shard || compare(a, b));
     return { results: tasks.map(({ id, state, result }) => ({ taskId: id, state, result })) };
   },
 };
