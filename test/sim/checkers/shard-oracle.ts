@@ -28,7 +28,7 @@ type Created = Extract<Outcome, { kind: "created" }>;
 type Settled = Extract<Outcome, { kind: "settled" }>;
 
 /** What a create command did about one of its tasks. */
-export interface Creation {
+interface Creation {
   /** 0, `taskExists` or the number of an error code. */
   readonly code: number;
   readonly createdAt: number;
