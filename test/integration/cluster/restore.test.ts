@@ -170,14 +170,16 @@ test("a resource that was released after the backup is not owned after a restore
   cluster = await Cluster.start({ nodes: 1, shards: 1 });
   const [node] = cluster.nodes as [ClusterNode];
   type Owned = { resource: string; token: string };
-  const renew = async () => {
-    const members = [{ group: "g", member: "m", ttlSeconds: 2, resources: ["r"] }];
+  const renew = async (ttlSeconds = 2) => {
+    const members = [{ group: "g", member: "m", ttlSeconds, resources: ["r"] }];
     type Renewed = { members: [{ resources?: Owned[] }] };
     return (await call<Renewed>(node, "/v1/owners/renew", { members })).members[0].resources?.[0];
   };
   const release = ({ resource, token }: Owned) =>
     call(node, "/v1/owners/release", { group: "g", member: "m", resources: [{ resource, token }] });
   const owned = await cluster.until("a resource", async () => (await renew()) ?? null);
+  // The lease must outlast the restore, or its expiry would end the ownership anyway.
+  assert.equal((await renew(600))?.token, owned.token);
   await backUp(node);
   await release(owned);
   await restore(node);
