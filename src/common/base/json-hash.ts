@@ -6,7 +6,6 @@
  * The hash has no secret. It only distinguishes a retry from a different request by the
  * same client, who gains nothing from a collision. Numbers are compared exactly, as decimals.
  */
-import { isUtf8 } from "node:buffer";
 import { KiB } from "./constants/index.ts";
 import { fnvBytes, fnvStart } from "./fnv1a64.ts";
 
@@ -69,6 +68,16 @@ function digestOf(a: number, b: number): number {
 }
 
 const noBytes = Buffer.alloc(0);
+const strictUtf8 = new TextDecoder("utf-8", { fatal: true });
+
+function isUtf8(bytes: Uint8Array): boolean {
+  try {
+    strictUtf8.decode(bytes);
+    return true;
+  } catch {
+    return false;
+  }
+}
 
 class JsonHasher {
   /** The hash of the last value or key, in two halves. */

@@ -3,7 +3,7 @@
  * thus never run inside the state machine, and each queue or block is reported once per slice.
  */
 
-import type { TaskBlock } from "../queue/state/block.ts";
+import { col, isPending, type TaskBlock, taskState } from "../queue/state/block.ts";
 import type { Queue } from "../queue/state/queue.ts";
 import type { ReadyList } from "../queue/state/ready-list.ts";
 import type { ApplyEvents } from "../queue/state/state.ts";
@@ -67,7 +67,18 @@ export class EventBuffer implements ApplyEvents {
       listener?.changed?.(this.shard, topics);
     }
     if (this.finishedBlocks.size === 0) return;
-    listener?.finished(this.finishedBlocks);
+    listener?.finished(keysOfFinished(this.finishedBlocks));
     this.finishedBlocks.clear();
+  }
+}
+
+/** A generator, so that no id is built unless someone waits for a result. */
+function* keysOfFinished(blocks: Iterable<TaskBlock>): Iterable<string> {
+  for (const block of blocks) {
+    if (block.ids === null) yield block.key;
+    for (let i = 0; block.ids !== null && i < block.count; i++) {
+      const state = block.get(col.STATE, i);
+      if (state !== taskState.ready && !isPending(state)) yield block.addressOf(i).blockKey;
+    }
   }
 }

@@ -16,7 +16,6 @@ import type { StoreReader } from "../queue/footprint.ts";
 import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { Activities } from "../queue/state/activity.ts";
-import type { TaskBlock } from "../queue/state/block.ts";
 import type { State } from "../queue/state/state.ts";
 import type { MemberChange, RaftNodeStatus, RaftRole } from "../raft/types.ts";
 import type { FenceFile } from "../storage/fence-file.ts";
@@ -98,6 +97,8 @@ export interface Shard extends Pick<ShardData, "inSlices"> {
    * block.
    */
   queueOf(tenant: string, blockKey: string): string | null;
+  /** Returns whether a task has this version 8 id, as of the last applied entry. */
+  hasKeyedTask(id: Uint8Array): boolean;
   /** Returns whether a task is leased under this token, as of the last applied entry. */
   isLeased(blockKey: string, offset: number, token: number): boolean;
   /**
@@ -259,8 +260,8 @@ export interface ShardListener extends Partial<Pick<ShardData, "inSlices">> {
     leaseToken: number,
     workerId: string,
   ): void;
-  /** Reports the blocks in which tasks finished. */
-  finished(blocks: ReadonlySet<TaskBlock>): void;
+  /** Reports the `TaskAddress.blockKey` of tasks that may have finished. Valid only during the call. */
+  finished(blockKeys: Iterable<string>): void;
   /** Reports the topics that changed, each once per round (server/router/watches.ts). */
   changed?(shard: Shard, topics: ReadonlySet<string>): void;
   /** Reports that this replica started or stopped leading, or learned of another leader. */

@@ -468,6 +468,10 @@ export class LiveShard implements Shard, ShardData {
     return this.closed ? null : queueOfBlock(this, tenant, blockKey);
   }
 
+  hasKeyedTask(id: Uint8Array): boolean {
+    return !this.closed && this.state.ids.find(id, 0);
+  }
+
   isLeased(blockKey: string, offset: number, token: number): boolean {
     const block = this.closed ? null : findBlock(this, blockKey);
     if (block?.get(col.STATE, offset) !== taskState.leased) return false;

@@ -8,7 +8,6 @@ import type { Timers } from "../../common/base/effects.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { homeShardOfKey } from "../../common/base/task/home-shard.ts";
 import { keyedIdIn, shardOfTaskId } from "../../common/base/task/id.ts";
-import { idRowKey } from "../../engine/queue/state/id-index.ts";
 import { existingTasksQuery } from "../../engine/shard/queries/core-queries.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
 
@@ -54,7 +53,7 @@ export class IdempotentIds {
     for (const replica of routes.replicas()) {
       if (replica.id === own) continue;
       const id = keyedIdIn(create.baseId, replica.id, routes.shardCount);
-      if (replica.store.row(idRowKey(id, 0))) useExisting(create, id);
+      if (replica.hasKeyedTask(id)) useExisting(create, id);
     }
   }
 

@@ -15,7 +15,6 @@ import type { Grant } from "../../common/base/task/grant.ts";
 import { formatTaskId } from "../../common/base/task/id.ts";
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
-import type { TaskBlock } from "../../engine/queue/state/block.ts";
 import type { Query } from "../../engine/shard/queries/query.ts";
 import type { QueueState } from "../../engine/shard/queries/queue-counts.ts";
 import type { TaskRead } from "../../engine/shard/queries/task-reads.ts";
@@ -499,8 +498,8 @@ export class ShardRouter implements Router, ShardListener {
     return () => this.readyListeners.delete(tenant);
   }
 
-  finished(blocks: ReadonlySet<TaskBlock>): void {
-    this.reads.finished(blocks);
+  finished(blockKeys: Iterable<string>): void {
+    this.reads.finished(blockKeys);
   }
 
   changed(shard: Shard, topics: ReadonlySet<string>): void {

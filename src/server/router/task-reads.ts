@@ -10,7 +10,6 @@ import {
   shardOfTask,
   type TaskAddress,
 } from "../../common/base/task/id.ts";
-import { col, isPending, type TaskBlock, taskState } from "../../engine/queue/state/block.ts";
 import type { TaskRead } from "../../engine/shard/queries/task-reads.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { TaskReadArgs } from "./remote/remote-queries.ts";
@@ -206,16 +205,9 @@ export class TaskReads {
   }
 
   /** Wakes the reads that wait for tasks of these blocks. */
-  finished(blocks: ReadonlySet<TaskBlock>): void {
+  finished(blockKeys: Iterable<string>): void {
     if (this.waits.size === 0) return;
-    const wake = (key: string) => this.waits.get(key)?.forEach((notify) => void notify());
-    for (const block of blocks) {
-      wake(block.key);
-      for (let i = 0; block.ids !== null && i < block.count; i++) {
-        const state = block.get(col.STATE, i);
-        if (state !== taskState.ready && !isPending(state)) wake(block.addressOf(i).blockKey);
-      }
-    }
+    for (const key of blockKeys) for (const notify of this.waits.get(key) ?? []) notify();
   }
 
   /** Makes every waiting read check again. */
