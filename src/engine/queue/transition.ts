@@ -437,6 +437,7 @@ export class Transition {
   /** The delay lets most blocks go as a whole, and bounds how often the others are rewritten. */
   private scheduleErasure(): void {
     const { block, retentionChanges } = this;
+    block.erasedResultRow = 0;
     if (block.live === 0) this.endErasure();
     else if (block.eraseAt === 0) {
       const { eraseMs } = constants;
@@ -450,6 +451,7 @@ export class Transition {
     const { block } = this;
     if (block.eraseAt !== 0) addChange(this.retentionChanges, block.eraseAt, -1);
     block.eraseAt = 0;
+    block.erasedResultRow = 0;
     this.isChanged = true;
   }
 

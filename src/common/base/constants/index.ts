@@ -98,6 +98,8 @@ export const constants = {
   openBlocks: 1_024,
   /** A removed task's record and result are erased from a shared block after one to two such periods. */
   eraseMs: 60_000,
+  /** The bytes of results after which one command stops erasing. It reads them synchronously. */
+  eraseBytes: 4 * MiB,
   /** The highest `tenants.queues`. */
   queuesPerShard: 1_000_000,
   /** Undelivered changes of settings beyond which every further one needs capacity in a pool. */

@@ -11,7 +11,7 @@
 
 import { assert } from "../../../common/base/assert.ts";
 import { asBuffer } from "../../../common/base/bytes.ts";
-import { KiB } from "../../../common/base/constants/index.ts";
+import { constants, KiB } from "../../../common/base/constants/index.ts";
 import { isProvisional } from "../../../common/base/task/provisional-lease.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import type { ExpireCommand, ExpireResult } from "../command.ts";
@@ -192,12 +192,14 @@ export function expire(state: State, plan: ExpirePlan): ExpireResult {
     moveInOrder(state, timed);
     timed = [];
   }
+  let bytesLeft: number = constants.eraseBytes;
   for (const { blockKey, due } of plan.retention) {
     // A block that was planned for erasure may have lost its last task at an earlier time.
     const block = state.block(blockKey);
     if (block) removeFinished(state, block, due);
+    if (block?.eraseAt === due && bytesLeft > 0) bytesLeft -= eraseRemoved(state, block, bytesLeft);
   }
-  return { kind: "expired", count: plan.tasks, more: plan.more };
+  return { kind: "expired", count: plan.tasks, more: plan.more || bytesLeft <= 0 };
 }
 
 /** Replaces the delayed tasks by those of these index rows, unless they have moved since. */
@@ -317,7 +319,7 @@ function countCrash(state: State, block: TaskBlock, offset: number, isExcused: b
   return max > 0 && crashes >= max;
 }
 
-/** Removes the block's finished tasks whose retention ends at `due`, and erases what is due. */
+/** Removes the block's finished tasks whose retention ends at `due`. */
 function removeFinished(state: State, block: TaskBlock, due: number): void {
   const transition = new Transition(state, block);
   for (let i = 0; i < block.count; i++) {
@@ -325,5 +327,4 @@ function removeFinished(state: State, block: TaskBlock, due: number): void {
       transition.move(operations.retentionEnd, i, taskState.removed);
   }
   transition.commit();
-  if (block.eraseAt === due) eraseRemoved(state, block);
 }

@@ -56,28 +56,45 @@ export function updateTask(
 
 const emptyRecord = { maxAttempts: 0, delayMs: 0, runAtMs: 0, metadata: null };
 
-/** Empties the records and the results that a block's removed tasks have left beside the others'. */
-export function eraseRemoved(state: State, block: TaskBlock): void {
-  const cursor = new RecordCursor(storedRecords(state, block));
-  const out = new ByteWriter(cursor.end);
+/**
+ * Empties the records and the results that a block's removed tasks have left beside the others'.
+ * @param bytesMax - the bytes of results after which it stops; the erasure then stays due
+ * @returns the bytes of results that it has read
+ */
+export function eraseRemoved(state: State, block: TaskBlock, bytesMax: number): number {
+  if (block.erasedResultRow === 0) eraseRecords(state, block);
   const resultRows = new Map<number, Set<number>>();
   for (let i = 0; i < block.count; i++) {
-    cursor.next();
-    if (block.get(col.STATE, i) === taskState.removed) encodeRecordHeader(out, emptyRecord, 0);
-    else out.range(cursor.records, cursor.at - cursor.size, cursor.at);
     const reference = block.get(col.RESULT, i);
     const row = Math.floor(reference / 256);
-    if (row > 0) resultRows.set(row, (resultRows.get(row) ?? new Set()).add(reference % 256));
+    if (row > block.erasedResultRow)
+      resultRows.set(row, (resultRows.get(row) ?? new Set()).add(reference % 256));
   }
-  replaceRecords(state, block, out.copy());
-  for (const [number, indexes] of resultRows) {
+  state.touch(block);
+  let bytes = 0;
+  for (const [number, indexes] of [...resultRows].sort(([a], [b]) => a - b)) {
+    if (bytes >= bytesMax) return bytes;
     const before = state.requireRow(resultKey(number));
     const row = withOnlyItems(before, indexes);
     if (row.length < before.length) state.overlay.replace(resultKey(number), row);
+    block.erasedResultRow = number;
+    bytes += before.length;
   }
   const transition = new Transition(state, block);
   transition.endErasure();
   transition.commit();
+  return bytes;
+}
+
+function eraseRecords(state: State, block: TaskBlock): void {
+  const cursor = new RecordCursor(storedRecords(state, block));
+  const out = new ByteWriter(cursor.end);
+  for (let i = 0; i < block.count; i++) {
+    cursor.next();
+    if (block.get(col.STATE, i) === taskState.removed) encodeRecordHeader(out, emptyRecord, 0);
+    else out.range(cursor.records, cursor.at - cursor.size, cursor.at);
+  }
+  replaceRecords(state, block, out.copy());
 }
 
 function replaceRecords(state: State, block: TaskBlock, records: Buffer): void {

@@ -3,7 +3,8 @@
  * of most blocks change together, so a row takes about 60 bytes regardless of their number.
  *
  *   queue id u32, priority u8, count u16, created u48
- *   column count u8, repeatable u8, record bytes varint, erase time varint, arrival varint
+ *   column count u8, repeatable u8
+ *   record bytes, erase time, last erased result row and arrival, each a varint
  *   rules sized (task-rules.ts), empty if there are none
  *   workers: count varint, each UTF-8 sized
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
@@ -43,6 +44,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   out.u8(block.isRepeatable ? 1 : 0);
   out.varint(block.recordBytes);
   out.varint(block.eraseAt);
+  out.varint(block.erasedResultRow);
   out.varint(block.arrival);
   field.sizedOrNull.write(out, block.rules?.bytes ?? null);
   out.varint(block.workers.length);
@@ -109,6 +111,7 @@ export function decodeBlock(
   const isRepeatable = input.u8() === 1;
   const recordBytes = input.varint();
   const eraseAt = input.varint();
+  const erasedResultRow = input.varint();
   const arrival = input.varint();
   const encodedRules = field.sizedOrNull.read(input);
   const rules = encodedRules && readRules(encodedRules);
@@ -137,6 +140,7 @@ export function decodeBlock(
   });
   block.workers = workers;
   block.eraseAt = eraseAt;
+  block.erasedResultRow = erasedResultRow;
   block.live = count - block.countState(taskState.removed);
   block.saved = true;
   return block;
@@ -151,7 +155,7 @@ export function statesInRow(row: Buffer): number {
   input.bytes(5);
   const count = input.u16();
   input.bytes(8);
-  for (let i = 0; i < 3; i++) input.varint();
+  for (let i = 0; i < 4; i++) input.varint();
   input.sized();
   for (let workers = input.varint(); workers > 0; workers--) input.sized();
   // The first column is STATE.

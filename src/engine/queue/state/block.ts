@@ -182,6 +182,8 @@ export class TaskBlock {
   ids: Buffer | null;
   /** When the records and results of its removed tasks are erased; 0 = it holds none. */
   eraseAt = 0;
+  /** The last result row that an unfinished erasure has done; 0 = it has not begun. */
+  erasedResultRow = 0;
   /** Worker ids that the WORKER column refers to. */
   workers: string[] = [];
   recordBytes: number;

@@ -254,6 +254,7 @@ class BlocksRebuild {
       block.live--;
       // A time in the past: the first `expire` erases the record.
       block.eraseAt ||= block.createdAt;
+      block.erasedResultRow = 0;
     }
     this.report.duplicateIds += live - block.live;
     return block.live < live;

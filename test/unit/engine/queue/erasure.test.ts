@@ -1,6 +1,8 @@
 /** What a removed task has left in rows that it shared with others is erased within two minutes. */
+
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
+import { constants } from "../../../../src/common/base/constants/index.ts";
 import { prefixes } from "../../../../src/engine/queue/state/keys.ts";
 import { defaultSettings } from "../../../../src/engine/queue/state/state.ts";
 import { tenant } from "./driver.ts";
@@ -111,4 +113,25 @@ test("a task that joins a block after a removal survives the erasure, even with 
   await shard.advance(twoMinutes);
   equal(isStored(shard, "<0>"), false);
   deepEqual([shard.blockSizes(), await shard.drain()], [[3], [1, 2]]);
+});
+
+test("an erasure that must read many large results continues in further commands", async () => {
+  const shard = new KeyedShard();
+  await shard.add([0, 1, 2, 3, 4, 5]);
+  const grants = await shard.claim(queue, 6);
+  for (let n = 0; n < 6; n += 2) {
+    const items = grants.slice(n, n + 2).map((grant, i) => {
+      const result = `result <${n + i}>`.padEnd(i === 0 ? 0 : constants.eraseBytes);
+      return { ...grant, op: "complete", ms: 0, result, error: "" } as const;
+    });
+    await shard.run({ kind: "settle", tenant, worker: "w", items });
+    await shard.purge(grants[n] as Grant);
+  }
+  const stored = () => [0, 2, 4].filter((n) => isStored(shard, `result <${n}>`));
+  for (const left of [[2, 4], [4], []]) {
+    await shard.advance(twoMinutes);
+    deepEqual(stored(), left);
+    await shard.restart();
+  }
+  ok([1, 3, 5].every((n) => isStored(shard, `result <${n}>`)));
 });
