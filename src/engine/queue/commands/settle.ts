@@ -9,7 +9,6 @@ import { assert, unreachable } from "../../../common/base/assert.ts";
 import { asBuffer, DecodeError } from "../../../common/base/bytes.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { decodeProgressReport } from "../../../common/base/task/progress.ts";
-import { initialLeaseMs } from "../../../common/base/task/provisional-lease.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import { type SettleCommand, type SettleResult, settleOps } from "../command.ts";
 import type { ResultCodec } from "../module.ts";
@@ -315,6 +314,7 @@ class GroupSettler {
       if (block.get(col.LEASE, offset) === 0) this.markStarted(offset);
       const until = now + (reader.ms || block.get(col.LEASE, offset));
       transition.setDue(offset, until);
+      if (!block.isLeaseRenewed(offset)) this.markRenewed(offset);
       state.activities.of(block.queue, now).leases.renewed(block.get(col.UPDATED, offset));
       result.times[item] = state.wall.of(until);
       return;
@@ -360,8 +360,16 @@ class GroupSettler {
 
   /** The worker has the task after all: its report of the start was lost. */
   private markStarted(offset: number): void {
-    this.block.set(col.LEASE, offset, initialLeaseMs);
-    this.state.touch(this.block);
+    const { block } = this;
+    // Only a lease that was never renewed is marked, so it still has its claimed end.
+    block.set(col.LEASE, offset, block.get(col.DUE, offset) - block.get(col.UPDATED, offset));
+    this.state.touch(block);
+  }
+
+  private markRenewed(offset: number): void {
+    const { block, state } = this;
+    state.setOptional(block, col.RENEWED_TOKEN, offset, block.get(col.TOKEN, offset));
+    state.touch(block);
   }
 
   private nack(item: number, offset: number): void {

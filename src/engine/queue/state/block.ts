@@ -104,6 +104,8 @@ export const col = {
   FAILURE_REASON: 24,
   /** The `payloadDigest` that the task was created with; 0 = its payload was never replaced. */
   CREATED_DIGEST: 25,
+  /** The token of the last lease whose heartbeat set DUE to the claimed end; see `isLeaseRenewed`. */
+  RENEWED_TOKEN: 26,
 } as const;
 
 /** A task, by its block and its offset there. */
@@ -114,7 +116,7 @@ export interface TaskPlace {
 
 /** The number of columns that every block has. The optional ones are added on first use. */
 export const columnCount = 12;
-export const columnCountMax = 26;
+export const columnCountMax = 27;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;
@@ -392,8 +394,12 @@ export class TaskBlock {
     return found;
   }
 
-  /** A heartbeat moves DUE, but not UPDATED, which is the time of the claim. */
+  /**
+   * A heartbeat moves DUE, but not UPDATED, which is the time of the claim. The rare one that does
+   * not, as in the millisecond of the claim, sets RENEWED_TOKEN.
+   */
   isLeaseRenewed(offset: number): boolean {
+    if (this.getOptional(col.RENEWED_TOKEN, offset) === this.get(col.TOKEN, offset)) return true;
     const claimedUntil = this.get(col.UPDATED, offset) + this.get(col.LEASE, offset);
     return this.get(col.DUE, offset) !== claimedUntil;
   }

@@ -20,7 +20,7 @@ import type {
 } from "../../../engine/queue/limiters.ts";
 import { queuePool, remoteKeyPool, TenantCounts, valueBytes } from "../../../engine/queue/pools.ts";
 import { taskKeyOf } from "../../../engine/queue/rules.ts";
-import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
+import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { DueHeap } from "../../../engine/queue/state/due-heap.ts";
 import { clearClaimable, type Queue, setClaimable } from "../../../engine/queue/state/queue.ts";
 import type { ReadyList } from "../../../engine/queue/state/ready-list.ts";
@@ -855,8 +855,8 @@ function overtakes(block: TaskBlock, task: CostlyTask): boolean {
   const { index, id } = block.queue;
   if (index === null || id !== task.queueId || taskKeyOf(block) !== task.key) return false;
   for (let i = 0; i < block.count; i++) {
-    const seq = block.get(col.SEQ, i);
-    if (seq > 0 && seq < task.seq) return true;
+    const isReady = block.get(col.STATE, i) === taskState.ready;
+    if (isReady && block.get(col.SEQ, i) < task.seq) return true;
   }
   return false;
 }

@@ -3,11 +3,18 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import type { TaskFields } from "../../../../src/common/base/task/fields.ts";
 import { col } from "../../../../src/engine/queue/state/block.ts";
+import { limitersOf } from "../../../../src/server/features/limits/state.ts";
 import { Driver, tenant } from "./driver.ts";
 import { blockKeyOf, type Grant } from "./ops.ts";
 
 const queue = "mail";
 const placeOf = ({ key, offset, attempt }: Grant) => [key, offset, attempt];
+
+function columnOf(shard: Driver, grant: Grant | undefined, column: number): number {
+  const task = grant && shard.engine.find(grant);
+  ok(task);
+  return task.block.getOptional(column, task.offset);
+}
 
 /** Creates three blocks of three tasks, and prefetches the first block and two tasks more. */
 async function setUp(rules?: TaskFields) {
@@ -42,6 +49,24 @@ for (const rules of [undefined, { fairnessKey: "a" }]) {
   }
 }
 
+test("a heartbeat after the mark renews the lease for its claimed length", async () => {
+  const { shard, grants } = await setUp();
+  await shard.settle(grants[1], "markUnstarted");
+  await shard.advance(100);
+  await shard.settle(grants[1], "heartbeat");
+  equal(columnOf(shard, grants[1], col.DUE), shard.now + 10_001);
+});
+
+test("a heartbeat at the time of the claim shows that the task has started", async () => {
+  const { shard, grants } = await setUp();
+  const [first] = grants;
+  await shard.settle(first, "heartbeat");
+  await shard.restart();
+  await shard.settle(first, "markUnstarted");
+  await shard.advance(11_000);
+  equal(columnOf(shard, first, col.ATTEMPTS), 1);
+});
+
 test("the expiry of an unstarted lease is a release, unless the lease was ever renewed", async () => {
   const { shard, grants } = await setUp();
   const [unmarked, renewedBefore, renewedAfter, ...unstarted] = grants;
@@ -51,13 +76,41 @@ test("the expiry of an unstarted lease is a release, unless the lease was ever r
   await shard.settle(renewedAfter, "heartbeat");
   await shard.restart();
   await shard.advance(31_000);
-  const costOf = (grant: Grant | undefined) => {
-    const task = grant && shard.engine.find(grant);
-    ok(task);
-    const { block, offset } = task;
-    return [block.get(col.ATTEMPTS, offset), block.getOptional(col.CRASHES, offset)];
-  };
+  const costOf = (grant: Grant | undefined) =>
+    [col.ATTEMPTS, col.CRASHES].map((column) => columnOf(shard, grant, column));
   for (const grant of [unmarked, renewedBefore, renewedAfter]) deepEqual(costOf(grant), [1, 1]);
   for (const grant of unstarted) deepEqual(costOf(grant), [0, 0]);
   deepEqual((await shard.claim(queue, 2)).map(placeOf), unstarted.map(placeOf));
 });
+
+test("a prefetched task's former place does not end the saving for a costly task", async () => {
+  const { shard, grants } = await setUp({ cost: 3 });
+  await shard.run({ kind: "setLimit", tenant, name: "api", settings: { rate: 4 } });
+  await shard.setQueue(queue, { singleShard: true, limits: ["api"] });
+  equal((await shard.claim(queue, 2)).length, 1);
+  const { saving } = limitersOf(shard.engine.state);
+  equal(saving.size, 1);
+  await shard.settle(grants[0], "abandon");
+  equal(saving.size, 1);
+});
+
+for (const settings of [{ singleShard: true }, { ordered: true }]) {
+  for (const isRemoved of [false, true]) {
+    const change = `${JSON.stringify(settings)} is set${isRemoved ? " and removed" : ""}`;
+    test(`every prefetched task runs once if ${change} before it returns`, async () => {
+      const { shard, grants } = await setUp({ fairnessKey: "a" });
+      await shard.setQueue(queue, settings);
+      for (const grant of grants.slice(0, 2)) await shard.settle(grant, "release");
+      for (const grant of grants.slice(2)) await shard.settle(grant, "markUnstarted");
+      if (isRemoved) await shard.setQueue(queue, null);
+      await shard.restart();
+      await shard.advance(11_000);
+      for (let i = 0; i < 9; i++) {
+        const [grant] = await shard.claim(queue);
+        equal(grant?.attempt, 1);
+        await shard.settle(grant, "complete");
+      }
+      deepEqual(await shard.claim(queue), []);
+    });
+  }
+}
