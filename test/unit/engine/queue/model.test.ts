@@ -16,7 +16,15 @@ import { Model } from "./model/model.ts";
 import type { ModelQueue } from "./model/task.ts";
 import type { Op } from "./ops.ts";
 import { recordsOf } from "./ops.ts";
-import { type Event, type Step, steps, toOp, withOpenBlocks } from "./sequences.ts";
+import {
+  type Event,
+  type Step,
+  steps,
+  toOp,
+  withMoreLeases,
+  withOpenBlocks,
+  withPrefetch,
+} from "./sequences.ts";
 
 const startMs = 1_700_000_000_000;
 
@@ -129,7 +137,8 @@ class Pair {
         block.priorityOf(offset),
         block.getOptional(col.FAILURE_REASON, offset),
       ];
-      const { state, attempts, max, due, token, worker, leaseMs, updated, abandons } = task;
+      const { state, attempts, max, due, token, worker, updated, abandons } = task;
+      const leaseMs = task.isMarked ? 0 : task.leaseMs;
       const { startBy, crashes, priority } = task;
       const want = [state, attempts, max, due, token, worker, leaseMs, updated, abandons];
       want.push(startBy, crashes, priority, task.reason);
@@ -219,6 +228,29 @@ it("agrees with the model when keys are parked on disk", async (t) => {
   );
   const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(500));
   await fc.assert(any, { numRuns, includeErrorInReport: true });
+});
+
+it("agrees with the model when workers prefetch tasks and return them", async (t) => {
+  const { residentKeys } = constants;
+  t.after(() => void Object.assign(constants, { residentKeys }));
+  let returns = 0;
+  const any = fc.asyncProperty(
+    steps(60),
+    fc.constantFrom(tiny, some, plenty),
+    fc.constantFrom(residentKeys, residentKeys, 0, 1),
+    fc.boolean(),
+    async (all, options, max, sharesBlocks) => {
+      Object.assign(constants, { residentKeys: max });
+      const adapt = (op: Op) => withPrefetch(max < residentKeys ? withoutKeyRules(op) : op);
+      const pair = new Pair(options, adapt);
+      const changed = all.map(withMoreLeases);
+      await pair.runScenario(sharesBlocks ? changed.map(withOpenBlocks) : changed);
+      returns += pair.model.returns;
+    },
+  );
+  const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(700));
+  await fc.assert(any, { numRuns, includeErrorInReport: true });
+  assert.ok(returns > numRuns / 2, `${returns} tasks regained their places`);
 });
 
 it("counts a schedule's task as running again after a retry", async () => {

@@ -80,6 +80,30 @@ export function withOpenBlocks(step: Step): Step {
   return { ...step, action, dt, c: action < 9 && b % 8 !== 7 ? c - (c % 5) : c };
 }
 
+/** Changes a step so that more steps claim, settle, expire and change priorities. */
+export function withMoreLeases(step: Step): Step {
+  const { action, c, d } = step;
+  if (action === 32 && d % 2 === 0) return { ...step, c: c | 7 };
+  return action > 35 && action < 40 ? { ...step, action: pick([9, 18, 18, 28], d) } : step;
+}
+
+/** Makes every claim a prefetch, and most settles releases, marks and heartbeats. */
+export function withPrefetch(op: Op): Op {
+  if (op.kind === "claim") return { ...op, freeSlots: op.freeSlots ?? 1 };
+  if (op.kind !== "settle") return op;
+  const items = op.items.map((item) => {
+    const replacement = prefetchOps[item.op];
+    return replacement ? { ...item, op: replacement, ms: 0, result: null, error: "" } : item;
+  });
+  return { ...op, items };
+}
+
+const prefetchOps: { readonly [K in SettleOp]?: SettleOp } = {
+  complete: "release",
+  abandon: "markUnstarted",
+  postpone: "markUnstarted",
+};
+
 const tenants = ["acme", "bolt"];
 const queueNames = ["mail", "pdf", "sms"];
 const workers = ["w1", "w2", "w3"];
@@ -116,7 +140,8 @@ export function toOp(
     const worker = pick(workers, a >> 3);
     const usesDefaultLease = c % 3 === 0;
     const shared = { tenant, queues: pick(queues, b), count, bytesMax, leaseMs, worker };
-    return { kind: "claim", ...shared, usesDefaultLease, leavesSuspects: d % 3 === 0 };
+    const freeSlots = pick([undefined, undefined, count, 1, 0], (a >> 2) + (d >> 3));
+    return { kind: "claim", ...shared, usesDefaultLease, leavesSuspects: d % 3 === 0, freeSlots };
   }
   if (action < 27) return settleOp(step, model, lastTokens);
   if (action < 28) return { kind: "cancel", tenant, ...nameOf(step, model) };
@@ -337,6 +362,7 @@ const settleOps: readonly SettleOp[] = [
   "abandon",
   "release",
   "heartbeat",
+  "markUnstarted",
 ];
 
 /** ms; -1 = by the retry policy. */

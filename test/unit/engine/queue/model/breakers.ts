@@ -38,6 +38,13 @@ export class ModelBreakers {
     return count.until <= now && count.probe === 0 ? 1 : 0;
   }
 
+  /** Returns whether the queue's breaker is not closed, or one of its keys has a failure. */
+  restricts({ id }: ModelQueue): boolean {
+    return [...this.counts].some(
+      ([name, { until }]) => name.startsWith(`${id} `) && (name !== `${id} ` || until > 0),
+    );
+  }
+
   /**
    * Drops breakers that have been idle for too long, or that the settings no longer enable.
    * @param retimes - whether a changed open period applies to open breakers

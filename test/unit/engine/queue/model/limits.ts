@@ -327,6 +327,12 @@ export class ModelLimits {
     return isSpent || (tasks < Number.POSITIVE_INFINITY && this.leased(pool) >= tasks);
   }
 
+  /** Returns whether the queue's tasks must not wait in a worker's buffer. */
+  isLimited(queue: ModelQueue): boolean {
+    const hasLimit = this.limitsOf(queue).some(({ settings }) => settings !== null);
+    return hasLimit || this.breakers.restricts(queue);
+  }
+
   isOpen(queue: ModelQueue): boolean {
     if (this.breakers.free(queue, "", this.model.now) === 0) return false;
     return !this.allPools(queue).some((pool) => this.isClosed(pool));
@@ -372,10 +378,10 @@ export class ModelLimits {
    * Yields the groups of queues that a claim takes from until it is full. Within a priority, the
    * queues with unblocked tasks are ordered by id, starting after the queue that was served last.
    */
-  *inRoundRobin(wanted: ModelQueue[], op: Of<"claim">, left: Left) {
+  *inRoundRobin(wanted: () => ModelQueue[], op: Of<"claim">, left: Left) {
     const cursor = this.model.cursors.get(op.tenant) ?? 0;
     for (let priority = 9; priority >= 0; priority--) {
-      const some = wanted.filter(({ id }) => this.turns.has(`${id} ${priority}`));
+      const some = wanted().filter(({ id }) => this.turns.has(`${id} ${priority}`));
       const after = some.filter((queue) => queue.id > cursor);
       const all = [...after, ...some.filter((queue) => queue.id <= cursor)];
       const size = after.length >= op.count ? op.count : after.length + op.count;
@@ -496,7 +502,7 @@ export class ModelLimits {
   }
 }
 
-export interface ModelWalk {
+interface ModelWalk {
   /** Returns the next task; null if the claim gets no more from this queue. */
   next(): ModelTask | null;
   take(task: ModelTask): void;

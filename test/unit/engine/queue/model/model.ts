@@ -29,7 +29,7 @@ import { moveTasks, purge, retry, setPriority } from "./admin.ts";
 import { attemptOf } from "./breakers.ts";
 import { ClosedQueues } from "./closed.ts";
 import { ElectionModel } from "./election.ts";
-import { ModelLimits, type ModelWalk } from "./limits.ts";
+import { ModelLimits } from "./limits.ts";
 import { hasRoom, ModelOpenBlocks } from "./open-blocks.ts";
 import { ModelSchedules, specOf } from "./schedules.ts";
 import {
@@ -68,6 +68,8 @@ type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
 /** A new task, or the code with which it was refused. */
 type Created = ModelTask | number;
 
+const keepsLease = (op: SettleItem["op"]) => op === "heartbeat" || op === "markUnstarted";
+
 const erasedSize = sizeOf({ payload: "", max: 0, delayMs: 0, runAtMs: 0 });
 
 export class Model {
@@ -86,6 +88,8 @@ export class Model {
   created = 0;
   /** Orders tasks that became ready at the same time. */
   stamp = 0;
+  /** The number of tasks that have regained their places. */
+  returns = 0;
   readonly schedules = new ModelSchedules(this);
   readonly limits = new ModelLimits(this);
   readonly webhooks = new ModelWebhooks();
@@ -412,15 +416,22 @@ export class Model {
     let bytes = 0;
     let full = false;
     let last: ModelQueue | null = null;
-    for (const [priority, queues] of this.limits.inRoundRobin(wanted, op, left)) {
+    const { freeSlots = op.count } = op;
+    const needsSlot = (queue: ModelQueue) => freeSlots < op.count && this.limits.isLimited(queue);
+    const slotted = () => taken.filter(({ block }) => needsSlot(block.queue));
+    const slotsFor = (queue: ModelQueue) =>
+      needsSlot(queue) ? freeSlots - slotted().length : op.count;
+    const startable = () => wanted.filter((queue) => slotsFor(queue) > 0);
+    for (const [priority, queues] of this.limits.inRoundRobin(startable, op, left)) {
       if (taken.length === op.count || full) break;
-      let walks = queues.map((queue) => this.limits.walk(queue, priority, left));
+      let walks = queues.map((queue) => ({ queue, ...this.limits.walk(queue, priority, left) }));
       while (walks.length > 0 && taken.length < op.count && !full) {
         const most = Math.max(1, Math.floor((op.count - taken.length) / walks.length));
-        const going: ModelWalk[] = [];
+        const going: typeof walks = [];
         for (const readyTasks of walks) {
           if (taken.length === op.count || full) break;
-          let share = Math.min(most, op.count - taken.length);
+          let share = Math.min(most, op.count - taken.length, slotsFor(readyTasks.queue));
+          if (share === 0) continue;
           for (; share > 0 && !full; share--) {
             const task = readyTasks.next();
             if (!task) break;
@@ -442,9 +453,13 @@ export class Model {
       }
     }
     if (last && names?.length !== 1) this.cursors.set(op.tenant, last.id);
-    const grants = leaseTasks(this, op, taken, token);
+    const grants = leaseTasks(this, op, [...new Set([...slotted(), ...taken])], token);
     this.limits.claimed(taken, left);
     return { kind: "claimed", grants };
+  }
+
+  hasPlainPlace({ block, priority }: ModelTask): boolean {
+    return priority === block.priority && !this.limits.isLimited(block.queue);
   }
 
   private isSuspect(task: ModelTask | undefined): boolean {
@@ -466,7 +481,7 @@ export class Model {
         order = ++this.stamp;
       }
       const outcome = this.settleOne(op, item, order);
-      if (outcome.code !== 0 && item.op !== "heartbeat") this.confirm(op, item);
+      if (outcome.code !== 0 && !keepsLease(item.op)) this.confirm(op, item);
       return outcome;
     });
     return { kind: "settled", items };
@@ -507,8 +522,8 @@ export class Model {
 
   private settleHeld(task: ModelTask, item: SettleItem, order: number) {
     const { op, result, error } = item;
-    if (op !== "heartbeat") this.limits.breakers.ended(task, attemptOf(op), this.now);
-    if (op !== "release" && op !== "heartbeat") {
+    if (!keepsLease(op)) this.limits.breakers.ended(task, attemptOf(op), this.now);
+    if (op !== "release" && !keepsLease(op)) {
       task.startBy = 0;
       task.isStarted = true;
       task.crashes = 0;
@@ -537,21 +552,37 @@ export class Model {
         task.abandons = 0;
         this.comeBack(task, item.ms, order);
         return { time: item.ms, exhausted: 0 };
-      case "abandon":
-      case "release": {
-        if (op === "release") this.limits.corrected(task, 0);
+      case "abandon": {
         task.attempts--;
-        if (op === "abandon") task.abandons++;
-        const wait = op === "release" ? 0 : abandonWait(task.abandons);
+        const wait = abandonWait(++task.abandons);
         this.comeBack(task, wait, order);
         return { time: wait, exhausted: 0 };
       }
+      case "release":
+        this.limits.corrected(task, 0);
+        this.release(task, order);
+        return { time: 0, exhausted: 0 };
       case "heartbeat":
+        task.isRenewed = true;
+        task.isMarked = false;
         task.due = this.now + (item.ms || task.leaseMs);
         return { time: this.wall(task.due), exhausted: 0 };
       case "markUnstarted":
-        throw new Error("the model's workers do not prefetch");
+        task.isMarked = !task.isRenewed;
+        return { time: 0, exhausted: 0 };
     }
+  }
+
+  /** @param order - its position, unless it regains its former one */
+  private release(task: ModelTask, order: number): void {
+    task.attempts--;
+    if (task.formerOrder === 0 || !this.hasPlainPlace(task)) {
+      this.comeBack(task, 0, order);
+      return;
+    }
+    this.openBlocks.returning(task);
+    this.requeue(task, 0, task.formerOrder);
+    this.returns++;
   }
 
   private end(task: ModelTask, state: number, reason = 0): void {
@@ -565,13 +596,17 @@ export class Model {
   }
 
   comeBack(task: ModelTask, wait: number, order: number): void {
+    this.requeue(task, wait, order);
+    this.openBlocks.enqueued(task);
+  }
+
+  private requeue(task: ModelTask, wait: number, order: number): void {
     task.state = wait > 0 ? delayed : ready;
     task.follows.due = false;
     task.due = wait > 0 ? this.now + wait : 0;
     task.order = wait > 0 ? 0 : order;
     task.worker = "";
     task.updated = this.now;
-    this.openBlocks.enqueued(task);
   }
 
   private cancel(op: Of<"cancel">): Outcome {
@@ -632,18 +667,23 @@ export class Model {
   private wake({ due, block, tasks }: DueGroup): void {
     const leases = this.tasks().filter((t) => t.state === leased && t.block.queue === block.queue);
     const order = ++this.stamp;
+    // This includes the tasks that the command has released at an earlier due time.
+    const missed = block.tasks.filter((task) => mustStart(task) && task.startBy === due);
+    for (const task of missed) this.end(task, expired);
     for (const task of tasks) {
-      if (mustStart(task) && task.startBy === due) {
-        this.end(task, expired);
-        continue;
-      }
+      if (task.state > leased) continue;
       if (task.state === delayed) {
         this.comeBack(task, 0, order);
         continue;
       }
+      if (task.isMarked) {
+        this.limits.breakers.ended(task, "none", this.now);
+        this.release(task, order);
+        continue;
+      }
       const isExcused = task.trace?.op !== "expired" && leases.length > 64 && isAtRisk(task, 1);
       task.trace = { op: "expired", result: null, error: "" };
-      const isUnknown = task.leaseMs % 1000 === 1 && task.due === task.updated + task.leaseMs;
+      const isUnknown = task.leaseMs % 1000 === 1 && !task.isRenewed;
       const wasLost = isUnknown && task.attempts >= task.max;
       this.limits.breakers.ended(task, wasLost ? "none" : "failure", this.now);
       if (wasLost) {

@@ -49,6 +49,12 @@ export class ModelOpenBlocks {
     if (list && state === taskState.ready) list.lastOrder = list.block === block ? order : 0;
   }
 
+  /** Called before a task regains its former `order`. New tasks do not join one that all had left. */
+  returning({ block, formerOrder }: ModelTask): void {
+    const list = this.lists.get(`${block.queue.id} ${block.priority}`);
+    if (list?.lastOrder === formerOrder) list.lastOrder = this.lastOrderOf(block);
+  }
+
   /** Counts a group of keyed tasks, by the sizes of their records. */
   received(sizes: readonly number[]): void {
     for (const size of sizes) this.bytes += size + 160;

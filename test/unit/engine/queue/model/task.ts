@@ -38,10 +38,16 @@ export interface ModelTask {
   attempts: number;
   /** Position in its queue: tasks that become ready together get the same number. */
   order: number;
+  /** The `order` that it had before its last claim, if that was a prefetch; otherwise 0. */
+  formerOrder: number;
   due: number;
   token: number;
   worker: string;
   leaseMs: number;
+  /** Whether its last lease had a heartbeat. */
+  isRenewed: boolean;
+  /** Whether its last lease is marked as unstarted. */
+  isMarked: boolean;
   trace: Trace | null;
   updated: number;
   abandons: number;
@@ -241,10 +247,13 @@ export function newTask(
     state: waits ? taskState.delayed : taskState.ready,
     attempts: 0,
     order: waits ? 0 : order,
+    formerOrder: 0,
     due: waits ? at : 0,
     token: 0,
     worker: "",
     leaseMs: 0,
+    isRenewed: false,
+    isMarked: false,
     trace: null,
     updated: now,
     abandons: 0,
@@ -296,11 +305,12 @@ export function endPauses(queues: readonly ModelQueue[], now: number) {
 
 /** Leases the tasks of a claim. */
 export function leaseTasks(
-  { now }: { readonly now: number },
+  model: { readonly now: number; hasPlainPlace(task: ModelTask): boolean },
   op: Extract<Op, { kind: "claim" }>,
   taken: ModelTask[],
   token: number,
 ): Grant[] {
+  const { now } = model;
   // The tasks of one group are adjacent in the result.
   const groups = new Map<string, ModelTask[]>();
   for (const task of taken) {
@@ -316,11 +326,14 @@ export function leaseTasks(
     const until = now + leaseMs;
     task.state = taskState.leased;
     task.attempts++;
+    task.formerOrder = op.freeSlots !== undefined && model.hasPlainPlace(task) ? task.order : 0;
     task.order = 0;
     task.due = until;
     task.token = token;
     task.worker = op.worker;
     task.leaseMs = leaseMs;
+    task.isRenewed = false;
+    task.isMarked = false;
     task.updated = now;
     return { ...task.name, attempt: task.attempts, token, until };
   });
