@@ -100,8 +100,10 @@ export class Elector {
 export async function holderOf(
   electors: readonly Elector[],
 ): Promise<readonly [Elector, readonly Elector[]]> {
-  await until("one leads", () => electors.some(({ leads }) => leads));
-  const holder = electors.find(({ leads }) => leads) as Elector;
+  // A holder that is stopped before its first poll would report no period.
+  const holds = ({ leads, owned }: Elector) => leads && owned > 0;
+  await until("one leads", () => electors.some(holds));
+  const holder = electors.find(holds) as Elector;
   return [holder, electors.filter((one) => one !== holder)];
 }
 
