@@ -26,7 +26,6 @@ type Phase = (typeof phases)[number];
 /** A batch that discards everything. */
 const nullBatch: KvBatch = {
   put: () => undefined,
-  putTransient: () => undefined,
   del: () => undefined,
   ops: 0,
   bytes: 0,

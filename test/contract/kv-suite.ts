@@ -267,7 +267,7 @@ function lifecycle(
     }
     // The members that batches and maintenance need.
     const reach =
-      "constructor assertUsable write compact diskBytes rangeKeys setCompactor compaction deleted flush liveRows sizeOf writtenBytes";
+      "constructor assertUsable write compact diskBytes rangeKeys setCompactor compaction deleted flush liveRows sizeOf writtenBytes backgroundBatch eraseJournal putBetweenWrites";
     for (const name of reach.split(" ")) names.delete(name);
     const port = "batch close get getMany getSync range".split(" ");
     assert.deepEqual([...names].sort(), port);

@@ -210,10 +210,6 @@ class MemoryBatch implements KvBatch {
     this.bytes += key.length + record.length;
   }
 
-  putTransient(key: Buffer, value: Buffer): void {
-    this.put(key, value);
-  }
-
   del(key: Uint8Array): void {
     assert(!this.#done, "a batch is written once");
     this.#stored.push({ key: Buffer.from(key).toString("latin1"), record: null });

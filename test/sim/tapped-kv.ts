@@ -71,11 +71,6 @@ class TappedBatch implements KvBatch {
     this.batch.put(key, value);
   }
 
-  putTransient(key: Buffer, value: Buffer): void {
-    this.report(key, value);
-    this.batch.putTransient(key, value);
-  }
-
   private report(key: Uint8Array, value: Uint8Array): void {
     if (key[0] === logPrefix) {
       const index = readU64(Buffer.from(key).toString("latin1"), 1);

@@ -49,7 +49,7 @@ export interface CheckpointPressure {
   /** Too much data is unsaved, so applying pauses until `resume` is called. */
   readonly isOverfull: boolean;
   /** A checkpoint is due. It can only be taken between entries, at the end of a slice. */
-  readonly isReady: boolean;
+  readonly isDue: boolean;
   /** A checkpoint used most of this event-loop iteration, so applying continues in the next. */
   readonly usedIteration: boolean;
 }
@@ -188,11 +188,9 @@ export class EntryApplier {
       const pause = this.runSlice();
       const toMs = clock.monotonicMs();
       this.timedMs += toMs - this.timedFromMs;
-      // The checkpoint may take just as long, so it gets its own event-loop iteration.
-      const isLong = toMs - fromMs > constants.shardYieldMs;
-      this.isShort = !isLong;
-      const mayWait = pause === "done" || pause === "yield";
-      if (isLong && mayWait && this.deps.checkpoints().isReady) {
+      this.isShort = toMs - fromMs <= constants.shardYieldMs;
+      // A checkpoint is assembled after the responses have left, and not in a long slice's iteration.
+      if ((pause === "done" || pause === "yield") && this.deps.checkpoints().isDue) {
         this.runLater(() => {
           this.isImmediate = true;
           this.endSlice(pause);
@@ -245,7 +243,7 @@ export class EntryApplier {
       if (pause) return pause;
       this.entryOffset++;
       this.point = { index: entry.index, term: entry.term };
-      if (this.deps.checkpoints().isReady || clock.monotonicMs() > untilMs) return "yield";
+      if (this.deps.checkpoints().isDue || clock.monotonicMs() > untilMs) return "yield";
     }
   }
 

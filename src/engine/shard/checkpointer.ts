@@ -1,7 +1,7 @@
 /**
  * Schedules checkpoints and evicts cached rows after them. A checkpoint is due after a number of
- * changed rows, bytes or milliseconds (base/constants). It is written with the next entries, or by
- * itself if there are none. Only one is in flight, because the overlay has one frozen generation.
+ * changed rows, bytes or milliseconds (base/constants). It is written in the background, beside the
+ * commits of later entries. Only one is in flight, because the overlay has one frozen generation.
  */
 
 import type { LogIndex } from "../../common/base/brand.ts";
@@ -27,16 +27,14 @@ export interface CheckpointerDeps extends Pick<Effects, "clock" | "timers"> {
   readonly boundary: () => AppliedPoint | null;
   /** Adds the log compaction that the checkpoint allows to its batch. */
   readonly compactLog: (batch: KvBatch, applied: LogIndex) => void;
-  /** Returns whether the log retains many entries, which a later checkpoint may be able to delete. */
-  readonly isLogLarge: () => boolean;
+  /** Returns whether the log retains saved entries, and if so, whether a replica still needs all. */
+  readonly retainedLog: () => "none" | "needed" | "unneeded";
   /** Called when a checkpoint is durable. */
   readonly saved: () => void;
   /** Resumes applying if it was waiting for a checkpoint. */
   readonly resume: () => void;
-  /** Starts a batch without new entries, which calls `maybePut`. */
-  readonly writeNow: () => void;
-  /** Returns whether a write of entries is in flight. */
-  readonly isWriting: () => boolean;
+  /** Calls `fill` with a batch now, and `done` when that is durable. */
+  readonly write: (fill: (batch: KvBatch) => void, done: () => void) => void;
 }
 
 /** Ready lists scanned between two clock reads, at most 1 ms. */
@@ -81,11 +79,11 @@ export class Checkpointer {
   }
 
   /**
-   * Whether too much is unsaved while the next checkpoint waits for an in-flight write. Proposing
+   * Whether too much is unsaved while the next checkpoint waits for the previous one. Proposing
    * and applying pause in that case.
    */
   get isOverfull(): boolean {
-    if (!this.inFlight && !this.deps.isWriting()) return false;
+    if (!this.inFlight) return false;
     return this.unsavedBytes > this.deps.budget.overlayBytes || this.unsavedOps > this.opsMax;
   }
 
@@ -102,6 +100,7 @@ export class Checkpointer {
   /** Evicts cached rows and writes or schedules a checkpoint. Call after each apply slice. */
   poll(): void {
     const { state, clock, timers, budget } = this.deps;
+    if (this.isStopped) return;
     // Never evict while a command is still loading its blocks, or it might never get all of them.
     if (this.deps.boundary()) {
       if (this.savedBlocks) {
@@ -114,16 +113,15 @@ export class Checkpointer {
       if (state.windows.isTight) this.evictLists();
     }
     this.scheduleLogTrim();
-    if (this.unsavedOps === 0 && !this.isRequested) return;
+    if (this.unsavedOps === 0 && !this.isRequested && !this.isDue) return;
     if (this.firstChangeMs < 0) this.firstChangeMs = clock.monotonicMs();
-    if (this.isReady) {
-      this.deps.writeNow();
+    if (this.isDue) {
+      this.write();
       return;
     }
     this.timer ??= timers.after(constants.checkpointMs, () => {
       this.timer = null;
-      if (this.isDue()) this.deps.writeNow();
-      else this.poll();
+      this.poll();
     });
   }
 
@@ -137,12 +135,6 @@ export class Checkpointer {
     while (isUrgent() || (windows.isTight && clock.monotonicMs() < untilMs));
   }
 
-  /** Call when the last in-flight write completes. Writes a checkpoint that was waiting for it. */
-  written(): void {
-    this.poll();
-    this.deps.resume();
-  }
-
   /**
    * Requests a checkpoint even if no row has changed, for example after a membership change. Call
    * it while applying, so that `poll` follows.
@@ -152,44 +144,44 @@ export class Checkpointer {
   }
 
   /** Whether `poll` would write a checkpoint now. */
-  get isReady(): boolean {
-    return !this.deps.isWriting() && this.isDue();
-  }
-
-  private isDue(): boolean {
+  get isDue(): boolean {
     // There is no boundary inside an entry. The slice that finishes the entry checks again.
-    if (this.inFlight || this.firstChangeMs < 0 || !this.deps.boundary()) return false;
+    if (this.inFlight || !this.deps.boundary()) return false;
     const { clock, state } = this.deps;
     return (
       this.unsavedOps >= this.opsMax ||
       state.openBlocks.awaitsCheckpoint ||
       state.lastingRows >= constants.checkpointLongLivedRows ||
       this.unsavedBytes >= constants.checkpointBytes ||
-      clock.monotonicMs() - this.firstChangeMs >= constants.checkpointMs
+      (this.firstChangeMs >= 0 &&
+        clock.monotonicMs() - this.firstChangeMs >= constants.checkpointMs)
     );
   }
 
-  /**
-   * Adds a checkpoint to the batch if one is due.
-   * @returns a callback for when the batch is durable, or null if no checkpoint was added
-   */
-  maybePut(batch: KvBatch): (() => void) | null {
-    const applied = this.isDue() ? this.deps.boundary() : null;
-    return applied ? this.put(batch, applied) : null;
+  private write(): void {
+    const { state, hooks, collector } = this.deps;
+    const isSmall =
+      this.unsavedOps < constants.checkpointOpsMin && this.unsavedBytes < constants.checkpointBytes;
+    const { generation } = this;
+    this.deps.write(
+      (batch) => this.put(batch),
+      () => {
+        this.durable(generation);
+        // Its rows are garbage now. Large checkpoints imply full load, where rare collections are
+        // cheapest.
+        if (isSmall && hooks?.some((hook) => hook.prefersEarlyCollection?.(state)))
+          collector?.suggest();
+      },
+    );
   }
 
-  /** Adds the final checkpoint of a clean shutdown, whether or not it is due. */
-  putFinal(batch: KvBatch): void {
+  /** Adds a checkpoint to the batch, due or not, unless one is in flight or an entry is being applied. */
+  put(batch: KvBatch): void {
     const applied = this.inFlight ? null : this.deps.boundary();
-    if (applied) this.put(batch, applied);
-  }
-
-  private put(batch: KvBatch, applied: AppliedPoint): () => void {
+    if (!applied) return;
     const { state, clock, timers } = this.deps;
     const fromMs = clock.monotonicMs();
     const ops = this.unsavedOps;
-    const isSmall =
-      ops < constants.checkpointOpsMin && this.unsavedBytes < constants.checkpointBytes;
     const generation = this.generation++;
     this.inFlight = true;
     this.firstChangeMs = -1;
@@ -207,13 +199,6 @@ export class Checkpointer {
         this.usedIteration = false;
       });
     }
-    return () => {
-      this.durable(generation);
-      // Its rows are garbage now. Large checkpoints imply full load, where rare collections are
-      // cheapest.
-      if (isSmall && this.deps.hooks?.some((hook) => hook.prefersEarlyCollection?.(state)))
-        this.deps.collector?.suggest();
-    };
   }
 
   private durable(generation: number): void {
@@ -235,10 +220,11 @@ export class Checkpointer {
 
   /** Without further changes, the entries that were kept for followers would stay on disk. */
   private scheduleLogTrim(): void {
-    if (this.trimTimer !== null || this.isStopped || !this.deps.isLogLarge()) return;
-    this.trimTimer = this.deps.timers.after(constants.logTrimMs, () => {
+    const { timers, retainedLog } = this.deps;
+    if (this.trimTimer !== null || retainedLog() === "none") return;
+    this.trimTimer = timers.after(constants.logTrimMs, () => {
       this.trimTimer = null;
-      this.request();
+      if (retainedLog() === "unneeded") this.request();
       this.poll();
     });
   }

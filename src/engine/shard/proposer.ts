@@ -242,11 +242,6 @@ export class Proposer {
     return this.sharedLeft > 0;
   }
 
-  /** The size of the waiting commands. */
-  get bytes(): number {
-    return this.waitingBytes;
-  }
-
   get isEmpty(): boolean {
     return this.waitingCount === 0;
   }

@@ -319,13 +319,16 @@ export class LiveShard implements Shard, ShardData {
           this.consensus.retainedBytes(keep),
         );
       },
-      isLogLarge: () => this.log.isLarge,
-      saved: () => this.log.checkpointSaved(),
-      resume: () => this.applier.resume(),
-      writeNow: () => {
-        if (!this.closed) this.writer.writeNow();
+      retainedLog: () => {
+        if (!this.log.retainsSaved) return "none";
+        return this.consensus.neededFrom() > this.log.firstIndex() ? "unneeded" : "needed";
       },
-      isWriting: () => this.writer.isWriting,
+      saved: () => this.log.checkpointSaved(),
+      resume: () => {
+        this.applier.resume();
+        if (!this.proposer.isEmpty) this.scheduleFlush();
+      },
+      write: (fill, done) => this.writer.writeCheckpoint(fill, done),
     });
   }
 
@@ -337,7 +340,6 @@ export class LiveShard implements Shard, ShardData {
       vote: deps.vote,
       timers: deps.timers,
       durability: log.isShared(options.storeId) ? { kind: "always" } : options.durability,
-      maybeCheckpoint: (batch) => this.checkpointer.maybePut(batch),
       deliver: (responses, last) => {
         if (this.closed) return;
         if (last) this.fence.synced(last);
@@ -345,9 +347,7 @@ export class LiveShard implements Shard, ShardData {
       },
       delivered: () => {
         this.consensus.loop.pump();
-        if (this.writer.isWriting) return;
-        this.checkpointer.written();
-        this.flush();
+        if (!this.writer.isWriting) this.flush();
       },
       fatal: (error) => this.fail(error),
     });
@@ -504,12 +504,12 @@ export class LiveShard implements Shard, ShardData {
     if (this.proposer.isEmpty || !this.serving || this.closed) return;
     // During a leadership transfer, commands wait: they are proposed if it fails, else rerouted.
     if (this.consensus.raft.transferee !== NO_ONE) return;
-    // The slice after the checkpoint flushes again.
+    // The end of the checkpoint flushes again.
     if (this.checkpointer.isOverfull) return;
     // Keep the backlog in the proposer, which is fair to tenants, and not in the log, which is
     // FIFO.
     if (this.proposals.weight > this.proposer.weightMax) return;
-    if (this.isReplicating() || this.mustCheckpointFirst()) {
+    if (this.isReplicating()) {
       this.flushLater();
       return;
     }
@@ -521,18 +521,6 @@ export class LiveShard implements Shard, ShardData {
     const proposal = this.proposer.take(now);
     if (proposal) this.propose(proposal);
     else this.flushLater();
-  }
-
-  /**
-   * A checkpoint moves every unapplied entry from the journal into the store, which then holds its
-   * payloads twice. So a large entry follows a checkpoint that is about to be due. A replicated log
-   * is kept in the store anyway, and other tenants must not wait.
-   */
-  private mustCheckpointFirst(): boolean {
-    const { proposer, checkpointer, proposals } = this;
-    if (proposer.bytes < constants.largeEntryBytes || proposer.isShared) return false;
-    if (this.deps.link !== undefined || this.options.durability.kind !== "always") return false;
-    return checkpointer.unsavedBytes + proposals.weight >= constants.checkpointBytes;
   }
 
   /** Returns whether the last entry is likely to commit soon, so that the next one can still grow. */
@@ -685,9 +673,6 @@ export class LiveShard implements Shard, ShardData {
       this.backlog.readExpiring();
     }
     this.jobs.poll();
-    // Flush first, so that waiting commands share the checkpoint's write instead of queuing after
-    // it.
-    if (this.checkpointer.isReady) this.flush();
     this.checkpointer.poll();
     if (!this.proposer.isEmpty) this.scheduleFlush();
   }
@@ -729,7 +714,7 @@ export class LiveShard implements Shard, ShardData {
       (batch) => {
         // Entries may have been acknowledged since the buffer was last flushed.
         this.writer.putBuffered(batch);
-        this.checkpointer.putFinal(batch);
+        this.checkpointer.put(batch);
         if (this.tokens.isSafe) putCleanMark(batch);
       },
       () => undefined,

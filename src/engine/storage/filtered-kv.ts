@@ -120,17 +120,9 @@ class FilteredBatch implements KvBatch {
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
-    this.#putting(key).put(key, value);
-  }
-
-  putTransient(key: Buffer, value: Buffer): void {
-    this.#putting(key).putTransient(key, value);
-  }
-
-  #putting(key: Uint8Array): KvBatch {
     this.#keys.varint(key.length);
     this.#keys.range(key, 0, key.length);
-    return this.#batch;
+    this.#batch.put(key, value);
   }
 
   del(key: Uint8Array): void {

@@ -1,7 +1,7 @@
 /**
  * Group commit: the only writer of a store. At most one synced batch is in flight, and operations
  * that arrive meanwhile form the next batch. There is no timer: on an idle disk a write starts in
- * the same event-loop iteration.
+ * the same event-loop iteration. One background batch, a checkpoint, may be written beside them.
  *
  * States: idle → starting (the batch is written in a microtask) → writing → idle or writing. The
  * first error is final: it is passed to `onFatal`, and no callback runs afterwards. The in-flight
@@ -18,11 +18,11 @@ export interface GroupCommit {
    * Callbacks run in order. After a failure this does nothing, since the node is about to exit.
    */
   add(fill: (batch: KvBatch) => void, done: () => void): void;
-  /** Whether a write is in flight. */
-  readonly busy: boolean;
-  /** The operations and bytes in the next batch, for backpressure. */
-  readonly pendingOps: number;
-  readonly pendingBytes: number;
+  /**
+   * Like `add`, but later batches do not wait for this one, if the store supports that
+   * (`Kv.backgroundBatch`). It is still written after all earlier ones. At most one may be pending.
+   */
+  addInBackground(fill: (batch: KvBatch) => void, done: () => void): void;
   /**
    * Runs `work` while no write is in flight, so that it can read the store's files consistently. It
    * never runs after a failure.
@@ -66,23 +66,13 @@ class Writer implements GroupCommit {
   #waiting: Done[] = [];
   #spare: Done[] = [];
   #between: (() => void)[] = [];
+  /** Resolves after the callback of the background batch in flight. Never rejects. */
+  #background: Promise<void> | undefined;
   /** The reject functions of pending drains; at most a few, at shutdown. */
   readonly #rejects = new Set<(error: unknown) => void>();
 
   constructor(deps: GroupCommitDeps) {
     this.#deps = deps;
-  }
-
-  get busy(): boolean {
-    return this.#state === "writing";
-  }
-
-  get pendingOps(): number {
-    return this.#forming?.ops ?? 0;
-  }
-
-  get pendingBytes(): number {
-    return this.#forming?.bytes ?? 0;
   }
 
   add(fill: (batch: KvBatch) => void, done: Done): void {
@@ -100,21 +90,41 @@ class Writer implements GroupCommit {
     queueMicrotask(() => void this.#loop());
   }
 
-  betweenWrites(work: () => void): void {
-    if (this.#state === "failed") return;
-    if (this.#state !== "writing") {
-      work();
-      return;
+  addInBackground(fill: (batch: KvBatch) => void, done: Done): void {
+    const { kv } = this.#deps;
+    let batch: KvBatch | undefined;
+    this.add(
+      (forming) => {
+        batch = kv.backgroundBatch?.();
+        fill(batch ?? forming);
+      },
+      () => {
+        if (batch) this.#background = this.#writeInBackground(batch, done);
+        else done();
+      },
+    );
+  }
+
+  async #writeInBackground(batch: KvBatch, done: Done): Promise<void> {
+    try {
+      await this.#write(batch);
+      this.#background = undefined;
+      if (!this.#hasFailed()) done();
+    } catch (error) {
+      this.#fail(error);
     }
-    this.#between.push(work);
+  }
+
+  betweenWrites(work: () => void): void {
+    if (this.#state === "idle" && !this.#background) work();
+    else this.add(fillNothing, () => this.#between.push(work));
   }
 
   drain(): Promise<void> {
     if (this.#state === "failed") return Promise.reject(this.#failure);
-    if (this.#state === "idle") return Promise.resolve();
     return new Promise((resolve, reject) => {
       this.#rejects.add(reject);
-      this.add(fillNothing, () => {
+      this.betweenWrites(() => {
         this.#rejects.delete(reject);
         resolve();
       });
@@ -146,6 +156,9 @@ class Writer implements GroupCommit {
         for (const done of callers) done();
         callers.length = 0;
         this.#spare = callers;
+        if (this.#between.length === 0) continue;
+        await this.#background;
+        if (this.#hasFailed()) return;
         for (const work of this.#between.splice(0)) work();
       }
       this.#state = "idle";
@@ -154,7 +167,7 @@ class Writer implements GroupCommit {
     }
   }
 
-  /** Whether a caller's fill failed while the write was in flight. */
+  /** Whether a caller's fill or the other write failed while a write was in flight. */
   #hasFailed(): boolean {
     return this.#state === "failed";
   }
@@ -186,5 +199,5 @@ class Writer implements GroupCommit {
 }
 
 function fillNothing(): void {
-  // A drain adds no operations.
+  // The caller only waits for the earlier operations.
 }

@@ -10,12 +10,12 @@ import {
   journalName,
   journalOverhead,
   markKey,
-  nextTag,
   readJournal,
   saltBytes,
+  type TransientRow,
   writeJournalRecord,
 } from "./journal-format.ts";
-import { type Kv, type KvBatch, type KvRow, StorageError } from "./kv.ts";
+import { type Kv, type KvBatch, StorageError } from "./kv.ts";
 
 export interface JournalOptions {
   /** The file size. */
@@ -44,12 +44,12 @@ export async function replayJournal(
   onDamage: (text: string) => void = throwCorrupt,
 ): Promise<void> {
   const mark = decodeMark(store.getSync(markKey));
-  const { rows, damage } = readJournal(journalBytes(files, path), mark);
+  const { rows, nextNumber, damage } = readJournal(journalBytes(files, path), mark);
   if (damage !== null) onDamage(`${path}/${journalName}: ${damage}`);
   if (mark.fileBytes === 0 && rows.length === 0) return;
   const batch = store.batch();
   for (const { key, value } of rows) batch.put(key, value);
-  batch.put(markKey, encodeMark({ tag: mark.tag, fileBytes: 0 }));
+  batch.put(markKey, encodeMark({ salt: mark.salt, number: nextNumber, fileBytes: 0 }));
   await batch.write();
 }
 
@@ -57,14 +57,24 @@ function throwCorrupt(text: string): never {
   throw new StorageError("corrupt", text);
 }
 
+/** A record whose rows the store does not have yet. */
+export interface JournalRecord {
+  readonly number: number;
+  readonly offset: number;
+  readonly end: number;
+  readonly rows: readonly TransientRow[];
+}
+
 export class Journal {
+  /** The live records, oldest first. Their space must not be overwritten. */
+  readonly records: JournalRecord[] = [];
   readonly #options: JournalOptions;
   readonly #file: SlotFileHandle;
   readonly #salt = Buffer.alloc(saltBytes);
   readonly #scratch: ScratchBuffer;
-  #tag: Buffer;
-  /** The offset of the next record. The journal counts as full until the first lap begins. */
-  #offset: number;
+  #nextNumber: number;
+  /** Whether the store has a mark with this salt. Until then, the journal counts as full. */
+  #isMarked = false;
 
   /**
    * Opens the journal of a store that is up to date. A new file is filled with zeros, so later
@@ -82,35 +92,69 @@ export class Journal {
     options.random.fill(this.#salt);
     this.#options = options;
     this.#scratch = new ScratchBuffer(options.bytes);
-    this.#tag = decodeMark(store.getSync(markKey)).tag;
-    this.#offset = options.bytes;
+    this.#nextNumber = decodeMark(store.getSync(markKey)).number;
     this.#file = files.openSync(file);
   }
 
-  /** @param rowBytes - the total size of the keys and values */
-  hasCapacity(rows: number, rowBytes: number): boolean {
-    return this.#offset + recordBytes(rows, rowBytes) <= this.#options.bytes;
+  /**
+   * Returns the offset for a new record, or -1 if there is no room.
+   * @param rowBytes - the total size of the keys and values
+   */
+  offsetFor(rows: number, rowBytes: number): number {
+    const size = recordBytes(rows, rowBytes);
+    const { bytes } = this.#options;
+    if (!this.#isMarked || size > bytes) return -1;
+    const start = this.records[0]?.offset;
+    if (start === undefined) return 0;
+    const { end } = this.records.at(-1) as JournalRecord;
+    if (start >= end) return end + size <= start ? end : -1;
+    if (end + size <= bytes) return end;
+    return size <= start ? 0 : -1;
   }
 
   /**
    * Writes and syncs one record. Returns undefined if that was done synchronously.
    * @throws StorageError io
    */
-  append(rows: readonly KvRow[], rowBytes: number): Promise<void> | undefined {
-    const record = this.#scratch.take(recordBytes(rows.length, rowBytes));
-    const offset = this.#offset;
-    writeJournalRecord(record, this.#tag, offset, rows);
-    this.#offset += record.length;
+  append(
+    offset: number,
+    rows: readonly TransientRow[],
+    rowBytes: number,
+  ): Promise<void> | undefined {
+    const bytes = this.#scratch.take(recordBytes(rows.length, rowBytes));
+    const record = { number: this.#nextNumber++, offset, end: offset + bytes.length, rows };
+    writeJournalRecord(bytes, this.#salt, record, rows);
+    this.records.push(record);
     const { inline } = this.#options;
-    return inline ? inline.write(this.#file, offset, record) : this.#file.write(offset, record);
+    return inline ? inline.write(this.#file, offset, bytes) : this.#file.write(offset, bytes);
   }
 
-  /** @param batch - holds all rows of the journal, and must be durable before the next append */
-  beginLap(batch: KvBatch): void {
-    if (this.#offset === 0) return;
-    this.#tag = nextTag(this.#tag, this.#salt);
-    this.#offset = 0;
-    batch.put(markKey, encodeMark({ tag: this.#tag, fileBytes: this.#options.bytes }));
+  /**
+   * Adds the mark to a batch that holds the rows of the oldest `count` records.
+   * @param isAwaited - whether later records follow the batch. It then takes a number itself, so
+   *   that its loss leaves a gap.
+   */
+  putMark(batch: KvBatch, count: number, isAwaited: boolean): void {
+    if (isAwaited) this.#nextNumber++;
+    const number = this.records[count]?.number ?? this.#nextNumber;
+    batch.put(markKey, encodeMark({ salt: this.#salt, number, fileBytes: this.#options.bytes }));
+  }
+
+  /** Frees the oldest `count` records, once the batch with their rows and the mark is durable. */
+  release(count: number): void {
+    this.#isMarked = true;
+    this.records.splice(0, count);
+  }
+
+  /** Overwrites everything but the live records with zeros. @throws StorageError io */
+  erase(): void {
+    const zero = (from: number, to: number) => this.#file.writeSync(from, Buffer.alloc(to - from));
+    let at = 0;
+    for (const { offset, end } of this.records.toSorted((a, b) => a.offset - b.offset)) {
+      if (offset > at) zero(at, offset);
+      at = end;
+    }
+    zero(at, this.#options.bytes);
   }
 
   close(): void {

@@ -1,45 +1,52 @@
 /**
  * A store with a journal in front of it. A batch of only transient rows (`KvBatch.putTransient`)
- * costs one write and one sync of a preallocated file, and its rows stay in memory. The next
- * regular batch moves them into the store, except those that it overwrites or deletes, and restarts
- * the journal.
+ * costs one write and one sync of a preallocated file, and its rows stay in memory. A regular batch
+ * moves them into the store, except those that it overwrites or deletes, and so frees their records.
+ *
+ * The journal keeps accepting batches while a background batch is written (`Kv.backgroundBatch`).
+ * Such a batch also leaves the newest records in the journal, because the next one will probably
+ * delete their rows, which then never reach the store.
  *
  * States: open → failed (first error of any write or read) → closed, or open → closed.
  */
 import { assert } from "../../common/base/assert.ts";
 import type { Files } from "./files.ts";
 import { Journal, type JournalOptions } from "./journal.ts";
+import type { TransientRow } from "./journal-format.ts";
 import { type Kv, type KvBatch, type KvRange, type KvRow, StorageError } from "./kv.ts";
 
 /**
  * @param store - a store whose journal has been replayed; it is closed with the returned one
  * @param path - the store's directory. The journal file is created with the first transient row.
  */
-export function withJournal(files: Files, path: string, store: Kv, options: JournalOptions): Kv {
+export function withJournal(
+  files: Files,
+  path: string,
+  store: Kv,
+  options: JournalOptions,
+): JournaledKv {
   return new JournaledKv(store, () => new Journal(files, path, store, options));
 }
 
-class JournaledKv implements Kv {
+export class JournaledKv implements Kv {
   readonly #store: Kv;
   /** Flags the first bytes of transient keys, so that other keys skip the lookup. */
   readonly #transientPrefixes = new Uint8Array(256);
   readonly #openJournal: () => Journal;
-  readonly #host: BatchHost;
   #journal: Journal | null = null;
   /** Durable rows that are not in the store yet, by key. Limited by the journal's size. */
-  #rows = new Map<string, KvRow>();
+  readonly #rows = new Map<string, TransientRow>();
+  /** The number of oldest records that the last background batch has left in the journal. */
+  #leftRecords = 0;
   #failure: StorageError | null = null;
   #isWriting = false;
-  #lastWrite: Promise<void> | undefined;
+  #lastAppend: Promise<void> | undefined;
+  /** The write of the store that is in flight. */
+  #storeWrite: Promise<void> | undefined;
 
   constructor(store: Kv, openJournal: () => Journal) {
     this.#store = store;
     this.#openJournal = openJournal;
-    this.#host = {
-      store,
-      transientPrefixes: this.#transientPrefixes,
-      write: (batch) => this.#write(batch),
-    };
   }
 
   get compaction(): Kv["compaction"] {
@@ -47,9 +54,8 @@ class JournaledKv implements Kv {
   }
 
   #journaledValue(key: Uint8Array): Buffer | undefined {
-    return mayBeTransient(this.#transientPrefixes, key)
-      ? this.#rows.get(keyString(key))?.value
-      : undefined;
+    const row = mayBeTransient(this.#transientPrefixes, key) && this.#rows.get(keyString(key));
+    return row ? Buffer.concat(row.parts) : undefined;
   }
 
   getSync(key: Uint8Array): Buffer | undefined {
@@ -86,30 +92,86 @@ class JournaledKv implements Kv {
 
   batch(): KvBatch {
     this.#assertUsable();
-    return new JournaledBatch(this.#host);
+    return new JournaledBatch(this.#store, this.#transientPrefixes, this.#write);
   }
 
-  async #write(batch: JournaledBatch): Promise<void> {
+  backgroundBatch(): KvBatch {
+    this.#assertUsable();
+    return new JournaledBatch(this.#store, this.#transientPrefixes, this.#writeInBackground);
+  }
+
+  readonly #write = async (batch: JournaledBatch): Promise<void> => {
     this.#assertUsable();
     assert(!this.#isWriting, "one write in flight per store", batch.ops);
     const { transientRows, transientBytes } = batch;
     this.#isWriting = true;
     try {
       if (transientRows.length > 0) this.#journal ??= this.#openJournal();
-      if (batch.isTransient && this.#journal?.hasCapacity(transientRows.length, transientBytes)) {
-        this.#lastWrite = this.#journal.append(transientRows, transientBytes);
-        if (this.#lastWrite) await this.#lastWrite;
-        for (const row of transientRows) this.#rows.set(keyString(row.key), row);
-      } else {
-        const merged = batch.mergedWith(this.#rows);
-        this.#journal?.beginLap(merged);
-        await merged.write();
-        this.#rows = new Map();
-      }
+      if (this.#storeWrite && this.#offsetFor(batch) < 0) await this.#storeWrite;
+      const offset = this.#offsetFor(batch);
+      if (offset < 0)
+        return await this.#writeStore(batch, this.#journal?.records.length ?? 0, true);
+      this.#lastAppend = this.#journal?.append(offset, transientRows, transientBytes);
+      if (this.#lastAppend) await this.#lastAppend;
+      for (const row of transientRows) this.#rows.set(keyString(row.key), row);
     } catch (error) {
       this.#fail(error);
     } finally {
       this.#isWriting = false;
+    }
+  };
+
+  /** Returns -1 unless the batch can go to the journal now. */
+  #offsetFor({ isTransient, transientRows, transientBytes }: JournaledBatch): number {
+    this.#assertUsable();
+    return isTransient
+      ? (this.#journal?.offsetFor(transientRows.length, transientBytes) ?? -1)
+      : -1;
+  }
+
+  readonly #writeInBackground = async (batch: JournaledBatch): Promise<void> => {
+    this.#assertUsable();
+    assert(!this.#isWriting && !this.#storeWrite, "no write in flight", batch.ops);
+    const records = this.#journal?.records ?? [];
+    // Replaying a record would undo the batch's change of one of its rows.
+    const changed = records.findLastIndex(({ rows }) => rows.some((row) => batch.replaces(row)));
+    await this.#writeStore(batch, Math.max(changed + 1, this.#leftRecords), false).catch(
+      this.#fail,
+    );
+  };
+
+  /**
+   * Writes a batch to the store, with the rows of the oldest `count` records.
+   * @param isAwaited - whether the next batch waits for this one
+   */
+  #writeStore(batch: JournaledBatch, count: number, isAwaited: boolean): Promise<void> {
+    const journal = this.#journal;
+    const records = journal?.records ?? [];
+    const moved = records
+      .slice(0, count)
+      .flatMap(({ rows }) => rows.filter((row) => this.#rows.get(keyString(row.key)) === row));
+    const merged = batch.mergedWith(moved);
+    journal?.putMark(merged, count, isAwaited);
+    this.#leftRecords = records.length - count;
+    this.#storeWrite = merged.write().then(() => {
+      this.#storeWrite = undefined;
+      journal?.release(count);
+      for (const row of moved) {
+        const name = keyString(row.key);
+        if (this.#rows.get(name) === row) this.#rows.delete(name);
+      }
+    });
+    return this.#storeWrite;
+  }
+
+  /** Removes what earlier batches have left in the journal's file. @throws StorageError io */
+  eraseJournal(): void {
+    this.#assertUsable();
+    try {
+      this.#journal ??= this.#openJournal();
+      this.#journal.erase();
+    } catch (error) {
+      this.#fail(error);
     }
   }
 
@@ -117,7 +179,7 @@ class JournaledKv implements Kv {
     if (this.#failure?.code === "closed") return;
     this.#failure = new StorageError("closed", "the store is closed");
     // A write error is reported to the write's caller.
-    await Promise.allSettled([this.#lastWrite]);
+    await Promise.allSettled([this.#lastAppend]);
     await this.#store.close();
     this.#journal?.close();
   }
@@ -133,23 +195,25 @@ class JournaledKv implements Kv {
   };
 }
 
-interface BatchHost {
-  readonly store: Kv;
-  readonly transientPrefixes: Uint8Array;
-  write(batch: JournaledBatch): Promise<void>;
-}
-
 class JournaledBatch implements KvBatch {
-  readonly transientRows: KvRow[] = [];
+  readonly transientRows: TransientRow[] = [];
   transientBytes = 0;
-  readonly #kv: BatchHost;
+  readonly #store: Kv;
+  readonly #transientPrefixes: Uint8Array;
+  readonly #write: (batch: JournaledBatch) => Promise<void>;
   /** The store batch for regular operations, created on demand. */
   #regular: KvBatch | null = null;
   /** Regular keys that may also be transient, each with the number of transient rows before it. */
   #replaced: Map<string, number> | null = null;
 
-  constructor(kv: BatchHost) {
-    this.#kv = kv;
+  constructor(
+    store: Kv,
+    transientPrefixes: Uint8Array,
+    write: (batch: JournaledBatch) => Promise<void>,
+  ) {
+    this.#store = store;
+    this.#transientPrefixes = transientPrefixes;
+    this.#write = write;
   }
 
   get isTransient(): boolean {
@@ -164,10 +228,11 @@ class JournaledBatch implements KvBatch {
     return this.transientBytes + (this.#regular?.bytes ?? 0);
   }
 
-  putTransient(key: Buffer, value: Buffer): void {
-    this.#kv.transientPrefixes[key[0] ?? 0] = 1;
-    this.transientRows.push({ key, value });
-    this.transientBytes += key.length + value.length;
+  putTransient(key: Buffer, parts: readonly Buffer[]): void {
+    this.#transientPrefixes[key[0] ?? 0] = 1;
+    this.transientRows.push({ key, parts });
+    this.transientBytes += key.length;
+    for (const part of parts) this.transientBytes += part.length;
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
@@ -179,28 +244,32 @@ class JournaledBatch implements KvBatch {
   }
 
   #replacing(key: Uint8Array): KvBatch {
-    if (mayBeTransient(this.#kv.transientPrefixes, key)) {
+    if (mayBeTransient(this.#transientPrefixes, key)) {
       this.#replaced ??= new Map();
       this.#replaced.set(keyString(key), this.transientRows.length);
     }
-    this.#regular ??= this.#kv.store.batch();
+    this.#regular ??= this.#store.batch();
     return this.#regular;
   }
 
+  /** Returns whether the batch overwrites or deletes a row of an earlier batch. */
+  replaces({ key }: TransientRow): boolean {
+    return this.#replaced?.has(keyString(key)) === true;
+  }
+
   /** Returns a store batch with the effect of the earlier rows followed by this batch. */
-  mergedWith(earlier: ReadonlyMap<string, KvRow>): KvBatch {
-    const merged = this.#regular ?? this.#kv.store.batch();
-    for (const [name, { key, value }] of earlier) {
-      if (!this.#replaced?.has(name)) merged.put(key, value);
-    }
-    for (const [i, { key, value }] of this.transientRows.entries()) {
-      if (i >= (this.#replaced?.get(keyString(key)) ?? 0)) merged.put(key, value);
+  mergedWith(earlier: readonly TransientRow[]): KvBatch {
+    const merged = this.#regular ?? this.#store.batch();
+    for (const row of earlier)
+      if (!this.replaces(row)) merged.put(row.key, Buffer.concat(row.parts));
+    for (const [i, { key, parts }] of this.transientRows.entries()) {
+      if (i >= (this.#replaced?.get(keyString(key)) ?? 0)) merged.put(key, Buffer.concat(parts));
     }
     return merged;
   }
 
   write(): Promise<void> {
-    return this.#kv.write(this);
+    return this.#write(this);
   }
 
   async discard(): Promise<void> {

@@ -57,12 +57,12 @@ export interface KvRange {
 export interface KvBatch {
   put(key: Uint8Array, value: Uint8Array): void;
   /**
-   * Like `put`, for a row that is soon overwritten or deleted, such as a Raft log entry. A
-   * journaled store writes a batch of such rows faster (journaled-kv.ts). The buffers are not
-   * copied and must not be modified. Range reads must not cover the row until the store is
-   * reopened.
+   * Like `put`, for a row that is soon overwritten or deleted, such as a Raft log entry. Only a
+   * journaled store has it, and writes a batch of such rows faster (journaled-kv.ts). The value is the
+   * concatenation of `parts`. The buffers are not copied and must not be modified. Range reads must
+   * not cover the row until the store is reopened.
    */
-  putTransient(key: Buffer, value: Buffer): void;
+  putTransient?(key: Buffer, parts: readonly Buffer[]): void;
   del(key: Uint8Array): void;
   /** The operations and bytes added so far. */
   readonly ops: number;
@@ -75,6 +75,9 @@ export interface KvBatch {
   /** Discards the batch without writing it. */
   discard(): Promise<void>;
 }
+
+/** The key of the wall time (f64, ms) before which everything deleted has left the store's files. */
+export const compactedKey = Buffer.from("Mcompacted", "latin1");
 
 /** An operator's control over the compaction of a store. */
 export interface CompactionControl {
@@ -100,6 +103,11 @@ export interface Kv {
    */
   range(range: KvRange): Promise<KvRow[]>;
   batch(): KvBatch;
+  /**
+   * Returns a batch whose write does not delay later batches of transient rows. Its write starts while
+   * no other is in flight. Later batches must not depend on it, and may survive a crash that it does not.
+   */
+  backgroundBatch?(): KvBatch;
   /** Waits for the in-flight write, then closes. No further calls are allowed. */
   close(): Promise<void>;
 }

@@ -170,7 +170,6 @@ class VolatileKv implements Kv {
       ops: 0,
       bytes: 0,
       put: add,
-      putTransient: add,
       del: (key: Uint8Array) => add(key),
       discard: async () => undefined,
       write: async () => {

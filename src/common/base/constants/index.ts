@@ -159,8 +159,6 @@ export const constants = {
   entryCommands: 4096,
   /** Bytes of one log entry, unless one command is larger. */
   entryBytes: 4 * MiB,
-  /** From this size on, a separate sync costs less than writing an entry to the store too. */
-  largeEntryBytes: 256 * KiB,
   /** Size at which a create or settle command stops accepting items, so that entries stay small. */
   draftBytes: 1 * MiB,
   /** Bytes of entries in one append to a follower, unless one entry is larger. */
@@ -208,8 +206,7 @@ export const constants = {
    * … if it responded within this time. A follower that was down for longer receives a snapshot.
    */
   logKeepMs: 60_000,
-  /** While that log is larger than this, a quiet shard tries to compact it at this interval. */
-  logTrimBytes: 1 * MiB,
+  /** Interval at which a quiet shard tries to compact that log. */
   logTrimMs: 5_000,
   /**
    * Size of a store's write buffer; two may be in memory at once. 32 MiB keeps level 0 below the 8
@@ -220,16 +217,18 @@ export const constants = {
   /** Memory of a node's filters of absent keys (engine/storage/key-filter.ts), for about 30 million keys. */
   filterBytes: 64 * MiB,
   /**
-   * Total journal size of a node, and the minimum per shard. It holds the entries between two
+   * Total journal size of a node, and the minimum per shard. It holds the entries of up to three
    * checkpoints.
    */
-  journalBytes: 2 * MiB,
+  journalBytes: 8 * MiB,
   journalBytesMin: 128 * KiB,
   /** Table files that a store keeps open and memory-mapped. LevelDB's minimum is 64. */
   openTables: 64,
   /** Interval at which a store's compactor polls, and the minimum between its regular surveys. */
   compactCheckMs: 1_000,
   compactRoundMs: 5_000,
+  /** Interval at which a whole store is rewritten, so that no deleted payload stays on disk. */
+  compactAllMs: 7 * 24 * 3_600_000,
   /**
    * Bytes compacted in one range: about a second's work, excluding the new tables that each range
    * includes.

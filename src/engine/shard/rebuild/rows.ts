@@ -7,7 +7,7 @@ import { UnsupportedFormatError } from "../../../common/base/unsupported-format.
 import type { ModuleRegistry } from "../../queue/registry.ts";
 import { keyBytes, prefixes } from "../../queue/state/keys.ts";
 import { markKey } from "../../storage/journal-format.ts";
-import type { Kv } from "../../storage/kv.ts";
+import { compactedKey, type Kv } from "../../storage/kv.ts";
 import { forEachRow, stateKey } from "../checkpoint.ts";
 import { cleanKey } from "../recovery.ts";
 import { commitKey, logStartKey } from "../replication/log-store.ts";
@@ -20,7 +20,7 @@ export interface OtherRowsReport {
   readonly unknownRows: number;
 }
 
-const metaKeys = [stateKey, logStartKey, commitKey, cleanKey, markKey].map((key) =>
+const metaKeys = [stateKey, logStartKey, commitKey, cleanKey, markKey, compactedKey].map((key) =>
   key.toString("latin1"),
 );
 

@@ -22,11 +22,9 @@ export interface AppendWriterDeps {
   readonly vote: VoteFile;
   readonly timers: Timers;
   readonly durability: Durability;
-  /** Adds a checkpoint to the batch if one is due. Returns a callback for when it is durable. */
-  readonly maybeCheckpoint: (batch: KvBatch) => (() => void) | null;
   /** Receives the responses of durable writes in order; `last` is their last synced entry. */
   readonly deliver: (responses: readonly RaftMessage[], last: Entry | null) => void;
-  /** Called after deliveries and after a batch without new entries, so waiting work can resume. */
+  /** Called after deliveries, so waiting work can resume. */
   readonly delivered: () => void;
   readonly fatal: (error: unknown) => void;
 }
@@ -42,7 +40,7 @@ interface PendingWrite {
 export class AppendWriter {
   private readonly deps: AppendWriterDeps;
   private readonly pending: PendingWrite[] = [];
-  private buffered = new BufferedOps();
+  private readonly buffered = new BufferedOps();
   private flushTimer: TimerHandle | null = null;
   private commit: LogIndex;
   private durability: Durability;
@@ -101,7 +99,7 @@ export class AppendWriter {
       });
       return;
     }
-    this.add(
+    this.deps.commit.add(
       (batch) => log.append(batch, entries, this.commit),
       () => {
         pending.entriesDone = true;
@@ -110,18 +108,10 @@ export class AppendWriter {
     );
   }
 
-  private add(fill: (batch: KvBatch) => void, done: () => void): void {
-    let checkpointDone: (() => void) | null = null;
-    this.deps.commit.add(
-      (batch) => {
-        fill(batch);
-        checkpointDone = this.deps.maybeCheckpoint(batch);
-      },
-      () => {
-        checkpointDone?.();
-        done();
-      },
-    );
+  /** Writes a checkpoint after all entries so far. Later entries do not wait for it. */
+  writeCheckpoint(fill: (batch: KvBatch) => void, done: () => void): void {
+    this.flushBuffered();
+    this.deps.commit.addInBackground(fill, done);
   }
 
   /** Flushes the buffered entries. Resolves when all writes are durable. */
@@ -133,16 +123,10 @@ export class AppendWriter {
   private flushBuffered(): void {
     this.flushTimer?.cancel();
     this.flushTimer = null;
-    if (!this.buffered.isEmpty) this.writeNow();
-  }
-
-  /** Writes a batch with only the buffered entries and a checkpoint, if one is due. */
-  writeNow(): void {
-    const { buffered } = this;
-    this.buffered = new BufferedOps();
-    this.add(
-      (batch) => buffered.moveTo(batch),
-      () => this.deps.delivered(),
+    if (this.buffered.isEmpty) return;
+    this.deps.commit.add(
+      (batch) => this.buffered.moveTo(batch),
+      () => undefined,
     );
   }
 
@@ -183,11 +167,6 @@ class BufferedOps {
 
   put(key: Uint8Array, value: Uint8Array): void {
     this.ops.push({ key, value });
-  }
-
-  /** These writes are too infrequent to benefit from the journal. */
-  putTransient(key: Buffer, value: Buffer): void {
-    this.put(key, value);
   }
 
   del(key: Uint8Array): void {

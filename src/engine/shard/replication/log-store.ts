@@ -167,10 +167,9 @@ export class LogStore implements LogReader {
     return this.saved;
   }
 
-  /** Whether the retained entries are worth a checkpoint that only compacts them. */
-  get isLarge(): boolean {
-    const isEvicted = this.memoryFirst > this.compactedIndex + 1;
-    return isEvicted || this.bytesInMemory > constants.logTrimBytes;
+  /** Whether entries that the last checkpoint covers are retained for other replicas. */
+  get retainsSaved(): boolean {
+    return this.compactedIndex < (this.saved?.index ?? 0);
   }
 
   /** Records that the checkpoint of the last compaction is durable. */
@@ -212,7 +211,7 @@ export class LogStore implements LogReader {
   append(batch: LogBatch, entries: readonly Entry[], commit: LogIndex): void {
     const first = entries[0];
     if (!first) return;
-    batch.putTransient(commitKey, keyBytes(u64String(commit)));
+    putTransient(batch, commitKey, [keyBytes(u64String(commit))]);
     const last = this.lastIndex();
     assert(
       first.index <= last + 1 && first.index > this.compactedIndex,
@@ -233,7 +232,7 @@ export class LogStore implements LogReader {
       }
     }
     for (const entry of entries) {
-      batch.putTransient(entryKey(entry.index), encodeLogEntry(entry));
+      putTransient(batch, entryKey(entry.index), [entryHeader(entry), entry.data]);
       this.entriesInMemory.push(entry);
       this.bytesInMemory += entry.data.length;
       this.totalBytes += entry.data.length;
@@ -302,13 +301,20 @@ export function entryKey(index: number): Buffer {
   return keyBytes(prefixes.log + u64String(index));
 }
 
+function putTransient(batch: LogBatch, key: Buffer, parts: readonly Buffer[]): void {
+  if (batch.putTransient) batch.putTransient(key, parts);
+  else batch.put(key, Buffer.concat(parts));
+}
+
+function entryHeader({ term, type }: Entry): Buffer {
+  const out = new ByteWriter(9);
+  out.u64(term);
+  out.u8(entryTypes.indexOf(type));
+  return out.finish();
+}
+
 export function encodeLogEntry(entry: Entry): Buffer {
-  const row = Buffer.allocUnsafe(9 + entry.data.length);
-  row.writeUInt32BE(Math.floor(entry.term / 0x1_0000_0000), 0);
-  row.writeUInt32BE(entry.term % 0x1_0000_0000, 4);
-  row[8] = entryTypes.indexOf(entry.type);
-  entry.data.copy(row, 9);
-  return row;
+  return Buffer.concat([entryHeader(entry), entry.data]);
 }
 
 /** @throws DecodeError */

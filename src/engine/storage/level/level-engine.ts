@@ -34,7 +34,9 @@ async function openStore(files: Files, path: string, options: OpenOptions): Prom
     await kv.close();
     throw error;
   }
-  if (compaction) kv.setCompactor(new StoreCompactor({ kv, ...compaction }));
   const filtered = filter ? withFilter(kv, filter) : kv;
-  return journal ? withJournal(files, path, filtered, journal) : filtered;
+  const journaled = journal && withJournal(files, path, filtered, journal);
+  const eraseJournal = () => journaled?.eraseJournal();
+  if (compaction) kv.setCompactor(new StoreCompactor({ kv, eraseJournal, ...compaction }));
+  return journaled ?? filtered;
 }

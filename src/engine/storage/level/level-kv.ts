@@ -13,7 +13,7 @@
  *   limits mapped memory to 256 MB.
  * - A small block cache, since it only serves tables that are not mapped.
  */
-import { ClassicLevel } from "classic-level";
+import { type BatchOperation, ClassicLevel } from "classic-level";
 import { assert } from "../../../common/base/assert.ts";
 import { constants, KiB, MiB } from "../../../common/base/constants/index.ts";
 import { ScratchBuffer } from "../../../common/base/scratch-buffer.ts";
@@ -111,9 +111,9 @@ export class LevelKv implements ScannableKv, CompactableStore {
    * Invariant: at most one write is in flight, because a write after a failed one would be lost.
    */
   #writing = false;
-  /** The last write of a batch, and the write of `flush` that the next batch must wait for. */
+  /** The last write of a batch, and the write of the compactor that the next batch must wait for. */
   #lastWrite: Promise<void> | undefined;
-  #flushWrite: Promise<void> | undefined;
+  #compactorWrite: Promise<void> | undefined;
 
   constructor(level: Level, path: string, onBadRecord: LevelKvOptions["onBadRecord"]) {
     this.#level = level;
@@ -298,19 +298,28 @@ export class LevelKv implements ScannableKv, CompactableStore {
    */
   async flush(): Promise<void> {
     await this.compact(belowAllRows, belowAllRows);
+    await this.#writeBetween([belowAllRows, aboveAllRows].map((key) => ({ type: "del", key })));
+  }
+
+  putBetweenWrites(key: Buffer, row: Buffer): Promise<void> {
+    const value = Buffer.alloc(row.length + recordOverhead);
+    writeRecord(key, row, value);
+    return this.#writeBetween([{ type: "put", key, value }]);
+  }
+
+  async #writeBetween(operations: BatchOperation<Level, Uint8Array, Buffer>[]): Promise<void> {
     const write = async (): Promise<void> => {
       await this.#lastWrite;
       this.assertUsable();
-      const del = (key: Buffer) => ({ type: "del", key }) as const;
-      await this.#level.batch([del(belowAllRows), del(aboveAllRows)], synced);
+      await this.#level.batch(operations, synced);
     };
     try {
-      this.#flushWrite = write();
-      await this.#flushWrite;
+      this.#compactorWrite = write();
+      await this.#compactorWrite;
     } catch (error) {
       throw this.#fail(error);
     } finally {
-      this.#flushWrite = undefined;
+      this.#compactorWrite = undefined;
     }
   }
 
@@ -367,7 +376,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
     this.#writing = true;
     try {
       if (this.#isCompacting) this.#capTable(native);
-      if (this.#flushWrite) await this.#flushWrite;
+      if (this.#compactorWrite) await this.#compactorWrite;
       this.#lastWrite = native._write(synced);
       await this.#lastWrite;
     } catch (error) {
@@ -456,10 +465,6 @@ class LevelBatch implements KvBatch {
     this.#native._put(key, out);
     this.ops++;
     this.bytes += key.length + length;
-  }
-
-  putTransient(key: Buffer, value: Buffer): void {
-    this.put(key, value);
   }
 
   del(key: Uint8Array): void {

@@ -3,7 +3,8 @@
  * store would keep them forever, and a busy queue several times its live size.
  *
  * Each round surveys the key ranges in which rows were deleted (garbage-survey.ts), and compacts
- * the pieces that hold enough garbage. A store that only grows is never rewritten. Pieces are
+ * the pieces that hold enough garbage. The rest of the garbage, which may include payloads, goes
+ * when the whole store is rewritten: on request, and after `constants.compactAllMs`. Pieces are
  * compacted one by one with pauses, because LevelDB's own compactions wait during a manual one, and
  * 12 waiting flushed buffers would stall all writes.
  *
@@ -13,7 +14,7 @@
 import { constants, KiB, MiB } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import type { CompactionOptions } from "../engine.ts";
-import type { CompactionControl } from "../kv.ts";
+import { type CompactionControl, compactedKey } from "../kv.ts";
 import {
   type DeletedKeys,
   GarbageSurvey,
@@ -36,10 +37,15 @@ export interface CompactableStore extends SurveyedStore {
   flush(): Promise<void>;
   /** Rewrites a key range without its deleted and overwritten rows. */
   compact(gte: Buffer, lt: Buffer): Promise<void>;
+  getSync(key: Uint8Array): Buffer | undefined;
+  /** Writes a row durably, between the batches of the store's writer. */
+  putBetweenWrites(key: Buffer, value: Buffer): Promise<void>;
 }
 
 export interface StoreCompactorDeps extends CompactionOptions {
   readonly kv: CompactableStore;
+  /** Removes stale rows from the store's journal. */
+  readonly eraseJournal: () => void;
 }
 
 /** When garbage is worth a compaction. */
@@ -90,12 +96,15 @@ export class StoreCompactor implements CompactionControl {
   private writtenAtEmptyRound = -1;
   private deletedAtUrgentRound = 0;
   private requested: "no" | "waiting" | "running" = "no";
+  /** The value of the row `compactedKey`; undefined if the store has none yet. */
+  private compactedMs: number | undefined;
   private work: Promise<void> = Promise.resolve();
   private wake: (() => void) | null = null;
   private stopped = false;
 
   constructor(deps: StoreCompactorDeps) {
     this.deps = deps;
+    this.compactedMs = deps.kv.getSync(compactedKey)?.readDoubleBE();
     this.nextRoundMs = deps.clock.monotonicMs() + constants.compactRoundMs;
     this.schedule();
   }
@@ -117,6 +126,9 @@ export class StoreCompactor implements CompactionControl {
     // All stores check at the same instants, so that an idle process wakes up once for them.
     const sinceMs = this.deps.clock.monotonicMs() % constants.compactCheckMs;
     this.timer = this.deps.timers.after(constants.compactCheckMs - sinceMs, () => {
+      // A clock that was set back must not postpone it.
+      const ageMs = Math.abs(this.deps.clock.wallMs() - (this.compactedMs ?? Number.NaN));
+      if (ageMs >= constants.compactAllMs && !this.deps.isLowOnSpace()) this.start();
       if (this.hasNothingToCheck()) return this.schedule();
       this.work = this.check().then(
         () => this.schedule(),
@@ -139,6 +151,8 @@ export class StoreCompactor implements CompactionControl {
     const { kv, clock, isLowOnSpace } = this.deps;
     if (this.isFirstCheck) await this.addAllCandidates();
     if (this.requested === "waiting") return this.compactAll();
+    if (this.compactedMs === undefined && kv.deleted.count > 0)
+      await this.saveCompacted(clock.wallMs());
     for (const [byte, span] of kv.deleted.take()) {
       this.candidates.set(byte, spanOfBoth(span, this.candidates.get(byte) ?? span));
     }
@@ -216,11 +230,21 @@ export class StoreCompactor implements CompactionControl {
 
   private async compactAll(): Promise<void> {
     this.requested = "running";
+    const startedMs = this.deps.clock.wallMs();
+    this.deps.eraseJournal();
     await this.flush();
     const survey = new GarbageSurvey(this.deps.kv, () => this.stopped);
     const whole = await survey.measure(spanOfBytes(firstByte, lastByte));
     await this.compact(await survey.split(whole, constants.compactRangeBytes));
+    if (!this.stopped) await this.saveCompacted(startedMs);
     if (this.requested === "running") this.requested = "no";
+  }
+
+  private saveCompacted(wallMs: number): Promise<void> {
+    this.compactedMs = wallMs;
+    const row = Buffer.alloc(8);
+    row.writeDoubleBE(wallMs);
+    return this.deps.kv.putBetweenWrites(compactedKey, row);
   }
 
   private async compact(pieces: readonly Piece[]): Promise<void> {

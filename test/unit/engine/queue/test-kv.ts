@@ -79,10 +79,6 @@ export class TestBatch implements KvBatch {
     this.bytes += key.length + value.length;
   }
 
-  putTransient(key: Buffer, value: Buffer): void {
-    this.put(key, value);
-  }
-
   del(key: Uint8Array): void {
     this.changes.push([Buffer.from(key).toString("latin1"), null]);
     this.bytes += key.length;

@@ -31,7 +31,7 @@ test("a membership takes effect at its entry's index, and both are saved togethe
         seen.push(applier.isBetweenEntries ? applier.applied.index : -1);
       },
       levelRaised: () => undefined,
-      checkpoints: () => ({ isOverfull: false, isReady: false, usedIteration: false }),
+      checkpoints: () => ({ isOverfull: false, isDue: false, usedIteration: false }),
       isShared: () => false,
       charge: () => undefined,
       onSliceEnd: () => undefined,
@@ -48,7 +48,7 @@ test("a membership takes effect at its entry's index, and both are saved togethe
 
 test("a checkpoint and a long apply slice never share an event-loop iteration", async () => {
   let nowMs = 0;
-  let isReady = false;
+  let isDue = false;
   let usedIteration = true;
   const turns: (() => void)[] = [];
   const log: string[] = [];
@@ -67,10 +67,10 @@ test("a checkpoint and a long apply slice never share an event-loop iteration", 
       confChange: () => {
         log.push("applied");
         nowMs += 100;
-        isReady = true;
+        isDue = true;
       },
       levelRaised: () => undefined,
-      checkpoints: () => ({ isOverfull: false, isReady, usedIteration }),
+      checkpoints: () => ({ isOverfull: false, isDue, usedIteration }),
       isShared: () => false,
       charge: () => undefined,
       onSliceEnd: () => log.push("checkpoint"),
@@ -90,7 +90,7 @@ test("a checkpoint and a long apply slice never share an event-loop iteration", 
   assert.deepEqual(log, ["applied", "checkpoint"]);
   assert.equal(turns.length, 1, "applying goes on in the turn after it");
 
-  isReady = false;
+  isDue = false;
   while (turns.length > 0) turns.shift()?.();
   log.length = 0;
   applier.add([entry(3, "confChangeV2")], () => undefined);
@@ -126,7 +126,7 @@ async function withinEntry(commands = pauseAndExpire) {
       takeCallbacks: () => commands.map((command) => sink("tenant" in command ? "client" : "own")),
       confChange: () => undefined,
       levelRaised: () => undefined,
-      checkpoints: () => ({ isOverfull: false, isReady: false, usedIteration: false }),
+      checkpoints: () => ({ isOverfull: false, isDue: false, usedIteration: false }),
       isShared: () => false,
       charge: () => undefined,
       onSliceEnd: () => undefined,

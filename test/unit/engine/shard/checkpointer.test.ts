@@ -17,7 +17,7 @@ let nowMs: number;
 let rowMs: number;
 let turns: (() => void)[];
 let timers: (() => void)[];
-let isLogLarge: boolean;
+let retainedLog: "none" | "needed" | "unneeded";
 let written: number;
 let suggested: number;
 let state: State;
@@ -28,7 +28,7 @@ beforeEach(() => {
   rowMs = 0;
   turns = [];
   timers = [];
-  isLogLarge = false;
+  retainedLog = "none";
   written = 0;
   suggested = 0;
   state = moduleRegistry.createState(true);
@@ -53,13 +53,13 @@ beforeEach(() => {
     payloads: new PayloadCache(1),
     boundary: () => ({ index: 1, term: 1 }),
     compactLog: () => undefined,
-    isLogLarge: () => isLogLarge,
+    retainedLog: () => retainedLog,
     saved: () => undefined,
     resume: () => undefined,
-    isWriting: () => false,
-    writeNow: () => {
+    write: (fill, done) => {
       written++;
-      checkpointer.maybePut(batch)?.();
+      fill(batch);
+      done();
     },
   });
 });
@@ -191,7 +191,7 @@ test("a waiting block does not keep its slab alive long after its neighbors were
   assert.ok(evictedBytes > constants.windowBytes);
 });
 
-test("a quiet shard writes checkpoints for as long as its log is large", () => {
+test("a quiet shard writes checkpoints for as long as its log has entries that nobody needs", () => {
   const waitAndCount = () => {
     const before = written;
     for (let i = 0; i < 4; i++) {
@@ -200,10 +200,12 @@ test("a quiet shard writes checkpoints for as long as its log is large", () => {
     }
     return written - before;
   };
-  isLogLarge = true;
+  retainedLog = "needed";
   checkpointer.poll();
+  assert.equal(waitAndCount(), 0);
+  retainedLog = "unneeded";
   assert.ok(waitAndCount() >= 2);
-  isLogLarge = false;
+  retainedLog = "none";
   waitAndCount();
   assert.equal(waitAndCount(), 0);
 });

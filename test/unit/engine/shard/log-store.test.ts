@@ -31,7 +31,7 @@ describe("log store", () => {
   it("compacts a log retained for a follower incrementally, faster than it grows", async () => {
     const log = await open(await storeWithEntryOf(1), 1, 0);
     let deleted = 0;
-    const batch = { put: () => undefined, putTransient: () => undefined, del: () => deleted++ };
+    const batch = { put: () => undefined, del: () => deleted++ };
     const checkpoint = (entries: number, neededFrom: number): number => {
       for (let i = 0; i < entries; i++) {
         const index = toLogIndex(log.lastIndex() + 1);

@@ -2,6 +2,7 @@
  * Checks the writer's guarantees on a disk whose writes end when the test says so. Acknowledged
  * writes are durable and in order, and nothing is acknowledged after a failure.
  */
+
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { InvariantError } from "../../../../src/common/base/assert.ts";
@@ -10,9 +11,12 @@ import {
   createGroupCommit,
   type GroupCommit,
 } from "../../../../src/engine/storage/group-commit.ts";
+import { withJournal } from "../../../../src/engine/storage/journaled-kv.ts";
 import type { Kv, KvBatch } from "../../../../src/engine/storage/kv.ts";
 import { code } from "../../../contract/kv-suite.ts";
+import { createMemoryFiles } from "../../../sim/memory-files.ts";
 import { createMemoryKv } from "../../../sim/memory-kv.ts";
+import { createSeededRandom } from "../../../sim/seeded-random.ts";
 import { VirtualDisk } from "../../../sim/virtual-disk.ts";
 
 interface Fixture {
@@ -26,10 +30,12 @@ interface Fixture {
   readonly pending: (() => void)[];
 }
 
-async function createFixture(): Promise<Fixture> {
+async function createFixture(hasJournal = false): Promise<Fixture> {
   const pending: (() => void)[] = [];
   const disk = new VirtualDisk({ unit: () => 0.1, schedule: (callback) => pending.push(callback) });
-  const kv = await createMemoryKv(disk, "/db", { createIfMissing: true });
+  const store = await createMemoryKv(disk, "/db", { createIfMissing: true });
+  const journal = { bytes: 256, random: createSeededRandom(1), inline: null };
+  const kv = hasJournal ? withJournal(createMemoryFiles(disk), "/db", store, journal) : store;
   const fatal: unknown[] = [];
   const observed = { ops: [], bytes: [], secs: [] } as Fixture["observed"];
   let nowMs = 0;
@@ -70,15 +76,12 @@ describe("group commit", () => {
     const fixture = await createFixture();
     const told: string[] = [];
     for (const key of ["a", "b", "c"]) fixture.writer.add(putter(key), () => told.push(key));
-    assert.equal(fixture.writer.pendingOps, 3);
-    assert.ok(fixture.writer.pendingBytes > 6);
     await runPending();
-    assert.deepEqual([fixture.writer.busy, fixture.pending.length, told], [true, 1, []]);
+    assert.deepEqual([fixture.pending.length, told], [1, []]);
     await fixture.completeWrite();
     assert.deepEqual(told, ["a", "b", "c"]);
     assert.deepEqual(fixture.observed.ops, [3]);
     assert.deepEqual(fixture.observed.secs, [0.005]);
-    assert.equal(fixture.writer.busy, false);
   });
 
   it("acknowledges nothing before its batch is durable", async () => {
@@ -193,7 +196,48 @@ describe("group commit", () => {
     await fixture.completeWrite();
     fixture.writer.add(putter("c"), () => told.push("c"));
     await runPending();
-    assert.deepEqual([told, fixture.pending.length, fixture.writer.pendingOps], [[], 0, 0]);
+    assert.deepEqual([told, fixture.pending.length], [[], 0]);
     assert.ok(fixture.fatal[0] instanceof InvariantError);
+  });
+});
+
+describe("a background batch", () => {
+  const entry = (key: string) => (batch: KvBatch) =>
+    batch.putTransient?.(Buffer.from(key), [Buffer.from("v")]);
+
+  /** Returns a journaled store whose background batch is in flight. */
+  async function started() {
+    const fixture = await createFixture(true);
+    const told: string[] = [];
+    fixture.writer.add(entry("L1"), nothing);
+    await fixture.completeWrite();
+    fixture.writer.addInBackground(putter("R1"), () => told.push("checkpoint"));
+    await runPending();
+    const finish = fixture.pending.shift();
+    assert.ok(finish);
+    return { ...fixture, told, finish };
+  }
+
+  it("does not delay later log entries, but delays a copy of the store and a drain", async () => {
+    const { writer, told, finish, pending, completeWrite } = await started();
+    writer.add(entry("L2"), () => told.push("entry"));
+    writer.betweenWrites(() => told.push("copy"));
+    const drained = writer.drain().then(() => told.push("drained"));
+    do await completeWrite();
+    while (pending.length > 0);
+    assert.deepEqual(told, ["entry"]);
+    finish();
+    await drained;
+    assert.deepEqual(told, ["entry", "checkpoint", "copy", "drained"]);
+  });
+
+  it("stops all acknowledgements if it fails", async () => {
+    const { writer, disk, fatal, told, finish } = await started();
+    disk.failingSyncs = 1;
+    finish();
+    await runPending();
+    writer.add(entry("L2"), () => told.push("entry"));
+    await assert.rejects(writer.drain(), code("io"));
+    assert.deepEqual([told, fatal.length], [[], 1]);
   });
 });

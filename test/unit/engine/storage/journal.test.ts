@@ -5,7 +5,7 @@ import { InvariantError } from "../../../../src/common/base/assert.ts";
 import { replayJournal } from "../../../../src/engine/storage/journal.ts";
 import { journalOverhead } from "../../../../src/engine/storage/journal-format.ts";
 import { withJournal } from "../../../../src/engine/storage/journaled-kv.ts";
-import type { Kv } from "../../../../src/engine/storage/kv.ts";
+import type { Kv, KvBatch } from "../../../../src/engine/storage/kv.ts";
 import { code } from "../../../contract/kv-suite.ts";
 import { createMemoryFiles } from "../../../sim/memory-files.ts";
 import { createMemoryKv } from "../../../sim/memory-kv.ts";
@@ -29,7 +29,10 @@ type Rows = readonly (string | undefined)[];
 
 function machine(seed = 1) {
   const random = createSeededRandom(seed);
-  const disk = new VirtualDisk({ unit: () => random.unit(), schedule: setImmediate });
+  // Writes of the journal and of the store complete in any order.
+  const schedule = (callback: () => void): unknown =>
+    setImmediate(() => (random.unit() < 0.5 ? callback() : schedule(callback)));
+  const disk = new VirtualDisk({ unit: () => random.unit(), schedule });
   const files = createMemoryFiles(disk);
   files.makeDirectorySync(path);
   const open = async (bytes = 256, onDamage?: (text: string) => void) => {
@@ -40,11 +43,16 @@ function machine(seed = 1) {
   return { random, disk, files, open };
 }
 
-function write(kv: Kv, ...ops: readonly Op[]): Promise<void> {
-  const batch = kv.batch();
-  for (const [kind, key, value] of ops) batch[kind](Buffer.from(key), Buffer.from(value));
-  return batch.write();
+function fill(batch: KvBatch, ops: readonly Op[]): KvBatch {
+  for (const [kind, key, value] of ops) {
+    const [name, bytes] = [Buffer.from(key), Buffer.from(value)];
+    if (kind !== "putTransient") batch[kind](name, bytes);
+    else batch.putTransient?.(name, [bytes.subarray(0, 1), bytes.subarray(1)]);
+  }
+  return batch;
 }
+
+const write = (kv: Kv, ...ops: readonly Op[]) => fill(kv.batch(), ops).write();
 
 const rowsOf = (kv: Kv): Rows => keys.map((key) => kv.getSync(Buffer.from(key))?.toString());
 
@@ -55,7 +63,7 @@ function changed(rows: Rows, ops: readonly Op[]): Rows {
   return next;
 }
 
-/** L1 starts the first lap and so goes to the store. L2 to L4 are the journal's three records. */
+/** L1 is written with the first mark and so goes to the store. L2 to L4 are the journal's three records. */
 async function filled() {
   const made = machine();
   const kv = await made.open();
@@ -92,6 +100,77 @@ test("acknowledged batches survive every crash, and the in-flight batch is compl
   }
 });
 
+test("a background batch is complete or absent after a crash, and the batches beside it survive", async () => {
+  let overtaken = 0;
+  for (let seed = 1; seed <= 200; seed++) {
+    const { random, disk, open } = machine(seed);
+    const pick = <T>(all: readonly T[]) => all[Math.floor(random.unit() * all.length)] as T;
+    let kv = await open();
+    let rows = rowsOf(kv);
+    for (let step = 0; step < 30; step++) {
+      const key = pick(keys);
+      const checkpoint: Op[] = [
+        [pick(["put", "del"] as const), key, `${step}`],
+        ["put", "R1", `${step}`],
+      ];
+      let isDone = false;
+      const saved = fill(kv.backgroundBatch(), checkpoint).write();
+      void saved.then(() => (isDone = true)).catch(() => undefined);
+      const others = keys.slice(0, 4).filter((other) => other !== key);
+      let allowed: Rows[] | null = null;
+      for (let left = pick([0, 1, 2, 6]); left > 0 && !allowed; left--) {
+        const ops: Op[] = [["putTransient", pick(others), `${step}.${left}`.repeat(pick([1, 9]))]];
+        const written = write(kv, ...ops);
+        if (disk.chance(0.1)) allowed = [rows, changed(rows, ops)];
+        else await written;
+        if (!allowed && !isDone) overtaken++;
+        rows = changed(rows, ops);
+      }
+      if (disk.chance(0.2)) allowed ??= [rows];
+      if (allowed) {
+        const lost = isDone ? [] : allowed;
+        disk.crash(pick(["kill", "power"] as const));
+        kv = await open();
+        allowed = [...lost, ...allowed.map((one) => changed(one, checkpoint))];
+      } else await saved;
+      const texts = (allowed ?? [changed(rows, checkpoint)]).map((one) => JSON.stringify(one));
+      rows = rowsOf(kv);
+      assert.ok(texts.includes(JSON.stringify(rows)), `seed ${seed}, step ${step}`);
+    }
+  }
+  assert.ok(overtaken > 100);
+});
+
+test("a background batch leaves the newest rows in the journal, and the next one moves them", async () => {
+  const { disk, kv } = await filled();
+  const stored = () => keys.filter((key) => disk.store(path).rows.get(key));
+  await fill(kv.backgroundBatch(), [["del", "L3", ""]]).write();
+  assert.deepEqual([stored(), rowsOf(kv).join()], [["L1", "L2"], "v,v,,v,,"]);
+  await fill(kv.backgroundBatch(), [["put", "R1", "v"]]).write();
+  assert.deepEqual(stored(), ["L1", "L2", "L4", "R1"]);
+});
+
+test("erasing the journal removes the deleted rows from its file, and keeps the others", async () => {
+  const { disk, kv, open } = await filled();
+  await fill(kv.backgroundBatch(), [["del", "L3", ""]]).write();
+  const inFile = () => keys.filter((key) => Buffer.from(disk.file(file).data).includes(`${key}v`));
+  assert.deepEqual(inFile(), ["L2", "L3", "L4"]);
+  kv.eraseJournal();
+  assert.deepEqual(inFile(), ["L4"]);
+  disk.crash("power");
+  assert.equal(rowsOf(await open()).join(), "v,v,,v,,");
+});
+
+test("a lost write of the store is detected if later records depend on it", async () => {
+  const { disk, kv, open } = await filled();
+  disk.store(path).flush();
+  await write(kv, ["put", "R1", "v"]);
+  await write(kv, ["putTransient", "L1", "later"]);
+  disk.crash("kill");
+  disk.store(path).loseTail();
+  await assert.rejects(open(), code("corrupt"));
+});
+
 test("transient rows reach the store with the next regular batch, unless it deletes them", async () => {
   const { disk, kv } = await filled();
   const stored = () => keys.filter((key) => disk.store(path).rows.get(key));
@@ -107,8 +186,7 @@ test("transient rows reach the store with the next regular batch, unless it dele
 test("after a failed sync of the journal or of the store, nothing more is written", async () => {
   for (const kind of ["putTransient", "put"] as const) {
     const { disk, kv } = await filled();
-    const next = kv.batch();
-    next.putTransient(Buffer.from("L1"), Buffer.from("late"));
+    const next = fill(kv.batch(), [["putTransient", "L1", "late"]]);
     disk.failingSyncs = 1;
     await assert.rejects(write(kv, [kind, "M1", "v"]), code("io"));
     await assert.rejects(next.write(), code("io"));

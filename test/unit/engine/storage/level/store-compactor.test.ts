@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
@@ -22,6 +22,8 @@ class Store {
   kv!: LevelKv;
   compactor!: StoreCompactor;
   isLowOnSpace = false;
+  wallMs = 0;
+  erasures = 0;
   /** The size on disk of all ranges that were compacted. */
   compactedBytes = 0;
   /** Runs before each range is compacted. */
@@ -58,8 +60,9 @@ class Store {
     this.compactor = new StoreCompactor({
       kv,
       logger,
+      eraseJournal: () => this.erasures++,
       isLowOnSpace: () => this.isLowOnSpace,
-      clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },
+      clock: { monotonicMs: () => this.nowMs, wallMs: () => this.wallMs },
       timers: {
         after: (_ms, callback) => {
           this.timer.resolve(callback);
@@ -102,6 +105,12 @@ class Store {
   /** The size of the tables, which excludes files that LevelDB is about to delete. */
   tableBytes(): Promise<number> {
     return this.kv.sizeOf(Buffer.from("!"), Buffer.from("~"));
+  }
+
+  hasBytes(bytes: Buffer): boolean {
+    return readdirSync(this.path).some((name) =>
+      readFileSync(join(this.path, name)).includes(bytes),
+    );
   }
 
   async assertBelow(bytes: number): Promise<void> {
@@ -250,4 +259,24 @@ test("a range compaction finishes despite continuous writes", async (t) => {
   const rounds =
     readFileSync(join(path, "LOG"), "latin1").split("Manual compaction at level-0").length - 1;
   assert.ok(rounds >= 3 && rounds <= 4 * 3, `${rounds} rounds`);
+});
+
+test("a single deleted row leaves the files within a week, also across a restart", async (t) => {
+  const store = await Store.create(t);
+  const secret = Buffer.from("a payload that must go");
+  const batch = store.kv.batch();
+  batch.put(ordered(5000), secret);
+  await batch.write();
+  await store.put(ordered, numbers(0, 4000), KiB);
+  await store.run(30);
+  await store.remove(ordered, [5000]);
+  await store.run(30);
+  await store.kv.close();
+  await store.open();
+  store.wallMs = constants.compactAllMs - 1;
+  await store.run(30);
+  assert.deepEqual([store.hasBytes(secret), store.erasures], [true, 0]);
+  store.wallMs++;
+  await store.run(30);
+  assert.deepEqual([store.hasBytes(secret), store.erasures], [false, 1]);
 });
