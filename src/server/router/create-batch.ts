@@ -7,9 +7,10 @@
  * Those of a queue that requires a shard (`requiredShardOf`) go there, whatever their key or run id.
  */
 
+import { Arena } from "../../common/base/arena.ts";
 import { assert } from "../../common/base/assert.ts";
 import { asBuffer, ByteWriter } from "../../common/base/bytes.ts";
-import { constants } from "../../common/base/constants/index.ts";
+import { constants, KiB } from "../../common/base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../../common/base/errors.ts";
 import type { WorkSlice } from "../../common/base/fair-scheduler.ts";
 import { homeShardOfKey, requiredShardOf } from "../../common/base/task/home-shard.ts";
@@ -59,6 +60,9 @@ export interface CreateDeps extends RepeatDeps {
 
 /** What `encodeTaskRecord` reserves for a record besides its payload and metadata, in bytes. */
 const recordHeadBytes = 48;
+/** The size from which the records of a frame are written to an arena, and the least for a payload. */
+const arenaFrameBytes = 16 * KiB;
+const arenaPayloadBytes = 256;
 /** The most groups, tasks and about the most bytes that one slice sends. They bound a command. */
 const sliceGroups = 128;
 const sliceTasks = constants.sliceTasks;
@@ -154,6 +158,7 @@ export class CreateBatchBuilder implements CreateBatch {
   /** The metadata of the last task, and its rules. Consecutive tasks often share them. */
   private lastMetadata: Buffer | null = null;
   private lastRules: Buffer | null = null;
+  private arena: Arena | null = null;
   count = 0;
 
   constructor(
@@ -186,6 +191,9 @@ export class CreateBatchBuilder implements CreateBatch {
       this.lastRules = task.metadata && rulesIn(task.metadata);
     }
     const rules = this.lastRules;
+    // Groups that grow in turn leave their earlier buffers behind.
+    if (to - from >= arenaPayloadBytes && bytes.length - from >= arenaFrameBytes)
+      this.arena ??= new Arena(Math.min(2 * (bytes.length - from), 4 * sliceBytes));
     const group = task.runId
       ? this.groupOfRun(task, task.runId, rules, to - from)
       : this.groupFor(task, rules, to - from);
@@ -194,6 +202,7 @@ export class CreateBatchBuilder implements CreateBatch {
       return;
     }
     this.traces?.add(task.queue, task.metadata);
+    this.arena?.reserve(group.writer, recordHeadBytes + (task.metadata?.length ?? 0) + to - from);
     encodeTaskRecord(group.writer, task, bytes, from, to);
     // Pushing to an empty array would reserve space for 16 more items.
     if (group.items.length === 0) group.items = [this.count++];
@@ -301,7 +310,8 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 
   private newGroup(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
-    const group = new Group(task, rules, recordHeadBytes + (task.metadata?.length ?? 0) + bytes);
+    const capacity = this.arena ? 0 : recordHeadBytes + (task.metadata?.length ?? 0) + bytes;
+    const group = new Group(task, rules, capacity);
     group.queueHome = queueHomeOf(this.deps, this.tenant, task.queue);
     if (group.key !== "") this.hasKeys = true;
     const owner = this.queues && ownerIn(rules);
@@ -328,6 +338,8 @@ export class CreateBatchBuilder implements CreateBatch {
     const { metrics } = this.deps;
     const startedMs = this.deps.nowMs();
     const wait = new Countdown(() => {
+      // A command that has failed may still be waiting somewhere.
+      if (results.accepted === results.count) this.arena?.release();
       metrics.create.tasks.add(results.accepted);
       const durationMs = this.deps.nowMs() - startedMs;
       metrics.create.seconds.observe(durationMs / 1000);
