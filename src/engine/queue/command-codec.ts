@@ -172,19 +172,38 @@ function decodeBody(registry: ModuleRegistry, kind: number, input: ByteReader): 
   }
 }
 
-/** The most bytes that a group adds to a create besides its queue, key, rules and records. */
-export const groupOverheadBytes = 16;
+/** The most bytes that a group adds to a create besides its variable parts. */
+const groupOverheadBytes = 16;
+const groupFlags = { isRepeatable: 1, hasOwnerIds: 2 } as const;
+
+/** Returns the most bytes that a group adds to a create. */
+export function bytesOfGroup({ queue, key, rules, records, ownerIds }: CreateGroup): number {
+  let bytes =
+    groupOverheadBytes + queue.length + key.length + (rules?.length ?? 0) + records.length;
+  if (ownerIds) for (const id of ownerIds) bytes += 2 + id.length;
+  return bytes;
+}
 
 function encodeCreate(out: ByteWriter, { tenant, groups }: CreateCommand): void {
   out.latin1(tenant);
-  for (const { queue, priority, isRepeatable, count, key, rules = null, records } of groups) {
+  for (const {
+    queue,
+    priority,
+    isRepeatable,
+    count,
+    key,
+    rules = null,
+    records,
+    ownerIds,
+  } of groups) {
     out.latin1(queue);
     out.u8(priority);
-    out.u8(isRepeatable ? 1 : 0);
+    out.u8((isRepeatable ? groupFlags.isRepeatable : 0) | (ownerIds ? groupFlags.hasOwnerIds : 0));
     out.varint(count);
     out.sized(key);
     field.sizedOrNull.write(out, rules);
     out.sized(records);
+    if (ownerIds) for (const id of ownerIds) out.latin1(id);
   }
 }
 
@@ -195,15 +214,24 @@ function decodeCreate(input: ByteReader): CreateCommand {
   while (input.left > 0) {
     const queue = input.latin1();
     const priority = input.u8();
-    const isRepeatable = input.u8() === 1;
+    const flags = input.u8();
+    const isRepeatable = (flags & groupFlags.isRepeatable) !== 0;
+    const hasOwnerIds = (flags & groupFlags.hasOwnerIds) !== 0;
     const count = input.varint();
     const key = input.sized();
     const rules = field.sizedOrNull.read(input);
     const records = input.sized();
-    const hasKeys = key.length === blockKeyBytes || key.length === count * taskIdBytes;
+    const hasKeys = hasOwnerIds
+      ? key.length === (isRepeatable ? count * taskIdBytes : 0)
+      : key.length === blockKeyBytes || key.length === count * taskIdBytes;
     if (count < 1 || count > constants.blockTasks || !hasKeys)
       throw new DecodeError(`group of ${count} tasks with a key of ${key.length} bytes`);
-    groups.push({ tenant, queue, priority, count, records, rules, key, isRepeatable });
+    const group = { tenant, queue, priority, count, records, rules, key, isRepeatable };
+    groups.push(
+      hasOwnerIds
+        ? { ...group, ownerIds: Array.from({ length: count }, () => input.latin1()) }
+        : group,
+    );
     total += count;
   }
   return { kind: "create", tenant, count: total, groups };

@@ -28,10 +28,34 @@ export interface NewTasks {
 }
 
 export interface CreateGroup extends NewTasks {
-  /** The key of their block (14 bytes), or for keyed tasks their ids (16 bytes each). */
+  /**
+   * The key of their block (14 bytes), or for keyed tasks their ids (16 bytes each). With `ownerIds`, it
+   * is empty unless `isRepeatable`, and the state machine derives the ids.
+   */
   readonly key: Buffer;
   /** Whether a client chose the key, and may send the tasks again. */
   readonly isRepeatable: boolean;
+  /**
+   * If the rules name only a kind of owner: the id of each task's owner, which are all different. The
+   * owners decide whether the tasks are created (`Owners.createTasks`).
+   */
+  readonly ownerIds?: readonly string[] | undefined;
+}
+
+/** What the owners of new tasks have decided, by the tasks' positions in their command. */
+export interface OwnerDecisions {
+  /** Numbers that the owners define; 0 for the other tasks. */
+  readonly outcomes: Uint8Array;
+  /** The id of the task that each outcome refers to. */
+  readonly ids: Buffer;
+}
+
+/** Receives the outcomes of a group's tasks, from the position `first` on. See `CreateResult`. */
+export interface CreateOutcomes {
+  readonly codes: Uint8Array;
+  runAt: Float64Array | null;
+  decisions: OwnerDecisions | null;
+  first: number;
 }
 
 /** Creates the tasks that one frame has for a shard. */
@@ -188,6 +212,8 @@ export interface CreateResult {
   readonly errors?: ReadonlyMap<number, QueueError>;
   /** By task, the time to which it is delayed, or 0 if it is ready; null if all are ready. */
   readonly runAt: Float64Array | null;
+  /** Present if the command has a group with `ownerIds`. */
+  readonly decisions?: OwnerDecisions | null;
 }
 
 /** The code of a task whose id was in use. The router finds out whether the request was a repeat. */

@@ -4,7 +4,7 @@
  * `QueueModule.guard`.
  */
 import type { Prefetch } from "./prefetch.ts";
-import type { TaskBlock } from "./state/block.ts";
+import type { TaskBlock, TaskPlace } from "./state/block.ts";
 
 /** Reads a shard's applied state synchronously, without loading anything into it. */
 export interface StoreReader {
@@ -23,8 +23,8 @@ export type Veto = (block: TaskBlock, offset: number) => boolean;
 
 /** `S` is `State`, which cannot be imported here because it holds the guards. */
 export interface RetryGuard<S> {
-  /** Returns what `veto` needs in memory for tasks of these blocks; see `CommandType.prefetch`. */
-  prefetch(state: S, blocks: readonly TaskBlock[]): Prefetch[] | null;
+  /** Returns what `veto` needs in memory for these tasks; see `CommandType.prefetch`. */
+  prefetch(state: S, groups: readonly TaskGroup[]): Prefetch[] | null;
   /**
    * Evaluates the tasks of a command together, because rerunning one may allow another to run.
    * @param groups - without the tasks that the guards of earlier modules have rejected
@@ -35,8 +35,8 @@ export interface RetryGuard<S> {
    * tasks that will be rejected. If it is absent, all tasks need quota.
    */
   predict?(state: S, store: StoreReader, groups: readonly TaskGroup[]): Veto;
-  /** Returns the block of the task that holds the key which a rejected task needs, if that is so. */
-  holderOf?(state: S, block: TaskBlock): TaskBlock | null;
+  /** Returns the task that holds the key which a rejected task needs, if that is so. */
+  holderOf?(state: S, task: TaskPlace): TaskPlace | null;
   /** Returns whether the block's retried tasks wait (`isWaiting`) until the feature resumes them. */
   defers(block: TaskBlock): boolean;
 }

@@ -67,8 +67,6 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
    * A command that clients submit must have a `tenant` field.
    */
   readonly admission: FootprintRule<C> | "settle" | "always" | "leader";
-  /** Whether it is as frequent and short as a create, so that the applier reads no clock for it. */
-  readonly isHotPath?: boolean;
   readonly result: ResultCodec<R>;
   encode(out: ByteWriter, command: C): void;
   /** @throws DecodeError */

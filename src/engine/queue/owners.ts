@@ -3,6 +3,8 @@
  * module provides them as `QueueModule.createOwners`. A task without an owner reaches none of them.
  */
 import type { OwnerKind } from "../../common/base/task/owner.ts";
+import type { CreateGroup, CreateOutcomes } from "./command.ts";
+import type { StoreReader } from "./guard.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { QueueNames } from "./state/queue-names.ts";
 
@@ -16,7 +18,7 @@ export interface MoveSeries {
   readonly isFinish: boolean;
 }
 
-/** The owners of one kind in one shard. No hook may move a task: a `FollowUp` does that. */
+/** The owners of one kind in one shard. Only `createTasks` may move tasks; a `FollowUp` does that for the other hooks. */
 export interface Owners {
   readonly kind: OwnerKind;
   /** Whether a queue's `copyTo` applies to their tasks. */
@@ -31,6 +33,13 @@ export interface Owners {
   readonly heldQueues?: ReadonlyMap<string, QueueNames>;
   /** Returns 0 if a client may add tasks to the owner, and otherwise the number of an error code. */
   checkOpen?(tenant: string, id: string): number;
+  /**
+   * Applies a group with `ownerIds`, and fills `outcomes.decisions`. It adds tasks with `addOwnedTask`.
+   * @param code - the reason to reject new tasks, or 0
+   */
+  createTasks?(group: CreateGroup, code: number, outcomes: CreateOutcomes): void;
+  /** Returns how many tasks `createTasks` would add, and how many it would put in the place of others. */
+  predictTasks?(group: CreateGroup, store: StoreReader): { added: number; replaced: number };
   /** Returns whether the owner uses a queue in this shard that is not one of `allowed`. */
   isHidden?(tenant: string, id: string, allowed: readonly string[]): boolean;
   /** Called before the tasks of a new block make their first move. */

@@ -89,6 +89,9 @@ export type Command =
   | ExpireCommand
   | CommandIn<RegisteredType>;
 
+/** A command that is admitted as a whole. The groups of a create are admitted one by one. */
+export type NonCreateCommand = Exclude<Command, CreateCommand>;
+
 export type CommandResult = DirectResults[keyof DirectResults] | ResultIn<RegisteredType>;
 
 /** The result that applying the command `C` returns. */

@@ -194,7 +194,7 @@ export class Transition {
   /** The ready row that the moved tasks enter; 0 = a new one. And their number. */
   private readySeq: number;
   private readyCount = 0;
-  /** In a queue with an index: the tasks that become ready, each in a row of its own. */
+  /** The tasks that become ready, each in a row of its own; see `nextSeq`. */
   private placed: number[] | null = null;
   /** The released tasks that return to their former rows; see `State.reenterReady`. */
   private returned: { readonly seq: number; readonly hasRow: boolean }[] | null = null;
@@ -357,7 +357,10 @@ export class Transition {
     state.setOptional(block, col.FAILURE_REASON, offset, 0);
   }
 
-  /** Returns the sequence number of the ready row that a task enters. */
+  /**
+   * Returns the sequence number of the ready row that a task enters. It has a row of its own in a queue
+   * with an index, and if it has its own owner, which may give its place to another task.
+   */
   private nextSeq(offset: number, index: TaskIndex | null): number {
     const { block } = this;
     const former = this.operation === operations.release ? block.get(col.SEQ, offset) : 0;
@@ -366,14 +369,14 @@ export class Transition {
       this.returned.push({ seq: former, hasRow: block.findReady(former, 0) >= 0 });
       return former;
     }
-    if (index === null) {
+    if (index === null && block.ownerIds === null) {
       this.readyCount++;
       this.readySeq ||= this.state.nextSeq();
       return this.readySeq;
     }
     if (this.placed === null) this.placed = [offset];
     else this.placed.push(offset);
-    return index.nextReadySeq(block, offset, this.options?.front === true);
+    return index?.nextReadySeq(block, offset, this.options?.front === true) ?? this.state.nextSeq();
   }
 
   private reportMove(
@@ -498,6 +501,7 @@ export class Transition {
     if (--block.live === 0 && !isIndexedByCreation(block)) block.queue.addUnindexed(-1);
     this.hasRemoved = true;
     if (block.ids !== null) state.ids.remove(block, offset);
+    if (block.ownerIds !== null) state.blockBytes += block.setOwnerId(offset, "");
     dropHistory(state, block, offset);
     state.setResult(block, offset, 0);
     for (let c = 0; c < block.width; c++) block.set(c, offset, 0);
@@ -670,8 +674,7 @@ export function enqueueTasks(
 
 /** Returns what `retryTasks` needs in memory for these tasks; null = nothing. */
 export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Prefetch[] | null {
-  const blocks = groups.map(({ block }) => block);
-  const missing = state.guards.flatMap((guard) => guard.prefetch(state, blocks) ?? []);
+  const missing = state.guards.flatMap((guard) => guard.prefetch(state, groups) ?? []);
   return missing.length > 0 ? missing : null;
 }
 

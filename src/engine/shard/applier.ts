@@ -37,11 +37,11 @@ const earlyResponseBlocks = 8;
 /** A create with more groups counts as a long command. */
 const hotPathGroups = 32;
 
-function isHotPath(command: Command, registry: ModuleRegistry): boolean {
+function isHotPath(command: Command): boolean {
   const { kind } = command;
   if (kind === "settle") return !command.exceptions && !command.reports;
   if (kind === "create") return command.groups.length <= hotPathGroups;
-  return kind === "claim" || registry.commandType(kind)?.isHotPath === true;
+  return kind === "claim";
 }
 
 /** The checkpointer's state, as far as it affects applying. */
@@ -278,7 +278,7 @@ export class EntryApplier {
       if (!this.command) break;
       if (this.yieldsToResponses(this.command)) return "yield";
       // Decoding a large command, or the follow-ups before it, may have used up the slice.
-      const mayBeLong = !isHotPath(this.command, this.deps.registry);
+      const mayBeLong = !isHotPath(this.command);
       if (isNew && mayBeLong && this.deps.clock.monotonicMs() > untilMs) return "yield";
       if (this.command.kind === "raiseLevel") this.deps.levelRaised(this.command.level);
       const needs = this.queue.prefetch(this.command);

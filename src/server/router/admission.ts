@@ -19,7 +19,11 @@ import { systemTenant } from "../../common/base/webhooks.ts";
 import type { CreateGroup, NewTasks } from "../../engine/queue/command.ts";
 import { footprintOfCreate } from "../../engine/queue/commands/create.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../../engine/queue/footprint.ts";
-import type { Command, CommandResult, ModuleRegistry } from "../../engine/queue/registry.ts";
+import type {
+  CommandResult,
+  ModuleRegistry,
+  NonCreateCommand,
+} from "../../engine/queue/registry.ts";
 import type { State } from "../../engine/queue/state/state.ts";
 import type { CommandCallback } from "../../engine/shard/proposer.ts";
 import type { JobTicket, Shard } from "../../engine/shard/shard-port.ts";
@@ -148,7 +152,7 @@ export class Admission {
    */
   submit(
     target: ShardTarget,
-    command: Command,
+    command: NonCreateCommand,
     bytes: number,
     callback: CommandCallback,
     isInternal = false,
@@ -161,7 +165,7 @@ export class Admission {
     if (state && error) {
       const reduced = type?.withoutGrowth?.(state, command);
       if (!reduced) throw error;
-      const rest = reduced.command as Command;
+      const rest = reduced.command as NonCreateCommand;
       const completing: CommandCallback = {
         done: (result) => callback.done((reduced.complete?.(result) ?? result) as CommandResult),
         failed: (failure) => callback.failed(failure),
@@ -179,7 +183,7 @@ export class Admission {
   }
 
   /**
-   * Admits a command other than a create (create-submission.ts), according to its type's declaration.
+   * Admits a command according to its type's declaration.
    * @param bytes - the approximate size of the command in the log
    * @param isInternal - true for the node's own commands, which needs no capacity unless it grows
    * @returns the reservation to release when the command has ended; see `releasing`
@@ -187,7 +191,7 @@ export class Admission {
    */
   admit(
     target: ShardTarget,
-    command: Command,
+    command: NonCreateCommand,
     bytes: number,
     isInternal = false,
   ): Reservation | null {
@@ -327,7 +331,7 @@ export class Admission {
     const shard = this.leaderOf(target);
     if (shard && this.admitUnrestricted(shard, create)) return null;
     const name =
-      this.tasksMax > 0
+      this.tasksMax > 0 && key.length > 0
         ? `${target.id} ${tenant}\0${queue} ${count} ${key.toString("latin1")}`
         : "";
     const earlier = this.creates.get(name);

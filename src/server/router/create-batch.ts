@@ -1,7 +1,7 @@
 /**
  * Builds the creates of one frame. Tasks with the same queue, priority and rules are encoded immediately
- * into groups of up to 256. The groups whose ids the client chose, by idempotency keys or run ids, form
- * one command per shard. The others are drafts, to which a shard assigns ids.
+ * into groups of up to 256. The groups whose ids the client chose, by idempotency keys or run ids, and
+ * those of the `CreateHandler` form one command per shard. The others are drafts, to which a shard assigns ids.
  *
  * The tasks of one `key` go to its home shard, in the order of the frame.
  * Those of a queue that requires a shard (`requiredShardOf`) go there, whatever their key or run id.
@@ -28,6 +28,7 @@ import {
 import { equalsIgnoringWebhook, rulesIn, taskKeyIn } from "../../common/base/task/metadata.ts";
 import { ownerErrorMessages, ownerIn } from "../../common/base/task/owner.ts";
 import { keepsKeyOrder, type QueueSettings } from "../../common/base/task/queue-settings.ts";
+import type { UniqueOutcome } from "../../common/base/task/unique.ts";
 import { type CreateResult, type NewTasks, taskExists } from "../../engine/queue/command.ts";
 import { fanOutOf } from "../../engine/queue/footprint.ts";
 import { encodeTaskRecord, RecordCursor } from "../../engine/queue/state/task-record.ts";
@@ -37,7 +38,7 @@ import { type CreateCallback, CreateSubmission, RefusedKeys } from "./create-sub
 import type { DeferredSends } from "./deferred-sends.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
-import { keyedTaskId } from "./keyed-ids.ts";
+import { idPrefixOfRun, keyedTaskId } from "./keyed-ids.ts";
 import { OwnerAccess } from "./owner-access.ts";
 import type { ShardTarget } from "./remote/remote-shard.ts";
 import { findConflicts, type RepeatDeps, type RepeatedCreate } from "./repeats.ts";
@@ -48,6 +49,7 @@ import type { BatchTraces } from "./task-traces.ts";
 
 export interface CreateDeps extends RepeatDeps {
   readonly shardCount: number;
+  readonly createHandler: CreateHandler;
   readonly idempotentIds: IdempotentIds;
   readonly deferredSends: DeferredSends;
   queueSettings(tenant: string, queue: string): QueueSettings | null;
@@ -56,6 +58,29 @@ export interface CreateDeps extends RepeatDeps {
   /** Returns monotonic time in ms. */
   nowMs(): number;
   readonly metrics: RouterMetrics;
+}
+
+/** The hook through which a feature gives tasks owners that decide on their creation (`CreateGroup.ownerIds`). */
+export interface CreateHandler {
+  /** Only the tasks that have this field reach it. */
+  readonly field: keyof TaskToCreate;
+  /** Returns the task's owner, or why the task is rejected. */
+  assign(
+    deps: CreateDeps,
+    tenant: string,
+    task: TaskToCreate,
+    rules: Buffer | null,
+  ): AssignedOwner | QueueError;
+  /** Puts the result of such a task into `results`, except for its id and its times. */
+  report(results: CreateResultColumns, item: number, code: number, outcome: number): void;
+}
+
+export interface AssignedOwner {
+  readonly id: string;
+  /** The task's rules, with the kind of its owner. */
+  readonly rules: Buffer;
+  /** The owner's home shard, which applies unless the queue requires another. */
+  readonly shard: number;
 }
 
 /** What `encodeTaskRecord` reserves for a record besides its payload and metadata, in bytes. */
@@ -74,6 +99,12 @@ const mixedRunError = new QueueError(
   { field: "starts_run" },
 );
 
+const mixedOwnersError = new QueueError(
+  "invalid_argument",
+  `run_id: at most ${constants.blockTasks} tasks, of which all or none are unique`,
+  { field: "run_id" },
+);
+
 class Group {
   readonly queue: string;
   readonly priority: number;
@@ -84,10 +115,11 @@ class Group {
   readonly key: string;
   /** The shard that their queue requires, if there are several. */
   queueHome: number | null = null;
-  /** For tasks with idempotency keys: the shard of their ids when they were added; otherwise -1. */
+  /** For tasks with idempotency keys or `ownerIds`: their shard when they were added; otherwise -1. */
   shard = -1;
   /** For tasks with idempotency keys, one per task. */
   idempotent: IdempotentCreate[] | null = null;
+  ownerIds: string[] | undefined = undefined;
   /** The id that the client chose for its first task (`TaskToCreate.runId`), or null. */
   runId: Uint8Array | null = null;
   /** Once it is sent with the client's ids: `CreateGroup.key`. */
@@ -145,6 +177,10 @@ export class CreateBatchBuilder implements CreateBatch {
   private rejected: RejectedItems | null = null;
   /** The tasks that have idempotency keys, by idempotency key. */
   private idempotent: Map<string, IdempotentCreate> | null = null;
+  /** The queues and ids of the owners that the handler has assigned. */
+  private assigned: Set<string> | null = null;
+  /** The result of `idPrefixOfRun`. */
+  private idPrefix: Buffer | null = null;
   private refused: RefusedKeys;
   /** Whether any task has a `key`. */
   private hasKeys = false;
@@ -232,14 +268,15 @@ export class CreateBatchBuilder implements CreateBatch {
     return group;
   }
 
-  private groupFor(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
+  private groupFor(task: TaskToCreate, rules: Buffer | null, bytes: number): Group | QueueError {
+    if (task[this.deps.createHandler.field]) return this.ownedGroupFor(task, rules, bytes);
     const { queue, priority, idempotencyKey } = task;
     if (idempotencyKey !== null) return this.keyedGroupFor(task, idempotencyKey, rules, bytes);
     this.hasUnkeyed = true;
     const { last } = this;
     const isSame = last?.queue === queue && last.priority === priority && rules === last.rules;
     if (isSame && hasCapacity(last, bytes)) return last;
-    this.last = this.openGroup(task, rules, bytes, null);
+    this.last = this.openGroup(task, rules, bytes, -1);
     return this.last;
   }
 
@@ -259,25 +296,42 @@ export class CreateBatchBuilder implements CreateBatch {
       create = this.idempotentCreate(task.queue, idempotencyKey, rules);
       this.idempotent.set(idempotencyKey, create);
     }
-    const group = this.openGroup(task, rules, bytes, create);
+    const group = this.openGroup(
+      task,
+      rules,
+      bytes,
+      shardOfTaskId(create.id, 0, this.deps.shardCount),
+    );
     if (group.key !== "") this.last = null;
     if (group.idempotent) group.idempotent.push(create);
     else group.idempotent = [create];
     return group;
   }
 
-  /** Returns the newest group that the task may join, or a new one. */
-  private openGroup(
+  private ownedGroupFor(
     task: TaskToCreate,
     rules: Buffer | null,
     bytes: number,
-    create: IdempotentCreate | null,
-  ): Group {
-    const { shardCount } = this.deps;
-    const shard = create ? shardOfTaskId(create.id, 0, shardCount) : -1;
+  ): Group | QueueError {
+    const { deps, tenant } = this;
+    const owner = deps.createHandler.assign(deps, tenant, task, rules);
+    if (owner instanceof QueueError) return owner;
+    this.assigned ??= new Set();
+    const { size } = this.assigned;
+    // A task must not overtake an earlier one of its owner.
+    if (this.assigned.add(`${task.queue}\0${owner.id}`).size === size) this.open = null;
+    const shard = queueHomeOf(deps, tenant, task.queue) ?? owner.shard;
+    const group = this.openGroup(task, owner.rules, bytes, shard);
+    if (group.ownerIds) group.ownerIds.push(owner.id);
+    else group.ownerIds = [owner.id];
+    return group;
+  }
+
+  /** Returns the newest group that the task may join, or a new one. @param shard - see `Group.shard` */
+  private openGroup(task: TaskToCreate, rules: Buffer | null, bytes: number, shard: number): Group {
     let name = draftName(task.queue, task.priority, rules);
     // The tasks of a `key` stay in order, so they have only one open group.
-    if (create && taskKeyIn(rules) === "") name = `${shard} ${name}`;
+    if (shard >= 0 && taskKeyIn(rules) === "") name = `${shard} ${name}`;
     this.open ??= new Map();
     const group = this.open.get(name);
     if (
@@ -315,7 +369,7 @@ export class CreateBatchBuilder implements CreateBatch {
     group.queueHome = queueHomeOf(this.deps, this.tenant, task.queue);
     if (group.key !== "") this.hasKeys = true;
     const owner = this.queues && ownerIn(rules);
-    if (this.queues && owner) {
+    if (this.queues && owner?.field) {
       this.access ??= new OwnerAccess(this.tenant, this.queues);
       this.access.add(owner);
     }
@@ -392,7 +446,8 @@ export class CreateBatchBuilder implements CreateBatch {
         }
         try {
           const firstId = runId ? runIdOfBlock(runId, sent, deps.shardCount) : group.runId;
-          this.sendGroup(group, firstId, shouldForward, commands, batch);
+          if (group.ownerIds) this.sendOwned(group, runId, shouldForward, commands, batch);
+          else this.sendGroup(group, firstId, shouldForward, commands, batch);
         } catch (error) {
           if (!(error instanceof QueueError)) throw error;
           this.refused.add(group, error);
@@ -426,6 +481,7 @@ export class CreateBatchBuilder implements CreateBatch {
     const free = deps.admission.freeTasks(tenant);
     if (free === Number.POSITIVE_INFINITY || free <= 0) return;
     const group = groups[index] as Group;
+    if (group.ownerIds) return;
     // Every shard stores the settings.
     const state = deps.routes.any()?.state;
     const count = Math.ceil(free / (state ? fanOutOf(state, { tenant, queue: group.queue }) : 1));
@@ -437,6 +493,10 @@ export class CreateBatchBuilder implements CreateBatch {
    * webhooks (producerpb.proto).
    */
   private validateRunId(runId: Uint8Array): QueueError | null {
+    if (this.assigned) {
+      const isMixed = this.hasIds || this.hasUnkeyed || this.count > constants.blockTasks;
+      return isMixed ? mixedOwnersError : checkRunIdFormat(runId, this.deps.shardCount);
+    }
     const [group] = this.groups;
     const isUniform = this.groups.every((other) => isSameRun(group as Group, other));
     if (!isUniform || this.hasIds || this.count > constants.blockTasks) {
@@ -467,7 +527,7 @@ export class CreateBatchBuilder implements CreateBatch {
   /** Returns whether tasks for shards with a remote leader are forwarded. */
   private shouldForward(runId: Uint8Array | null): boolean {
     const { routes } = this.deps;
-    if (runId) {
+    if (runId && !this.assigned) {
       const shard = this.groups[0]?.queueHome ?? shardOfTaskId(runId, 0, routes.shardCount);
       return routes.shouldForward([shard], this.forwardPolicy);
     }
@@ -477,7 +537,8 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 
   private *shardsOfIds(): Iterable<number> {
-    for (const { runId, idempotent, queueHome } of this.groups) {
+    for (const { runId, idempotent, queueHome, ownerIds, shard } of this.groups) {
+      if (ownerIds) yield shard;
       const id = runId ?? idempotent?.[0]?.id;
       if (id) yield queueHome ?? shardOfTaskId(id, 0, this.deps.shardCount);
     }
@@ -510,7 +571,7 @@ export class CreateBatchBuilder implements CreateBatch {
     commands: PendingCommands,
     batch: SentBatch,
   ): void {
-    const { deps, tenant, refused } = this;
+    const { deps, tenant } = this;
     const { queue, priority, rules, idempotent } = group;
     const first = idempotent?.[0];
     const refusal = this.access?.errorOf(ownerIn(rules)) ?? first?.error;
@@ -525,13 +586,12 @@ export class CreateBatchBuilder implements CreateBatch {
     }
     // A block key is valid in every shard. Only the last byte of its tasks' ids differs.
     const shard = (first ? null : group.queueHome) ?? shardOfTaskId(id, 0, deps.shardCount);
-    let command = commands.get(shard);
-    if (!command) {
-      const target = deps.routes.target(shard, shouldForward || first?.isFound === true);
-      const sent = new SentGroups(batch, shard);
-      command = { sent, submission: new CreateSubmission(deps.admission, target, refused, sent) };
-      commands.set(shard, command);
-    }
+    const command = this.commandOf(
+      shard,
+      shouldForward || first?.isFound === true,
+      commands,
+      batch,
+    );
     const key = idempotent ? idsOf(idempotent) : asBuffer(id).subarray(0, blockKeyBytes);
     group.sentKey = key;
     command.sent.groups.push(group);
@@ -545,6 +605,65 @@ export class CreateBatchBuilder implements CreateBatch {
       key,
       isRepeatable: true,
     });
+  }
+
+  /** Like `sendGroup`. The id of each task follows from the frame's run id and its position. */
+  private sendOwned(
+    group: Group,
+    runId: Uint8Array | null,
+    shouldForward: boolean,
+    commands: PendingCommands,
+    batch: SentBatch,
+  ): void {
+    const { deps, tenant } = this;
+    const { queue, priority, rules, ownerIds, items, shard } = group;
+    const command = this.commandOf(shard, shouldForward, commands, batch);
+    const [count, records, isRepeatable] = [items.length, group.writer.finish(), runId !== null];
+    const key = Buffer.allocUnsafe(isRepeatable ? count * taskIdBytes : 0);
+    if (runId) {
+      this.idPrefix ??= idPrefixOfRun(tenant, asBuffer(runId));
+      for (let i = 0; i < count; i++)
+        writeTaskId(
+          this.idPrefix,
+          items[i] as number,
+          shard,
+          deps.shardCount,
+          key,
+          i * taskIdBytes,
+        );
+    }
+    batch.results.outcomes ??= new Array(this.count);
+    batch.results.areAppliedHere &&= deps.routes.leads(shard);
+    command.sent.groups.push(group);
+    command.submission.add({
+      tenant,
+      queue,
+      priority,
+      count,
+      records,
+      rules,
+      key,
+      isRepeatable,
+      ownerIds,
+    });
+  }
+
+  /** Returns the slice's command for a shard. @throws QueueError if the shard cannot be reached */
+  private commandOf(
+    shard: number,
+    shouldForward: boolean,
+    commands: PendingCommands,
+    batch: SentBatch,
+  ) {
+    let command = commands.get(shard);
+    if (!command) {
+      const { admission, routes } = this.deps;
+      const target = routes.target(shard, shouldForward);
+      const sent = new SentGroups(batch, shard);
+      command = { sent, submission: new CreateSubmission(admission, target, this.refused, sent) };
+      commands.set(shard, command);
+    }
+    return command;
   }
 
   private sendDraft(group: Group, tasks: NewTasks, batch: SentBatch): void {
@@ -588,14 +707,14 @@ function idsOf(creates: readonly IdempotentCreate[]): Buffer {
 }
 
 /** Returns the shard that a queue requires; null if it requires none, or if there is one shard. */
-export function queueHomeOf(deps: CreateDeps, tenant: string, queue: string): number | null {
+function queueHomeOf(deps: CreateDeps, tenant: string, queue: string): number | null {
   const { shardCount } = deps;
   if (shardCount === 1) return null;
   return requiredShardOf(tenant, queue, deps.queueSettings(tenant, queue), shardCount);
 }
 
 /** Returns why no frame can have this run id, or null. */
-export function checkRunIdFormat(runId: Uint8Array, shardCount: number): QueueError | null {
+function checkRunIdFormat(runId: Uint8Array, shardCount: number): QueueError | null {
   const isFirst = taskIdVersion(runId) === 7 && (runId[8] as number) >> 6 === 2 && runId[14] === 0;
   const isFree = isFirst && !isDerivedBlock(runId);
   if (runId.length === 16 && isFree && shardOfTask(runId, 0, shardCount) >= 0) return null;
@@ -667,15 +786,21 @@ class SentGroups implements CreateCallback {
   }
 
   /** @param firstOffset - of a draft's tasks in their block */
-  done({ codes, createdAt, runAt, errors }: CreateResult, firstOffset = 0): void {
+  done({ codes, createdAt, runAt, errors, decisions }: CreateResult, firstOffset = 0): void {
     const { results, deps, wait } = this.batch;
     let at = 0;
-    for (const { items, idempotent, sentKey } of this.groups) {
+    for (const { items, idempotent, sentKey, ownerIds } of this.groups) {
       for (let i = 0; i < items.length; i++, at++) {
         const [item, code] = [items[i] as number, codes[at] as number];
         const error = errors?.get(at);
         if (error) results.fail(item, item + 1, error);
-        else if (code !== 0 && code !== taskExists) results.codes[item] = code;
+        else if (ownerIds && decisions) {
+          for (let b = 0; b < 16; b++)
+            results.ids[16 * item + b] = decisions.ids[16 * at + b] as number;
+          results.createdAtMs[item] = createdAt;
+          if (runAt) results.runAtMs[item] = runAt[at] as number;
+          deps.createHandler.report(results, item, code, decisions.outcomes[at] as number);
+        } else if (code !== 0 && code !== taskExists) results.codes[item] = code;
         else {
           const key = idempotent?.[i]?.id ?? (sentKey as Buffer);
           writeTaskId(key, firstOffset + i, this.shard, deps.shardCount, results.ids, 16 * item);
@@ -700,7 +825,8 @@ class SentGroups implements CreateCallback {
   private async rejectConflicts(): Promise<void> {
     const { deps, tenant, results } = this.batch;
     const creates: (RepeatedCreate & { readonly item: number })[] = [];
-    for (const { queue, items, writer } of this.groups) {
+    for (const { queue, items, writer, ownerIds } of this.groups) {
+      if (ownerIds) continue;
       const cursor = new RecordCursor(writer.finish());
       for (const item of items) {
         cursor.next();
@@ -760,7 +886,9 @@ export class CreateResultColumns implements CreateResults {
   readonly duplicates: Uint8Array;
   readonly createdAtMs: Float64Array;
   readonly runAtMs: Float64Array;
-  /** The number of tasks with code 0. */
+  declare outcomes?: (UniqueOutcome | undefined)[];
+  areAppliedHere = true;
+  /** The number of tasks with code 0, except for unique tasks that were not created. */
   accepted = 0;
   private errors: ItemErrors | null = null;
 

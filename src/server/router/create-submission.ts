@@ -8,8 +8,9 @@ import { QueueError } from "../../common/base/errors.ts";
 import { blockKeyBytes, taskIdBytes } from "../../common/base/task/id.ts";
 import { taskKeyIn } from "../../common/base/task/metadata.ts";
 import { keepsKeyOrder, type QueueSettings } from "../../common/base/task/queue-settings.ts";
-import type { CreateGroup, CreateResult, NewTasks } from "../../engine/queue/command.ts";
-import { groupOverheadBytes } from "../../engine/queue/command-codec.ts";
+import type { CreateGroup, CreateResult } from "../../engine/queue/command.ts";
+import { bytesOfGroup } from "../../engine/queue/command-codec.ts";
+import { noDecisions } from "../../engine/queue/commands/create.ts";
 import type { CommandResult } from "../../engine/queue/registry.ts";
 import { RecordCursor } from "../../engine/queue/state/task-record.ts";
 import type { CommandCallback } from "../../engine/shard/proposer.ts";
@@ -17,7 +18,9 @@ import type { Admission } from "./admission.ts";
 import type { ShardTarget } from "./remote/remote-shard.ts";
 import type { Reservation } from "./tenant-usage.ts";
 
-/** The ordered keys of which a frame's task was refused, so that no later one overtakes it. */
+type KeyedTasks = Pick<CreateGroup, "queue" | "rules" | "ownerIds">;
+
+/** The ordered keys and the owners of which a frame's task was refused, so that no later one overtakes it. */
 export class RefusedKeys {
   private readonly settingsOf: (queue: string) => QueueSettings | null;
   private errors: Map<string, QueueError> | null = null;
@@ -26,18 +29,22 @@ export class RefusedKeys {
     this.settingsOf = settingsOf;
   }
 
-  add({ queue, rules }: Pick<NewTasks, "queue" | "rules">, error: QueueError): void {
-    const key = taskKeyIn(rules);
-    if (key === "" || !keepsKeyOrder(queue, this.settingsOf)) return;
+  add(tasks: KeyedTasks, error: QueueError): void {
+    const isOrdered = taskKeyIn(tasks.rules) !== "" && keepsKeyOrder(tasks.queue, this.settingsOf);
+    if (!isOrdered && !tasks.ownerIds) return;
     this.errors ??= new Map();
-    this.errors.set(`${queue}\0${key}`, error);
+    for (const name of namesOf(tasks)) this.errors.set(name, error);
   }
 
   /** @throws QueueError the error of the earlier task */
-  check({ queue, rules }: Pick<NewTasks, "queue" | "rules">): void {
-    const error = this.errors?.get(`${queue}\0${taskKeyIn(rules)}`);
-    if (error) throw error;
+  check(tasks: KeyedTasks): void {
+    if (this.errors === null) return;
+    for (const name of namesOf(tasks)) if (this.errors.has(name)) throw this.errors.get(name);
   }
+}
+
+function namesOf({ queue, rules, ownerIds }: KeyedTasks): string[] {
+  return ownerIds?.map((id) => `${queue}\0\0${id}`) ?? [`${queue}\0${taskKeyIn(rules)}`];
 }
 
 export interface CreateCallback {
@@ -71,19 +78,18 @@ export class CreateSubmission implements CommandCallback {
   }
 
   add(group: CreateGroup): void {
-    const { queue, key, rules, records, count } = group;
+    const { key, count, ownerIds } = group;
     try {
       this.refused.check(group);
       const reservation = this.admission.admitCreate(this.target, group);
       if (reservation) this.reservations = [...(this.reservations ?? []), reservation];
       this.groups.push(group);
       this.count += count;
-      this.bytes +=
-        groupOverheadBytes + queue.length + key.length + (rules?.length ?? 0) + records.length;
+      this.bytes += bytesOfGroup(group);
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
       // Some of the keyed tasks may exist already, or fit into a quota.
-      if (count > 1 && key.length > blockKeyBytes)
+      if (count > 1 && (ownerIds || key.length > blockKeyBytes))
         for (const one of singlesOf(group)) this.add(one);
       else this.refuse(group, error);
     }
@@ -126,12 +132,23 @@ export class CreateSubmission implements CommandCallback {
     const errors = new Map(this.errors);
     const codes = new Uint8Array(this.count);
     const runAt = result?.runAt ? new Float64Array(this.count) : null;
+    const decided = result?.decisions;
+    const decisions = decided ? noDecisions(this.count) : null;
     for (let item = 0, own = 0; item < this.count; item++) {
       if (errors.has(item)) continue;
       const error = failure ?? result?.errors?.get(own);
       if (error) errors.set(item, error);
       codes[item] = result?.codes[own] ?? 0;
       if (runAt) runAt[item] = result?.runAt?.[own] ?? 0;
+      if (decided && decisions) {
+        decisions.outcomes[item] = decided.outcomes[own] as number;
+        decided.ids.copy(
+          decisions.ids,
+          item * taskIdBytes,
+          own * taskIdBytes,
+          (own + 1) * taskIdBytes,
+        );
+      }
       own++;
     }
     this.callback.done({
@@ -140,6 +157,7 @@ export class CreateSubmission implements CommandCallback {
       createdAt: result?.createdAt ?? 0,
       runAt,
       errors,
+      decisions,
     });
   }
 }
@@ -147,9 +165,10 @@ export class CreateSubmission implements CommandCallback {
 /** Yields a group for each of a group's keyed tasks. */
 function* singlesOf(group: CreateGroup): Iterable<CreateGroup> {
   const cursor = new RecordCursor(group.records);
-  for (let at = 0; at < group.key.length; at += taskIdBytes) {
+  for (let i = 0; i < group.count; i++) {
     cursor.next();
     const records = group.records.subarray(cursor.at - cursor.size, cursor.at);
-    yield { ...group, count: 1, records, key: group.key.subarray(at, at + taskIdBytes) };
+    const key = group.key.subarray(i * taskIdBytes, (i + 1) * taskIdBytes);
+    yield { ...group, count: 1, records, key, ownerIds: group.ownerIds?.slice(i, i + 1) };
   }
 }

@@ -1,8 +1,8 @@
-/** The ids of keyed tasks: those with an idempotency key or an external id. */
+/** The ids of keyed tasks: those with an idempotency key, an external id or a unique key. */
 
 import { hash } from "node:crypto";
 import { ByteWriter } from "../../common/base/bytes.ts";
-import { taskIdBytes } from "../../common/base/task/id.ts";
+import { blockKeyBytes, taskIdBytes } from "../../common/base/task/id.ts";
 
 /** Collects the input of one digest. */
 const scratch = new ByteWriter(2048);
@@ -37,6 +37,12 @@ export function externalTaskId(tenant: string, queue: string, externalId: string
   putPart(queue);
   putPart(externalId);
   return idOfScratch();
+}
+
+/** Returns the first 14 bytes of the ids that a frame with this run id gives its unique tasks. */
+export function idPrefixOfRun(tenant: string, runId: Buffer): Buffer {
+  // No queue has an empty name.
+  return externalTaskId(tenant, "", runId.toString("hex")).subarray(0, blockKeyBytes);
 }
 
 function idOfScratch(): Buffer {

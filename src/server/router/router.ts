@@ -75,7 +75,7 @@ export interface CreateResults {
   readonly ids: Buffer;
   /** For each task, 1 if an identical request had already created it, or it held the unique key. */
   readonly duplicates: Uint8Array;
-  /** The outcome of each unique task; absent if there is none. Its `createdAtMs` may be 0. */
+  /** The outcome of each unique task; absent if there is none. */
   readonly outcomes?: readonly (UniqueOutcome | undefined)[];
   /** Whether this node has applied all unique tasks itself, so that reading them needs no barrier. */
   readonly areAppliedHere?: boolean;

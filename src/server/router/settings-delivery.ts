@@ -7,7 +7,7 @@ import { QueueError } from "../../common/base/errors.ts";
 import { type Precondition, staleETagMessage } from "../../common/base/settings-etag.ts";
 import { encodeChange } from "../../engine/queue/command-codec.ts";
 import { hasLoggedSettings } from "../../engine/queue/commands/settings-log.ts";
-import type { Command } from "../../engine/queue/registry.ts";
+import type { NonCreateCommand } from "../../engine/queue/registry.ts";
 import {
   settingsChangesQuery,
   settingsVersionQuery,
@@ -19,7 +19,7 @@ import { ignoreQueueError, type ShardClient, type SubmitOptions } from "./shard-
 /** The shard that orders all changes. */
 const logShard = 0;
 
-export type SettingsCommand = Extract<Command, { readonly tenant: string }>;
+export type SettingsCommand = Extract<NonCreateCommand, { readonly tenant: string }>;
 
 export interface SettingsChangeOptions extends SubmitOptions {
   readonly precondition?: Precondition;

@@ -3,7 +3,7 @@
 import { QueueError } from "../../common/base/errors.ts";
 import type { Slices } from "../../common/base/fair-scheduler.ts";
 import { homeShardOfQueue } from "../../common/base/task/home-shard.ts";
-import type { Command, CommandResult, ResultOf } from "../../engine/queue/registry.ts";
+import type { CommandResult, NonCreateCommand, ResultOf } from "../../engine/queue/registry.ts";
 import {
   type PageArgs,
   pageLength,
@@ -29,7 +29,7 @@ interface ShardClientDeps extends Pick<ShardData, "inSlices"> {
 }
 
 /** The commands whose result is a `Result`. */
-export type CommandWith<Result, C extends Command = Command> = C extends unknown
+export type CommandWith<Result, C extends NonCreateCommand = NonCreateCommand> = C extends unknown
   ? ResultOf<C> extends Result
     ? C
     : never
@@ -84,7 +84,7 @@ export class ShardClient {
   }
 
   /** Submits a command and resolves with its result once it is applied. */
-  submit<C extends Command>(
+  submit<C extends NonCreateCommand>(
     shard: number,
     command: C,
     options: SubmitOptions<ResultOf<C>> = {},
@@ -116,14 +116,14 @@ export class ShardClient {
   }
 
   /** Adds the queues of a restricted token, for the commands of engine/queue/allowed-queues.ts. */
-  private confined(command: Command): Command {
+  private confined(command: NonCreateCommand): NonCreateCommand {
     const allowed = this.router.writes?.allowed;
     if (!allowed) return command;
-    return { ...command, allowed: [...allowed] } as Command;
+    return { ...command, allowed: [...allowed] } as NonCreateCommand;
   }
 
   /** Submits a command of a periodic job. Resolves with null if it failed or its outcome is unknown. */
-  trySubmit<C extends Command>(shard: number, command: C): Promise<ResultOf<C> | null> {
+  trySubmit<C extends NonCreateCommand>(shard: number, command: C): Promise<ResultOf<C> | null> {
     return this.submit(shard, command, { isInternal: true }).catch(ignoreQueueError);
   }
 

@@ -29,8 +29,7 @@ import type { ClaimDemand } from "./claims/demand.ts";
 import { Waiters } from "./claims/waiters.ts";
 import { WorkExchange } from "./claims/work-exchange.ts";
 import { anyQueue, ReportedShard, WorkIndex, type WorkSource } from "./claims/work-source.ts";
-import { CreateBatchBuilder } from "./create-batch.ts";
-import { type CreateHandler, DividedBatch } from "./create-handler.ts";
+import { CreateBatchBuilder, type CreateHandler } from "./create-batch.ts";
 import { DeferredSends } from "./deferred-sends.ts";
 import { IdempotentIds } from "./idempotent-ids.ts";
 import { activityTopics, ClusterActivity } from "./remote/activity.ts";
@@ -104,6 +103,7 @@ export class ShardRouter implements Router, ShardListener {
   readonly metrics: RouterMetrics;
   readonly routes: ShardRoutes;
   readonly admission: Admission;
+  readonly createHandler: CreateHandler;
   readonly idempotentIds: IdempotentIds;
   readonly deferredSends: DeferredSends;
   readonly scheduler: FairScheduler;
@@ -137,6 +137,7 @@ export class ShardRouter implements Router, ShardListener {
   constructor(deps: RouterDeps) {
     const { clock, timers } = deps;
     this.deps = deps;
+    this.createHandler = deps.createHandler;
     this.nodeBudget = deps.nodeBudget ?? defaultBudget;
     const { buffers } = this.nodeBudget;
     this.scheduler = new FairScheduler({ clock, timers });
@@ -239,8 +240,7 @@ export class ShardRouter implements Router, ShardListener {
     queues: ReadonlySet<string> | null = null,
   ): CreateBatch {
     this.scheduler.recordActivity(tenant);
-    const others = new CreateBatchBuilder(this, tenant, forwardPolicy, queues);
-    return new DividedBatch(this.deps.createHandler, { deps: this, tenant, forwardPolicy }, others);
+    return new CreateBatchBuilder(this, tenant, forwardPolicy, queues);
   }
 
   settleBatch(

@@ -10,8 +10,8 @@
  * | 15    | smallest value that makes the id hash to its shard  | see `keyedIdIn`             |
  *
  * A version 7 id names its task's place: bytes 0–13 are the block key. The place of a version 8 id is
- * in the id index (engine/queue/state/id-index.ts). Keys are Latin-1 strings where they are used in a
- * Map.
+ * in the id index (engine/queue/state/id-index.ts). A unique task has a version 8 id whose bytes 14 and
+ * 15 are as in version 7. Keys are Latin-1 strings where they are used in a Map.
  */
 import { assert } from "../assert.ts";
 import type { Random } from "../effects.ts";
@@ -222,16 +222,6 @@ export function runIdOfBlock(runId: Uint8Array, index: number, shards: number): 
   id.writeUIntBE((id.readUIntBE(11, 3) + index * runStep) % 2 ** 24, 11, 3);
   writeTaskId(id.subarray(0, blockKeyBytes), 0, shardOfTaskId(runId, 0, shards), shards, id);
   return id;
-}
-
-/** Returns whether `runIdOfBlock` gives the key `later` to a block after `key` in the same frame. */
-export function isLaterInRun(later: string, key: string): boolean {
-  if (!later.startsWith(key.slice(0, 11))) return false;
-  const endOf = (text: string) => Buffer.from(text, "latin1").readUIntBE(11, 3);
-  const distance = (endOf(later) - endOf(key) + 2 ** 24) % 2 ** 24;
-  for (let index = 1; index < 256; index++)
-    if ((index * runStep) % 2 ** 24 === distance) return true;
-  return false;
 }
 
 function lastByte(id: Uint8Array, at: number, shard: number, shards: number): number {

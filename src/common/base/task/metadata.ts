@@ -29,14 +29,14 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
 /**
  * Numbers of items that clients cannot set or read as fields.
  * - parent: in a block's rules, the id of the task that invoked it (features/steps).
- * - replacement: in a block's rules, marks a unique task that replaced another one.
- * - unique: in a block's rules, the task's unique key (features/unique).
- * - uniqueWindow: in a unique task's rules, its `uniqueSeconds` in ms (u48), unless that is 0.
+ * - replacement: in a block's rules, marks unique tasks that replaced others.
+ * - unique: in a block's rules, empty; marks tasks whose owner ids are unique keys (features/unique).
+ * - uniqueOptions: in the rules of unique tasks, their `UniqueRule` without its key.
  * - workflow: in a block's rules, the key of its workflow.
  * - results: on a claimed task, the results of its dependencies (dependency-results.ts).
  */
 export const internalItems = {
-  uniqueWindow: 246,
+  uniqueOptions: 246,
   parent: 247,
   replacement: 248,
   unique: 249,

@@ -17,7 +17,7 @@ export type OwnerKind = keyof typeof ownerItems;
 
 export interface TaskOwner {
   readonly kind: OwnerKind;
-  /** A latin1 string. */
+  /** A latin1 string; "" if each task has its own (`TaskBlock.ownerIds`). */
   readonly id: string;
   /** The task field with which a client adds tasks to the owner; null if only its feature does. */
   readonly field: string | null;

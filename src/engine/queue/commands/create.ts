@@ -1,6 +1,7 @@
 /**
  * create: adds ready or delayed tasks. A group with a block key becomes that block. Keyed tasks join the
- * open block of their list (state/open-blocks.ts), and those whose id is in use are left out.
+ * open block of their list (state/open-blocks.ts), and those whose id is in use are left out. Tasks with
+ * `ownerIds` join it too, if their owners decide so.
  */
 
 import { assert } from "../../../common/base/assert.ts";
@@ -11,13 +12,19 @@ import { errorCodec } from "../../../common/base/error-codec.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { originalOnlyFields } from "../../../common/base/task/fields.ts";
 import { homeShardOfKey, requiredShardOf } from "../../../common/base/task/home-shard.ts";
-import { blockKeyBytes, derivedBlockKey, taskIdBytes } from "../../../common/base/task/id.ts";
+import {
+  blockKeyBytes,
+  derivedBlockKey,
+  taskIdBytes,
+  writeTaskId,
+} from "../../../common/base/task/id.ts";
 import {
   decodeMetadata,
   encodeMetadata,
   hasTag,
   taskKeyIn,
 } from "../../../common/base/task/metadata.ts";
+import type { OwnerKind } from "../../../common/base/task/owner.ts";
 import { ownerIn } from "../../../common/base/task/owner.ts";
 import {
   copyTargetOf,
@@ -29,12 +36,15 @@ import {
 import {
   type CreateCommand,
   type CreateGroup,
+  type CreateOutcomes,
   type CreateResult,
   type NewTasks,
+  type OwnerDecisions,
   taskExists,
 } from "../command.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../footprint.ts";
 import type { ResultCodec } from "../module.ts";
+import type { Owners } from "../owners.ts";
 import {
   col,
   columnCount,
@@ -42,6 +52,7 @@ import {
   isKeyedBlock,
   keyedItemBytes,
   TaskBlock,
+  type TaskPlace,
 } from "../state/block.ts";
 import { idRowKey } from "../state/id-index.ts";
 import type { Queue } from "../state/queue.ts";
@@ -54,6 +65,7 @@ import { checkQueueAccepts } from "./queue-checks.ts";
 
 /** Returns what a group with given ids adds: nothing for the tasks that exist. */
 export function footprintOfCreate(state: State, group: CreateGroup): Footprint {
+  if (group.ownerIds) return footprintOfOwned(state, group);
   const { key, count, records } = group;
   const footprintOf = (tasks: number) => ({
     ...footprintOfTasks(state, group, tasks, records.length),
@@ -71,27 +83,56 @@ export function footprintOfCreate(state: State, group: CreateGroup): Footprint {
   };
 }
 
-/** Receives the outcomes of a group's tasks, from the position `first` on. */
-interface Outcomes {
-  readonly codes: Uint8Array;
-  runAt: Float64Array | null;
-  first: number;
+/** Such tasks are not copied. */
+function footprintOfOwned(state: State, group: CreateGroup): Footprint {
+  const [queues, bytes] = [[group.queue], group.records.length];
+  return {
+    tasks: group.count,
+    queues,
+    bytes,
+    refine(store) {
+      const { added, replaced } = ownersOfGroup(state, group).predictTasks(group, store);
+      return added + replaced === 0 ? noFootprint : { tasks: added, queues, bytes };
+    },
+  };
+}
+
+/** Returns the hooks for a group with `ownerIds`. */
+function ownersOfGroup({ owners }: State, { rules }: CreateGroup) {
+  const hooks = owners.get(ownerIn(rules)?.kind as OwnerKind);
+  assert(!!hooks?.createTasks && !!hooks.predictTasks, "owners decide on their new tasks");
+  return hooks as Required<Pick<Owners, "createTasks" | "predictTasks">>;
+}
+
+export function noDecisions(count: number): OwnerDecisions {
+  return { outcomes: new Uint8Array(count), ids: Buffer.alloc(count * taskIdBytes) };
 }
 
 /** Applies a client's create. A closed queue rejects only the tasks that do not exist yet. */
 export function createForClient(state: State, { count, groups }: CreateCommand): CreateResult {
-  const outcomes: Outcomes = { codes: new Uint8Array(count), runAt: null, first: 0 };
+  const codes = new Uint8Array(count);
+  const outcomes: CreateOutcomes = { codes, runAt: null, decisions: null, first: 0 };
   for (const group of groups) {
     const code =
       checkQueueAccepts(state, group) ||
       checkHomeShard(state, group) ||
       checkOwner(state, group) ||
       checkKeyCapacity(state, group);
-    if (group.key.length === blockKeyBytes) createRun(state, group, code, outcomes);
+    if (group.ownerIds) {
+      outcomes.decisions ??= noDecisions(count);
+      ownersOfGroup(state, group).createTasks(group, code, outcomes);
+    } else if (group.key.length === blockKeyBytes) createRun(state, group, code, outcomes);
     else addKeyed(state, group, code, outcomes, null);
     outcomes.first += group.count;
   }
-  return { kind: "created", codes: outcomes.codes, createdAt: state.wallMs, runAt: outcomes.runAt };
+  const { runAt, decisions } = outcomes;
+  return {
+    kind: "created",
+    codes,
+    createdAt: state.wallMs,
+    runAt,
+    ...(decisions && { decisions }),
+  };
 }
 
 /**
@@ -99,7 +140,7 @@ export function createForClient(state: State, { count, groups }: CreateCommand):
  * key: a client that has seen one id can guess the following ones and use them first.
  * @param code - the reason to reject new tasks, or 0
  */
-function createRun(state: State, group: CreateGroup, code: number, outcomes: Outcomes): void {
+function createRun(state: State, group: CreateGroup, code: number, outcomes: CreateOutcomes): void {
   const key = group.key.toString("latin1");
   state.loadBlock(key);
   const block = state.block(key);
@@ -188,8 +229,10 @@ interface AppendOptions {
   readonly isRepeatable?: boolean;
   /** A copy is not copied again. */
   readonly isCopy?: boolean;
-  readonly outcomes?: Outcomes | null;
+  readonly outcomes?: CreateOutcomes | null;
   readonly options?: CreateMoveOptions | null;
+  /** The queue time at which the tasks are due, in place of their own delays. */
+  readonly dueMs?: number;
 }
 
 function addBlock(state: State, tasks: NewTasks, key: string, how: AppendOptions): void {
@@ -209,7 +252,7 @@ function addKeyed(
   state: State,
   group: CreateGroup,
   code: number,
-  outcomes: Outcomes | null,
+  outcomes: CreateOutcomes | null,
   options: CreateMoveOptions | null,
 ): void {
   const { ids, openBlocks, counters } = state;
@@ -236,6 +279,38 @@ function addKeyed(
   openBlocks.added(group.count, cursor.end);
 }
 
+/**
+ * Adds the task at `index` of a group with `ownerIds`, at whose record the cursor is. If the group has
+ * ids, no task may have this one's.
+ */
+export function addOwnedTask(
+  state: State,
+  group: CreateGroup,
+  index: number,
+  cursor: RecordCursor,
+  how: Pick<AppendOptions, "dueMs" | "outcomes">,
+): TaskPlace {
+  const appender = keyedAppender(state, group, 1, cursor, how);
+  const { block } = appender;
+  const offset = block.count;
+  const [ids, at] = group.isRepeatable ? [group.key, index * taskIdBytes] : [newKeyedId(state), 0];
+  state.ids.add(block, offset, ids, at, state.counters.timeMs);
+  state.blockBytes += block.setOwnerId(offset, group.ownerIds?.[index] as string);
+  appender.add(cursor, index);
+  appender.commit();
+  state.openBlocks.added(1, cursor.size);
+  return { block, offset };
+}
+
+const derivedId = Buffer.alloc(taskIdBytes);
+
+/** Returns an unused version 8 id, which is valid until the next call. */
+function newKeyedId(state: State): Buffer {
+  const { shard, shards } = state.home;
+  writeTaskId(latin1Bytes(newBlockKey(state, 8)), 0, shard, shards, derivedId);
+  return derivedId;
+}
+
 function hasRoom({ count, recordBytes }: TaskBlock, bytes: number): boolean {
   return count < constants.keyedBlockTasks && recordBytes + bytes <= constants.keyedBlockBytes;
 }
@@ -255,10 +330,16 @@ function keyedAppender(
   const { priority, rules, isRepeatable } = group;
   const queue = queueOf(state, group);
   const from = cursor.at - cursor.size;
-  const open = isRepeatable && !keepsPositions(queue) ? openBlocks.of(queue, priority) : undefined;
+  const mayShare = isRepeatable || group.ownerIds !== undefined;
+  const open = mayShare && !keepsPositions(queue) ? openBlocks.of(queue, priority) : undefined;
   if (open) state.loadBlock(open.key);
   let block = open && state.block(open.key);
-  if (open && block && hasSameRules(block.rules, rules) && hasRoom(block, cursor.size)) {
+  if (
+    open &&
+    block?.isRepeatable === isRepeatable &&
+    hasSameRules(block.rules, rules) &&
+    hasRoom(block, cursor.size)
+  ) {
     const needed = Math.min(block.count + count, constants.keyedBlockTasks);
     if (needed > block.capacity)
       state.resize(
@@ -271,7 +352,7 @@ function keyedAppender(
   const capacity = Math.min(count, constants.keyedBlockTasks);
   block = emptyBlock(state, group, newBlockKey(state, 8), capacity, isRepeatable);
   // An owner sweeps its blocks in order, and would miss a task that joins one that it has passed.
-  if (isRepeatable && !block.rules?.owner)
+  if (mayShare && (!block.rules?.owner || block.ownerIds))
     openBlocks.open(queue, priority, block.key, state.counters.timeMs);
   return new Appender(state, group, block, from, how);
 }
@@ -354,13 +435,13 @@ class Appender {
   /** Adds the cursor's record. @param index - its position in the group */
   add(cursor: RecordCursor, index: number): void {
     const { state, block, transition } = this;
-    const { isCopy, outcomes, options } = this.how;
+    const { isCopy, outcomes, options, dueMs } = this.how;
     const now = state.counters.timeMs;
     const offset = block.count++;
     block.live++;
     block.recordBytes += cursor.size;
     this.to = cursor.at;
-    const due = cursor.runAtMs > 0 ? state.dueAt(cursor.runAtMs) : now + cursor.delayMs;
+    const due = dueMs ?? (cursor.runAtMs > 0 ? state.dueAt(cursor.runAtMs) : now + cursor.delayMs);
     if (due !== now && outcomes && state.isFuture(due)) {
       outcomes.runAt ??= new Float64Array(outcomes.codes.length);
       outcomes.runAt[outcomes.first + index] = state.wall.ofDue(due);
@@ -452,20 +533,36 @@ const errorsCodec = listOf(recordOf({ item: field.varint, error: errorCodec }));
 
 export const createdCodec: ResultCodec<CreateResult> = {
   kind: "created",
-  encode(out, { codes, createdAt, runAt, errors = [] }) {
+  encode(out, { codes, createdAt, runAt, errors = [], decisions }) {
     out.sized(codes);
     out.u64(createdAt);
     errorsCodec.write(
       out,
       [...errors].map(([item, error]) => ({ item, error })),
     );
+    out.u8(decisions ? 1 : 0);
+    if (decisions) {
+      out.bytes(decisions.outcomes);
+      out.bytes(decisions.ids);
+    }
     for (const time of runAt ?? []) out.u64(time);
   },
   decode(input) {
     const codes = Uint8Array.from(input.sized());
     const createdAt = input.u64();
     const errors = new Map(errorsCodec.read(input).map(({ item, error }) => [item, error]));
+    const decisions = input.u8() === 1 && {
+      outcomes: Uint8Array.from(input.bytes(codes.length)),
+      ids: Buffer.from(input.bytes(codes.length * taskIdBytes)),
+    };
     const runAt = input.left === 0 ? null : Float64Array.from(codes, () => input.u64());
-    return { kind: "created", codes, createdAt, runAt, ...(errors.size > 0 && { errors }) };
+    return {
+      kind: "created",
+      codes,
+      createdAt,
+      runAt,
+      ...(errors.size > 0 && { errors }),
+      ...(decisions && { decisions }),
+    };
   },
 };

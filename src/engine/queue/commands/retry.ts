@@ -6,7 +6,7 @@ import type { RetryCommand, RetryCommandResult, SkippedTask } from "../command.t
 import type { Footprint } from "../footprint.ts";
 import type { StoreReader, TaskGroup } from "../guard.ts";
 import type { CommandType, QueueModule } from "../module.ts";
-import { col, isFinished, type TaskBlock, taskState } from "../state/block.ts";
+import { col, isFinished, type TaskBlock, type TaskPlace, taskState } from "../state/block.ts";
 import type { State } from "../state/state.ts";
 import { prefetchGuards, retryTasks } from "../transition.ts";
 import { findTasks, matchesFilter, prefetchTasks } from "./task-refs.ts";
@@ -60,9 +60,9 @@ function footprintOfRetry(state: State, command: RetryCommand): Footprint {
 }
 
 /** Returns the id of the task that holds the key which a rejected task needs, if that is so. */
-export function holderIdOf(state: State, block: TaskBlock): string | null {
-  const [holder] = state.guards.flatMap((guard) => guard.holderOf?.(state, block) ?? []);
-  return holder ? formatTaskId(holder.idOf(0, state.home)) : null;
+export function holderIdOf(state: State, task: TaskPlace): string | null {
+  const [holder] = state.guards.flatMap((guard) => guard.holderOf?.(state, task) ?? []);
+  return holder ? formatTaskId(holder.block.idOf(holder.offset, state.home)) : null;
 }
 
 function retry(state: State, command: RetryCommand): RetryCommandResult {
@@ -80,7 +80,7 @@ function retry(state: State, command: RetryCommand): RetryCommandResult {
     // A repeated id finds its task already retried.
     if (block && retried.delete(`${offset} ${block.key}`)) continue;
     const isRejected = block !== null && isSelected(state, command, block, offset);
-    const heldBy = isRejected ? holderIdOf(state, block) : null;
+    const heldBy = isRejected ? holderIdOf(state, { block, offset }) : null;
     skipped.push({
       index,
       state: block?.get(col.STATE, offset) ?? taskState.removed,

@@ -9,6 +9,7 @@
  *   workers: count varint, each UTF-8 sized
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
  *   if the tasks are keyed, for each: id 16, ms after the block's creation u16
+ *   if each task has its own owner, for each: the owner's id, sized
  */
 
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
@@ -51,6 +52,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   for (const worker of block.workers) out.utf8(worker);
   for (let c = 0; c < columns; c++) encodeColumn(out, block, c);
   if (block.ids) out.range(block.ids, 0, block.count * keyedItemBytes);
+  if (block.ownerIds) for (const id of block.ownerIds) out.latin1(id);
 }
 
 /** Optional columns are written only if the block uses them. */
@@ -138,6 +140,7 @@ export function decodeBlock(
     ids,
     recordBytes,
   });
+  if (block.ownerIds) for (let i = 0; i < count; i++) block.setOwnerId(i, input.latin1());
   block.workers = workers;
   block.eraseAt = eraseAt;
   block.erasedResultRow = erasedResultRow;

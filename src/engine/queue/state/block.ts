@@ -161,6 +161,8 @@ export interface Home {
 }
 
 const scratchKey = Buffer.alloc(blockKeyBytes);
+/** The header of a string, and its place in an array. */
+const ownerIdOverheadBytes = 24;
 
 export class TaskBlock {
   /** The block key as a latin1 string of 14 characters, which starts with a time. */
@@ -182,6 +184,10 @@ export class TaskBlock {
   columns: Float64Array;
   /** `keyedItemBytes` per task, including removed ones; null unless its tasks are keyed. */
   ids: Buffer | null;
+  /** The id of each task's owner, or "" if the task was removed; null unless the rules leave it open. */
+  readonly ownerIds: string[] | null;
+  /** The approximate memory use of `ownerIds`. */
+  ownerIdBytes = 0;
   /** When the records and results of its removed tasks are erased; 0 = it holds none. */
   eraseAt = 0;
   /** The last result row that an unfinished erasure has done; 0 = it has not begun. */
@@ -217,6 +223,7 @@ export class TaskBlock {
     this.rules = fields.rules ?? null;
     this.columns = fields.columns;
     this.ids = fields.ids;
+    this.ownerIds = this.rules?.owner?.id === "" ? [] : null;
     this.recordBytes = fields.recordBytes;
     this.live = fields.count;
   }
@@ -227,6 +234,15 @@ export class TaskBlock {
 
   set(column: number, offset: number, value: number): void {
     this.columns[column * this.capacity + offset] = value;
+  }
+
+  /** Returns the change of `memoryBytes`. */
+  setOwnerId(offset: number, id: string): number {
+    const ids = this.ownerIds as string[];
+    const change = id.length - (ids[offset]?.length ?? -ownerIdOverheadBytes);
+    ids[offset] = id;
+    this.ownerIdBytes += change;
+    return change;
   }
 
   /** The key of the row with its task records. */
@@ -253,7 +269,7 @@ export class TaskBlock {
   }
 
   /** Writes a task's id into `out[at..at+16)`, and returns `out`. */
-  idOf(offset: number, home: Home, out = Buffer.allocUnsafe(taskIdBytes), at = 0): Buffer {
+  idOf(offset: number, home: Home, out: Buffer = Buffer.allocUnsafe(taskIdBytes), at = 0): Buffer {
     const { ids } = this;
     if (ids === null) {
       putLatin1(this.key, scratchKey);
@@ -423,7 +439,7 @@ export class TaskBlock {
   /** The approximate memory use. */
   get memoryBytes(): number {
     const rules = this.rules === null ? 0 : 200 + this.rules.bytes.length;
-    return 320 + rules + this.columns.byteLength + (this.ids?.length ?? 0);
+    return 320 + rules + this.columns.byteLength + (this.ids?.length ?? 0) + this.ownerIdBytes;
   }
 }
 

@@ -48,7 +48,7 @@ export class IdIndex {
   blockKey = "";
   offset = 0;
   private readonly state: Host;
-  /** Block keys and offsets, by the first bits of the id. */
+  /** Block keys and offsets, by `slotOf` their ids. */
   private hintedKeys: string[] = [];
   private hintedOffsets = new Uint8Array(0);
 
@@ -111,8 +111,10 @@ export class IdIndex {
   }
 }
 
+/** These bytes also tell apart the ids of one frame, and those that the state machine derives. */
 function slotOf(ids: Uint8Array, at: number): number {
-  return (((ids[at] as number) << 8) | (ids[at + 1] as number)) & (hintSlots - 1);
+  const bits = ((ids[at + 11] as number) << 8) | (ids[at + 12] as number);
+  return (bits + (ids[at + 14] as number)) & (hintSlots - 1);
 }
 
 function hasId(block: TaskBlock, offset: number, ids: Uint8Array, at: number): boolean {

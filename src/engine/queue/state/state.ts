@@ -349,7 +349,8 @@ export class State {
     block.dirty = true;
     this.dirtyBlocks.push(block);
     this.dirtyTasks += block.count;
-    this.dirtyBytes += 96 + (block.ids?.length ?? 0) + block.columns.byteLength / 16;
+    this.dirtyBytes +=
+      96 + (block.ids?.length ?? 0) + block.ownerIdBytes + block.columns.byteLength / 16;
   }
 
   touchQueue(queue: Queue): void {
@@ -592,17 +593,17 @@ export class State {
   }
 
   /**
-   * Moves the only task of a block, which is ready, to the place that another task has left.
+   * Moves a task that is alone in its ready row to the place that another task has left.
    * @param readyAt - the queue time from which its waiting time counts
    */
-  takePlace(block: TaskBlock, seq: number, readyAt: number): void {
-    const list = this.listOf(block, block.priorityOf(0));
-    const index = block.getOptional(col.INDEX_POSITION, 0) > 0 ? this.index : null;
-    index?.leave(block, 0);
+  takePlace({ block, offset }: TaskPlace, seq: number, readyAt: number): void {
+    const list = this.listOf(block, block.priorityOf(offset));
+    const index = block.getOptional(col.INDEX_POSITION, offset) > 0 ? this.index : null;
+    index?.leave(block, offset);
     list.insert(this.overlay, seq, block.key, readyAt);
-    list.remove(this.overlay, block.get(col.SEQ, 0));
-    block.set(col.SEQ, 0, seq);
-    index?.enter(block, 0, null);
+    list.remove(this.overlay, block.get(col.SEQ, offset));
+    block.set(col.SEQ, offset, seq);
+    index?.enter(block, offset, null);
   }
 
   /** Returns the list that holds the block's ready tasks of a priority. */

@@ -6,7 +6,7 @@
  */
 
 import { mapInSlices, scanInSlices } from "../../../common/base/fair-scheduler.ts";
-import type { Command } from "../../../engine/queue/registry.ts";
+import type { NonCreateCommand } from "../../../engine/queue/registry.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
 import type { DemandOf } from "../../router/claims/demand.ts";
 import {
@@ -205,7 +205,7 @@ export class Allocator {
   }
 
   /** Submits a command and ignores the outcome, which the next round observes. */
-  private async submit(shard: number, command: Command): Promise<void> {
+  private async submit(shard: number, command: NonCreateCommand): Promise<void> {
     await this.deps.shards.trySubmit(shard, command);
   }
 }

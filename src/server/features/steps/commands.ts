@@ -357,7 +357,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   const first = new TaskSteps(state, block, offset).step(name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
   if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {
-    return retryRejection(holderIdOf(state, block));
+    return retryRejection(holderIdOf(state, { block, offset }));
   }
   if (current === taskState.delayed && !isWaiting(block, offset)) {
     enqueueTasks(state, operations.reschedule, block, [offset]);

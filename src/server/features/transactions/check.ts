@@ -355,8 +355,8 @@ export class TransactionCheck {
   private checkGuards({ block }: PlannedTask, offset: number): Rejection | null {
     if (block === null) return null;
     if (ownerIdOf(block, "workflow") && this.hasMovedWorkflowTask) return retryRejected;
-    const uniqueKey = ownerIdOf(block, "unique");
-    if (uniqueKey !== null) {
+    const uniqueKey = block.ownerIds?.[offset];
+    if (uniqueKey !== undefined) {
       this.retakenKeys ??= new Set();
       const name = `${block.queue.id} ${uniqueKey}`;
       if (this.retakenKeys.has(name)) return retryRejected;

@@ -10,8 +10,8 @@ import { isFailure, type Workflow, type WorkflowMember, workflowIdOf } from "./s
 import { loadWorkflow, missingWorkflowRows, prefetchWorkflow, readWorkflow } from "./store.ts";
 
 export const workflowGuard: RetryGuard<State> = {
-  prefetch(state, blocks) {
-    const ids = [...new Set(blocks.flatMap((block) => workflowIdOf(block) ?? []))];
+  prefetch(state, groups) {
+    const ids = [...new Set(groups.flatMap(({ block }) => workflowIdOf(block) ?? []))];
     // Cached workflows need their rows too, because loading the others may evict them.
     const rows = ids.flatMap((id) => missingWorkflowRows(state, id));
     return rows.length > 0 ? rows : ids.flatMap((id) => prefetchWorkflow(state, id) ?? []);

@@ -20,7 +20,7 @@ import {
 import { failureReasonNumber, taskStates } from "../../../common/base/task/state.ts";
 import { finalStates } from "../../../common/base/webhooks.ts";
 import { anyFinishTime } from "../../../engine/queue/command.ts";
-import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
+import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
 import {
   compactionQuery,
   orderedQueuesQuery,
@@ -120,7 +120,7 @@ interface Sweep {
   readonly finished?: SearchFilter["finished"];
   /** Whether the tasks of an ordered queue must be taken in the order of their creation. */
   readonly keepsOrder?: boolean;
-  readonly command: (ids: Buffer) => Command;
+  readonly command: (ids: Buffer) => NonCreateCommand;
   readonly onResult?: ResultListener;
 }
 
@@ -339,7 +339,7 @@ export class AdminRouter implements Admin {
     const { fromMs, toMs } = { ...anyFinishTime, ...selection };
     const finished = { fromMs, toMs };
     const filter = { tenant, queue, ...filterOf(selection), ...finished };
-    const command = (ids: Buffer): Command => ({ kind: "retry", ...filter, ids });
+    const command = (ids: Buffer): NonCreateCommand => ({ kind: "retry", ...filter, ids });
     const others: RetryOutcome["others"][number][] = [];
     let rejected = 0;
     const onResult: ResultListener = (ids, result) => {
@@ -357,7 +357,7 @@ export class AdminRouter implements Admin {
 
   purge(tenant: string, queue: string, selection: TaskSelection): Promise<number> {
     const filter = { tenant, queue, ...filterOf(selection) };
-    const command = (ids: Buffer): Command => ({ kind: "purge", ...filter, ids });
+    const command = (ids: Buffer): NonCreateCommand => ({ kind: "purge", ...filter, ids });
     return this.sweep({ tenant, queue, selection, command });
   }
 
@@ -492,7 +492,7 @@ export class AdminRouter implements Admin {
         const bounds = { beforeMs: selection.beforeMs, limit };
         const found: Retained = await source.query(retainedQuery, { tenant, from, ...bounds });
         for (const [queue, ids] of found.byQueue) {
-          const command = (some: Buffer): Command => {
+          const command = (some: Buffer): NonCreateCommand => {
             return { kind: "purge", tenant, queue, ids: some, states, failureReason: 0 };
           };
           if (selection.allowed?.has(queue) === false) continue;
@@ -530,7 +530,7 @@ export class AdminRouter implements Admin {
   private async submitIds(
     shard: number,
     ids: readonly Buffer[],
-    command: (ids: Buffer) => Command,
+    command: (ids: Buffer) => NonCreateCommand,
     onResult?: ResultListener,
   ): Promise<number> {
     const result = await submitSlice(this.deps.shards, shard, command(Buffer.concat(ids)));

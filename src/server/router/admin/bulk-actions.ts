@@ -9,7 +9,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import type { TaskState } from "../../../common/base/task/state.ts";
 import { failureReasonNumber } from "../../../common/base/task/state.ts";
 import { anyFinishTime, type SkippedTask } from "../../../engine/queue/command.ts";
-import type { Command, CommandResult } from "../../../engine/queue/registry.ts";
+import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
 import {
   orderedQueuesQuery,
   scanQuery,
@@ -242,7 +242,7 @@ export class BulkRouter {
     { shard, queue, refs }: Omit<Selection, "next"> & { readonly queue: string },
   ): Promise<Tally> {
     const { shards } = this.deps;
-    const run = async (command: Command) => {
+    const run = async (command: NonCreateCommand) => {
       const result = await submitSlice(shards, shard, command);
       const rejected = skippedBy(result).filter(({ isRejected }) => isRejected);
       return { changed: countOf(result), rejected: rejected.length };
@@ -283,7 +283,7 @@ export class BulkRouter {
 }
 
 /** Submits a slice. The action spans all shards, so only a node that leads none redirects. */
-export function submitSlice(shards: ShardClient, shard: number, command: Command) {
+export function submitSlice(shards: ShardClient, shard: number, command: NonCreateCommand) {
   const bytes = "ids" in command ? (command.ids as Buffer).length : 0;
   const hasEffect = (result: CommandResult) => !("count" in result) || result.count > 0;
   return shards.submit(shard, command, { bytes, forward: "ifLeading", hasEffect });

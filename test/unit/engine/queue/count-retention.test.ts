@@ -10,7 +10,7 @@ import type { UniqueRule } from "../../../../src/common/base/task/unique.ts";
 import { systemTenant } from "../../../../src/common/base/webhooks.ts";
 import { type CreateMoveOptions, create } from "../../../../src/engine/queue/commands/create.ts";
 import { storedRecords } from "../../../../src/engine/queue/commands/update.ts";
-import { col, never, type TaskBlock, taskState } from "../../../../src/engine/queue/state/block.ts";
+import { col, never, taskState } from "../../../../src/engine/queue/state/block.ts";
 import type { Queue } from "../../../../src/engine/queue/state/queue.ts";
 import { transactionConstants } from "../../../../src/server/features/transactions/constants.ts";
 import {
@@ -58,7 +58,7 @@ class Shard extends Driver {
     return key;
   }
 
-  /** Returns the key of the block that holds the unique key. Its task has the fairness key `k`. */
+  /** Returns the id of the task that holds the unique key. It has the fairness key `k`. */
   async addUnique(how: Pick<UniqueRule, "scope" | "windowMs" | "onDuplicate">): Promise<string> {
     const rule = { key: "u", maxDelayMs: 0, ...how };
     const rules = encodeMetadata({ fairnessKey: "k" });
@@ -66,14 +66,13 @@ class Shard extends Driver {
       tenant,
       queue,
       priority: 0,
-      delayMs: 0,
-      record: recordsOf([task]),
+      task,
       rules,
       rule,
     };
     const outcome = await this.run({ kind: "createUnique", key: null, ...unique });
     ok(outcome.kind === "unique");
-    return outcome.blockKey;
+    return outcome.key;
   }
 
   async work(op: SettleOp = "complete"): Promise<void> {
@@ -296,8 +295,10 @@ describe("ranks", () => {
     const shard = await Shard.open({ singleShard });
     const replace = () =>
       shard.addUnique({ scope: "waiting", windowMs: 0, onDuplicate: "replace" });
-    const { state } = shard.engine;
-    setRank(state, state.block(await replace()) as TaskBlock, 0, 2, false);
+    const { engine } = shard;
+    const old = engine.find({ key: await replace(), offset: 0 });
+    ok(old);
+    setRank(engine.state, old.block, old.offset, 2, false);
     const own = { fairnessKey: "k" };
     const [before, after] = [
       await shard.add({ rank: 1, rules: own }),

@@ -7,7 +7,6 @@ import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import type { UniqueRule } from "../../../../src/common/base/task/unique.ts";
 import { taskState } from "../../../../src/engine/queue/state/block.ts";
 import { Driver, tenant } from "./driver.ts";
-import { recordsOf } from "./ops.ts";
 
 const queue = "index";
 const debounce = {
@@ -34,22 +33,27 @@ interface Request {
   readonly code?: number;
 }
 
-/** @returns the block key of the task that holds the unique key */
+/** @returns the id of the task that holds the unique key */
 async function create(shard: Driver, request: Request = {}): Promise<string> {
   const { rule = debounce, unique = "doc", key, priority = 0, delayMs = 0, max = 3 } = request;
-  const record = recordsOf([{ payload: "1", max, delayMs: 0, runAtMs: 0 }]);
+  const task = { payload: "1", max, delayMs, runAtMs: 0 };
   const rules = key === undefined ? null : encodeMetadata({ fairnessKey: key });
-  const task = { tenant, queue, priority, delayMs, record, rules };
   const outcome = await shard.run({
     kind: "createUnique",
     key: null,
-    ...task,
+    tenant,
+    queue,
+    priority,
+    task,
+    rules,
     rule: { ...rule, key: unique },
   });
   ok(outcome.kind === "unique" && outcome.code === (request.code ?? 0));
-  return outcome.blockKey;
+  return outcome.key;
 }
 
+const blockKeyOf = (shard: Driver, key: string) =>
+  shard.engine.find({ key, offset: 0 })?.block.key ?? "";
 const claimAll = async (shard: Driver) => (await shard.claim(queue, 9)).map(({ key }) => key);
 
 for (const [name, own, others] of [
@@ -72,6 +76,20 @@ for (const [name, own, others] of [
     });
   }
 }
+
+test("a replacement takes the place of a task in the middle of a block", async () => {
+  const shard = new Driver();
+  const rule = { ...hourly, windowMs: 0 };
+  const ids = [];
+  for (const unique of ["a", "doc", "c"])
+    ids.push(await create(shard, { unique, rule, delayMs: 1_000 }));
+  const blocks = ids.map((key) => blockKeyOf(shard, key));
+  equal(new Set(blocks).size, 1);
+  await shard.advance(1_000);
+  await shard.restart();
+  const newest = await create(shard);
+  deepEqual(await claimAll(shard), [ids[0], newest, ids[2]]);
+});
 
 test("a replacement with another priority goes before the later tasks of that priority", async () => {
   const shard = new Driver();
@@ -109,10 +127,10 @@ for (const end of ["nack", "expiry", "nack before the request"] as const) {
     if (end === "expiry") await shard.advance(10_000);
     else if (end === "nack") await shard.settle(grant, "nack");
     equal(shard.stateOf(old), "failed");
-    await shard.run({ kind: "copyDeadLetters", keys: [old] });
+    await shard.run({ kind: "copyDeadLetters", keys: [blockKeyOf(shard, old)] });
     deepEqual(await shard.claim("letters"), []);
     await shard.settle((await shard.claim(queue))[0], "nack");
-    await shard.run({ kind: "copyDeadLetters", keys: [newest] });
+    await shard.run({ kind: "copyDeadLetters", keys: [blockKeyOf(shard, newest)] });
     equal((await shard.claim("letters", 9)).length, 1);
   });
 }
@@ -176,11 +194,10 @@ test("a retry finds its task after a restart, although the task's retention is s
     tenant,
     queue,
     priority: 0,
-    delayMs: 0,
-    record: recordsOf([{ payload: "1", max: 1, delayMs: 0, runAtMs: 0 }]),
+    task: { payload: "1", max: 1, delayMs: 0, runAtMs: 0 },
     rules: encodeMetadata({ doneRetentionSeconds: 1, failedRetentionSeconds: 1 }),
     rule: { ...debounce, key: "doc" },
-    key: Buffer.from("01890a5dac96774bbcceb3020998", "hex").toString("latin1"),
+    key: Buffer.from("01890a5dac96874bbcceb30209980000", "hex").toString("latin1"),
   } as const;
   await shard.run(command);
   const newest = await create(shard);
@@ -188,6 +205,6 @@ test("a retry finds its task after a restart, although the task's retention is s
   await shard.restart();
   const retry = await shard.run(command);
   ok(retry.kind === "unique");
-  deepEqual([retry.outcome, retry.blockKey], ["created", command.key]);
+  deepEqual([retry.outcome, retry.key], ["created", command.key]);
   deepEqual(await claimAll(shard), [newest]);
 });

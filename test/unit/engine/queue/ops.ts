@@ -9,6 +9,11 @@ import { blockKeyBytes, taskIdBytes, writeTaskId } from "../../../../src/common/
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
 import {
+  type UniqueOutcome,
+  type UniqueRule,
+  uniqueOutcomes,
+} from "../../../../src/common/base/task/unique.ts";
+import {
   anyFinishTime,
   type ChangeCountResult,
   type CreateGroup,
@@ -56,10 +61,7 @@ import type {
   RequestResult,
   TransactCommand,
 } from "../../../../src/server/features/transactions/commands.ts";
-import type {
-  CreateUniqueCommand,
-  UniqueResult,
-} from "../../../../src/server/features/unique/commands.ts";
+import { withUniqueOptions } from "../../../../src/server/features/unique/commands.ts";
 import type {
   EndSubscriptionsCommand,
   SubscribeCommand,
@@ -101,6 +103,27 @@ export interface GroupSpec {
   readonly isRepeatable?: boolean;
   readonly tasks: readonly TaskSpec[];
   readonly rules?: TaskFields;
+}
+
+/** A create of one unique task. */
+interface CreateUniqueOp {
+  readonly kind: "createUnique";
+  readonly tenant: string;
+  readonly queue: string;
+  readonly priority: number;
+  readonly rule: UniqueRule;
+  readonly task: TaskSpec;
+  readonly rules: Buffer | null;
+  /** The id that the client chose, or null. */
+  readonly key: string | null;
+}
+
+interface UniqueCreated {
+  readonly kind: "unique";
+  readonly code: number;
+  readonly outcome: UniqueOutcome | undefined;
+  /** The id of the task that holds the unique key. */
+  readonly key: string;
 }
 
 /** The address that a task's id names. */
@@ -213,7 +236,7 @@ export type Op =
   | TransactCommand
   | ClaimInQueueCommand
   | Extract<Command, { readonly kind: "sweepEvents" | "expireValues" | "sweepValues" }>
-  | CreateUniqueCommand
+  | CreateUniqueOp
   | Extract<Command, { readonly kind: `${string}Batch` | "raiseBatchRevision" | "acceptBatchLoss" }>
   | LimitOp
   | ElectionOp
@@ -313,7 +336,7 @@ export type Outcome =
   | StepsChangedResult
   | StepActionResult
   | RequestResult
-  | UniqueResult
+  | UniqueCreated
   | Extract<CommandResult, { readonly kind: "batchChanged" }>
   | SkipHeadResult
   | SubscribeResult
@@ -384,6 +407,16 @@ export function toCommand(op: Op): Command {
       return createCommand(op.tenant, [op]);
     case "createGroups":
       return createCommand(op.tenant, op.groups);
+    case "createUnique": {
+      const { tenant, queue, priority, rule, key } = op;
+      const group = {
+        ...toGroup(tenant, { queue, priority, key: key ?? "", tasks: [op.task] }),
+        isRepeatable: key !== null,
+        rules: withUniqueOptions(op.rules, rule),
+        ownerIds: [rule.key],
+      };
+      return { kind: "create", tenant, count: 1, groups: [group] };
+    }
     case "claim": {
       const { worker: workerId, ...command } = op;
       return { ...command, workerId };
@@ -451,7 +484,12 @@ function groupsOf(items: readonly SettleItem[]): Buffer {
 export function toOutcome(result: CommandResult): Outcome {
   switch (result.kind) {
     case "created": {
-      const { kind, codes, createdAt, runAt } = result;
+      const { kind, codes, createdAt, runAt, decisions } = result;
+      if (decisions) {
+        const outcome = uniqueOutcomes[(decisions.outcomes[0] as number) - 1];
+        const key = decisions.ids.toString("latin1");
+        return { kind: "unique", code: codes[0] as number, outcome, key };
+      }
       return { kind, codes: [...codes], createdAt, runAt: runAt && [...runAt] };
     }
     case "claimed": {

@@ -1,6 +1,6 @@
 /** For each kind of object in a memory pool, the commands that add, keep and remove one. */
 import { ByteWriter } from "../../../../src/common/base/bytes.ts";
-import type { Command } from "../../../../src/engine/queue/registry.ts";
+import type { NonCreateCommand } from "../../../../src/engine/queue/registry.ts";
 import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
 
 export interface PoolObject {
@@ -8,11 +8,11 @@ export interface PoolObject {
   /** Whether every shard stores it. */
   readonly isShared?: boolean;
   /** Must run before the first `add`. */
-  prepare?(tenant: string): Command;
+  prepare?(tenant: string): NonCreateCommand;
   /** Repeating it is an update or a renewal that needs no memory. */
-  add(tenant: string, i: number): Command;
+  add(tenant: string, i: number): NonCreateCommand;
   /** Absent if only a holder can free it. */
-  remove?(tenant: string, i: number): Command;
+  remove?(tenant: string, i: number): NonCreateCommand;
 }
 
 function recordOf(payloadBytes: number): Buffer {
@@ -22,7 +22,7 @@ function recordOf(payloadBytes: number): Buffer {
   return out.finish();
 }
 
-export function setSchedule(tenant: string, name: string, payloadBytes: number): Command {
+export function setSchedule(tenant: string, name: string, payloadBytes: number): NonCreateCommand {
   const when = JSON.stringify({ times: ["2090-01-01T00:00:00Z"] });
   const policies = { overlap: "allow", missed: "skip", missedMs: 0, maxRuns: 0 } as const;
   const task = { queue: "report", priority: 0, record: recordOf(payloadBytes) };

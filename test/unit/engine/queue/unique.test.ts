@@ -5,10 +5,8 @@
  */
 import { deepEqual, ok } from "node:assert/strict";
 import { test } from "node:test";
-import { ByteWriter } from "../../../../src/common/base/bytes.ts";
 import type { UniqueRule } from "../../../../src/common/base/task/unique.ts";
 import { col, taskState } from "../../../../src/engine/queue/state/block.ts";
-import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
 import { iterations } from "../../../prerequisites.ts";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
 import { Engine } from "./engine.ts";
@@ -26,7 +24,7 @@ const rules: readonly Omit<UniqueRule, "key">[] = [
 ];
 
 interface Task {
-  readonly blockKey: string;
+  readonly id: string;
   readonly key: string;
   state: "waiting" | "leased" | "retry" | "ended" | "gone";
   /** When the first of the creates that it stands for happened. */
@@ -74,8 +72,8 @@ class Scenario {
       if (event === 2 || event === 3) await this.engine.crash(event === 3);
       this.look();
     }
-    for (const { blockKey } of this.tasks) {
-      await this.run({ kind: "cancel", tenant, key: blockKey, offset: 0 });
+    for (const { id } of this.tasks) {
+      await this.run({ kind: "cancel", tenant, key: id, offset: 0 });
     }
     this.now += 10_000_000;
     await this.run({ kind: "expire", limit: 1_000 });
@@ -90,10 +88,10 @@ class Scenario {
     else if (action < 10) await this.claim();
     else if (action < 12 && leased) await this.settle(leased);
     else if (action === 12 && any) {
-      await this.run({ kind: "cancel", tenant, key: any.blockKey, offset: 0 });
+      await this.run({ kind: "cancel", tenant, key: any.id, offset: 0 });
       if (any.state !== "gone") any.state = "ended";
     } else if (action === 13 && any) {
-      const ids = [{ key: any.blockKey, offset: 0 }];
+      const ids = [{ key: any.id, offset: 0 }];
       await this.run({ kind: "purge", tenant, queue, ids, states: 0x1ff });
       any.state = "gone";
     } else if (action === 14) {
@@ -108,15 +106,15 @@ class Scenario {
     if (!rule) return;
     const key = this.pick(["a", "b"]) ?? "a";
     const delayMs = this.pick([0, 1_000, 2_000]) ?? 0;
-    const record = new ByteWriter(16);
-    const spec = { maxAttempts: 3, delayMs: 0, runAtMs: 0, metadata: null };
-    encodeTaskRecord(record, spec, Buffer.from("{}"), 0, 2);
-    const task = { queue, priority: 0, delayMs, record: record.finish(), rules: null };
+    const task = { payload: "{}", max: 3, delayMs, runAtMs: 0 };
     const outcome = await this.run({
       kind: "createUnique",
       key: null,
       tenant,
-      ...task,
+      queue,
+      priority: 0,
+      task,
+      rules: null,
       rule: { key, ...rule },
     });
     ok(outcome.kind === "unique");
@@ -136,12 +134,12 @@ class Scenario {
       const firstMs = holder?.firstMs ?? this.now;
       const heldUntilMs = this.now + rule.windowMs;
       const dueMs = Math.max(this.now, due(firstMs));
-      const { blockKey } = outcome;
-      this.tasks.push({ blockKey, key, state: "waiting", firstMs, heldUntilMs, dueMs, token: 0 });
+      const id = outcome.key;
+      this.tasks.push({ id, key, state: "waiting", firstMs, heldUntilMs, dueMs, token: 0 });
     } else if (rule.onDuplicate === "reject") {
       ok(outcome.code !== 0, "another task holds the key");
     } else {
-      deepEqual(outcome.blockKey, holder.blockKey, "the task that holds the key");
+      deepEqual(outcome.key, holder.id, "the task that holds the key");
       const isPutOff = rule.onDuplicate === "postpone" && moves;
       ok(outcome.outcome === (isPutOff ? "postponed" : "kept"), outcome.outcome);
       if (isPutOff && due(holder.firstMs) > this.now) holder.dueMs = due(holder.firstMs);
@@ -160,7 +158,7 @@ class Scenario {
     const outcome = await this.run({ kind: "claim", tenant, queues: null, ...claim });
     if (outcome.kind !== "claimed") return;
     for (const grant of outcome.grants) {
-      const task = this.tasks.find(({ blockKey }) => blockKey === grant.key);
+      const task = this.tasks.find(({ id }) => id === grant.key);
       ok(task && task.dueMs <= this.now, "a task before its time");
       ok(!task.isSuperseded, "an old payload runs after a newer one");
       task.state = "leased";
@@ -170,7 +168,7 @@ class Scenario {
 
   private async settle(task: Task): Promise<void> {
     const op = this.pick(["complete", "fail", "nack"] as const) ?? "complete";
-    const item = { key: task.blockKey, offset: 0, op, token: task.token, ms: 0 };
+    const item = { key: task.id, offset: 0, op, token: task.token, ms: 0 };
     const items = [{ ...item, result: null, error: op === "complete" ? "" : "no" }];
     const outcome = await this.run({ kind: "settle", tenant, worker: "w", items });
     const isExhausted = outcome.kind === "settled" && outcome.items[0]?.exhausted === 1;
@@ -181,7 +179,7 @@ class Scenario {
   /** Removes the tasks whose retention has ended. */
   private takeRemoved(): void {
     for (const task of this.tasks) {
-      if (task.state !== "ended" || this.engine.peek(task.blockKey)) continue;
+      if (task.state !== "ended" || this.engine.find({ key: task.id, offset: 0 })) continue;
       ok(this.now >= task.heldUntilMs, "a record went while it held its key");
       task.state = "gone";
     }
@@ -190,13 +188,13 @@ class Scenario {
   private look(): void {
     this.engine.check();
     const waiting = new Set<string>();
-    for (const { key, blockKey, state, dueMs } of this.tasks) {
-      const block = this.engine.peek(blockKey);
-      const now = block?.get(col.STATE, 0) ?? taskState.removed;
+    for (const { key, id, state, dueMs } of this.tasks) {
+      const { block, offset = 0 } = this.engine.find({ key: id, offset: 0 }) ?? {};
+      const now = block?.get(col.STATE, offset) ?? taskState.removed;
       ok((state === "gone") === (now === taskState.removed), `${key} is there`);
       const isUnstarted = now === taskState.ready || now === taskState.delayed;
-      if (!isUnstarted || block?.get(col.TOKEN, 0) !== 0) continue;
-      const due = block?.get(col.DUE, 0) ?? 0;
+      if (!isUnstarted || block?.get(col.TOKEN, offset) !== 0) continue;
+      const due = block?.get(col.DUE, offset) ?? 0;
       ok(due === 0 || due === dueMs, `${key} waits until ${due}, not ${dueMs}`);
       ok(!waiting.has(key), `two tasks of ${key} wait`);
       waiting.add(key);

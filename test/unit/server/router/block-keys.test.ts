@@ -8,7 +8,6 @@ import {
   writeTaskId,
 } from "../../../../src/common/base/task/id.ts";
 import type { ListQuery } from "../../../../src/server/router/admin/admin.ts";
-import { ShardClient } from "../../../../src/server/router/shard-client.ts";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
 import { Product } from "../../../spec/product/product.ts";
 import type { ApiRequest } from "../../../spec/protocol.ts";
@@ -81,12 +80,11 @@ async function storeCollisions({ router }: Shards, key: Buffer): Promise<Map<str
       return { payload, max: 1, delayMs: 0, runAtMs: 0 };
     });
     const block = { tenant: "t", queue: "q", priority: 0, count: 3, records: recordsOf(tasks) };
-    await new ShardClient(router).submit(shard, {
-      kind: "create",
-      tenant: "t",
-      count: 3,
-      groups: [{ ...block, key, isRepeatable: false }],
-    });
+    const groups = [{ ...block, key, isRepeatable: false }];
+    const command = { kind: "create", tenant: "t", count: 3, groups } as const;
+    await new Promise((done, failed) =>
+      router.routes.target(shard, false).submit(command, 0, { done, failed }),
+    );
   }
   return payloads;
 }

@@ -11,7 +11,7 @@ import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import type { CreateResult } from "../../../../src/engine/queue/command.ts";
 import { remoteKeyPool } from "../../../../src/engine/queue/pools.ts";
-import type { Command } from "../../../../src/engine/queue/registry.ts";
+import type { NonCreateCommand } from "../../../../src/engine/queue/registry.ts";
 import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
 import { findElection } from "../../../../src/server/features/elections/state.ts";
 import { schedulePool } from "../../../../src/server/features/schedules/state.ts";
@@ -47,7 +47,7 @@ async function openNode(
   t.after(() => node.close());
   skipTime(bidOf("", "").leaseMs);
   const client = new ShardClient(node.router);
-  const run = (kind: PoolObject, command: Command, i = 0) =>
+  const run = (kind: PoolObject, command: NonCreateCommand, i = 0) =>
     kind.isShared
       ? changeAllShards(client, command as SettingsCommand, { errors: {} })
       : client.submit(i % shardCount, command, { errors: {} });

@@ -106,3 +106,31 @@ test("a resent replacement does not undo a later one of its batch", async (t) =>
   assert.deepEqual(outcomes, ["kept", "created"]);
   assert.deepEqual(ids, [first.ids[1], first.ids[1]]);
 });
+
+test("the unique tasks of a batch form one command per shard", async (t) => {
+  const node = await start(t);
+  const submits = Array.from({ length: shardCount }, (_, shard) =>
+    t.mock.method(node.router.routes.target(shard, false), "submit"),
+  );
+  const tasks = Array.from({ length: 64 }, (_, i) => ({ uniqueKey: `${i % 50}` }));
+  const { outcomes, ids } = await send(node, newRunId(), tasks);
+  assert.deepEqual(
+    outcomes,
+    tasks.map((_, i) => (i < 50 ? "created" : "kept")),
+  );
+  assert.deepEqual(ids.slice(50), ids.slice(0, 14));
+  assert.deepEqual(
+    submits.map(({ mock }) => mock.callCount()),
+    [1, 1, 1, 1],
+  );
+});
+
+test("a quota admits the unique tasks of a batch one by one", async (t) => {
+  const node = await start(t, 3);
+  const tasks = [..."abcdefghijkl"].map((uniqueKey) => ({ uniqueKey }));
+  const { outcomes, ids } = await send(node, null, tasks);
+  assert.equal(outcomes.filter((outcome) => outcome === "created").length, 3);
+  const again = await send(node, newRunId(), tasks);
+  const expected = outcomes.map((outcome) => (outcome === "created" ? "kept" : "rate_limited"));
+  assert.deepEqual(again, { outcomes: expected, ids });
+});

@@ -5,7 +5,7 @@
 
 import { constants } from "../../../../common/base/constants/index.ts";
 import { homeShardOfKey } from "../../../../common/base/task/home-shard.ts";
-import type { Command } from "../../../../engine/queue/registry.ts";
+import type { NonCreateCommand } from "../../../../engine/queue/registry.ts";
 import type { AllocationView } from "../queries.ts";
 import type { KeyLedgerView, KeyPartView } from "./key-queries.ts";
 import {
@@ -17,7 +17,7 @@ import {
 import { equalPermits, type LedgerEntry, maxPermits } from "./state.ts";
 
 export interface KeyCommands {
-  readonly commands: readonly { readonly shard: number; readonly command: Command }[];
+  readonly commands: readonly { readonly shard: number; readonly command: NonCreateCommand }[];
   /** Whether something is changing, so that the next round should follow soon. */
   readonly isChanging: boolean;
 }
@@ -60,7 +60,7 @@ export function planKeyAllocations(
       reallocate.push({ key, reports: plan.reports });
   }
   const { tenant, name } = view;
-  const commands: { readonly shard: number; readonly command: Command }[] = [];
+  const commands: { readonly shard: number; readonly command: NonCreateCommand }[] = [];
   for (const [shard, parts] of updates.entries()) {
     if (parts.length === 0) continue;
     // Send allocations before returns: a return voids later allocations of the same version.
