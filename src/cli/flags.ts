@@ -67,6 +67,12 @@ export function parseQueue<Text extends string | undefined>(text: Text): Parsed<
   });
 }
 
+/** Returns the first argument as the name of a limit or schedule. @throws CliError usage */
+export function parseName(kind: string, [name = ""]: readonly string[]): string {
+  if (/^[A-Za-z0-9._:-]{1,128}$/u.test(name)) return name;
+  throw usageError(`"${name}" is not a valid ${kind} name`);
+}
+
 /** Parses an RFC 3339 time to ms since 1970. @throws CliError usage */
 export function parseTimeFlag<Text extends string | undefined>(
   flag: string,

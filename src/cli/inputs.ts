@@ -3,7 +3,7 @@ import { isUtf8 } from "node:buffer";
 import { exec } from "node:child_process";
 import { closeSync, fstatSync, openSync, readSync, statSync } from "node:fs";
 import { constants } from "../common/base/constants/index.ts";
-import { CliError, cliExitCodes, dataError, inputError } from "./exit-codes.ts";
+import { CliError, cliExitCodes, dataError, inputError, usageError } from "./exit-codes.ts";
 import { printable, type Terminal } from "./terminal.ts";
 
 /** More than any node accepts. The node applies its own limit. */
@@ -118,4 +118,13 @@ export function jsonBytes(given: Buffer, what: string, hasRawFlag = true): Buffe
     throw dataError(`${what}: not JSON; quote a string as '"text"'${raw(", or use --raw")}`);
   }
   return Buffer.from(text);
+}
+
+/** Reads an optional JSON payload from an argument or from `--file`. @throws CliError */
+export async function readPayload(terminal: Terminal, text?: string, file?: string) {
+  if (text !== undefined && file !== undefined) {
+    throw usageError("payload: give it once, as an argument or by --file");
+  }
+  const given = file === undefined ? text : await readInput(terminal, file);
+  return given === undefined ? undefined : jsonBytes(Buffer.from(given), "payload", false);
 }

@@ -53,7 +53,7 @@ export class Output {
     items: AsyncIterable<T>,
     columns: readonly string[],
     rowOf: (item: T) => readonly Cell[],
-  ): Promise<number> {
+  ): Promise<void> {
     let rows: (readonly Cell[])[] = [];
     for await (const item of items) {
       if (rows.length === tableRowsMax) {
@@ -66,7 +66,6 @@ export class Output {
     if (this.isJson) this.endList(name);
     else if (rows.length === 0) this.terminal.note(`no ${name}`);
     else this.terminal.out(this.table(columns, rows));
-    return cliExitCodes.ok;
   }
 
   /** Formats a table with aligned columns. Cells are escaped for the terminal. */

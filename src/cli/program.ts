@@ -1,19 +1,23 @@
 /** The root command: global options, subcommands and error handling. */
 import tab from "@bomb.sh/tab/commander";
 import { Command, CommanderError, Option, type OptionValues } from "commander";
+import { registerBatches } from "./commands/batch.ts";
+import { registerElections } from "./commands/elections.ts";
+import { registerGroups } from "./commands/groups.ts";
+import { registerLimits } from "./commands/limit.ts";
+import { registerMembers } from "./commands/member.ts";
+import { registerPlacement } from "./commands/placement.ts";
+import { registerProfiles } from "./commands/profile.ts";
+import { registerQueues } from "./commands/queue.ts";
+import { registerSchedules } from "./commands/schedule.ts";
+import { registerWorkflows } from "./commands/workflow.ts";
 import { CliError, cliExitCodes, usageError } from "./exit-codes.ts";
 import { Output } from "./output.ts";
-import { registerBatches } from "./register/batches.ts";
 import { registerCluster } from "./register/cluster.ts";
-import { registerElections, registerGroups } from "./register/elections.ts";
 import { registerImport } from "./register/import.ts";
-import { registerLimits } from "./register/limits.ts";
 import { type LocalCommand, registerLocal } from "./register/local.ts";
-import { registerQueues } from "./register/queues.ts";
-import { registerSchedules } from "./register/schedules.ts";
 import { registerTasks } from "./register/tasks.ts";
 import { registerWebhooks } from "./register/webhooks.ts";
-import { registerWorkflows } from "./register/workflows.ts";
 import type { CliAction, Registry } from "./registry.ts";
 import { CliSession, type GlobalFlags } from "./session.ts";
 import type { Terminal } from "./terminal.ts";
@@ -47,14 +51,12 @@ export async function runProgram(
         if (!(command instanceof Command)) throw new Error("Commander passes the command last");
         const flags = command.optsWithGlobals<Flags & GlobalFlags>();
         if (flags["token"] !== undefined) throw usageError(tokenRule);
-        exitCode = await action(
-          new CliSession(terminal, flags),
-          textsOf(command.processedArgs),
-          flags,
-        );
+        const session = new CliSession(terminal, flags);
+        exitCode = (await action(session, textsOf(command.processedArgs), flags)) ?? exitCode;
       },
   };
   registerLocal(registry, local);
+  registerProfiles(registry);
   registerTasks(registry);
   registerQueues(registry);
   registerSchedules(registry);
@@ -65,6 +67,8 @@ export async function runProgram(
   registerElections(registry);
   registerGroups(registry);
   registerCluster(registry);
+  registerMembers(registry);
+  registerPlacement(registry);
   registerImport(registry);
   tab(program, { completionCommandName: "completion" });
   try {

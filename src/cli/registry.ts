@@ -2,12 +2,12 @@
 import type { Command, OptionValues } from "commander";
 import type { CliSession, GlobalFlags } from "./session.ts";
 
-/** Runs a command with its positional arguments and flags, and returns the exit code. */
+/** Runs a command with its positional arguments and flags. It may return an exit code. */
 export type CliAction<Flags> = (
   session: CliSession,
   args: readonly string[],
   flags: Flags & GlobalFlags,
-) => Promise<number> | number;
+) => Promise<number> | Promise<void>;
 
 export interface Registry {
   readonly program: Command;

@@ -56,6 +56,7 @@ export function flagOf(name: string): string {
 
 export interface ChangeFlags {
   readonly unset?: readonly string[];
+  readonly replace?: boolean;
 }
 
 export function unsetOption(): Option {

@@ -6,6 +6,7 @@ import { QuorumQError } from "../clients/typescript/errors.ts";
 import type { ConnectOptions } from "../clients/typescript/grpc/connect.ts";
 import { createGrpcFinder } from "../clients/typescript/grpc/discovery.ts";
 import { HttpRequester } from "../clients/typescript/http/request.ts";
+import { abortableSleep } from "../clients/typescript/retry.ts";
 import { type ClientEffects, createClientEffects } from "../clients/typescript/system.ts";
 import { type ClientTls, TlsLoader } from "../clients/typescript/tls.ts";
 import {
@@ -144,15 +145,6 @@ export class CliSession {
 
   /** Resolves after `ms`, or as soon as the signal is aborted. */
   sleep(ms: number, signal?: AbortSignal): Promise<void> {
-    return new Promise((resolve) => {
-      if (signal?.aborted === true) return resolve();
-      const end = (): void => {
-        timer.cancel();
-        signal?.removeEventListener("abort", end);
-        resolve();
-      };
-      const timer = this.effects.timers.after(ms, end);
-      signal?.addEventListener("abort", end);
-    });
+    return abortableSleep(this.effects.timers, ms, signal).catch(() => undefined);
   }
 }

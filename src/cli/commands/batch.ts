@@ -7,39 +7,92 @@ import type { BatchRecord, BatchResultRecord } from "../../common/api/generated/
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseSeconds } from "../flags.ts";
 import { type Cell, valueCell } from "../output.ts";
+import type { Registry } from "../registry.ts";
 import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 
-export const batchFlags = {
-  create: requestFlags("createBatch"),
-  list: requestFlags("listBatches", "limit", "cursor"),
-  results: requestFlags("listBatchResults", "limit", "cursor"),
-};
-
-export interface BatchFlags {
+interface BatchFlags {
   readonly wait?: string;
-  readonly yes?: boolean;
 }
 
 const pageItems = 1000;
 
-export async function runBatchCreate(session: CliSession, _: unknown, flags: BatchFlags) {
-  const config = batchFlags.create.read(flags) as BatchConfig;
-  const handle = await (await session.client()).batches.create(config);
-  const { id, duplicate } = handle;
-  if (duplicate && !session.output.isJson) session.terminal.note("already exists");
-  session.output.print({ id, duplicate }, () => [id]);
-  return cliExitCodes.ok;
+export function registerBatches({ program, act }: Registry): void {
+  const batch = program
+    .command("batch")
+    .description("manage batches: any number of tasks with counts and a follow-up task")
+    .addHelpText("after", examples);
+  const createFlags = requestFlags("createBatch");
+  createFlags
+    .addTo(batch.command("create"))
+    .description("create an open batch, and print its id")
+    .action(
+      act(async (session, _, flags) => {
+        const config = createFlags.read(flags) as BatchConfig;
+        const { id, duplicate } = await (await session.client()).batches.create(config);
+        if (duplicate && !session.output.isJson) session.terminal.note("already exists");
+        session.output.print({ id, duplicate }, () => [id]);
+      }),
+    );
+  const listFlags = requestFlags("listBatches", "limit", "cursor");
+  listFlags
+    .addTo(batch.command("list"))
+    .description("print batches with their states and counts")
+    .action(
+      act(async (session, _, flags) => {
+        const filter = { ...listFlags.read(flags), limit: pageItems };
+        const found = (await session.client()).batches.list(filter);
+        await session.output.list("batches", found, columns, row);
+      }),
+    );
+  for (const [verb, description] of [
+    ["get", "print a batch with its counts by state"],
+    ["close", "declare that all tasks have been added"],
+    ["cancel", "close the batch and cancel its unfinished tasks"],
+    ["retry", "retry all tasks that did not complete"],
+  ] as const) {
+    batch
+      .command(`${verb} <id>`)
+      .description(description)
+      .option("-w, --wait <duration>", "wait up to this long until the batch has finished")
+      .action(act<BatchFlags>((session, [id = ""], flags) => runBatch(session, verb, id, flags)));
+  }
+  const resultFlags = requestFlags("listBatchResults", "limit", "cursor");
+  resultFlags
+    .addTo(batch.command("results <id>"))
+    .description("print the result or error of each task")
+    .action(
+      act(async (session, [id = ""], flags) => {
+        const filter = { ...resultFlags.read(flags), limit: pageItems };
+        const found = (await session.client()).batches.results(id, filter);
+        await session.output.list("results", found, resultColumns, resultRow);
+      }),
+    );
+  batch
+    .command("delete <id>")
+    .description("delete a finished batch with its tasks")
+    .option("-y, --yes", "confirm the permanent removal")
+    .action(
+      act(async (session, [id = ""], { yes }) => {
+        if (yes !== true) throw usageError("delete removes the batch's tasks; confirm with --yes");
+        await (await session.client()).batches.delete(id);
+        session.output.print({ id, deleted: true }, () => [`${id} deleted`]);
+      }),
+    );
 }
 
-export async function runBatchList(session: CliSession, _: unknown, flags: BatchFlags) {
-  const filter = batchFlags.list.read(flags);
-  const found = (await session.client()).batches.list({ ...filter, limit: pageItems });
-  return session.output.list("batches", found, columns, row);
-}
+const examples = `
+With --wait, the exit code is 75 if the batch has not finished, and 1 if it did not complete
+(for cancel: if it was not canceled).
+
+Examples:
+  quorumq batch create --id import-7 --on-success '{"queue": "report", "payload": {"import": 7}}'
+  quorumq enqueue rows --lines --file rows.jsonl --batch-id import-7
+  quorumq batch close import-7 --wait 1h
+  quorumq batch results import-7 --state failed`;
 
 /** @returns with `--wait`, 1 unless the batch has completed, or 75 if it has not finished */
-export async function runBatch(
+async function runBatch(
   session: CliSession,
   verb: "get" | "close" | "cancel" | "retry",
   id: string,
@@ -65,27 +118,6 @@ async function waitForBatch(handle: BatchHandle, seconds: number): Promise<Batch
     if (error instanceof QuorumQError && error.code === "timeout") return handle.get();
     throw error;
   }
-}
-
-export async function runBatchResults(
-  session: CliSession,
-  [id = ""]: readonly string[],
-  flags: BatchFlags,
-): Promise<number> {
-  const filter = batchFlags.results.read(flags);
-  const found = (await session.client()).batches.results(id, { ...filter, limit: pageItems });
-  return session.output.list("results", found, resultColumns, resultRow);
-}
-
-export async function runBatchDelete(
-  session: CliSession,
-  [id = ""]: readonly string[],
-  { yes }: BatchFlags,
-): Promise<number> {
-  if (yes !== true) throw usageError("delete removes the batch's tasks; confirm with --yes");
-  await (await session.client()).batches.delete(id);
-  session.output.print({ id, deleted: true }, () => [`${id} deleted`]);
-  return cliExitCodes.ok;
 }
 
 const columns = [

@@ -25,7 +25,7 @@ import {
   X509CertificateGenerator,
 } from "@peculiar/x509";
 import { makeDirectories } from "../../common/platform/directories.ts";
-import { cliExitCodes, dataError, usageError } from "../exit-codes.ts";
+import { dataError, usageError } from "../exit-codes.ts";
 import { parseCount } from "../flags.ts";
 import type { CliSession } from "../session.ts";
 
@@ -50,13 +50,12 @@ const hostPattern = /^[A-Za-z0-9*]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?$/u;
 
 /**
  * @param names - each `name` or `name=host,host`, with the subject alternative names
- * @returns the exit code
  */
 export async function runCerts(
   session: CliSession,
   names: readonly string[],
   flags: CertsFlags,
-): Promise<number> {
+): Promise<void> {
   const folder = flags.out ?? "certs";
   const days = parseCount("--days", flags.days ?? "397", { min: 1, max: caDays });
   const wanted = names.map(parseName);
@@ -78,7 +77,6 @@ export async function runCerts(
     "A node: --tls.cert <name>.pem --tls.key <name>-key.pem --tls.ca ca.pem",
     "A client: --tls-ca ca.pem; ca-key.pem is the signing key: keep it off the servers",
   ]);
-  return cliExitCodes.ok;
 }
 
 function parseName(text: string): { readonly name: string; readonly hosts: readonly string[] } {

@@ -1,11 +1,10 @@
 /** `quorumq compact`: frees the disk space of deleted data. */
 import type { Client } from "../../clients/typescript/client.ts";
-import { cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 
 const pollMs = 500;
 
-export async function runCompact(session: CliSession): Promise<number> {
+export async function runCompact(session: CliSession): Promise<void> {
   const nodes: { node: string; bytesBefore: number; bytesAfter: number }[] = [];
   // One at a time, so that the other replicas are at full speed.
   for (const [node, client] of await clientsByNode(session)) {
@@ -21,7 +20,6 @@ export async function runCompact(session: CliSession): Promise<number> {
   session.output.print({ nodes }, () => [
     session.output.table(["NODE", "BYTES BEFORE", "BYTES AFTER"], rows),
   ]);
-  return cliExitCodes.ok;
 }
 
 /** In an unreplicated hash-routed cluster, one request reaches every store. */

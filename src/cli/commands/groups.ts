@@ -1,26 +1,68 @@
 /** `quorumq group`: shows ownership groups and edits their resources. */
 
-import type { GroupRecord } from "../../common/api/generated/types.ts";
-import { cliExitCodes } from "../exit-codes.ts";
+import type { GroupRecord, GroupSummaryRecord } from "../../common/api/generated/types.ts";
 import { parseQueue } from "../flags.ts";
+import type { Registry } from "../registry.ts";
 import type { CliSession } from "../session.ts";
 
-export async function runGroups(session: CliSession): Promise<number> {
-  const client = await session.client();
-  const columns = ["GROUP", "MEMBERS", "RESOURCES", "UNOWNED"];
-  return session.output.list("groups", client.groups.list(), columns, (row) => [
-    row.group,
-    row.members,
-    row.resources,
-    row.unowned,
-  ]);
+export function registerGroups({ program, act }: Registry): void {
+  const groups = program
+    .command("group")
+    .description("inspect ownership groups and change their resources")
+    .addHelpText("after", groupExamples);
+  groups
+    .command("list", { isDefault: true })
+    .description("print all groups with the number of their members and resources")
+    .action(
+      act(async (session) => {
+        const found = (await session.client()).groups.list();
+        const columns = ["GROUP", "MEMBERS", "RESOURCES", "UNOWNED"];
+        const rowOf = (one: GroupSummaryRecord) => [
+          one.group,
+          one.members,
+          one.resources,
+          one.unowned,
+        ];
+        await session.output.list("groups", found, columns, rowOf);
+      }),
+    );
+  groups
+    .command("get <group>")
+    .description("print the members and the owner of each resource")
+    .action(
+      act(async (session, [name = ""]) => {
+        const record = await (await session.client()).groups.get(parseQueue(name));
+        session.output.print(record, () => linesOf(session, record));
+      }),
+    );
+  for (const [action, description] of [
+    ["add", "add resources, which are then assigned to members"],
+    ["remove", "remove resources once their owners have finished"],
+    ["pause", "leave resources unassigned until they are resumed"],
+    ["resume", "assign paused resources again"],
+  ] as const) {
+    groups
+      .command(`${action} <group> <resource...>`)
+      .description(`${description} (admin)`)
+      .action(
+        act(async (session, [name = "", ...resources]) => {
+          const group = parseQueue(name);
+          const client = await session.client();
+          const changed = await client.groups[`${action}Resources`](
+            group,
+            resources.map(parseQueue),
+          );
+          session.output.print({ group, changed }, () => [`${changed} resources changed`]);
+        }),
+      );
+  }
 }
 
-export async function runGroup(session: CliSession, name: string): Promise<number> {
-  const record = await (await session.client()).groups.get(parseQueue(name));
-  session.output.print(record, () => linesOf(session, record));
-  return cliExitCodes.ok;
-}
+const groupExamples = `
+Examples:
+  quorumq group add outbox part-0 part-1 part-2
+  quorumq group get outbox
+  quorumq group pause outbox part-1`;
 
 function linesOf({ output }: CliSession, { memberList, resourceList }: GroupRecord): string[] {
   const members = memberList.map(({ member, owned, weight, isStandby }) => {
@@ -34,16 +76,4 @@ function linesOf({ output }: CliSession, { memberList, resourceList }: GroupReco
     "",
     output.table(["RESOURCE", "OWNER", "TOKEN", "SINCE"], resources),
   ];
-}
-
-export async function runResources(
-  session: CliSession,
-  action: "add" | "remove" | "pause" | "resume",
-  [name = "", ...resources]: readonly string[],
-): Promise<number> {
-  const group = parseQueue(name);
-  const client = await session.client();
-  const changed = await client.groups[`${action}Resources`](group, resources.map(parseQueue));
-  session.output.print({ group, changed }, () => [`${changed} resources changed`]);
-  return cliExitCodes.ok;
 }

@@ -1,79 +1,111 @@
 /** `quorumq limit`: manages concurrency and rate limits. */
 
+import type { LimitCalls } from "../../clients/typescript/namespaces/limits.ts";
 import type { LimitKeyRecord, LimitRecord } from "../../common/api/generated/types.ts";
-
 import { type LimitRule, limitOfFields } from "../../common/base/limit-rules.ts";
-import { cliExitCodes, usageError } from "../exit-codes.ts";
+import { usageError } from "../exit-codes.ts";
+import { parseName } from "../flags.ts";
 import type { Cell } from "../output.ts";
-import { type ChangeFlags, requestFlags } from "../request-flags.ts";
+import type { Registry } from "../registry.ts";
+import { type ChangeFlags, requestFlags, unsetOption } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 
-export const limitFlags = { set: requestFlags("setLimit"), setKey: requestFlags("setLimitKey") };
+const setFlags = requestFlags("setLimit");
+const keyFlags = requestFlags("setLimitKey");
 
-/** Settings without a flag are kept. @returns the exit code */
-export async function runLimitSet(
+export function registerLimits({ program, act }: Registry): void {
+  const limit = program
+    .command("limit")
+    .description("manage concurrency and rate limits (admin)")
+    .addHelpText("after", examples);
+  setFlags
+    .addTo(limit.command("set <name>"))
+    .description("create or update a limit; running tasks are not affected")
+    .addOption(unsetOption())
+    .option("--replace", "replace the whole limit: omitted settings are removed")
+    .action(act(runLimitSet));
+  limit
+    .command("list")
+    .description("print all limits and their usage")
+    .action(
+      act(async (session) => {
+        await session.output.list("limits", (await session.client()).limits.list(), columns, row);
+      }),
+    );
+  limit
+    .command("get <name>")
+    .description("print one limit")
+    .action(
+      act(async (session, args) => {
+        const name = parseName("limit", args);
+        show(session, await (await session.client()).limits.get(name));
+      }),
+    );
+  limit
+    .command("delete <name>")
+    .description("delete a limit; its queues continue without it")
+    .action(
+      act(async (session, args) => {
+        const name = parseName("limit", args);
+        await (await session.client()).limits.delete(name);
+        session.output.print({ name, deleted: true }, () => [`${name} is deleted`]);
+      }),
+    );
+  const onKey = (verb: string, description: string, call: KeyCall) =>
+    limit
+      .command(`${verb} <name> <fairness-key>`)
+      .description(description)
+      .action(
+        act(async (session, args, flags) => {
+          const [name, key = ""] = [parseName("limit", args), args[1]];
+          const record = await call((await session.client()).limits, name, key, flags);
+          session.output.print(record, () => [session.output.table(keyColumns, keyRows(record))]);
+        }),
+      );
+  onKey("get-key", "print a fairness key's overrides and usage", (limits, name, key) =>
+    limits.getKey(name, key),
+  );
+  keyFlags.addTo(onKey("set-key", "override the given fields for one fairness key", setKey));
+  onKey("reset-key", "remove all overrides of a fairness key", (limits, name, key) =>
+    limits.resetKey(name, key),
+  );
+}
+
+const examples = `
+Examples:
+  quorumq limit set stripe --concurrency 25 --rate 100 --key-concurrency 2
+  quorumq queue set charges --limits stripe
+  quorumq enqueue charges '{"amount": 7}' --fairness-key customer-12
+  quorumq limit set-key stripe customer-12 --concurrency 0 --duration 1m`;
+
+type KeyCall = (
+  limits: LimitCalls,
+  name: string,
+  key: string,
+  flags: object,
+) => Promise<LimitKeyRecord>;
+
+const setKey: KeyCall = (limits, name, key, flags) => {
+  const { forSeconds, ...rule } = keyFlags.read(flags);
+  if (Object.keys(rule).length === 0) throw usageError("--concurrency or --rate is needed");
+  return limits.setKey(name, key, { ...rule, forSeconds });
+};
+
+/** Settings without a flag are kept. */
+async function runLimitSet(
   session: CliSession,
   args: readonly string[],
-  flags: ChangeFlags & { readonly replace?: boolean },
-): Promise<number> {
-  const change = limitFlags.set.readChange(flags);
+  flags: ChangeFlags,
+): Promise<void> {
+  const change = setFlags.readChange(flags);
   const settings = change(null);
   if (Object.keys(settings).length === 0 && !flags.unset)
     throw usageError("--concurrency or --rate is needed");
   const client = await session.client();
-  const name = nameOf(args);
+  const name = parseName("limit", args);
   const saved =
     flags.replace === true ? client.limits.set(name, settings) : client.limits.update(name, change);
   show(session, await saved);
-  return cliExitCodes.ok;
-}
-
-export async function runLimitList(session: CliSession): Promise<number> {
-  const client = await session.client();
-  return session.output.list("limits", client.limits.list(), columns, row);
-}
-
-export async function runLimit(
-  session: CliSession,
-  verb: "get" | "delete",
-  args: readonly string[],
-): Promise<number> {
-  const name = nameOf(args);
-  const client = await session.client();
-  if (verb === "get") show(session, await client.limits.get(name));
-  else {
-    await client.limits.delete(name);
-    session.output.print({ name, deleted: true }, () => [`${name} is deleted`]);
-  }
-  return cliExitCodes.ok;
-}
-
-export type LimitKeyVerb = "get-key" | "set-key" | "reset-key";
-
-export async function runLimitKey(
-  session: CliSession,
-  verb: LimitKeyVerb,
-  args: readonly string[],
-  flags: object,
-): Promise<number> {
-  const [name, key = ""] = [nameOf(args), args[1]];
-  const client = await session.client();
-  const { forSeconds, ...rule } = limitFlags.setKey.read(flags);
-  if (verb === "set-key" && Object.keys(rule).length === 0) {
-    throw usageError("--concurrency or --rate is needed");
-  }
-  let record: LimitKeyRecord;
-  if (verb === "reset-key") record = await client.limits.resetKey(name, key);
-  else if (verb === "get-key") record = await client.limits.getKey(name, key);
-  else record = await client.limits.setKey(name, key, { ...rule, forSeconds });
-  session.output.print(record, () => [session.output.table(keyColumns, keyRows(record))]);
-  return cliExitCodes.ok;
-}
-
-function nameOf([name = ""]: readonly string[]): string {
-  if (!/^[A-Za-z0-9._:-]{1,128}$/u.test(name))
-    throw usageError(`"${name}" is not a valid limit name`);
-  return name;
 }
 
 function show({ output }: CliSession, limit: LimitRecord): void {

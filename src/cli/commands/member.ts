@@ -1,22 +1,23 @@
-/** `quorumq member`, `leader` and `clock`: the operator's changes to a cluster. */
+/** `quorumq member` and `quorumq leader`: the operator's changes to a cluster. */
 
-import type { Client } from "../../clients/typescript/client.ts";
+import type { ClusterCalls } from "../../clients/typescript/namespaces/cluster.ts";
 import type { MembershipRecord, PlacementRecord } from "../../common/api/generated/types.ts";
-import { cliExitCodes, usageError } from "../exit-codes.ts";
+import { usageError } from "../exit-codes.ts";
+import type { Registry } from "../registry.ts";
 import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 import {
+  dryRun,
   type PlacementFlags,
   placedNodesTable,
   printPlacement,
   runPlacementPlan,
   runPlacementUpdate,
   updateAndWait,
+  wait,
 } from "./placement.ts";
 
-export const transferFlags = requestFlags("transferLeader");
-
-export interface MemberFlags extends PlacementFlags {
+interface MemberFlags extends PlacementFlags {
   readonly zone?: string;
   readonly cancel?: boolean;
   readonly raft?: string;
@@ -27,57 +28,93 @@ export interface MemberFlags extends PlacementFlags {
 /** The time after which a membership change says what it is waiting for. */
 const noteMs = 3_000;
 
-export async function runMember(
-  session: CliSession,
-  verb: "list" | "add" | "update" | "remove",
-  args: readonly string[],
-  flags: MemberFlags,
-): Promise<number> {
-  const [id = ""] = args;
-  const { raft = "", publicHttp, publicGrpc } = flags;
-  if (flags.zone !== undefined && !flags.dryRun) {
-    throw usageError("--zone: only with --dry-run; otherwise set zone in the node's configuration");
-  }
-  if (flags.dryRun) return runPlacementPlan(session, { [verb]: id, zone: flags.zone });
-  if (verb === "remove" && flags.yes !== true) {
-    throw usageError("remove takes the node out of the cluster; confirm with --yes");
-  }
-  const client = await session.client();
-  switch (verb) {
-    case "list": {
-      const { groups } = await client.cluster.getRaftStatus();
-      const names = (field: "voters" | "learners") =>
-        [...new Set(groups.flatMap((group) => group[field]))].sort();
-      const members = { voters: names("voters"), learners: names("learners") };
-      return printMembers(session, members, await client.cluster.getPlacement());
-    }
-    case "add": {
-      const member = {
-        id,
-        raft,
-        ...(publicHttp !== undefined && { http: publicHttp }),
-        ...(publicGrpc !== undefined && { grpc: publicGrpc }),
-      };
-      const add = () => client.cluster.addMember(member);
-      return printMembers(session, await change(session, client, `${id} at ${raft}`, add));
-    }
-    case "update": {
-      const update = () => client.cluster.updateMember(id, { raft });
-      return printMembers(session, await change(session, client, `${id} at ${raft}`, update));
-    }
-    case "remove": {
-      if (!(await client.cluster.getPlacement()).version) {
-        const remove = () => client.cluster.removeMember(id);
-        return printMembers(session, await change(session, client, `the removal of ${id}`, remove));
-      }
-      const isGone = ({ nodes }: PlacementRecord) => nodes.every((node) => node.id !== id);
-      const placement = await updateAndWait(session, flags, { remove: id }, isGone);
-      return printMembers(session, membersOf(placement), placement);
-    }
-  }
+const noWait = ["--no-wait", "exit while the shards are still moving"] as const;
+
+export function registerMembers({ program, act }: Registry): void {
+  const member = program.command("member").description("manage cluster members (admin)");
+  member
+    .command("list")
+    .description("print the members with their zones, states and replicas")
+    .action(act(runMemberList));
+  member
+    .command("add <id>")
+    .description("add a node, which then takes its share of the shards")
+    .requiredOption("--raft <address>", "host:port of its node-to-node listener")
+    .option("--public-http <url>", "URL advertised to HTTP clients")
+    .option("--public-grpc <address>", "address advertised to gRPC clients")
+    .option(...dryRun)
+    .option("--zone <zone>", "zone of the node, for --dry-run")
+    .action(act(runMemberAdd));
+  member
+    .command("update <id>")
+    .description("change the address of a member that is running at a new one")
+    .requiredOption("--raft <address>", "new host:port of its node-to-node listener")
+    .action(act(runMemberUpdate));
+  member
+    .command("drain <id>")
+    .description("move the replicas off a node, which stays a member")
+    .option("--cancel", "let the node take replicas again; also cancels an unfinished removal")
+    .option(...dryRun)
+    .option(...wait)
+    .option(...noWait)
+    .action(act(runMemberDrain));
+  member
+    .command("remove <id>")
+    .description("move the replicas off a node, and remove it from the cluster")
+    .option("-y, --yes", "confirm the removal")
+    .option(...dryRun)
+    .option(...wait)
+    .option(...noWait)
+    .action(act(runMemberRemove));
+  const leader = program.command("leader").description("manage shard leaders (admin)");
+  const transferFlags = requestFlags("transferLeader");
+  transferFlags
+    .addTo(leader.command("transfer"))
+    .description("transfer leadership to another node without downtime")
+    .action(
+      act(async (session, _, flags) => {
+        const options = transferFlags.read(flags);
+        printMembers(session, await (await session.client()).cluster.transferLeader(options));
+      }),
+    );
 }
 
-export async function runMemberDrain(session: CliSession, id: string, flags: MemberFlags) {
+type Args = readonly string[];
+
+async function runMemberList(session: CliSession) {
+  const { cluster } = await session.client();
+  const { groups } = await cluster.getRaftStatus();
+  const names = (field: "voters" | "learners") =>
+    [...new Set(groups.flatMap((group) => group[field]))].sort();
+  const members = { voters: names("voters"), learners: names("learners") };
+  printMembers(session, members, await cluster.getPlacement());
+}
+
+async function runMemberAdd(session: CliSession, [id = ""]: Args, flags: MemberFlags) {
+  const { raft = "", publicHttp: http, publicGrpc: grpc, zone } = flags;
+  if (flags.dryRun) return runPlacementPlan(session, { add: id, zone });
+  if (zone !== undefined) {
+    throw usageError("--zone: only with --dry-run; otherwise set zone in the node's configuration");
+  }
+  await change(session, `${id} at ${raft}`, (calls) => calls.addMember({ id, raft, http, grpc }));
+}
+
+function runMemberUpdate(session: CliSession, [id = ""]: Args, { raft = "" }: MemberFlags) {
+  return change(session, `${id} at ${raft}`, (calls) => calls.updateMember(id, { raft }));
+}
+
+async function runMemberRemove(session: CliSession, [id = ""]: Args, flags: MemberFlags) {
+  if (flags.dryRun) return runPlacementPlan(session, { remove: id });
+  if (!flags.yes) throw usageError("remove takes the node out of the cluster; confirm with --yes");
+  if (!(await (await session.client()).cluster.getPlacement()).version) {
+    return change(session, `the removal of ${id}`, (calls) => calls.removeMember(id));
+  }
+  const isGone = ({ nodes }: PlacementRecord) => nodes.every((node) => node.id !== id);
+  const placement = await updateAndWait(session, flags, { remove: id }, isGone);
+  printMembers(session, membersOf(placement), placement);
+}
+
+async function runMemberDrain(session: CliSession, [id = ""]: Args, flags: MemberFlags) {
   if (flags.cancel && flags.dryRun) throw usageError("--cancel: cannot be used with --dry-run");
   if (flags.cancel) return runPlacementUpdate(session, { undrain: id });
   if (flags.dryRun) return runPlacementPlan(session, { drain: id });
@@ -92,46 +129,31 @@ function membersOf({ nodes, shards }: PlacementRecord): MembershipRecord {
   return { voters: ids.filter(isVoter), learners: ids.filter((id) => !isVoter(id)) };
 }
 
-/** Runs a membership change, which may take longer than `--timeout`. */
+/** Runs a membership change, which may take longer than `--timeout`, and prints the members. */
 async function change(
   session: CliSession,
-  client: Client,
   awaited: string,
-  send: () => Promise<MembershipRecord>,
-): Promise<MembershipRecord> {
+  send: (calls: ClusterCalls) => Promise<MembershipRecord>,
+): Promise<void> {
+  const { cluster } = await session.client();
   // An endpoint that does not respond fails here, within the timeout.
-  const { leader } = await client.cluster.getNodes();
+  const { leader } = await cluster.getNodes();
   const reason = leader === "" ? "; the cluster has no leader (quorumq status)" : "";
   const timer = session.effects.timers.after(noteMs, () =>
     session.terminal.note(`quorumq: waiting for ${awaited}${reason}`),
   );
   try {
-    return await send();
+    printMembers(session, await send(cluster));
   } finally {
     timer.cancel();
   }
-}
-
-export async function runLeaderTransfer(session: CliSession, flags: MemberFlags): Promise<number> {
-  const options = transferFlags.read(flags);
-  const client = await session.client();
-  const members = await client.cluster.transferLeader(options);
-  return printMembers(session, members);
-}
-
-export async function runClockRepair(session: CliSession): Promise<number> {
-  await (await session.client()).cluster.repairClock();
-  session.output.print({ repaired: true }, () =>
-    session.output.fields([["schedules", "continue from the current time"]]),
-  );
-  return cliExitCodes.ok;
 }
 
 function printMembers(
   session: CliSession,
   members: MembershipRecord,
   placement?: PlacementRecord,
-): number {
+): void {
   const { voters, learners } = members;
   session.output.print({ voters, learners, nodes: placement?.nodes }, () => [
     ...session.output.fields([
@@ -140,5 +162,4 @@ function printMembers(
     ]),
     ...(placement ? ["", placedNodesTable(session, placement)] : []),
   ]);
-  return cliExitCodes.ok;
 }

@@ -5,6 +5,7 @@ import type * as types from "../../common/api/generated/types.ts";
 import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseSeconds } from "../flags.ts";
 import type { Cell } from "../output.ts";
+import type { Registry } from "../registry.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 
@@ -20,12 +21,52 @@ export interface PlacementFlags {
 const pollMs = 500;
 const waitSecondsMax = 7 * 86_400;
 
-export async function runPlacementStatus(session: CliSession, { shards }: PlacementFlags) {
-  return printPlacement(session, await (await session.client()).cluster.getPlacement(), shards);
-}
+export const dryRun = [
+  "--dry-run",
+  "print the moves that this would cause, and change nothing",
+] as const;
+export const wait = [
+  "--wait <duration>",
+  "time after which to exit with 75 (default: 1h)",
+] as const;
 
-export async function runPlacementWait(session: CliSession, flags: PlacementFlags) {
-  return printPlacement(session, await waitFor(session, waitMsOf(flags), (now) => now.isSettled));
+export function registerPlacement({ program, act }: Registry): void {
+  const group = program
+    .command("placement")
+    .description("manage the placement of shards on nodes (operator)");
+  group
+    .command("status", { isDefault: true })
+    .description("print the nodes, the moves in progress, the plan, and what blocks it")
+    .option("--shards", "also print the nodes of each shard")
+    .action(
+      act<PlacementFlags>(async (session, _, { shards }) => {
+        printPlacement(session, await (await session.client()).cluster.getPlacement(), shards);
+      }),
+    );
+  group
+    .command("wait")
+    .description("wait until no move is running or planned")
+    .option(...wait)
+    .action(
+      act<PlacementFlags>(async (session, _, flags) => {
+        printPlacement(session, await waitFor(session, waitMsOf(flags), (now) => now.isSettled));
+      }),
+    );
+  group
+    .command("set")
+    .description("change the number of replicas per shard while the cluster serves")
+    .requiredOption("--replicas <n>", "1, 3, 5, or all: every node holds every shard")
+    .option("-y, --yes", "confirm a change that lowers the fault tolerance")
+    .option(...dryRun)
+    .action(act(runPlacementSet));
+  group
+    .command("pause")
+    .description("start no further moves, except to add or remove a node")
+    .action(act((session) => runPlacementUpdate(session, { paused: true })));
+  group
+    .command("resume")
+    .description("resume paused moves")
+    .action(act((session) => runPlacementUpdate(session, { paused: false })));
 }
 
 export async function runPlacementUpdate(
@@ -41,7 +82,7 @@ export async function runPlacementPlan(session: CliSession, change: types.PlanPl
   return printPlacement(session, placement);
 }
 
-export async function runPlacementSet(session: CliSession, flags: PlacementFlags) {
+async function runPlacementSet(session: CliSession, _: unknown, flags: PlacementFlags) {
   const text = parseChoice("--replicas", flags.replicas ?? "", ["1", "3", "5", "all"]);
   const replicas = text === "all" ? text : (Number(text) as 1 | 3 | 5);
   if (flags.dryRun) return runPlacementPlan(session, { replicas });
@@ -69,8 +110,8 @@ export async function updateAndWait(
   return waitFor(session, waitMs, (now) => now.version >= changed.version && isDone(now));
 }
 
-function waitMsOf({ wait }: PlacementFlags): number {
-  return 1000 * parseSeconds("--wait", wait || "1h", { min: 0, max: waitSecondsMax });
+function waitMsOf(flags: PlacementFlags): number {
+  return 1000 * parseSeconds("--wait", flags.wait || "1h", { min: 0, max: waitSecondsMax });
 }
 
 /**
@@ -158,5 +199,4 @@ export function printPlacement(
     ...(problems.length === 0 ? [] : [""]),
     ...problems.map(({ text }) => terminal.style("yellow", printable(text))),
   ]);
-  return cliExitCodes.ok;
 }

@@ -5,15 +5,39 @@ import type { QueueRecord } from "../../common/api/generated/types.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseQueue, parseSeconds } from "../flags.ts";
 import { createProgress } from "../progress.ts";
+import type { Registry } from "../registry.ts";
 import type { CliSession } from "../session.ts";
-import { queueColumns, queueRow } from "./queue.ts";
+import { queueColumns, queueRow } from "./queue-view.ts";
 
-export interface CloseFlags {
+interface CloseFlags {
   readonly all?: boolean;
   readonly wait?: string;
 }
 
 const pollMs = 500;
+
+export function registerClosing(queue: Registry["program"], act: Registry["act"]): void {
+  queue
+    .command("close [name]")
+    .description("reject new tasks while workers empty a queue, and print the remainder")
+    .option("-a, --all", "all queues of the tenant, including future ones")
+    .option("-w, --wait <duration>", "wait up to this long for the queue to become empty")
+    .addHelpText("after", closeNote)
+    .action(act<CloseFlags>(runQueueClose));
+  queue
+    .command("open [name]")
+    .description("accept new tasks again")
+    .option("-a, --all", "undo queue close --all")
+    .action(act<CloseFlags>(runQueueOpen));
+}
+
+const closeNote = `
+New tasks are rejected with queue_closed. Schedules still create tasks: pause them separately.
+
+Examples:
+  quorumq queue close mail --wait 10m
+  quorumq queue close --all
+  quorumq queue open --all`;
 
 /** Returns the named queue, or null for all. */
 function queueOf([name]: readonly string[], { all }: CloseFlags): string | null {
@@ -21,21 +45,20 @@ function queueOf([name]: readonly string[], { all }: CloseFlags): string | null 
   return parseQueue(name) ?? null;
 }
 
-export async function runQueueOpen(
+async function runQueueOpen(
   session: CliSession,
   args: readonly string[],
   flags: CloseFlags,
-): Promise<number> {
+): Promise<void> {
   const queue = queueOf(args, flags);
   const { queues } = await session.client();
   await (queue === null ? queues.openAll() : queues.open(queue));
   const line = `${queue ?? "all queues"}: open for new tasks`;
   session.output.print({ queue, closed: false }, () => [line]);
-  return cliExitCodes.ok;
 }
 
 /** @returns 0; with --wait, 75 if tasks remain after the timeout */
-export async function runQueueClose(
+async function runQueueClose(
   session: CliSession,
   args: readonly string[],
   flags: CloseFlags,
@@ -67,7 +90,7 @@ async function waitUntilEmpty(
   queue: string | null,
   waitSeconds: number,
 ): Promise<readonly QueueRecord[]> {
-  const { clock, timers } = session.effects;
+  const { clock } = session.effects;
   const endMs = clock.monotonicMs() + waitSeconds * 1000;
   const progress = createProgress(session, { label: "left", total: 0 });
   try {
@@ -80,7 +103,7 @@ async function waitUntilEmpty(
       if (tasks === 0 || clock.monotonicMs() >= endMs) {
         return left.filter((one) => unfinished(one) + one.failed > 0);
       }
-      await new Promise<void>((resolve) => timers.after(pollMs, resolve));
+      await session.sleep(pollMs);
     }
   } finally {
     progress.stop();

@@ -4,70 +4,187 @@ import type { QueueCalls } from "../../clients/typescript/namespaces/queues.ts";
 import type {
   PurgeQueueRequest,
   QueueEventRecord,
-  QueueRecord,
+  QueueSettingsRecord,
   RetryTasksRequest,
 } from "../../common/api/generated/types.ts";
-import { formatAge } from "../../common/base/age.ts";
-import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { parseCount, parseQueue } from "../flags.ts";
-import { type Cell, valueCell } from "../output.ts";
+import { usageError } from "../exit-codes.ts";
+import { appendList, parseCount, parseQueue } from "../flags.ts";
+import { valueCell } from "../output.ts";
 import { createProgress } from "../progress.ts";
-import { requestFlags } from "../request-flags.ts";
+import type { Registry } from "../registry.ts";
+import {
+  type ChangeFlags,
+  type RequestFlags,
+  requestFlags,
+  unsetOption,
+} from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
+import { registerClosing } from "./queue-close.ts";
+import { queueColumns, queueRow } from "./queue-view.ts";
 import { explainEmptyRetry, explainRejected } from "./retry-hint.ts";
 import { resolveTaskId } from "./task-id.ts";
 
-export type QueueVerb = "get" | "pause" | "resume" | "retry" | "purge";
-
 /** A command may change more tasks than one request, and accepts short ids. */
-export const queueFlags = {
+const queueFlags = {
+  set: requestFlags("setQueue", "warnings"),
   pause: requestFlags("pauseQueue"),
   retry: requestFlags("retryTasks", "ids", "limit"),
   purge: requestFlags("purgeQueue", "ids", "limit"),
   events: requestFlags("readEventLog", "after", "limit", "waitSeconds"),
 };
 
-export interface QueueFlags {
+interface QueueFlags {
   readonly id?: readonly string[];
   readonly limit?: string;
   readonly yes?: boolean;
   readonly errorFingerprint?: string;
 }
 
-export async function runQueueList(session: CliSession): Promise<number> {
-  const client = await session.client();
-  return session.output.list("queues", client.queues.list(), queueColumns, queueRow);
+export function registerQueues({ program, act }: Registry): void {
+  const queue = program
+    .command("queue")
+    .description("inspect and manage queues (admin)")
+    .addHelpText("after", examples);
+  queue
+    .command("list")
+    .description("print all queues with their task counts and rates")
+    .action(
+      act(async (session) => {
+        const { queues } = await session.client();
+        await session.output.list("queues", queues.list(), queueColumns, queueRow);
+      }),
+    );
+  const add = <Flags extends object>(
+    usage: string,
+    description: string,
+    action: QueueAction<Flags>,
+    fields?: RequestFlags<unknown>,
+  ) => {
+    const command = queue
+      .command(usage)
+      .description(description)
+      .action(
+        act<Flags>((session, [name = "", key = ""], flags) =>
+          action(session, parseQueue(name), flags, key),
+        ),
+      );
+    return fields?.addTo(command) ?? command;
+  };
+  add("get <name>", "print a queue's task counts and rates", printQueue);
+  add("resume <name>", "resume a paused queue", resume);
+  add("pause <name>", "stop delivering a queue's tasks to workers", pause, queueFlags.pause);
+  add("settings <name>", "print a queue's settings and default task options", printSettings);
+  registerClosing(queue, act);
+  add("set <name>", "change a queue's settings; omitted settings are kept", set, queueFlags.set)
+    .addOption(unsetOption())
+    .option("--replace", "Reset omitted settings to the server's defaults");
+  add(
+    "blocked <name>",
+    "print the fairness keys of an ordered queue that a failed task blocks",
+    printBlockedKeys,
+  );
+  add("skip <name> <fairness-key>", "let a blocked key continue without its failed task", skip);
+  add(
+    "events <name>",
+    "print the event log of a queue with eventLogSize, oldest first (experimental)",
+    runQueueEvents,
+    queueFlags.events,
+  )
+    .option("--after <cursor>", "only events after this one")
+    .option("-f, --follow", "keep printing new events");
+  const withFilter = (verb: "retry" | "purge", description: string) => {
+    const action: QueueAction<QueueFlags> = (session, name, flags) =>
+      flags.errorFingerprint === undefined
+        ? runBulkAction(session, verb, name, flags)
+        : retryErrorGroup(session, name, flags);
+    return add(`${verb} <name>`, description, action, queueFlags[verb])
+      .option(
+        "--id <list>",
+        "only these tasks, by id or short id; comma-separated or repeated",
+        appendList,
+      )
+      .option("-n, --limit <n>", "maximum number of tasks");
+  };
+  withFilter("retry", "make finished tasks ready again, and reset their attempts").option(
+    "--error-fingerprint <text>",
+    "only tasks in this group of task errors",
+  );
+  withFilter("purge", "remove tasks and their results").option(
+    "-y, --yes",
+    "confirm the permanent removal",
+  );
 }
 
-export async function runQueue(
+const examples = `
+Examples:
+  quorumq queue list
+  quorumq queue set mail --max-attempts 8 --backoff-policy fixed --backoff-seconds 30
+  quorumq queue set mail --unset max-attempts
+  quorumq queue retry mail --limit 100
+  quorumq queue retry mail --failure-reason crashed
+  quorumq queue retry mail --state completed --from 2026-12-01T00:00:00Z --to 2026-12-01T06:00:00Z
+  quorumq queue purge mail --state failed,canceled --yes`;
+
+type QueueAction<Flags> = (
   session: CliSession,
-  verb: QueueVerb,
-  args: readonly string[],
-  flags: QueueFlags,
-): Promise<number> {
-  const queue = parseQueue(args[0] ?? "");
-  const { output } = session;
-  switch (verb) {
-    case "get": {
-      const record = await (await session.client()).queues.get(queue);
-      output.print(record, () => [output.table(queueColumns, [queueRow(record)])]);
-      return cliExitCodes.ok;
-    }
-    case "pause":
-    case "resume": {
-      const client = await session.client();
-      const { paused } = await (verb === "pause"
-        ? client.queues.pause(queue, queueFlags.pause.read(flags))
-        : client.queues.resume(queue));
-      output.print({ queue, paused }, () => [`${queue} is ${paused ? "paused" : "not paused"}`]);
-      return cliExitCodes.ok;
-    }
-    case "retry":
-    case "purge":
-      if (flags.errorFingerprint !== undefined) return retryErrorGroup(session, queue, flags);
-      return runBulkAction(session, verb, queue, flags);
-  }
+  queue: string,
+  flags: Flags,
+  fairnessKey: string,
+) => Promise<void>;
+
+async function printQueue(session: CliSession, queue: string): Promise<void> {
+  const record = await (await session.client()).queues.get(queue);
+  session.output.print(record, () => [session.output.table(queueColumns, [queueRow(record)])]);
+}
+
+async function pause(session: CliSession, queue: string, flags: object): Promise<void> {
+  const { queues } = await session.client();
+  showPaused(session, queue, (await queues.pause(queue, queueFlags.pause.read(flags))).paused);
+}
+
+async function resume(session: CliSession, queue: string): Promise<void> {
+  showPaused(session, queue, (await (await session.client()).queues.resume(queue)).paused);
+}
+
+function showPaused({ output }: CliSession, queue: string, paused: boolean): void {
+  output.print({ queue, paused }, () => [`${queue} is ${paused ? "paused" : "not paused"}`]);
+}
+
+async function printSettings(session: CliSession, queue: string): Promise<void> {
+  showSettings(session, await (await session.client()).queues.getSettings(queue));
+}
+
+/** Settings without a flag are kept. */
+async function set(session: CliSession, queue: string, flags: ChangeFlags): Promise<void> {
+  const change = queueFlags.set.readChange(flags);
+  const { queues } = await session.client();
+  const saved = flags.replace ? queues.set(queue, change(null)) : queues.update(queue, change);
+  showSettings(session, await saved);
+}
+
+function showSettings({ output, terminal }: CliSession, record: QueueSettingsRecord): void {
+  const { queue, warnings = [], ...settings } = record;
+  for (const text of warnings) terminal.note(`warning: ${text}`);
+  output.print(record, () => {
+    const rows = Object.entries(settings).map(([name, value]) => `${name}: ${String(value)}`);
+    return rows.length === 0 ? [`${queue} has no settings of its own`] : rows;
+  });
+}
+
+async function printBlockedKeys(session: CliSession, queue: string): Promise<void> {
+  const keys = (await session.client()).queues.listBlockedKeys(queue);
+  const columns = ["FAIRNESS KEY", "TASK", "REASON", "SINCE", "WAITING"];
+  await session.output.list("keys", keys, columns, (key) => {
+    return [key.fairnessKey, key.taskId, key.failureReason, key.since, key.waiting];
+  });
+}
+
+async function skip(session: CliSession, queue: string, _: object, fairnessKey: string) {
+  const { taskId } = await (await session.client()).queues.skip(queue, fairnessKey);
+  session.output.print({ queue, fairnessKey, taskId }, () => [
+    `skipped ${taskId}; ${fairnessKey} continues`,
+  ]);
 }
 
 /** Maximum tasks per request. */
@@ -79,7 +196,7 @@ async function runBulkAction(
   verb: "retry" | "purge",
   queue: string,
   flags: QueueFlags,
-): Promise<number> {
+): Promise<void> {
   const selection: PurgeQueueRequest & Pick<RetryTasksRequest, "to"> = queueFlags[verb].read(flags);
   const { states = [], failureReason, to } = selection;
   const limit =
@@ -124,7 +241,6 @@ async function runBulkAction(
   session.output.print({ queue, [name]: count, rejected, reason }, () => [
     `${count} ${name}${reason === undefined ? "" : `: ${reason}`}`,
   ]);
-  return cliExitCodes.ok;
 }
 
 /** Retries the tasks of one group of `task errors`. */
@@ -132,7 +248,7 @@ async function retryErrorGroup(
   session: CliSession,
   queue: string,
   flags: QueueFlags,
-): Promise<number> {
+): Promise<void> {
   const { states = ["failed"], from, to, ...selection } = queueFlags.retry.read(flags);
   if ((flags.id ?? flags.limit ?? from ?? to) !== undefined) {
     throw usageError("--id, --limit, --from, --to: cannot be used with --error-fingerprint");
@@ -150,58 +266,9 @@ async function retryErrorGroup(
   session.output.print({ queue, retried, reason }, () => [
     `${retried} retried${reason === undefined ? "" : `: ${reason}`}`,
   ]);
-  return cliExitCodes.ok;
 }
 
-export const queueColumns = [
-  "QUEUE",
-  "READY",
-  "DELAYED",
-  "LEASED",
-  "COMPLETED",
-  "FAILED",
-  "OLDEST",
-  "CREATED/S",
-  "COMPLETED/S",
-  "FAILED/S",
-  "",
-];
-
-export function queueRow(queue: QueueRecord): readonly Cell[] {
-  return [
-    queue.queue,
-    queue.ready,
-    queue.delayed,
-    queue.leased,
-    queue.completed,
-    queue.failed,
-    formatAge(queue.oldestReadyAgeMs),
-    rate(queue.createdPerSecond),
-    rate(queue.completedPerSecond),
-    rate(queue.failedPerSecond),
-    statusText(queue),
-  ];
-}
-
-function statusText({ closed, ...queue }: QueueRecord): string {
-  const keys = queue.blockedKeys.length > 0 ? `blocked keys: ${queue.blockedKeys.join()}` : "";
-  return [closed ? "closed" : "", blockedText(queue), keys]
-    .filter((text) => text !== "")
-    .join(", ");
-}
-
-function blockedText(queue: Omit<QueueRecord, "closed">): string {
-  const { paused, pausedUntil, breakerOpenUntil, openKeyBreakers } = queue;
-  if (paused) return pausedUntil === undefined ? "paused" : `paused until ${pausedUntil}`;
-  if (breakerOpenUntil !== undefined) return `breaker open until ${breakerOpenUntil}`;
-  return openKeyBreakers.length > 0 ? `breaker open for ${openKeyBreakers.join()}` : "";
-}
-
-function rate(perSecond: number): string {
-  return perSecond >= 10 || perSecond === 0 ? String(Math.round(perSecond)) : perSecond.toFixed(1);
-}
-
-export interface QueueEventsFlags {
+interface QueueEventsFlags {
   readonly after?: string;
   readonly operation?: string;
   readonly follow?: boolean;
@@ -210,12 +277,11 @@ export interface QueueEventsFlags {
 const eventColumns = ["CURSOR", "TIME", "OPERATION", "TASK", "STATE", "DETAIL"];
 
 /** Prints the event log of a single-shard queue. */
-export async function runQueueEvents(
+async function runQueueEvents(
   session: CliSession,
-  args: readonly string[],
+  queue: string,
   { after = "0", operation, follow }: QueueEventsFlags,
-): Promise<number> {
-  const queue = parseQueue(args[0] ?? "");
+): Promise<void> {
   const { queues } = await session.client();
   const { output, terminal } = session;
   const onTruncated = () => terminal.note("some events were dropped before they were read");
@@ -225,7 +291,6 @@ export async function runQueueEvents(
   for await (const event of queues.followEventLog(queue, options)) {
     output.print(event, () => [printable(eventRow(event).join("  ").trimEnd())]);
   }
-  return cliExitCodes.ok;
 }
 
 /** Yields the events up to the end that the log has now, so that a busy queue cannot prolong it. */

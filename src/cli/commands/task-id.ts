@@ -35,6 +35,8 @@ export async function resolveTaskId(
   throw dataError(`the short id ${text} is ambiguous; use one of ${listed.join(", ")}${more}`);
 }
 
+export const byKey = ["--idempotency-key <text>", "find the task by its idempotency key"] as const;
+
 /**
  * Returns the id of the task that a command names by an id or by `--idempotency-key`.
  * @throws CliError usage unless exactly one is given

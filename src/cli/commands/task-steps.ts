@@ -6,54 +6,73 @@ import type {
   StepRecord,
   TaskStepsRecord,
 } from "../../common/api/generated/types.ts";
-import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { jsonBytes, readInput } from "../inputs.ts";
+import { usageError } from "../exit-codes.ts";
+import { readPayload } from "../inputs.ts";
 import { type Cell, type Output, valueCell } from "../output.ts";
+import type { Registry } from "../registry.ts";
 import type { CliSession } from "../session.ts";
 import { taskFlags } from "./task-flags.ts";
-import { findTaskId, resolveTaskId } from "./task-id.ts";
+import { byKey, findTaskId, resolveTaskId } from "./task-id.ts";
 
-export interface StepFlags {
+interface StepFlags {
   readonly idempotencyKey?: string;
   readonly step?: string;
   readonly file?: string;
 }
 
-export async function runTaskSteps(
+export function registerSteps(task: Registry["program"], { act }: Registry): void {
+  task
+    .command("steps [id]")
+    .description("print a task's steps and signals")
+    .option(...byKey)
+    .option("--step <name>", "print this step with its whole value")
+    .action(act(runTaskSteps));
+  taskFlags.signal
+    .addTo(task.command("signal"))
+    .description("send a signal, which is kept until the task waits for it")
+    .argument("[id]", "task id; omit it with --idempotency-key")
+    .argument("[name]", "name of the signal (required)")
+    .argument("[payload]", "JSON (default: none)")
+    .option(...byKey)
+    .option("-f, --file <path>", "read the payload from a file, - for standard input")
+    .action(act(runTaskSignal));
+  taskFlags.retry
+    .addTo(task.command("retry [id]"))
+    .description("run a finished task again, or a task from one of its steps (admin)")
+    .option(...byKey)
+    .action(act(runTaskRetry));
+}
+
+async function runTaskSteps(
   session: CliSession,
   [given]: readonly string[],
   { idempotencyKey, step: name }: StepFlags,
-): Promise<number> {
+): Promise<void> {
   const { output, terminal } = session;
   const client = await session.client();
   const id = await findTaskId(client, given, idempotencyKey);
   if (name !== undefined) {
     const step = await client.tasks.getStep(id, name);
     output.print(step, () => output.fields(stepFields(step)));
-    return cliExitCodes.ok;
+    return;
   }
   const found = await client.tasks.steps(id);
   const lines = stepLines(output, found).slice(1);
   output.print(found, () => lines);
   if (lines.length === 0 && !output.isJson) terminal.note("no steps or signals");
-  return cliExitCodes.ok;
 }
 
-export async function runTaskSignal(
+async function runTaskSignal(
   session: CliSession,
   args: readonly string[],
   flags: StepFlags,
-): Promise<number> {
-  const { idempotencyKey, file } = flags;
+): Promise<void> {
+  const { idempotencyKey } = flags;
   const [name, text, extra] = idempotencyKey === undefined ? args.slice(1) : args;
   if (name === undefined || extra !== undefined) {
     throw usageError("specify a task id or --idempotency-key, and then the name of the signal");
   }
-  if (text !== undefined && file !== undefined) {
-    throw usageError("payload: give it once, as an argument or by --file");
-  }
-  const given = file === undefined ? text : await readInput(session.terminal, file);
-  const payload = given === undefined ? undefined : jsonBytes(Buffer.from(given), "payload", false);
+  const payload = await readPayload(session.terminal, text, flags.file);
   const client = await session.client();
   const task =
     idempotencyKey === undefined ? await resolveTaskId(client, args[0] ?? "") : { idempotencyKey };
@@ -61,19 +80,17 @@ export async function runTaskSignal(
   session.output.print(sent, () => [
     `${sent.taskId} ${sent.duplicate ? "had already received" : "received"} ${name}`,
   ]);
-  return cliExitCodes.ok;
 }
 
-export async function runTaskRetry(
+async function runTaskRetry(
   session: CliSession,
   [given]: readonly string[],
   flags: StepFlags,
-): Promise<number> {
+): Promise<void> {
   const client = await session.client();
   const id = await findTaskId(client, given, flags.idempotencyKey);
   const task = await client.tasks.retry(id, taskFlags.retry.read(flags));
   session.output.print(task, () => [`${task.id} ${task.state}`]);
-  return cliExitCodes.ok;
 }
 
 /** Returns the tables of steps and signals that have rows, each after an empty line. */

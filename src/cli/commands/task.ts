@@ -1,6 +1,5 @@
 /** `quorumq task`: inspects, updates and cancels tasks. */
 
-import type { Client } from "../../clients/typescript/client.ts";
 import { compactJson } from "../../clients/typescript/http/json-source.ts";
 import type {
   TaskDetailsRecord,
@@ -9,22 +8,24 @@ import type {
 } from "../../common/api/generated/types.ts";
 import { pickTaskFields, taskFieldList } from "../../common/base/task/fields.ts";
 import { shortTaskId } from "../../common/base/task/id.ts";
-import { cliExitCodes, usageError } from "../exit-codes.ts";
+import { usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseSeconds } from "../flags.ts";
-import { jsonBytes, readInput } from "../inputs.ts";
+import { readPayload } from "../inputs.ts";
 import type { Cell } from "../output.ts";
+import type { Registry } from "../registry.ts";
 import { scanPages } from "../scan.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 import { exceptionLines } from "./exception-view.ts";
 import { retryCommand } from "./retry-hint.ts";
 import { taskFlags } from "./task-flags.ts";
-import { findTaskId, resolveTaskId } from "./task-id.ts";
-import { stepLines } from "./task-steps.ts";
+import { byKey, findTaskId, resolveTaskId } from "./task-id.ts";
+import { registerSteps, stepLines } from "./task-steps.ts";
 import { waitForResult } from "./wait.ts";
 
-export interface TaskFlags {
+interface TaskFlags {
   readonly idempotencyKey?: string;
+  readonly file?: string;
   readonly order?: string;
   readonly limit?: string;
   readonly all?: boolean;
@@ -32,60 +33,104 @@ export interface TaskFlags {
   readonly yes?: boolean;
 }
 
-export async function runTask(
-  session: CliSession,
-  verb: "get" | "result" | "cancel" | "log",
-  ids: readonly string[],
-  flags: TaskFlags = {},
-): Promise<number> {
+export function registerTask(registry: Registry): void {
+  const { program, act } = registry;
+  const task = program
+    .command("task")
+    .description("inspect, update, signal, retry and cancel tasks")
+    .addHelpText("after", taskExamples);
+  task
+    .command("get [id]")
+    .description("print a task, its steps, and the error, stack and causes of each attempt")
+    .option(...byKey)
+    .action(act(runTaskGet));
+  task
+    .command("log [id]")
+    .description("print a task's log")
+    .option(...byKey)
+    .action(act(runTaskLog));
+  task
+    .command("result [id]")
+    .description("print a task's result; exit code 1 if it failed, 75 if it has not finished")
+    .option(...byKey)
+    .option("-w, --wait <duration>", "wait up to this long for the result")
+    .action(act(runTaskResult));
+  taskFlags.update
+    .addTo(task.command("update <id> [payload]"))
+    .description("replace a task's payload, or change its attributes")
+    .option("-f, --file <path>", "read the payload from a file, - for standard input")
+    .action(act(runTaskUpdate));
+  task
+    .command("cancel <id...>")
+    .description("cancel tasks that have not finished")
+    .action(act(runTaskCancel));
+  taskFlags.list
+    .addTo(task.command("list"))
+    .description("print tasks, newest first")
+    .option("--order <order>", "newest (default) or oldest; by finish time for a finished --state")
+    .option("-n, --limit <n>", "maximum number of tasks (default: 100)")
+    .option("-a, --all", "print all matching tasks")
+    .action(act(runTaskList));
+  taskFlags.errors
+    .addTo(task.command("errors"))
+    .description("print groups of tasks with the same error, newest first")
+    .action(act(runTaskErrors));
+  taskFlags.cleanup
+    .addTo(task.command("cleanup"))
+    .description("remove finished tasks whose retention has expired (admin)")
+    .option("-y, --yes", "confirm the permanent removal")
+    .action(act(runTaskCleanup));
+  registerSteps(task, registry);
+}
+
+const taskExamples = `
+A task id can be abbreviated to the short id that the dashboard shows: its last 8 to 12 characters.
+
+Examples:
+  quorumq task list --queue mail --state failed
+  quorumq task errors --queue mail
+  quorumq task get 7b2e5c1f09ab
+  quorumq task signal --idempotency-key order-7 approved '{"by": "ada"}'
+  quorumq task retry 7b2e5c1f09ab --from-step quote`;
+
+type Args = readonly string[];
+
+async function runTaskGet(session: CliSession, [id]: Args, flags: TaskFlags) {
   const client = await session.client();
-  if (verb === "cancel") return cancelAll(session, client, ids);
-  const id = await findTaskId(client, ids[0], flags.idempotencyKey);
-  switch (verb) {
-    case "get": {
-      const task = await client.tasks.get(id);
-      // Worker details are omitted if the token is not an admin's.
-      const worker =
-        task.state === "leased" ? await client.tasks.getWorker(task.id).catch(() => null) : null;
-      const steps = task.hasSteps ? await client.tasks.steps(task.id) : undefined;
-      session.output.print({ ...task, worker: worker ?? undefined, ...steps }, () => [
-        ...session.output.fields(taskFields(task, worker)),
-        ...(steps === undefined ? [] : stepLines(session.output, steps)),
-        ...attemptLines(session, task),
-        ...exceptionLines(task),
-      ]);
-      return cliExitCodes.ok;
-    }
-    case "log": {
-      const log = await client.tasks.getLog(id);
-      session.output.print(log, () => [
-        ...(log.dropped > 0 ? [`(${log.dropped} older lines were dropped)`] : []),
-        ...log.lines.map(({ at, text }) => `${at} ${printable(text)}`),
-      ]);
-      return cliExitCodes.ok;
-    }
-    case "result": {
-      const waitSeconds = parseSeconds("--wait", flags.wait ?? "0", { min: 0, max: 86_400 });
-      return waitForResult(session, { id, waitSeconds });
-    }
-  }
+  const task = await client.tasks.get(await findTaskId(client, id, flags.idempotencyKey));
+  // Worker details are omitted if the token is not an admin's.
+  const worker =
+    task.state === "leased" ? await client.tasks.getWorker(task.id).catch(() => null) : null;
+  const steps = task.hasSteps ? await client.tasks.steps(task.id) : undefined;
+  session.output.print({ ...task, worker: worker ?? undefined, ...steps }, () => [
+    ...session.output.fields(taskFields(task, worker)),
+    ...(steps === undefined ? [] : stepLines(session.output, steps)),
+    ...attemptLines(session, task),
+    ...exceptionLines(task),
+  ]);
 }
 
-export interface UpdateFlags {
-  readonly file?: string;
+async function runTaskLog(session: CliSession, [id]: Args, flags: TaskFlags) {
+  const client = await session.client();
+  const log = await client.tasks.getLog(await findTaskId(client, id, flags.idempotencyKey));
+  session.output.print(log, () => [
+    ...(log.dropped > 0 ? [`(${log.dropped} older lines were dropped)`] : []),
+    ...log.lines.map(({ at, text }) => `${at} ${printable(text)}`),
+  ]);
 }
 
-export async function runTaskUpdate(
+async function runTaskResult(session: CliSession, [given]: Args, flags: TaskFlags) {
+  const id = await findTaskId(await session.client(), given, flags.idempotencyKey);
+  const waitSeconds = parseSeconds("--wait", flags.wait ?? "0", { min: 0, max: 86_400 });
+  return waitForResult(session, { id, waitSeconds });
+}
+
+async function runTaskUpdate(
   session: CliSession,
-  [id = "", text]: readonly string[],
-  flags: UpdateFlags,
-): Promise<number> {
-  const { file } = flags;
-  if (text !== undefined && file !== undefined) {
-    throw usageError("payload: give it once, as an argument or by --file");
-  }
-  const given = file === undefined ? text : await readInput(session.terminal, file);
-  const payload = given === undefined ? undefined : jsonBytes(Buffer.from(given), "payload", false);
+  [id = "", text]: Args,
+  flags: TaskFlags,
+): Promise<void> {
+  const payload = await readPayload(session.terminal, text, flags.file);
   const fields = taskFlags.update.read(flags);
   if (payload === undefined && Object.keys(fields).length === 0) {
     throw usageError("specify a payload or --attributes");
@@ -93,15 +138,11 @@ export async function runTaskUpdate(
   const client = await session.client();
   const task = await client.tasks.update(await resolveTaskId(client, id), { ...fields, payload });
   session.output.print(task, () => [`${task.id} updated`]);
-  return cliExitCodes.ok;
 }
 
 /** Cancels the tasks in order, prints each as it is canceled, and stops at the first failure. */
-async function cancelAll(
-  session: CliSession,
-  client: Client,
-  ids: readonly string[],
-): Promise<number> {
+async function runTaskCancel(session: CliSession, ids: Args): Promise<void> {
+  const client = await session.client();
   const canceled: TaskRecord[] = [];
   // A short id that does not resolve must leave all tasks unchanged.
   const fullIds: string[] = [];
@@ -112,12 +153,11 @@ async function cancelAll(
     if (!session.output.isJson) session.terminal.out(`${task.id} ${task.state}`);
   }
   session.output.print(ids.length === 1 ? canceled[0] : { tasks: canceled }, () => []);
-  return cliExitCodes.ok;
 }
 
 const pageMax = 1000;
 
-export async function runTaskList(session: CliSession, flags: TaskFlags): Promise<number> {
+async function runTaskList(session: CliSession, _: Args, flags: TaskFlags): Promise<void> {
   if (flags.all === true && flags.limit !== undefined)
     throw usageError("--all: cannot be used with --limit");
   const { output } = session;
@@ -153,10 +193,9 @@ export async function runTaskList(session: CliSession, flags: TaskFlags): Promis
   else if (shown === 0) session.terminal.note("no tasks");
   if (isTruncated)
     session.terminal.note(`there are more than ${limit} tasks; --limit or --all shows them`);
-  return cliExitCodes.ok;
 }
 
-export async function runTaskErrors(session: CliSession, flags: TaskFlags): Promise<number> {
+async function runTaskErrors(session: CliSession, _: Args, flags: TaskFlags): Promise<void> {
   const { output, terminal } = session;
   const filter = taskFlags.errors.read(flags);
   const { state } = filter;
@@ -169,7 +208,7 @@ export async function runTaskErrors(session: CliSession, flags: TaskFlags): Prom
   output.print({ groups, isExact }, () =>
     rows.length === 0 ? [] : [output.table(errorColumns, rows)],
   );
-  if (output.isJson) return cliExitCodes.ok;
+  if (output.isJson) return;
   if (rows.length === 0) {
     const hint = state === undefined ? "; --state delayed shows tasks that will be retried" : "";
     terminal.note(`no errors in ${state ?? "failed"} tasks${hint}`);
@@ -177,7 +216,6 @@ export async function runTaskErrors(session: CliSession, flags: TaskFlags): Prom
     terminal.note("to retry a group: quorumq queue retry <queue> --error-fingerprint <text>");
   }
   if (!isExact) terminal.note("not all tasks were read, so the counts are lower bounds");
-  return cliExitCodes.ok;
 }
 
 const errorColumns = [
@@ -258,7 +296,7 @@ function cellOf(value: string | number | readonly string[] | undefined): Cell | 
   return typeof value === "object" ? value.join(" ") : value;
 }
 
-export async function runTaskCleanup(session: CliSession, flags: TaskFlags): Promise<number> {
+async function runTaskCleanup(session: CliSession, _: Args, flags: TaskFlags): Promise<void> {
   const options = taskFlags.cleanup.read(flags);
   if (flags.yes !== true)
     throw usageError("cleanup removes results permanently; confirm with --yes");
@@ -267,5 +305,4 @@ export async function runTaskCleanup(session: CliSession, flags: TaskFlags): Pro
   session.output.print({ deleted: done.deleted, more: done.more, before: done.before }, () => [
     `${done.deleted} removed${done.more ? ", more are left" : ""}`,
   ]);
-  return cliExitCodes.ok;
 }

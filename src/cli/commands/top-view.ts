@@ -1,7 +1,7 @@
 /** The screen of `quorumq top`. */
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
-import { queueColumns, queueRow } from "./queue.ts";
+import { queueColumns, queueRow } from "./queue-view.ts";
 import { type NodeLoad, type TopSample, topOperations } from "./top-sampler.ts";
 
 const nodeColumns = [

@@ -1,15 +1,13 @@
 /** `quorumq worker list`. */
-import { cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 
 const columns = ["WORKER", "QUEUES", "TASKS", "BUSY SINCE", "NODE", "ADDRESS", "CLIENT"];
 
-export async function runWorkerList(session: CliSession): Promise<number> {
+export async function runWorkerList(session: CliSession): Promise<void> {
   const { workers } = await session.client();
   await session.output.list("workers", workers.list(), columns, (worker) => {
     const { workerId, queues, tasks, oldest, node = "", address = "", client = "" } = worker;
     const since = oldest[0]?.since ?? "idle";
     return [workerId, queues?.join(" ") ?? "(all)", tasks, since, node, address, client];
   });
-  return cliExitCodes.ok;
 }

@@ -7,27 +7,64 @@ import type {
   WorkflowSummaryRecord,
 } from "../../common/api/generated/types.ts";
 import { formatAge } from "../../common/base/age.ts";
-import { cliExitCodes, dataError } from "../exit-codes.ts";
+import { dataError } from "../exit-codes.ts";
 import { parseChoice } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
 import type { Cell } from "../output.ts";
+import type { Registry } from "../registry.ts";
 import { requestFlags } from "../request-flags.ts";
 import { scanPages } from "../scan.ts";
 import type { CliSession } from "../session.ts";
 
-export const workflowFlags = {
-  create: requestFlags("createWorkflow", "tasks"),
-  list: requestFlags("listWorkflows", "order", "limit", "cursor"),
-};
+const createFlags = requestFlags("createWorkflow", "tasks");
+const listFlags = requestFlags("listWorkflows", "order", "limit", "cursor");
+
+export function registerWorkflows({ program, act }: Registry): void {
+  const workflow = program
+    .command("workflow")
+    .description("manage workflows: tasks with dependencies")
+    .addHelpText("after", examples);
+  createFlags
+    .addTo(workflow.command("create <file>"))
+    .description("atomically create the tasks of a JSON array; - is standard input")
+    .action(act(runWorkflowCreate));
+  listFlags
+    .addTo(workflow.command("list"))
+    .description("print workflows with their states, newest first")
+    .option("--order <order>", "newest (default) or oldest")
+    .action(act(runWorkflowList));
+  for (const [verb, description] of [
+    ["get", "print one workflow with the duration and error of each task"],
+    ["cancel", "cancel all unfinished tasks"],
+    ["retry", "retry all tasks that did not complete"],
+  ] as const) {
+    workflow
+      .command(`${verb} <id>`)
+      .description(description)
+      .action(
+        act(async (session, [id = ""]) => {
+          show(session, await (await session.client()).workflows[verb](id));
+        }),
+      );
+  }
+}
+
+const examples = `
+Each task has the fields name, queue, payload and after (the names of its dependencies).
+
+Examples:
+  echo '[{"name":"cut","queue":"cut","payload":{}},
+    {"name":"join","queue":"join","payload":{},"after":["cut"]}]' | quorumq workflow create - --id video-7
+  quorumq workflow get video-7`;
 
 /** One element of the JSON array. */
 type FileTask = Readonly<Record<string, unknown>>;
 
-export async function runWorkflowCreate(
+async function runWorkflowCreate(
   session: CliSession,
   [file = "-"]: readonly string[],
   flags: object,
-): Promise<number> {
+): Promise<void> {
   const bytes = jsonBytes(await readInput(session.terminal, file), file, false);
   const items: unknown = JSON.parse(bytes.toString());
   if (!Array.isArray(items)) throw dataError(`${file}: must be a JSON array of tasks`);
@@ -39,37 +76,27 @@ export async function runWorkflowCreate(
     }
     tasks.set(name, task);
   }
-  const fields = workflowFlags.create.read(flags);
+  const fields = createFlags.read(flags);
   const { workflows } = await session.client();
   const workflow = await workflows.create({
     ...fields,
     tasks: Object.fromEntries(tasks) as WorkflowTasks,
   });
   show(session, { ...(await workflow.get()), duplicate: workflow.duplicate });
-  return cliExitCodes.ok;
 }
 
-export async function runWorkflowList(
+async function runWorkflowList(
   session: CliSession,
+  _: unknown,
   flags: { readonly order?: string },
-): Promise<number> {
+): Promise<void> {
   const filter = {
-    ...workflowFlags.list.read(flags),
+    ...listFlags.read(flags),
     order: parseChoice("--order", flags.order ?? "newest", ["newest", "oldest"]),
   };
   const { workflows } = await session.client();
   const found = scanPages(session.terminal, (cursor) => workflows.list({ ...filter, cursor }));
   return session.output.list("workflows", found, columns, row);
-}
-
-export async function runWorkflow(
-  session: CliSession,
-  verb: "get" | "cancel" | "retry",
-  id: string,
-): Promise<number> {
-  const { workflows } = await session.client();
-  show(session, await workflows[verb](id));
-  return cliExitCodes.ok;
 }
 
 function show({ output }: CliSession, workflow: WorkflowRecord): void {

@@ -1,6 +1,5 @@
-/** Commands that do not connect to a server: running and maintaining a node, certs and profiles. */
+/** Commands that do not connect to a server: running and maintaining a node, and certs. */
 import type { CertsFlags } from "../commands/certs.ts";
-import { runProfile } from "../commands/profile.ts";
 import type { Registry } from "../registry.ts";
 
 /** A server command. It parses its own flags, which are configuration settings. */
@@ -18,7 +17,12 @@ export function registerLocal({ program, act }: Registry, local: readonly LocalC
       .argument("[flags...]", `see quorumq ${command.name} --help`)
       .allowUnknownOption()
       .helpOption(false)
-      .action(act((_session, args) => runLocal(command, args)));
+      .action(
+        act(async (_session, args) => {
+          await command.run(args);
+          return Number(process.exitCode ?? 0);
+        }),
+      );
   }
   program
     .command("certs <names...>")
@@ -32,27 +36,6 @@ export function registerLocal({ program, act }: Registry, local: readonly LocalC
         return runCerts(session, args, flags);
       }),
     );
-  const profile = program
-    .command("profile")
-    .description("manage named sets of server addresses and credentials")
-    .addHelpText("after", profileExamples);
-  profile
-    .command("set <name>")
-    .description("create or replace a profile from --url and a token")
-    .option("--token-stdin", "read a token from standard input and store it in the profile")
-    .action(act((session, args, flags) => runProfile(session, "set", args, flags)));
-  for (const [name, description] of [
-    ["use <name>", "make a profile the default"],
-    ["get <name>", "print a profile, with its token masked"],
-    ["delete <name>", "delete a profile"],
-    ["list", "print the names of all profiles"],
-  ] as const) {
-    const verb = name.split(" ")[0] as "use" | "get" | "delete" | "list";
-    profile
-      .command(name)
-      .description(description)
-      .action(act((session, args, flags) => runProfile(session, verb, args, flags)));
-  }
 }
 
 const certsExamples = `
@@ -62,14 +45,3 @@ Each name identifies a node or a client. For a node, list its host names and IP 
 Examples:
   quorumq certs n1=queue1.example.com,10.0.0.1 n2=queue2.example.com n3=queue3.example.com
   quorumq certs billing`;
-
-const profileExamples = `
-Examples:
-  quorumq profile set prod --url https://queue.example.com --token-file /run/secrets/queue-token
-  quorumq profile use prod
-  QUORUMQ_PROFILE=prod quorumq queue list`;
-
-async function runLocal(command: LocalCommand, args: readonly string[]): Promise<number> {
-  await command.run(args);
-  return Number(process.exitCode ?? 0);
-}

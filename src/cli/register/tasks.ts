@@ -5,22 +5,8 @@
 
 import type { BenchFlags } from "../commands/bench.ts";
 import type { EnqueueFlags } from "../commands/enqueue.ts";
-import {
-  runTask,
-  runTaskCleanup,
-  runTaskErrors,
-  runTaskList,
-  runTaskUpdate,
-  type TaskFlags,
-  type UpdateFlags,
-} from "../commands/task.ts";
+import { registerTask } from "../commands/task.ts";
 import { taskFlags } from "../commands/task-flags.ts";
-import {
-  runTaskRetry,
-  runTaskSignal,
-  runTaskSteps,
-  type StepFlags,
-} from "../commands/task-steps.ts";
 import type { WorkFlags } from "../commands/work.ts";
 import { runWorkerList } from "../commands/workers.ts";
 import type { Registry } from "../registry.ts";
@@ -97,7 +83,7 @@ function registerWork({ program, act }: Registry): void {
     .description("inspect workers (admin)")
     .command("list")
     .description("print busy and idle workers with their queues and tasks")
-    .action(act((session) => runWorkerList(session)));
+    .action(act(runWorkerList));
 }
 
 const workExamples = `
@@ -119,89 +105,6 @@ Examples:
   quorumq work mail --exec './send-mail.sh' --concurrency 4
   quorumq work mail --exec './send-mail.sh || { echo 30; exit 75; }'
   quorumq work --exec 'jq .image | xargs convert' --time-limit 1m resize`;
-
-function registerTask(registry: Registry): void {
-  const { program, act } = registry;
-  const task = program
-    .command("task")
-    .description("inspect, update, signal, retry and cancel tasks")
-    .addHelpText("after", taskExamples);
-  task
-    .command("get [id]")
-    .description("print a task, its steps, and the error, stack and causes of each attempt")
-    .option("--idempotency-key <text>", "find the task by its idempotency key")
-    .action(act<TaskFlags>((session, args, flags) => runTask(session, "get", args, flags)));
-  task
-    .command("log [id]")
-    .description("print a task's log")
-    .option("--idempotency-key <text>", "find the task by its idempotency key")
-    .action(act<TaskFlags>((session, args, flags) => runTask(session, "log", args, flags)));
-  task
-    .command("result [id]")
-    .description("print a task's result; exit code 1 if it failed, 75 if it has not finished")
-    .option("--idempotency-key <text>", "find the task by its idempotency key")
-    .option("-w, --wait <duration>", "wait up to this long for the result")
-    .action(act<TaskFlags>((session, args, flags) => runTask(session, "result", args, flags)));
-  taskFlags.update
-    .addTo(task.command("update <id> [payload]"))
-    .description("replace a task's payload, or change its attributes")
-    .option("-f, --file <path>", "read the payload from a file, - for standard input")
-    .action(act<UpdateFlags>((session, args, flags) => runTaskUpdate(session, args, flags)));
-  task
-    .command("cancel <id...>")
-    .description("cancel tasks that have not finished")
-    .action(act<TaskFlags>((session, args) => runTask(session, "cancel", args)));
-  taskFlags.list
-    .addTo(task.command("list"))
-    .description("print tasks, newest first")
-    .option("--order <order>", "newest (default) or oldest; by finish time for a finished --state")
-    .option("-n, --limit <n>", "maximum number of tasks (default: 100)")
-    .option("-a, --all", "print all matching tasks")
-    .action(act<TaskFlags>((session, _args, flags) => runTaskList(session, flags)));
-  taskFlags.errors
-    .addTo(task.command("errors"))
-    .description("print groups of tasks with the same error, newest first")
-    .action(act<TaskFlags>((session, _args, flags) => runTaskErrors(session, flags)));
-  taskFlags.cleanup
-    .addTo(task.command("cleanup"))
-    .description("remove finished tasks whose retention has expired (admin)")
-    .option("-y, --yes", "confirm the permanent removal")
-    .action(act<TaskFlags>((session, _args, flags) => runTaskCleanup(session, flags)));
-  registerSteps(task, registry);
-}
-
-function registerSteps(task: Registry["program"], { act }: Registry): void {
-  task
-    .command("steps [id]")
-    .description("print a task's steps and signals")
-    .option("--idempotency-key <text>", "find the task by its idempotency key")
-    .option("--step <name>", "print this step with its whole value")
-    .action(act<StepFlags>(runTaskSteps));
-  taskFlags.signal
-    .addTo(task.command("signal"))
-    .description("send a signal, which is kept until the task waits for it")
-    .argument("[id]", "task id; omit it with --idempotency-key")
-    .argument("[name]", "name of the signal (required)")
-    .argument("[payload]", "JSON (default: none)")
-    .option("--idempotency-key <text>", "find the task by its idempotency key")
-    .option("-f, --file <path>", "read the payload from a file, - for standard input")
-    .action(act<StepFlags>(runTaskSignal));
-  taskFlags.retry
-    .addTo(task.command("retry [id]"))
-    .description("run a finished task again, or a task from one of its steps (admin)")
-    .option("--idempotency-key <text>", "find the task by its idempotency key")
-    .action(act<StepFlags>(runTaskRetry));
-}
-
-const taskExamples = `
-A task id can be abbreviated to the short id that the dashboard shows: its last 8 to 12 characters.
-
-Examples:
-  quorumq task list --queue mail --state failed
-  quorumq task errors --queue mail
-  quorumq task get 7b2e5c1f09ab
-  quorumq task signal --idempotency-key order-7 approved '{"by": "ada"}'
-  quorumq task retry 7b2e5c1f09ab --from-step quote`;
 
 function registerBench({ program, act }: Registry): void {
   program

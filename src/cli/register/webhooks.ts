@@ -1,5 +1,4 @@
 /** Commands about webhooks. */
-import { cliExitCodes } from "../exit-codes.ts";
 import type { Registry } from "../registry.ts";
 
 interface SecretFlags {
@@ -18,7 +17,6 @@ export function registerWebhooks({ program, act }: Registry): void {
         const client = await session.client();
         const found = await (rotate ? client.webhooks.rotateSecret() : client.webhooks.getSecret());
         session.output.print(found, () => [found.secret]);
-        return cliExitCodes.ok;
       }),
     );
 }
