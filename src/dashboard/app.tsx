@@ -1,7 +1,6 @@
 /** The root component: sign-in, layout and routing. */
 import { signal } from "@preact/signals";
 import { CircleHelp, LogOut, Search, WifiOff } from "lucide-preact";
-import type { ComponentChildren } from "preact";
 import { useLayoutEffect } from "preact/hooks";
 import { hasRole, hasToken, identity, link, signIn, signOut } from "./api.ts";
 import { ApiError } from "./api-error.ts";
@@ -11,6 +10,7 @@ import { type MenuEntry, menu } from "./menu.ts";
 import { route } from "./navigation.ts";
 import { OverviewPage } from "./pages/overview.tsx";
 import { NoRole, SignInPage } from "./pages/sign-in.tsx";
+import { IconButton } from "./parts/basic.tsx";
 import { Dialog, openDialog, Toasts } from "./parts/dialog.tsx";
 import { Logo } from "./parts/logo.tsx";
 import { ThemeButton } from "./parts/theme.tsx";
@@ -146,30 +146,11 @@ function Top() {
             {who.subject} <span class="tenant">{who.tenant}</span>
           </span>
         )}
-        <IconButton label="Keyboard shortcuts" onClick={showKeys}>
-          <CircleHelp size={17} aria-hidden="true" />
-        </IconButton>
+        <IconButton icon={CircleHelp} label="Keyboard shortcuts" onClick={showKeys} />
         <ThemeButton />
-        {hasToken() && (
-          <IconButton label="Sign out" onClick={signOut}>
-            <LogOut size={17} aria-hidden="true" />
-          </IconButton>
-        )}
+        {hasToken() && <IconButton icon={LogOut} label="Sign out" onClick={signOut} />}
       </span>
     </header>
-  );
-}
-
-function IconButton(props: {
-  readonly label: string;
-  readonly onClick: () => void;
-  readonly children: ComponentChildren;
-}) {
-  const { label, onClick, children } = props;
-  return (
-    <button type="button" class="icon-button" aria-label={label} title={label} onClick={onClick}>
-      {children}
-    </button>
   );
 }
 

@@ -1,5 +1,6 @@
 /** A hook that polls for data while a page shows it. */
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
+import { call } from "./api.ts";
 import { ApiError } from "./api-error.ts";
 
 export interface Polled<T> {
@@ -77,4 +78,9 @@ export function usePolling<T>(
   }, [version]);
   const reload = useCallback(() => pollNow.current(), []);
   return { ...state, reload };
+}
+
+/** Polls the response to a GET. @param path - relative to /v1; null disables polling */
+export function usePath<T>(path: string | null, everyMs?: number, version?: string): Polled<T> {
+  return usePolling((signal) => call<T>(path ?? "", { signal }), path, everyMs, version);
 }

@@ -2,7 +2,7 @@
 import { Boxes } from "lucide-preact";
 import { useMemo, useState } from "preact/hooks";
 import { call, hasRole, pathOf, send } from "../api.ts";
-import { filterBy, navigate, route } from "../navigation.ts";
+import { navigate, route } from "../navigation.ts";
 import {
   Button,
   EmptyState,
@@ -18,13 +18,12 @@ import {
   stateWord,
   TaskIdLink,
 } from "../parts/basic.tsx";
-import { Choice } from "../parts/choice.tsx";
 import { Completion, ElapsedTime, lifetimeColumns } from "../parts/completion.tsx";
 import { openDialog } from "../parts/dialog.tsx";
-import { readAll } from "../parts/pagination.ts";
-import { SearchField } from "../parts/search-field.tsx";
-import { type Column, Table } from "../parts/table.tsx";
-import { usePolling } from "../polling.ts";
+import { SearchField, StateFilter } from "../parts/filters.tsx";
+import { useList } from "../parts/pagination.ts";
+import { type Column, PolledTable, stateColumn, Table } from "../parts/table.tsx";
+import { usePath, usePolling } from "../polling.ts";
 import {
   batchActions,
   batchCompletion,
@@ -46,26 +45,14 @@ const pageResults = 100;
 const maxCalls = 10;
 const previewChars = 160;
 
-const optionsOf = (states: readonly string[]) =>
-  ["", ...states].map((one) => [one, stateWord(one) || "All"] as const);
-const batchStateOptions = optionsOf(["open", "closed", "completed", "failed", "canceled"]);
-const taskStateOptions = optionsOf(displayedTaskStates);
-
 const columns: readonly Column<BatchJson>[] = [
   {
-    id: "id",
     title: "Batch id",
     sort: ({ id }) => id,
     cell: ({ id }) => <Name of={id} href={routeHref(["batches", id])} />,
   },
+  stateColumn,
   {
-    id: "state",
-    title: "State",
-    sort: ({ state }) => state,
-    cell: ({ state }) => <StateBadge of={state} />,
-  },
-  {
-    id: "tasks",
     title: "Completed",
     sort: ({ total }) => total,
     cell: (batch) => <Completion {...batchCompletion(batch)} />,
@@ -75,50 +62,36 @@ const columns: readonly Column<BatchJson>[] = [
 
 export function BatchesPage() {
   const { state = "", text = "" } = route.value.query;
-  const load = (signal: AbortSignal) => readAll<BatchJson>("batches", "batches", signal, { state });
-  const { data, error } = usePolling(load, state, everyMs);
+  const { data, error } = useList<BatchJson>("batches", everyMs, { state });
   const batches = useMemo(() => data?.filter(({ id }) => id.includes(text.trim())), [data, text]);
   return (
     <>
       <PageHead title="Batches" about={batches && plural(batches.length, "batch", "batches")} />
       <div class="filters">
-        <SearchField
-          label="Text in the batch id"
-          value={text}
-          onChange={(value) => filterBy({ text: value })}
-        />
-        <Choice
-          label="State"
-          options={batchStateOptions}
-          value={state}
-          onChange={(one) => filterBy({ state: one })}
-        />
+        <SearchField label="Text in the batch id" name="text" />
+        <StateFilter states={["open", "closed", "completed", "failed", "canceled"]} />
       </div>
-      {batches === undefined ? (
-        <Loading error={error} />
-      ) : batches.length > 0 ? (
-        <Table
-          label="Batches"
-          columns={columns}
-          rows={batches}
-          keyOf={({ id }) => id}
-          sortBy={{ id: "created", desc: true }}
-        />
-      ) : (
+      <PolledTable
+        label="Batches"
+        columns={columns}
+        rows={batches}
+        keyOf={({ id }) => id}
+        sortBy={{ id: "Created", desc: true }}
+        error={error}
+      >
         <EmptyState icon={Boxes} title={state + text === "" ? "No batch yet" : "No such batch"}>
           <p>
             A batch counts any number of tasks, and runs a follow-up task when all have finished.
           </p>
           <pre>quorumq batch create --id import-7</pre>
         </EmptyState>
-      )}
+      </PolledTable>
     </>
   );
 }
 
 export function BatchDetailPage({ name }: { readonly name: string }) {
-  const load = (signal: AbortSignal) => call<BatchJson>(`batches/${pathOf(name)}`, { signal });
-  const { data: batch, error, reload } = usePolling(load, name, countsMs);
+  const { data: batch, error, reload } = usePath<BatchJson>(`batches/${pathOf(name)}`, countsMs);
   const up = ["Batches", routeHref(["batches"])] as const;
   if (batch === null || error?.code === "not_found") {
     return <LoadingPage title={name} up={up} error={error} />;
@@ -152,12 +125,7 @@ export function BatchDetailPage({ name }: { readonly name: string }) {
         <Details batch={batch} />
       </Panel>
       <div class="filters">
-        <Choice
-          label="State of the tasks"
-          options={taskStateOptions}
-          value={state}
-          onChange={(one) => filterBy({ state: one })}
-        />
+        <StateFilter label="State of the tasks" states={displayedTaskStates} />
       </div>
       <Results key={state} batch={batch} state={state} />
     </>
@@ -275,10 +243,10 @@ function Outcome({ of: { taskId, state, result, error, omitted } }: { readonly o
 }
 
 const resultColumns: readonly Column<Result>[] = [
-  { id: "id", title: "Task", cell: ({ taskId }) => <TaskIdLink id={taskId} /> },
-  { id: "queue", title: "Queue", isExtra: true, cell: ({ queue }) => <QueueLink name={queue} /> },
-  { id: "state", title: "State", cell: ({ state }) => <StateBadge of={state} /> },
-  { id: "outcome", title: "Result or error", isWide: true, cell: (row) => <Outcome of={row} /> },
+  { title: "Task", cell: ({ taskId }) => <TaskIdLink id={taskId} /> },
+  { title: "Queue", isExtra: true, cell: ({ queue }) => <QueueLink name={queue} /> },
+  { title: "State", cell: ({ state }) => <StateBadge of={state} /> },
+  { title: "Result or error", isWide: true, cell: (row) => <Outcome of={row} /> },
 ];
 
 async function readResults(id: string, state: string, from: string, signal: AbortSignal) {

@@ -82,7 +82,6 @@ function Disk({ node }: { readonly node: string }) {
 
 const nodeColumns: readonly Column<ClusterNodeJson>[] = [
   {
-    id: "id",
     title: "Node",
     isWide: true,
     sort: ({ id }) => id,
@@ -99,29 +98,25 @@ const nodeColumns: readonly Column<ClusterNodeJson>[] = [
     ),
   },
   {
-    id: "leads",
     title: "Leads",
     isNumber: true,
     sort: ({ shardsLed }) => shardsLed.length,
     cell: ({ shardsLed }) => (shardsLed.length === 0 ? "–" : plural(shardsLed.length, "shard")),
   },
   {
-    id: "http",
     title: "Address",
     isExtra: true,
     cell: ({ http }) => (http ? <a href={http}>{http.replace(/^https?:\/\//u, "")}</a> : "–"),
   },
   {
-    id: "contact",
     title: "Last contact",
     isNumber: true,
     isExtra: true,
     cell: ({ lastContactMs: ms, reachable }) => (reachable && ms < 1_000 ? "now" : span(ms)),
   },
-  { id: "disk", title: "Disk", cell: ({ id }) => <Disk node={id} /> },
-  { id: "version", title: "Version", isNumber: true, cell: ({ version }) => version },
+  { title: "Disk", cell: ({ id }) => <Disk node={id} /> },
+  { title: "Version", isNumber: true, cell: ({ version }) => version },
   {
-    id: "actions",
     title: "",
     cell: ({ id, reachable }) =>
       hasRole("operator") &&
@@ -142,13 +137,11 @@ const nodeColumns: readonly Column<ClusterNodeJson>[] = [
 
 const groupColumns: readonly Column<RaftGroupJson>[] = [
   {
-    id: "shard",
     title: "Shard",
     sort: ({ shard }) => shard,
     cell: ({ shard }) => shard,
   },
   {
-    id: "leader",
     title: "Leader",
     isWide: true,
     sort: ({ leaderId }) => leaderId,
@@ -159,23 +152,20 @@ const groupColumns: readonly Column<RaftGroupJson>[] = [
         </span>
       ),
   },
-  { id: "voters", title: "Voters", cell: ({ voters }) => voters.join(", ") },
+  { title: "Voters", cell: ({ voters }) => voters.join(", ") },
   {
-    id: "learners",
     title: "Learners",
     isExtra: true,
     cell: ({ learners }) => learners.join(", ") || "–",
   },
-  { id: "term", title: "Term", isNumber: true, isExtra: true, cell: ({ term }) => count(term) },
+  { title: "Term", isNumber: true, isExtra: true, cell: ({ term }) => count(term) },
   {
-    id: "commit",
     title: "Committed",
     isNumber: true,
     isExtra: true,
     cell: ({ commitIndex }) => count(commitIndex),
   },
   {
-    id: "lag",
     title: "Entries behind",
     isNumber: true,
     cell: ({ followers, lastIndex }) =>

@@ -2,11 +2,10 @@
 import { Crown } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { hasRole, pathOf, send } from "../api.ts";
-import { Button, EmptyState, Loading, Name, PageHead, RelativeTime } from "../parts/basic.tsx";
+import { Button, EmptyState, Name, PageHead, RelativeTime } from "../parts/basic.tsx";
 import { openDialog, run } from "../parts/dialog.tsx";
-import { readAll } from "../parts/pagination.ts";
-import { type Column, Table } from "../parts/table.tsx";
-import { usePolling } from "../polling.ts";
+import { useList } from "../parts/pagination.ts";
+import { type Column, PolledTable } from "../parts/table.tsx";
 import { plural } from "../pure/format.ts";
 import type { ElectionJson } from "../pure/types.ts";
 
@@ -36,27 +35,23 @@ function retry(election: string, reload: () => void): Promise<void> {
 function columnsFor(reload: () => void): readonly Column<ElectionJson>[] {
   return [
     {
-      id: "election",
       title: "Election",
       sort: ({ election }) => election,
       cell: ({ election }) => <Name of={election} />,
     },
     {
-      id: "holder",
       title: "Holder",
       isWide: true,
       sort: ({ holder }) => holder ?? "",
       cell: ({ holder }) => holder ?? <span class="mark">nobody</span>,
     },
     {
-      id: "since",
       title: "Since",
       isNumber: true,
       isExtra: true,
       cell: ({ since }) => (since ? <RelativeTime at={since} /> : "–"),
     },
     {
-      id: "candidates",
       title: "Standing by",
       isNumber: true,
       isExtra: true,
@@ -64,14 +59,12 @@ function columnsFor(reload: () => void): readonly Column<ElectionJson>[] {
       cell: ({ candidates }) => candidates.length,
     },
     {
-      id: "token",
       title: "Fencing token",
       isNumber: true,
       isExtra: true,
       cell: ({ token }) => <code>{token || "–"}</code>,
     },
     {
-      id: "actions",
       title: "",
       cell: ({ election, holder, failedNotifications }) =>
         hasRole("admin") && (
@@ -93,22 +86,23 @@ function columnsFor(reload: () => void): readonly Column<ElectionJson>[] {
 }
 
 export function ElectionsPage() {
-  const load = (signal: AbortSignal) => readAll<ElectionJson>("elections", "elections", signal);
-  const { data, error, reload } = usePolling(load, "elections");
+  const { data, error, reload } = useList<ElectionJson>("elections");
   const columns = useMemo(() => columnsFor(reload), [reload]);
   return (
     <>
       <PageHead title="Elections" about={data && plural(data.length, "election")} />
-      {data === null && <Loading error={error} />}
-      {data !== null && data.length > 0 && (
-        <Table label="Elections" columns={columns} rows={data} keyOf={({ election }) => election} />
-      )}
-      {data?.length === 0 && (
+      <PolledTable
+        label="Elections"
+        columns={columns}
+        rows={data}
+        keyOf={({ election }) => election}
+        error={error}
+      >
         <EmptyState icon={Crown} title="No election yet">
           <p>An election makes one instance of a program the leader:</p>
           <pre>quorumq elect reports --exec './report.sh'</pre>
         </EmptyState>
-      )}
+      </PolledTable>
     </>
   );
 }

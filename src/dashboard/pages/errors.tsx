@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import type { TaskException } from "../../common/base/task/exception.ts";
 import { call, hasRole, pathOf } from "../api.ts";
 import { changeMatches, changes } from "../match-actions.ts";
-import { filterBy, route } from "../navigation.ts";
+import { route } from "../navigation.ts";
 import {
   Button,
   EmptyState,
@@ -16,10 +16,9 @@ import {
   TaskIdLink,
   Words,
 } from "../parts/basic.tsx";
-import { Choice } from "../parts/choice.tsx";
 import { Exception } from "../parts/exception.tsx";
+import { QueueFilter, StateFilter } from "../parts/filters.tsx";
 import { errorTitle, useErrorGroups } from "../parts/latest-errors.tsx";
-import { QueueFilter } from "../parts/queue-filter.tsx";
 import { usePolling } from "../polling.ts";
 import {
   errorStates,
@@ -34,11 +33,7 @@ import type { TaskJson } from "../pure/types.ts";
 
 const exampleMs = 5_000;
 
-const stateOptions = [
-  ["", "All"],
-  ["delayed", "Retrying"],
-  ["failed", "Failed"],
-] as const;
+const stateWords: Readonly<Record<string, string>> = { delayed: "Retrying", failed: "Failed" };
 
 export function ErrorsPage() {
   const { queue, state = "", open } = route.value.query;
@@ -53,12 +48,7 @@ export function ErrorsPage() {
       <PageHead title="Errors" about={data && (data.isExact ? found : found + partial)} />
       <div class="filters">
         <QueueFilter />
-        <Choice
-          label="State"
-          options={stateOptions}
-          value={state}
-          onChange={(one) => filterBy({ state: one })}
-        />
+        <StateFilter states={errorStates} wordOf={(one) => stateWords[one]} />
       </div>
       {data === null && <Loading error={error} />}
       {groups.map((group, i) => (

@@ -2,12 +2,11 @@
 import { Gauge } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { type Editable, pathOf, readForEdit, send } from "../api.ts";
-import { Button, EmptyState, Loading, Meter, Name, PageHead, QueueLink } from "../parts/basic.tsx";
+import { Button, EmptyState, Meter, Name, PageHead, QueueLink } from "../parts/basic.tsx";
 import { openDialog, openDialogAfter } from "../parts/dialog.tsx";
 import { Fields, formTexts } from "../parts/field.tsx";
-import { readAll } from "../parts/pagination.ts";
-import { type Column, Table } from "../parts/table.tsx";
-import { usePolling } from "../polling.ts";
+import { useList } from "../parts/pagination.ts";
+import { type Column, PolledTable, Table } from "../parts/table.tsx";
 import { type FieldValues, type FormField, textsOf, valuesOf } from "../pure/form.ts";
 import { count, localTime, plural, span } from "../pure/format.ts";
 import type { LimitJson } from "../pure/types.ts";
@@ -81,7 +80,6 @@ function Use(props: { readonly name: string; readonly used: number; readonly max
 function columnsFor(reload: () => void): readonly Column<LimitJson>[] {
   return [
     {
-      id: "name",
       title: "Limit",
       isWide: true,
       sort: ({ name }) => name,
@@ -93,7 +91,6 @@ function columnsFor(reload: () => void): readonly Column<LimitJson>[] {
       ),
     },
     {
-      id: "running",
       title: "Concurrency",
       sort: ({ running }) => running,
       cell: ({ running, concurrency }) => (
@@ -101,7 +98,6 @@ function columnsFor(reload: () => void): readonly Column<LimitJson>[] {
       ),
     },
     {
-      id: "rate",
       title: "Rate",
       sort: ({ used }) => used,
       cell: ({ used, rate, periodSeconds = 1 }) => (
@@ -112,7 +108,6 @@ function columnsFor(reload: () => void): readonly Column<LimitJson>[] {
       ),
     },
     {
-      id: "queues",
       title: "Queues",
       isExtra: true,
       cell: ({ queues }) => (
@@ -125,14 +120,12 @@ function columnsFor(reload: () => void): readonly Column<LimitJson>[] {
       ),
     },
     {
-      id: "keys",
       title: "Fairness keys",
       isNumber: true,
       isExtra: true,
       cell: ({ keys }) => count(keys.length),
     },
     {
-      id: "actions",
       title: "",
       cell: (limit) => (
         <span class="row-actions">
@@ -166,16 +159,15 @@ function overridesOf({ name, keys, keyPeriodSeconds = 1 }: LimitJson) {
 }
 
 const overrideColumns: readonly Column<ReturnType<typeof overridesOf>[number]>[] = [
-  { id: "key", title: "Overridden fairness key", isWide: true, cell: ({ key }) => key },
-  { id: "name", title: "Limit", cell: ({ name }) => name },
-  { id: "concurrency", title: "Concurrency", cell: ({ concurrency }) => concurrency },
-  { id: "rate", title: "Rate", cell: ({ rate }) => rate },
-  { id: "until", title: "Until", cell: ({ until }) => until },
+  { title: "Overridden fairness key", isWide: true, cell: ({ key }) => key },
+  { title: "Limit", cell: ({ name }) => name },
+  { title: "Concurrency", cell: ({ concurrency }) => concurrency },
+  { title: "Rate", cell: ({ rate }) => rate },
+  { title: "Until", cell: ({ until }) => until },
 ];
 
 export function LimitsPage() {
-  const load = (signal: AbortSignal) => readAll<LimitJson>("limits", "limits", signal);
-  const { data, error, reload } = usePolling(load, "limits");
+  const { data, error, reload } = useList<LimitJson>("limits");
   const columns = useMemo(() => columnsFor(reload), [reload]);
   const overrides = data?.flatMap(overridesOf) ?? [];
   return (
@@ -183,10 +175,17 @@ export function LimitsPage() {
       <PageHead title="Limits" about={data && plural(data.length, "limit")}>
         <Button onClick={() => edit(null, reload)}>New limit</Button>
       </PageHead>
-      {data === null && <Loading error={error} />}
-      {data !== null && data.length > 0 && (
-        <Table label="Limits" columns={columns} rows={data} keyOf={({ name }) => name} />
-      )}
+      <PolledTable
+        label="Limits"
+        columns={columns}
+        rows={data}
+        keyOf={({ name }) => name}
+        error={error}
+      >
+        <EmptyState icon={Gauge} title="No limit yet">
+          <p>A limit caps the concurrency or the start rate of tasks across all workers.</p>
+        </EmptyState>
+      </PolledTable>
       {overrides.length > 0 && (
         <Table
           label="Overrides of fairness keys"
@@ -194,11 +193,6 @@ export function LimitsPage() {
           rows={overrides}
           keyOf={({ id }) => id}
         />
-      )}
-      {data?.length === 0 && (
-        <EmptyState icon={Gauge} title="No limit yet">
-          <p>A limit caps the concurrency or the start rate of tasks across all workers.</p>
-        </EmptyState>
       )}
     </>
   );

@@ -11,7 +11,7 @@ import {
   QueueLink,
   Words,
 } from "../parts/basic.tsx";
-import { backlog, Chart, throughput } from "../parts/chart.tsx";
+import { Charts } from "../parts/chart.tsx";
 import { LatestErrors } from "../parts/latest-errors.tsx";
 import { QueueMarks } from "../parts/queue-marks.tsx";
 import { QueueSpark } from "../parts/queue-spark.tsx";
@@ -138,14 +138,7 @@ function Numbers({ current }: { readonly current: Summary }) {
     <>
       <Tiles history={history} oldest={current.oldest?.queue} />
       <LatestErrors counts={current} />
-      <div class="columns">
-        <Panel title="Tasks per second">
-          <Chart label="Tasks per second" samples={history} lines={throughput} unit={rate} />
-        </Panel>
-        <Panel title="Backlog">
-          <Chart label="Backlog" samples={history} lines={backlog} unit={count} />
-        </Panel>
-      </div>
+      <Charts history={history} />
       <div class="columns wide-first">
         <Busiest queues={current.list} />
         <div>

@@ -1,6 +1,6 @@
 /** The page of one queue: counts by state, charts and settings. */
 import { useEffect } from "preact/hooks";
-import { call, hasRole, pathOf } from "../api.ts";
+import { hasRole, pathOf } from "../api.ts";
 import {
   Button,
   Facts,
@@ -12,12 +12,12 @@ import {
   Words,
 } from "../parts/basic.tsx";
 import { BlockedKeys } from "../parts/blocked-keys.tsx";
-import { backlog, Chart, throughput } from "../parts/chart.tsx";
+import { Charts } from "../parts/chart.tsx";
 import { LatestErrors } from "../parts/latest-errors.tsx";
 import { QueueMarks } from "../parts/queue-marks.tsx";
-import { usePolling } from "../polling.ts";
+import { usePath } from "../polling.ts";
 import type { FieldValues, FormField } from "../pure/form.ts";
-import { count, rate, span } from "../pure/format.ts";
+import { count, span } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import { countedTaskStates, type QueueJson as QueueData } from "../pure/types.ts";
 import { closeQueue, pauseQueue, purgeQueue, resumeQueue, retryQueue } from "../queue-actions.tsx";
@@ -29,17 +29,11 @@ import { createTask } from "../task-actions.tsx";
 const settingsMs = 10_000;
 
 export function QueueDetailPage({ name }: { readonly name: string }) {
+  const path = `queues/${pathOf(name)}`;
   // Use the shared queue list, unless it is too long to be current.
   const listed = listedQueue(name);
-  const own = usePolling(
-    (signal) => call<QueueData>(`queues/${pathOf(name)}/stats`, { signal }),
-    listed === null ? name : null,
-  );
-  const { data: settings, ...settingsPoll } = usePolling(
-    (signal) => call<FieldValues>(`queues/${pathOf(name)}`, { signal }),
-    name,
-    settingsMs,
-  );
+  const own = usePath<QueueData>(listed === null ? `${path}/stats` : null);
+  const { data: settings, ...settingsPoll } = usePath<FieldValues>(path, settingsMs);
   useEffect(() => void loadPast(name), [name]);
   const queue = listed ?? own.data;
   const up = ["Queues", routeHref(["queues"])] as const;
@@ -67,14 +61,7 @@ export function QueueDetailPage({ name }: { readonly name: string }) {
       </PageHead>
       <Counts queue={queue} />
       <LatestErrors queue={name} counts={queue} />
-      <div class="columns">
-        <Panel title="Tasks per second">
-          <Chart label="Tasks per second" samples={history} lines={throughput} unit={rate} />
-        </Panel>
-        <Panel title="Backlog">
-          <Chart label="Backlog" samples={history} lines={backlog} unit={count} />
-        </Panel>
-      </div>
+      <Charts history={history} />
       {settings["ordered"] === true && <BlockedKeys queue={name} />}
       <Settings name={name} settings={settings} onChange={settingsPoll.reload} />
     </>

@@ -1,12 +1,12 @@
 /** The list of queues. */
 import { Inbox, Pause, Play, RotateCcw } from "lucide-preact";
 import { useMemo } from "preact/hooks";
-import { filterBy, route } from "../navigation.ts";
-import { EmptyState, Loading, PageHead, QueueLink, stateWord } from "../parts/basic.tsx";
+import { route } from "../navigation.ts";
+import { EmptyState, IconButton, PageHead, QueueLink, stateWord } from "../parts/basic.tsx";
+import { SearchField } from "../parts/filters.tsx";
 import { QueueMarks } from "../parts/queue-marks.tsx";
 import { QueueSpark } from "../parts/queue-spark.tsx";
-import { SearchField } from "../parts/search-field.tsx";
-import { type Column, Table } from "../parts/table.tsx";
+import { type Column, PolledTable } from "../parts/table.tsx";
 import { count, plural, rate, span } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import { countedTaskStates, type QueueJson } from "../pure/types.ts";
@@ -25,7 +25,6 @@ function TasksLink(props: { readonly queue: string; readonly state: string; read
 
 const columns: readonly Column<QueueJson>[] = [
   {
-    id: "queue",
     title: "Queue",
     isWide: true,
     sort: ({ queue }) => queue,
@@ -37,14 +36,12 @@ const columns: readonly Column<QueueJson>[] = [
     ),
   },
   {
-    id: "line",
     title: "Last hour",
     isMinor: true,
     cell: (queue) => <QueueSpark queue={queue} />,
   },
   ...countedTaskStates.map(
     (state): Column<QueueJson> => ({
-      id: state,
       title: stateWord(state),
       isNumber: true,
       isExtra: ["leased", "delayed", "completed"].includes(state),
@@ -53,7 +50,6 @@ const columns: readonly Column<QueueJson>[] = [
     }),
   ),
   {
-    id: "age",
     title: "Oldest",
     isNumber: true,
     isExtra: true,
@@ -61,7 +57,6 @@ const columns: readonly Column<QueueJson>[] = [
     cell: ({ oldestReadyAgeMs: age }) => (age === 0 ? <span class="zero">–</span> : span(age)),
   },
   {
-    id: "in",
     title: "In /s",
     isNumber: true,
     isExtra: true,
@@ -69,14 +64,13 @@ const columns: readonly Column<QueueJson>[] = [
     cell: ({ createdPerSecond }) => rate(createdPerSecond),
   },
   {
-    id: "done",
     title: "Done /s",
     isNumber: true,
     isExtra: true,
     sort: ({ completedPerSecond }) => completedPerSecond,
     cell: ({ completedPerSecond }) => rate(completedPerSecond),
   },
-  { id: "actions", title: "", isExtra: true, cell: (queue) => <QueueActions queue={queue} /> },
+  { title: "", isExtra: true, cell: (queue) => <QueueActions queue={queue} /> },
 ];
 
 function QueueActions({ queue }: { readonly queue: QueueJson }) {
@@ -87,25 +81,15 @@ function QueueActions({ queue }: { readonly queue: QueueJson }) {
   return (
     <span class="row-actions">
       {failed > 0 && (
-        <button
-          type="button"
-          class="icon-button"
-          aria-label={`Retry the failed tasks of ${name}`}
+        <IconButton
+          icon={RotateCcw}
+          size={15}
+          label={`Retry the failed tasks of ${name}`}
           title="Retry failed tasks"
           onClick={() => retryQueue(name, failed)}
-        >
-          <RotateCcw size={15} aria-hidden="true" />
-        </button>
+        />
       )}
-      <button
-        type="button"
-        class="icon-button"
-        aria-label={label}
-        title={label}
-        onClick={() => void send(name)}
-      >
-        <Icon size={15} aria-hidden="true" />
-      </button>
+      <IconButton icon={Icon} size={15} label={label} onClick={() => send(name)} />
     </span>
   );
 }
@@ -122,21 +106,19 @@ export function QueuesPage() {
   return (
     <>
       <PageHead title="Queues" about={about}>
-        <SearchField
-          label="Find a queue"
-          value={text}
-          onChange={(value) => filterBy({ text: value })}
-        />
+        <SearchField label="Find a queue" name="text" />
       </PageHead>
-      {queues === undefined && <Loading error={pollError.value} />}
-      {shown.length > 0 && (
-        <Table label="Queues" columns={columns} rows={shown} keyOf={(queue) => queue.queue} />
-      )}
-      {queues && shown.length === 0 && (
+      <PolledTable
+        label="Queues"
+        columns={columns}
+        rows={queues && shown}
+        keyOf={(queue) => queue.queue}
+        error={pollError.value}
+      >
         <EmptyState icon={Inbox} title={text === "" ? "No queue yet" : `No queue with “${text}”`}>
           <p>A queue is created with its first task.</p>
         </EmptyState>
-      )}
+      </PolledTable>
     </>
   );
 }

@@ -8,7 +8,6 @@ import {
   Button,
   EmptyState,
   Facts,
-  Loading,
   LoadingPage,
   Name,
   PageHead,
@@ -20,10 +19,10 @@ import {
   TaskIdLink,
 } from "../parts/basic.tsx";
 import { openDialog, run } from "../parts/dialog.tsx";
-import { readAll } from "../parts/pagination.ts";
-import { type Column, Table } from "../parts/table.tsx";
+import { useList } from "../parts/pagination.ts";
+import { type Column, PolledTable, stateColumn } from "../parts/table.tsx";
 import { Tree } from "../parts/tree.tsx";
-import { usePolling } from "../polling.ts";
+import { usePath, usePolling } from "../polling.ts";
 import type { FieldValues } from "../pure/form.ts";
 import { count, plural, span } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
@@ -78,46 +77,35 @@ function remove(name: string): void {
 
 const columnsFor = (reload: () => void): readonly Column<ScheduleData>[] => [
   {
-    id: "name",
     title: "Schedule",
     sort: ({ name }) => name,
     cell: ({ name }) => <Name of={name} href={routeHref(["schedules", name])} />,
   },
+  stateColumn,
   {
-    id: "state",
-    title: "State",
-    sort: ({ state }) => state,
-    cell: ({ state }) => <StateBadge of={state} />,
-  },
-  {
-    id: "rule",
     title: "When",
     isExtra: true,
     cell: (schedule) => <code class="rule">{ruleOf(schedule)}</code>,
   },
   {
-    id: "next",
     title: "Next run",
     sort: ({ nextAt }) => (nextAt === null ? Number.MAX_VALUE : Date.parse(nextAt)),
     cell: ({ nextAt, timeZone }) =>
       nextAt === null ? "–" : <PlannedTime at={nextAt} zone={timeZone} />,
   },
   {
-    id: "last",
     title: "Last",
     isNumber: true,
     isExtra: true,
     cell: ({ lastRuns: [last] }) => (last ? <RelativeTime at={last.scheduledAt} /> : "–"),
   },
   {
-    id: "queue",
     title: "Queue",
     isExtra: true,
     sort: ({ queue }) => queue,
     cell: ({ queue }) => <QueueLink name={queue} />,
   },
   {
-    id: "runs",
     title: "Runs",
     isNumber: true,
     isMinor: true,
@@ -125,7 +113,6 @@ const columnsFor = (reload: () => void): readonly Column<ScheduleData>[] => [
     cell: ({ runCount }) => count(runCount),
   },
   {
-    id: "actions",
     title: "",
     isExtra: true,
     cell: (schedule) =>
@@ -148,29 +135,25 @@ const columnsFor = (reload: () => void): readonly Column<ScheduleData>[] => [
 ];
 
 export function SchedulesPage() {
-  const load = (signal: AbortSignal) => readAll<ScheduleData>("schedules", "schedules", signal);
-  const { data, error, reload } = usePolling(load, "schedules", everyMs);
+  const { data, error, reload } = useList<ScheduleData>("schedules", everyMs);
   const columns = useMemo(() => columnsFor(reload), [reload]);
   return (
     <>
       <PageHead title="Schedules" about={data && plural(data.length, "schedule")}>
         {hasRole("producer") && <Button onClick={createSchedule}>New schedule</Button>}
       </PageHead>
-      {data === null && <Loading error={error} />}
-      {data !== null && data.length > 0 && (
-        <Table
-          label="Schedules"
-          columns={columns}
-          rows={data}
-          keyOf={({ name }) => name}
-          sortBy={{ id: "next", desc: false }}
-        />
-      )}
-      {data?.length === 0 && (
+      <PolledTable
+        label="Schedules"
+        columns={columns}
+        rows={data}
+        keyOf={({ name }) => name}
+        sortBy={{ id: "Next run", desc: false }}
+        error={error}
+      >
         <EmptyState icon={CalendarClock} title="No schedule yet">
           <p>A schedule creates a task at each of its run times, even if nodes fail.</p>
         </EmptyState>
-      )}
+      </PolledTable>
     </>
   );
 }
@@ -204,8 +187,7 @@ function Runs({ of: { lastRuns: runs, timeZone } }: { readonly of: ScheduleData 
 }
 
 export function ScheduleDetailPage({ name }: { readonly name: string }) {
-  const load = (signal: AbortSignal) => call<ScheduleData>(`schedules/${pathOf(name)}`, { signal });
-  const { data, error, reload } = usePolling(load, name, everyMs);
+  const { data, error, reload } = usePath<ScheduleData>(`schedules/${pathOf(name)}`, everyMs);
   const up = ["Schedules", routeHref(["schedules"])] as const;
   if (data === null) {
     return <LoadingPage title={name} up={up} error={error} />;

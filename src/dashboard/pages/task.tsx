@@ -25,7 +25,7 @@ import { Exception } from "../parts/exception.tsx";
 import { StepTimeline } from "../parts/step-timeline.tsx";
 import { Timeline } from "../parts/timeline.tsx";
 import { copyText, Tree } from "../parts/tree.tsx";
-import { type Polled, usePolling } from "../polling.ts";
+import { type Polled, usePath, usePolling } from "../polling.ts";
 import { routeHref } from "../pure/route.ts";
 import { shownException } from "../pure/stack.ts";
 import { acceptsSignals, awaitedSignals, delayReason } from "../pure/steps.ts";
@@ -76,9 +76,8 @@ function useTask(id: string): Polled<TaskWithResultJson> {
 
 export function TaskDetailPage({ name: id }: { readonly name: string }) {
   const { data, error, reload: reloadTask } = useTask(id);
-  const { data: record, ...stepsPoll } = usePolling(
-    (signal) => call<TaskStepsJson>(`tasks/${pathOf(id)}/steps`, { signal }),
-    data?.task.hasSteps && link.value === null ? id : null,
+  const { data: record, ...stepsPoll } = usePath<TaskStepsJson>(
+    data?.task.hasSteps && link.value === null ? `tasks/${pathOf(id)}/steps` : null,
     stepsMs,
     data?.task.updatedAt,
   );

@@ -19,10 +19,8 @@ import {
   stateWord,
   TaskIdLink,
 } from "../parts/basic.tsx";
-import { Choice } from "../parts/choice.tsx";
 import { run } from "../parts/dialog.tsx";
-import { QueueFilter } from "../parts/queue-filter.tsx";
-import { SearchField } from "../parts/search-field.tsx";
+import { QueueFilter, SearchField, SelectFilter, StateFilter } from "../parts/filters.tsx";
 import { type Column, Table } from "../parts/table.tsx";
 import { usePolling } from "../polling.ts";
 import { writeExact } from "../pure/exact-json.ts";
@@ -51,11 +49,17 @@ const payloadBytes = 2_000;
 
 type Filter = Readonly<Record<string, string | undefined>>;
 
-/** Options of the creation time filter, with their durations in ms. */
-const spans: Readonly<Record<string, readonly [string, number]>> = {
-  hour: ["Created in the last hour", 3_600_000],
-  day: ["Created in the last day", 86_400_000],
-  week: ["Created in the last week", 7 * 86_400_000],
+/** The options of the filter by creation time, and their durations in ms. */
+const spanTitles = {
+  "": "Created at any time",
+  hour: "Created in the last hour",
+  day: "Created in the last day",
+  week: "Created in the last week",
+};
+const spans: Readonly<Record<string, number>> = {
+  hour: 3_600_000,
+  day: 86_400_000,
+  week: 7 * 86_400_000,
 };
 
 /** Resolves the relative time filter to an absolute one. */
@@ -63,7 +67,7 @@ function filterNow({ made, ...filter }: Filter): Filter {
   const span = made === undefined ? undefined : spans[made];
   return span === undefined
     ? filter
-    : { ...filter, from: new Date(Date.now() - span[1]).toISOString() };
+    : { ...filter, from: new Date(Date.now() - span).toISOString() };
 }
 
 /**
@@ -137,14 +141,13 @@ function timeColumn(state: string | undefined): Column<TaskJson> {
     const at = timeOf(task);
     return at === undefined ? "–" : <RelativeTime at={at} />;
   };
-  return { id: "time", title, isNumber: true, isExtra: true, cell };
+  return { title, isNumber: true, isExtra: true, cell };
 }
 
 /** Omits the columns that the filter makes constant. */
 function columnsFor(queue?: string, state?: string): readonly Column<TaskJson>[] {
   const all: readonly (Column<TaskJson> | false)[] = [
     {
-      id: "id",
       title: "Task",
       cell: (task) => (
         <>
@@ -163,32 +166,27 @@ function columnsFor(queue?: string, state?: string): readonly Column<TaskJson>[]
       ),
     },
     !queue && {
-      id: "queue",
       title: "Queue",
       isExtra: true,
       cell: (task) => <QueueLink name={task.queue} />,
     },
-    !state && { id: "state", title: "State", cell: (task) => <StateBadge of={task.state} /> },
+    !state && { title: "State", cell: (task) => <StateBadge of={task.state} /> },
     {
-      id: "about",
       title: state === "failed" ? "Error" : "Payload or error",
       isWide: true,
       cell: (task) => <Preview task={task} />,
     },
     state === "failed" && {
-      id: "reason",
       title: "Reason",
       isExtra: true,
       cell: ({ failureReason }) => failureReason && failureReasonWords[failureReason],
     },
     state === "leased" && {
-      id: "worker",
       title: "Worker",
       isExtra: true,
       cell: ({ workerId }) => workerId ?? "–",
     },
     {
-      id: "attempts",
       title: "Attempts",
       isNumber: true,
       isExtra: true,
@@ -294,64 +292,26 @@ export function TasksPage() {
   );
 }
 
-const stateOptions = ["", ...displayedTaskStates].map(
-  (one) => [one, stateWord(one) || "All"] as const,
-);
-
 function Filters({ children }: { readonly children: ComponentChildren }) {
-  const { state = "", tag = "", text = "", made = "", order = "", error } = route.value.query;
-  const { reason = "" } = route.value.query;
+  const { state, error } = route.value.query;
   return (
     <div class="filters">
       <QueueFilter />
-      <SearchField label="Tag" value={tag} onChange={(value) => filterBy({ tag: value })} />
-      <SearchField
-        label="Id, or text in payload or error"
-        value={text}
-        onChange={(value) => filterBy({ text: value })}
+      <SearchField label="Tag" name="tag" />
+      <SearchField label="Id, or text in payload or error" name="text" />
+      <SelectFilter label="Created" name="made" options={spanTitles} />
+      <SelectFilter
+        label="Order"
+        name="order"
+        options={{ "": "Newest first", oldest: "Oldest first" }}
       />
-      <select
-        class="button choose"
-        aria-label="Created"
-        value={made}
-        onChange={(event) => filterBy({ made: event.currentTarget.value })}
-      >
-        <option value="">Created at any time</option>
-        {Object.entries(spans).map(([name, [title]]) => (
-          <option key={name} value={name}>
-            {title}
-          </option>
-        ))}
-      </select>
-      <select
-        class="button choose"
-        aria-label="Order"
-        value={order}
-        onChange={(event) => filterBy({ order: event.currentTarget.value })}
-      >
-        <option value="">Newest first</option>
-        <option value="oldest">Oldest first</option>
-      </select>
-      <Choice
-        label="State"
-        options={stateOptions}
-        value={state}
-        onChange={(one) => filterBy({ state: one, reason: undefined })}
-      />
+      <StateFilter states={displayedTaskStates} />
       {state === "failed" && (
-        <select
-          class="button choose"
-          aria-label="Reason"
-          value={reason}
-          onChange={(event) => filterBy({ reason: event.currentTarget.value })}
-        >
-          <option value="">Any reason</option>
-          {Object.entries(failureReasonWords).map(([name, title]) => (
-            <option key={name} value={name}>
-              {title}
-            </option>
-          ))}
-        </select>
+        <SelectFilter
+          label="Reason"
+          name="reason"
+          options={{ "": "Any reason", ...failureReasonWords }}
+        />
       )}
       {error && (
         <Button onClick={() => filterBy({ error: undefined })}>Only one error: show all</Button>

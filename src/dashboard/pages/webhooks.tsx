@@ -4,22 +4,19 @@ import { useMemo } from "preact/hooks";
 import { call, pathOf, send } from "../api.ts";
 import { ApiError } from "../api-error.ts";
 import { changeAll } from "../match-actions.ts";
-import { filterBy, route } from "../navigation.ts";
+import { route } from "../navigation.ts";
 import {
   Button,
   EmptyState,
-  Loading,
   PageHead,
   QueueLink,
   RelativeTime,
   StateBadge,
   TaskIdLink,
 } from "../parts/basic.tsx";
-import { Choice } from "../parts/choice.tsx";
 import { openDialog, run } from "../parts/dialog.tsx";
-import { QueueFilter } from "../parts/queue-filter.tsx";
-import { SearchField } from "../parts/search-field.tsx";
-import { type Column, Table } from "../parts/table.tsx";
+import { QueueFilter, SearchField, StateFilter } from "../parts/filters.tsx";
+import { type Column, PolledTable } from "../parts/table.tsx";
 import { usePolling } from "../polling.ts";
 import { count, plural } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
@@ -47,9 +44,6 @@ const words: Readonly<Record<string, string>> = {
   failed: "Failed",
   completed: "Delivered",
 };
-const choices = ["", "failed", "delayed", "completed"].map(
-  (one) => [one, words[one] ?? "All"] as const,
-);
 
 interface Deliveries {
   readonly tasks: readonly TaskJson[];
@@ -131,32 +125,27 @@ function When({ task }: { readonly task: TaskJson }) {
 function columnsFor(reload: () => void): readonly Column<TaskJson>[] {
   return [
     {
-      id: "state",
       title: "Call",
       cell: ({ state }) => <StateBadge of={state} word={words[state]} />,
     },
-    { id: "to", title: "Receiver", cell: ({ webhook }) => <Receiver url={webhook} /> },
+    { title: "Receiver", cell: ({ webhook }) => <Receiver url={webhook} /> },
     {
-      id: "task",
       title: "Finished task",
       isExtra: true,
       cell: (task) => <TaskIdLink id={bodyOf(task).taskId ?? ""} />,
     },
     {
-      id: "queue",
       title: "Queue",
       isExtra: true,
       cell: (task) => <QueueLink name={bodyOf(task).queue ?? ""} />,
     },
     {
-      id: "answer",
       title: "Last error",
       isWide: true,
       isExtra: true,
       cell: (task) => <LastError task={task} />,
     },
     {
-      id: "attempts",
       title: "Attempts",
       isNumber: true,
       isExtra: true,
@@ -165,14 +154,12 @@ function columnsFor(reload: () => void): readonly Column<TaskJson>[] {
       ),
     },
     {
-      id: "when",
       title: "When",
       isNumber: true,
       isExtra: true,
       cell: (task) => <When task={task} />,
     },
     {
-      id: "actions",
       title: "",
       cell: (task) =>
         (task.state === "failed" || task.state === "delayed") && (
@@ -202,11 +189,13 @@ export function WebhooksPage() {
         )}
       </PageHead>
       {(isFiltered || (data?.tasks.length ?? 0) > 0) && <Filters />}
-      {data === null && <Loading error={error} />}
-      {data !== null && data.tasks.length > 0 && (
-        <Table label="Calls" columns={columns} rows={data.tasks} keyOf={({ id }) => id} />
-      )}
-      {data?.tasks.length === 0 && (
+      <PolledTable
+        label="Calls"
+        columns={columns}
+        rows={data?.tasks}
+        keyOf={({ id }) => id}
+        error={error}
+      >
         <EmptyState
           icon={Webhook}
           title={isFiltered ? "No such call" : "No webhook was called yet"}
@@ -214,23 +203,17 @@ export function WebhooksPage() {
           <p>A webhook calls a URL when a task finishes:</p>
           <pre>quorumq queue set mail --webhook https://example.org/finished</pre>
         </EmptyState>
-      )}
+      </PolledTable>
     </>
   );
 }
 
 function Filters() {
-  const { state = "", task = "" } = route.value.query;
   return (
     <div class="filters">
       <QueueFilter />
-      <SearchField label="Task id" value={task} onChange={(value) => filterBy({ task: value })} />
-      <Choice
-        label="State"
-        options={choices}
-        value={state}
-        onChange={(one) => filterBy({ state: one })}
-      />
+      <SearchField label="Task id" name="task" />
+      <StateFilter states={["failed", "delayed", "completed"]} wordOf={(one) => words[one]} />
     </div>
   );
 }

@@ -4,14 +4,13 @@ import { Users } from "lucide-preact";
 import { call } from "../api.ts";
 import {
   EmptyState,
-  Loading,
   Name,
   PageHead,
   QueueLink,
   RelativeTime,
   TaskIdLink,
 } from "../parts/basic.tsx";
-import { type Column, Table } from "../parts/table.tsx";
+import { type Column, PolledTable } from "../parts/table.tsx";
 import { usePolling } from "../polling.ts";
 import { count, plural, span } from "../pure/format.ts";
 import type { WorkersJson } from "../pure/types.ts";
@@ -29,14 +28,12 @@ const sinceMs = ({ oldest: [first] }: Worker): number =>
 
 const columns: readonly Column<Worker>[] = [
   {
-    id: "worker",
     title: "Worker",
     isWide: true,
     sort: ({ workerId }) => workerId,
     cell: ({ workerId }) => <Name of={workerId || "without a name"} />,
   },
   {
-    id: "tasks",
     title: "Tasks",
     isExtra: true,
     isNumber: true,
@@ -44,7 +41,6 @@ const columns: readonly Column<Worker>[] = [
     cell: ({ tasks }) => tasks,
   },
   {
-    id: "since",
     title: "Busy for",
     isNumber: true,
     sort: sinceMs,
@@ -56,7 +52,6 @@ const columns: readonly Column<Worker>[] = [
       ),
   },
   {
-    id: "queue",
     title: "Queues",
     cell: ({ queues }) =>
       queues === undefined ? (
@@ -76,7 +71,6 @@ const columns: readonly Column<Worker>[] = [
       ),
   },
   {
-    id: "task",
     title: "Works on",
     isExtra: true,
     cell: ({ oldest, tasks }) => (
@@ -89,7 +83,6 @@ const columns: readonly Column<Worker>[] = [
     ),
   },
   {
-    id: "node",
     title: "Connected to",
     isMinor: true,
     cell: ({ node, address, client }) => (
@@ -97,7 +90,6 @@ const columns: readonly Column<Worker>[] = [
     ),
   },
   {
-    id: "lease",
     title: "Lease ends",
     isNumber: true,
     isExtra: true,
@@ -117,22 +109,19 @@ export function WorkersPage() {
   return (
     <>
       <PageHead title="Workers" about={data?.isComplete === false ? `${all}, and more` : all} />
-      {data === null && <Loading error={error} />}
-      {data !== null && data.workers.length > 0 && (
-        <Table
-          label="Workers"
-          columns={columns}
-          rows={data.workers}
-          keyOf={({ workerId }) => workerId}
-          sortBy={{ id: "since", desc: true }}
-        />
-      )}
-      {data?.workers.length === 0 && (
+      <PolledTable
+        label="Workers"
+        columns={columns}
+        rows={data?.workers}
+        keyOf={({ workerId }) => workerId}
+        sortBy={{ id: "Busy for", desc: true }}
+        error={error}
+      >
         <EmptyState icon={Users} title="No workers">
           <p>A worker is listed while it holds a task or waits for one. Start one from a shell:</p>
           <pre>quorumq work mail --exec 'cat'</pre>
         </EmptyState>
-      )}
+      </PolledTable>
     </>
   );
 }

@@ -1,12 +1,11 @@
 /** The workflow pages: the list with progress, and one workflow as a graph. */
 import { Workflow as WorkflowIcon } from "lucide-preact";
 import { useMemo } from "preact/hooks";
-import { call, hasRole, pathOf, send } from "../api.ts";
-import { filterBy, route } from "../navigation.ts";
+import { hasRole, pathOf, send } from "../api.ts";
+import { route } from "../navigation.ts";
 import {
   Button,
   EmptyState,
-  Loading,
   LoadingPage,
   Name,
   PageHead,
@@ -16,13 +15,12 @@ import {
   StateBadge,
   stateWord,
 } from "../parts/basic.tsx";
-import { Choice } from "../parts/choice.tsx";
 import { Completion, durationMs, ElapsedTime, lifetimeColumns } from "../parts/completion.tsx";
 import { openDialog } from "../parts/dialog.tsx";
-import { readAll } from "../parts/pagination.ts";
-import { SearchField } from "../parts/search-field.tsx";
-import { type Column, Table } from "../parts/table.tsx";
-import { usePolling } from "../polling.ts";
+import { SearchField, StateFilter } from "../parts/filters.tsx";
+import { useList } from "../parts/pagination.ts";
+import { type Column, PolledTable, stateColumn, Table } from "../parts/table.tsx";
+import { usePath } from "../polling.ts";
 import { plural, span } from "../pure/format.ts";
 import { layOut } from "../pure/graph-layout.ts";
 import { routeHref } from "../pure/route.ts";
@@ -39,25 +37,17 @@ const box = { width: 152, height: 48, gapX: 46, gapY: 18 };
 
 const columns: readonly Column<WorkflowSummaryJson>[] = [
   {
-    id: "id",
     title: "Workflow id",
     sort: ({ id }) => id,
     cell: ({ id }) => <Name of={id} href={routeHref(["workflows", id])} />,
   },
+  stateColumn,
   {
-    id: "state",
-    title: "State",
-    sort: ({ state }) => state,
-    cell: ({ state }) => <StateBadge of={state} />,
-  },
-  {
-    id: "tasks",
     title: "Tasks",
     isExtra: true,
     cell: ({ counts }) => <Completion {...counts} />,
   },
   {
-    id: "error",
     title: "Error",
     isWide: true,
     isExtra: true,
@@ -66,56 +56,37 @@ const columns: readonly Column<WorkflowSummaryJson>[] = [
   ...lifetimeColumns,
 ];
 
-const stateOptions = ["", "active", "completed", "failed", "canceled", "expired"].map(
-  (one) => [one, stateWord(one) || "All"] as const,
-);
-
 export function WorkflowsPage() {
   const { state = "", text = "" } = route.value.query;
   const filter = { state, text: text.trim(), order: "newest" };
-  const load = (signal: AbortSignal) =>
-    readAll<WorkflowSummaryJson>("workflows", "workflows", signal, filter);
-  const { data, error } = usePolling(load, JSON.stringify(filter), everyMs);
+  const { data, error } = useList<WorkflowSummaryJson>("workflows", everyMs, filter);
   const isFiltered = state + text !== "";
   return (
     <>
       <PageHead title="Workflows" about={data && plural(data.length, "workflow")} />
       <div class="filters">
-        <SearchField
-          label="Text in the workflow id"
-          value={text}
-          onChange={(value) => filterBy({ text: value })}
-        />
-        <Choice
-          label="State"
-          options={stateOptions}
-          value={state}
-          onChange={(one) => filterBy({ state: one })}
-        />
+        <SearchField label="Text in the workflow id" name="text" />
+        <StateFilter states={["active", "completed", "failed", "canceled", "expired"]} />
       </div>
-      {data === null && <Loading error={error} />}
-      {data !== null && data.length > 0 && (
-        <Table
-          label="Workflows"
-          columns={columns}
-          rows={data}
-          keyOf={({ id }) => id}
-          sortBy={{ id: "created", desc: true }}
-        />
-      )}
-      {data?.length === 0 && (
+      <PolledTable
+        label="Workflows"
+        columns={columns}
+        rows={data}
+        keyOf={({ id }) => id}
+        sortBy={{ id: "Created", desc: true }}
+        error={error}
+      >
         <EmptyState icon={WorkflowIcon} title={isFiltered ? "No such workflow" : "No workflow yet"}>
           <p>A workflow is a set of tasks with dependencies.</p>
           <pre>quorumq workflow create video.json</pre>
         </EmptyState>
-      )}
+      </PolledTable>
     </>
   );
 }
 
 export function WorkflowDetailPage({ name }: { readonly name: string }) {
-  const load = (signal: AbortSignal) => call<WorkflowData>(`workflows/${pathOf(name)}`, { signal });
-  const { data, error, reload } = usePolling(load, name, 1_500);
+  const { data, error, reload } = usePath<WorkflowData>(`workflows/${pathOf(name)}`, 1_500);
   const up = ["Workflows", routeHref(["workflows"])] as const;
   if (data === null) {
     return <LoadingPage title={name} up={up} error={error} />;
@@ -233,20 +204,13 @@ function Step(props: {
 
 const taskColumns: readonly Column<WorkflowTaskJson>[] = [
   {
-    id: "name",
     title: "Task",
     sort: ({ name }) => name,
     cell: ({ name, taskId }) => <Name of={name} href={routeHref(["tasks", taskId])} />,
   },
-  { id: "queue", title: "Queue", isExtra: true, cell: ({ queue }) => <QueueLink name={queue} /> },
+  { title: "Queue", isExtra: true, cell: ({ queue }) => <QueueLink name={queue} /> },
+  stateColumn,
   {
-    id: "state",
-    title: "State",
-    sort: ({ state }) => state,
-    cell: ({ state }) => <StateBadge of={state} />,
-  },
-  {
-    id: "error",
     title: "Error",
     isWide: true,
     cell: ({ error, taskId, state }) =>
@@ -260,14 +224,12 @@ const taskColumns: readonly Column<WorkflowTaskJson>[] = [
       ),
   },
   {
-    id: "started",
     title: "Started",
     isNumber: true,
     isExtra: true,
     cell: ({ startedAt }) => (startedAt ? <RelativeTime at={startedAt} /> : "–"),
   },
   {
-    id: "duration",
     title: "Duration",
     isNumber: true,
     isExtra: true,

@@ -263,6 +263,22 @@ export function Button(props: {
   );
 }
 
+/** @param title - shown on hover; default: the label */
+export function IconButton(props: {
+  readonly icon: LucideIcon;
+  readonly label: string;
+  readonly title?: string;
+  readonly size?: number;
+  readonly onClick: () => unknown;
+}) {
+  const { label, title = label, size = 17, onClick } = props;
+  return (
+    <button type="button" class="icon-button" aria-label={label} title={title} onClick={onClick}>
+      <props.icon size={size} aria-hidden="true" />
+    </button>
+  );
+}
+
 /** A page whose data has not arrived yet. */
 export function LoadingPage(props: {
   readonly title: string;

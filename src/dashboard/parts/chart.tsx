@@ -1,23 +1,38 @@
 /** A time series chart. */
 import { useEffect, useRef } from "preact/hooks";
 import { afterPaint } from "../after-paint.ts";
-import { localOffset } from "../pure/format.ts";
+import { count, localOffset, rate } from "../pure/format.ts";
 import { type Line, type Sample, sampleIndex } from "../pure/samples.ts";
+import { Panel } from "./basic.tsx";
 import type { Plot } from "./plot.ts";
 import { theme } from "./theme.tsx";
 
-export const throughput: readonly Line[] = [
+const throughput: readonly Line[] = [
   { label: "Coming in", color: "--ready", value: sampleIndex("createdPerSecond") },
   { label: "Completed", color: "--completed", value: sampleIndex("completedPerSecond") },
   { label: "Errors", color: "--failed", value: sampleIndex("failedPerSecond") },
 ];
-export const backlog: readonly Line[] = [
+const backlog: readonly Line[] = [
   { label: "Ready", color: "--ready", value: sampleIndex("ready") },
   { label: "Running", color: "--leased", value: sampleIndex("leased") },
 ];
 
+/** The throughput and the backlog of a queue or a tenant. */
+export function Charts({ history }: { readonly history: readonly Sample[] }) {
+  return (
+    <div class="columns">
+      <Panel title="Tasks per second">
+        <Chart label="Tasks per second" samples={history} lines={throughput} unit={rate} />
+      </Panel>
+      <Panel title="Backlog">
+        <Chart label="Backlog" samples={history} lines={backlog} unit={count} />
+      </Panel>
+    </div>
+  );
+}
+
 /** @param unit - formats a value for the axis and the legend */
-export function Chart(props: {
+function Chart(props: {
   readonly label: string;
   readonly samples: readonly Sample[];
   readonly lines: readonly Line[];

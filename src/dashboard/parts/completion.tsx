@@ -38,7 +38,6 @@ export function ElapsedTime({ from, to }: { readonly from: string; readonly to?:
 /** The columns of a list of workflows or batches that show their creation time and duration. */
 export const lifetimeColumns: readonly Column<{ createdAt: string; finishedAt?: string }>[] = [
   {
-    id: "created",
     title: "Created",
     isNumber: true,
     isExtra: true,
@@ -46,7 +45,6 @@ export const lifetimeColumns: readonly Column<{ createdAt: string; finishedAt?: 
     cell: ({ createdAt }) => <RelativeTime at={createdAt} />,
   },
   {
-    id: "took",
     title: "Duration",
     isNumber: true,
     sort: ({ createdAt, finishedAt }) => durationMs(createdAt, finishedAt),

@@ -1,6 +1,6 @@
 /** The placement of shards on nodes: a grid, the moves and the plan. */
-import { call, hasRole, send } from "../api.ts";
-import { usePolling } from "../polling.ts";
+import { hasRole, send } from "../api.ts";
+import { usePath } from "../polling.ts";
 import { plural } from "../pure/format.ts";
 import type { PlacementJson } from "../pure/types.ts";
 import { Button, Panel } from "./basic.tsx";
@@ -73,15 +73,14 @@ function Grid({ of: placement }: { readonly of: PlacementJson }) {
 type Move = PlacementJson["moves"][number] & { readonly reason?: string };
 
 const moveColumns: readonly Column<Move>[] = [
-  { id: "shard", title: "Shard", cell: ({ shard }) => shard },
-  { id: "to", title: "To", cell: ({ add }) => add.join(", ") || "–" },
-  { id: "from", title: "From", cell: ({ remove }) => remove.join(", ") || "–" },
-  { id: "move", title: "Move", cell: ({ reason }) => (reason ? `Planned: ${reason}` : "Running") },
+  { title: "Shard", cell: ({ shard }) => shard },
+  { title: "To", cell: ({ add }) => add.join(", ") || "–" },
+  { title: "From", cell: ({ remove }) => remove.join(", ") || "–" },
+  { title: "Move", cell: ({ reason }) => (reason ? `Planned: ${reason}` : "Running") },
 ];
 
 export function PlacementPanel() {
-  const load = (signal: AbortSignal) => call<PlacementJson>("admin/placement", { signal });
-  const { data, reload } = usePolling(load, "placement");
+  const { data, reload } = usePath<PlacementJson>("admin/placement");
   if (data === null || data.version === 0) return null;
   const { replicas, paused, moves, plan, problems } = data;
   const action = paused ? "Resume" : "Pause";

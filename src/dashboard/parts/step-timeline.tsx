@@ -1,8 +1,8 @@
 /** The timeline of a task that has steps or signals. Their names and values are untrusted. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { call, hasRole, pathOf } from "../api.ts";
-import { usePolling } from "../polling.ts";
+import { hasRole, pathOf } from "../api.ts";
+import { usePath } from "../polling.ts";
 import { writeExact } from "../pure/exact-json.ts";
 import { plural } from "../pure/format.ts";
 import {
@@ -168,8 +168,7 @@ function Disclosure(props: {
 /** Loads a result or error that the list of steps omits. */
 function OmittedOutcome({ id, step }: { readonly id: string; readonly step: StepJson }) {
   const path = `tasks/${pathOf(id, "steps", step.name)}`;
-  const load = (signal: AbortSignal) => call<StepJson>(path, { signal });
-  const { data, error } = usePolling(load, path, valueMs, step.finishedAt);
+  const { data, error } = usePath<StepJson>(path, valueMs, step.finishedAt);
   if (data === null) return <Loading error={error} />;
   return data.error ? <pre class="error-text">{data.error}</pre> : <Tree value={resultOf(data)} />;
 }

@@ -18,9 +18,11 @@ import {
 } from "@tanstack/virtual-core";
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useReducer, useRef, useState } from "preact/hooks";
+import type { ApiError } from "../api-error.ts";
+import { Loading, StateBadge } from "./basic.tsx";
 
 export interface Column<T> {
-  readonly id: string;
+  /** Unique within the table; "" for the column of actions. */
   readonly title: string;
   readonly cell: (row: T) => ComponentChildren;
   /** Returns the sort key; omitted if the column is not sortable. */
@@ -40,6 +42,7 @@ export interface TableProps<T> {
   readonly columns: readonly Column<T>[];
   readonly rows: readonly T[];
   readonly keyOf: (row: T) => string;
+  /** The initial order; `id` is the title of a column. */
   readonly sortBy?: { readonly id: string; readonly desc: boolean };
   /** Omitted if rows cannot be selected. */
   readonly onSelect?: ((keys: readonly string[]) => void) | undefined;
@@ -63,13 +66,16 @@ export function Table<T extends RowData>(props: TableProps<T>) {
   const { label, columns, rows, keyOf, sortBy, onSelect } = props;
   const definitions = useMemo(
     () =>
-      columns.map(({ id, sort }) => ({
-        id,
+      columns.map(({ title, sort, isNumber }) => ({
+        id: title || "Actions",
         accessorFn: (row: T) => sort?.(row) ?? "",
         enableSorting: sort !== undefined,
-        sortDescFirst: columns.find((one) => one.id === id)?.isNumber === true,
-        sortFn: (a: { getValue(id: string): unknown }, b: { getValue(id: string): unknown }) =>
-          compare(a.getValue(id), b.getValue(id)),
+        sortDescFirst: isNumber === true,
+        sortFn: (
+          a: { getValue(id: string): unknown },
+          b: { getValue(id: string): unknown },
+          id: string,
+        ) => compare(a.getValue(id), b.getValue(id)),
       })),
     [columns],
   );
@@ -103,10 +109,10 @@ export function Table<T extends RowData>(props: TableProps<T>) {
             )}
             {columns.map((column) => (
               <Head
-                key={column.id}
+                key={column.title}
                 column={column}
-                direction={table.state.sorting.find(({ id }) => id === column.id)?.desc}
-                onSort={() => table.getColumn(column.id)?.toggleSorting()}
+                direction={table.state.sorting.find(({ id }) => id === column.title)?.desc}
+                onSort={() => table.getColumn(column.title)?.toggleSorting()}
               />
             ))}
           </tr>
@@ -129,7 +135,7 @@ export function Table<T extends RowData>(props: TableProps<T>) {
                   </td>
                 )}
                 {columns.map((column) => (
-                  <td key={column.id} {...attributesOf(column)}>
+                  <td key={column.title} {...attributesOf(column)}>
                     {column.cell(row.original as T)}
                   </td>
                 ))}
@@ -142,6 +148,26 @@ export function Table<T extends RowData>(props: TableProps<T>) {
     </div>
   );
 }
+
+/** A table of polled rows. @param children - shown instead if there are no rows */
+export function PolledTable<T extends RowData>(
+  props: Omit<TableProps<T>, "rows"> & {
+    /** Absent until the first response. */
+    readonly rows: readonly T[] | null | undefined;
+    readonly error: ApiError | null;
+    readonly children: ComponentChildren;
+  },
+) {
+  const { rows, error, children, ...table } = props;
+  if (!rows) return <Loading error={error} />;
+  return rows.length > 0 ? <Table {...table} rows={rows} /> : children;
+}
+
+export const stateColumn: Column<{ readonly state: string }> = {
+  title: "State",
+  sort: ({ state }) => state,
+  cell: ({ state }) => <StateBadge of={state} />,
+};
 
 function Head<T>(props: {
   readonly column: Column<T>;

@@ -1,6 +1,7 @@
 /** The color theme: light, dark, or the system's. */
 import { signal } from "@preact/signals";
 import { Monitor, Moon, Sun } from "lucide-preact";
+import { IconButton } from "./basic.tsx";
 
 const key = "quorumq-theme";
 const modes = ["system", "light", "dark"] as const;
@@ -25,21 +26,12 @@ system.addEventListener("change", apply);
 export function ThemeButton() {
   const mode = wanted.value;
   const next = modes[(modes.indexOf(mode) + 1) % modes.length] ?? "system";
-  const Icon = icons[mode];
   const choose = (): void => {
     wanted.value = next;
     localStorage.setItem(key, next);
     apply();
   };
-  return (
-    <button
-      type="button"
-      class="icon-button"
-      onClick={choose}
-      aria-label={`Theme: ${mode}. Change to ${next}`}
-      title={`Theme: ${mode}`}
-    >
-      <Icon size={17} aria-hidden="true" />
-    </button>
-  );
+  const title = `Theme: ${mode}`;
+  const label = `${title}. Change to ${next}`;
+  return <IconButton icon={icons[mode]} label={label} title={title} onClick={choose} />;
 }
