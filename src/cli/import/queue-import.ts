@@ -16,7 +16,6 @@ import {
 } from "../../clients/bullmq/job-codec.ts";
 import { QuorumQError } from "../../clients/typescript/errors.ts";
 import type { HttpRequester } from "../../clients/typescript/http/request.ts";
-import { readValuePage } from "../../clients/typescript/transactions/event-log.ts";
 import { QueueSession } from "../../clients/typescript/transactions/session.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { CliError, cliExitCodes } from "../exit-codes.ts";
@@ -241,7 +240,7 @@ export class QueueImport {
     const queue = queueNameOf(this.source.name, this.source.prefix);
     do {
       const query = { prefix: valueKeys.scheduler(""), cursor };
-      const page = await readValuePage(this.context.http, queue, query);
+      const page = await this.context.http.call("listValues", [queue], { fields: query });
       schedulers += page.values.length;
       cursor = page.cursor;
     } while (cursor !== undefined);

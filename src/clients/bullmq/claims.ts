@@ -7,7 +7,6 @@ import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generat
 import { constants } from "../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../common/base/effects.ts";
 import type { QueueClaim } from "../typescript/http/types/transactions.ts";
-import { waitUntilClaimable } from "../typescript/transactions/event-log.ts";
 import {
   type Connection,
   inSameState,
@@ -282,8 +281,12 @@ export class JobClaims {
         const isFaked = isClockFaked();
         if (isFaked) await this.promoteByFakeClock();
         const waitSeconds = isFaked ? 0 : waitSecondsOf(endMs - clock.monotonicMs());
-        if (await connection.query(waitUntilClaimable, { ...query, waitSeconds }, signal))
-          return true;
+        const found = await connection.query(
+          "waitUntilClaimable",
+          { ...query, waitSeconds },
+          signal,
+        );
+        if (found.isClaimable) return true;
         if (isFaked) await connection.http.pause(constants.bullmqFakePollMs, signal);
       } while (clock.monotonicMs() < endMs - constants.bullmqFakePollMs);
     } catch (error) {

@@ -1,5 +1,6 @@
 /** The link of one `Queue`, `Worker` or `QueueEvents` to its queue on the server. */
 
+import type { Operations } from "../../common/api/generated/operations.ts";
 import type {
   ListSectionTasksRequest,
   QueueTaskRecord,
@@ -10,14 +11,17 @@ import { constants } from "../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../common/base/effects.ts";
 import { taskFields } from "../../common/base/task/fields.ts";
 import { QuorumQError } from "../typescript/errors.ts";
-import { HttpRequester, type RequestSpec } from "../typescript/http/request.ts";
+import {
+  HttpRequester,
+  type OperationId,
+  type RecordOf,
+  type RequestSpec,
+} from "../typescript/http/request.ts";
 import type { HttpClientOptions } from "../typescript/http/types/client.ts";
 import type { CallOptions } from "../typescript/http/types/common.ts";
 import type { Transaction, TransactionOperation } from "../typescript/http/types/transactions.ts";
 import { realWallMs } from "../typescript/real-time.ts";
 import { isPermanent } from "../typescript/retry.ts";
-import { readValuePage } from "../typescript/transactions/event-log.ts";
-import { listSection } from "../typescript/transactions/sections.ts";
 import { QueueSession } from "../typescript/transactions/session.ts";
 import { connectionClosed, errorOfResult } from "./errors.ts";
 import { queueDeclaration, referenceOf } from "./job-codec.ts";
@@ -152,19 +156,14 @@ export class Connection {
     return this.declared;
   }
 
-  /** Makes one of the SDK's calls on the queue that bypass the session. */
-  async query<Query, Body>(
-    call: (
-      http: HttpRequester,
-      queue: string,
-      query: Query,
-      options?: CallOptions,
-    ) => Promise<Body>,
-    query: NoInfer<Query>,
-    signal?: AbortSignal,
-  ): Promise<Body> {
+  /** Calls an operation on the queue that bypasses the session. */
+  async query<Id extends OperationId>(
+    id: Id,
+    fields: Operations[Id]["request"],
+    abortSignal?: AbortSignal,
+  ): Promise<RecordOf<Id>> {
     await this.declare();
-    return call(this.http, this.queue, query, { abortSignal: signal });
+    return this.http.call(id, [this.queue], { fields, call: { abortSignal } });
   }
 
   /** Runs operations that are not expected to fail. @throws QuorumQError if they do */
@@ -208,7 +207,7 @@ export class Connection {
     let position: Pick<ListSectionTasksRequest, "offset" | "cursor"> = { offset };
     while (left > 0) {
       const limit = Math.min(left, constants.batchItems);
-      const page = await this.query(listSection, { ...filter, ...position, limit });
+      const page = await this.query("listSectionTasks", { ...filter, ...position, limit });
       left -= page.tasks.length;
       if (page.tasks.length > 0) yield page.tasks;
       if (page.cursor === undefined) return;
@@ -220,7 +219,7 @@ export class Connection {
     let cursor: string | undefined;
     do {
       const query = { prefix: prefix || undefined, cursor, limit: constants.batchItems };
-      const page = await this.query(readValuePage, query);
+      const page = await this.query("listValues", query);
       yield page.values;
       cursor = page.cursor;
     } while (cursor !== undefined);

@@ -2,7 +2,6 @@
 
 import type { QueueEventRecord } from "../../common/api/generated/types.ts";
 import type { JsonObject, TransactionOperation } from "../typescript/http/types/transactions.ts";
-import { readEventPage } from "../typescript/transactions/event-log.ts";
 import { type Connection, waitSecondsOf } from "./connection.ts";
 import { jobIdOf, jobStateOf } from "./job-codec.ts";
 
@@ -112,7 +111,7 @@ export class EventReader {
   }
 
   begin(): Promise<LogPosition> {
-    this.start ??= this.connection.query(readEventPage, {}).then(
+    this.start ??= this.connection.query("readEventLog", {}).then(
       ({ cursor }) => ({ cursor, skip: 0 }),
       (error: unknown) => {
         this.start = undefined;
@@ -131,7 +130,7 @@ export class EventReader {
       // For Redis, 0 means no limit.
       const waitSeconds = waitSecondsOf(blockMs > 0 ? blockMs : Number.POSITIVE_INFINITY);
       const query = { after: position.cursor, waitSeconds };
-      const page = await this.connection.query(readEventPage, query, signal);
+      const page = await this.connection.query("readEventLog", query, signal);
       const events: [string, string[]][] = [];
       if (page.isTruncated) position = { ...position, skip: 0 };
       for (const entry of page.events) {

@@ -6,7 +6,6 @@ import type {
   TaskLogRecord,
 } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import { countSection } from "../typescript/transactions/sections.ts";
 import { type Connection, rangeOf, sliceRange } from "./connection.ts";
 import { jobIdOf, jobOfTask, jobStateOf, runAtOf, valueKeys } from "./job-codec.ts";
 
@@ -35,16 +34,17 @@ export async function countJobs(connection: Connection, states: string[], dueBef
     if (state === "repeat") return (await connection.listValues(valueKeys.scheduler(""))).length;
     if (state !== "delayed" || dueBefore === undefined) return countOf(counts, state);
     const before = runAtOf(dueBefore, connection.clockOffsetMs);
-    return connection.query(countSection, { section: "delayed", before });
+    return (await connection.query("countSectionTasks", { section: "delayed", before })).count;
   };
   return Promise.all(states.map(countState));
 }
 
 export function countJobsPerPriority(connection: Connection, priorities: number[]) {
-  const countRank = (rank: number) =>
-    Number.isInteger(rank) && rank >= 0 && rank < 2 ** 21
-      ? connection.query(countSection, { section: "ready", minRank: rank, maxRank: rank })
-      : 0;
+  const countRank = async (rank: number) => {
+    if (!(Number.isInteger(rank) && rank >= 0 && rank < 2 ** 21)) return 0;
+    const filter = { section: "ready", minRank: rank, maxRank: rank } as const;
+    return (await connection.query("countSectionTasks", filter)).count;
+  };
   return Promise.all(priorities.map(countRank));
 }
 

@@ -2,7 +2,6 @@
 
 import type { QueueTaskRecord, TransactionResultRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import { readEventPage } from "../typescript/transactions/event-log.ts";
 import { type Connection, unchanged } from "./connection.ts";
 import { errorOfResult, jobErrors } from "./errors.ts";
 import { jobIdOf, lockHolderOf, referenceOf, valueKeys } from "./job-codec.ts";
@@ -113,7 +112,7 @@ export class Locks {
     const reported = await connection.readValue(key);
     const after = laterCursor(this.stalledCursor ?? "0", reported?.value ?? "0");
     const query = { after, operation: "leaseExpiry" };
-    const { events, cursor } = await connection.query(readEventPage, query);
+    const { events, cursor } = await connection.query("readEventLog", query);
     if (events.length > 0) {
       const put = { op: "put", key, value: cursor } as const;
       const conditions = [unchanged(key, reported)];

@@ -90,7 +90,14 @@ export abstract class LeaseHolder implements SessionLease {
 
   /** The subclass must add itself to the session at the end of its constructor. */
   constructor(options: LeaseOptions, routes: LeaseRoutes) {
-    const { endpoints, token = "", ttlSeconds = constants.holdSeconds, name } = options;
+    const {
+      endpoints,
+      token = "",
+      tls,
+      discover,
+      ttlSeconds = constants.holdSeconds,
+      name,
+    } = options;
     const effects = options.effects ?? createClientEffects();
     this.effects = effects;
     this.log = options.log ?? silentLogger;
@@ -104,14 +111,7 @@ export abstract class LeaseHolder implements SessionLease {
     this.started = new Promise((resolve) => {
       this.resolveStarted = resolve;
     });
-    const session = {
-      effects,
-      endpoints,
-      token,
-      tls: options.tls,
-      discover: options.discover,
-      routes,
-    };
+    const session = { effects, endpoints, token, tls, discover, routes };
     // A holder with injected effects does not share its session.
     this.session = options.effects ? new LeaseSession(session) : sharedSession(session);
   }

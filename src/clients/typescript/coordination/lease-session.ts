@@ -9,9 +9,9 @@ import type { QuorumQError } from "../errors.ts";
 import { jsonField } from "../http/json-source.ts";
 import { errorOfAttempt, errorOfBody } from "../http/request.ts";
 import { HttpSender, parseUrls } from "../http/send.ts";
+import type { HttpClientOptions } from "../http/types/client.ts";
 import { abortableSleep, backoffMs, isPermanent } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
-import type { TlsSource } from "../tls.ts";
 import { keyOfSource, type TokenSource } from "../token.ts";
 import { type ClockReading, readClocks } from "./local-lease.ts";
 
@@ -51,12 +51,9 @@ export interface LeaseRoutes {
   readonly leave: string;
 }
 
-export interface LeaseSessionOptions {
+export interface LeaseSessionOptions extends Omit<HttpClientOptions, "timeoutMs"> {
   readonly effects: ClientEffects;
-  readonly endpoints: string | readonly string[];
   readonly token: TokenSource;
-  readonly tls?: TlsSource | undefined;
-  readonly discover?: boolean | undefined;
   readonly routes: LeaseRoutes;
 }
 

@@ -66,7 +66,8 @@ export function identifyEndpoint(
   });
 }
 
-function openSocket(endpoint: string, tls: ClientTls | undefined) {
+/** @param tls - undefined for plaintext */
+export function openSocket(endpoint: string, tls?: ClientTls) {
   const at = endpoint.lastIndexOf(":");
   const host = endpoint.slice(0, at).replace(/^\[|\]$/gu, "");
   const address = { host, port: Number(endpoint.slice(at + 1)) };

@@ -2,11 +2,11 @@
  * Diagnoses what is listening at an address that should be a node's gRPC port. grpc-js reports only
  * a dropped connection, whether the peer is an HTTP/1.1 server, a TLS port or a database.
  */
-import { connect, isIP, type Socket } from "node:net";
-import { connect as connectTls } from "node:tls";
+import type { Socket } from "node:net";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { ClientEffects } from "../system.ts";
 import type { ClientTls } from "../tls.ts";
+import { openSocket } from "./identify.ts";
 
 /** The HTTP/2 connection preface (RFC 9113, 3.4) and an empty SETTINGS frame. */
 const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0", "latin1");
@@ -25,10 +25,7 @@ export async function diagnoseEndpoint(
   timers: ClientEffects["timers"],
   tls?: ClientTls,
 ): Promise<string | null> {
-  const at = endpoint.lastIndexOf(":");
-  const host = endpoint.slice(0, at).replace(/^\[|\]$/gu, "");
-  const address = { host, port: Number(endpoint.slice(at + 1)) };
-  const response = await firstResponse(connect(address), timers);
+  const response = await firstResponse(openSocket(endpoint), timers);
   if (tls === undefined) {
     if (response === "reset" || response === null) return null;
     return response === "closed" ? closedWithoutResponse : diagnose(response);
@@ -38,11 +35,10 @@ export async function diagnoseEndpoint(
     return "uses plaintext, but the client uses TLS";
   }
   // A node that requires a certificate completes the handshake before it checks the client's.
-  const { ca, cert, key, serverName: servername = isIP(host) === 0 ? host : "" } = tls;
-  const socket = connectTls({ ...address, ca, cert, key, servername, ALPNProtocols: ["h2"] });
+  const socket = openSocket(endpoint, tls);
   if (typeof (await firstResponse(socket, timers, "secureConnect")) !== "string") return null;
   const advice =
-    cert === undefined
+    tls.cert === undefined
       ? "it may require a client certificate"
       : "it may reject the client certificate; its log has the reason";
   return `closes the connection after the TLS handshake: ${advice}`;

@@ -183,6 +183,18 @@ export class Api {
     return this.calls.run(() => this.http.call(id, parameters, input, overrides));
   }
 
+  /** Like `send`, for a long poll, which `close` aborts. */
+  poll<Id extends OperationId>(
+    id: Id,
+    parameters: readonly string[],
+    { fields, call }: CallInput,
+    overrides?: RequestOverrides,
+  ): Promise<RecordOf<Id>> {
+    return this.calls.wait(call.abortSignal, (abortSignal) =>
+      this.http.call(id, parameters, { fields, call: { ...call, abortSignal } }, overrides),
+    );
+  }
+
   /** Like `call`, for a request whose fields are an argument of their own. */
   async submit<Id extends OperationId>(
     id: Id,

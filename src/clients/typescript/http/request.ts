@@ -111,6 +111,7 @@ export class HttpRequester {
 
   /**
    * Calls an operation. By default a request is safe to repeat, and changes state unless it is a GET.
+   * Its field `waitSeconds` extends its deadline.
    * @param parameters - the values of the path's parameters, in order
    * @param overrides - its `body`, which is JSON, replaces the fields
    * @throws QuorumQError as for `request`; internal if the response is not a node's
@@ -126,7 +127,8 @@ export class HttpRequester {
     const input = hasBody
       ? { path, body: overrides.body ?? jsonOfFields(fields) }
       : { path: withQuery(path, fields) };
-    const defaults = { method, isRepeatable: true, changes: method !== "GET" };
+    const serverMs = Number(jsonField(fields, "waitSeconds") ?? 0) * 1000;
+    const defaults = { method, isRepeatable: true, changes: method !== "GET", serverMs };
     const { status, body } = await this.exchange({ ...defaults, ...overrides, ...input }, call);
     if (status === 204 || (typeof body === "object" && body !== null)) return body as RecordOf<Id>;
     throw new QuorumQError("internal", `${path}: the response is not a JSON object`);

@@ -160,17 +160,11 @@ function failingIfRejected<Outcome extends EnqueueResult<BoundTask | UntypedTask
 async function waitForBatch({ http, calls }: Api, id: string, options: CallOptions | undefined) {
   const { timeoutMs = Number.POSITIVE_INFINITY, abortSignal: own } = callOf(options).call;
   const { timers, random, testServer } = http.effects;
-  const waitSeconds = constants.clientPollSeconds;
-  const fields = { waitSeconds };
+  const fields = { waitSeconds: constants.clientPollSeconds };
   const poll = async (signal: AbortSignal): Promise<types.BatchRecord> => {
     const call = { timeoutMs: Number.POSITIVE_INFINITY, abortSignal: signal };
     for (;;) {
-      const batch = await http.call(
-        "getBatch",
-        [id],
-        { fields, call },
-        { serverMs: waitSeconds * 1000 },
-      );
+      const batch = await http.call("getBatch", [id], { fields, call });
       if (batch.finishedAt !== undefined) return batch;
       // A node that shuts down ends its long polls early. A test server's clock may be paused.
       if (!testServer) await http.pause(backoffMs(0, random), signal);

@@ -103,25 +103,13 @@ export function createElectionAdmin(api: Api): ElectionAdmin {
   };
 }
 
-async function* watchElection(
-  { http, calls }: Api,
-  name: string,
-  options: CallOptions | undefined,
-) {
+async function* watchElection(api: Api, name: string, options: CallOptions | undefined) {
   const { call } = callOf(options);
   let version: number | undefined;
   while (call.abortSignal?.aborted !== true) {
     const waitSeconds = version === undefined ? undefined : constants.electionWaitSecondsMax;
     const fields: object = { waitSeconds, version };
-    const serverMs: number = (waitSeconds ?? 0) * 1000;
-    const current = await calls.wait(call.abortSignal, (signal) =>
-      http.call(
-        "getElection",
-        [name],
-        { fields, call: { ...call, abortSignal: signal } },
-        { serverMs },
-      ),
-    );
+    const current = await api.poll("getElection", [name], { fields, call });
     if (current.version === version) continue;
     version = current.version;
     yield current;

@@ -183,8 +183,7 @@ async function waitForResult(
     for (let round = 0; ; round++) {
       const waitSeconds = Math.floor(leftMs / 1000);
       const input = { fields: { ...fields, waitSeconds }, call: { ...call, abortSignal: signal } };
-      const serverMs = waitSeconds * 1000;
-      const found = await http.call("getResult", [id], input, { serverMs });
+      const found = await http.call("getResult", [id], input);
       leftMs = endMs - clock.monotonicMs();
       if (found.result !== null || leftMs <= 0) return found;
       const pauseMs = leftMs < 1000 ? shortPollMs : backoffMs(round, random);

@@ -104,15 +104,8 @@ export interface WorkerCalls extends LeaseCalls {
 const itemNames = new Set([...operations.settleTask.fields, "taskId"]);
 
 export function createWorkerCalls(api: Api): WorkerCalls {
-  const claim = <Id extends "claimTask" | "claimTasks">(
-    id: Id,
-    { fields, call }: CallInput<{ readonly waitSeconds?: number | undefined }>,
-  ) => {
-    const overrides = { changes: false, serverMs: (fields.waitSeconds ?? 0) * 1000 };
-    return api.calls.wait(call.abortSignal, (signal) =>
-      api.http.call(id, [], { fields, call: { ...call, abortSignal: signal } }, overrides),
-    );
-  };
+  const claim = <Id extends "claimTask" | "claimTasks">(id: Id, input: CallInput) =>
+    api.poll(id, [], input, { changes: false });
   return {
     ...settleCalls(api),
     claim: async (options) => claim("claimTask", inputOf("claimTask", options)),

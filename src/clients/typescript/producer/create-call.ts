@@ -20,16 +20,7 @@ export interface Enqueued {
 
 /** The outcome for one task of a batch. */
 export type EnqueueOutcome =
-  | {
-      readonly kind: "created";
-      readonly id: string;
-      /** True if the task already existed: under this idempotency key, or as the unique key's holder. */
-      readonly duplicate: boolean;
-      /** What the create did, if it had a `uniqueKey`. */
-      readonly outcome?: UniqueOutcome;
-      /** The name of the cluster that holds the task, if the producer uses several. */
-      readonly cluster?: string;
-    }
+  | ({ readonly kind: "created" } & Enqueued)
   | { readonly kind: "refused"; readonly error: QuorumQError };
 
 type Reject = (error: QuorumQError) => void;

@@ -118,7 +118,11 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     checkList("items", items);
     const [first] = items;
     const queue = items.every((item) => item.queue === first?.queue) ? (first?.queue ?? "") : "";
-    return this.createMany(items.length, queue, options.timeoutMs, (call, span) => {
+    const count = items.length;
+    return new Promise((resolve, reject) => {
+      const call = new CreateMany(count, this.admit(count, options.timeoutMs), resolve, reject);
+      const span = this.spans?.join(queue) ?? null;
+      // Validate all tasks before queueing the first.
       const parts: CallPart[] = [];
       // Consecutive tasks with equal options share one part, and one encoding of those options.
       for (let from = 0, to = 1; from < items.length; from = to++) {
@@ -129,7 +133,10 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
         const isJson = payloads.every((bytes, i) => bytes !== items[from + i]?.payload);
         parts.push(new CallPart(call, encoded, payloads, from, isJson));
       }
-      return parts;
+      if (count === 0) return resolve([]);
+      if (span) this.spans?.track(call, span, count);
+      for (const part of parts) this.queuePart(part);
+      this.track(call);
     });
   }
 
@@ -206,25 +213,6 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     if (this.plainOptions.size >= plainOptionsMax) this.plainOptions.clear();
     this.plainOptions.set(queue, encoded);
     return encoded;
-  }
-
-  /** @param queue - the tasks' queue, or "" if they belong to several */
-  private createMany(
-    count: number,
-    queue: string,
-    timeoutMs: number | undefined,
-    partsOf: (call: CreateCall, span: SendSpan | null) => readonly CallPart[],
-  ): Promise<readonly EnqueueOutcome[]> {
-    return new Promise((resolve, reject) => {
-      const call = new CreateMany(count, this.admit(count, timeoutMs), resolve, reject);
-      const span = this.spans?.join(queue) ?? null;
-      // Validate all tasks before queueing the first.
-      const parts = partsOf(call, span);
-      if (count === 0) return resolve([]);
-      if (span) this.spans?.track(call, span, count);
-      for (const part of parts) this.queuePart(part);
-      this.track(call);
-    });
   }
 
   /**
