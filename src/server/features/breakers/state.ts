@@ -1,6 +1,7 @@
 /** The circuit breakers of one shard (breaker.ts), with their timers and rows. */
 
-import { ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
+import { ByteReader } from "../../../common/base/bytes.ts";
+import { encodeRow, field, recordOf } from "../../../common/base/codec.ts";
 import type { LeaseOutcome, LimiterHost } from "../../../engine/queue/limiters.ts";
 import { type Pool, TenantSlots } from "../../../engine/queue/pools.ts";
 import { taskKeyOf } from "../../../engine/queue/rules.ts";
@@ -9,7 +10,12 @@ import { DueHeap } from "../../../engine/queue/state/due-heap.ts";
 import type { Limiter } from "../limits/limiter.ts";
 import { Breaker, type BreakerMove, type BreakerRule } from "./breaker.ts";
 
-const scratch = new ByteWriter(32);
+const breakerRow = recordOf({
+  failures: field.varint,
+  untilMs: field.u48,
+  probeToken: field.varint,
+  changedMs: field.u48,
+});
 
 export const breakerPool: Pool = {
   name: "breakers",
@@ -161,7 +167,7 @@ export class Breakers {
   /** Writes changed rows to the overlay. */
   save(): void {
     for (const breaker of this.unsaved) {
-      this.host.overlay.replace(breaker.rowKey, encodeBreaker(breaker));
+      this.host.overlay.replace(breaker.rowKey, encodeRow(breakerRow, breaker));
       breaker.isSaved = true;
     }
     this.unsaved.clear();
@@ -170,11 +176,7 @@ export class Breakers {
   /** Loads a breaker from its row. */
   provide(limiter: Limiter, key: string, row: Buffer): void {
     const breaker = new Breaker(limiter.queue, key);
-    const input = new ByteReader(row);
-    breaker.failures = input.varint();
-    breaker.untilMs = input.u48();
-    breaker.probeToken = input.varint();
-    breaker.changedMs = input.u48();
+    Object.assign(breaker, breakerRow.read(new ByteReader(row)));
     breaker.isSaved = true;
     if (breaker.failures > 0) this.keep(limiter, breaker);
     this.markChanged(breaker, limiter);
@@ -191,14 +193,4 @@ export class Breakers {
  */
 function thresholdOf(rule: BreakerRule | null, key: string): number {
   return (key === "" ? rule?.queueThreshold : rule?.keyThreshold) ?? 0;
-}
-
-/** Format: failures varint, untilMs u48, probe token varint, changedMs u48. */
-export function encodeBreaker({ failures, untilMs, probeToken, changedMs }: Breaker): Buffer {
-  scratch.reset();
-  scratch.varint(failures);
-  scratch.u48(untilMs);
-  scratch.varint(probeToken);
-  scratch.u48(changedMs);
-  return scratch.copy();
 }

@@ -1,7 +1,7 @@
 /** Queries on elections. Arguments and results are JSON, so property names are wire names. */
 import { mapInSlices, type Slices } from "../../../common/base/fair-scheduler.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { pagePart, type Query } from "../../../engine/shard/queries/query.ts";
+import { type PageArgs, pagePart, type Query } from "../../../engine/shard/queries/query.ts";
 import { type Election, electionsOf, findElection, type StoredNotification } from "./state.ts";
 
 export interface ElectionView {
@@ -27,12 +27,7 @@ export interface ElectionView {
 /** Selects a tenant's elections by name, or as a page. */
 export type ElectionsArgs =
   | { readonly kind: "named"; readonly tenant: string; readonly names: readonly string[] }
-  | {
-      readonly kind: "page";
-      readonly tenant: string;
-      readonly after: string;
-      readonly limit: number;
-    };
+  | ({ readonly kind: "page" } & PageArgs);
 
 export interface NotificationsArgs {
   readonly tenant: string;
@@ -97,7 +92,7 @@ function viewOf({ wall }: State, election: Election): ElectionView {
 export type NotificationView = Pick<StoredNotification, "number" | "channel" | "payload" | "error">;
 
 /** Returns notifications in the order in which they were sent. */
-export function viewNotifications(state: State, args: NotificationsArgs): NotificationView[] {
+function viewNotifications(state: State, args: NotificationsArgs): NotificationView[] {
   const { tenant, election, after, isFailed, limit } = args;
   const found: NotificationView[] = [];
   let bytes = 0;

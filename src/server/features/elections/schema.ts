@@ -22,9 +22,22 @@ const candidate = plain(
     "Name of the candidate; must never be reused, so include a random part",
   ),
 );
-const safeRange = { minimum: 0, maximum: Number.MAX_SAFE_INTEGER };
+export const safeRange = { minimum: 0, maximum: Number.MAX_SAFE_INTEGER };
 
-function batchOf<P extends Type.TProperties>(description: string, item: P) {
+export const holdSeconds = Optional(
+  apiField.number(`Lease duration in seconds; default ${constants.holdSeconds}`, {
+    minimum: constants.holdSecondsMin,
+    maximum: constants.holdSecondsMax,
+  }),
+);
+export const watchSeconds = Optional(
+  apiField.number("Seconds to wait for a change; default 0", {
+    minimum: 0,
+    maximum: constants.electionWaitSecondsMax,
+  }),
+);
+
+export function batchOf<P extends Type.TProperties>(description: string, item: P) {
   return apiField.batch(strictObject(item), constants.electionItems, description);
 }
 
@@ -32,12 +45,7 @@ export const campaignBody = strictObject({
   elections: batchOf("The elections to enter or renew", {
     election,
     candidate,
-    ttlSeconds: Optional(
-      apiField.number(`Lease duration in seconds; default ${constants.holdSeconds}`, {
-        minimum: constants.holdSecondsMin,
-        maximum: constants.holdSecondsMax,
-      }),
-    ),
+    ttlSeconds: holdSeconds,
     value: Optional(
       plain(
         Type.String({
@@ -61,12 +69,7 @@ export const watchElectionsBody = strictObject({
       apiField.integer("Also return notifications with a higher number than this", safeRange),
     ),
   }),
-  waitSeconds: Optional(
-    apiField.number("Seconds to wait for a change; default 0", {
-      minimum: 0,
-      maximum: constants.electionWaitSecondsMax,
-    }),
-  ),
+  waitSeconds: watchSeconds,
 });
 
 export const notifyBody = strictObject({

@@ -17,7 +17,7 @@ import {
   type SubmitOptions,
 } from "../../router/shard-client.ts";
 import type { WaitOptions } from "../../router/watches.ts";
-import type { NotificationsResult } from "./notifications.ts";
+import type { NotificationsResult, NotifyCommand } from "./notifications.ts";
 import {
   type ElectionView,
   electionsQuery,
@@ -49,14 +49,7 @@ export type WatchedElection = ElectionView & {
   readonly newNotifications: readonly NotificationView[];
 };
 
-export interface Notification {
-  readonly election: string;
-  readonly channel: string;
-  readonly id: string;
-  /** A JSON string. */
-  readonly payload: string;
-  readonly isEphemeral: boolean;
-}
+type Notification = Omit<NotifyCommand, "kind" | "tenant">;
 
 /** The approximate size of a bid in the log. */
 const bidBytes = 64;
@@ -121,7 +114,7 @@ export class ElectionService {
 
   // Notifications
 
-  /** Waits for state that the watcher has not seen. Returns an empty list on timeout. */
+  /** Returns whether the notification is stored until it is handled. */
   async notify(tenant: string, notification: Notification): Promise<boolean> {
     const command = { kind: "notify", tenant, ...notification } as const;
     return (await this.submit(command, { bytes: notification.payload.length })) > 0;
@@ -196,16 +189,11 @@ export class ElectionService {
   async watch(
     tenant: string,
     known: readonly KnownElection[],
-    { waitMs, signal }: WaitOptions,
+    wait: WaitOptions,
   ): Promise<readonly WatchedElection[]> {
     const topics = known.map(({ election }) => namedKey(tenant, election));
     const readChanges = () => this.readChanges(tenant, known);
-    return this.deps.shards.watch(tenant, known.map(nameOf), {
-      readChanges,
-      topics,
-      waitMs,
-      signal,
-    });
+    return this.deps.shards.watch(tenant, known.map(nameOf), { ...wait, readChanges, topics });
   }
 
   private async readChanges(

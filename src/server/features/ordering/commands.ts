@@ -1,6 +1,6 @@
 /** The commands of ordered queues. Creates, claims and settles reach state.ts through its hooks. */
 
-import { field, structCodec } from "../../../common/base/codec.ts";
+import { field, listOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import type { RetryGuard } from "../../../engine/queue/guard.ts";
@@ -81,22 +81,15 @@ const skipHead: CommandType<SkipHeadCommand, SkipHeadResult> = {
 /** Continues the work that is too large for the command that caused it. */
 export interface AdvanceKeysCommand {
   readonly kind: "advanceKeys";
-  /** The ids of 1..255 keys. */
+  /** The ids of the keys. */
   readonly ids: readonly string[];
 }
 
 const advanceKeys: CommandType<AdvanceKeysCommand, DoneResult> = {
-  kind: "advanceKeys",
+  ...structCodec<AdvanceKeysCommand>("advanceKeys", { ids: listOf(field.latin1) }),
   number: 56,
   admission: "leader",
   result: doneCodec,
-  encode(out, { ids }) {
-    out.u8(ids.length);
-    for (const id of ids) out.latin1(id);
-  },
-  decode(input) {
-    return { kind: "advanceKeys", ids: Array.from({ length: input.u8() }, () => input.latin1()) };
-  },
   apply(state, { ids }) {
     const order = keyOrderOf(state);
     for (const id of ids) {

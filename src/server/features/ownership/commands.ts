@@ -2,7 +2,14 @@
 
 import { assert } from "../../../common/base/assert.ts";
 import { ByteReader, DecodeError } from "../../../common/base/bytes.ts";
-import { enumOf, field, listOf, recordOf, structCodec } from "../../../common/base/codec.ts";
+import {
+  enumOf,
+  field,
+  listOf,
+  nullable,
+  recordOf,
+  structCodec,
+} from "../../../common/base/codec.ts";
 import {
   type CommandType,
   type QueueModule,
@@ -53,17 +60,7 @@ const ownedList = listOf(
 const holdingCodec = recordOf<Holding>({
   code: field.u8,
   version: field.varint,
-  // Unlike with `nullable`, an empty list follows the presence byte of null.
-  resources: {
-    write(out, resources) {
-      out.u8(resources === null ? 0 : 1);
-      ownedList.write(out, resources ?? []);
-    },
-    read(input) {
-      const [isPresent, resources] = [input.u8() === 1, ownedList.read(input)];
-      return isPresent ? resources : null;
-    },
-  },
+  resources: nullable(ownedList),
 });
 
 const heartbeatCodec = recordOf<OwnerHeartbeat>({

@@ -68,13 +68,6 @@ function summaryOf({ name, members, resources }: Group): GroupCounts {
   return { group: name, members: members.size, resources: resources.size, unowned };
 }
 
-/** Returns the version of each member's assignment, or 0 for a non-member. */
-export function memberVersions(state: State, { tenant, members }: MemberVersionsArgs): number[] {
-  return members.map(({ group, member }) => {
-    return findGroup(state, tenant, group)?.members.get(member)?.version ?? 0;
-  });
-}
-
 export const groupsQuery: Query<PageArgs, readonly GroupCounts[]> = {
   name: "groups",
   *run({ state }, args) {
@@ -88,7 +81,11 @@ export const groupQuery: Query<GroupName, GroupView | null> = {
   run: ({ state }, args) => viewGroup(state, args),
 };
 
+/** Returns the version of each member's assignment, or 0 for a non-member. */
 export const memberVersionsQuery: Query<MemberVersionsArgs, readonly number[]> = {
   name: "memberVersions",
-  run: ({ state }, args) => memberVersions(state, args),
+  run: ({ state }, { tenant, members }) =>
+    members.map(({ group, member }) => {
+      return findGroup(state, tenant, group)?.members.get(member)?.version ?? 0;
+    }),
 };

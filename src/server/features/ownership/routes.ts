@@ -180,8 +180,6 @@ function requestedGroup(call: HttpCall): string {
 
 function assignmentResponse(member: string, result: Holding | QueueError) {
   if (result instanceof QueueError) return { member, code: result.code, error: result.message };
-  const resources = result.resources?.map(({ resource, token, isLeaving }) => {
-    return { resource, token, isLeaving };
-  });
-  return { member, version: result.version, ...(resources && { resources }) };
+  const { version, resources } = result;
+  return { member, version, ...(resources && { resources }) };
 }

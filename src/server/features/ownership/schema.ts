@@ -11,6 +11,7 @@ import {
   strictObject,
 } from "../../../common/api/schemas/common.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { batchOf, holdSeconds, safeRange, watchSeconds } from "../elections/schema.ts";
 
 const { boolean, count, integer, list, string } = apiField;
 
@@ -24,26 +25,14 @@ const member = plain(
   ),
 );
 const knownVersion = Optional(
-  integer("The last version of the member's assignment seen; default 0", {
-    minimum: 0,
-    maximum: Number.MAX_SAFE_INTEGER,
-  }),
+  integer("The last version of the member's assignment seen; default 0", safeRange),
 );
-
-function batchOf<P extends Type.TProperties>(description: string, item: P) {
-  return apiField.batch(strictObject(item), constants.electionItems, description);
-}
 
 export const renewOwnersBody = strictObject({
   members: batchOf("The memberships to create or renew", {
     group,
     member,
-    ttlSeconds: Optional(
-      apiField.number(`Lease duration in seconds; default ${constants.holdSeconds}`, {
-        minimum: constants.holdSecondsMin,
-        maximum: constants.holdSecondsMax,
-      }),
-    ),
+    ttlSeconds: holdSeconds,
     weight: Optional(
       integer("Relative share of the resources; default 1", {
         minimum: 1,
@@ -69,12 +58,7 @@ export const renewOwnersBody = strictObject({
 
 export const watchOwnersBody = strictObject({
   members: batchOf("The members to watch", { group, member, version: knownVersion }),
-  waitSeconds: Optional(
-    apiField.number("Seconds to wait for a change; default 0", {
-      minimum: 0,
-      maximum: constants.electionWaitSecondsMax,
-    }),
-  ),
+  waitSeconds: watchSeconds,
 });
 
 export const leaveGroupsBody = strictObject({

@@ -139,16 +139,11 @@ export class OwnershipService {
   async watch(
     tenant: string,
     known: readonly KnownMember[],
-    { waitMs, signal }: WaitOptions,
+    wait: WaitOptions,
   ): Promise<readonly KnownMember[]> {
     const topics = known.map(({ group, member }) => memberTopic(tenant, group, member));
     const readChanges = () => this.readChanges(tenant, known);
-    return this.shards.watch(tenant, known.map(groupOf), {
-      readChanges,
-      topics,
-      waitMs,
-      signal,
-    });
+    return this.shards.watch(tenant, known.map(groupOf), { ...wait, readChanges, topics });
   }
 
   private async readChanges(

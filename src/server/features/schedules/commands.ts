@@ -6,8 +6,8 @@
  * The leader computes the times (plan.ts) and logs them; `apply` only compares and stores.
  */
 
-import { ByteReader, type ByteWriter } from "../../../common/base/bytes.ts";
-import { enumOf, field, recordOf, structCodec } from "../../../common/base/codec.ts";
+import { ByteReader } from "../../../common/base/bytes.ts";
+import { enumOf, field, listOf, recordOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { confinedToQueues, type WithAllowedQueues } from "../../../engine/queue/allowed-queues.ts";
@@ -43,7 +43,6 @@ import {
   unfinishedRuns,
 } from "./run.ts";
 import {
-  decodeDefinition,
   definitionBytes,
   definitionCodec,
   encodedDefinition,
@@ -223,24 +222,26 @@ const changeSchedule: CommandType<ChangeScheduleCommand, ScheduleResult> = {
   },
 };
 
+const moveCodec = recordOf<ScheduleMove>({
+  tenant: field.latin1,
+  name: field.latin1,
+  revision: field.varint,
+  expectedMs: field.u48,
+  runs: listOf(field.u48),
+  lastMs: field.u48,
+  nextMs: field.u48,
+  isMissed: field.bool,
+});
+
 const moveSchedules: CommandType<MoveSchedulesCommand, DoneResult> = {
-  kind: "moveSchedules",
+  ...structCodec<MoveSchedulesCommand>("moveSchedules", {
+    wallMs: field.u48,
+    rules: field.latin1,
+    moves: listOf(moveCodec),
+  }),
   number: 47,
   admission: "leader",
   result: doneCodec,
-  encode(out, { wallMs, rules, moves }) {
-    out.u48(wallMs);
-    out.latin1(rules);
-    out.varint(moves.length);
-    for (const move of moves) encodeMove(out, move);
-  },
-  decode(input) {
-    const [wallMs, rules, count] = [input.u48(), input.latin1(), input.varint()];
-    const moves = Array.from({ length: Math.min(count, constants.sliceTasks) }, () =>
-      decodeMove(input),
-    );
-    return { kind: "moveSchedules", wallMs, rules, moves };
-  },
   prefetch(state, { moves }) {
     const missing: Prefetch[] = [];
     for (const move of moves) {
@@ -261,31 +262,6 @@ const moveSchedules: CommandType<MoveSchedulesCommand, DoneResult> = {
     return { kind: "done" };
   },
 };
-
-function encodeMove(out: ByteWriter, move: ScheduleMove): void {
-  out.latin1(move.tenant);
-  out.latin1(move.name);
-  out.varint(move.revision);
-  out.u48(move.expectedMs);
-  out.varint(move.runs.length);
-  for (const run of move.runs) out.u48(run);
-  out.u48(move.lastMs);
-  out.u48(move.nextMs);
-  out.u8(move.isMissed ? 1 : 0);
-}
-
-function decodeMove(input: ByteReader): ScheduleMove {
-  const tenant = input.latin1();
-  const name = input.latin1();
-  const revision = input.varint();
-  const expectedMs = input.u48();
-  const runs = new Array<number>(Math.min(input.varint(), constants.sliceTasks));
-  for (let i = 0; i < runs.length; i++) runs[i] = input.u48();
-  const lastMs = input.u48();
-  const nextMs = input.u48();
-  const isMissed = input.u8() === 1;
-  return { tenant, name, revision, expectedMs, runs, lastMs, nextMs, isMissed };
-}
 
 /** Returns the schedule of a move, or null if it has changed since the leader planned the move. */
 function scheduleOf(state: State, move: ScheduleMove): Schedule | null {
@@ -362,7 +338,7 @@ function resolveOverlap(state: State, schedule: Schedule, batch: ScheduledTaskBa
 function isStillHeld(state: State, schedule: Schedule): boolean {
   const { definition, runs, nextMs } = schedule;
   if (definition.overlap === "cancel")
-    return runs.some((run) => state.revoked.has(run.key, run.offset));
+    return runs.some((run) => state.revoked.has(run.blockKey, run.offset));
   if (definition.overlap !== "wait") return false;
   return hasOlderWaitingRun(schedule, nextMs) || runs.some((run) => isUnfinished(state, run));
 }
@@ -445,10 +421,10 @@ export const scheduleModule = {
       prefix: scheduleRowPrefix,
       memory: schedulePool,
       load(state, _key, row) {
-        const schedule = new Schedule(decodeDefinition(new ByteReader(row)));
+        const schedule = new Schedule(definitionCodec.read(new ByteReader(row)));
         schedulesOf(state).add(schedule);
       },
-      recover: recoverIfValid((_key, row) => decodeDefinition(new ByteReader(row))),
+      recover: recoverIfValid((_key, row) => definitionCodec.read(new ByteReader(row))),
     },
     {
       prefix: runProgressPrefix,

@@ -13,6 +13,7 @@ import {
 } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import type { WithAllowedQueues } from "../../../engine/queue/allowed-queues.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
 import { prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
@@ -67,11 +68,6 @@ export interface RequestRunsCommand extends WithAllowedQueues {
 /** Stored by index. */
 const runOutcomes = ["created", "waiting", "skipped"] as const;
 
-interface TaskAddress {
-  readonly key: string;
-  readonly offset: number;
-}
-
 export interface RequestedRun {
   readonly outcome: (typeof runOutcomes)[number];
   readonly atMs: number;
@@ -90,7 +86,7 @@ export interface RequestRunsResult {
   readonly runs: readonly RequestedRun[];
 }
 
-const addressCodec = recordOf<TaskAddress>({ key: field.latin1, offset: field.u8 });
+const addressCodec = recordOf<TaskAddress>({ blockKey: field.latin1, offset: field.u8 });
 
 const rejected = (code: number): RequestRunsResult => ({
   kind: "runsRequested",
@@ -175,7 +171,8 @@ function footprintOfRequest(state: State, command: RequestRunsCommand): Footprin
       const waiting = new Set(schedule.backlog?.runs.map(identityOf));
       const fresh = footprintOf(
         backfill.filter(
-          ({ key }) => !waiting.has(key) && !taskOfRun(state, { key, offset: 0 }, store).block,
+          ({ key }) =>
+            !waiting.has(key) && !taskOfRun(state, { blockKey: key, offset: 0 }, store).block,
         ),
       );
       return fresh.refine?.(store) ?? fresh;
@@ -275,11 +272,10 @@ class RunRequest {
   }
 
   private taskOf(run: ManualRun): TaskAddress | null {
-    const exists =
-      run.key !== "" && taskOfRun(this.state, { key: run.key, offset: 0 }).block !== null;
-    if (exists) return { key: run.key, offset: 0 };
+    const backfilled = { blockKey: run.key, offset: 0 };
+    if (run.key !== "" && taskOfRun(this.state, backfilled).block) return backfilled;
     const created = this.created.get(identityOf(run));
-    return created ? { key: created.key, offset: created.offset } : null;
+    return created ? { blockKey: created.blockKey, offset: created.offset } : null;
   }
 
   outcomeOf(run: ManualRun): RequestedRun {

@@ -4,6 +4,7 @@ import { ByteWriter } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { emptyMetadata, rulesIn } from "../../../common/base/task/metadata.ts";
 import type { WithAllowedQueues } from "../../../engine/queue/allowed-queues.ts";
 import { cancel } from "../../../engine/queue/commands/admin.ts";
@@ -53,7 +54,7 @@ export class ScheduledTaskBatch {
     const { payloadFrom, payloadTo } = cursor;
     encodeTaskRecord(group.records, task, definition.record, payloadFrom, payloadTo);
     const offset = group.count++;
-    const run = { atMs, isManual, key: group.key, offset, isDone: false, isMoved: false };
+    const run = { atMs, isManual, blockKey: group.key, offset, isDone: false, isMoved: false };
     schedule.runs.push(run);
     forgetOldRuns(this.state, schedule);
     return run;
@@ -143,7 +144,7 @@ function forgetOldRuns(state: State, schedule: Schedule): void {
 /** Returns the blocks that `isUnfinished` needs, or null if all are in memory. */
 export function prefetchRuns(state: State, runs: readonly ScheduleRun[]): Prefetch[] | null {
   let missing: Prefetch[] | null = null;
-  for (const { key: blockKey, offset, isDone } of runs)
+  for (const { blockKey, offset, isDone } of runs)
     if (!isDone) missing = prefetchTask(state, { blockKey, offset }, missing);
   return missing;
 }
@@ -154,10 +155,10 @@ export function prefetchRuns(state: State, runs: readonly ScheduleRun[]): Prefet
  */
 export function taskOfRun(
   state: State,
-  run: Pick<ScheduleRun, "key" | "offset">,
+  run: TaskAddress,
   blocks: Pick<StoreReader, "block"> | State = state,
 ): { readonly block: TaskBlock | null; readonly current: number } {
-  const { blockKey, offset } = state.ids.locate({ blockKey: run.key, offset: run.offset });
+  const { blockKey, offset } = state.ids.locate(run);
   const block = blocks.block(blockKey) ?? null;
   return { block, current: block?.get(col.STATE, offset) ?? taskState.removed };
 }
@@ -167,7 +168,7 @@ export function taskOfRun(
  * running. Its block must be in memory or deleted.
  */
 export function isUnfinished(state: State, run: ScheduleRun): boolean {
-  if (state.revoked.has(run.key, run.offset)) return true;
+  if (state.revoked.has(run.blockKey, run.offset)) return true;
   if (run.isDone) return false;
   const { current } = taskOfRun(state, run);
   return current !== taskState.removed && !isFinished(current);
@@ -197,5 +198,5 @@ export function isForeign(state: State, run: ScheduleRun, { allowed }: WithAllow
 
 export function cancelRun(state: State, { definition }: Schedule, run: ScheduleRun): void {
   const { tenant } = definition;
-  cancel(state, { tenant, blockKey: run.key, offset: run.offset });
+  cancel(state, { tenant, blockKey: run.blockKey, offset: run.offset });
 }

@@ -14,6 +14,7 @@ import {
   formatTaskAt,
   keyedIdIn,
   shardOfTaskId,
+  type TaskAddress,
 } from "../../../common/base/task/id.ts";
 import { encodeTaskRecord, RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import { queueClosedMessage } from "../../router/create-batch.ts";
@@ -36,7 +37,7 @@ import {
   schedulesQuery,
 } from "./queries.ts";
 import {
-  decodeDefinition,
+  definitionCodec,
   exhausted,
   nameOfDefinition,
   type Overlap,
@@ -272,8 +273,8 @@ export class ScheduleService {
     return runs.map(({ outcome, atMs, task, canceled }) => ({
       outcome,
       atMs,
-      taskId: task && this.taskId(task.key, task.offset, shard),
-      canceledTaskIds: canceled.map(({ key, offset }) => this.taskId(key, offset, shard)),
+      taskId: task && this.taskId(task, shard),
+      canceledTaskIds: canceled.map((one) => this.taskId(one, shard)),
     }));
   }
 
@@ -297,7 +298,7 @@ export class ScheduleService {
   }
 
   private *view(rows: ScheduleRows, shard: number): Slices<ScheduleView> {
-    const schedule = new Schedule(decodeDefinition(new ByteReader(rows.definition)));
+    const schedule = new Schedule(definitionCodec.read(new ByteReader(rows.definition)));
     readRunProgress(schedule, new ByteReader(rows.progress));
     const { definition, incarnation, isPaused, isHeld, runCount } = schedule;
     const runs = schedule.runs.slice(-constants.scheduleRunsKept);
@@ -315,17 +316,14 @@ export class ScheduleService {
       runCount,
       waitingRuns: schedule.backlog?.runs.length ?? 0,
       nextMs: nextMs === exhausted ? 0 : nextMs + shiftMs,
-      runs: runs.toReversed().map(({ atMs, isManual, isMoved, key, offset }) => {
-        return { taskId: this.taskId(key, offset, shard), atMs, isManual, isMoved };
+      runs: runs.toReversed().map(({ atMs, isManual, isMoved, ...task }) => {
+        return { taskId: this.taskId(task, shard), atMs, isManual, isMoved };
       }),
     };
   }
 
-  private taskId(blockKey: string, offset: number, shard: number): string {
-    return formatTaskAt(
-      { blockKey, offset },
-      { shard, shards: this.deps.shards.routes.shardCount },
-    );
+  private taskId(task: TaskAddress, shard: number): string {
+    return formatTaskAt(task, { shard, shards: this.deps.shards.routes.shardCount });
   }
 }
 
@@ -374,13 +372,7 @@ export function encodeRecord(
   encodeTaskRecord(out, { maxAttempts, delayMs: 0, runAtMs: 0, metadata }, bytes, from, to);
 }
 
-export interface RecordParts {
-  readonly maxAttempts: number;
-  readonly metadata: Buffer | null;
-  readonly payload: Buffer;
-}
-
-export function decodeRecord(record: Buffer): RecordParts {
+export function decodeRecord(record: Buffer) {
   const cursor = new RecordCursor(record);
   cursor.next();
   const payload = record.subarray(cursor.payloadFrom, cursor.payloadTo);

@@ -9,6 +9,7 @@ import { ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
 import { enumOf, field, listOf, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { type Pool, type PoolLedger, stringBytes } from "../../../engine/queue/pools.ts";
 import { DueHeap, type DueItem } from "../../../engine/queue/state/due-heap.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
@@ -44,14 +45,11 @@ export interface ScheduleDefinition {
 }
 
 /** One task that a schedule created. */
-export interface ScheduleRun {
+export interface ScheduleRun extends TaskAddress {
   /** The scheduled time. */
   readonly atMs: number;
   /** Whether the run was triggered manually. */
   readonly isManual: boolean;
-  /** The task's block key (Latin-1) and its offset in the block. */
-  readonly key: string;
-  readonly offset: number;
   /** Whether the task was seen completed or removed, so that it need not be read again. */
   isDone: boolean;
   /** Whether an edit has since moved the schedule to another queue. */
@@ -345,11 +343,6 @@ export function encodedDefinition(definition: ScheduleDefinition): Buffer {
   return out.finish();
 }
 
-/** @throws DecodeError */
-export function decodeDefinition(input: ByteReader): ScheduleDefinition {
-  return definitionCodec.read(input);
-}
-
 /** Reads only the name from an encoded definition. */
 export function nameOfDefinition(row: Buffer): string {
   const input = new ByteReader(row);
@@ -366,10 +359,10 @@ export function encodeRunProgress(schedule: Schedule): Buffer {
   out.latin1(schedule.rules);
   out.varint(schedule.runCount);
   out.varint(schedule.runs.length);
-  for (const { atMs, isManual, isDone, isMoved, key, offset } of schedule.runs) {
+  for (const { atMs, isManual, isDone, isMoved, blockKey, offset } of schedule.runs) {
     out.u48(atMs);
     out.u8((isManual ? 1 : 0) | (isDone ? 2 : 0) | (isMoved ? 4 : 0));
-    out.latin1(key);
+    out.latin1(blockKey);
     out.u8(offset);
   }
   formerTimingsCodec.write(out, schedule.formerTimings);
@@ -396,8 +389,12 @@ export function readRunProgress(schedule: Schedule, input: ByteReader): void {
   const count = input.varint();
   schedule.runs = Array.from({ length: count }, () => {
     const [atMs, bits] = [input.u48(), input.u8()];
-    const mark = { isManual: (bits & 1) !== 0, isDone: (bits & 2) !== 0 };
-    return { atMs, ...mark, isMoved: (bits & 4) !== 0, key: input.latin1(), offset: input.u8() };
+    const mark = {
+      isManual: (bits & 1) !== 0,
+      isDone: (bits & 2) !== 0,
+      isMoved: (bits & 4) !== 0,
+    };
+    return { atMs, ...mark, blockKey: input.latin1(), offset: input.u8() };
   });
   schedule.formerTimings = formerTimingsCodec.read(input);
   schedule.onTimeUntilMs = input.u48();

@@ -2,8 +2,10 @@
 import { apiField } from "../../../common/api/schemas/common.ts";
 import type { Identity } from "../../auth/authenticator.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
+import { requestedQueue } from "../../edge/http/fields.ts";
 import { type HttpCall, routeFactory } from "../../edge/http/route.ts";
 import type { TransactionService } from "./service.ts";
+import type { QueueName } from "./single-shard.ts";
 
 export type QueueCall<Body = unknown, Parameter extends string = never> = HttpCall<
   TransactionService,
@@ -33,4 +35,8 @@ export type QueueRole = (typeof anyQueueUser.anyOf.roles)[number];
 export function identityIn(call: QueueCall, role: QueueRole, queue: string): Identity | null {
   const identity = identityAs(call, role);
   return identity && (identity.queues === null || identity.mayUse(queue)) ? identity : null;
+}
+
+export function nameOf(call: QueueCall): QueueName {
+  return { tenant: call.tenant, queue: requestedQueue(call) };
 }

@@ -19,7 +19,7 @@ import type { ModuleState } from "../../../engine/queue/pools.ts";
 import { col, isFinished, taskState, untilResumed } from "../../../engine/queue/state/block.ts";
 import { u32String, u48String } from "../../../engine/queue/state/keys.ts";
 import { storedOutcome } from "../../../engine/queue/state/outcome.ts";
-import type { DeferredRows, Overlay } from "../../../engine/queue/state/overlay.ts";
+import type { DeferredRows } from "../../../engine/queue/state/overlay.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { transactionConstants } from "./constants.ts";
@@ -32,17 +32,6 @@ export const chunkHeaderBytes = 6;
 
 /** Larger than a trim needs on average, so that an append rarely leaves work to the leader job. */
 const chunksPerAppend = 4;
-
-/** The part of `State` that the logs use. */
-interface EventLogHost {
-  readonly overlay: Overlay;
-  readonly queues: ReadonlyMap<number, Queue>;
-  readonly wallMs: number;
-  readonly events: { changed(topic: string): void };
-  readRow(key: string): Uint8Array | undefined;
-  nextRevision(): number;
-  wake(watched: object): void;
-}
 
 /** A log's row, which is always in memory. */
 export interface EventLogHeader {
@@ -84,13 +73,13 @@ export function eventLogTopic(tenant: string, queue: string): string {
 export class EventLog {
   readonly queueId: number;
   readonly header: EventLogHeader;
-  private readonly state: EventLogHost;
+  private readonly state: State;
   /** The tail, if it has events that its row lacks. */
   private tail: ByteWriter | null = null;
   private hasTailRow = false;
   private topic = "";
 
-  constructor(state: EventLogHost, queueId: number, header: EventLogHeader) {
+  constructor(state: State, queueId: number, header: EventLogHeader) {
     this.state = state;
     this.queueId = queueId;
     this.header = header;
@@ -219,9 +208,9 @@ export class EventLogs implements DeferredRows {
   /** The logs with excess chunks that are left to the leader job. */
   readonly excessive = new Set<EventLog>();
   private readonly dirty = new Set<EventLog>();
-  private readonly state: EventLogHost;
+  private readonly state: State;
 
-  constructor(state: EventLogHost) {
+  constructor(state: State) {
     this.state = state;
   }
 

@@ -3,7 +3,7 @@ import { apiField, plain } from "../../../common/api/schemas/common.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { WaitingQuery } from "../../../engine/shard/queries/query.ts";
 import { isDisconnected, originOfRequest } from "../../edge/http/context.ts";
-import { requestedQueue, requestedWaitMs, waitSecondsParameter } from "../../edge/http/fields.ts";
+import { requestedWaitMs, waitSecondsParameter } from "../../edge/http/fields.ts";
 import {
   heldJson,
   inSlices,
@@ -15,7 +15,7 @@ import {
   serializeBody,
 } from "../../edge/http/handler-tools.ts";
 import { fieldError } from "../../edge/http/validation.ts";
-import { anyQueueUser, type QueueCall, queueRoute } from "./calls.ts";
+import { anyQueueUser, nameOf, type QueueCall, queueRoute } from "./calls.ts";
 import { formatEventCursor } from "./event-log.ts";
 import { claimableQuery, type EventLogArgs, eventLogQuery } from "./event-queries.ts";
 import { claimableSchema, eventLogPageSchema, valuePageSchema } from "./event-schema.ts";
@@ -96,10 +96,6 @@ export const eventLogRoutes = [
     },
   }),
 ];
-
-function nameOf(call: QueueCall): QueueName {
-  return { tenant: call.tenant, queue: requestedQueue(call) };
-}
 
 /** Runs a query on the queue's home shard, and waits for as long as the request allows. */
 function poll<Args extends QueueName, Result>(

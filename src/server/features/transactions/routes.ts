@@ -15,7 +15,7 @@ import { editQueueSettings } from "../../edge/http/queue-settings.ts";
 import { JsonText } from "../../edge/http/route.ts";
 import { settingsResponse } from "../../edge/http/routes/queues.ts";
 import { fieldError } from "../../edge/http/validation.ts";
-import { anyQueueUser, identityIn, type QueueCall, queueRoute } from "./calls.ts";
+import { anyQueueUser, identityIn, nameOf, type QueueCall, queueRoute } from "./calls.ts";
 import type { LoggedTransaction } from "./operations.ts";
 import { isSingleShardQuery, queueReadQuery } from "./queries.ts";
 import { checkValueKey, RequestConverter } from "./request.ts";
@@ -27,7 +27,6 @@ import {
   transactionsBody,
   transactionsSchema,
 } from "./schema.ts";
-import type { QueueName } from "./single-shard.ts";
 import type { ClaimedInQueue } from "./submission.ts";
 
 export const transactionRoutes = [
@@ -76,10 +75,6 @@ export const transactionRoutes = [
     handle: read,
   }),
 ];
-
-function nameOf(call: QueueCall): QueueName {
-  return { tenant: call.tenant, queue: requestedQueue(call) };
-}
 
 async function declare(call: QueueCall<Type.Static<typeof declareQueueBody>>) {
   const { tenant, queue } = nameOf(call);

@@ -12,6 +12,8 @@
  * A ready task without a key has no row, because the queue's ready rows have the same sort key.
  * A task that was created before the queue became single-shard is indexed from its next move on.
  */
+
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import {
@@ -22,17 +24,10 @@ import {
   u48String,
   u64String,
 } from "../../../engine/queue/state/keys.ts";
-import type { Overlay } from "../../../engine/queue/state/overlay.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
 import { type FinishedSection, type QueueSections, queueSectionsOf } from "./queue-sections.ts";
 import { backNumberMax, frontNumberMax, numberInRank, rankOfSeq, seqInRank } from "./ranks.ts";
-
-/** The part of the state that this file uses. */
-interface IndexHost {
-  readonly overlay: Overlay;
-  nextSeq(): number;
-  readRow(key: string): Uint8Array | undefined;
-}
 
 /** Returns the start of the keys of the section that has the tasks in this state. */
 export function sectionPrefix(queueId: number, state: number): string {
@@ -67,13 +62,13 @@ export function encodeSectionRow(block: TaskBlock, offset: number): Buffer {
   return keyBytes(String.fromCharCode(offset) + block.key);
 }
 
-export function decodeSectionRow(row: Buffer): { blockKey: string; offset: number } {
+export function decodeSectionRow(row: Buffer): TaskAddress {
   return { blockKey: row.toString("latin1", 1), offset: row[0] as number };
 }
 
 /** Returns the sequence number that puts a task at the back or the front of its rank. */
 export function nextReadySeq(
-  host: IndexHost,
+  host: State,
   block: TaskBlock,
   offset: number,
   isFront: boolean,
@@ -100,13 +95,13 @@ export function nextReadySeq(
 }
 
 /** Returns the INDEX_POSITION for a task that enters this state. */
-export function nextIndexPosition(host: IndexHost, sections: QueueSections, state: number): number {
+export function nextIndexPosition(host: State, sections: QueueSections, state: number): number {
   if (state === taskState.ready) return 1;
   return isFinished(state) ? finishedSectionOf(sections, state).next : host.nextSeq();
 }
 
 /** Adds a task to the index. Its columns, including INDEX_POSITION, must already be set. */
-export function enterSection(host: IndexHost, block: TaskBlock, offset: number): void {
+export function enterSection(host: State, block: TaskBlock, offset: number): void {
   countInSection(block, offset);
   const key = sectionKeyOf(block, offset);
   if (key !== null) host.overlay.put(key, encodeSectionRow(block, offset));
@@ -130,7 +125,7 @@ export function countInSection(block: TaskBlock, offset: number): void {
 }
 
 /** Removes a task from the index, if it is in it. Call it before the task's columns change. */
-export function leaveSection(host: IndexHost, block: TaskBlock, offset: number): void {
+export function leaveSection(host: State, block: TaskBlock, offset: number): void {
   const position = block.getOptional(col.INDEX_POSITION, offset);
   if (position === 0) return;
   const key = sectionKeyOf(block, offset);

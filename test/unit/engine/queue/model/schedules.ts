@@ -90,8 +90,9 @@ export class ModelSchedules {
     assert.ok(overlap === "allow" && toMs === null);
     const result = { kind: "runsRequested", isFuture: false } as const;
     if (!schedule) return { ...result, code: errorCodes.not_found.number, runs: [] };
-    const task = this.make(schedule, ids);
-    this.manual.add(task);
+    const made = this.make(schedule, ids);
+    this.manual.add(made);
+    const task = { blockKey: made.key, offset: made.offset };
     return { ...result, code: 0, runs: [{ outcome: "created", atMs: nowMs, task, canceled: [] }] };
   }
 
