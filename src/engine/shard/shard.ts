@@ -340,6 +340,7 @@ export class LiveShard implements Shard, ShardData {
       vote: deps.vote,
       timers: deps.timers,
       durability: log.isShared(options.storeId) ? { kind: "always" } : options.durability,
+      awaitsCheckpoint: () => this.checkpointer.isOverfull,
       deliver: (responses, last) => {
         if (this.closed) return;
         if (last) this.fence.synced(last);
@@ -356,6 +357,7 @@ export class LiveShard implements Shard, ShardData {
   /** Starts ticking. A single voter elects itself immediately. */
   start(listener: ShardListener): void {
     this.listener = listener;
+    this.checkpointer.poll();
     this.consensus.start();
   }
 

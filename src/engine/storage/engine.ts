@@ -32,6 +32,8 @@ export interface OpenOptions {
 export interface CompactionOptions {
   /** Returns whether free space is so low that deleted rows must be reclaimed soon. */
   readonly isLowOnSpace: () => boolean;
+  /** The interval at which the whole store is rewritten. */
+  readonly compactAllMs: number;
   readonly clock: Clock;
   readonly timers: Timers;
   readonly logger: Logger;

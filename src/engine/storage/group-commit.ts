@@ -152,16 +152,13 @@ class Writer implements GroupCommit {
         this.#forming = undefined;
         this.#waiting = this.#spare;
         await this.#write(batch);
-        if (this.#hasFailed()) return;
-        for (const done of callers) done();
+        for (const done of callers) if (!this.#hasFailed()) done();
         callers.length = 0;
         this.#spare = callers;
-        if (this.#between.length === 0) continue;
-        await this.#background;
-        if (this.#hasFailed()) return;
-        for (const work of this.#between.splice(0)) work();
+        if (this.#between.length > 0) await this.#background;
+        for (const work of this.#between.splice(0)) if (!this.#hasFailed()) work();
       }
-      this.#state = "idle";
+      if (!this.#hasFailed()) this.#state = "idle";
     } catch (error) {
       this.#fail(error);
     }

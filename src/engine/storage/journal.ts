@@ -146,15 +146,18 @@ export class Journal {
     this.records.splice(0, count);
   }
 
-  /** Overwrites everything but the live records with zeros. @throws StorageError io */
-  erase(): void {
-    const zero = (from: number, to: number) => this.#file.writeSync(from, Buffer.alloc(to - from));
+  /**
+   * Overwrites everything but the live records with zeros. Nothing may be appended meanwhile.
+   * @throws StorageError io
+   */
+  async erase(): Promise<void> {
+    const live = this.records.toSorted((a, b) => a.offset - b.offset);
+    const { bytes } = this.#options;
     let at = 0;
-    for (const { offset, end } of this.records.toSorted((a, b) => a.offset - b.offset)) {
-      if (offset > at) zero(at, offset);
+    for (const { offset, end } of [...live, { offset: bytes, end: bytes }]) {
+      if (offset > at) await this.#file.write(at, Buffer.alloc(offset - at));
       at = end;
     }
-    zero(at, this.#options.bytes);
   }
 
   close(): void {

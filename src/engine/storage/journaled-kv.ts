@@ -12,7 +12,7 @@
 import { assert } from "../../common/base/assert.ts";
 import type { Files } from "./files.ts";
 import { Journal, type JournalOptions } from "./journal.ts";
-import type { TransientRow } from "./journal-format.ts";
+import { journalName, type TransientRow } from "./journal-format.ts";
 import { type Kv, type KvBatch, type KvRange, type KvRow, StorageError } from "./kv.ts";
 
 /**
@@ -25,7 +25,8 @@ export function withJournal(
   store: Kv,
   options: JournalOptions,
 ): JournaledKv {
-  return new JournaledKv(store, () => new Journal(files, path, store, options));
+  const open = () => new Journal(files, path, store, options);
+  return new JournaledKv(store, open, () => files.existsSync(`${path}/${journalName}`));
 }
 
 export class JournaledKv implements Kv {
@@ -33,6 +34,7 @@ export class JournaledKv implements Kv {
   /** Flags the first bytes of transient keys, so that other keys skip the lookup. */
   readonly #transientPrefixes = new Uint8Array(256);
   readonly #openJournal: () => Journal;
+  readonly #hasFile: () => boolean;
   #journal: Journal | null = null;
   /** Durable rows that are not in the store yet, by key. Limited by the journal's size. */
   readonly #rows = new Map<string, TransientRow>();
@@ -41,10 +43,12 @@ export class JournaledKv implements Kv {
   #failure: StorageError | null = null;
   #isWriting = false;
   #lastAppend: Promise<void> | undefined;
+  #erasure: Promise<void> | undefined;
   /** The write of the store that is in flight. */
   #storeWrite: Promise<void> | undefined;
 
-  constructor(store: Kv, openJournal: () => Journal) {
+  constructor(store: Kv, openJournal: () => Journal, hasFile: () => boolean) {
+    this.#hasFile = hasFile;
     this.#store = store;
     this.#openJournal = openJournal;
   }
@@ -108,6 +112,7 @@ export class JournaledKv implements Kv {
     try {
       if (transientRows.length > 0) this.#journal ??= this.#openJournal();
       if (this.#storeWrite && this.#offsetFor(batch) < 0) await this.#storeWrite;
+      while (this.#erasure) await this.#erasure;
       const offset = this.#offsetFor(batch);
       if (offset < 0)
         return await this.#writeStore(batch, this.#journal?.records.length ?? 0, true);
@@ -165,11 +170,15 @@ export class JournaledKv implements Kv {
   }
 
   /** Removes what earlier batches have left in the journal's file. @throws StorageError io */
-  eraseJournal(): void {
+  async eraseJournal(): Promise<void> {
     this.#assertUsable();
+    if (!this.#hasFile()) return;
     try {
       this.#journal ??= this.#openJournal();
-      this.#journal.erase();
+      this.#erasure = this.#journal.erase().finally(() => {
+        this.#erasure = undefined;
+      });
+      await this.#erasure;
     } catch (error) {
       this.#fail(error);
     }
@@ -179,7 +188,7 @@ export class JournaledKv implements Kv {
     if (this.#failure?.code === "closed") return;
     this.#failure = new StorageError("closed", "the store is closed");
     // A write error is reported to the write's caller.
-    await Promise.allSettled([this.#lastAppend]);
+    await Promise.allSettled([this.#lastAppend, this.#erasure]);
     await this.#store.close();
     this.#journal?.close();
   }

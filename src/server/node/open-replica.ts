@@ -109,6 +109,8 @@ async function openChecked(deps: OpenReplicaDeps, path: string, shard: number): 
       timers,
       logger,
       onFatal,
+      // The replicas of a shard must not all do that at once.
+      compactAllMs: constants.compactAllMs * (1 - deps.effects.random.unit() / 7),
       isLowOnSpace: () => sampleFreeSpace(deps.files, config.storage.path).level !== "ok",
     },
   });

@@ -85,7 +85,7 @@ export interface AssignedOwner {
 
 /** What `encodeTaskRecord` reserves for a record besides its payload and metadata, in bytes. */
 const recordHeadBytes = 48;
-/** The size from which the records of a frame are written to an arena, and the least for a payload. */
+/** Records are written to an arena if this much of the frame follows a payload of at least this size. */
 const arenaFrameBytes = 16 * KiB;
 const arenaPayloadBytes = 256;
 /** The most groups, tasks and about the most bytes that one slice sends. They bound a command. */
@@ -228,7 +228,7 @@ export class CreateBatchBuilder implements CreateBatch {
     }
     const rules = this.lastRules;
     // Groups that grow in turn leave their earlier buffers behind.
-    if (to - from >= arenaPayloadBytes && bytes.length - from >= arenaFrameBytes)
+    if (to - from >= arenaPayloadBytes && bytes.length - to >= arenaFrameBytes)
       this.arena ??= new Arena(Math.min(2 * (bytes.length - from), 4 * sliceBytes));
     const group = task.runId
       ? this.groupOfRun(task, task.runId, rules, to - from)

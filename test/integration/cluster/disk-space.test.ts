@@ -2,15 +2,14 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createClient } from "../../../src/clients/typescript/index.ts";
-import { MiB } from "../../../src/common/base/constants/index.ts";
+import { constants, MiB } from "../../../src/common/base/constants/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { variants } from "../../prerequisites.ts";
 import { runCli } from "../cli/run.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 
 const removedBytes = 48 * MiB;
-/** Generous, because the journal alone takes 2 MiB per node. */
-const remainingBytes = removedBytes / 4;
+const remainingBytes = constants.journalBytes + 10 * MiB;
 
 let cluster: Cluster;
 

@@ -110,7 +110,7 @@ test("damage before the last write stops the node, and recover names the journal
   const path = copyOf("damaged", "second-task");
   assert.equal((await run(path, "serve")).code, 74);
   const { stdout } = await run(path, "recover", "--accept-loss", "--yes");
-  assert.match(stdout, /JOURNAL: bytes \d+ to \d+ are damaged/u);
+  assert.match(stdout, /JOURNAL: the writes \d+ to \d+ are lost/u);
   assert.ok((await withNode(path, payloads)).includes("first-task"));
 });
 

@@ -22,6 +22,8 @@ export interface AppendWriterDeps {
   readonly vote: VoteFile;
   readonly timers: Timers;
   readonly durability: Durability;
+  /** Returns whether new entries wait for the checkpoint that is being written. */
+  readonly awaitsCheckpoint: () => boolean;
   /** Receives the responses of durable writes in order; `last` is their last synced entry. */
   readonly deliver: (responses: readonly RaftMessage[], last: Entry | null) => void;
   /** Called after deliveries, so waiting work can resume. */
@@ -44,6 +46,8 @@ export class AppendWriter {
   private flushTimer: TimerHandle | null = null;
   private commit: LogIndex;
   private durability: Durability;
+  /** The end of the log when the last checkpoint began. */
+  private checkpointIndex: LogIndex | null = null;
   /** Settles when the last vote write has succeeded or failed. */
   private votes: Promise<void> = Promise.resolve();
 
@@ -57,9 +61,10 @@ export class AppendWriter {
     return this.pending.length > 0;
   }
 
-  /** The last index of the oldest in-flight write of entries; null if there is none. */
+  /** The last index before the oldest write for which clients wait; null if there is none. */
   get oldestIndex(): LogIndex | null {
-    return this.pending.find(({ last }) => last !== null)?.last?.index ?? null;
+    const index = this.pending.find(({ last }) => last !== null)?.last?.index;
+    return index ?? (this.deps.awaitsCheckpoint() ? this.checkpointIndex : null);
   }
 
   persist(message: StorageAppendMessage): void {
@@ -111,6 +116,7 @@ export class AppendWriter {
   /** Writes a checkpoint after all entries so far. Later entries do not wait for it. */
   writeCheckpoint(fill: (batch: KvBatch) => void, done: () => void): void {
     this.flushBuffered();
+    this.checkpointIndex = this.deps.log.lastIndex();
     this.deps.commit.addInBackground(fill, done);
   }
 

@@ -36,7 +36,7 @@ async function openStore(files: Files, path: string, options: OpenOptions): Prom
   }
   const filtered = filter ? withFilter(kv, filter) : kv;
   const journaled = journal && withJournal(files, path, filtered, journal);
-  const eraseJournal = () => journaled?.eraseJournal();
+  const eraseJournal = async () => journaled?.eraseJournal();
   if (compaction) kv.setCompactor(new StoreCompactor({ kv, eraseJournal, ...compaction }));
   return journaled ?? filtered;
 }

@@ -4,7 +4,7 @@
  *
  * Each round surveys the key ranges in which rows were deleted (garbage-survey.ts), and compacts
  * the pieces that hold enough garbage. The rest of the garbage, which may include payloads, goes
- * when the whole store is rewritten: on request, and after `constants.compactAllMs`. Pieces are
+ * when the whole store is rewritten: on request, and after `compactAllMs`. Pieces are
  * compacted one by one with pauses, because LevelDB's own compactions wait during a manual one, and
  * 12 waiting flushed buffers would stall all writes.
  *
@@ -45,7 +45,7 @@ export interface CompactableStore extends SurveyedStore {
 export interface StoreCompactorDeps extends CompactionOptions {
   readonly kv: CompactableStore;
   /** Removes stale rows from the store's journal. */
-  readonly eraseJournal: () => void;
+  readonly eraseJournal: () => Promise<void>;
 }
 
 /** When garbage is worth a compaction. */
@@ -126,9 +126,6 @@ export class StoreCompactor implements CompactionControl {
     // All stores check at the same instants, so that an idle process wakes up once for them.
     const sinceMs = this.deps.clock.monotonicMs() % constants.compactCheckMs;
     this.timer = this.deps.timers.after(constants.compactCheckMs - sinceMs, () => {
-      // A clock that was set back must not postpone it.
-      const ageMs = Math.abs(this.deps.clock.wallMs() - (this.compactedMs ?? Number.NaN));
-      if (ageMs >= constants.compactAllMs && !this.deps.isLowOnSpace()) this.start();
       if (this.hasNothingToCheck()) return this.schedule();
       this.work = this.check().then(
         () => this.schedule(),
@@ -147,10 +144,24 @@ export class StoreCompactor implements CompactionControl {
     return isUnchanged && this.requested === "no" && clock.monotonicMs() < this.nextRoundMs;
   }
 
+  private isCompactAllDue(): boolean {
+    const { clock, compactAllMs, isLowOnSpace } = this.deps;
+    if (this.compactedMs === undefined) return false;
+    // A clock that was set back must not postpone it.
+    return Math.abs(clock.wallMs() - this.compactedMs) >= compactAllMs && !isLowOnSpace();
+  }
+
   private async check(): Promise<void> {
     const { kv, clock, isLowOnSpace } = this.deps;
     if (this.isFirstCheck) await this.addAllCandidates();
-    if (this.requested === "waiting") return this.compactAll();
+    if (this.requested === "waiting") {
+      this.requested = "running";
+      await this.compactAll(() => false);
+      if (this.requested === "running") this.requested = "no";
+      return;
+    }
+    // A backup in progress keeps the former files, so the rewrite may use up the disk.
+    if (this.isCompactAllDue()) return this.compactAll(isLowOnSpace);
     if (this.compactedMs === undefined && kv.deleted.count > 0)
       await this.saveCompacted(clock.wallMs());
     for (const [byte, span] of kv.deleted.take()) {
@@ -228,16 +239,14 @@ export class StoreCompactor implements CompactionControl {
     return this.deps.kv.flush();
   }
 
-  private async compactAll(): Promise<void> {
-    this.requested = "running";
+  private async compactAll(mustStop: () => boolean): Promise<void> {
     const startedMs = this.deps.clock.wallMs();
-    this.deps.eraseJournal();
+    await this.deps.eraseJournal();
     await this.flush();
     const survey = new GarbageSurvey(this.deps.kv, () => this.stopped);
     const whole = await survey.measure(spanOfBytes(firstByte, lastByte));
-    await this.compact(await survey.split(whole, constants.compactRangeBytes));
-    if (!this.stopped) await this.saveCompacted(startedMs);
-    if (this.requested === "running") this.requested = "no";
+    const pieces = await survey.split(whole, constants.compactRangeBytes);
+    if (await this.compact(pieces, mustStop)) await this.saveCompacted(startedMs);
   }
 
   private saveCompacted(wallMs: number): Promise<void> {
@@ -247,13 +256,14 @@ export class StoreCompactor implements CompactionControl {
     return this.deps.kv.putBetweenWrites(compactedKey, row);
   }
 
-  private async compact(pieces: readonly Piece[]): Promise<void> {
+  /** Returns whether it has compacted all pieces. */
+  private async compact(pieces: readonly Piece[], mustStop = () => false): Promise<boolean> {
     const { clock, logger, kv } = this.deps;
     const startedMs = clock.monotonicMs();
     const before = await kv.diskBytes();
     const ranges = joinNeighbors(pieces);
     for (const { from, to } of ranges) {
-      if (this.stopped) return;
+      if (this.stopped || mustStop()) return false;
       const [fromMs, written] = [clock.monotonicMs(), kv.writtenBytes];
       this.writtenAtFlush = written;
       await kv.compact(keyAt(from), keyAt(to));
@@ -262,6 +272,7 @@ export class StoreCompactor implements CompactionControl {
     const ms = Math.round(clock.monotonicMs() - startedMs);
     const after = await kv.diskBytes();
     logger.info("store compacted", { before, after, pieces: ranges.length, ms });
+    return !this.stopped;
   }
 
   private pause(ms: number): Promise<void> {

@@ -1,7 +1,12 @@
 /** A leader whose disk stalls, and members that fall behind. */
+
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ProgressStatus, RaftNodeStatus } from "../../../../src/engine/raft/types.ts";
+import {
+  AppendWriter,
+  type AppendWriterDeps,
+} from "../../../../src/engine/shard/replication/append-writer.ts";
 import { FollowerLag } from "../../../../src/engine/shard/replication/consensus.ts";
 import {
   DiskStallDetector,
@@ -121,4 +126,18 @@ test("a removed leader transfers to the most up-to-date reachable voter", () => 
   assert.equal(mostUpToDateVoter(status(others)), 4);
   assert.equal(mostUpToDateVoter(status(others, 2)), null);
   assert.equal(mostUpToDateVoter(status([member(3, 6, { recentActive: false })])), null);
+});
+
+test("a checkpoint counts as the oldest write only while new entries wait for it", () => {
+  let isOverfull = false;
+  const deps = {
+    log: { initialState: () => ({ hardState: { commit: 0 } }), lastIndex: () => at(6) },
+    commit: { addInBackground: () => undefined },
+    awaitsCheckpoint: () => isOverfull,
+  };
+  const writer = new AppendWriter(deps as unknown as AppendWriterDeps);
+  writer.writeCheckpoint(assert.ifError, () => assert.fail("the disk has stalled"));
+  assert.equal(writer.oldestIndex, null);
+  isOverfull = true;
+  assert.equal(writer.oldestIndex, 6);
 });

@@ -111,6 +111,17 @@ describe("group commit", () => {
     assert.deepEqual(fixture.observed.ops, [1, 2]);
   });
 
+  it("stays failed if the fill of a callback's write throws", async () => {
+    const { writer, completeWrite, pending } = await createFixture();
+    const told: string[] = [];
+    writer.add(putter("a"), () => writer.add(() => assert.fail("broken"), nothing));
+    writer.add(putter("b"), () => told.push("b"));
+    await completeWrite();
+    writer.add(putter("c"), () => told.push("c"));
+    await runPending();
+    assert.deepEqual([told, pending.length], [[], 0]);
+  });
+
   it("accepts writes that a callback adds", async () => {
     const fixture = await createFixture();
     const told: string[] = [];

@@ -155,10 +155,10 @@ test("erasing the journal removes the deleted rows from its file, and keeps the 
   await fill(kv.backgroundBatch(), [["del", "L3", ""]]).write();
   const inFile = () => keys.filter((key) => Buffer.from(disk.file(file).data).includes(`${key}v`));
   assert.deepEqual(inFile(), ["L2", "L3", "L4"]);
-  kv.eraseJournal();
-  assert.deepEqual(inFile(), ["L4"]);
+  await Promise.all([kv.eraseJournal(), write(kv, ["putTransient", "M1", "v"])]);
+  assert.deepEqual(inFile(), ["L4", "M1"]);
   disk.crash("power");
-  assert.equal(rowsOf(await open()).join(), "v,v,,v,,");
+  assert.equal(rowsOf(await open()).join(), "v,v,,v,v,");
 });
 
 test("a lost write of the store is detected if later records depend on it", async () => {

@@ -60,7 +60,8 @@ class Store {
     this.compactor = new StoreCompactor({
       kv,
       logger,
-      eraseJournal: () => this.erasures++,
+      eraseJournal: async () => void this.erasures++,
+      compactAllMs: constants.compactAllMs,
       isLowOnSpace: () => this.isLowOnSpace,
       clock: { monotonicMs: () => this.nowMs, wallMs: () => this.wallMs },
       timers: {
@@ -277,6 +278,10 @@ test("a single deleted row leaves the files within a week, also across a restart
   await store.run(30);
   assert.deepEqual([store.hasBytes(secret), store.erasures], [true, 0]);
   store.wallMs++;
+  store.isLowOnSpace = true;
+  await store.run(10);
+  assert.equal(store.erasures, 0);
+  store.isLowOnSpace = false;
   await store.run(30);
   assert.deepEqual([store.hasBytes(secret), store.erasures], [false, 1]);
 });
