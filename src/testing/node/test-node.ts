@@ -45,7 +45,6 @@ const noMetrics: MetricsRegistry = {
   histogramFrom: ignore,
   render: async () => "",
   totals: () => ({ count: 0, sum: 0 }),
-  contentType: "text/plain",
 };
 const noLog: Logger = {
   debug: ignore,
