@@ -52,3 +52,10 @@ export function fnvModOfString(text: string, n: number): number {
   for (let i = 0; i < last; i++) fnvByte(state, text.charCodeAt(i));
   return fnvModWith(state, last < 0 ? 0 : text.charCodeAt(last), n);
 }
+
+/** Returns the hash of the bytes as 16 hexadecimal digits. */
+export function fnvHex(bytes: Uint8Array): string {
+  const state: Fnv64 = { hi: offsetHi, lo: offsetLo };
+  fnvBytes(state, bytes, 0, bytes.length);
+  return [state.hi, state.lo].map((half) => half.toString(16).padStart(8, "0")).join("");
+}

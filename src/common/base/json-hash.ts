@@ -6,24 +6,28 @@
  * The hash has no secret. It only distinguishes a retry from a different request by the
  * same client, who gains nothing from a collision. Numbers are compared exactly, as decimals.
  */
+
 import { KiB } from "./constants/index.ts";
 import { fnvBytes, fnvStart } from "./fnv1a64.ts";
+import {
+  addEscape,
+  backslash,
+  closeBrace,
+  closeBracket,
+  colon,
+  comma,
+  minus,
+  nine,
+  openBrace,
+  openBracket,
+  quote,
+  zero,
+} from "./json-text.ts";
 
 /** The maximum nesting depth. Deeper values are compared byte by byte. */
 const depthMax = 512;
 
-const quote = 34;
-const backslash = 92;
-const comma = 44;
-const colon = 58;
-const minus = 45;
 const point = 46;
-const zero = 48;
-const nine = 57;
-const openBracket = 91;
-const closeBracket = 93;
-const openBrace = 123;
-const closeBrace = 125;
 
 /** The hash seed for each kind of value. */
 const tags = { text: 3, number: 5, list: 7, object: 11, true: 13, false: 17, null: 19 } as const;
@@ -50,7 +54,7 @@ export function* payloadDigest(
 ): Generator<undefined, number, undefined> {
   // A hasher takes longer to allocate than a short payload to hash, but cannot be shared across yields.
   const hasher = payload.length < sliceBytes ? shared : new JsonHasher();
-  hasher.start(payload, 0, payload.length);
+  hasher.start(payload);
   let hash = hasher.hashSlice(sliceBytes);
   for (; hash === undefined; hash = hasher.hashSlice(sliceBytes)) yield;
   if (hash !== null) return digestOf(hash.a, hash.b);
@@ -84,7 +88,6 @@ class JsonHasher {
   a = 0;
   b = 0;
   private bytes: Uint8Array = noBytes;
-  private from = 0;
   private to = 0;
   private at = 0;
   /** The OR of all bytes in strings. Elsewhere, JSON has only ASCII. */
@@ -98,11 +101,10 @@ class JsonHasher {
   private readonly keyB = new Int32Array(depthMax);
   private readonly isObject = new Uint8Array(depthMax);
 
-  start(bytes: Uint8Array, from: number, to: number): void {
+  start(bytes: Uint8Array): void {
     this.bytes = bytes;
-    this.from = from;
-    this.to = to;
-    this.at = from;
+    this.to = bytes.length;
+    this.at = 0;
     this.bits = 0;
     this.depth = 0;
   }
@@ -112,7 +114,7 @@ class JsonHasher {
     let isJson = false;
     try {
       if (!this.advance(sliceBytes)) return undefined;
-      isJson = this.bits < 128 || isUtf8(this.bytes.subarray(this.from, this.to));
+      isJson = this.bits < 128 || isUtf8(this.bytes);
     } catch (error) {
       if (error !== notJson) throw error;
     }
@@ -239,7 +241,8 @@ class JsonHasher {
       if (byte === backslash) {
         this.a = a;
         this.b = b;
-        at = this.escape(at);
+        at = addEscape(this, bytes, at, to);
+        if (at < 0) throw notJson;
         a = this.a;
         b = this.b;
         continue;
@@ -255,63 +258,9 @@ class JsonHasher {
     this.b = mixed(b ^ tags.text);
   }
 
-  /** Hashes the character that an escape sequence denotes, and returns the index after it. */
-  private escape(at: number): number {
-    const byte = this.byteAt(at + 1);
-    if (byte !== 117) {
-      const char = byte < 0 ? -1 : '"\\/bfnrt'.indexOf(String.fromCharCode(byte));
-      if (char < 0) throw notJson;
-      this.add('"\\/\b\f\n\r\t'.charCodeAt(char));
-      return at + 2;
-    }
-    const code = this.hex4(at + 2);
-    const isPair = code >> 10 === 0x36 && this.byteAt(at + 6) === backslash;
-    if (isPair && this.byteAt(at + 7) === 117) {
-      const low = this.hex4(at + 8);
-      if (low >> 10 === 0x37) {
-        this.addCode(0x10000 + ((code & 0x3ff) << 10) + (low & 0x3ff));
-        return at + 12;
-      }
-    }
-    this.addCode(code);
-    return at + 6;
-  }
-
-  private hex4(at: number): number {
-    let value = 0;
-    for (let i = at; i < at + 4; i++) {
-      const byte = this.byteAt(i);
-      const lower = byte | 32;
-      if (byte >= zero && byte <= nine) value = value * 16 + byte - zero;
-      else if (lower >= 97 && lower <= 102) value = value * 16 + lower - 87;
-      else throw notJson;
-    }
-    return value;
-  }
-
-  private add(byte: number): void {
+  add(byte: number): void {
     this.a = Math.imul(this.a ^ byte, 0x01000193);
     this.b = Math.imul(this.b + byte, 0x5bd1e995) ^ (this.b >>> 15);
-  }
-
-  /** Hashes a code point as the UTF-8 bytes that it would have unescaped. */
-  private addCode(code: number): void {
-    if (code < 0x80) {
-      this.add(code);
-      return;
-    }
-    if (code < 0x800) {
-      this.add(0xc0 | (code >> 6));
-    } else {
-      if (code < 0x10000) {
-        this.add(0xe0 | (code >> 12));
-      } else {
-        this.add(0xf0 | (code >> 18));
-        this.add(0x80 | ((code >> 12) & 63));
-      }
-      this.add(0x80 | ((code >> 6) & 63));
-    }
-    this.add(0x80 | (code & 63));
   }
 
   /** Hashes a number as its significant digits, its power of ten and its sign. */
@@ -357,12 +306,8 @@ class JsonHasher {
     const from = this.at;
     const to = this.digits();
     let value = 0;
-    for (let i = from; i < to && value < 1e9; i++) value = value * 10 + this.digit(i);
+    for (let i = from; i < to && value < 1e9; i++) value = value * 10 + this.byteAt(i) - zero;
     return sign === minus ? -value : value;
-  }
-
-  private digit(at: number): number {
-    return (this.bytes[at] as number) - zero;
   }
 
   /** Consumes one or more digits, and returns the index after them. */

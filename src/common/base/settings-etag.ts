@@ -2,7 +2,8 @@
  * Entity tags of queue settings and limits, for compare-and-set. A tag is a hash of the settings, so
  * it is the same on every shard and after a restore, and needs no row of its own.
  */
-import { fnvBytes, fnvStart } from "./fnv1a64.ts";
+
+import { fnvHex } from "./fnv1a64.ts";
 import { fieldsOfLimit, type LimitSettings } from "./limit-rules.ts";
 import { encodeQueueSettings } from "./task/queue-settings.ts";
 import type { TopicSettings } from "./topics.ts";
@@ -26,17 +27,10 @@ export function satisfies(tag: string, precondition: Precondition): boolean {
 /** Every queue has settings, even if they are empty. Internal ones do not affect the tag. */
 export function queueSettingsETag(stored: (TopicSettings & WebhookQueueSettings) | null): string {
   const { topic, secretGeneration, ...settings } = stored ?? {};
-  return etagOfBytes(encodeQueueSettings(settings));
+  return fnvHex(encodeQueueSettings(settings));
 }
 
 export function limitETag(settings: LimitSettings | null): string {
   if (settings === null) return absentETag;
-  return etagOfBytes(Buffer.from(Object.entries(fieldsOfLimit(settings)).sort().join()));
-}
-
-function etagOfBytes(bytes: Buffer): string {
-  const hash = { hi: 0, lo: 0 };
-  fnvStart(hash);
-  fnvBytes(hash, bytes, 0, bytes.length);
-  return [hash.hi, hash.lo].map((half) => (half >>> 0).toString(16).padStart(8, "0")).join("");
+  return fnvHex(Buffer.from(Object.entries(fieldsOfLimit(settings)).sort().join()));
 }

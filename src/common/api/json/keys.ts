@@ -4,6 +4,8 @@
  * fails the sender's own request.
  */
 
+import { addEscape, backslash } from "../../base/json-text.ts";
+
 const startB = 0x9e3779b9;
 const smallObject = 16;
 const keptKeys = 4096;
@@ -30,7 +32,10 @@ export class KeyHash {
     if (isEscaped) {
       this.a = a;
       this.b = b;
-      this.readEscaped(bytes, from, to);
+      for (let i = from; i < to; ) {
+        if (bytes[i] === backslash) i = addEscape(this, bytes, i, to);
+        else this.add(bytes[i++] as number);
+      }
       ({ a, b } = this);
     } else {
       for (let i = from; i < to; i++) {
@@ -43,58 +48,9 @@ export class KeyHash {
     this.b = b ^ (to > from ? b >>> 16 : 0);
   }
 
-  private add(byte: number): void {
+  add(byte: number): void {
     this.a = Math.imul(this.a ^ byte, 0x01000193);
     this.b = Math.imul(this.b + byte, 0x85ebca6b) ^ (this.b >>> 15);
-  }
-
-  private readEscaped(bytes: Uint8Array, from: number, to: number): void {
-    let i = from;
-    while (i < to) {
-      const byte = bytes[i] as number;
-      if (byte !== 92) {
-        this.add(byte);
-        i++;
-        continue;
-      }
-      const kind = bytes[i + 1] as number;
-      if (kind !== 117) {
-        this.add(escapedByte(kind));
-        i += 2;
-        continue;
-      }
-      let code = hex4(bytes, i + 2);
-      i += 6;
-      const isPair = code >> 10 === 0x36 && i + 6 <= to && bytes[i] === 92 && bytes[i + 1] === 117;
-      const low = isPair ? hex4(bytes, i + 2) : 0;
-      if (low >> 10 === 0x37) {
-        code = 0x10000 + ((code & 0x3ff) << 10) + (low & 0x3ff);
-        i += 6;
-      }
-      this.addCode(code);
-    }
-  }
-
-  /**
-   * Adds a code point as UTF-8, so that escaped and unescaped forms of a key have the same hash.
-   */
-  private addCode(code: number): void {
-    if (code < 0x80) {
-      this.add(code);
-      return;
-    }
-    if (code < 0x800) {
-      this.add(0xc0 | (code >> 6));
-    } else {
-      if (code < 0x10000) {
-        this.add(0xe0 | (code >> 12));
-      } else {
-        this.add(0xf0 | (code >> 18));
-        this.add(0x80 | ((code >> 12) & 63));
-      }
-      this.add(0x80 | ((code >> 6) & 63));
-    }
-    this.add(0x80 | (code & 63));
   }
 }
 
@@ -103,32 +59,6 @@ export function hashString(text: string, seed: number): KeyHash {
   const bytes = Buffer.from(text);
   hash.read(bytes, 0, bytes.length, seed, false);
   return hash;
-}
-
-function escapedByte(kind: number): number {
-  switch (kind) {
-    case 98:
-      return 8;
-    case 102:
-      return 12;
-    case 110:
-      return 10;
-    case 114:
-      return 13;
-    case 116:
-      return 9;
-    default:
-      return kind;
-  }
-}
-
-function hex4(bytes: Uint8Array, at: number): number {
-  let value = 0;
-  for (let i = at; i < at + 4; i++) {
-    const byte = bytes[i] as number;
-    value = value * 16 + (byte <= 57 ? byte - 48 : (byte | 32) - 87);
-  }
-  return value;
 }
 
 /**

@@ -17,20 +17,20 @@
 import { isUtf8 } from "node:buffer";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { cachedName } from "../../base/name-cache.ts";
-import { isDurationName, parseDuration } from "../../base/task/duration.ts";
-import { exceptionBounds } from "../../base/task/exception.ts";
 import {
   closeBrace,
   closeBracket,
-  JsonScanner,
   minus,
   nine,
   openBrace,
   openBracket,
   quote,
   zero,
-} from "./scanner.ts";
+} from "../../base/json-text.ts";
+import { cachedName } from "../../base/name-cache.ts";
+import { isDurationName, parseDuration } from "../../base/task/duration.ts";
+import { exceptionBounds } from "../../base/task/exception.ts";
+import { JsonScanner } from "./scanner.ts";
 
 /** A JSON text inside a larger buffer: bytes[from..to). */
 export interface RawJson {

@@ -5,19 +5,22 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import {
+  backslash,
+  closeBrace,
+  closeBracket,
+  colon,
+  comma,
+  hexValue,
+  minus,
+  nine,
+  openBrace,
+  openBracket,
+  quote,
+  shortEscapes,
+  zero,
+} from "../../base/json-text.ts";
 import { hashString, KeyHash, KeySet } from "./keys.ts";
-
-export const quote = 34;
-export const openBrace = 123;
-export const closeBrace = 125;
-export const openBracket = 91;
-export const closeBracket = 93;
-export const minus = 45;
-export const zero = 48;
-export const nine = 57;
-const backslash = 92;
-const comma = 44;
-const colon = 58;
 
 const noBytes = Buffer.alloc(0);
 
@@ -234,13 +237,8 @@ export class JsonScanner {
   /** Returns the offset after the escape sequence that starts at `at`. */
   private escapeEnd(at: number): number {
     const byte = at + 1 < this.end ? (this.bytes[at + 1] as number) : -1;
-    if (byte !== 117) {
-      // " \ / b f n r t
-      const isKnown =
-        byte === quote || byte === backslash || byte === 47 || byte === 98 || byte === 102;
-      if (isKnown || byte === 110 || byte === 114 || byte === 116) return at + 2;
-      this.unexpected(at + 1);
-    }
+    if (shortEscapes[byte]) return at + 2;
+    if (byte !== 117) this.unexpected(at + 1);
     for (let i = at + 2; i < at + 6; i++) {
       if (i >= this.end || hexValue(this.bytes[i] as number) < 0) this.unexpected(i);
     }
@@ -398,10 +396,4 @@ export class JsonScanner {
     }
     return path;
   }
-}
-
-function hexValue(byte: number): number {
-  if (byte >= zero && byte <= nine) return byte - zero;
-  const lower = byte | 32;
-  return lower >= 97 && lower <= 102 ? lower - 87 : -1;
 }

@@ -2,7 +2,8 @@
  * The results of a claimed task's dependencies in its workflow. They travel as an internal item of
  * the task's metadata (metadata.ts), and each edge converts them to its own format.
  */
-import { ByteReader, ByteWriter, DecodeError } from "../bytes.ts";
+import { ByteReader } from "../bytes.ts";
+import { encodeWith, enumOf, field, listOf, nullable, recordOf } from "../codec.ts";
 import { type TaskState, taskStates } from "./state.ts";
 
 export interface DependencyResult {
@@ -20,40 +21,22 @@ export interface DependencyResult {
   readonly isLeftOut: boolean;
 }
 
+const resultsCodec = listOf(
+  recordOf<DependencyResult>({
+    name: field.latin1,
+    taskId: field.latin1,
+    state: enumOf(taskStates),
+    result: nullable(field.sized),
+    error: field.utf8,
+    isLeftOut: field.bool,
+  }),
+);
+
 export function encodeDependencyResults(results: readonly DependencyResult[]): Buffer {
-  const out = new ByteWriter(256);
-  for (const { name, taskId, state, result, error, isLeftOut } of results) {
-    out.latin1(name);
-    out.latin1(taskId);
-    out.u8(taskStates.indexOf(state));
-    out.u8((isLeftOut ? 1 : 0) | (result ? 2 : 0));
-    if (result) out.sized(result);
-    out.utf8(error);
-  }
-  return out.finish();
+  return encodeWith(resultsCodec, results);
 }
 
 /** @throws DecodeError */
-export function decodeDependencyResults(bytes: Buffer): DependencyResult[] {
-  const input = new ByteReader(bytes);
-  const results: DependencyResult[] = [];
-  while (input.left > 0) {
-    const [name, taskId, state, flags] = [
-      input.latin1(),
-      input.latin1(),
-      taskStates[input.u8()],
-      input.u8(),
-    ];
-    if (!state) throw new DecodeError("unknown state in a dependency result");
-    const result = flags & 2 ? input.sized() : null;
-    results.push({
-      name,
-      taskId,
-      state,
-      result,
-      error: input.utf8(),
-      isLeftOut: (flags & 1) !== 0,
-    });
-  }
-  return results;
+export function decodeDependencyResults(bytes: Buffer): readonly DependencyResult[] {
+  return resultsCodec.read(new ByteReader(bytes));
 }

@@ -2,7 +2,8 @@
  * Decides which errors are the same: those with the same queue, class, innermost application frame,
  * and message apart from its numbers and ids. Status codes are compared.
  */
-import { fnvBytes, fnvStart } from "../../../common/base/fnv1a64.ts";
+
+import { fnvHex } from "../../../common/base/fnv1a64.ts";
 import type { ExceptionCause } from "../../../common/base/task/exception.ts";
 
 /** The characters of a message that are shown and compared. */
@@ -26,12 +27,7 @@ export function summarizeError(
   const shown = message.slice(0, messageChars);
   const location = locationOf(stack);
   const parts = Buffer.from(JSON.stringify([queue, type, location, normalize(shown)]));
-  const hash = { hi: 0, lo: 0 };
-  fnvStart(hash);
-  fnvBytes(hash, parts, 0, parts.length);
-  const hex = (word: number) => (word >>> 0).toString(16).padStart(8, "0");
-  const fingerprint = hex(hash.hi) + hex(hash.lo);
-  return { type, message: shown, location, fingerprint };
+  return { type, message: shown, location, fingerprint: fnvHex(parts) };
 }
 
 /** The text before a status code, as in `HTTP/1.1 404`, `"statusCode": 429` or `SMTP error 550`. */

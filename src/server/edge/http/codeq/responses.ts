@@ -5,15 +5,16 @@
  */
 import { KiB } from "../../../../common/base/constants/index.ts";
 import type { Slices } from "../../../../common/base/fair-scheduler.ts";
+import {
+  backslash,
+  closeBrace,
+  closeBracket,
+  comma,
+  openBrace,
+  openBracket,
+  quote,
+} from "../../../../common/base/json-text.ts";
 import type { Spelling, Spellings } from "./operations.ts";
-
-const quote = 34;
-const comma = 44;
-const backslash = 92;
-const openBracket = 91;
-const closeBracket = 93;
-const openBrace = 123;
-const closeBrace = 125;
 
 /** The length of text that one slice translates, in under a millisecond. */
 export const translationSliceChars = 64 * KiB;
