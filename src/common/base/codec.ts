@@ -2,7 +2,7 @@
  * Combinators for the binary formats of commands, results, rows and queries. The hot commands do not
  * use them.
  */
-import { type ByteReader, ByteWriter, DecodeError } from "./bytes.ts";
+import { ByteReader, ByteWriter, DecodeError } from "./bytes.ts";
 
 export interface Codec<T> {
   write(out: ByteWriter, value: T): void;
@@ -190,6 +190,11 @@ export function encodeWith<T>(codec: Codec<T>, value: T): Buffer {
   const out = new ByteWriter(1024);
   codec.write(out, value);
   return out.finish();
+}
+
+/** @throws DecodeError */
+export function decodeWith<T>(codec: Codec<T>, body: Buffer): T {
+  return codec.read(new ByteReader(body));
 }
 
 const scratch = new ByteWriter(512);

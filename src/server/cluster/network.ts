@@ -27,7 +27,7 @@ import {
 } from "./leadership-transfer.ts";
 import { MemberService } from "./member-service.ts";
 import type { LedShard, PlacementStore } from "./placement/cluster-map.ts";
-import { startPlacementController } from "./placement/controller.ts";
+import { PlacementController } from "./placement/controller.ts";
 import { type PeerMap, readTableFile, writeTableFile } from "./placement/peer-map.ts";
 import { Reconciler } from "./placement/reconciler.ts";
 import type { ReplicaHost } from "./placement/replica-host.ts";
@@ -217,7 +217,7 @@ export class Network {
     };
     const { repairMs, concurrentMoves, rejoin, hash } = options;
     const controller = { ...deps, map, store, leaderTerm, repairMs, concurrentMoves };
-    this.jobs.push(this.reconciler, startPlacementController(controller));
+    this.jobs.push(this.reconciler, new PlacementController(controller));
     const { calls } = this.view;
     if (this.isPrimary && (rejoin || hash))
       this.jobs.push(startRejoin({ ...deps, cluster, calls, rejoin }));

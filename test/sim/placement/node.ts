@@ -14,7 +14,7 @@ import type {
   NodeAnnouncement,
   PlacementStore,
 } from "../../../src/server/cluster/placement/cluster-map.ts";
-import { startPlacementController } from "../../../src/server/cluster/placement/controller.ts";
+import { PlacementController } from "../../../src/server/cluster/placement/controller.ts";
 import { Reconciler } from "../../../src/server/cluster/placement/reconciler.ts";
 import { ReplicaHost } from "../../../src/server/cluster/placement/replica-host.ts";
 import type { PlacementTable } from "../../../src/server/cluster/placement/table.ts";
@@ -94,7 +94,7 @@ export class SimProcess implements ClusterMap, PlacementStore {
     };
     const deps = { map: this, store: this, shards: this.shards, clock, timers, logger };
     const leaderTerm = () => (this.shards[0]?.leads ? this.shards[0].group.term : null);
-    startPlacementController({ ...deps, leaderTerm, repairMs, concurrentMoves });
+    new PlacementController({ ...deps, leaderTerm, repairMs, concurrentMoves });
     this.reconciler = new Reconciler({
       ...deps,
       isEligible: (id) => this.announcementOf(id)?.isDiskFull === false,

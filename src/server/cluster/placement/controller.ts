@@ -22,11 +22,7 @@ export interface PlacementControllerDeps extends Pick<Effects, "clock" | "timers
   readonly concurrentMoves: number;
 }
 
-export function startPlacementController(deps: PlacementControllerDeps): { stop(): void } {
-  return new PlacementController(deps);
-}
-
-class PlacementController {
+export class PlacementController {
   private readonly deps: PlacementControllerDeps;
   private readonly unsubscribe: () => void;
   private readonly unreachableSince = new Map<StoreId, number>();

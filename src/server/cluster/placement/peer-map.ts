@@ -4,7 +4,7 @@
  * costs one copy per node.
  */
 import type { StoreId } from "../../../common/base/brand.ts";
-import { ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
+import { decodeWith, encodeRow, field, listOf, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Logger, Timers } from "../../../common/base/effects.ts";
 import { nodeFrames } from "../../../engine/shard/replication/replica-frames.ts";
@@ -114,7 +114,7 @@ export class PeerMap implements ClusterMap {
       if (JSON.stringify(derived) !== JSON.stringify(before)) this.table = derived;
     }
     const own = { ...this.deps.status(), tableVersion: this.version };
-    const encoded = encodeAnnouncement(own);
+    const encoded = encodeRow(announcementCodec, own);
     const isNew = !encoded.equals(this.encoded);
     if (isNew) [this.own, this.encoded] = [own, encoded];
     this.exchange();
@@ -154,7 +154,7 @@ export class PeerMap implements ClusterMap {
     const peer = this.peers.get(from);
     if (!peer) return false;
     if (type === nodeFrames.announcement) {
-      peer.announcement = decodeAnnouncement(body);
+      peer.announcement = decodeWith(announcementCodec, body);
       this.update(true);
     } else if (type === nodeFrames.tableRequest) {
       if (this.table && this.version > 0) {
@@ -171,28 +171,14 @@ export class PeerMap implements ClusterMap {
   }
 }
 
-function encodeAnnouncement(announcement: NodeAnnouncement): Buffer {
-  const { tableVersion, zone, isDiskFull, led } = announcement;
-  const out = new ByteWriter(128);
-  out.varint(tableVersion);
-  out.utf8(zone);
-  out.u8(isDiskFull ? 1 : 0);
-  out.u16(led.length);
-  for (const { shard, term, reachedVersion } of led) {
-    for (const value of [shard, term, reachedVersion]) out.varint(value);
-  }
-  return out.finish();
-}
-
-/** @throws DecodeError */
-function decodeAnnouncement(body: Buffer): NodeAnnouncement {
-  const input = new ByteReader(body);
-  const [tableVersion, zone, flags] = [input.varint(), input.utf8(), input.u8()];
-  const led = Array.from({ length: input.u16() }, (): LedShard => {
-    return { shard: input.varint(), term: input.varint(), reachedVersion: input.varint() };
-  });
-  return { tableVersion, zone, isDiskFull: (flags & 1) !== 0, led };
-}
+const announcementCodec = recordOf<NodeAnnouncement>({
+  tableVersion: field.varint,
+  zone: field.utf8,
+  isDiskFull: field.bool,
+  led: listOf(
+    recordOf<LedShard>({ shard: field.varint, term: field.varint, reachedVersion: field.varint }),
+  ),
+});
 
 const fileName = "placement";
 const fileVersion = 1;
@@ -211,9 +197,9 @@ export function readTableFile(files: Files, root: string, logger?: Logger): Plac
   if (!files.existsSync(`${root}/${fileName}`)) return null;
   try {
     const table = readSealedFile(files, root, fileName, fileVersion, bytesMax) as PlacementTable;
-    const field = invalidFieldOf(table);
-    if (field === null) return table;
-    throw new StorageError("corrupt", `${root}/${fileName}: invalid ${field}`);
+    const invalid = invalidFieldOf(table);
+    if (invalid === null) return table;
+    throw new StorageError("corrupt", `${root}/${fileName}: invalid ${invalid}`);
   } catch (error) {
     if (!(error instanceof StorageError) || error.code !== "corrupt") throw error;
     logger?.warn("fetching the placement table from the cluster", { reason: error.message });

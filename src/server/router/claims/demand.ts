@@ -10,7 +10,7 @@ import { type Slices, scanInSlices } from "../../../common/base/fair-scheduler.t
 import type { PeerRequest, RpcCallback } from "../remote/rpc-client.ts";
 import type { ClaimRequest } from "../router.ts";
 import { tasksWantedBy } from "./wait-lists.ts";
-import { anyQueue } from "./work-source.ts";
+import { anyQueue, watchKey } from "./work-source.ts";
 
 export interface QueueDemand {
   /** The number of tasks that claims wait for, or have just waited for. */
@@ -64,15 +64,15 @@ type ReportRow = Report["queues"][number];
 /** The last report of another node. */
 interface PeerDemand {
   readonly atMs: number;
-  /** By `demandKey`. */
+  /** By `watchKey`. */
   readonly queues: ReadonlyMap<string, ReportRow>;
 }
 
 export class ClaimDemand {
   private readonly deps: DemandDeps;
-  /** By `demandKey`. */
+  /** By `watchKey`. */
   private readonly recent = new Map<string, Activity>();
-  /** The tasks of `addWaiting`, by `demandKey`. */
+  /** The tasks of `addWaiting`, by `watchKey`. */
   private readonly watching = new Map<string, number>();
   private readonly peers = new Map<string, PeerDemand>();
   /** This node's last report. */
@@ -93,7 +93,7 @@ export class ClaimDemand {
     const nowMs = this.deps.nowMs();
     for (const queue of queues ?? [anyQueue]) {
       if (!this.deps.hasLimits(tenant, queue)) continue;
-      const key = demandKey(tenant, queue);
+      const key = watchKey({ tenant, queue });
       let activity = this.recent.get(key);
       if (!activity) {
         activity = { claimedMs: 0, missed: 0, missedUntilMs: 0, waited: 0, waitedUntilMs: 0 };
@@ -114,7 +114,7 @@ export class ClaimDemand {
    * @returns a function to call once when the wait ends, with whether the worker will now claim
    */
   addWaiting(tenant: string, queue: string, count: number): (isClaimable: boolean) => void {
-    const [key, request] = [demandKey(tenant, queue), { tenant, queues: [queue], count }];
+    const [key, request] = [watchKey({ tenant, queue }), { tenant, queues: [queue], count }];
     this.record(request, "arrived");
     this.watching.set(key, (this.watching.get(key) ?? 0) + count);
     return (isClaimable) => {
@@ -140,7 +140,7 @@ export class ClaimDemand {
       waiting += here.waiting;
       idleMs = Math.min(idleMs, here.idleMs);
       for (const { atMs, queues } of this.peers.values()) {
-        const there = nowMs - atMs < reportMs && queues.get(demandKey(tenant, name));
+        const there = nowMs - atMs < reportMs && queues.get(watchKey({ tenant, queue: name }));
         if (!there) continue;
         waiting += there[1];
         idleMs = Math.min(idleMs, there[2] + nowMs - atMs);
@@ -150,7 +150,7 @@ export class ClaimDemand {
   }
 
   private local(tenant: string, queue: string, nowMs: number, countsWaited: boolean): QueueDemand {
-    const key = demandKey(tenant, queue);
+    const key = watchKey({ tenant, queue });
     let waiting = this.deps.waitingFor(tenant, queue) + (this.watching.get(key) ?? 0);
     const activity = this.recent.get(key);
     const claimedMs = waiting > 0 ? nowMs : (activity?.claimedMs ?? Number.NEGATIVE_INFINITY);
@@ -184,7 +184,8 @@ export class ClaimDemand {
     const found: [string, number, number][] = [];
     yield* scanInSlices(namesOf(queues), ([tenant, name]) => {
       const { waiting, idleMs } = this.local(tenant, name, this.deps.nowMs(), true);
-      if (idleMs <= rememberMs) found.push([demandKey(tenant, name), waiting, Math.ceil(idleMs)]);
+      if (idleMs <= rememberMs)
+        found.push([watchKey({ tenant, queue: name }), waiting, Math.ceil(idleMs)]);
     });
     const wasEmpty = !this.own?.queues.length;
     found.sort((a, b) => a[2] - b[2]);
@@ -241,8 +242,4 @@ function* namesOf(queues: ReadonlyMap<string, ReadonlySet<string>>): Iterable<[s
     yield [tenant, anyQueue];
     for (const name of names) yield [tenant, name];
   }
-}
-
-function demandKey(tenant: string, queue: string): string {
-  return `${tenant}\0${queue}`;
 }

@@ -479,11 +479,6 @@ export class Waiters implements WaiterOwner {
     this.turns.retry();
   }
 
-  /** Ends the reservation of a claim whose command has completed. */
-  private returned(waiter: Waiter): void {
-    this.unreserve(waiter.queue as WorkQueue, waiter.count);
-  }
-
   private unreserve(queue: WorkQueue, count: number): void {
     const left = (this.reserved.get(queue) ?? 0) - count;
     if (left > 0) this.reserved.set(queue, left);
@@ -493,7 +488,7 @@ export class Waiters implements WaiterOwner {
   claimed(waiter: Waiter, result: CommandResult): void {
     const shard = waiter.source as Shard;
     const queue = waiter.queue as WorkQueue;
-    this.returned(waiter);
+    this.unreserve(queue, waiter.count);
     if (result.kind === "claimed" && result.count > 0) {
       this.collect(waiter, shard, result.grants);
     } else if (result.kind === "claimed" && result.suspectQueue !== undefined) {
@@ -576,7 +571,7 @@ export class Waiters implements WaiterOwner {
   claimFailed(waiter: Waiter, error: QueueError): void {
     const source = waiter.source as WorkSource;
     const queue = waiter.queue as WorkQueue;
-    this.returned(waiter);
+    this.unreserve(queue, waiter.count);
     if (error.code === "no_leader" || error.code === "not_leader") {
       this.backOff(source);
       this.retry(waiter, { kind: "failed", error });

@@ -8,12 +8,13 @@
  */
 import type { StoreId } from "../../../common/base/brand.ts";
 import { DecodeError } from "../../../common/base/bytes.ts";
+import { decodeWith, encodeJson } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { type Effects, oncePerIteration, type TimerHandle } from "../../../common/base/effects.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
 import type { LeaseCancellation } from "../router.ts";
 import type { PeerFrames, PeerReceiver } from "../shard-routes.ts";
-import { decodeOffers, decodeWork, workFrames } from "./work-frames.ts";
+import { offersCodec, workCodec, workFrames } from "./work-frames.ts";
 import { WorkPublisher } from "./work-publisher.ts";
 import { WorkRoutes, type WorkRoutesDeps } from "./work-routes.ts";
 import type { WorkQueue, WorkSource } from "./work-source.ts";
@@ -109,8 +110,8 @@ export class WorkExchange implements PeerReceiver {
   private sendNotices(): void {
     for (const [peer, pending] of this.notices) {
       while (pending.length > 0) {
-        const json = JSON.stringify(pending.splice(0, constants.watchFrameQueues));
-        this.deps.send(peer, workFrames.canceled, [Buffer.from(json)]);
+        const some = pending.splice(0, constants.watchFrameQueues);
+        this.deps.send(peer, workFrames.canceled, [encodeJson(some)]);
       }
     }
     this.notices.clear();
@@ -132,9 +133,10 @@ export class WorkExchange implements PeerReceiver {
   frame(from: StoreId, type: number, body: Buffer): void {
     const { publisher, subscriber, deps } = this;
     if (type === workFrames.watch) publisher.handleWatch(from, body);
-    else if (type === workFrames.shardWork) subscriber.handleReport(from, decodeWork(body));
+    else if (type === workFrames.shardWork)
+      subscriber.handleReport(from, decodeWith(workCodec, body));
     else if (type === workFrames.offers) {
-      for (const offer of decodeOffers(body)) publisher.directory.offer(from, offer);
+      for (const offer of decodeWith(offersCodec, body)) publisher.directory.offer(from, offer);
     } else {
       for (const [shard, notice] of decodeNotices(body))
         if (!deps.shards[shard]) deps.canceled(notice);

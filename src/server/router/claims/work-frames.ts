@@ -4,7 +4,7 @@
  *
  *   watch      varint poll number (0: none), added queues, dropped queues
  *   shardWork  answered poll numbers; for each queue its name, the shards to which the directory
- *              refers, and for each shard with work its number, ten counts of ready tasks, the
+ *              refers, and for each shard with work its number, its ready tasks by priority, the
  *              number of active keys, and whether it is limited
  *   offers     for each queue its name, a shard of the sender, and its top priority + 1 (0: no work)
  *   canceled   the JSON `[[shard, LeaseCancellation]]`
@@ -12,7 +12,7 @@
  * A queue is a tenant and a name, with "" for any queue. Each list starts with its length as a
  * varint.
  */
-import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { field, listOf, recordOf } from "../../../common/base/codec.ts";
 import type { ShardWork, WatchedQueue } from "./work-source.ts";
 
 /** Frame types. They share their number space with server/router/remote/rpc-client.ts. */
@@ -51,94 +51,34 @@ export interface WorkOffer extends WatchedQueue {
   readonly priority: number;
 }
 
-const noWork = { ready: new Array<number>(10).fill(0), keyCount: 0 };
+const queueFields = { tenant: field.latin1, queue: field.latin1 };
+const queues = listOf(recordOf<WatchedQueue>(queueFields));
+const numbers = listOf(field.varint);
 
-export function encodeWatch({ poll, added, dropped }: WatchFrame): Buffer {
-  const out = new ByteWriter(32 * (added.length + dropped.length) + 16);
-  out.varint(poll);
-  writeQueues(out, added);
-  writeQueues(out, dropped);
-  return out.finish();
-}
+export const watchCodec = recordOf<WatchFrame>({
+  poll: field.varint,
+  added: queues,
+  dropped: queues,
+});
 
-/** @throws DecodeError */
-export function decodeWatch(body: Buffer): WatchFrame {
-  const input = new ByteReader(body);
-  const read = () => readList(input, () => readQueue(input));
-  return { poll: input.varint(), added: read(), dropped: read() };
-}
+const shardWork = recordOf<ShardWork>({
+  shard: field.varint,
+  ready: numbers,
+  keyCount: field.varint,
+  isLimited: field.bool,
+});
 
-export function encodeWork({ completedPolls, reports }: WorkFrame): Buffer {
-  const out = new ByteWriter(64 * reports.length + 16);
-  writeNumbers(out, completedPolls);
-  writeQueues(out, reports, ({ referrals, shards }) => {
-    writeNumbers(out, referrals);
-    out.varint(shards.length);
-    for (const { shard, ready, keyCount, isLimited } of shards) {
-      for (const value of [shard, ...ready, keyCount, Number(isLimited)]) out.varint(value);
-    }
-  });
-  return out.finish();
-}
+export const workCodec = recordOf<WorkFrame>({
+  completedPolls: numbers,
+  reports: listOf(
+    recordOf<WorkReport>({ ...queueFields, referrals: numbers, shards: listOf(shardWork) }),
+  ),
+});
 
-/** @throws DecodeError */
-export function decodeWork(body: Buffer): WorkFrame {
-  const input = new ByteReader(body);
-  const next = () => input.varint();
-  const readShard = (): ShardWork => {
-    const [shard, ready] = [next(), noWork.ready.map(next)];
-    return { shard, ready, keyCount: next(), isLimited: next() > 0 };
-  };
-  const completedPolls = readList(input, next);
-  const reports = readList(input, () => ({
-    ...readQueue(input),
-    referrals: readList(input, next),
-    shards: readList(input, readShard),
-  }));
-  return { completedPolls, reports };
-}
-
-export function encodeOffers(offers: readonly WorkOffer[]): Buffer {
-  const out = new ByteWriter(32 * offers.length + 8);
-  writeQueues(out, offers, ({ shard, priority }) => {
-    out.varint(shard);
-    out.varint(priority + 1);
-  });
-  return out.finish();
-}
-
-/** @throws DecodeError */
-export function decodeOffers(body: Buffer): WorkOffer[] {
-  const input = new ByteReader(body);
-  return readList(input, () => {
-    return { ...readQueue(input), shard: input.varint(), priority: input.varint() - 1 };
-  });
-}
-
-function writeNumbers(out: ByteWriter, values: readonly number[]): void {
-  out.varint(values.length);
-  for (const value of values) out.varint(value);
-}
-
-function writeQueues<T extends WatchedQueue>(
-  out: ByteWriter,
-  items: readonly T[],
-  writeRest?: (item: T) => void,
-): void {
-  out.varint(items.length);
-  for (const item of items) {
-    out.latin1(item.tenant);
-    out.latin1(item.queue);
-    writeRest?.(item);
-  }
-}
-
-function readQueue(input: ByteReader): WatchedQueue {
-  return { tenant: input.latin1(), queue: input.latin1() };
-}
-
-function readList<T>(input: ByteReader, read: () => T): T[] {
-  const count = input.varint();
-  if (count > input.left) throw new DecodeError(`${count} items`);
-  return Array.from({ length: count }, read);
-}
+export const offersCodec = listOf(
+  recordOf<WorkOffer>({
+    ...queueFields,
+    shard: field.varint,
+    priority: { write: (out, value) => out.varint(value + 1), read: (input) => input.varint() - 1 },
+  }),
+);

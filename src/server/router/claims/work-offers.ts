@@ -1,9 +1,10 @@
 /** Keeps the directories (work-directory.ts) informed of the queues in which this node has work. */
 import type { StoreId } from "../../../common/base/brand.ts";
+import { encodeWith } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { oncePerIteration, type TimerHandle, type Timers } from "../../../common/base/effects.ts";
 import type { PeerFrames } from "../shard-routes.ts";
-import { encodeOffers, type WorkOffer, workFrames } from "./work-frames.ts";
+import { offersCodec, type WorkOffer, workFrames } from "./work-frames.ts";
 import type { WorkRoutes } from "./work-routes.ts";
 import { type ShardWork, type WatchedQueue, watchKey } from "./work-source.ts";
 
@@ -61,7 +62,7 @@ export class WorkOffers {
     }
     for (const [to, offers] of this.unsent) {
       const some = [...offers.values()].slice(0, constants.watchFrameQueues);
-      if (!link.send(to, workFrames.offers, [encodeOffers(some)])) continue;
+      if (!link.send(to, workFrames.offers, [encodeWith(offersCodec, some)])) continue;
       for (const offer of some) offers.delete(watchKey(offer));
       if (offers.size === 0) this.unsent.delete(to);
     }

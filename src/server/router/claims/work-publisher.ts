@@ -4,6 +4,7 @@
  * after each remote claim. The changes of one event-loop iteration share one frame per node.
  */
 import type { StoreId } from "../../../common/base/brand.ts";
+import { decodeWith, encodeWith } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { oncePerIteration, type Timers } from "../../../common/base/effects.ts";
 import type { ClaimCommand } from "../../../engine/queue/command.ts";
@@ -11,7 +12,7 @@ import type { TenantQueues } from "../../../engine/shard/queries/queue-counts.ts
 import type { Shard } from "../../../engine/shard/shard-port.ts";
 import type { PeerFrames } from "../shard-routes.ts";
 import { WorkDirectory } from "./work-directory.ts";
-import { decodeWatch, encodeWork, workFrames } from "./work-frames.ts";
+import { watchCodec, workCodec, workFrames } from "./work-frames.ts";
 import { WorkOffers } from "./work-offers.ts";
 import type { WorkRoutes } from "./work-routes.ts";
 import { anyQueue, type ShardWork, type WatchedQueue, type WorkQueue } from "./work-source.ts";
@@ -69,7 +70,7 @@ export class WorkPublisher {
    * @throws DecodeError
    */
   handleWatch(from: StoreId, body: Buffer): void {
-    const { poll, added, dropped } = decodeWatch(body);
+    const { poll, added, dropped } = decodeWith(watchCodec, body);
     const listener = this.listenerOf(from);
     for (const queue of added) this.add(listener, queue);
     for (const queue of dropped) this.remove(listener, queue);
@@ -164,7 +165,7 @@ export class WorkPublisher {
         return { ...queue, referrals, shards: this.workOf(queue) };
       });
       const isLast = reports.length < limit;
-      const body = encodeWork({ completedPolls: isLast ? listener.polls : [], reports });
+      const body = encodeWith(workCodec, { completedPolls: isLast ? listener.polls : [], reports });
       if (!link.send(listener.storeId, workFrames.shardWork, [body])) return false;
       for (const { tenant, queue } of some) forget(listener.dirty, tenant, queue);
       if (!isLast) continue;

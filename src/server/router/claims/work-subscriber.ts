@@ -4,10 +4,11 @@
  * worker finds a current report.
  */
 import { type StoreId, toShardId } from "../../../common/base/brand.ts";
+import { encodeWith } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { type Effects, oncePerIteration, type TimerHandle } from "../../../common/base/effects.ts";
 import type { PeerFrames } from "../shard-routes.ts";
-import { encodeWatch, type WorkFrame, workFrames } from "./work-frames.ts";
+import { type WorkFrame, watchCodec, workFrames } from "./work-frames.ts";
 import type { WorkRoutes } from "./work-routes.ts";
 import {
   anyQueue,
@@ -231,7 +232,7 @@ export class WorkSubscriber implements RemoteWork {
     while (added.size + dropped.size > 0) {
       const some = [...added].slice(0, constants.watchFrameQueues);
       const gone = [...dropped.values()].slice(0, constants.watchFrameQueues);
-      const body = encodeWatch({ poll: 0, added: some, dropped: gone });
+      const body = encodeWith(watchCodec, { poll: 0, added: some, dropped: gone });
       if (!this.deps.link.send(storeId, workFrames.watch, [body])) return false;
       for (const watch of some) added.delete(watch);
       for (const watch of gone) dropped.delete(watchKey(watch));
@@ -248,7 +249,7 @@ export class WorkSubscriber implements RemoteWork {
       }
     }
     for (const [storeId, added] of due) {
-      const body = encodeWatch({ poll: number, added, dropped: [] });
+      const body = encodeWith(watchCodec, { poll: number, added, dropped: [] });
       asked.set(storeId, this.deps.link.send(storeId, workFrames.watch, [body]));
     }
     if (![...asked.values()].includes(true)) this.end(number);

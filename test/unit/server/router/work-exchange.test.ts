@@ -2,12 +2,13 @@
 import assert from "node:assert/strict";
 import { beforeEach, describe, test } from "node:test";
 import { type StoreId, toStoreId } from "../../../../src/common/base/brand.ts";
+import { decodeWith, encodeWith } from "../../../../src/common/base/codec.ts";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import type { ClaimCommand } from "../../../../src/engine/queue/command.ts";
 import { WorkExchange } from "../../../../src/server/router/claims/work-exchange.ts";
 import {
-  decodeWork,
-  encodeWatch,
+  watchCodec,
+  workCodec,
   workFrames,
 } from "../../../../src/server/router/claims/work-frames.ts";
 import {
@@ -290,7 +291,7 @@ test("the number of queues that a node can make another one watch is limited", a
   const queues = (from: number) =>
     Array.from({ length: 1000 }, (_, i) => ({ tenant: "t", queue: `q${from + i}` }));
   for (let from = 0; from <= constants.watchedQueues; from += 1000) {
-    const body = encodeWatch({ poll: 0, added: queues(from), dropped: [] });
+    const body = encodeWith(watchCodec, { poll: 0, added: queues(from), dropped: [] });
     b.exchange.frame(a.storeId, workFrames.watch, body);
   }
   await new Promise((resolve) => setImmediate(resolve));
@@ -298,6 +299,8 @@ test("the number of queues that a node can make another one watch is limited", a
   spare(b, `q${constants.watchedQueues - 1}`, 1);
   spare(b, `q${constants.watchedQueues}`, 1);
   await new Promise((resolve) => setImmediate(resolve));
-  const reported = b.sent.flatMap(({ body }) => decodeWork(body).reports.map(({ queue }) => queue));
+  const reported = b.sent.flatMap(({ body }) =>
+    decodeWith(workCodec, body).reports.map(({ queue }) => queue),
+  );
   assert.deepEqual(reported, [`q${constants.watchedQueues - 1}`]);
 });

@@ -6,7 +6,7 @@ import type {
   ClusterMap,
   PlacementStore,
 } from "../../../../../src/server/cluster/placement/cluster-map.ts";
-import { startPlacementController } from "../../../../../src/server/cluster/placement/controller.ts";
+import { PlacementController } from "../../../../../src/server/cluster/placement/controller.ts";
 import {
   addNode,
   editTable,
@@ -40,7 +40,7 @@ class ControlledCluster implements ClusterMap, PlacementStore {
     this.model.table = { ...this.model.table, version: 0 };
     const clock = new ProcessTime(new MachineClock(this.time, 0, 1));
     const deps = { map: this, store: this, clock, timers: clock, logger, repairMs };
-    startPlacementController({ ...deps, leaderTerm: () => this.term, concurrentMoves: 4 });
+    new PlacementController({ ...deps, leaderTerm: () => this.term, concurrentMoves: 4 });
   }
 
   get table(): PlacementTable {
