@@ -77,41 +77,47 @@ export function encodeCreateAcks(frame: CreateFrame, columns: CreateColumns, at 
  * Encodes acks incrementally, because a 1 MB frame can hold half a million items. Their acks may
  * need several messages.
  */
-abstract class AckWriter {
-  private readonly count: number;
+abstract class AckWriter<
+  Frame extends CreateFrame | SettleFrame,
+  Columns extends CreateColumns | SettleColumns,
+> {
+  protected readonly frame: Frame;
+  protected readonly columns: Columns;
+  /** The index of the frame's first item in the columns. */
+  private readonly from: number;
   private readonly arm: number;
-  private readonly isBatch: boolean;
   private writer: ByteWriter | null = null;
   private next = 0;
   /** The number of rejected items so far. */
   protected rejected = 0;
 
-  constructor(count: number, arm: number, isBatch: boolean) {
-    this.count = count;
-    this.isBatch = isBatch;
+  constructor(frame: Frame, columns: Columns, from: number, arm: number) {
+    this.frame = frame;
+    this.columns = columns;
+    this.from = from;
     this.arm = arm;
   }
 
-  protected abstract isOk(item: number): boolean;
-  protected abstract put(writer: ByteWriter, item: number): void;
+  /** Writes the ack of an item, whose result has the index `at` in the columns. */
+  protected abstract put(writer: ByteWriter, item: number, at: number): void;
 
   /** Writes the acks of the next `count` items. @returns whether all are written */
   write(count: number): boolean {
     const writer = this.open();
-    if (!this.isBatch) {
-      this.put(writer, 0);
+    if (this.frame.kind !== "create_batch" && this.frame.kind !== "result_batch") {
+      this.put(writer, 0, this.from);
       return true;
     }
-    const to = Math.min(this.count, this.next + count);
+    const to = Math.min(this.frame.count, this.next + count);
     for (; this.next < to; this.next++) {
-      const isOk = this.isOk(this.next);
+      const isOk = this.columns.codes[this.from + this.next] === 0;
       if (!isOk) this.rejected++;
       const lengthBytes = isOk ? 1 : 2;
       const itemFrom = openItem(writer, lengthBytes);
-      this.put(writer, this.next);
+      this.put(writer, this.next, this.from + this.next);
       closeItem(writer, itemFrom, lengthBytes);
     }
-    return this.next === this.count;
+    return this.next === this.frame.count;
   }
 
   /** Whether the message must be taken before more acks are written. */
@@ -127,61 +133,36 @@ abstract class AckWriter {
   }
 
   private open(): ByteWriter {
-    const bytes = (this.count - this.next) * (createAckBytes + 2) + 32;
+    const bytes = (this.frame.count - this.next) * (createAckBytes + 2) + 32;
     this.writer ??= frameWriter(Math.min(bytes, constants.claimGrpcBytes));
     return this.writer;
   }
 }
 
-export class CreateAckWriter extends AckWriter {
-  private readonly frame: CreateFrame;
-  private readonly columns: CreateColumns;
-  private readonly from: number;
-
+export class CreateAckWriter extends AckWriter<CreateFrame, CreateColumns> {
   constructor(frame: CreateFrame, columns: CreateColumns, from = 0) {
-    super(
-      frame.count,
-      frame.kind === "create" ? ackArms.create : ackArms.createBatch,
-      frame.kind !== "create",
-    );
-    this.frame = frame;
-    this.columns = columns;
-    this.from = from;
+    super(frame, columns, from, frame.kind === "create" ? ackArms.create : ackArms.createBatch);
   }
 
-  protected isOk(item: number): boolean {
-    return this.columns.codes[this.from + item] === 0;
+  protected put(writer: ByteWriter, item: number, at: number): void {
+    const { frame, columns } = this;
+    writer.reserve(createAckBytes);
+    putSeq(writer, frame.buffer, frame.seqAt[item] as number);
+    if (columns.codes[at] !== 0) {
+      putFailure(writer, columns.error(at), 4, this.rejected);
+      return;
+    }
+    const out = writer.buffer;
+    let to = writer.length;
+    out[to++] = 16;
+    out[to++] = 1;
+    out[to++] = 26;
+    out[to++] = 36;
+    writeTaskIdAscii(columns.ids, at * 16, out, to);
+    writer.length = to + 36;
+    if (columns.duplicates[at] === 1) putNumberField(writer, 22, 1);
+    if (columns.outcomes) putTextField(writer, 23, columns.outcomes[at] ?? "");
   }
-
-  protected put(writer: ByteWriter, item: number): void {
-    putCreateAck(writer, this.frame, item, this.columns, this.from + item, this.rejected);
-  }
-}
-
-function putCreateAck(
-  writer: ByteWriter,
-  frame: CreateFrame,
-  item: number,
-  columns: CreateColumns,
-  at: number,
-  rejected = 0,
-): void {
-  writer.reserve(createAckBytes);
-  putSeq(writer, frame.buffer, frame.seqAt[item] as number);
-  if (columns.codes[at] !== 0) {
-    putFailure(writer, columns.error(at), 4, rejected);
-    return;
-  }
-  const out = writer.buffer;
-  let to = writer.length;
-  out[to++] = 16;
-  out[to++] = 1;
-  out[to++] = 26;
-  out[to++] = 36;
-  writeTaskIdAscii(columns.ids, at * 16, out, to);
-  writer.length = to + 36;
-  if (columns.duplicates[at] === 1) putNumberField(writer, 22, 1);
-  if (columns.outcomes) putTextField(writer, 23, columns.outcomes[at] ?? "");
 }
 
 /** Copies the raw varint. An absent seq is 0, which does not need to be echoed. */
@@ -207,72 +188,42 @@ export function encodeSettleAcks(frame: SettleFrame, columns: SettleColumns, at 
   return acks.take();
 }
 
-export class SettleAckWriter extends AckWriter {
-  private readonly frame: SettleFrame;
-  private readonly columns: SettleColumns;
-  private readonly from: number;
-
+export class SettleAckWriter extends AckWriter<SettleFrame, SettleColumns> {
   constructor(frame: SettleFrame, columns: SettleColumns, from = 0) {
-    const { count, kind } = frame;
-    const isBatch = kind === "result_batch";
-    super(
-      count,
-      isBatch ? ackArms.resultBatch : ackArms[kind === "release" ? "abandon" : kind],
-      isBatch,
-    );
-    this.frame = frame;
-    this.columns = columns;
-    this.from = from;
+    const kind = frame.kind === "release" ? "abandon" : frame.kind;
+    super(frame, columns, from, kind === "result_batch" ? ackArms.resultBatch : ackArms[kind]);
   }
 
-  protected isOk(item: number): boolean {
-    return this.columns.codes[this.from + item] === 0;
-  }
-
-  protected put(writer: ByteWriter, item: number): void {
-    putSettleAck(writer, this.frame, item, this.columns, this.from + item, this.rejected);
-  }
-}
-
-function putSettleAck(
-  writer: ByteWriter,
-  frame: SettleFrame,
-  item: number,
-  columns: SettleColumns,
-  at: number,
-  rejected = 0,
-): void {
-  putTaskIdEcho(writer, frame, item);
-  if (columns.codes[at] !== 0) {
-    putFailure(writer, columns.error(at), 3, rejected);
+  protected put(writer: ByteWriter, item: number, at: number): void {
+    const { frame, columns } = this;
+    putTaskIdEcho(writer, frame, item);
+    if (columns.codes[at] !== 0) {
+      putFailure(writer, columns.error(at), 3, this.rejected);
+      putNumberField(writer, 23, frame.leaseTokens[item] as number);
+      return;
+    }
+    writer.u8(16);
+    writer.u8(1);
+    // Result acks are the hot path and omit the lease token: a task has only one result, so the ack
+    // cannot be mistaken for that of another claim.
+    if (frame.kind === "result" || frame.kind === "result_batch") return;
     putNumberField(writer, 23, frame.leaseTokens[item] as number);
-    return;
+    const time = columns.times[at] as number;
+    if (frame.kind === "heartbeat") putNumberField(writer, 22, time);
+    if (frame.kind !== "nack") return;
+    putNumberField(writer, 4, Math.ceil(time / 1000));
+    putNumberField(writer, 5, columns.exhausted[at] as number);
+    putNumberField(writer, 22, time);
   }
-  writer.u8(16);
-  writer.u8(1);
-  // Result acks are the hot path and omit the lease token: a task has only one result, so the ack
-  // cannot be mistaken for that of another claim.
-  if (frame.kind === "result" || frame.kind === "result_batch") return;
-  putNumberField(writer, 23, frame.leaseTokens[item] as number);
-  const time = columns.times[at] as number;
-  if (frame.kind === "heartbeat") putNumberField(writer, 22, time);
-  if (frame.kind !== "nack") return;
-  putNumberField(writer, 4, Math.ceil(time / 1000));
-  putNumberField(writer, 5, columns.exhausted[at] as number);
-  putNumberField(writer, 22, time);
 }
 
 function putTaskIdEcho(writer: ByteWriter, frame: SettleFrame, item: number): void {
   const from = frame.idFrom[item] as number;
   const size = (frame.idTo[item] as number) - from;
   if (size === 0 || size > echoBytesMax) return;
-  writer.reserve(size + 3);
   writer.u8(10);
   writer.varint(size);
-  const out = writer.buffer;
-  const to = writer.length;
-  for (let i = 0; i < size; i++) out[to + i] = frame.buffer[from + i] as number;
-  writer.length = to + size;
+  writer.range(frame.buffer, from, from + size);
 }
 
 /**

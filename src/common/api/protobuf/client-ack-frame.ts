@@ -18,26 +18,46 @@ const seqTag = 8;
 class AckFrame {
   readonly count: number;
   readonly areAllOk: boolean;
-  protected readonly firstSeq: number;
+  /** Sequence number of the first ack of a create; otherwise 0. */
+  readonly firstSeq: number;
   protected readonly buffer: Buffer;
   protected readonly arm: Arm;
 
   /** @throws DecodeError if the event is malformed */
   constructor(buffer: Buffer, arm: Arm) {
-    const summary = summarize(buffer, arm);
     this.buffer = buffer;
     this.arm = arm;
-    this.count = summary.count;
-    this.firstSeq = summary.firstSeq;
-    this.areAllOk = summary.ok === summary.count;
+    const reader = new WireReader(buffer, arm.from, arm.to);
+    let count = 0;
+    let ok = 0;
+    let firstSeq = 0;
+    while (reader.at < arm.to) {
+      reader.end = arm.to;
+      const outer = reader.varint();
+      if (outer !== sizedTag(1)) {
+        reader.skip(outer);
+        continue;
+      }
+      reader.end = reader.span();
+      count++;
+      let isOk = false;
+      while (reader.at < reader.end) {
+        const tag = reader.varint();
+        if (tag === okTag) isOk = reader.bool();
+        else if (tag === seqTag && count === 1) firstSeq = reader.varint();
+        else reader.skip(tag);
+      }
+      if (isOk) ok++;
+    }
+    this.count = count;
+    this.firstSeq = firstSeq;
+    this.areAllOk = ok === count;
   }
 }
 
 /** A `create_ack_batch` event. */
 export class CreateAckFrame extends AckFrame {
   readonly kind = "create_acks";
-  /** Sequence number of the first ack, or 0 if the batch is empty. */
-  declare readonly firstSeq: number;
   private decoded: CreateAcks | null = null;
 
   /** Decodes every ack, once. @throws DecodeError if an ack is malformed */
@@ -55,30 +75,4 @@ export class ResultAckFrame extends AckFrame {
   decode(): SettleAcks {
     return decodeSettleAcks(this.buffer, this.arm);
   }
-}
-
-function summarize(buffer: Buffer, arm: Arm) {
-  const reader = new WireReader(buffer, arm.from, arm.to);
-  let count = 0;
-  let ok = 0;
-  let firstSeq = 0;
-  while (reader.at < arm.to) {
-    reader.end = arm.to;
-    const outer = reader.varint();
-    if (outer !== sizedTag(1)) {
-      reader.skip(outer);
-      continue;
-    }
-    reader.end = reader.span();
-    count++;
-    let isOk = false;
-    while (reader.at < reader.end) {
-      const tag = reader.varint();
-      if (tag === okTag) isOk = reader.bool();
-      else if (tag === seqTag && count === 1) firstSeq = reader.varint();
-      else reader.skip(tag);
-    }
-    if (isOk) ok++;
-  }
-  return { count, ok, firstSeq };
 }

@@ -9,6 +9,7 @@ import { settleArms } from "./settle-coder.ts";
 import { decodeTasks, type ReceivedTask } from "./task-coder.ts";
 import {
   type Arm,
+  copyBytes,
   countItems,
   putVarint,
   sizedTag,
@@ -130,12 +131,10 @@ export function encodeCompletions(frame: TaskFrame): Buffer {
     out[at++] = sizedTag(1);
     out[at++] = idBytes;
     const from = idFrom[i] as number;
-    for (let k = 0; k < idBytes; k++) out[at + k] = buffer[from + k] as number;
-    at += idBytes;
+    at = copyBytes(buffer, from, from + idBytes, out, at);
     out[at++] = sizedTag(2);
     out[at++] = completed.length;
-    for (let k = 0; k < completed.length; k++) out[at + k] = completed[k] as number;
-    at += completed.length;
+    at = copyBytes(completed, 0, completed.length, out, at);
     at = putVarint(out, at, leaseTokenTag);
     at = putVarint(out, at, token);
   }

@@ -78,19 +78,12 @@ export function decodeCreateAcks(buffer: Buffer, arm: Arm): CreateAcks {
   const count = isBatch ? countItems(buffer, arm.from, arm.to) : 1;
   const seqs = new Float64Array(count);
   const duplicates = new Uint8Array(count);
-  const taskIds: string[] = [];
   const outcomes: UniqueOutcome[] = [];
-  const failures: (AckFailure | undefined)[] = [];
-  forEachItem(buffer, arm, { isBatch, idField: 3 }, (item) => {
-    const i = taskIds.length;
-    readAck(item, (tag) => {
-      if (tag === seqTag) seqs[i] = item.reader.varint();
-      else if (tag === duplicateTag) duplicates[i] = item.reader.bool() ? 1 : 0;
-      else if (tag === outcomeTag) outcomes[i] = item.reader.text() as UniqueOutcome;
-      else item.reader.skip(tag);
-    });
-    taskIds.push(item.id);
-    failures.push(failureOf(item));
+  const { taskIds, failures } = readAcks(buffer, arm, { isBatch, idField: 3 }, (reader, tag, i) => {
+    if (tag === seqTag) seqs[i] = reader.varint();
+    else if (tag === duplicateTag) duplicates[i] = reader.bool() ? 1 : 0;
+    else if (tag === outcomeTag) outcomes[i] = reader.text() as UniqueOutcome;
+    else reader.skip(tag);
   });
   const kind = isBatch ? "create_ack_batch" : "create_ack";
   return { kind, count, seqs, taskIds, duplicates, outcomes, failures };
@@ -99,62 +92,56 @@ export function decodeCreateAcks(buffer: Buffer, arm: Arm): CreateAcks {
 /** @throws DecodeError if the event is malformed */
 export function decodeSettleAcks(buffer: Buffer, arm: Arm): SettleAcks {
   const kind = kindsByArm[arm.field] ?? "result_ack_batch";
-  const taskIds: string[] = [];
-  const leaseTokens: number[] = [];
-  const failures: (AckFailure | undefined)[] = [];
+  const isBatch = kind === "result_ack_batch";
+  const tokens: number[] = [];
   let timeMs = 0;
   let seconds = 0;
   let isFailed = false;
-  forEachItem(buffer, arm, { isBatch: kind === "result_ack_batch", idField: 1 }, (item) => {
-    let leaseToken = 0;
-    readAck(item, (tag) => {
-      if (kind === "nack_ack" && tag === delaySecondsTag) seconds = item.reader.int32();
-      else if (kind === "nack_ack" && tag === dlqTag) isFailed = item.reader.bool();
-      else if (tag === timeMsTag) timeMs = item.reader.varint();
-      else if (tag === leaseTokenTag) leaseToken = item.reader.varint();
-      else item.reader.skip(tag);
-    });
-    taskIds.push(item.id);
-    leaseTokens.push(leaseToken);
-    failures.push(failureOf(item));
+  const { taskIds, failures } = readAcks(buffer, arm, { isBatch, idField: 1 }, (reader, tag, i) => {
+    if (kind === "nack_ack" && tag === delaySecondsTag) seconds = reader.int32();
+    else if (kind === "nack_ack" && tag === dlqTag) isFailed = reader.bool();
+    else if (tag === timeMsTag) timeMs = reader.varint();
+    else if (tag === leaseTokenTag) tokens[i] = reader.varint();
+    else reader.skip(tag);
   });
+  const leaseTokens = taskIds.map((_, i) => tokens[i] ?? 0);
   if (timeMs === 0) timeMs = seconds * 1000;
   return { kind, count: taskIds.length, taskIds, leaseTokens, failures, timeMs, isFailed };
 }
 
-/** The fields that all acks share. One object is reused for all items of a frame. */
-interface AckItem {
-  readonly reader: WireReader;
-  readonly idTag: number;
-  readonly textTag: number;
-  id: string;
-  ok: boolean;
-  message: string;
-  code: string;
-  leader: LeaderHint | undefined;
-}
-
-function forEachItem(
+/**
+ * Reads the fields that all acks share.
+ * @param readOther - reads or skips any other field of the ack `i`
+ */
+function readAcks(
   buffer: Buffer,
   arm: Arm,
-  shape: { readonly isBatch: boolean; readonly idField: number },
-  visit: (item: AckItem) => void,
-): void {
+  { isBatch, idField }: { readonly isBatch: boolean; readonly idField: number },
+  readOther: (reader: WireReader, tag: number, i: number) => void,
+) {
   const reader = new WireReader(buffer, arm.from, arm.to);
-  const item: AckItem = {
-    reader,
-    idTag: sizedTag(shape.idField),
-    textTag: sizedTag(shape.idField === 3 ? 4 : 3),
-    id: "",
-    ok: false,
-    message: "",
-    code: "",
-    leader: undefined,
+  const [idTag, textTag] = [sizedTag(idField), sizedTag(idField === 3 ? 4 : 3)];
+  const taskIds: string[] = [];
+  const failures: (AckFailure | undefined)[] = [];
+  const readAck = (): void => {
+    let id = "";
+    let isOk = false;
+    let message = "";
+    let code = "";
+    let leader: LeaderHint | undefined;
+    while (reader.at < reader.end) {
+      const tag = reader.varint();
+      if (tag === idTag) id = reader.text();
+      else if (tag === okTag) isOk = reader.bool();
+      else if (tag === textTag) message = reader.text();
+      else if (tag === codeTag) code = reader.text();
+      else if (tag === notLeaderTag) leader = readNotLeader(reader);
+      else readOther(reader, tag, taskIds.length);
+    }
+    taskIds.push(id);
+    failures.push(isOk ? undefined : { code, message, leader });
   };
-  if (!shape.isBatch) {
-    visit(item);
-    return;
-  }
+  if (!isBatch) readAck();
   while (reader.at < arm.to) {
     reader.end = arm.to;
     const tag = reader.varint();
@@ -166,30 +153,9 @@ function forEachItem(
     // Reset the field count for each ack: 256 acks with leader hints would exceed the limit for one
     // message.
     reader.move(reader.at, to);
-    visit(item);
+    readAck();
   }
-}
-
-function readAck(item: AckItem, other: (tag: number) => void): void {
-  const { reader } = item;
-  item.id = "";
-  item.ok = false;
-  item.message = "";
-  item.code = "";
-  item.leader = undefined;
-  while (reader.at < reader.end) {
-    const tag = reader.varint();
-    if (tag === item.idTag) item.id = reader.text();
-    else if (tag === okTag) item.ok = reader.bool();
-    else if (tag === item.textTag) item.message = reader.text();
-    else if (tag === codeTag) item.code = reader.text();
-    else if (tag === notLeaderTag) item.leader = readNotLeader(reader);
-    else other(tag);
-  }
-}
-
-function failureOf(item: AckItem): AckFailure | undefined {
-  return item.ok ? undefined : { code: item.code, message: item.message, leader: item.leader };
+  return { taskIds, failures };
 }
 
 /** Events that a client reads. */

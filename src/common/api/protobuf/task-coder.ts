@@ -13,12 +13,14 @@ import {
 } from "../../base/task/dependency-results.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
 import type { Grant } from "../../base/task/grant.ts";
+import { payloadBytesOf } from "../../base/task/grant.ts";
 import { decodeMetadata, internalItems, itemIn } from "../../base/task/metadata.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { putTaskFields, readTaskField, taskFieldsByTag } from "./task-fields.ts";
 import { writeTaskIdAscii } from "./task-id.ts";
 import {
   closeItem,
+  copyBytes,
   finishFrame,
   frameWriter,
   openItem,
@@ -71,16 +73,12 @@ const noTerms: LeaseTerms = { needsReceipt: false, fullMs: [] };
 
 /** Encodes a `task` event for the first task of the grant. */
 export function encodeTask(grant: Grant, terms = noTerms): Buffer {
-  const shared = new SharedFields().of(grant, 0, terms.fullMs[0] ?? 0);
-  const size = (grant.payloadTo[0] as number) - (grant.payloadFrom[0] as number);
-  const writer = frameWriter(shared.length + ownBytes + size + 8);
-  const lengthBytes = varintBytes(shared.length + ownBytes + size);
-  const from = openItem(writer, lengthBytes);
-  putTask(writer, grant, 0, shared);
-  if (grant.metadata?.[0]) putMetadata(writer, grant.metadata[0]);
-  closeItem(writer, from, lengthBytes);
-  if (terms.needsReceipt) putNumberField(writer, 66, 1);
-  return finishFrame(writer, taskArms.task);
+  return encodeGrants(
+    taskArms.task,
+    [grant.count === 1 ? grant : { ...grant, count: 1 }],
+    false,
+    terms,
+  );
 }
 
 /**
@@ -92,8 +90,18 @@ export function encodeTaskBatch(
   needsSlots = false,
   terms = noTerms,
 ): Buffer {
-  let bytes = 0;
-  for (const grant of grants) bytes += expectedBytes(grant);
+  return encodeGrants(taskArms.taskBatch, grants, needsSlots, terms);
+}
+
+function encodeGrants(
+  arm: number,
+  grants: readonly Grant[],
+  needsSlots: boolean,
+  terms: LeaseTerms,
+): Buffer {
+  let bytes = payloadBytesOf(grants);
+  for (const { count, queue, tenant, workerId } of grants)
+    bytes += count * (ownBytes + queue.length + tenant.length + workerId.length + 104);
   const writer = frameWriter(bytes);
   const fields = new SharedFields();
   const metadata = new MetadataFields();
@@ -113,16 +121,7 @@ export function encodeTaskBatch(
   }
   if (needsSlots) putNumberField(writer, 65, 1);
   if (terms.needsReceipt) putNumberField(writer, 66, 1);
-  return finishFrame(writer, taskArms.taskBatch);
-}
-
-function expectedBytes(grant: Grant): number {
-  let payloads = 0;
-  for (let i = 0; i < grant.count; i++) {
-    payloads += (grant.payloadTo[i] as number) - (grant.payloadFrom[i] as number);
-  }
-  const names = grant.queue.length + grant.tenant.length + grant.workerId.length;
-  return payloads + grant.count * (ownBytes + names + 104);
+  return finishFrame(writer, arm);
 }
 
 /**
@@ -249,19 +248,6 @@ function putResults(writer: ByteWriter, item: Buffer): void {
     putNumberField(one, 6, isLeftOut ? 1 : 0);
     putBytesField(writer, 50, one.finish());
   }
-}
-
-/**
- * Copies short ranges in a loop, because a native copy costs as much as copying about 100 bytes.
- */
-function copyBytes(source: Buffer, from: number, to: number, out: Buffer, at: number): number {
-  if (to - from > 96) {
-    source.copy(out, at, from, to);
-    return at + to - from;
-  }
-  let offset = at;
-  for (let i = from; i < to; i++) out[offset++] = source[i] as number;
-  return offset;
 }
 
 /** A task as decoded from the worker stream. */

@@ -1,17 +1,7 @@
 /** Converts task ids between ASCII UUIDs in frames and 16 bytes, without allocating a string. */
-import { isTaskId } from "../../base/task/id.ts";
+import { isTaskId, nibbles } from "../../base/task/id.ts";
 
 const hexDigits = Buffer.from("0123456789abcdef", "latin1");
-const nibbles = buildNibbles();
-
-function buildNibbles(): Uint8Array {
-  const table = new Uint8Array(256).fill(255);
-  for (let i = 0; i < 16; i++) {
-    table["0123456789abcdef".charCodeAt(i)] = i;
-    table["0123456789ABCDEF".charCodeAt(i)] = i;
-  }
-  return table;
-}
 
 /**
  * Parses the UUID at buffer[from..to) into `out[0..16)`.

@@ -431,3 +431,19 @@ export function readTimestamp(outer: WireReader): number {
   if (seconds >= 2 ** 63) return 0;
   return seconds * 1000 + Math.max(0, Math.ceil(nanos / 1_000_000));
 }
+
+/**
+ * Copies source[from..to) to `out` at `at`, and returns the next offset. Short ranges are copied in a
+ * loop, because a native copy costs as much as copying about 100 bytes.
+ */
+export function copyBytes(
+  source: Buffer,
+  from: number,
+  to: number,
+  out: Buffer,
+  at: number,
+): number {
+  if (to - from > 96) source.copy(out, at, from, to);
+  else for (let i = from; i < to; i++) out[at + i - from] = source[i] as number;
+  return at + to - from;
+}

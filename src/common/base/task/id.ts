@@ -16,6 +16,7 @@
 import { assert } from "../assert.ts";
 import type { Random } from "../effects.ts";
 import { type Fnv64, fnvByte, fnvBytes, fnvModWith, fnvStart } from "../fnv1a64.ts";
+import { hexValue } from "../json-text.ts";
 
 export const taskIdBytes = 16;
 export const blockKeyBytes = 14;
@@ -23,16 +24,8 @@ export const blockKeyBytes = 14;
 const hexDigits = Array.from("0123456789abcdef", (digit) => digit.charCodeAt(0));
 /** Character codes of the id being formatted. The four dashes are never overwritten. */
 const idCodes = new Array<number>(36).fill("-".charCodeAt(0));
-const nibbles = buildNibbles();
-
-function buildNibbles(): Uint8Array {
-  const table = new Uint8Array(128).fill(255);
-  for (let i = 0; i < 16; i++) {
-    table["0123456789abcdef".charCodeAt(i)] = i;
-    table["0123456789ABCDEF".charCodeAt(i)] = i;
-  }
-  return table;
-}
+/** The value of each hexadecimal digit by its character code; 255 for other characters. */
+export const nibbles = Uint8Array.from({ length: 256 }, (_, code) => hexValue(code));
 
 /** Formats the id at `bytes[at..at+16)` as 36 lower-case characters. */
 export function formatTaskId(bytes: Uint8Array, at = 0): string {

@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.
 import { field } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Grant } from "../../../common/base/task/grant.ts";
+import { payloadBytesOf } from "../../../common/base/task/grant.ts";
 
 /** The flags of a grant. */
 const flagMetadata = 1;
@@ -17,20 +18,14 @@ export function encodeGrants(
   index: number,
   suspectQueue?: string,
 ): Buffer {
-  let bytes = 64;
-  for (const grant of grants) bytes += 256 + 30 * grant.count + payloadBytes(grant);
+  let bytes = 64 + payloadBytesOf(grants);
+  for (const grant of grants) bytes += 256 + 30 * grant.count;
   const out = new ByteWriter(bytes);
   out.u64(index);
   out.varint(grants.length);
   if (grants.length === 0) out.latin1(suspectQueue ?? "");
   for (const grant of grants) writeGrant(out, grant);
   return out.finish();
-}
-
-function payloadBytes({ count, payloadFrom, payloadTo }: Grant): number {
-  let bytes = 0;
-  for (let i = 0; i < count; i++) bytes += (payloadTo[i] as number) - (payloadFrom[i] as number);
-  return bytes;
 }
 
 function writeGrant(out: ByteWriter, grant: Grant): void {
