@@ -341,8 +341,8 @@ export const planted: readonly Planted[] = [
     id: "B12",
     what: "a restarted leader still leads its old term",
     file: "src/engine/raft/core.ts",
-    find: "    this.becomeFollower(this.term, NO_ONE);\n  }\n\n  get isLearner",
-    put: '    this.becomeFollower(this.term, NO_ONE);\n    if (this.vote !== this.id) return;\n    this.role = "leader";\n    this.leaderId = this.id;\n  }\n\n  get isLearner',
+    find: "    this.becomeFollower(this.term, NO_ONE);\n  }\n\n  hardState",
+    put: '    this.becomeFollower(this.term, NO_ONE);\n    if (this.vote !== this.id) return;\n    this.role = "leader";\n    this.leaderId = this.id;\n  }\n\n  hardState',
   },
   // Replication
   {

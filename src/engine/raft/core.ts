@@ -118,10 +118,6 @@ export class RaftCore {
     this.becomeFollower(this.term, NO_ONE);
   }
 
-  get isLearner(): boolean {
-    return this.progress.get(this.id)?.isLearner ?? false;
-  }
-
   hardState(): HardState {
     return { term: this.term, vote: this.vote, commit: this.log.committed };
   }

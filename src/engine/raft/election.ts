@@ -5,7 +5,7 @@
  * Only a successful pre-vote starts the real election, which increments the term.
  */
 import { assert, present } from "../../common/base/assert.ts";
-import type { LogIndex, StoreId, Term } from "../../common/base/brand.ts";
+import type { LogIndex, Term } from "../../common/base/brand.ts";
 import type { RaftCore } from "./core.ts";
 import { jointVoteResult } from "./quorum.ts";
 import { appendNew, broadcastAppend } from "./replication.ts";
@@ -140,7 +140,8 @@ export function isInLease(core: RaftCore, message: VoteRequest): boolean {
 export function handleVoteResponse(core: RaftCore, message: VoteResponse): void {
   const expected = core.role === "pre-candidate" ? "preVoteResponse" : "voteResponse";
   if (message.kind !== expected) return;
-  recordVote(core, message.from, !message.reject);
+  // Only the first response of each voter counts.
+  if (!core.votes.has(message.from)) core.votes.set(message.from, !message.reject);
   const { voters, votersOutgoing } = core.membership;
   const result = jointVoteResult(voters, votersOutgoing, core.voteOf);
   if (result === "won") {
@@ -153,11 +154,6 @@ export function handleVoteResponse(core: RaftCore, message: VoteResponse): void 
   } else if (result === "lost") {
     core.becomeFollower(core.term, NO_ONE);
   }
-}
-
-/** Only the first response of each voter counts. */
-function recordVote(core: RaftCore, from: StoreId, granted: boolean): void {
-  if (!core.votes.has(from)) core.votes.set(from, granted);
 }
 
 /** Scans the committed but unapplied entries in pages, because there may be many. */

@@ -40,7 +40,6 @@ import {
   type ProposeOutcome,
   type RaftConfig,
   type RaftMessage,
-  type RaftNode,
   type RaftNodeStatus,
   type RaftRole,
   type Ready,
@@ -49,12 +48,11 @@ import {
   type StepOutcome,
 } from "./types.ts";
 
-/** @throws InvariantError if the configuration or the stored state is invalid */
-export function createRaftNode(config: RaftConfig): RaftNode {
-  return new Node(config);
-}
-
-class Node implements RaftNode {
+/**
+ * The consensus state machine of one replica. All calls are synchronous, and none is reentrant. An
+ * InvariantError means a bug or data loss, after which the replica must stop.
+ */
+export class RaftNode {
   private readonly core: RaftCore;
   private readonly isAsync: boolean;
   /** The state as of the last Ready, which reports only changes. */
@@ -64,6 +62,7 @@ class Node implements RaftNode {
   private onAdvance: RaftMessage[] = [];
   private isReadyTaken = false;
 
+  /** @throws InvariantError if the configuration or the stored state is invalid */
   constructor(config: RaftConfig) {
     this.core = new RaftCore(config);
     this.isAsync = config.asyncStorageWrites;
@@ -83,6 +82,7 @@ class Node implements RaftNode {
   get leaderId(): StoreId {
     return this.core.leaderId;
   }
+  /** The target of the current leadership transfer; 0 if there is none. */
   get transferee(): StoreId {
     return this.core.transferee;
   }
@@ -99,22 +99,33 @@ class Node implements RaftNode {
     return this.core.membership;
   }
 
+  /**
+   * Advances the logical clock by one tick.
+   * @param omitsHeartbeats - set on an idle leader whose driver sends keepalives instead
+   */
   tick(omitsHeartbeats = false): void {
     this.core.adaptiveTimeout.tick();
     if (this.core.role === "leader") tickLeader(this.core, omitsHeartbeats);
     else tickElection(this.core);
   }
 
+  /** Returns whether this replica leads, and a heartbeat would only show that it is alive. */
   isIdleLeader(): boolean {
     return this.core.role === "leader" && isIdle(this.core);
   }
 
+  /**
+   * Handles a keepalive, which resets the election timer as a heartbeat does.
+   * @returns false, without effect, if this replica needs a heartbeat: it does not follow `from`,
+   *   or has entries that it does not know to be committed
+   */
   acceptKeepalive(from: StoreId): boolean {
     const { core } = this;
     if (core.leaderId !== from || core.log.committed !== core.log.lastIndex()) return false;
     return followSender(core, from, "heartbeat");
   }
 
+  /** A member has accepted a keepalive. That counts for CheckQuorum, but confirms no read. */
   reportActive(id: StoreId): void {
     const progress = this.core.progress.get(id);
     if (progress && this.core.role === "leader") markActive(this.core, progress);
@@ -124,6 +135,7 @@ class Node implements RaftNode {
     return stepChecked(this.core, message);
   }
 
+  /** Proposes an entry. `data` is retained, not copied. */
   propose(data: Buffer): ProposeOutcome {
     return proposeEntries(this.core, [{ type: "normal", data }]);
   }
@@ -133,18 +145,26 @@ class Node implements RaftNode {
     return proposeEntries(this.core, [entry]);
   }
 
+  /** Call for every applied membership change. Returns the new membership. */
   applyConfChange(change: ConfChange): ConfState {
     return applyConfChange(this.core, change);
   }
 
+  /**
+   * Requests a read index for a linearizable read (thesis 6.4). The result appears in
+   * `Ready.readStates`, or never; after a timeout, retry with a new id.
+   * @returns false if there will definitely be no result
+   */
   readIndex(requestId: number): boolean {
     return requestReadIndex(this.core, this.core.id, requestId);
   }
 
+  /** Transfers leadership to `target`. The transfer is aborted after an election timeout. */
   transferLeadership(target: StoreId): void {
     requestTransfer(this.core, target);
   }
 
+  /** Forgets a disconnected leader, so that votes can be granted before the election timeout. */
   forgetLeader(): void {
     const { core } = this;
     // Voting early would break the leader's lease.
@@ -152,18 +172,22 @@ class Node implements RaftNode {
     core.leaderId = NO_ONE;
   }
 
+  /** A message to `id` was lost. */
   reportUnreachable(id: StoreId): void {
     if (this.core.role === "leader") handleUnreachable(this.core, id);
   }
 
+  /** A snapshot's transfer to `id` has ended. */
   reportSnapshot(id: StoreId, ok: boolean): void {
     if (this.core.role === "leader") handleSnapshotReport(this.core, id, ok);
   }
 
+  /** Starts an election now (a pre-vote if configured). */
   campaign(): void {
     startElection(this.core, this.core.config.preVote ? "preElection" : "election");
   }
 
+  /** Replaces this round's random timeout; 1 or more ticks since the leader was last heard. */
   setElectionTimeout(ticks: number): void {
     assert(ticks > 0, "an election timeout", ticks);
     this.core.electionTimeout = ticks;
@@ -183,6 +207,7 @@ class Node implements RaftNode {
     );
   }
 
+  /** Returns all pending work. Without `asyncStorageWrites`, call `advance` before the next one. */
   ready(): Ready {
     assert(!this.isReadyTaken, "advance before the next ready");
     const { core } = this;
@@ -217,6 +242,7 @@ class Node implements RaftNode {
     return ready;
   }
 
+  /** Reports that the last Ready has been processed. Only without `asyncStorageWrites`. */
   advance(): void {
     assert(!this.isAsync && this.isReadyTaken, "advance follows a ready");
     this.isReadyTaken = false;

@@ -364,68 +364,6 @@ export interface RaftNodeStatus {
   readonly progress: readonly ProgressStatus[];
 }
 
-/**
- * The consensus state machine of one replica. All calls are synchronous, and none is reentrant. An
- * InvariantError means a bug or data loss, after which the replica must stop.
- */
-export interface RaftNode {
-  /**
-   * Advances the logical clock by one tick.
-   * @param omitsHeartbeats - set on an idle leader whose driver sends keepalives instead
-   */
-  tick(omitsHeartbeats?: boolean): void;
-  /** Returns whether this replica leads, and a heartbeat would only show that it is alive. */
-  isIdleLeader(): boolean;
-  /**
-   * Handles a keepalive, which resets the election timer as a heartbeat does.
-   * @returns false, without effect, if this replica needs a heartbeat: it does not follow `from`,
-   *   or has entries that it does not know to be committed
-   */
-  acceptKeepalive(from: StoreId): boolean;
-  /** A member has accepted a keepalive. That counts for CheckQuorum, but confirms no read. */
-  reportActive(id: StoreId): void;
-  step(message: RaftMessage): StepOutcome;
-  /** Proposes an entry. `data` is retained, not copied. */
-  propose(data: Buffer): ProposeOutcome;
-  proposeConfChange(change: ConfChange): ProposeOutcome;
-  /** Call for every applied membership change. Returns the new membership. */
-  applyConfChange(change: ConfChange): ConfState;
-  /**
-   * Requests a read index for a linearizable read (thesis 6.4). The result appears in
-   * `Ready.readStates`, or never; after a timeout, retry with a new id.
-   * @returns false if there will definitely be no result
-   */
-  readIndex(requestId: number): boolean;
-  /** Transfers leadership to `target`. The transfer is aborted after an election timeout. */
-  transferLeadership(target: StoreId): void;
-  /** Forgets a disconnected leader, so that votes can be granted before the election timeout. */
-  forgetLeader(): void;
-  /** A message to `id` was lost. */
-  reportUnreachable(id: StoreId): void;
-  /** A snapshot's transfer to `id` has ended. */
-  reportSnapshot(id: StoreId, ok: boolean): void;
-  /** Starts an election now (a pre-vote if configured). */
-  campaign(): void;
-  /** Replaces this round's random timeout; 1 or more ticks since the leader was last heard. */
-  setElectionTimeout(ticks: number): void;
-  hasReady(): boolean;
-  /** Returns all pending work. Without `asyncStorageWrites`, call `advance` before the next one. */
-  ready(): Ready;
-  /** Reports that the last Ready has been processed. Only without `asyncStorageWrites`. */
-  advance(): void;
-  status(): RaftNodeStatus;
-  readonly id: StoreId;
-  readonly role: RaftRole;
-  readonly term: Term;
-  readonly leaderId: StoreId;
-  /** The target of the current leadership transfer; 0 if there is none. */
-  readonly transferee: StoreId;
-  readonly commitIndex: LogIndex;
-  readonly appliedIndex: LogIndex;
-  readonly lastIndex: LogIndex;
-  readonly membership: ConfState;
-}
-
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /** A leader's view of one member. */

@@ -10,7 +10,7 @@ import type { NodeLevels } from "../../common/base/feature-level.ts";
 import type { RaiseLevelCommand } from "../queue/commands/settings.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { State } from "../queue/state/state.ts";
-import type { RaftNode } from "../raft/types.ts";
+import type { RaftNode } from "../raft/raft.ts";
 import { StorageError } from "../storage/kv.ts";
 import type { CommandCallback } from "./proposer.ts";
 

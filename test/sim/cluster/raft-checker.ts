@@ -5,13 +5,8 @@
 import type { LogIndex, ShardId, StoreId } from "../../../src/common/base/brand.ts";
 import type { RaftCore } from "../../../src/engine/raft/core.ts";
 import type { RaftLog } from "../../../src/engine/raft/log.ts";
-import type {
-  ConfState,
-  Entry,
-  NetworkMessage,
-  RaftNode,
-  RaftRole,
-} from "../../../src/engine/raft/types.ts";
+import type { RaftNode } from "../../../src/engine/raft/raft.ts";
+import type { ConfState, Entry, NetworkMessage, RaftRole } from "../../../src/engine/raft/types.ts";
 import {
   decodeReplicaMessage,
   shardFrames,

@@ -5,13 +5,12 @@
  */
 import { type LogIndex, type StoreId, toLogIndex, toTerm } from "../../../src/common/base/brand.ts";
 import { constants } from "../../../src/common/base/constants/index.ts";
-import { createRaftNode } from "../../../src/engine/raft/raft.ts";
+import { RaftNode } from "../../../src/engine/raft/raft.ts";
 import {
   type Entry,
   type MemberChange,
   NO_ONE,
   type RaftMessage,
-  type RaftNode,
   type SnapshotMeta,
 } from "../../../src/engine/raft/types.ts";
 import { mostUpToDateVoter } from "../../../src/engine/shard/replication/disk-stall.ts";
@@ -133,7 +132,7 @@ export class SimShard {
     const commit = Math.max(checkpoint.index, Math.min(log.hardState.commit, log.lastIndex()));
     log.hardState = { ...log.hardState, commit: commit as LogIndex };
     log.membership = checkpoint.membership;
-    this.raft = createRaftNode({
+    this.raft = new RaftNode({
       id: this.selfId,
       log,
       appliedIndex: checkpoint.index,

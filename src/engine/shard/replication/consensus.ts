@@ -12,13 +12,8 @@ import type { LogIndex, StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Logger, TimerHandle } from "../../../common/base/effects.ts";
 import { isSingleMember, memberIds, reportedMembers } from "../../raft/conf-change.ts";
-import type {
-  Entry,
-  MemberChange,
-  ProgressStatus,
-  RaftNode,
-  RaftNodeStatus,
-} from "../../raft/types.ts";
+import type { RaftNode } from "../../raft/raft.ts";
+import type { Entry, MemberChange, ProgressStatus, RaftNodeStatus } from "../../raft/types.ts";
 import type { Tombstone } from "../../storage/replica-file.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
 import type { ShardGroup, ShardOptions } from "../shard-port.ts";

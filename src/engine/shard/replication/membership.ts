@@ -8,7 +8,8 @@
  */
 import { QueueError } from "../../../common/base/errors.ts";
 import { decodeConfChange } from "../../raft/conf-change-codec.ts";
-import type { ConfChange, ConfState, Entry, MemberChange, RaftNode } from "../../raft/types.ts";
+import type { RaftNode } from "../../raft/raft.ts";
+import type { ConfChange, ConfState, Entry, MemberChange } from "../../raft/types.ts";
 import { decodeMembers, encodeMembers, type GroupMembers, mergeMembers } from "./members.ts";
 
 export interface MembershipDeps {

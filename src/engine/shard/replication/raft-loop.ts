@@ -6,12 +6,11 @@ import { assert } from "../../../common/base/assert.ts";
 import { type StoreId, toLogIndex } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
-import { createRaftNode } from "../../raft/raft.ts";
+import { RaftNode } from "../../raft/raft.ts";
 import {
   isLocalTarget,
   type NetworkMessage,
   type RaftMessage,
-  type RaftNode,
   type ReadState,
   type SoftState,
   type StorageAppendMessage,
@@ -172,7 +171,7 @@ export function createShardRaft(
   options: ShardOptions,
   recovered: RecoveredShard,
 ): RaftNode {
-  return createRaftNode({
+  return new RaftNode({
     id: options.storeId,
     log: recovered.log,
     appliedIndex: toLogIndex(recovered.applied.index),

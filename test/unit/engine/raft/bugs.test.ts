@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createRaftNode } from "../../../../src/engine/raft/raft.ts";
+import { RaftNode } from "../../../../src/engine/raft/raft.ts";
 import { LOCAL_APPEND, type RaftMessage } from "../../../../src/engine/raft/types.ts";
 import {
   ackFrom,
@@ -127,7 +127,7 @@ test("B10 a learner and a removed replica never campaign", () => {
   for (const membership of [members([1, 2], [3]), members([1, 2])]) {
     const member = singleMember(3, 3);
     member.log.membership = membership;
-    const node = createRaftNode(member.config);
+    const node = new RaftNode(member.config);
     for (let i = 0; i < 50; i++) node.tick();
     node.campaign();
     assert.deepEqual([node.role, node.term], ["follower", 0]);

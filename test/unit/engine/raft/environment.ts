@@ -6,7 +6,7 @@ import { present } from "../../../../src/common/base/assert.ts";
 import { type LogIndex, type Term, toStoreId } from "../../../../src/common/base/brand.ts";
 import { emptyMembership } from "../../../../src/engine/raft/conf-change.ts";
 import { decodeConfChange } from "../../../../src/engine/raft/conf-change-codec.ts";
-import { createRaftNode } from "../../../../src/engine/raft/raft.ts";
+import { RaftNode } from "../../../../src/engine/raft/raft.ts";
 import {
   type ConfChange,
   type Entry,
@@ -14,7 +14,6 @@ import {
   type ProposeOutcome,
   type RaftConfig,
   type RaftMessage,
-  type RaftNode,
   type SnapshotMeta,
   type StorageAppendMessage,
   type StorageApplyMessage,
@@ -108,7 +107,7 @@ export class Environment {
       const log = new MemoryLog();
       if (!isNew) log.applySnapshot({ index, term: 1 as Term, membership });
       const config = nodeConfig(args, id, log, index);
-      const node = createRaftNode(config);
+      const node = new RaftNode(config);
       this.replicas.push({ node, config, log, appendWork: [], applyWork: [] });
     }
   }
@@ -120,7 +119,7 @@ export class Environment {
     if (log.newest !== null) log.membership = log.newest.membership;
     const commit = Math.max(log.hardState.commit, applied) as LogIndex;
     log.hardState = { ...log.hardState, commit };
-    const node = createRaftNode({ ...config, appliedIndex: applied });
+    const node = new RaftNode({ ...config, appliedIndex: applied });
     this.replicas[id - 1] = { node, config, log, appendWork: [], applyWork: [] };
   }
 

@@ -3,7 +3,7 @@ import { assert, present } from "../../../../src/common/base/assert.ts";
 import type { LogIndex, StoreId, Term } from "../../../../src/common/base/brand.ts";
 import { emptyMembership } from "../../../../src/engine/raft/conf-change.ts";
 import { decodeConfChange } from "../../../../src/engine/raft/conf-change-codec.ts";
-import { createRaftNode } from "../../../../src/engine/raft/raft.ts";
+import { RaftNode } from "../../../../src/engine/raft/raft.ts";
 import type {
   AppendMessage,
   AppendResponse,
@@ -14,7 +14,6 @@ import type {
   ProgressStatus,
   RaftConfig,
   RaftMessage,
-  RaftNode,
   Ready,
   SnapshotMessage,
   VoteRequest,
@@ -162,7 +161,7 @@ export function singleMember(
     readOnly: "safe",
     ...options,
   };
-  return { node: createRaftNode(config), log, config, applied: [], reads: [] };
+  return { node: new RaftNode(config), log, config, applied: [], reads: [] };
 }
 
 /** Handles a Ready immediately, as a driver without asyncStorageWrites does. */
@@ -281,6 +280,6 @@ export class Lab {
     const member = this.at(own);
     const applied = at(member.log.newest?.index ?? 0);
     if (member.log.newest !== null) member.log.membership = member.log.newest.membership;
-    member.node = createRaftNode({ ...member.config, appliedIndex: applied });
+    member.node = new RaftNode({ ...member.config, appliedIndex: applied });
   }
 }

@@ -10,7 +10,7 @@ import type { LogIndex, StoreId } from "../../../../src/common/base/brand.ts";
 import { emptyMembership } from "../../../../src/engine/raft/conf-change.ts";
 import { decodeConfChange } from "../../../../src/engine/raft/conf-change-codec.ts";
 import { decodeMessage, encodeMessage } from "../../../../src/engine/raft/message-codec.ts";
-import { createRaftNode } from "../../../../src/engine/raft/raft.ts";
+import { RaftNode } from "../../../../src/engine/raft/raft.ts";
 import {
   type Entry,
   isLocalTarget,
@@ -18,7 +18,6 @@ import {
   type NetworkMessage,
   type RaftConfig,
   type RaftMessage,
-  type RaftNode,
   type StorageAppendMessage,
   type StorageApplyMessage,
 } from "../../../../src/engine/raft/types.ts";
@@ -94,7 +93,7 @@ class Cluster {
         maxInflightBytes: 100,
         readOnly: "safe",
       };
-      const node = createRaftNode(config);
+      const node = new RaftNode(config);
       this.all.push({ node, config, log, appendWork: [], applyWork: [] });
     }
   }
@@ -221,7 +220,7 @@ class Cluster {
     if (log.newest !== null) log.membership = log.newest.membership;
     const commit = Math.max(log.hardState.commit, applied) as LogIndex;
     log.hardState = { ...log.hardState, commit };
-    replica.node = createRaftNode({ ...config, appliedIndex: applied });
+    replica.node = new RaftNode({ ...config, appliedIndex: applied });
     replica.appendWork = [];
     replica.applyWork = [];
   }

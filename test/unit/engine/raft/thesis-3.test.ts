@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createRaftNode } from "../../../../src/engine/raft/raft.ts";
+import { RaftNode } from "../../../../src/engine/raft/raft.ts";
 import {
   ackFrom,
   appendTo,
@@ -22,7 +22,7 @@ import {
 
 /** The process exits; its disk stays. */
 function restarted(member: Member, appliedIndex = 0): Member {
-  const node = createRaftNode({ ...member.config, appliedIndex: at(appliedIndex) });
+  const node = new RaftNode({ ...member.config, appliedIndex: at(appliedIndex) });
   return { ...member, node, applied: [], reads: [] };
 }
 

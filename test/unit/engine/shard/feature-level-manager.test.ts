@@ -4,7 +4,7 @@ import { toStoreId } from "../../../../src/common/base/brand.ts";
 import { QueueError } from "../../../../src/common/base/errors.ts";
 import type { NodeLevels } from "../../../../src/common/base/feature-level.ts";
 import { type Command, ModuleRegistry } from "../../../../src/engine/queue/registry.ts";
-import type { RaftNode } from "../../../../src/engine/raft/types.ts";
+import type { RaftNode } from "../../../../src/engine/raft/raft.ts";
 import { FeatureLevelManager } from "../../../../src/engine/shard/feature-level-manager.ts";
 import type { CommandCallback } from "../../../../src/engine/shard/proposer.ts";
 import { StorageError } from "../../../../src/engine/storage/kv.ts";

@@ -4,7 +4,7 @@
  * from then on.
  */
 import type { RaftCore } from "../../../../../src/engine/raft/core.ts";
-import type { RaftNode } from "../../../../../src/engine/raft/types.ts";
+import type { RaftNode } from "../../../../../src/engine/raft/raft.ts";
 import { MemoryLog } from "../memory-log.ts";
 
 export interface Machine {

@@ -7,7 +7,7 @@ import { assert, InvariantError, present } from "../../../../../src/common/base/
 import { type LogIndex, type StoreId, toStoreId } from "../../../../../src/common/base/brand.ts";
 import { emptyMembership } from "../../../../../src/engine/raft/conf-change.ts";
 import { decodeConfChange } from "../../../../../src/engine/raft/conf-change-codec.ts";
-import { createRaftNode } from "../../../../../src/engine/raft/raft.ts";
+import { RaftNode } from "../../../../../src/engine/raft/raft.ts";
 import {
   type ConfChange,
   type Entry,
@@ -15,7 +15,6 @@ import {
   type NetworkMessage,
   type RaftConfig,
   type RaftMessage,
-  type RaftNode,
   type Ready,
   type StorageAppendMessage,
 } from "../../../../../src/engine/raft/types.ts";
@@ -209,7 +208,7 @@ export class LocalSteps {
         data: Buffer.from("old"),
       })),
     );
-    const node = createRaftNode(configOf(toStoreId(id), log, this.options.preVote));
+    const node = new RaftNode(configOf(toStoreId(id), log, this.options.preVote));
     return { node, log, writes: [] };
   }
 
@@ -265,7 +264,7 @@ function restarted(replica: Replica): Replica {
   const commit = Math.min(log.hardState.commit, log.lastIndex()) as LogIndex;
   log.hardState = { ...log.hardState, commit };
   const preVote = optionsOf(replica.node).preVote;
-  const node = createRaftNode(configOf(replica.node.id, log, preVote));
+  const node = new RaftNode(configOf(replica.node.id, log, preVote));
   const after: Replica = { node, log, writes: [] };
   while (node.hasReady()) {
     for (const message of node.ready().messages) handleWork(after, message, () => undefined);
