@@ -7,7 +7,7 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { ByteReader } from "../../src/common/base/bytes.ts";
 import { constants } from "../../src/common/base/constants/index.ts";
 import { FrameDecoder } from "../../src/engine/transport/frame.ts";
-import { readIdentity, transportFrames } from "../../src/engine/transport/handshake.ts";
+import { identityCodec, transportFrames } from "../../src/engine/transport/handshake.ts";
 import type { FaultProxy } from "./fault-proxy.ts";
 
 export class NodeGateway {
@@ -80,7 +80,8 @@ export class NodeGateway {
     let isHello = false;
     const decoder = new FrameDecoder(constants.handshakeBytes, (_group, type, body) => {
       isHello = type === transportFrames.hello;
-      if (type === transportFrames.introduction) name = readIdentity(new ByteReader(body)).nodeId;
+      if (type === transportFrames.introduction)
+        name = identityCodec.read(new ByteReader(body)).nodeId;
       return name === null;
     });
     dialer.on("data", (bytes: Buffer) => {

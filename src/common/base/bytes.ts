@@ -2,6 +2,8 @@
  * Readers and writers for binary formats. Integers are big-endian so that keys sort numerically;
  * lengths are varints. Reading past the end throws DecodeError.
  */
+
+import type { Random } from "./effects.ts";
 import { cachedName } from "./name-cache.ts";
 
 /** Malformed bytes from the network or from disk. */
@@ -288,4 +290,11 @@ export class ByteReader {
 export function asBuffer(bytes: Uint8Array): Buffer {
   if (bytes instanceof Buffer) return bytes;
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+}
+
+/** Returns a new buffer of cryptographically secure random bytes. */
+export function randomBuffer(random: Pick<Random, "fill">, length: number): Buffer {
+  const bytes = Buffer.alloc(length);
+  random.fill(bytes);
+  return bytes;
 }

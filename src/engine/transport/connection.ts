@@ -29,9 +29,7 @@ import {
 } from "./transport.ts";
 
 export type ConnectionState =
-  | { readonly kind: "dialing" }
-  | { readonly kind: "handshaking"; readonly handshake: Handshake }
-  | { readonly kind: "open" }
+  | { readonly kind: "dialing" | "handshaking" | "open" }
   /** Everything has been written; waiting for the peer to close its side. */
   | { readonly kind: "ending"; readonly done: () => void }
   | { readonly kind: "closed" };
@@ -189,7 +187,7 @@ export class PeerConnection implements SocketEvents {
 
   connected(): void {
     if (this.state.kind !== "dialing") return;
-    this.setState({ kind: "handshaking", handshake: this.handshake });
+    this.setState({ kind: "handshaking" });
     if (this.handshake.opening !== null) this.sendHandshake(this.handshake.opening);
   }
 
@@ -215,22 +213,13 @@ export class PeerConnection implements SocketEvents {
   private setState(next: ConnectionState): void {
     if (this.state.kind === "closed") return;
     this.state = next;
-    switch (next.kind) {
-      case "dialing":
-      case "handshaking":
-      case "ending":
-        return;
-      case "open":
-        this.deadline.cancel();
-        this.decoder.bodyBytesMax = this.isOutbound ? 0 : frameBodyBytesMax;
-        return;
-      case "closed":
-        this.deadline.cancel();
-        this.socket.destroy();
-        for (const { callback } of this.waiters.splice(0)) this.timers.soon(callback);
-        return;
-      default:
-        unreachable(next);
+    if (next.kind === "open") {
+      this.deadline.cancel();
+      this.decoder.bodyBytesMax = this.isOutbound ? 0 : frameBodyBytesMax;
+    } else if (next.kind === "closed") {
+      this.deadline.cancel();
+      this.socket.destroy();
+      for (const { callback } of this.waiters.splice(0)) this.timers.soon(callback);
     }
   }
 
@@ -254,18 +243,17 @@ export class PeerConnection implements SocketEvents {
 
   /** Returns false to stop decoding. */
   private receive(group: number, type: number, body: Buffer): boolean {
-    if (this.state.kind === "handshaking")
-      this.onHandshakeFrame(this.state.handshake, group, type, body);
+    if (this.state.kind === "handshaking") this.onHandshakeFrame(group, type, body);
     else if (this.state.kind === "open") this.onFrame(group, type, body);
     return this.state.kind !== "closed";
   }
 
-  private onHandshakeFrame(handshake: Handshake, group: number, type: number, body: Buffer): void {
+  private onHandshakeFrame(group: number, type: number, body: Buffer): void {
     if (group !== nodeGroup) {
       this.reject(this.hasReceivedHello ? "protocol" : "magic", `a frame of group ${group}`);
       return;
     }
-    const step = handshake.receive(type, body);
+    const step = this.handshake.receive(type, body);
     this.hasReceivedHello = true;
     switch (step.kind) {
       case "reply":
@@ -349,7 +337,8 @@ const decay = 1.002;
 export class PingDelay {
   private sentMs: number | null = null;
   private bestMs = Number.POSITIVE_INFINITY;
-  private mean: number | null = null;
+  /** The average delay, ms; null before the first pong. */
+  meanMs: number | null = null;
 
   /** Records a ping, unless an earlier one is still outstanding. */
   onPing(nowMs: number): void {
@@ -362,11 +351,6 @@ export class PingDelay {
     this.sentMs = null;
     this.bestMs = Math.min(this.bestMs * decay, tookMs);
     const delayMs = tookMs - this.bestMs;
-    this.mean = this.mean === null ? delayMs : this.mean + (delayMs - this.mean) * weight;
-  }
-
-  /** The average delay, ms; null before the first pong. */
-  get meanMs(): number | null {
-    return this.mean;
+    this.meanMs = this.meanMs === null ? delayMs : this.meanMs + (delayMs - this.meanMs) * weight;
   }
 }

@@ -12,11 +12,18 @@
  * proofs do not protect later frames.
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
-import { assert, unreachable } from "../../common/base/assert.ts";
-import { toStoreId } from "../../common/base/brand.ts";
+import { assert } from "../../common/base/assert.ts";
+import type { StoreId } from "../../common/base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../common/base/bytes.ts";
+import { type Codec, encodeWith, field, recordOf } from "../../common/base/codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import { type Channel, channels, type NodeIdentity, type RejectionReason } from "./transport.ts";
+import {
+  type Channel,
+  channels,
+  type NodeIdentity,
+  type RejectionReason,
+  rejectionTexts,
+} from "./transport.ts";
 
 /** Frame types that the transport itself uses, all in `nodeGroup`. */
 export const transportFrames = {
@@ -40,19 +47,7 @@ export const handshakeMagic = Buffer.from("QuorumQ\n", "latin1");
 export const nonceBytes = 32;
 const proofBytes = 32;
 
-/** The index is the code on the wire, so only append. */
-const reasons: readonly RejectionReason[] = [
-  "magic",
-  "version",
-  "secret",
-  "cluster",
-  "unlisted",
-  "self",
-  "node",
-  "duplicate",
-  "protocol",
-  "certificate",
-];
+const reasons = Object.keys(rejectionTexts) as RejectionReason[];
 
 export interface HandshakeDeps {
   /** Returns fresh random bytes. */
@@ -123,15 +118,15 @@ export function createDialHandshake(
         transcript.push(body);
         const identity = deps.identity();
         clusterId = identity.clusterId;
-        const introduction = encodeIntroduction(identity, expectedId);
+        const introduction = encodeWith(introductionCodec, { peer: identity, expectedId });
         transcript.push(prove(secret, "dialer", transcript, introduction));
         return reply(transportFrames.introduction, transcript[2] as Buffer);
       }
       if (transcript.length === 3 && type === transportFrames.welcome) {
         const proven = verify(secret, "acceptor", transcript, body);
         if (proven === null) return reject("secret", false);
-        const peer = orNull(() => decodeWelcome(proven));
-        if (peer === null) return reject("protocol", false);
+        const peer = decodeExactly(identityCodec, proven);
+        if (peer === null || !isValid(peer)) return reject("protocol", false);
         const reason = deps.checkPeer(peer, peer.nodeId === expectedId);
         if (reason !== null) return reject(reason, false);
         return { kind: "done", peer, channel, clusterId, message: null };
@@ -165,14 +160,14 @@ export function createAcceptHandshake(deps: HandshakeDeps): Handshake {
       if (proven !== null) break;
     }
     if (proven === null) return reject("secret", true);
-    const introduction = orNull(() => decodeIntroduction(proven));
-    if (introduction === null) return reject("protocol", true);
+    const introduction = decodeExactly(introductionCodec, proven);
+    if (introduction === null || !isValid(introduction.peer)) return reject("protocol", true);
     const { peer, expectedId } = introduction;
     const identity = deps.identity();
     const reason = deps.checkPeer(peer, expectedId === identity.nodeId);
     if (reason !== null) return reject(reason, true);
     transcript.push(body);
-    const welcome = prove(secret, "acceptor", transcript, encodeWelcome(identity));
+    const welcome = prove(secret, "acceptor", transcript, encodeWith(identityCodec, identity));
     const message = { type: transportFrames.welcome, body: welcome };
     return { kind: "done", peer, channel, clusterId: identity.clusterId, message };
   }
@@ -194,11 +189,8 @@ function reply(type: number, body: Buffer): HandshakeStep {
 }
 
 function reject(reason: RejectionReason, notifyPeer: boolean): HandshakeStep {
-  return { kind: "reject", reason, message: notifyPeer ? rejectionMessage(reason) : null };
-}
-
-export function rejectionMessage(reason: RejectionReason): HandshakeMessage {
-  return { type: transportFrames.rejection, body: Buffer.of(reasons.indexOf(reason)) };
+  const message = { type: transportFrames.rejection, body: Buffer.of(reasons.indexOf(reason)) };
+  return { kind: "reject", reason, message: notifyPeer ? message : null };
 }
 
 function readRejection(body: Buffer): HandshakeStep {
@@ -274,55 +266,31 @@ function decodeHello(bytes: Buffer): Hello {
   return { isMagic, version, channel };
 }
 
-function encodeIntroduction(identity: NodeIdentity, expectedId: string): Buffer {
-  const writer = new ByteWriter(512);
-  writeIdentity(writer, identity);
-  writer.utf8(expectedId);
-  return writer.finish();
-}
+const { u16, utf8 } = field;
 
-function decodeIntroduction(bytes: Buffer): { peer: NodeIdentity; expectedId: string } {
+/** An introduction starts with the dialer's identity, and a welcome is that of the acceptor. */
+export const identityCodec = recordOf<NodeIdentity>({
+  storeId: field.u64 as Codec<StoreId>,
+  levels: recordOf({ reads: u16, allows: u16 }),
+  clusterId: utf8,
+  nodeId: utf8,
+  version: utf8,
+  raft: utf8,
+  http: utf8,
+  grpc: utf8,
+});
+
+const introductionCodec = recordOf({ peer: identityCodec, expectedId: utf8 });
+
+/** Returns null unless the bytes are exactly one value. */
+function decodeExactly<T>(codec: Codec<T>, bytes: Buffer): T | null {
   const reader = new ByteReader(bytes);
-  const peer = readIdentity(reader);
-  const expectedId = reader.utf8();
-  if (reader.left > 0)
-    throw new DecodeError(`${reader.left} trailing bytes after the introduction`);
-  return { peer, expectedId };
+  const value = orNull(() => codec.read(reader));
+  return reader.left === 0 ? value : null;
 }
 
-function encodeWelcome(identity: NodeIdentity): Buffer {
-  const writer = new ByteWriter(512);
-  writeIdentity(writer, identity);
-  return writer.finish();
-}
-
-function decodeWelcome(bytes: Buffer): NodeIdentity {
-  const reader = new ByteReader(bytes);
-  const peer = readIdentity(reader);
-  if (reader.left > 0) throw new DecodeError(`${reader.left} trailing bytes after the welcome`);
-  return peer;
-}
-
-function writeIdentity(writer: ByteWriter, identity: NodeIdentity): void {
-  writer.u64(identity.storeId);
-  const { clusterId, nodeId, version, raft, http, grpc, levels } = identity;
-  writer.u16(levels.reads);
-  writer.u16(levels.allows);
-  for (const text of [clusterId, nodeId, version, raft, http, grpc]) writer.utf8(text);
-}
-
-export function readIdentity(reader: ByteReader): NodeIdentity {
-  const storeId = toStoreId(reader.u64());
-  if (storeId === 0) throw new DecodeError("no store id");
-  const levels = { reads: reader.u16(), allows: reader.u16() };
-  const clusterId = reader.utf8();
-  if (!isClusterId(clusterId)) throw new DecodeError("no cluster id");
-  const nodeId = reader.utf8();
-  if (nodeId === "") throw new DecodeError("no node id");
-  const version = reader.utf8();
-  const raft = reader.utf8();
-  const http = reader.utf8();
-  return { storeId, clusterId, nodeId, version, levels, raft, http, grpc: reader.utf8() };
+function isValid({ storeId, clusterId, nodeId }: NodeIdentity): boolean {
+  return storeId !== 0 && isClusterId(clusterId) && nodeId !== "";
 }
 
 /** Returns whether the string is 32 hex digits, or "" for an empty store. */
@@ -336,33 +304,5 @@ function orNull<T>(decode: () => T): T | null {
   } catch (error) {
     if (error instanceof DecodeError) return null;
     throw error;
-  }
-}
-
-/** Describes a rejection for the log. */
-export function describeRejection(reason: RejectionReason): string {
-  switch (reason) {
-    case "magic":
-      return "it is not a QuorumQ node";
-    case "version":
-      return "it uses another protocol version: run the same release on all nodes";
-    case "secret":
-      return "the shared secrets differ";
-    case "cluster":
-      return "it belongs to another cluster";
-    case "unlisted":
-      return "it is not among the peers";
-    case "self":
-      return "it has this node's id";
-    case "node":
-      return "a different node is listening at that address";
-    case "duplicate":
-      return "another store of the same node is connected";
-    case "protocol":
-      return "it violated the protocol";
-    case "certificate":
-      return "its certificate is not valid for that node of this cluster";
-    default:
-      return unreachable(reason);
   }
 }

@@ -18,7 +18,7 @@ import type {
 } from "./connection.ts";
 import { Dialer } from "./dialer.ts";
 import { frameHeaderBytes } from "./frame.ts";
-import { describeRejection, transportFrames } from "./handshake.ts";
+import { transportFrames } from "./handshake.ts";
 import { PeerAddresses } from "./peer-addresses.ts";
 import {
   type Channel,
@@ -29,6 +29,7 @@ import {
   nodeGroup,
   type PeerContact,
   type PeerState,
+  rejectionTexts,
   type UnreachablePeer,
   waitingBytesMax,
 } from "./transport.ts";
@@ -308,7 +309,7 @@ export class TransportPeer {
       else this.stopDataChannels();
     }
     if (!wasOpen && channel === "control") this.addresses.failed(this.address.raft);
-    this.lastFailure = cause.kind === "rejected" ? describeRejection(cause.reason) : cause.text;
+    this.lastFailure = cause.kind === "rejected" ? rejectionTexts[cause.reason] : cause.text;
     if (!wasOpen || cause.kind === "rejected") this.deps.failed(this, cause);
   }
 

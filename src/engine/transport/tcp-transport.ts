@@ -5,13 +5,13 @@
  */
 import { assert, present } from "../../common/base/assert.ts";
 import type { StoreId } from "../../common/base/brand.ts";
+import { randomBuffer } from "../../common/base/bytes.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { Effects } from "../../common/base/effects.ts";
 import { type CloseCause, PeerConnection, type PeerConnectionEvents } from "./connection.ts";
 import {
   createAcceptHandshake,
   createDialHandshake,
-  describeRejection,
   type HandshakeDeps,
   isClusterId,
   nonceBytes,
@@ -35,6 +35,7 @@ import {
   type PeerContact,
   type PeerState,
   type RejectionReason,
+  rejectionTexts,
   type Transport,
   type TransportListener,
   type UnreachablePeer,
@@ -76,7 +77,6 @@ class TcpTransport implements Transport {
   private readonly options: TcpTransportOptions;
   private readonly tickMs: number;
   private readonly idleTicksMax: Readonly<Record<Channel, number>>;
-  private readonly handshakes: HandshakeDeps;
   private readonly peerDeps: PeerDeps;
   private readonly unauthenticated = new UnauthenticatedConnections();
   private readonly rejections = new RejectionLog();
@@ -103,16 +103,6 @@ class TcpTransport implements Transport {
     const stallMs = options.stallMs ?? constants.peerStallMs;
     const stallTicks = Math.ceil(Math.max(stallMs, idleMs) / this.tickMs);
     this.idleTicksMax = { control: ticksPerTimeout, append: stallTicks, bulk: stallTicks };
-    this.handshakes = {
-      nonce: () => {
-        const nonce = Buffer.alloc(nonceBytes);
-        deps.random.fill(nonce);
-        return nonce;
-      },
-      identity: () => this.identity,
-      secrets: options.secrets,
-      checkPeer: (peer, isExpected) => this.checkPeer(peer, isExpected),
-    };
     this.peerDeps = this.createPeerDeps();
   }
 
@@ -310,10 +300,12 @@ class TcpTransport implements Transport {
     this.usesPlaintext.add(address);
   }
 
-  /** Adds the check that a peer's certificate is valid for its node id or its host. */
+  /** A handshake also checks that the peer's certificate is valid for its node id or its host. */
   private handshakesOn(socket: () => PeerSocket | null): HandshakeDeps {
     return {
-      ...this.handshakes,
+      nonce: () => randomBuffer(this.deps.random, nonceBytes),
+      identity: () => this.identity,
+      secrets: this.options.secrets,
       checkPeer: (other, isExpected) => {
         const reason = this.checkPeer(other, isExpected);
         if (reason !== null && reason !== "unlisted") return reason;
@@ -407,7 +399,7 @@ class TcpTransport implements Transport {
   private rejected(address: string, reason: RejectionReason, text: string): void {
     if (this.isClosed || !this.rejections.shouldLog(address, reason, this.deps.clock.monotonicMs()))
       return;
-    const why = describeRejection(reason);
+    const why = rejectionTexts[reason];
     this.deps.logger.warn("peer rejected", { address, reason, why, who: text });
     this.listener?.rejected(address, reason);
   }
@@ -451,10 +443,6 @@ export class RejectionLog {
 class UnauthenticatedConnections {
   /** Oldest first. */
   private readonly connections = new Set<PeerConnection>();
-
-  get size(): number {
-    return this.connections.size;
-  }
 
   add(connection: PeerConnection): void {
     const { remote } = connection;

@@ -37,28 +37,23 @@ export const waitingBytesMax: Readonly<Record<Channel, number>> = {
 };
 
 /**
- * Why a node rejects a peer.
- * - magic, version: it is not a QuorumQ node, or uses another protocol version
- * - secret: it could not prove the shared secret
- * - cluster: it belongs to another cluster
- * - unlisted: it is not in the peer list
- * - self: it has this node's id
- * - node: it is not the node that was dialed
- * - duplicate: another store with its node id is connected
- * - protocol: it violated the protocol
- * - certificate: its certificate is not signed by the cluster's CA, or names another node
+ * Why a node rejects a peer, with the text for the log. A reason's position is its code on the wire,
+ * so only append.
  */
-export type RejectionReason =
-  | "magic"
-  | "version"
-  | "secret"
-  | "cluster"
-  | "unlisted"
-  | "self"
-  | "node"
-  | "duplicate"
-  | "protocol"
-  | "certificate";
+export const rejectionTexts = {
+  magic: "it is not a QuorumQ node",
+  version: "it uses another protocol version: run the same release on all nodes",
+  secret: "the shared secrets differ",
+  cluster: "it belongs to another cluster",
+  unlisted: "it is not among the peers",
+  self: "it has this node's id",
+  node: "a different node is listening at that address",
+  duplicate: "another store of the same node is connected",
+  protocol: "it violated the protocol",
+  certificate: "its certificate is not valid for that node of this cluster",
+} as const;
+
+export type RejectionReason = keyof typeof rejectionTexts;
 
 /**
  * The outcome of the last attempt to connect with a node.

@@ -8,7 +8,7 @@
  */
 
 import { type StoreId, toStoreId } from "../../common/base/brand.ts";
-import { ByteReader, DecodeError } from "../../common/base/bytes.ts";
+import { ByteReader, DecodeError, randomBuffer } from "../../common/base/bytes.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { Effects } from "../../common/base/effects.ts";
 import { bootstrapLogStart, emptyLogStart } from "../../engine/shard/recovery.ts";
@@ -525,9 +525,7 @@ export class ClusterMembership implements NodeReceiver {
     const initialMembers = [options.self, ...peers.map(memberOf)];
     const zones = initialMembers.map(({ storeId }) => this.map.announcementOf(storeId)?.zone);
     if (zones.includes(undefined)) return;
-    const id = Buffer.alloc(16);
-    deps.random.fill(id);
-    const clusterId = id.toString("hex");
+    const clusterId = randomBuffer(deps.random, 16).toString("hex");
     deps.logger.info("bootstrapping the cluster", { nodes: initialMembers.length });
     const nodes = initialMembers.map((member, i) => ({ ...member, zone: zones[i] ?? "" }));
     this.join(fileOf(initialTable(nodes, deps.shards.length, options.replicas, clusterId)));

@@ -7,6 +7,7 @@ import { Cursors } from "../../../common/api/cursor.ts";
 import { JsonReader } from "../../../common/api/json/reader.ts";
 import { createEdgeLogs, type EdgeLogs } from "../../../common/api/throttled-log.ts";
 import { toHttpError } from "../../../common/api/wire-errors.ts";
+import { randomBuffer } from "../../../common/base/bytes.ts";
 import type { Recycler } from "../../../common/base/chunk-pool.ts";
 import type { ClientRateLimiter } from "../../../common/base/client-rate-limiter.ts";
 import { constants } from "../../../common/base/constants/index.ts";
@@ -160,13 +161,11 @@ export function createHttpContext(
   options: HttpOptions,
   openApi: string,
 ): HttpContext {
-  const seed = Buffer.alloc(4);
-  deps.random.fill(seed);
   const { buffers } = deps.router.nodeBudget;
   return {
     deps,
     options,
-    reader: new JsonReader(seed.readInt32BE(0)),
+    reader: new JsonReader(randomBuffer(deps.random, 4).readInt32BE(0)),
     cursors: new Cursors(options.cursorSecret),
     logs: createEdgeLogs(deps),
     startedMs: deps.clock.monotonicMs(),

@@ -4,6 +4,7 @@
 import { createServer, type IncomingMessage, type Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
+import { randomBuffer } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects, Random } from "../../../common/base/effects.ts";
 import { type ErrorCode, QueueError } from "../../../common/base/errors.ts";
@@ -151,9 +152,7 @@ function installAcceptor(
 
 /** Returns a generator of request IDs: a random prefix per process, and a counter. */
 function createIds(random: Random): () => string {
-  const prefix = Buffer.alloc(4);
-  random.fill(prefix);
-  const start = `${prefix.toString("hex")}-`;
+  const start = `${randomBuffer(random, 4).toString("hex")}-`;
   let count = 0;
   return () => start + (++count).toString(36);
 }

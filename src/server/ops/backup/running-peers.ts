@@ -1,4 +1,6 @@
 /** Finds the configured peers that are running in a cluster, so that `restore` can warn of them. */
+
+import { randomBuffer } from "../../../common/base/bytes.ts";
 import { localLevels } from "../../../common/base/feature-level.ts";
 import { createIdentity } from "../../../engine/storage/store-directory.ts";
 import { PeerConnection } from "../../../engine/transport/connection.ts";
@@ -26,11 +28,7 @@ export async function findPeersInCluster(
   const levels = localLevels(config.featureLevelMax);
   const addresses = { raft: "", http: "", grpc: "" };
   const handshakes: HandshakeDeps = {
-    nonce() {
-      const nonce = Buffer.alloc(nonceBytes);
-      effects.random.fill(nonce);
-      return nonce;
-    },
+    nonce: () => randomBuffer(effects.random, nonceBytes),
     identity: () => ({ clusterId, nodeId, storeId, version: "", levels, ...addresses }),
     secrets: () => [config.raft.secret],
     checkPeer: () => null,

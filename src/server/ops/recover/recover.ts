@@ -2,6 +2,8 @@
  * Offline recovery of a data directory: verifies all files, reports what would be lost, and repairs
  * them if `--yes` is given.
  */
+
+import { randomBuffer } from "../../../common/base/bytes.ts";
 import type { Clock, Random } from "../../../common/base/effects.ts";
 import type { ModuleRegistry } from "../../../engine/queue/registry.ts";
 import { memberIds } from "../../../engine/raft/conf-change.ts";
@@ -346,9 +348,7 @@ export function readOwnTable(files: Files, root: string): PlacementTable | null 
 
 /** Generates a new cluster id, so that former members are rejected if they come back. */
 function newCluster(random: Random, self: InitialMember): ClusterFile {
-  const id = Buffer.alloc(16);
-  random.fill(id);
-  return bootstrappedAlone(id.toString("hex"), self);
+  return bootstrappedAlone(randomBuffer(random, 16).toString("hex"), self);
 }
 
 /** @throws ConfigError */

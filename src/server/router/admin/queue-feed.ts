@@ -3,6 +3,7 @@
  * that observers add no cost to task processing.
  */
 
+import { randomBuffer } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Random } from "../../../common/base/effects.ts";
 import { type Slices, scanInSlices } from "../../../common/base/fair-scheduler.ts";
@@ -42,9 +43,7 @@ export class QueueFeed {
   constructor(tenant: string, deps: FeedDeps) {
     this.tenant = tenant;
     this.deps = deps;
-    const bytes = Buffer.alloc(6);
-    deps.random.fill(bytes);
-    this.epoch = bytes.toString("hex");
+    this.epoch = randomBuffer(deps.random, 6).toString("hex");
   }
 
   positionAt(change: number): string {
