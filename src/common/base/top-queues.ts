@@ -81,10 +81,10 @@ export class TopQueues<T> {
 }
 
 /**
- * Keeps the items with the highest scores; the earlier item wins a tie. Sorts incrementally,
+ * Keeps the items with the highest positive scores; the earlier item wins a tie. Sorts incrementally,
  * because sorting 100,000 queues at once took 100 ms.
  */
-class TopList<T> {
+export class TopList<T> {
   private readonly max: number;
   private entries: { readonly score: number; readonly item: T }[] = [];
   /** The score that an item must exceed to enter the list. */

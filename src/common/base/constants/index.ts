@@ -142,11 +142,6 @@ export const constants = {
   /** Default number of tasks that one cleanup removes. */
   cleanupTasks: 1000,
   /**
-   * Consecutive times that a checkpoint may invalidate a read of finished tasks' rows. A read takes
-   * milliseconds and a checkpoint 1 s.
-   */
-  retainedReadRetries: 100,
-  /**
    * Queues that a full scan reads per event-loop iteration (1 to 2 ms). Several scans may share an
    * iteration.
    */

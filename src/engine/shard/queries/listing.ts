@@ -29,7 +29,6 @@ import { RecordCursor } from "../../queue/state/task-record.ts";
 import type { KvRange, KvRow } from "../../storage/kv.ts";
 import { FailureReader } from "./failures.ts";
 import type { ShardData } from "./query.ts";
-import { readKeys } from "./retained.ts";
 import {
   completeRead,
   findBlock,
@@ -48,7 +47,7 @@ const shortIdWindow = { rows: 2048, rowCost: 0.01 };
 /** The cost of reading an error message, as the bytes of records that take as long. */
 const outcomeBytes = 4096;
 /** A window is reread if a checkpoint became durable meanwhile, which rarely happens twice. */
-const windowAttempts = 20;
+const windowAttempts = 100;
 const failedOnly = 1 << taskState.failed;
 
 export interface ScanFilter {
@@ -368,6 +367,23 @@ export async function readRange<T>(
   }
   throw new QueueError("overloaded", "the shard is changing too fast for a consistent read", {
     retryAfterSeconds: 1,
+  });
+}
+
+/** The number of index rows that `readKeys` reads at a time. */
+const keysPerRead = 256;
+
+/** Reads the first keys of a range, as a consistent view of the store and the overlay. */
+export function readKeys(shard: ShardData, gte: string, lt: string) {
+  return readRange(shard, { gte: keyBytes(gte), lt: keyBytes(lt), limit: keysPerRead }, (found) => {
+    const keys = new Set(found.map((row) => row.key.toString("latin1")));
+    const isAll = found.length < keysPerRead;
+    const end = isAll ? lt : `${[...keys].at(-1) ?? lt}\0`;
+    shard.state.overlay.forRange(gte, end, (key, value) => {
+      if (value === null) keys.delete(key);
+      else keys.add(key);
+    });
+    return { keys, isAll, end };
   });
 }
 

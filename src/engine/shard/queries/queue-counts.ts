@@ -1,16 +1,16 @@
 /** The counts and ages of a shard's queues. */
 
+import { asBuffer } from "../../../common/base/bytes.ts";
 import { finishSlices, firstByName } from "../../../common/base/fair-scheduler.ts";
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { pauseEndOf } from "../../queue/commands/timed-pause.ts";
 import type { RecentAttempts } from "../../queue/state/activity.ts";
-import { keyBytes, readU48, readyPrefix } from "../../queue/state/keys.ts";
+import { keyBytes, readyPrefix } from "../../queue/state/keys.ts";
 import type { Queue, QueueIndex } from "../../queue/state/queue.ts";
 import type { ShardData } from "./query.ts";
 
 /** The part of a queue's state that is always in memory. */
 export interface QueueState {
-  readonly id: number;
   readonly name: string;
   readonly tenant: { readonly name: string };
   readonly paused: boolean;
@@ -167,7 +167,7 @@ async function readFirst(shard: ShardData, prefix: string): Promise<number> {
 }
 
 function readyAt(row: Uint8Array): number {
-  return readU48(Buffer.from(row.buffer, row.byteOffset, row.length).toString("latin1", 0, 6), 0);
+  return asBuffer(row).readUIntBE(0, 6);
 }
 
 /** How a queue's tasks end. The property names are wire names. */
@@ -187,18 +187,22 @@ export function outcomesOf({ state }: ShardData, queue: Queue, nowMs: number): Q
   return { completed, failed, completedPerSecond, failedPerSecond, failures, successes };
 }
 
-export function sumOutcomes(all: readonly (Partial<QueueOutcomes> | undefined)[]): QueueOutcomes {
-  const sum = (name: keyof QueueOutcomes) =>
-    all.reduce((total, one) => total + (one?.[name] ?? 0), 0);
-  return {
-    completed: sum("completed"),
-    failed: sum("failed"),
-    completedPerSecond: sum("completedPerSecond"),
-    failedPerSecond: sum("failedPerSecond"),
-    failures: sum("failures"),
-    successes: sum("successes"),
-  };
+/** Sums the named properties of several objects. Absent ones count as 0. */
+export function sumFields<Name extends string>(
+  all: readonly (Partial<Record<NoInfer<Name>, number>> | null | undefined)[],
+  ...names: readonly Name[]
+): Record<Name, number> {
+  const sumOf = (name: Name) => all.reduce((total, one) => total + (one?.[name] ?? 0), 0);
+  return Object.fromEntries(names.map((name) => [name, sumOf(name)])) as Record<Name, number>;
 }
+
+/** The outcomes that are reported to callers. */
+export const outcomeNames = [
+  "completed",
+  "failed",
+  "completedPerSecond",
+  "failedPerSecond",
+] as const;
 
 /** A queue's counts in one shard, as reported to callers. */
 export interface QueueSummary extends Omit<ShardQueueCounts, "oldestReadyMs"> {

@@ -1,14 +1,10 @@
 /** Finds a tenant's finished tasks whose retention ends before a given time, earliest first. */
 
-import { constants } from "../../../common/base/constants/index.ts";
-import { QueueError } from "../../../common/base/errors.ts";
 import { col, isFinished } from "../../queue/state/block.ts";
-import { keyBytes, prefixes, readU48, u48String } from "../../queue/state/keys.ts";
+import { prefixes, readU48, u48String } from "../../queue/state/keys.ts";
+import { readKeys } from "./listing.ts";
 import type { ShardData } from "./query.ts";
 import { findBlock } from "./task-reads.ts";
-
-/** The number of index rows read at a time. Each refers to a block. */
-const rowsPerRead = 256;
 
 export interface RetainedArgs {
   readonly tenant: string;
@@ -44,33 +40,6 @@ export async function findRetained(
     if (count >= bounds.limit) return { byQueue, count, next: key };
   }
   return { byQueue, count, next: isAll ? null : end };
-}
-
-/** Reads the first keys of a range, as a consistent view of the store and the overlay. */
-export async function readKeys(
-  shard: ShardData,
-  gte: string,
-  lt: string,
-): Promise<{ readonly keys: Set<string>; readonly isAll: boolean; readonly end: string }> {
-  const range = { gte: keyBytes(gte), lt: keyBytes(lt), limit: rowsPerRead };
-  for (let i = 0; i < constants.retainedReadRetries; i++) {
-    const { overlay } = shard.state;
-    const thaws = overlay.thaws;
-    const found = await shard.kv.range(range);
-    // A checkpoint saved meanwhile moved rows from the overlay to the store.
-    if (overlay.thaws !== thaws) continue;
-    const keys = new Set(found.map((row) => row.key.toString("latin1")));
-    const isAll = found.length < rowsPerRead;
-    const end = isAll ? lt : `${[...keys].at(-1) ?? lt}\0`;
-    overlay.forRange(gte, end, (key, value) => {
-      if (value === null) keys.delete(key);
-      else keys.add(key);
-    });
-    return { keys, isAll, end };
-  }
-  throw new QueueError("overloaded", "the shard is changing too fast for a consistent read", {
-    retryAfterSeconds: 1,
-  });
 }
 
 function collect(

@@ -1,6 +1,7 @@
 /** Reads a task's progress, attempts and log (engine/queue/state/task-history.ts). */
 
 import type { TaskException } from "../../../common/base/task/exception.ts";
+import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { col } from "../../queue/state/block.ts";
 import { keyBytes } from "../../queue/state/keys.ts";
 import { decodeException, readExceptions } from "../../queue/state/task-exceptions.ts";
@@ -19,20 +20,13 @@ import {
 import type { ShardData } from "./query.ts";
 import { findTask } from "./task-reads.ts";
 
-export interface TaskHistoryArgs {
-  readonly tenant: string;
-  /** In latin1. */
-  readonly blockKey: string;
-  readonly offset: number;
+export interface TaskHistoryArgs extends VersionTagArgs {
   /** Selects the log, or everything else. */
   readonly part: "log" | "rest";
 }
 
-export interface VersionTagArgs {
+export interface VersionTagArgs extends TaskAddress {
   readonly tenant: string;
-  /** In latin1. */
-  readonly blockKey: string;
-  readonly offset: number;
 }
 
 export interface AttemptView extends Omit<StoredAttempt, "exceptionNumber"> {

@@ -1,4 +1,6 @@
 /** Reads of single tasks from the applied state of a shard. */
+
+import { asBuffer } from "../../../common/base/bytes.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import {
   type FailureReason,
@@ -243,8 +245,7 @@ export async function readOutcome(shard: ShardData, reference: number): Promise<
   const unsaved = shard.state.overlay.get(key);
   const row = unsaved ?? (await shard.kv.get(keyBytes(key)));
   if (!row) return null;
-  const buffer = Buffer.from(row.buffer, row.byteOffset, row.length);
-  const { result, error } = readResultRow(buffer, reference % 256);
+  const { result, error } = readResultRow(asBuffer(row), reference % 256);
   return { result, error: error?.toString() ?? "" };
 }
 

@@ -5,13 +5,14 @@
  */
 import { mapInSlices, type Slices, scanInSlices } from "../../../common/base/fair-scheduler.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
+import { TopList } from "../../../common/base/top-queues.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { prefixes, readU48, u48String } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import { failingRank } from "./failing-queues.ts";
+import { readKeys } from "./listing.ts";
 import type { ShardData } from "./query.ts";
-import { oldestReadyInMemory, outcomesOf } from "./queue-counts.ts";
-import { readKeys } from "./retained.ts";
+import { oldestReadyInMemory, outcomeNames, outcomesOf } from "./queue-counts.ts";
 import { findBlock } from "./task-reads.ts";
 
 export interface TenantStatsArgs {
@@ -86,7 +87,7 @@ export interface Workers {
 /** The maximum length of `failing` and `unserved`. */
 export const maxListedQueues = 10;
 /** The maximum number of tasks listed per worker. */
-export const maxHeldTasks = 10;
+const maxHeldTasks = 10;
 /** How long tasks wait before their queue counts as unserved, ms. */
 const unservedMs = 60_000;
 /** The maximum number of due-time rows that one query reads. */
@@ -124,12 +125,11 @@ class Sums {
     completedPerSecond: 0,
     failedPerSecond: 0,
   };
-  private mostlyFailing: (readonly [queue: string, rank: number])[] = [];
-  private created = 0;
-  private settled = 0;
+  private readonly rates = { createdPerSecond: 0, settledPerSecond: 0 };
   private oldest: WaitingQueue | null = null;
-  private failing: FailingQueue[] = [];
-  private unserved: WaitingQueue[] = [];
+  private readonly mostlyFailing = new TopList<string>(maxListedQueues);
+  private readonly failing = new TopList<FailingQueue>(maxListedQueues);
+  private readonly unserved = new TopList<WaitingQueue>(maxListedQueues);
 
   constructor(shard: ShardData) {
     this.shard = shard;
@@ -145,32 +145,21 @@ class Sums {
     sums.delayed += queue.delayed;
     sums.leased += queue.leased;
     const { createdPerSecond, settledPerSecond } = rates.of(queue.id, nowMs);
-    this.created += createdPerSecond;
-    this.settled += settledPerSecond;
+    this.rates.createdPerSecond += createdPerSecond;
+    this.rates.settledPerSecond += settledPerSecond;
     const failed = activities.find(queue)?.failedPerMinute(nowMs) ?? 0;
-    if (failed >= 0.05) {
-      this.failing.push({ queue: queue.name, failedPerMinute: Math.round(failed * 10) / 10 });
-      if (this.failing.length > 4 * maxListedQueues) this.failing = mostFailing(this.failing);
-    }
+    const failedPerMinute = Math.round(failed * 10) / 10;
+    if (failedPerMinute > 0)
+      this.failing.offer({ queue: queue.name, failedPerMinute }, failedPerMinute);
     if (queue.readyTotal > 0) this.addWaiting(queue, settledPerSecond);
     if (queue.ended + queue.failed > 0 || failed > 0 || settledPerSecond > 0)
       this.addOutcomes(queue);
   }
 
   private addOutcomes(queue: Queue): void {
-    const { outcomes } = this;
     const own = outcomesOf(this.shard, queue, this.nowMs);
-    outcomes.completed += own.completed;
-    outcomes.failed += own.failed;
-    outcomes.completedPerSecond += own.completedPerSecond;
-    outcomes.failedPerSecond += own.failedPerSecond;
-    const rank = failingRank(own);
-    if (rank <= 0) return;
-    if (this.mostlyFailing.push([queue.name, rank]) > 4 * maxListedQueues) this.keepWorst();
-  }
-
-  private keepWorst(): void {
-    this.mostlyFailing = this.mostlyFailing.sort((a, b) => b[1] - a[1]).slice(0, maxListedQueues);
+    for (const name of outcomeNames) this.outcomes[name] += own[name];
+    this.mostlyFailing.offer(queue.name, failingRank(own));
   }
 
   private addWaiting(queue: Queue, settledPerSecond: number): void {
@@ -181,33 +170,20 @@ class Sums {
     if (ageMs > (this.oldest?.ageMs ?? -1)) this.oldest = waiting;
     const isServed = queue.leased > 0 || settledPerSecond > 0 || queue.paused;
     if (ageMs < unservedMs || isServed || queue.openTotal === 0) return;
-    this.unserved.push(waiting);
-    if (this.unserved.length > 4 * maxListedQueues) this.unserved = longestWaiting(this.unserved);
+    this.unserved.offer(waiting, ageMs);
   }
 
   totals(): TenantTotals {
-    this.keepWorst();
     return {
       ...this.sums,
       ...this.outcomes,
-      mostlyFailing: this.mostlyFailing.map(([queue]) => queue),
-      createdPerSecond: this.created,
-      settledPerSecond: this.settled,
+      mostlyFailing: this.mostlyFailing.sorted(),
+      ...this.rates,
       oldest: this.oldest,
-      failing: mostFailing(this.failing),
-      unserved: longestWaiting(this.unserved),
+      failing: this.failing.sorted(),
+      unserved: this.unserved.sorted(),
     };
   }
-}
-
-export function mostFailing(queues: readonly FailingQueue[]): FailingQueue[] {
-  return [...queues]
-    .sort((a, b) => b.failedPerMinute - a.failedPerMinute)
-    .slice(0, maxListedQueues);
-}
-
-export function longestWaiting(queues: readonly WaitingQueue[]): WaitingQueue[] {
-  return [...queues].sort((a, b) => b.ageMs - a.ageMs).slice(0, maxListedQueues);
 }
 
 /** Finds the workers that hold a tenant's tasks, from the due-time index of leases and delays. */

@@ -49,9 +49,10 @@ import {
 import { type NewestScan, newestQuery } from "../../../engine/shard/queries/newest.ts";
 import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import {
+  outcomeNames,
   type QueueSummary,
   type QueueSuspension,
-  sumOutcomes,
+  sumFields,
   suspendedKeysShown,
 } from "../../../engine/shard/queries/queue-counts.ts";
 import type { Retained } from "../../../engine/shard/queries/retained.ts";
@@ -279,39 +280,20 @@ export class AdminRouter implements Admin {
   }
 
   private viewOf(tenant: string, name: string, all: readonly (QueueSummary | null)[]): QueueView {
-    const view = {
-      ready: 0,
-      delayed: 0,
-      leased: 0,
-      deadLetters: 0,
-      paused: false,
-      oldestReadyAgeMs: 0,
-    };
-    let createdPerSecond = 0;
-    let settledPerSecond = 0;
-    for (const counts of all) {
-      if (!counts) continue;
-      view.ready += counts.ready;
-      view.delayed += counts.delayed;
-      view.leased += counts.leased;
-      view.deadLetters += counts.deadLetters;
-      view.paused ||= counts.paused;
-      createdPerSecond += counts.createdPerSecond;
-      settledPerSecond += counts.settledPerSecond;
-      view.oldestReadyAgeMs = Math.max(view.oldestReadyAgeMs, counts.oldestReadyAgeMs);
-    }
-    const suspensions = all.flatMap((counts) => counts?.suspension ?? []);
-    const held = suspensions.length > 0 && { suspension: mergeSuspensions(suspensions) };
-    const closed = this.anyReplica().isClosed(tenant, name);
-    const { failures, successes, ...outcomes } = sumOutcomes(all.map((counts) => counts?.outcomes));
+    const known = all.filter((counts) => counts !== null);
+    const suspensions = known.flatMap(({ suspension }) => suspension ?? []);
     return {
       queue: name,
-      ...view,
-      ...outcomes,
-      closed,
-      createdPerSecond,
-      settledPerSecond,
-      ...held,
+      ...sumFields(known, "ready", "delayed", "leased", "deadLetters"),
+      paused: known.some(({ paused }) => paused),
+      oldestReadyAgeMs: Math.max(0, ...known.map(({ oldestReadyAgeMs }) => oldestReadyAgeMs)),
+      ...sumFields(
+        known.map(({ outcomes }) => outcomes),
+        ...outcomeNames,
+      ),
+      closed: this.anyReplica().isClosed(tenant, name),
+      ...sumFields(known, "createdPerSecond", "settledPerSecond"),
+      ...(suspensions.length > 0 && { suspension: mergeSuspensions(suspensions) }),
     };
   }
 

@@ -22,12 +22,14 @@ import {
   workersQuery,
 } from "../../../engine/shard/queries/core-queries.ts";
 import { failureKind, recentFailuresQuery } from "../../../engine/shard/queries/failing-queues.ts";
-import { type QueueOutcomes, sumOutcomes } from "../../../engine/shard/queries/queue-counts.ts";
+import {
+  outcomeNames,
+  type QueueOutcomes,
+  sumFields,
+} from "../../../engine/shard/queries/queue-counts.ts";
 import {
   longestHeld,
-  longestWaiting,
   maxListedQueues,
-  mostFailing,
   type TenantTotals,
   type WaitingQueue,
   type Workers,
@@ -119,10 +121,14 @@ export class OverviewRouter {
     for (const queue of queues) {
       const args = { tenant, queue };
       const all = await Promise.all(this.readers().map((one) => one.query(queueCountsQuery, args)));
-      const outcomes = sumOutcomes(all.map((counts) => counts?.outcomes));
+      const outcomes = sumFields(
+        all.map((counts) => counts?.outcomes),
+        ...outcomeNames,
+        "failures",
+        "successes",
+      );
       // Nothing is left to fix if the tasks that failed have since completed, or were deleted.
-      if (all.reduce((sum, counts) => sum + (counts?.tasks ?? 0), 0) === outcomes.completed)
-        continue;
+      if (sumFields(all, "tasks").tasks === outcomes.completed) continue;
       const holders = this.readers().filter((_, shard) => all[shard]?.outcomes.failed);
       const recent =
         failureKind(outcomes) === "tasks"
@@ -130,7 +136,10 @@ export class OverviewRouter {
               holders.map((one) => one.query(recentFailuresQuery, { tenant, queue })),
             )
           : [];
-      const text = failingText(queue, { ...outcomes, failed: sumOf(recent) });
+      const text = failingText(queue, {
+        ...outcomes,
+        failed: recent.reduce((sum, count) => sum + count, 0),
+      });
       if (text !== null && problems.push(text) === maxListedQueues) break;
     }
     return problems;
@@ -237,10 +246,6 @@ function unservedText({ queue, ready, ageMs }: WaitingQueue): string {
   return `queue ${queue}: ${waits} for ${formatAge(ageMs)}, and no worker is claiming: start a worker (quorumq work ${queue})`;
 }
 
-function sumOf(counts: readonly number[]): number {
-  return counts.reduce((sum, count) => sum + count, 0);
-}
-
 function failingText(queue: string, outcomes: QueueOutcomes): string | null {
   const kind = failureKind(outcomes);
   if (kind === null) return null;
@@ -258,33 +263,23 @@ function joinWorkers(a: WorkerTasks, b: WorkerTasks): WorkerTasks {
 
 /** @param queues - the number of distinct names */
 function joinTotals(all: readonly TenantTotals[], queues: number): TenantTotals {
-  const sum = (value: (one: TenantTotals) => number) =>
-    all.reduce((total, one) => total + value(one), 0);
-
   const failed = new Map<string, number>();
   for (const { queue, failedPerMinute } of all.flatMap(({ failing }) => failing)) {
     failed.set(queue, (failed.get(queue) ?? 0) + failedPerMinute);
   }
-  const [oldest = null] = longestWaiting(all.flatMap((one) => one.oldest ?? []));
-  const { completed, failed: failedTasks, completedPerSecond, failedPerSecond } = sumOutcomes(all);
+  const [oldest = null] = all.flatMap((one) => one.oldest ?? []).sort((a, b) => b.ageMs - a.ageMs);
   const mostlyFailing = [...new Set(all.flatMap((one) => one.mostlyFailing))];
   return {
-    completed,
-    failed: failedTasks,
-    completedPerSecond,
-    failedPerSecond,
+    ...sumFields(all, ...outcomeNames),
     mostlyFailing: mostlyFailing.slice(0, 4 * maxListedQueues),
     queues,
     paused: Math.max(0, ...all.map((one) => one.paused)),
-    ready: sum(({ ready }) => ready),
-    delayed: sum(({ delayed }) => delayed),
-    leased: sum(({ leased }) => leased),
-    createdPerSecond: sum(({ createdPerSecond }) => createdPerSecond),
-    settledPerSecond: sum(({ settledPerSecond }) => settledPerSecond),
+    ...sumFields(all, "ready", "delayed", "leased", "createdPerSecond", "settledPerSecond"),
     oldest,
-    failing: mostFailing(
-      [...failed].map(([queue, failedPerMinute]) => ({ queue, failedPerMinute })),
-    ),
+    failing: [...failed]
+      .sort(([, a], [, b]) => b - a)
+      .slice(0, maxListedQueues)
+      .map(([queue, failedPerMinute]) => ({ queue, failedPerMinute })),
     unserved: joinUnserved(all),
   };
 }
@@ -296,5 +291,5 @@ function joinUnserved(all: readonly TenantTotals[]): readonly WaitingQueue[] {
     const ready = one.ready + (known?.ready ?? 0);
     byQueue.set(one.queue, { ...one, ready, ageMs: Math.max(one.ageMs, known?.ageMs ?? 0) });
   }
-  return longestWaiting([...byQueue.values()]);
+  return [...byQueue.values()].sort((a, b) => b.ageMs - a.ageMs).slice(0, maxListedQueues);
 }

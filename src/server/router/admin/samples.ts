@@ -5,6 +5,7 @@
 
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
+import { TopList } from "../../../common/base/top-queues.ts";
 import { systemTenant } from "../../../common/base/webhooks.ts";
 import type { QueueLoad } from "../../../engine/shard/queries/queue-loads.ts";
 import type { QueueActivity } from "../../../engine/shard/shard-port.ts";
@@ -222,16 +223,15 @@ export class LoadSampler {
   /** Selects the queues that already have samples, and the busiest of the others. */
   private async selectQueues(work: readonly QueueWork[]): Promise<readonly QueueWork[]> {
     const known: QueueWork[] = [];
-    let others: QueueWork[] = [];
+    const others = new TopList<QueueWork>(maxQueues);
     for (const [i, one] of work.entries()) {
       if ((i + 1) % constants.queuesPerIteration === 0) {
         await new Promise<void>((resolve) => this.deps.timers.soon(resolve));
       }
       if (this.queues.has(nameOf(one))) known.push(one);
-      else if (eventsOf(one) > 0) others.push(one);
-      if (others.length > 4 * maxQueues) others = busiestOf(others);
+      else others.offer(one, eventsOf(one));
     }
-    return [...known, ...busiestOf(others)];
+    return [...known, ...others.sorted()];
   }
 
   /**
@@ -278,10 +278,6 @@ const eventsOf = ({ created, completed, failed }: QueueWork): number =>
   created + completed + failed;
 const nameOf = ({ tenant, queue }: QueueWork): string => `${tenant}\0${queue}`;
 
-function busiestOf(work: readonly QueueWork[]): QueueWork[] {
-  return [...work].sort((a, b) => eventsOf(b) - eventsOf(a)).slice(0, maxQueues);
-}
-
 /** Evicts the series that has been idle longest. Returns false if none is idle. */
 function dropIdle(all: Map<string, Series>, interval: number): boolean {
   const [first] = [...all].sort(([, a], [, b]) => a.usedInterval - b.usedInterval);
@@ -291,16 +287,6 @@ function dropIdle(all: Map<string, Series>, interval: number): boolean {
 }
 
 function numbersOf(totals: TenantTotals): readonly number[] {
-  const { createdPerSecond, settledPerSecond, ready, leased, oldest } = totals;
-  const { failed = 0, completedPerSecond = 0, failedPerSecond = 0 } = totals;
-  return [
-    createdPerSecond,
-    settledPerSecond,
-    ready,
-    leased,
-    failed,
-    oldest?.ageMs ?? 0,
-    completedPerSecond,
-    failedPerSecond,
-  ];
+  const all = { ...totals, oldestReadyAgeMs: totals.oldest?.ageMs ?? 0 };
+  return historyNumbers.map((name) => all[name]);
 }

@@ -4,7 +4,6 @@ import type { OutgoingHttpHeaders } from "node:http";
 import type { Readable } from "node:stream";
 import {
   addMemberBody,
-  type clusterNodeSchema,
   clusterNodesSchema,
   compactionSchema,
   identityRoles,
@@ -20,7 +19,7 @@ import { toQueueError } from "../../../../common/api/wire-errors.ts";
 import type { Recycler } from "../../../../common/base/chunk-pool.ts";
 import type { LogFields } from "../../../../common/base/effects.ts";
 import { QueueError } from "../../../../common/base/errors.ts";
-import type { ClusterNodeView, RaftGroupView } from "../../../router/admin/admin.ts";
+import type { RaftGroupView } from "../../../router/admin/admin.ts";
 import type { MembersAdmin, MembershipView } from "../../../router/admin/members.ts";
 import { isDisconnected, sendError } from "../context.ts";
 import { pathParameter } from "../fields.ts";
@@ -177,7 +176,7 @@ export const clusterRoutes = [
     response: [200, clusterNodesSchema, "The nodes, as this node sees them"],
     async handle({ deps }) {
       const { nodes, leader } = deps.admin.clusterNodes();
-      return { nodes: nodes.map(nodeResponse), leader, clusterId: deps.clusterId() };
+      return { nodes, leader, clusterId: deps.clusterId() };
     },
   }),
 ];
@@ -229,39 +228,5 @@ function sendArchive({ request, reply }: HttpCall, archive: Readable & Recycler)
 }
 
 export function raftGroupResponse(group: RaftGroupView): ResponseOf<typeof raftGroupSchema> {
-  return {
-    shard: group.shard,
-    isLeader: group.isLeader,
-    selfId: group.selfId,
-    selfAddr: group.selfAddr,
-    leaderId: group.leaderId,
-    leaderAddr: group.leaderAddr,
-    leaderHttp: group.leaderHttp,
-    hasLeader: group.leaderId !== "",
-    term: group.term,
-    commitIndex: group.commitIndex,
-    appliedIndex: group.appliedIndex,
-    lastIndex: group.lastIndex,
-    voters: group.voters,
-    learners: group.learners,
-    featureLevel: group.featureLevel,
-    heldBackBy: group.heldBackBy,
-    followers: group.followers,
-  };
-}
-
-export function nodeResponse(node: ClusterNodeView): ResponseOf<typeof clusterNodeSchema> {
-  return {
-    id: node.id,
-    isLeader: node.isLeader,
-    address: node.address,
-    http: node.http,
-    grpc: node.grpc,
-    reachable: node.reachable,
-    lastContactMs: node.lastContactMs,
-    version: node.version,
-    featureLevel: node.featureLevel,
-    timeZones: node.timeZones,
-    shardsLed: node.shardsLed,
-  };
+  return { ...group, hasLeader: group.leaderId !== "" };
 }

@@ -15,7 +15,7 @@ import { historyNumbers } from "../../../router/admin/samples.ts";
 import { requestedId } from "../fields.ts";
 import { limitOf, limitParameter } from "../handler-tools.ts";
 import { type HttpCall, routeFactory, routeTags } from "../route.ts";
-import { nodeResponse, raftGroupResponse } from "./cluster.ts";
+import { raftGroupResponse } from "./cluster.ts";
 import { readVisibleTask, taskParameter } from "./read.ts";
 
 const route = routeFactory(routeTags.admin, taskParameter);
@@ -37,17 +37,15 @@ export const overviewRoutes = [
         ok: problems.length === 0,
         problems,
         ...sums,
-        completed: sums.completed ?? 0,
-        failed: sums.failed ?? 0,
         createdPerSecond: roundRate(sums.createdPerSecond),
         settledPerSecond: roundRate(sums.settledPerSecond),
-        completedPerSecond: roundRate(sums.completedPerSecond ?? 0),
-        failedPerSecond: roundRate(sums.failedPerSecond ?? 0),
+        completedPerSecond: roundRate(sums.completedPerSecond),
+        failedPerSecond: roundRate(sums.failedPerSecond),
         oldest: oldest && { queue: oldest.queue, ageMs: oldest.ageMs },
-        failing: failing.map(({ queue, failedPerMinute }) => ({ queue, failedPerMinute })),
-        unserved: unserved.map(({ queue, ready, ageMs }) => ({ queue, ready, ageMs })),
+        failing,
+        unserved,
         leader,
-        nodes: nodes.map(nodeResponse),
+        nodes,
         groups: groups.map(raftGroupResponse),
         disks,
       };
