@@ -7,7 +7,14 @@
  */
 
 import { type StoreId, toStoreId } from "../../common/base/brand.ts";
-import { ByteReader, ByteWriter, DecodeError } from "../../common/base/bytes.ts";
+import {
+  decodeWith,
+  encodeWith,
+  enumOf,
+  field,
+  optional,
+  recordOf,
+} from "../../common/base/codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { Effects } from "../../common/base/effects.ts";
 import { QueueError } from "../../common/base/errors.ts";
@@ -17,6 +24,7 @@ import type { NodeAddress, NodeIdentity } from "../../engine/transport/transport
 import type { MembersAdmin, MembershipView } from "../router/admin/members.ts";
 import { catchDecodeError } from "../router/remote/remote-shard.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
+import { replyWhenDone } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import { ignoreQueueError } from "../router/shard-client.ts";
 import type { ClusterView } from "../router/shard-routes.ts";
@@ -40,12 +48,17 @@ export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
  * - rejoin: the sender has an empty store and replaces the member with the same node id
  * - takeOver: the same for a hash-routed node that has created or restored the request's shard
  */
-type MemberAction =
-  | { readonly kind: "transfer"; readonly storeId: StoreId }
-  | { readonly kind: "rejoin" }
-  | { readonly kind: "takeOver" };
+interface MemberAction {
+  readonly kind: "transfer" | "rejoin" | "takeOver";
+  /** The target of a transfer. */
+  readonly storeId?: number | undefined;
+}
 
-const actionKinds = ["transfer", "rejoin", "takeOver"] as const;
+const actionCodec = recordOf<MemberAction>({
+  kind: enumOf(["transfer", "rejoin", "takeOver"]),
+  storeId: optional(field.u64),
+});
+
 const retryMs = 50;
 /** The errors that are retried: the leader changed, or another change or the first table is due. */
 const transientCodes = ["no_leader", "not_leader", "overloaded", "unknown_outcome"];
@@ -446,7 +459,7 @@ export class MemberService implements MembersAdmin {
 
   /** Handles an action forwarded by another node. */
   handleRequest(request: PeerRequest): void {
-    const action = decodeMemberAction(request.body);
+    const action = decodeWith(actionCodec, request.body);
     if (action.kind === "rejoin" || action.kind === "takeOver") {
       const ownShard = action.kind === "takeOver" ? request.shard : undefined;
       replyWhenDone(request, this.rejoin(request.from, ownShard));
@@ -457,7 +470,7 @@ export class MemberService implements MembersAdmin {
       request.reject(new QueueError("no_leader", "this replica does not lead"));
       return;
     }
-    replyWhenDone(request, this.transferLeadership(shard, action.storeId));
+    replyWhenDone(request, this.transferLeadership(shard, toStoreId(action.storeId ?? 0)));
   }
 
   private async waitFor<T>(what: string, poll: () => T | null): Promise<T> {
@@ -477,27 +490,6 @@ function invalidField(field: string, reason: string): QueueError {
   return new QueueError("invalid_argument", `${field}: ${reason}`, { field });
 }
 
-function replyWhenDone(request: PeerRequest, done: Promise<void>): void {
-  done.then(
-    () => request.reply([]),
-    (error: unknown) => {
-      request.reject(error instanceof QueueError ? error : new QueueError("internal", "failed"));
-    },
-  );
-}
-
 export function encodeMemberAction(action: MemberAction): Buffer {
-  const out = new ByteWriter(128);
-  out.u8(actionKinds.indexOf(action.kind));
-  if (action.kind === "transfer") out.u64(action.storeId);
-  return out.finish();
-}
-
-/** @throws DecodeError */
-function decodeMemberAction(body: Buffer): MemberAction {
-  const input = new ByteReader(body);
-  const kind = actionKinds[input.u8()];
-  if (kind === "rejoin" || kind === "takeOver") return { kind };
-  if (kind) return { kind, storeId: toStoreId(input.u64()) };
-  throw new DecodeError("unknown membership action");
+  return encodeWith(actionCodec, action);
 }

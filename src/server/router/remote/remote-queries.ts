@@ -3,6 +3,7 @@
 import { assert } from "../../../common/base/assert.ts";
 import { ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
 import {
+  decodeWith,
   encodeWith,
   enumOf,
   field,
@@ -25,6 +26,7 @@ import type { TopicWatches, WaitOptions } from "../watches.ts";
 import { decodeJsonInSlices, encodeJsonInSlices } from "./json-lines.ts";
 import type { RemoteShard } from "./remote-shard.ts";
 import type { PeerRequest } from "./rpc-client.ts";
+import { replyWhenDone } from "./rpc-client.ts";
 import { rpcKinds } from "./rpc-codec.ts";
 
 /** Returns the reads of a shard on another node. */
@@ -36,7 +38,7 @@ export function remoteReads(remote: RemoteShard, inSlices: SliceRunner): ShardRe
     query: async <Args, Result>(query: Query<Args, Result>, args: Args) =>
       remote.request(rpcKinds.query, encodeQuery(query, args), (body) =>
         query.result
-          ? query.result.read(new ByteReader(body))
+          ? decodeWith(query.result, body)
           : runSlicedIfLong(inSlices, tenantOfQuery(args), decodeJsonInSlices<Result>(body)),
       ),
   };
@@ -91,11 +93,11 @@ export class QueryServer {
     const query = this.queries.get(name);
     if (!query) throw new QueueError("upgrading", `this node does not support the query ${name}`);
     const args = (query.args ?? jsonOf()).read(input);
-    respond(request, async () => {
-      const result = await this.run(reads, query, args);
-      if (query.result) return encodeWith(query.result, result);
-      return runSlicedIfLong(this.inSlices, tenantOfQuery(args), encodeJsonInSlices(result));
-    });
+    const encode = (result: unknown) =>
+      query.result
+        ? encodeWith(query.result, result)
+        : runSlicedIfLong(this.inSlices, tenantOfQuery(args), encodeJsonInSlices(result));
+    replyWhenDone(request, this.run(reads, query, args).then(encode));
   }
 
   private async run(reads: ShardReads, query: Query, args: unknown): Promise<unknown> {
@@ -130,7 +132,7 @@ const taskRequestCodec = recordOf<TaskReadArgs>({
 /** @throws QueueError not_found, no_leader, unknown_outcome */
 export function readRemoteTask(remote: RemoteShard, args: TaskReadArgs): Promise<TaskRead> {
   return remote.request(rpcKinds.read, encodeWith(taskRequestCodec, args), (body) =>
-    taskReadCodec.read(new ByteReader(body)),
+    decodeWith(taskReadCodec, body),
   );
 }
 
@@ -139,18 +141,8 @@ export function serveTaskRead(
   request: PeerRequest,
   read: (args: TaskReadArgs) => Promise<TaskRead>,
 ): void {
-  const args = taskRequestCodec.read(new ByteReader(request.body));
-  respond(request, async () => {
-    const omitted = args.part === "task" ? { result: null } : { payload: Buffer.alloc(0) };
-    return encodeWith(taskReadCodec, { ...(await read(args)), ...omitted });
-  });
-}
-
-function respond(request: PeerRequest, work: () => Promise<Buffer>): void {
-  work()
-    .then((body) => request.reply([body]))
-    // `reply` throws if the response exceeds a frame, which must not stop the process.
-    .catch((error: unknown) =>
-      request.reject(error instanceof QueueError ? error : new QueueError("internal", "failed")),
-    );
+  const args = decodeWith(taskRequestCodec, request.body);
+  const omitted = args.part === "task" ? { result: null } : { payload: Buffer.alloc(0) };
+  const respond = async () => encodeWith(taskReadCodec, { ...(await read(args)), ...omitted });
+  replyWhenDone(request, respond());
 }

@@ -1,6 +1,7 @@
 /** A proxy that forwards a shard's commands to its remote leader. */
 import type { ShardId, StoreId } from "../../../common/base/brand.ts";
 import { DecodeError } from "../../../common/base/bytes.ts";
+import { decodeWith } from "../../../common/base/codec.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { ClaimCommand } from "../../../engine/queue/command.ts";
 import type { Command, ModuleRegistry } from "../../../engine/queue/registry.ts";
@@ -9,7 +10,7 @@ import { decodeGrants } from "./grant-codec.ts";
 import type { RpcCallback, RpcClient } from "./rpc-client.ts";
 import {
   decodeCommandResult,
-  decodeDraftResult,
+  draftResultCodec,
   encodeCommand,
   encodeDraft,
   rpcKinds,
@@ -76,7 +77,7 @@ export class RemoteShard implements ShardTarget {
   create(draft: CreateDraft): void {
     this.call(rpcKinds.create, encodeDraft(draft), {
       done: (body) => {
-        const { result, blockKey, firstOffset } = decodeDraftResult(body);
+        const { result, blockKey, firstOffset } = decodeWith(draftResultCodec, body);
         draft.done(result, blockKey, firstOffset);
       },
       failed: (error) => draft.failed(error),

@@ -7,11 +7,12 @@
  */
 import type { StoreId } from "../../../common/base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { encodeWith } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
+import { errorCodec } from "../../../common/base/error-codec.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { nodeGroup, type Transport } from "../../../engine/transport/transport.ts";
-import { decodeError, encodeError } from "./rpc-codec.ts";
 
 /** Frame types. They share their number space with engine/shard/replication/replica-frames.ts. */
 export const callFrames = { request: 16, response: 17 } as const;
@@ -35,6 +36,16 @@ export interface PeerRequest {
    */
   reply(parts: readonly Uint8Array[], substitute?: () => readonly Uint8Array[]): boolean;
   reject(error: QueueError): void;
+}
+
+/** Responds with the body that `work` resolves with, if any, or with its error. */
+export function replyWhenDone(request: PeerRequest, work: Promise<unknown>): void {
+  work
+    .then((body) => request.reply(body instanceof Uint8Array ? [body] : []))
+    // `reply` throws if the response exceeds a frame, which must not stop the process.
+    .catch((error: unknown) =>
+      request.reject(error instanceof QueueError ? error : new QueueError("internal", "failed")),
+    );
 }
 
 interface Call {
@@ -170,7 +181,7 @@ export class RpcClient {
       return isHeld && !substitute;
     };
     const reject = (error: QueueError) => {
-      reply(1, [encodeError(error)]);
+      reply(1, [encodeWith(errorCodec, error)]);
     };
     try {
       this.handler({
@@ -222,9 +233,8 @@ export class RpcClient {
     // The call has already timed out.
     if (!call || call.to !== from) return;
     this.calls.delete(id);
-    const body = input.bytes(input.left);
-    if (status === 0) call.response.done(body);
-    else call.response.failed(decodeError(body));
+    if (status === 0) call.response.done(input.bytes(input.left));
+    else call.response.failed(errorCodec.read(input));
   }
 
   /** Fails the calls to a disconnected node with `unknown_outcome`. */

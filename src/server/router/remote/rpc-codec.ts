@@ -3,10 +3,8 @@
  */
 
 import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
-import { encodeWith, field } from "../../../common/base/codec.ts";
+import { field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { errorCodec } from "../../../common/base/error-codec.ts";
-import type { QueueError } from "../../../common/base/errors.ts";
 import type { CreateResult, NewTasks } from "../../../engine/queue/command.ts";
 import { EntryReader, EntryWriter } from "../../../engine/queue/command-codec.ts";
 import { createdCodec } from "../../../engine/queue/commands/create.ts";
@@ -95,29 +93,16 @@ export function decodeDraft(body: Buffer): NewTasks {
   return { tenant, queue, priority, count, rules, records: input.bytes(input.left) };
 }
 
-export function encodeDraftResult(
-  result: CreateResult,
-  blockKey: Buffer,
-  firstOffset: number,
-): Buffer {
-  const out = new ByteWriter(64 + 8 * (result.runAt?.length ?? 0));
-  out.sized(blockKey);
-  out.u8(firstOffset);
-  createdCodec.encode(out, result);
-  return out.finish();
-}
-
-/** @throws DecodeError */
-export function decodeDraftResult(body: Buffer): {
-  readonly blockKey: Buffer;
-  readonly firstOffset: number;
-  readonly result: CreateResult;
-} {
-  const input = new ByteReader(body);
-  const blockKey = Buffer.from(input.sized());
-  const firstOffset = input.u8();
-  return { blockKey, firstOffset, result: createdCodec.decode(input) };
-}
+/** The response to a `create` request. */
+export const draftResultCodec = recordOf<{
+  blockKey: Buffer;
+  firstOffset: number;
+  result: CreateResult;
+}>({
+  blockKey: { write: field.sized.write, read: (input) => Buffer.from(input.sized()) },
+  firstOffset: field.u8,
+  result: { write: createdCodec.encode, read: createdCodec.decode },
+});
 
 export function encodeCommandResult(
   registry: ModuleRegistry,
@@ -136,13 +121,4 @@ export function decodeCommandResult(
   body: Buffer,
 ): CommandResult {
   return registry.resultCodecOf(command).decode(new ByteReader(body)) as CommandResult;
-}
-
-export function encodeError(error: QueueError): Buffer {
-  return encodeWith(errorCodec, error);
-}
-
-/** @throws DecodeError */
-export function decodeError(body: Buffer): QueueError {
-  return errorCodec.read(new ByteReader(body));
 }

@@ -2,6 +2,7 @@
 
 import type { StoreId } from "../../../common/base/brand.ts";
 import { DecodeError } from "../../../common/base/bytes.ts";
+import { encodeWith } from "../../../common/base/codec.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Grant } from "../../../common/base/task/grant.ts";
 import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
@@ -16,8 +17,8 @@ import type { PeerRequest } from "./rpc-client.ts";
 import {
   decodeCommand,
   decodeDraft,
+  draftResultCodec,
   encodeCommandResult,
-  encodeDraftResult,
   rpcKinds,
 } from "./rpc-codec.ts";
 
@@ -57,7 +58,7 @@ function create(deps: PeerRequestDeps, request: PeerRequest): void {
     ...tasks,
     done: (result, blockKey, firstOffset) => {
       reservation?.release();
-      request.reply([encodeDraftResult(result, blockKey, firstOffset)]);
+      request.reply([encodeWith(draftResultCodec, { result, blockKey, firstOffset })]);
     },
     failed: (error) => {
       reservation?.release();
