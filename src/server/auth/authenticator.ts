@@ -49,28 +49,6 @@ export interface Identity {
   mayUse(queue: string): boolean;
 }
 
-export interface Authenticator {
-  /**
-   * Verifies and caches a signed token, so that `authenticate` can accept it synchronously.
-   * @param connection - see `authenticate`
-   * @returns null if no verification is needed
-   * @throws (rejects) QueueError unauthenticated, permission_denied, or issuer_unavailable
-   */
-  prepare(token: string | null, connection?: object): Promise<void> | null;
-  /**
-   * @param token - the bearer token, or null if the caller sent none
-   * @param connection - what carried it. A token that a connection repeats is hashed only once.
-   * @throws QueueError unauthenticated (missing or unknown token), permission_denied (missing role)
-   */
-  authenticate(token: string | null, role: RequiredRole, connection?: object): Identity;
-  /** Replaces all tokens and issuers. @throws the same errors as createAuthenticator */
-  replace(credentials: Credentials): void;
-  /** Returns the currently trusted issuers. */
-  issuers(): readonly Issuer[];
-  /** Reports the issuers whose keys cannot be fetched. */
-  checkHealth(): readonly HealthWarning[];
-}
-
 /** The tokens and issuers that a node trusts. */
 export interface Credentials {
   readonly tokens: readonly TokenEntry[];
@@ -90,11 +68,6 @@ export interface AuthenticatorOptions extends Credentials {
   readonly producerAsWorker: boolean;
 }
 
-/** @throws QueueError invalid_argument if two entries for one token contradict each other */
-export function createAuthenticator(options: AuthenticatorOptions): Authenticator {
-  return new TokenAuthenticator(options);
-}
-
 /** A cached, verified signed token. */
 interface VerifiedToken {
   readonly identities: readonly TokenIdentity[];
@@ -111,7 +84,7 @@ interface HashedToken {
   readonly known: readonly TokenIdentity[];
 }
 
-class TokenAuthenticator implements Authenticator {
+export class Authenticator {
   private readonly open: TokenIdentity | null;
   private readonly producerAsWorker: boolean;
   private readonly keys: KeysDeps | undefined;
@@ -128,6 +101,7 @@ class TokenAuthenticator implements Authenticator {
   private lastTokens = new WeakMap<object, HashedToken>();
   private isMultiTenant = false;
 
+  /** @throws QueueError invalid_argument if two entries for one token contradict each other */
   constructor(options: AuthenticatorOptions) {
     this.open = options.open ? anonymous() : null;
     this.producerAsWorker = options.producerAsWorker;
@@ -135,6 +109,12 @@ class TokenAuthenticator implements Authenticator {
     this.replace(options);
   }
 
+  /**
+   * Verifies and caches a signed token, so that `authenticate` can accept it synchronously.
+   * @param connection - see `authenticate`
+   * @returns null if no verification is needed
+   * @throws (rejects) QueueError unauthenticated, permission_denied, or issuer_unavailable
+   */
   prepare(token: string | null, connection?: object): Promise<void> | null {
     const { signed } = this;
     if (signed === null || token === null || token.length > constants.tokenBytes) return null;
@@ -154,6 +134,11 @@ class TokenAuthenticator implements Authenticator {
     });
   }
 
+  /**
+   * @param token - the bearer token, or null if the caller sent none
+   * @param connection - what carried it. A token that a connection repeats is hashed only once.
+   * @throws QueueError unauthenticated (missing or unknown token), permission_denied (missing role)
+   */
   authenticate(token: string | null, role: RequiredRole, connection?: object): Identity {
     if (this.open !== null && this.known.length === 0 && this.signed === null) return this.open;
     if (token === null || token === "") {
@@ -175,6 +160,7 @@ class TokenAuthenticator implements Authenticator {
     throw new QueueError("permission_denied", denialOf(role, entries));
   }
 
+  /** Replaces all tokens and issuers. @throws the same errors as the constructor */
   replace({ tokens, issuers = [] }: Credentials): void {
     checkEntries(tokens);
     // With a single tenant, its admins cannot harm anyone else.
@@ -189,10 +175,12 @@ class TokenAuthenticator implements Authenticator {
     this.signed = hasIssuers ? new SignedTokens(this.keys, issuers) : null;
   }
 
+  /** Returns the currently trusted issuers. */
   issuers(): readonly Issuer[] {
     return this.trusted;
   }
 
+  /** Reports the issuers whose keys cannot be fetched. */
   checkHealth(): readonly HealthWarning[] {
     return this.signed?.checkHealth() ?? [];
   }

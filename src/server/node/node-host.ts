@@ -6,7 +6,7 @@ import type { Metrics } from "../../common/base/effects.ts";
 import type { ProcessMetrics } from "../../common/platform/process-metrics.ts";
 import type { StorageEngine } from "../../engine/storage/engine.ts";
 import type { Files } from "../../engine/storage/files.ts";
-import type { createGrpcServer } from "../edge/grpc/server.ts";
+import type { GrpcServer, GrpcServerDeps, GrpcServerOptions } from "../edge/grpc/server.ts";
 import type { HttpEdgeNode, HttpEdgeParts, HttpListeners } from "./http-edge.ts";
 
 export interface NodeHost {
@@ -14,7 +14,7 @@ export interface NodeHost {
   readonly engine: StorageEngine;
   readonly createHttpEdge: (parts: HttpEdgeParts, node: HttpEdgeNode) => HttpListeners;
   /** If absent, the node does not serve gRPC. */
-  readonly createGrpcServer?: typeof createGrpcServer;
+  readonly createGrpcServer?: (deps: GrpcServerDeps, options: GrpcServerOptions) => GrpcServer;
   /** Absent if the process is not the node's own. */
   readonly startProcessMetrics?: (metrics: Metrics) => ProcessMetrics;
   /** Called just before the node listens (reserved-ports.ts). */

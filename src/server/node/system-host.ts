@@ -1,7 +1,7 @@
 import { startProcessMetrics } from "../../common/platform/process-metrics.ts";
 import { createStorageEngine } from "../../engine/storage/default-engine.ts";
 import { createNodeFiles } from "../../engine/storage/node-files.ts";
-import { createGrpcServer } from "../edge/grpc/server.ts";
+import { GrpcServer } from "../edge/grpc/server.ts";
 import { HttpEdge } from "./http-edge.ts";
 import type { NodeHost } from "./node-host.ts";
 
@@ -12,7 +12,7 @@ export function createSystemHost(): NodeHost {
     files,
     engine: createStorageEngine(files),
     createHttpEdge: (parts, node) => new HttpEdge(parts, node),
-    createGrpcServer,
+    createGrpcServer: (deps, options) => new GrpcServer(deps, options),
     startProcessMetrics,
   };
 }

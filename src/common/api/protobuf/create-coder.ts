@@ -75,8 +75,6 @@ export class CreateFrame {
   unique: UniqueFields | null = null;
   payloadFrom = 0;
   payloadTo = 0;
-  /** Encoded size of the whole task. */
-  taskBytes = 0;
 
   private readonly reader: WireReader;
   private readonly end: number;
@@ -138,7 +136,6 @@ export class CreateFrame {
   private readTask(from: number, to: number): void {
     const reader = this.reader;
     reader.move(from, to);
-    this.taskBytes = to - from;
     this.clear();
     while (reader.at < to) this.readField(reader, reader.tag());
     this.index++;

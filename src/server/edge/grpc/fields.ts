@@ -158,10 +158,7 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
   if (fields.followsBatch !== undefined) return fieldErrors.followsBatch;
   if (fields.externalId !== undefined) return fieldErrors.externalId;
   const invalid = findInvalidField(fields);
-  if (invalid !== null)
-    return (
-      taskFieldErrors.get(invalid) ?? fieldError(protoNameOf(invalid), describeFieldRule(invalid))
-    );
+  if (invalid !== null) return taskFieldErrors.get(invalid) as QueueError;
   const fault = fields.webhook === undefined ? null : rules.checkWebhookUrl(fields.webhook);
   if (fault !== null) return webhookErrors.get(fault) ?? fieldError("webhook", fault);
   draft.metadata = encodeMetadata(fields);

@@ -82,19 +82,10 @@ export class ProducerHandler {
   }
 
   private greet(hello: ProducerHello): void {
-    const { node, router } = this.deps;
     const identity = this.core.authenticate(hello.token);
     this.tenant = identity.tenant;
-    this.core.becomeOpen(identity, hello.followLeader, () =>
-      encodeProducerHelloAck({
-        tenant: identity.tenant,
-        subject: identity.subject,
-        nodeId: node.nodeId,
-        shards: router.shardCount,
-        nodes: node.nodes(),
-        clusterId: node.clusterId(),
-        maxPayloadBytes: this.deps.rules.payloadBytes,
-      }),
+    this.core.becomeOpen(identity, hello.followLeader, (cluster) =>
+      encodeProducerHelloAck({ tenant: identity.tenant, subject: identity.subject, ...cluster }),
     );
   }
 

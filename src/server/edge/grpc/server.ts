@@ -56,34 +56,7 @@ export interface GrpcServerOptions {
   readonly slowMs: number;
 }
 
-export interface GrpcServer {
-  /** Open streams of each service. */
-  readonly streamCounts: { readonly producer: number; readonly worker: number };
-  /**
-   * Returns the origin of the stream that holds a lease, or null if no stream on this node does.
-   */
-  originOf(lease: Lease): WorkerOrigin | null;
-  /** Returns the tenant's open worker streams. */
-  workersOf(tenant: string): WorkerSession[];
-  /** @returns the bound addresses, host:port, in the order of the options */
-  listen(): Promise<readonly string[]>;
-  /** Serves a connection that another process has accepted. Call `listen` first. */
-  adopt(socket: Socket): void;
-  /**
-   * Rejects new streams, drops waiting Readys, and responds to outstanding creates and settles.
-   * Streams then end with UNAVAILABLE, worker streams only once they hold no leases. Resolves when
-   * all have ended, which can take as long as a lease.
-   */
-  drain(): Promise<void>;
-  /** Closes the remaining connections and the listeners. */
-  close(): Promise<void>;
-}
-
-export function createGrpcServer(deps: GrpcServerDeps, options: GrpcServerOptions): GrpcServer {
-  return new StreamServer(deps, options);
-}
-
-class StreamServer implements GrpcServer {
+export class GrpcServer {
   private readonly deps: StreamDeps;
   private readonly options: GrpcServerOptions;
   private readonly acceptor: Acceptor<Socket>;
@@ -128,18 +101,24 @@ class StreamServer implements GrpcServer {
     this.addServices();
   }
 
+  /** Open streams of each service. */
   get streamCounts(): { readonly producer: number; readonly worker: number } {
     return this.streams.counts;
   }
 
+  /**
+   * Returns the origin of the stream that holds a lease, or null if no stream on this node does.
+   */
   originOf(lease: Lease): WorkerOrigin | null {
     return this.streams.holderOf(lease)?.core.origin ?? null;
   }
 
+  /** Returns the tenant's open worker streams. */
   workersOf(tenant: string): WorkerSession[] {
     return this.streams.workersOf(tenant).map((stream) => stream.connection);
   }
 
+  /** @returns the bound addresses, host:port, in the order of the options */
   async listen(): Promise<readonly string[]> {
     const injector = this.grpcServer.createConnectionInjector(
       grpc.ServerCredentials.createInsecure(),
@@ -175,8 +154,12 @@ class StreamServer implements GrpcServer {
     return bound;
   }
 
+  /** Serves a connection that another process has accepted. Call `listen` first. */
   adopt(socket: Socket): void {
-    this.track(socket);
+    this.sockets.add(socket);
+    // grpc-js adds a listener too, but a reset must never be an unhandled error.
+    socket.on("error", () => socket.destroy());
+    socket.on("close", () => this.sockets.delete(socket));
     this.connectionTable.add(socket);
     if (socket.destroyed) return;
     // Make a socket that was accepted paused start reading into its buffer.
@@ -184,12 +167,18 @@ class StreamServer implements GrpcServer {
     this.onConnection(socket);
   }
 
+  /**
+   * Rejects new streams, drops waiting Readys, and responds to outstanding creates and settles.
+   * Streams then end with UNAVAILABLE, worker streams only once they hold no leases. Resolves when
+   * all have ended, which can take as long as a lease.
+   */
   drain(): Promise<void> {
     this.isDraining = true;
     this.updateHealth();
     return this.streams.drain();
   }
 
+  /** Closes the remaining connections and the listeners. */
   async close(): Promise<void> {
     this.isDraining = true;
     this.updateHealth();
@@ -197,7 +186,7 @@ class StreamServer implements GrpcServer {
     this.unsubscribers = [];
     this.onConnection = (socket) => void socket.destroy();
     this.streams.close();
-    const closed = this.listeners.map((listener) => closeListener(listener));
+    const closed = this.listeners.map((listener) => once(listener.close(), "close"));
     this.listeners = [];
     await this.shutdown();
     for (const socket of this.sockets) socket.destroy();
@@ -263,13 +252,6 @@ class StreamServer implements GrpcServer {
     this.streams.add(stream);
   }
 
-  private track(socket: Socket): void {
-    this.sockets.add(socket);
-    // grpc-js adds a listener too, but a reset must never be an unhandled error.
-    socket.on("error", () => socket.destroy());
-    socket.on("close", () => this.sockets.delete(socket));
-  }
-
   private disconnect(peer: string): void {
     for (const socket of this.sockets) {
       if (`${socket.remoteAddress}:${socket.remotePort}` === peer) socket.destroy();
@@ -306,8 +288,4 @@ async function listenOn(
   const bind = (to: string) => once(listener.listen(port, to), "listening");
   await bind(host).catch((error) => bind(fallbackHost(host, error)));
   return `${host.includes(":") ? `[${host}]` : host}:${(listener.address() as AddressInfo).port}`;
-}
-
-function closeListener(listener: NetServer): Promise<void> {
-  return new Promise((resolve) => listener.close(() => resolve()));
 }

@@ -3,6 +3,7 @@
  * the same event-loop iteration are sent together, and every frame gets its own ack.
  */
 import { encodeSettleAcks, SettleAckWriter } from "../../../common/api/protobuf/ack-coder.ts";
+import type { WorkerClientEvent } from "../../../common/api/protobuf/events.ts";
 import type { SettleFrame, SettleFrameKind } from "../../../common/api/protobuf/settle-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Timers } from "../../../common/base/effects.ts";
@@ -12,6 +13,7 @@ import { taskFields } from "../../../common/base/task/fields.ts";
 import type { Identity, Scope } from "../../auth/authenticator.ts";
 import type { SettleBatch, SettleResults } from "../../router/router.ts";
 import { isSmall } from "./fields.ts";
+import type { StreamCore } from "./stream-core.ts";
 
 const scopes: Readonly<Record<SettleFrameKind, Scope>> = {
   result: "codeq:result",
@@ -36,23 +38,17 @@ export interface ResultRange {
 }
 
 export interface SettleQueueDeps {
+  readonly core: StreamCore<WorkerClientEvent>;
   readonly timers: Timers;
   readonly identity: Identity;
   readonly scheduler: FairScheduler;
   /** Maximum size of a result. */
   readonly resultBytes: number;
-  /** Ends the stream with an error that a frame caused. */
-  fail(error: unknown): void;
   newBatch(): SettleBatch;
   /** Reports that a heartbeat is submitted, and returns its length in ms. */
   heartbeat(id: Uint8Array, token: number, extendMs: number): number;
-  /** A frame has been accepted and awaits its ack. */
-  received(frame: SettleFrame): void;
   /** Reports the results of some of a frame's items. */
   settled(frame: SettleFrame, results: SettleResults, part: ResultRange): void;
-  write(ack: Buffer): void;
-  /** Returns the monotonic time. */
-  nowMs(): number;
   /** All frames of the batch sent at `sinceMs` have been acknowledged. */
   acknowledged(frames: readonly SettleFrame[], sinceMs: number): void;
 }
@@ -82,7 +78,7 @@ export class SettleQueue {
     if (frame.kind === "result_batch") return this.receiveBatch(frame);
     if (this.deps.scheduler.hasPending(this.deps.identity.tenant, this)) {
       // Preserve the order: an earlier batch is still being decoded.
-      this.deps.received(frame);
+      this.deps.core.received(frame);
       const batch = this.deps.newBatch();
       this.run(() => this.readSome(batch, frame));
       return null;
@@ -94,7 +90,7 @@ export class SettleQueue {
     }
     this.add(this.singlesBatch, frame);
     this.singles.push(frame);
-    this.deps.received(frame);
+    this.deps.core.received(frame);
     if (this.singles.length === mergedSettles) this.flushSingles();
     return null;
   }
@@ -102,7 +98,7 @@ export class SettleQueue {
   private receiveBatch(frame: SettleFrame): Buffer | null {
     if (frame.count === 0) return encodeSettleAcks(frame, noResults);
     this.flushSingles();
-    this.deps.received(frame);
+    this.deps.core.received(frame);
     const batch = this.deps.newBatch();
     if (isSmall(frame) && this.deps.scheduler.canRunInline(this.deps.identity.tenant, this)) {
       while (!this.readSome(batch, frame));
@@ -127,8 +123,8 @@ export class SettleQueue {
       }
       return false;
     } catch (error) {
-      this.deps.fail(error);
-      this.deps.acknowledged([frame], this.deps.nowMs());
+      this.deps.core.fail(error);
+      this.deps.acknowledged([frame], this.deps.core.nowMs());
       return true;
     }
   }
@@ -150,7 +146,7 @@ export class SettleQueue {
   }
 
   private send(batch: SettleBatch, frames: readonly SettleFrame[]): void {
-    const sinceMs = this.deps.nowMs();
+    const sinceMs = this.deps.core.nowMs();
     batch.send((results) => {
       const [first] = frames as [SettleFrame];
       if (first.count > stepItems) {
@@ -160,7 +156,7 @@ export class SettleQueue {
       let at = 0;
       for (const frame of frames) {
         this.deps.settled(frame, results, { at, from: 0, to: frame.count });
-        this.deps.write(encodeSettleAcks(frame, results, at));
+        this.deps.core.write(encodeSettleAcks(frame, results, at));
         at += frame.count;
       }
       this.deps.acknowledged(frames, sinceMs);
@@ -176,7 +172,7 @@ export class SettleQueue {
       this.deps.settled(frame, results, { at: 0, from, to });
       from = to;
       const isDone = acks.write(stepItems);
-      if (isDone || acks.isFull) this.deps.write(acks.take());
+      if (isDone || acks.isFull) this.deps.core.write(acks.take());
       if (!isDone) return false;
       this.deps.acknowledged([frame], sinceMs);
       return true;

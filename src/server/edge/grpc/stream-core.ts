@@ -11,7 +11,7 @@ import {
   encodeServerError,
   type StreamName,
 } from "../../../common/api/protobuf/control-messages.ts";
-import type { WireNode } from "../../../common/api/protobuf/events.ts";
+import type { WireCluster, WireNode } from "../../../common/api/protobuf/events.ts";
 import type { EdgeLogs } from "../../../common/api/throttled-log.ts";
 import {
   failedPreconditionName,
@@ -198,8 +198,12 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
    * @param helloAck - encodes the ack; called again for each later Hello
    * @throws QueueError rate_limited if the tenant has too many streams
    */
-  becomeOpen(identity: Identity, followsLeader: boolean, helloAck: () => Buffer): void {
-    const { streamShares } = this.deps;
+  becomeOpen(
+    identity: Identity,
+    followsLeader: boolean,
+    helloAck: (cluster: WireCluster) => Buffer,
+  ): void {
+    const { streamShares, node, router, rules } = this.deps;
     if (!streamShares.tryAdd(identity.tenant)) {
       const text = `the node has ${streamShares.total} streams, of which the tenant has ${streamShares.of(identity.tenant)}`;
       throw new QueueError("rate_limited", text, { retryAfterSeconds: 1 });
@@ -208,8 +212,15 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
     this.identity = identity;
     this.followsLeader = followsLeader;
     this.phase = "open";
-    this.helloAck = helloAck;
-    this.write(helloAck());
+    this.helloAck = () =>
+      helloAck({
+        nodeId: node.nodeId,
+        shards: router.shardCount,
+        nodes: node.nodes(),
+        clusterId: node.clusterId(),
+        maxPayloadBytes: rules.payloadBytes,
+      });
+    this.write(this.helloAck());
   }
 
   write(frame: Buffer, grants: readonly Grant[] | null = null): void {

@@ -166,7 +166,6 @@ export class WorkerHandler {
   }
 
   private greet(hello: WorkerHello): void {
-    const { node, router } = this.deps;
     const identity = this.core.authenticate(hello.token);
     this.tenant = identity.tenant;
     this.workerId = hello.workerId === "" ? identity.subject : hello.workerId;
@@ -178,16 +177,8 @@ export class WorkerHandler {
     this.confirmsLastAttempt = hello.confirmsLastAttempt ?? false;
     this.initialLeases.sendsReceipts = this.confirmsLastAttempt && hello.sendsReceipts === true;
     this.settles = this.settleQueue(identity);
-    this.core.becomeOpen(identity, hello.followLeader, () =>
-      encodeWorkerHelloAck({
-        tenant: this.tenant,
-        workerId: this.workerId,
-        nodeId: node.nodeId,
-        shards: router.shardCount,
-        nodes: node.nodes(),
-        clusterId: node.clusterId(),
-        maxPayloadBytes: this.deps.rules.payloadBytes,
-      }),
+    this.core.becomeOpen(identity, hello.followLeader, (cluster) =>
+      encodeWorkerHelloAck({ tenant: this.tenant, workerId: this.workerId, ...cluster }),
     );
     this.seenMs = this.core.nowMs();
     this.onOpen(this);
@@ -196,20 +187,17 @@ export class WorkerHandler {
   private settleQueue(identity: Identity): SettleQueue {
     const { core } = this;
     return new SettleQueue({
+      core,
       timers: this.deps.timers,
       identity,
       scheduler: this.deps.router.scheduler,
       resultBytes: this.deps.rules.payloadBytes,
-      fail: (error) => core.fail(error),
       newBatch: () => {
         const { router } = this.deps;
         return router.settleBatch(this.tenant, this.workerId, undefined, identity.queues);
       },
       heartbeat: (id, token, extendMs) => this.initialLeases.onHeartbeat(id, token, extendMs),
-      received: (frame) => core.received(frame),
       settled: (frame, results, part) => this.updateLeases(frame, results, part),
-      write: (ack) => core.write(ack),
-      nowMs: () => core.nowMs(),
       acknowledged: (frames, sinceMs) => {
         core.acknowledged(frames, sinceMs);
         this.isolation.check();

@@ -145,22 +145,15 @@ function notFoundMessage(path: string, suggestion: string | undefined): string {
  * it before adding any route, because it records them all.
  */
 export function handleUnknownRoutes(app: FastifyInstance, context: HttpContext): void {
-  const known: { readonly path: RegExp; readonly methods: Set<string> }[] = [];
-  const bySource = new Map<string, Set<string>>();
+  const known: { readonly path: RegExp; readonly methods: readonly string[] }[] = [];
   app.addHook("onRoute", ({ url, method }) => {
     const source = `^${url.replace(/[.]/gu, "\\.").replace(/:\w+/gu, "[^/]+")}$`;
-    let methods = bySource.get(source);
-    if (methods === undefined) {
-      methods = new Set(["OPTIONS"]);
-      bySource.set(source, methods);
-      known.push({ path: new RegExp(source, "u"), methods });
-    }
-    for (const one of [method].flat()) methods.add(one);
+    known.push({ path: new RegExp(source, "u"), methods: ["OPTIONS", method].flat() });
   });
   const isKnown = (path: string): boolean => known.some((one) => one.path.test(path));
   app.setNotFoundHandler((request, reply) => {
     const path = request.url.replace(/\?.*$/su, "");
-    const methods = new Set(known.flatMap((one) => (one.path.test(path) ? [...one.methods] : [])));
+    const methods = new Set(known.flatMap((one) => (one.path.test(path) ? one.methods : [])));
     const allow = [...methods].sort().join(", ");
     if (allow === "") {
       // Suggest the normalized path but do not serve it: this spelling could bypass a proxy's path

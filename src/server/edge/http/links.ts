@@ -66,25 +66,28 @@ export function authenticateLink(
     throw new QueueError("permission_denied", "the link does not grant access to this resource");
   }
   const tenant = input.latin1();
-  request.identity = linkIdentity(tenant, new Set([input.latin1()]));
+  // The bearer needs no role, because the link has been checked against the task.
+  request.identity = identityWithoutRoles(tenant, "link", input.latin1());
   request.linkUntilMs = untilMs;
   deps.connectionTable.of(request.raw.socket).identify(request.identity);
   return true;
 }
 
-/**
- * Returns the identity of a link's bearer. It has no roles; the link was already checked against
- * the task.
- */
-function linkIdentity(tenant: string, queues: Identity["queues"]): Identity {
+/** Returns an identity without roles, which may name only these queues. */
+export function identityWithoutRoles(
+  tenant: string,
+  subject: string,
+  ...allowed: string[]
+): Identity {
+  const queues = new Set(allowed);
   return {
     tenant,
-    subject: "link",
+    subject,
     queues,
-    permissions: "link",
+    permissions: subject,
     rate: noRate,
     hasRole: () => false,
     can: () => false,
-    mayUse: (queue) => queues?.has(queue) !== false,
+    mayUse: (queue) => queues.has(queue),
   };
 }

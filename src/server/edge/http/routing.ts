@@ -14,11 +14,10 @@ import type { BodyShape } from "../../../common/api/json/reader.ts";
 import { type Dialect, forDialect } from "../../../common/api/schemas/common.ts";
 import { toQueueError } from "../../../common/api/wire-errors.ts";
 import { present } from "../../../common/base/assert.ts";
-import { noRate } from "../../../common/base/client-rate-limiter.ts";
 import { constants, KiB } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { WorkSlice } from "../../../common/base/fair-scheduler.ts";
-import type { Identity, RequiredRole, Scope } from "../../auth/authenticator.ts";
+import type { RequiredRole, Scope } from "../../auth/authenticator.ts";
 import { WriteTracker } from "../../router/write-tracker.ts";
 import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
 import { withCodeqNames } from "./codeq/hooks.ts";
@@ -34,7 +33,7 @@ import {
   tryHoldBody,
 } from "./context.ts";
 import { inSlices, serializeBody } from "./handler-tools.ts";
-import { authenticateLink } from "./links.ts";
+import { authenticateLink, identityWithoutRoles } from "./links.ts";
 import {
   type HttpCall,
   type HttpRoute,
@@ -51,18 +50,8 @@ import { dropEmpty, fieldError, parseQuery, rejectQuery } from "./validation.ts"
 const parseSliceBytes = 16 * KiB;
 
 const noQuery = {};
-
 /** The caller of a route that requires no token. It has no rights. */
-const anonymous: Identity = {
-  tenant: "",
-  subject: "",
-  queues: new Set(),
-  permissions: "",
-  rate: noRate,
-  hasRole: () => false,
-  can: () => false,
-  mayUse: () => false,
-};
+const anonymous = identityWithoutRoles("", "");
 
 export function addRoutes(
   app: FastifyInstance,

@@ -14,21 +14,14 @@ type Step = (signIn: SignIn, field: (name: string) => string) => Promise<unknown
 
 const steps: Readonly<Record<string, Step>> = {
   begin: (signIn, field) => signIn.begin(field("issuer"), pageOf(field("page"))),
-  finish: (signIn, field) => {
-    const [callbackQuery, state, nonce, verifier] = [
-      field("callbackQuery"),
-      field("state"),
-      field("nonce"),
-      field("verifier"),
-    ];
-    return signIn.finish(field("issuer"), {
-      callbackQuery,
-      state,
-      nonce,
-      verifier,
+  finish: (signIn, field) =>
+    signIn.finish(field("issuer"), {
+      callbackQuery: field("callbackQuery"),
+      state: field("state"),
+      nonce: field("nonce"),
+      verifier: field("verifier"),
       page: field("page"),
-    });
-  },
+    }),
   renew: (signIn, field) => signIn.renew(field("issuer"), field("refreshToken")),
   end: (signIn, field) => signIn.end(field("issuer"), field("refreshToken")),
 };

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type ErrorCode, QueueError } from "../../../../src/common/base/errors.ts";
-import { createAuthenticator } from "../../../../src/server/auth/authenticator.ts";
+import { Authenticator } from "../../../../src/server/auth/authenticator.ts";
 import {
   sha256OfToken,
   type TokenEntry,
@@ -26,7 +26,7 @@ function entry(
 }
 
 function make(tokens: readonly TokenEntry[], producerAsWorker = false) {
-  return createAuthenticator({ tokens, open: false, producerAsWorker });
+  return new Authenticator({ tokens, open: false, producerAsWorker });
 }
 
 function code(run: () => unknown): ErrorCode | "accepted" {
@@ -224,7 +224,7 @@ test("without tokens every request is rejected, unless the node is open", () => 
     code(() => make([]).authenticate("t", "any")),
     "unauthenticated",
   );
-  const open = createAuthenticator({ tokens: [], open: true, producerAsWorker: false });
+  const open = new Authenticator({ tokens: [], open: true, producerAsWorker: false });
   const identity = open.authenticate(null, "admin");
   assert.deepEqual([identity.subject, identity.tenant], ["anonymous", "default"]);
   assert.equal(identity.can("codeq:admin"), true);

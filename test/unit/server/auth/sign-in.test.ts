@@ -7,7 +7,7 @@ import { createHash } from "node:crypto";
 import { before, beforeEach, describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import type { Logger } from "../../../../src/common/base/effects.ts";
-import { createAuthenticator } from "../../../../src/server/auth/authenticator.ts";
+import { Authenticator } from "../../../../src/server/auth/authenticator.ts";
 import { parseIssuersFile } from "../../../../src/server/auth/issuers.ts";
 import { type IssuerRequest, SignIn } from "../../../../src/server/auth/sign-in.ts";
 import { makeKey, sign, type TestKey } from "./issuer.ts";
@@ -74,7 +74,7 @@ function make(given: object = entry): SignIn {
   const issuers = parseIssuersFile([given], { allowsPlain: false });
   const keys = { clock, logger, readJson, readJsonFile: readJson };
   const options = { tokens: [], issuers, keys, open: false, producerAsWorker: false };
-  return new SignIn({ authenticator: createAuthenticator(options), clock, readJson, fetch: ask });
+  return new SignIn({ authenticator: new Authenticator(options), clock, readJson, fetch: ask });
 }
 
 /** Starts a sign-in and returns from the issuer's page. */

@@ -4,7 +4,7 @@ import type { JWK } from "jose";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import type { Logger } from "../../../../src/common/base/effects.ts";
 import { QueueError } from "../../../../src/common/base/errors.ts";
-import { createAuthenticator } from "../../../../src/server/auth/authenticator.ts";
+import { Authenticator } from "../../../../src/server/auth/authenticator.ts";
 import { parseCodeqIssuer, parseIssuersFile } from "../../../../src/server/auth/issuers.ts";
 import { sha256OfToken } from "../../../../src/server/auth/token-entries.ts";
 import { makeKey, sign, type TestKey } from "./issuer.ts";
@@ -64,7 +64,7 @@ function make(...entries: readonly object[]) {
       queues: null,
     },
   ];
-  return createAuthenticator({ tokens, issuers, keys: deps, open: false, producerAsWorker: false });
+  return new Authenticator({ tokens, issuers, keys: deps, open: false, producerAsWorker: false });
 }
 
 type Auth = ReturnType<typeof make>;
@@ -189,7 +189,7 @@ describe("an issuer's keys", () => {
     };
     const issuers = parseIssuersFile([{ ...entry, jwksTokenFile: "/token" }], rules);
     const options = { tokens: [], issuers, open: false, producerAsWorker: false };
-    const auth = createAuthenticator({ ...options, keys: { ...deps, readJson } });
+    const auth = new Authenticator({ ...options, keys: { ...deps, readJson } });
     assert.match(await rejectionOf(auth, await sign(first, inAnHour)), /jwks_uri without https/);
     assert.equal(reads.length, 1);
   });
@@ -371,7 +371,7 @@ describe("claims", () => {
     const issuers = (["producer", "worker"] as const).map((role) =>
       parseCodeqIssuer(role, config, role, rules),
     );
-    const auth = createAuthenticator({
+    const auth = new Authenticator({
       tokens: [],
       issuers,
       keys: deps,

@@ -16,12 +16,9 @@ import type {
 } from "../../../../../src/common/base/effects.ts";
 import { createClock } from "../../../../../src/common/platform/system.ts";
 import { createWebhookUrlCheck } from "../../../../../src/common/platform/webhook-addresses.ts";
-import {
-  type Authenticator,
-  createAuthenticator,
-} from "../../../../../src/server/auth/authenticator.ts";
+import { Authenticator } from "../../../../../src/server/auth/authenticator.ts";
 import { sha256OfToken } from "../../../../../src/server/auth/token-entries.ts";
-import { createGrpcServer, type GrpcServer } from "../../../../../src/server/edge/grpc/server.ts";
+import { GrpcServer } from "../../../../../src/server/edge/grpc/server.ts";
 import { ConnectionTable } from "../../../../../src/server/router/connection-table.ts";
 import { wire } from "../../../common/api/protobuf/wire.ts";
 import { ScriptedRouter } from "./scripted-router.ts";
@@ -93,12 +90,12 @@ export async function startServer(
     { id: "n1", grpcAddr: "127.0.0.1:1", httpAddr: "http://127.0.0.1:2", shardsLed: [0] },
   ];
   const listeners = new Set<() => void>();
-  const authenticator = createAuthenticator({
+  const authenticator = new Authenticator({
     tokens: tokens(),
     open: false,
     producerAsWorker: false,
   });
-  const server = createGrpcServer(
+  const server = new GrpcServer(
     {
       router,
       authenticator,

@@ -16,7 +16,7 @@ import {
   createTimers,
 } from "../../../../../src/common/platform/system.ts";
 import { createWebhookUrlCheck } from "../../../../../src/common/platform/webhook-addresses.ts";
-import { createAuthenticator } from "../../../../../src/server/auth/authenticator.ts";
+import { Authenticator } from "../../../../../src/server/auth/authenticator.ts";
 import type { TokenEntry } from "../../../../../src/server/auth/token-entries.ts";
 import type { HttpDeps, HttpServerLimits } from "../../../../../src/server/edge/http/context.ts";
 import type { DashboardFiles } from "../../../../../src/server/edge/http/dashboard-files.ts";
@@ -142,7 +142,7 @@ export class Harness {
         clusterId: () => "c1",
         openBackup: async () =>
           Object.assign(Readable.from(["an archive"]), { recycle: () => undefined }),
-        authenticator: createAuthenticator({
+        authenticator: new Authenticator({
           tokens: setup.tokens ?? [],
           open: setup.tokens === undefined,
           producerAsWorker: false,
