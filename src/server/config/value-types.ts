@@ -55,23 +55,23 @@ function valueType<T>(
   return { rule, isSwitch: false, fromString, fromYaml, format: String, ...rest };
 }
 
+function checkedString(rule: string, isValid: (input: string) => boolean): ValueType<string> {
+  return valueType(rule, (input) => {
+    if (!isValid(input)) throw new ValueError(rule);
+    return input;
+  });
+}
+
 /** A string of up to `max` characters without control characters. */
 export function boundedString(max: number): ValueType<string> {
   const rule = `a string of at most ${max} characters without control characters`;
-  return valueType(rule, (input) => {
-    const isClean = input.length <= max && !/\p{Cc}/u.test(input);
-    if (!isClean) throw new ValueError(rule);
-    return input;
-  });
+  return checkedString(rule, (input) => input.length <= max && !/\p{Cc}/u.test(input));
 }
 
 /** A node's name, or "" for none. */
 export function nodeName(): ValueType<string> {
   const rule = "1 to 64 letters, digits, dots, dashes or underscores";
-  return valueType(rule, (input) => {
-    if (input !== "" && !idPattern.test(input)) throw new ValueError(rule);
-    return input;
-  });
+  return checkedString(rule, (input) => input === "" || idPattern.test(input));
 }
 
 export function integer(min: number, max: number): ValueType<number> {
@@ -200,19 +200,14 @@ export function listener(): ValueType<Address> {
 /** A listener, or `off` for none. */
 export function optionalListener(): ValueType<Address | null> {
   const rule = "host:port, or off";
-  return valueType<Address | null>(
-    rule,
-    (input) => (input === "off" ? null : parseAddress(input, rule, 0)),
-    {
-      format: (value) => (value === null ? "off" : formatAddress(value)),
-      // YAML 1.1 parses `off` as false.
-      fromYaml: (value) => {
-        if (value === false) return null;
-        if (typeof value !== "string") throw new ValueError(rule);
-        return value === "off" ? null : parseAddress(value, rule, 0);
-      },
-    },
-  );
+  const parse = (input: unknown) => {
+    // YAML 1.1 parses `off` as false.
+    if (input === "off" || input === false) return null;
+    if (typeof input !== "string") throw new ValueError(rule);
+    return parseAddress(input, rule, 0);
+  };
+  const format = (value: Address | null) => (value === null ? "off" : formatAddress(value));
+  return valueType(rule, parse, { format, fromYaml: parse });
 }
 
 /** One or two listeners, separated by a comma. */
@@ -268,13 +263,8 @@ export function origins(max: number): ValueType<readonly string[]> {
 
 /** An http or https URL, or "" for none. */
 export function optionalUrl(): ValueType<string> {
-  const rule = "an http or https URL";
-  return valueType(rule, (input) => {
-    if (input !== "" && !(/^https?:\/\//u.test(input) && URL.canParse(input))) {
-      throw new ValueError(rule);
-    }
-    return input;
-  });
+  const isUrl = (input: string) => /^https?:\/\//u.test(input) && URL.canParse(input);
+  return checkedString("an http or https URL", (input) => input === "" || isUrl(input));
 }
 
 /** Host names, addresses and networks, or `*` for all. */
@@ -346,13 +336,9 @@ function list<T>(
     format: (items) => items.map(format).join(","),
     fromYaml: (value) => {
       if (typeof value === "string") return fromString(value);
-      if (!Array.isArray(value)) throw new ValueError(rule);
-      return fromItems(
-        value.map((item: unknown) => {
-          if (typeof item !== "string") throw new ValueError(rule);
-          return item;
-        }),
-      );
+      if (Array.isArray(value) && value.every((item) => typeof item === "string"))
+        return fromItems(value);
+      throw new ValueError(rule);
     },
   });
 }
@@ -383,12 +369,8 @@ function parseAddress(input: string, rule: string, portMin = 1): Address {
 }
 
 function parseUrl(input: string, rule: string): string {
-  let url: URL;
-  try {
-    url = new URL(input);
-  } catch {
-    throw new ValueError(rule);
-  }
+  if (!URL.canParse(input)) throw new ValueError(rule);
+  const url = new URL(input);
   const isPlain = url.pathname === "/" && url.search === "" && url.hash === "";
   const isWeb = url.protocol === "http:" || url.protocol === "https:";
   const hasUser = url.username !== "" || url.password !== "";

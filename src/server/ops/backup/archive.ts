@@ -6,6 +6,7 @@
  *     end              an empty marker; without it, the archive is truncated
  */
 import { pipeline, Readable } from "node:stream";
+import { buffer } from "node:stream/consumers";
 import { createGunzip } from "node:zlib";
 import { extract, type Pack, pack } from "tar-stream";
 import { ChunkPool, type Recycler } from "../../../common/base/chunk-pool.ts";
@@ -95,10 +96,7 @@ function put(
   chunks: AsyncIterable<Buffer> | Iterable<Buffer>,
 ): Promise<void> {
   return new Promise((resolve, reject) => {
-    const done = (error?: Error | null) => {
-      if (error) reject(error);
-      else resolve();
-    };
+    const done = (error?: Error | null) => (error ? reject(error) : resolve());
     const header = { name, size, mode: 0o600 };
     if (size === 0) archive.entry(header, "", done);
     else
@@ -132,9 +130,8 @@ export async function readArchive(
   if (first.done || first.value.name !== manifestName || first.value.size > manifestBytesMax) {
     throw new StorageError("corrupt", `${path}: is not a backup`);
   }
-  const parts: Buffer[] = [];
-  for await (const chunk of first.value.chunks) parts.push(chunk);
-  return { manifest: parseManifest(Buffer.concat(parts), path), files: filesOf(entries, path) };
+  const manifest = parseManifest(await buffer(first.value.chunks), path);
+  return { manifest, files: filesOf(entries, path) };
 }
 
 interface RawEntry {
@@ -145,7 +142,7 @@ interface RawEntry {
 
 /** Decompresses the stream if it starts with the gzip magic number. */
 async function decompressed(source: Readable, path: string): Promise<Readable> {
-  const chunks = source[Symbol.asyncIterator]() as AsyncIterator<Buffer>;
+  const chunks = source[Symbol.asyncIterator]() as AsyncIterableIterator<Buffer>;
   let first: Buffer;
   try {
     first = (await chunks.next()).value ?? Buffer.alloc(0);
@@ -154,11 +151,7 @@ async function decompressed(source: Readable, path: string): Promise<Readable> {
   }
   const all = async function* (): AsyncGenerator<Buffer> {
     yield first;
-    for (;;) {
-      const { done, value } = await chunks.next();
-      if (done) return;
-      yield value;
-    }
+    yield* chunks;
   };
   const plain = Readable.from(all(), { objectMode: false });
   if (first[0] !== 0x1f || first[1] !== 0x8b) return plain;

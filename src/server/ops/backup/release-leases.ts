@@ -7,11 +7,12 @@
 
 import { constants } from "../../../common/base/constants/index.ts";
 import type { QueueError } from "../../../common/base/errors.ts";
+import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import { SettleGroupWriter } from "../../../engine/queue/commands/settle-groups.ts";
 import { scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
 import type { Scan, ScanFilter, TaskRef } from "../../../engine/shard/queries/listing.ts";
 import { maskOf, type TaskRead } from "../../../engine/shard/queries/task-reads.ts";
-import type { Shard, ShardListener } from "../../../engine/shard/shard-port.ts";
+import type { Shard } from "../../../engine/shard/shard-port.ts";
 import type { ShardDirectory } from "../../../engine/storage/store-directory.ts";
 import { type OpenReplicaDeps, openReplica } from "../../node/open-replica.ts";
 
@@ -54,7 +55,11 @@ export async function releaseLeases(
     directory,
     null,
   );
-  const leads = new Promise<void>((resolve) => replica.start(listener(resolve)));
+  const nothing = () => undefined;
+  const ignored = { ready: nothing, leaseCanceled: nothing, finished: nothing };
+  const leads = new Promise<void>((resolve) =>
+    replica.start({ ...ignored, leadership: (_, isLeading) => isLeading && resolve() }),
+  );
   await Promise.race([leads, failed]);
   const result = await Promise.race([releaseAll(replica.shard), failed]);
   try {
@@ -63,16 +68,6 @@ export async function releaseLeases(
     await replica.close();
   }
   return result;
-}
-
-function listener(leads: () => void): ShardListener {
-  const nothing = () => undefined;
-  return {
-    ready: nothing,
-    leaseCanceled: nothing,
-    finished: nothing,
-    leadership: (_, isLeading) => isLeading && leads(),
-  };
 }
 
 async function releaseAll(shard: Shard): Promise<RestoredShard> {
@@ -128,7 +123,7 @@ export async function* readTaskPages(
     for (let at = 0; at < all.length; ) {
       const refs = all.slice(at);
       const tasks = await reads.query(tasksQuery, { tenant, refs });
-      const added = tasks.reduce((sum, task) => sum + sizeOf(task), 0);
+      const added = tasks.reduce((sum, task) => sum + (task ? contentBytesOf(task) : 0), 0);
       if (page.length > 0 && bytes + added > pageBytes) {
         yield page;
         [page, bytes] = [[], 0];
@@ -141,10 +136,6 @@ export async function* readTaskPages(
     }
     if (page.length > 0) yield page;
   }
-}
-
-function sizeOf(task: TaskRead | null): number {
-  return task ? task.payload.length + (task.metadata?.length ?? 0) : 0;
 }
 
 function settle(shard: Shard, tenant: string, writer: SettleGroupWriter): Promise<void> {

@@ -323,7 +323,7 @@ function restorableOf(task: TaskRead, id: string): RestorableTask | null {
     externalId,
     attributes,
     ...fields
-  } = decodeFields(task);
+  } = task.metadata === null ? {} : decodeMetadata(task.metadata);
   if (workflow !== undefined || fields.parentId !== undefined || task.hasSteps) return null;
   const payload = task.payload.toString("utf8");
   try {
@@ -355,8 +355,4 @@ function restorableOf(task: TaskRead, id: string): RestorableTask | null {
   const more = kept === undefined ? "" : `,"attributes":${kept}`;
   const body = `${members.slice(0, -1)}${more},"payload":${payload}}`;
   return { id, external, task: body };
-}
-
-function decodeFields({ metadata }: TaskRead) {
-  return metadata === null ? {} : decodeMetadata(metadata);
 }
