@@ -113,6 +113,7 @@ const adapters = {
   "server/ops/backup/archive.ts": ["tar-stream"],
   "common/platform/exposition-data.ts": ["@opentelemetry/sdk-metrics"],
   "common/platform/logger.ts": ["pino"],
+  "common/platform/metrics.ts": ["prom-client"],
   "common/platform/native-crc32c.ts": ["@node-rs/crc32"],
   "common/platform/telemetry.ts": [
     "@opentelemetry/exporter-metrics-otlp-grpc",

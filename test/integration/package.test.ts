@@ -164,7 +164,7 @@ describe("quorumq-server", () => {
     node.signal("SIGTERM");
     await node.ended;
     const loaded = readFileSync(join(project, "loaded.txt"), "utf8");
-    const core = ["classic-level", "@grpc/grpc-js", "@grpc/proto-loader", "fastify"];
+    const core = ["classic-level", "@grpc/grpc-js", "@grpc/proto-loader", "fastify", "prom-client"];
     for (const name of core)
       assert.ok(loaded.includes(join(project, "node_modules", name, "/")), name);
   });

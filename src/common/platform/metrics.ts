@@ -1,12 +1,12 @@
 /**
- * Metrics in the Prometheus text format. Each node has its own registry, so that two nodes in one
- * process do not share values.
+ * Metrics in the Prometheus text format. This is the only file that imports prom-client. Each node
+ * has its own registry, so that two nodes in one process do not share values.
  *
  * Labels are fixed when an instrument is created, and the label sets per name are capped, so client
- * input cannot create series. Instruments are plain fields that are read at each scrape. prom-client
- * hashes and validates the labels on every call: its `observe` took 1.2% of a node's CPU with one
- * task per message, and it rendered the series of a thousand queues five times more slowly.
+ * input cannot create series. Counters and gauges are plain fields that are copied to prom-client
+ * at each scrape, because its `inc` hashes the labels on every call.
  */
+import { Counter as PromCounter, Gauge as PromGauge, Registry } from "prom-client";
 import { assert } from "../base/assert.ts";
 import { constants } from "../base/constants/index.ts";
 import type {
@@ -24,6 +24,8 @@ export interface MetricsRegistry extends Metrics {
   render(): Promise<string>;
   /** Returns the totals over all series of a histogram. */
   totals(name: string): { readonly count: number; readonly sum: number };
+  /** Media type of the exposition. */
+  readonly contentType: string;
 }
 
 type Labels = Readonly<Record<string, string>>;
@@ -46,17 +48,20 @@ class Series implements Counter, Gauge {
   }
 }
 
-/** One series of a histogram. */
-class HistogramSeries implements Histogram, HistogramSample {
+/**
+ * One series of a histogram, as plain counts per bucket. prom-client's `observe` took 1.2% of a
+ * node's CPU with one task per message.
+ */
+class HistogramSeries implements Histogram {
   readonly labels: Labels;
-  readonly counts: number[];
-  sum = 0;
   private readonly bounds: readonly number[];
+  private readonly counts: Float64Array;
+  sum = 0;
 
   constructor(labels: Labels, bounds: readonly number[]) {
     this.labels = labels;
     this.bounds = bounds;
-    this.counts = new Array<number>(bounds.length + 1).fill(0);
+    this.counts = new Float64Array(bounds.length + 1);
   }
 
   observe(value: number): void {
@@ -66,68 +71,94 @@ class HistogramSeries implements Histogram, HistogramSample {
     counts[i] = (counts[i] as number) + 1;
     this.sum += value;
   }
+
+  get count(): number {
+    return this.counts.reduce((total, count) => total + count, 0);
+  }
+
+  /** Returns the samples in prom-client's format, with cumulative buckets. */
+  values(name: string) {
+    const { labels, bounds, counts } = this;
+    let below = 0;
+    const buckets = Array.from(counts, (count, i) => {
+      below += count;
+      const le = i < bounds.length ? String(bounds[i]) : "+Inf";
+      return { metricName: `${name}_bucket`, labels: { le, ...labels }, value: below };
+    });
+    return [
+      ...buckets,
+      { metricName: `${name}_sum`, labels, value: this.sum },
+      { metricName: `${name}_count`, labels, value: below },
+    ];
+  }
 }
 
-/** The instruments with one name. */
-interface Family {
-  readonly type: string;
-  /** By their labels, as JSON. */
-  readonly series: Map<string, Series | HistogramSeries>;
+/** Presents our histograms to prom-client as a metric family. */
+class HistogramFamily {
+  readonly name: string;
+  readonly series: HistogramSeries[] = [];
+  private readonly help: string;
+  private readonly bounds: readonly number[];
+
+  constructor(name: string, help: string, bounds: readonly number[]) {
+    this.name = name;
+    this.help = help;
+    this.bounds = bounds;
+  }
+
+  labels(labels: Labels): Histogram {
+    return seriesFor(
+      this.series,
+      this.name,
+      labels,
+      () => new HistogramSeries(labels, this.bounds),
+    );
+  }
+
+  async get() {
+    const values = this.series.flatMap((one) => one.values(this.name));
+    return { name: this.name, help: this.help, type: "histogram", values, aggregator: "sum" };
+  }
 }
+
+type Family =
+  | { readonly kind: "counter"; readonly metric: PromCounter; readonly series: Series[] }
+  | { readonly kind: "gauge"; readonly metric: PromGauge; readonly series: Series[] }
+  | { readonly kind: "collected"; readonly text: () => Slices<string> }
+  | { readonly kind: "histogram"; readonly metric: HistogramFamily };
 
 export function createMetrics(): MetricsRegistry {
-  return new Registry();
+  return new PromMetrics();
 }
 
-class Registry implements MetricsRegistry {
+class PromMetrics implements MetricsRegistry {
+  private readonly registry = new Registry();
   private readonly families = new Map<string, Family>();
-  /** By name, the function that renders a metric. */
-  private readonly renderers = new Map<string, () => Slices<string>>();
+
+  get contentType(): string {
+    return this.registry.contentType;
+  }
 
   counter(name: string, help: string, labels: Labels = {}): Counter {
-    return this.instrument(name, "counter", new Series(labels), (all) =>
-      this.counterFrom(name, help, all),
-    );
+    let family = this.families.get(name);
+    if (family === undefined) {
+      const metric = new PromCounter(this.config(name, help, labels));
+      family = { kind: "counter", metric, series: [] };
+      this.families.set(name, family);
+    }
+    assert(family.kind === "counter", "one metric has one kind", name, family.kind);
+    return seriesFor(family.series, name, labels, () => new Series(labels));
   }
 
   gauge(name: string, help: string, labels: Labels = {}): Gauge {
-    return this.instrument(name, "gauge", new Series(labels), (all) =>
-      this.gaugeFrom(name, help, all),
-    );
-  }
-
-  histogram(
-    name: string,
-    help: string,
-    buckets: readonly number[],
-    labels: Labels = {},
-  ): Histogram {
-    return this.instrument(name, "histogram", new HistogramSeries(labels, buckets), (all) =>
-      this.histogramFrom(name, help, buckets, all),
-    );
-  }
-
-  /**
-   * Returns the series with the labels of `fresh`, which is added if there is none.
-   * @param register - called for the first series of a name
-   */
-  private instrument<T extends Series | HistogramSeries>(
-    name: string,
-    type: string,
-    fresh: T,
-    register: (collect: () => readonly T[]) => void,
-  ): T {
-    const family = this.families.get(name) ?? { type, series: new Map() };
-    assert(family.type === type, "one metric has one kind", name, family.type);
-    const series = family.series as Map<string, T>;
-    if (series.size === 0) register(() => [...series.values()]);
-    this.families.set(name, family);
-    const key = JSON.stringify(fresh.labels);
-    const known = series.get(key);
-    if (known !== undefined) return known;
-    assert(series.size < constants.metricSeries, "series of one metric", name, series.size);
-    series.set(key, fresh);
-    return fresh;
+    let family = this.families.get(name);
+    if (family === undefined) {
+      const metric = new PromGauge(this.config(name, help, labels));
+      family = { kind: "gauge", metric, series: [] };
+      this.families.set(name, family);
+    }
+    assert(family.kind === "gauge", "one metric has one kind", name, family.kind);
+    return seriesFor(family.series, name, labels, () => new Series(labels));
   }
 
   gaugeFrom(name: string, help: string, collect: () => readonly GaugeSample[]): void {
@@ -155,7 +186,7 @@ class Registry implements MetricsRegistry {
     collect: () => readonly Sample[],
     linesOf: (sample: Sample) => string[],
   ): void {
-    assert(!this.renderers.has(name), "a metric is registered once", name);
+    assert(!this.families.has(name), "a collected metric is registered once", name);
     const head = `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`;
     function* text(): Slices<string> {
       const samples = collect();
@@ -164,42 +195,88 @@ class Registry implements MetricsRegistry {
       yield* scanInSlices(samples, (sample) => rows.push(...linesOf(sample)));
       return rows.length === 0 ? "" : head + rows.slice(0, constants.metricRows).join("");
     }
-    this.renderers.set(name, text);
+    this.families.set(name, { kind: "collected", text });
+  }
+
+  histogram(
+    name: string,
+    help: string,
+    buckets: readonly number[],
+    labels: Labels = {},
+  ): Histogram {
+    let family = this.families.get(name);
+    if (family === undefined) {
+      const metric = new HistogramFamily(name, help, buckets);
+      // The registry uses only a metric's name and `get`.
+      this.registry.registerMetric(metric as unknown as PromGauge);
+      family = { kind: "histogram", metric };
+      this.families.set(name, family);
+    }
+    assert(family.kind === "histogram", "one metric has one kind", name, family.kind);
+    return family.metric.labels(labels);
   }
 
   totals(name: string): { readonly count: number; readonly sum: number } {
-    const totals = { count: 0, sum: 0 };
-    for (const series of this.families.get(name)?.series.values() ?? []) {
-      if (!(series instanceof HistogramSeries)) continue;
-      for (const count of series.counts) totals.count += count;
-      totals.sum += series.sum;
-    }
-    return totals;
+    const family = this.families.get(name);
+    const series = family?.kind === "histogram" ? family.metric.series : [];
+    const sumOf = (of: (one: HistogramSeries) => number) =>
+      series.reduce((total, one) => total + of(one), 0);
+    return { count: sumOf(({ count }) => count), sum: sumOf(({ sum }) => sum) };
   }
 
   /** Yields to the event loop while rendering, because a thousand queues produce 4,000 series. */
   async render(): Promise<string> {
-    let text = "";
+    const texts: string[] = [];
+    let collected = "";
     let fromMs = performance.now();
-    for (const render of this.renderers.values()) {
-      const slices = render();
-      for (let isDone = false; !isDone; ) {
-        const slice = slices.next();
-        isDone = slice.done === true;
-        text += slice.value ?? "";
-        if (performance.now() - fromMs < renderMs) continue;
-        await new Promise((resolve) => setImmediate(resolve));
-        fromMs = performance.now();
+    const isDue = () => performance.now() - fromMs >= renderMs;
+    const pause = async () => {
+      await new Promise((resolve) => setImmediate(resolve));
+      fromMs = performance.now();
+    };
+    for (const [name, family] of this.families) {
+      if (family.kind === "collected") {
+        const slices = family.text();
+        let slice = slices.next();
+        for (; !slice.done; slice = slices.next()) if (isDue()) await pause();
+        collected += slice.value;
+      } else {
+        refresh(family);
+        texts.push(`${await this.registry.getSingleMetricAsString(name)}\n`);
       }
+      if (isDue()) await pause();
     }
-    return text;
+    return texts.join("\n") + collected;
+  }
+
+  private config(name: string, help: string, labels: Labels) {
+    return { name, help, labelNames: Object.keys(labels), registers: [this.registry] };
   }
 }
 
 /** Rendering yields to the event loop after this time, ms. */
 const renderMs = 2;
 
-/** Formats one line of the exposition. */
+/** Returns the series with these labels, creating it on first use. */
+function seriesFor<T extends { readonly labels: Labels }>(
+  all: T[],
+  name: string,
+  labels: Labels,
+  create: () => T,
+): T {
+  const key = JSON.stringify(labels);
+  const known = all.find((one) => JSON.stringify(one.labels) === key);
+  if (known !== undefined) return known;
+  assert(all.length < constants.metricSeries, "series of one metric", name, all.length);
+  const series = create();
+  all.push(series);
+  return series;
+}
+
+/**
+ * Formats one line of the exposition. prom-client, which hashes and validates every series, took 25
+ * ms for the 4,000 series of a thousand queues. This takes a fifth of that.
+ */
 function lineOf(name: string, { labels = {}, value }: GaugeSample): string {
   const pairs: string[] = [];
   for (const label in labels) pairs.push(`${label}="${escapeLabel(labels[label] ?? "")}"`);
@@ -223,4 +300,14 @@ function histogramLines(
 function escapeLabel(text: string): string {
   if (!/[\\"\n]/.test(text)) return text;
   return text.replaceAll("\\", "\\\\").replaceAll('"', '\\"').replaceAll("\n", "\\n");
+}
+
+/** Copies a family's current values to prom-client. */
+function refresh(family: Exclude<Family, { kind: "collected" }>): void {
+  if (family.kind === "counter") {
+    family.metric.reset();
+    for (const { labels, value } of family.series) family.metric.inc(labels, value);
+  } else if (family.kind === "gauge") {
+    for (const { labels, value } of family.series) family.metric.set(labels, value);
+  }
 }

@@ -10,7 +10,17 @@ import { monitorEventLoopDelay } from "node:perf_hooks";
 import type { GaugeSample, Metrics } from "../base/effects.ts";
 import { cpuMs } from "./system.ts";
 
+/** Event-loop delay since the last `reset`, in ms. */
+export interface LoopDelay {
+  readonly meanMs: number;
+  readonly p99Ms: number;
+  readonly maxMs: number;
+}
+
 export interface ProcessMetrics {
+  loopDelay(): LoopDelay;
+  /** Starts the next period of loopDelay. */
+  resetLoopDelay(): void;
   /** Stops measuring. */
   close(): void;
 }
@@ -71,14 +81,22 @@ function startedMonitor(): ReturnType<typeof monitorEventLoopDelay> {
 /** Registers the process's metrics and starts measuring the event loop. */
 export function startProcessMetrics(metrics: Metrics): ProcessMetrics {
   const watch = new LoopMonitor();
+  const loopDelay = (): LoopDelay => ({
+    meanMs: excessMs(watch.delays.mean),
+    p99Ms: excessMs(watch.delays.percentile(99)),
+    maxMs: excessMs(watch.delays.max),
+  });
   metrics.gaugeFrom(
     "quorumq_event_loop_delay_seconds",
     "Event-loop delay in the current period",
-    () => [
-      { value: excessSeconds(watch.delays.mean), labels: { stat: "mean" } },
-      { value: excessSeconds(watch.delays.percentile(99)), labels: { stat: "p99" } },
-      { value: excessSeconds(watch.delays.max), labels: { stat: "max" } },
-    ],
+    () => {
+      const { meanMs, p99Ms, maxMs } = loopDelay();
+      return [
+        { value: meanMs / 1000, labels: { stat: "mean" } },
+        { value: p99Ms / 1000, labels: { stat: "p99" } },
+        { value: maxMs / 1000, labels: { stat: "max" } },
+      ];
+    },
   );
   metrics.gaugeFrom(
     "quorumq_process_resident_bytes",
@@ -100,12 +118,16 @@ export function startProcessMetrics(metrics: Metrics): ProcessMetrics {
   metrics.gaugeFrom("quorumq_process_heap_bytes", "JavaScript heap in use", () => [
     { value: process.memoryUsage().heapUsed },
   ]);
-  return watch;
+  return {
+    loopDelay,
+    resetLoopDelay: () => watch.delays.reset(),
+    close: () => watch.close(),
+  };
 }
 
 /** Subtracts the monitor's own 1 ms interval. Its values are NaN before the first sample. */
-function excessSeconds(nanoseconds: number): number {
-  return Number.isFinite(nanoseconds) ? Math.max(nanoseconds / 1e6 - 1, 0) / 1000 : 0;
+function excessMs(nanoseconds: number): number {
+  return Number.isFinite(nanoseconds) ? Math.max(nanoseconds / 1e6 - 1, 0) : 0;
 }
 
 function memorySamples(memory: ResidentMemory): GaugeSample[] {

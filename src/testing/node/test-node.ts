@@ -45,6 +45,7 @@ const noMetrics: MetricsRegistry = {
   histogramFrom: ignore,
   render: async () => "",
   totals: () => ({ count: 0, sum: 0 }),
+  contentType: "text/plain",
 };
 const noLog: Logger = {
   debug: ignore,

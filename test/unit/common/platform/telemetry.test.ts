@@ -30,7 +30,6 @@ test("the exposition's metrics keep their names, labels and values", async () =>
   const buckets = { boundaries: [1, 2], counts: [1, 1, 1] };
   assert.deepEqual(shown, [
     ["a_total", "Counts a", DataPointType.SUM, { op: "x" }, 3],
-    ["b", "Shows b", DataPointType.GAUGE, { queue: 'q"\\\n' }, -1.5],
     [
       "c_seconds",
       "Measures c",
@@ -38,6 +37,7 @@ test("the exposition's metrics keep their names, labels and values", async () =>
       { op: "y" },
       { buckets, sum: 11, count: 3 },
     ],
+    ["b", "Shows b", DataPointType.GAUGE, { queue: 'q"\\\n' }, -1.5],
   ]);
 });
 
