@@ -3,10 +3,12 @@
  * how many acknowledged tasks survive. Requires root. Systems that are not installed are skipped.
  *
  *   npm -C bench run power-cut -- [cuts, default 3] [seconds of load before each cut, default 5]
+ *                                [--only <start of a system's title>]
  *
- * Exits with code 1 if QuorumQ lost a task.
+ * Exits with code 1 if QuorumQ lost a task, its payload or its idempotency key.
  */
 import { spawnSync } from "node:child_process";
+import { parseArgs } from "node:util";
 import { sleep } from "./measure/sleep.ts";
 import { type Candidate, candidates } from "./peers/power-cut-systems.ts";
 import { PowerDisk } from "./peers/power-disk.ts";
@@ -25,8 +27,17 @@ interface Cut {
   readonly lostSeconds: number;
 }
 
-const [cuts = 3, seconds = 5] = process.argv.slice(2).map(Number);
-for (const candidate of candidates) {
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: { only: { type: "string", default: "" } },
+});
+const [cuts = 3, seconds = 5] = positionals.map(Number);
+const chosen = candidates.filter(({ title }) => title.startsWith(values.only));
+if (chosen.length === 0) {
+  console.error(`--only: must start one of ${candidates.map(({ title }) => title).join("; ")}`);
+  process.exit(64);
+}
+for (const candidate of chosen) {
   const program = programs[candidate.title.split(",")[0] ?? ""];
   if (program !== undefined && spawnSync(program, ["-v"]).error !== undefined) {
     console.log(`SKIPPED ${candidate.title}: ${program} is not installed`);
@@ -39,7 +50,7 @@ for (const candidate of candidates) {
   const longest = Math.max(...all.map((cut) => cut.lostSeconds)).toFixed(2);
   const since = lost === 0 ? "" : `: the last ${longest} s at worst`;
   console.log(`${candidate.title}: ${lost} of ${acknowledged} lost in ${cuts} cuts${since}`);
-  if (lost > 0 && program === undefined) process.exitCode = 1;
+  if ((lost > 0 || acknowledged === 0) && program === undefined) process.exitCode = 1;
 }
 // Connections to the killed servers would keep the process alive.
 process.exit();
@@ -77,7 +88,8 @@ async function cutOnce({ create }: Candidate): Promise<Cut> {
       acknowledged++;
       if (!storedTasks.has(number)) lost.push(at);
     }
-    const lostSeconds = lost.length === 0 ? 0 : (cutAt - Math.min(...lost)) / 1000;
+    const lostSeconds =
+      lost.length === 0 ? 0 : (cutAt - lost.reduce((a, b) => Math.min(a, b))) / 1000;
     return { acknowledged, lost: lost.length, lostSeconds };
   } finally {
     await system.kill();

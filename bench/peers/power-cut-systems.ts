@@ -2,6 +2,7 @@
  * The systems that `bench/power-cut.ts` tests. Each can be started, given tasks, and asked which of
  * them survived.
  */
+import { createHash } from "node:crypto";
 import { connect, type Socket } from "node:net";
 import { Queue } from "bullmq";
 import { type Client, createClient } from "../../src/clients/typescript/index.ts";
@@ -29,7 +30,8 @@ export interface Candidate {
 const queueName = "cut";
 
 export const candidates: readonly Candidate[] = [
-  { title: "QuorumQ", create: (folder) => new Quorumq(folder) },
+  { title: "QuorumQ, plain", create: (folder) => new Quorumq(folder) },
+  { title: "QuorumQ, keyed 1 KB", create: (folder) => new KeyedQuorumq(folder) },
   { title: "BullMQ, Redis synced each second", create: (folder) => new Bullmq(folder, "everysec") },
   { title: "BullMQ, Redis synced always", create: (folder) => new Bullmq(folder, "always") },
   { title: "beanstalkd", create: (folder) => new Beanstalkd(folder) },
@@ -37,8 +39,8 @@ export const candidates: readonly Candidate[] = [
 
 class Quorumq implements SystemUnderTest {
   private readonly folder: string;
-  private node: NodeProcess | null = null;
-  private producer: Client | null = null;
+  protected node: NodeProcess | null = null;
+  protected producer: Client | null = null;
 
   constructor(folder: string) {
     this.folder = folder;
@@ -71,6 +73,71 @@ class Quorumq implements SystemUnderTest {
 
   async kill(): Promise<void> {
     await this.node?.kill();
+  }
+}
+
+const keyedQueues = Array.from({ length: 10 }, (_, i) => `${queueName}-${i}`);
+const keyedPriorities = 3;
+const keyedPayloadBytes = 1000;
+/** The number of keys that are repeated at once. */
+const repeatsInFlight = 500;
+
+/** Returns a task whose payload is incompressible, and differs from all others throughout. */
+function keyedTask(number: number) {
+  const hash = createHash("shake128", { outputLength: (keyedPayloadBytes * 3) / 4 });
+  return {
+    queue: keyedQueues[number % keyedQueues.length] as string,
+    payload: hash.update(String(number)).digest("base64"),
+    options: { idempotencyKey: `key-${number}`, priority: number % keyedPriorities },
+  };
+}
+
+/** A task counts as stored only if it is unchanged, and its key still leads to it. */
+class KeyedQuorumq extends Quorumq {
+  /** The numbers of the acknowledged tasks, by id. */
+  private readonly numbers = new Map<string, number>();
+
+  override async create(number: number): Promise<void> {
+    const { id } = await this.enqueue(number);
+    this.numbers.set(id, number);
+  }
+
+  override async storedTasks(): Promise<ReadonlySet<number>> {
+    // First, because a repeated key would create a lost task again.
+    const intact = await this.intactTasks();
+    const found = new Set<number>();
+    for (let at = 0; at < intact.length; at += repeatsInFlight) {
+      const repeats = intact.slice(at, at + repeatsInFlight).map(async (number) => {
+        const { id, duplicate } = await this.enqueue(number);
+        if (duplicate && this.numbers.get(id) === number) found.add(number);
+      });
+      await Promise.all(repeats);
+    }
+    if (found.size < intact.length)
+      console.log(`${intact.length - found.size} keys were forgotten`);
+    return found;
+  }
+
+  private async intactTasks(): Promise<number[]> {
+    const { http, token } = (this.node as NodeProcess).target;
+    const client = createClient(http, { transport: "http", token });
+    const intact: number[] = [];
+    for (const name of keyedQueues) {
+      for await (const task of client.tasks.list({ queue: name, limit: 1_000 })) {
+        const number = this.numbers.get(task.id);
+        if (number === undefined) continue;
+        const { queue, payload, options } = keyedTask(number);
+        const isInPlace = task.queue === queue && task.priority === options.priority;
+        if (isInPlace && task.payload === payload) intact.push(number);
+        else console.log(`task ${task.id} has changed`);
+      }
+    }
+    return intact;
+  }
+
+  private enqueue(number: number) {
+    const { queue, payload, options } = keyedTask(number);
+    return (this.producer as Client).tasks.enqueue(queue, payload, options);
   }
 }
 
