@@ -248,6 +248,7 @@ function lease(
   transition.commit();
   if (command.freeSlots !== undefined && block.hasPlainPlace(offsets[0] as number)) {
     for (const offset of offsets) block.set(col.SEQ, offset, segment.seq);
+    block.prefetchedReadyAt = segment.readyAt;
   }
   state.events.claimedFrom(pick.list);
   return { block, offsets, attempts, leaseToken, leaseUntil, isSuspect: hasSuspect };

@@ -47,6 +47,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   out.varint(block.eraseAt);
   out.varint(block.erasedResultRow);
   out.varint(block.arrival);
+  out.varint(block.prefetchedReadyAt);
   field.sizedOrNull.write(out, block.rules?.bytes ?? null);
   out.varint(block.workers.length);
   for (const worker of block.workers) out.utf8(worker);
@@ -115,6 +116,7 @@ export function decodeBlock(
   const eraseAt = input.varint();
   const erasedResultRow = input.varint();
   const arrival = input.varint();
+  const prefetchedReadyAt = input.varint();
   const encodedRules = field.sizedOrNull.read(input);
   const rules = encodedRules && readRules(encodedRules);
   const workers: string[] = [];
@@ -144,6 +146,7 @@ export function decodeBlock(
   block.workers = workers;
   block.eraseAt = eraseAt;
   block.erasedResultRow = erasedResultRow;
+  block.prefetchedReadyAt = prefetchedReadyAt;
   block.live = count - block.countState(taskState.removed);
   block.saved = true;
   return block;
@@ -158,7 +161,7 @@ export function statesInRow(row: Buffer): number {
   input.bytes(5);
   const count = input.u16();
   input.bytes(8);
-  for (let i = 0; i < 4; i++) input.varint();
+  for (let i = 0; i < 5; i++) input.varint();
   input.sized();
   for (let workers = input.varint(); workers > 0; workers--) input.sized();
   // The first column is STATE.

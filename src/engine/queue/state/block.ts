@@ -192,6 +192,8 @@ export class TaskBlock {
   eraseAt = 0;
   /** The last result row that an unfinished erasure has done; 0 = it has not begun. */
   erasedResultRow = 0;
+  /** When the tasks of its last prefetching claim had become ready. A release restores that time. */
+  prefetchedReadyAt = 0;
   /** Worker ids that the WORKER column refers to. */
   workers: string[] = [];
   recordBytes: number;

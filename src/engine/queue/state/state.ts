@@ -559,7 +559,7 @@ export class State {
     if (block.rules !== null) this.limiters.openKeyQueue(block, block.priority);
     const list = this.listOf(block, block.priority);
     if (hasRow) list.rewind(seq);
-    else list.insert(this.overlay, seq, block.key, this.counters.timeMs);
+    else list.insert(this.overlay, seq, block.key, block.prefetchedReadyAt);
     this.countReady(block, block.priority, 1);
   }
 

@@ -34,13 +34,18 @@ async function setUp(rules?: TaskFields) {
 for (const rules of [undefined, { fairnessKey: "a" }]) {
   for (const restarts of [false, true]) {
     const when = `${rules ? "with" : "without"} a key${restarts ? ", after a restart" : ""}`;
-    test(`released tasks regain their places ${when}`, async () => {
+    test(`released tasks regain their places and their age ${when}`, async () => {
       const { shard, grants } = await setUp(rules);
+      const readyAt = shard.now;
+      await shard.advance(100);
       if (restarts) await shard.restart();
       const release = { op: "release", ms: 0, result: null, error: "" } as const;
       const items = grants.slice(1).map((grant) => ({ ...grant, ...release }));
       await shard.run({ kind: "settle", tenant, worker: "w", items: items.reverse() });
-      const again = await shard.claim(queue, 10);
+      const again = [...(await shard.claim(queue, 1))];
+      const own = shard.engine.state.tenants.get(tenant)?.queues.get(queue);
+      equal(own?.oldestReady(0), readyAt);
+      again.push(...(await shard.claim(queue, 10)));
       deepEqual(again.slice(0, 4).map(placeOf), grants.slice(1).map(placeOf));
       equal(again.length, 8);
       await shard.restart();
