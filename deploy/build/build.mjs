@@ -193,6 +193,19 @@ function shortenMaps(results) {
   }
 }
 
+/**
+ * V8 keeps a script's text in memory, with two bytes per character if one of them needs that. esbuild
+ * escapes such characters in the code, but not in comments.
+ */
+function withAsciiComments(result) {
+  const escaped = (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  for (const path of Object.keys(result.metafile.outputs).filter((name) => name.endsWith(".js"))) {
+    const file = join(root, path);
+    writeFileSync(file, readFileSync(file, "utf8").replace(/[\u0080-\uffff]/g, escaped));
+  }
+  return result;
+}
+
 rmSync(dist, { recursive: true, force: true });
 buildTypes();
 const [client, server] = await Promise.all([
@@ -207,7 +220,7 @@ const [client, server] = await Promise.all([
   ]),
   Promise.all([
     buildMain(),
-    buildProgram(),
+    buildProgram().then(withAsciiComments),
     ...buildTestKit({ ...sharedByServer, inject: [realTimers] }, importedBuiltins),
     buildDashboard(),
   ]),
