@@ -99,8 +99,6 @@ export const settleOps = {
   heartbeat: 6,
   /** Delays a task without counting the attempt. */
   postpone: 7,
-  /** Makes the lease's expiry a release, unless the lease has been or will be renewed. */
-  markUnstarted: 8,
 } as const;
 
 /**
@@ -113,7 +111,7 @@ export const settleOps = {
  * - fail: error sized, result as above
  * - nack, postpone: delay ms + 1 varint (0 = use the backoff policy, nack only), reason sized
  * - heartbeat: extension ms varint (0 = the claimed length)
- * - abandon, release, markUnstarted: nothing
+ * - abandon, release: nothing
  */
 export interface SettleCommand extends OptionalSettleColumns {
   readonly kind: "settle";

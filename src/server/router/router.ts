@@ -178,8 +178,6 @@ export interface SettleBatch {
   abandon(id: Uint8Array, at: number, leaseToken: number): void;
   /** Returns a task that its worker never received or cannot process, without backoff. */
   release(id: Uint8Array, at: number, leaseToken: number): void;
-  /** Lets a lease expire without counting an attempt, unless its worker renews it. */
-  markUnstarted(id: Uint8Array, at: number, leaseToken: number): void;
   /** @param extendMs - the new lease duration from now; 0 repeats the duration of the claim */
   heartbeat(id: Uint8Array, at: number, leaseToken: number, extendMs: number): void;
   /** Adds an item that is already rejected, for example for a malformed id. */

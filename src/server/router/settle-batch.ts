@@ -189,10 +189,6 @@ export class SettleBatchBuilder implements SettleBatch {
     this.sliceFor(id, at)?.writer.release(id, at, leaseToken);
   }
 
-  markUnstarted(id: Uint8Array, at: number, leaseToken: number): void {
-    this.sliceFor(id, at)?.writer.markUnstarted(id, at, leaseToken);
-  }
-
   heartbeat(id: Uint8Array, at: number, leaseToken: number, extendMs: number): void {
     const report = this.report && encodeProgressReport(this.report);
     this.report = null;

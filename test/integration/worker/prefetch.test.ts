@@ -63,16 +63,23 @@ async function drain(queue: string, count: number): Promise<unknown[][]> {
   return runs;
 }
 
-test("tasks behind stalled handlers go to another worker, in order and as first attempts", async () => {
+for (const releaser of ["the worker", "the node, because the worker's timer does not fire"]) {
+  test(`tasks behind stalled handlers go to another worker if released by ${releaser}`, () =>
+    stallAndDrain(releaser === "the worker"));
+}
+
+/** The other worker must get the tasks in order, and as first attempts. */
+async function stallAndDrain(isTimerOnTime: boolean): Promise<void> {
+  const queue = `stall-${isTimerOnTime}`;
   // Eight claims of 2 tasks, three of 4, and one whose first two tasks stall.
   const [stallsFrom, count] = [28, 40];
-  await enqueue("stall", count);
+  await enqueue(queue, count);
   const effects = waitingClock();
   const own = createClient({ grpc: `127.0.0.1:${server.ports.grpc}`, effects });
   const events = new EventEmitter();
   const [stalled, resumed] = [once(events, "stalled"), once(events, "resumed")];
   const worker = own.createWorker({
-    queues: ["stall"],
+    queues: [queue],
     concurrency: 2,
     async handler(task) {
       if (task.json() === stallsFrom + 1) events.emit("stalled");
@@ -81,16 +88,16 @@ test("tasks behind stalled handlers go to another worker, in order and as first 
   });
   await worker.start();
   await stalled;
-  const leased = async () => (await client.queues.get("stall")).leased;
+  const leased = async () => (await client.queues.get(queue)).leased;
   assert.equal(await leased(), 4);
-  effects.advance(200);
+  if (isTimerOnTime) effects.advance(200);
   while ((await leased()) > 2) await new Promise(setImmediate);
   const rest = Array.from({ length: count - stallsFrom - 2 }, (_, i) => [stallsFrom + 2 + i, 1]);
-  assert.deepEqual(await drain("stall", rest.length), rest);
+  assert.deepEqual(await drain(queue, rest.length), rest);
   events.emit("resumed");
   await worker.stop();
   await own.close();
-});
+}
 
 test("the death of a worker uses an attempt only of the tasks that it may have started", async () => {
   await client.queues.set("death", { backoffSeconds: 0.001, maxAttempts: 3 });
@@ -107,11 +114,9 @@ test("the death of a worker uses an attempt only of the tasks that it may have s
         else void stream.close().then(() => events.emit("closed"));
         isFirst = false;
       },
-      tasks(tasks) {
-        stream.reportStart(2);
-        stream.heartbeat(tasks.claim(0), { extendSeconds: 0 });
-      },
-      ack: () => stream.move(new QuorumQError("closed", "killed by the test")),
+      tasks: () => stream.reportStart(2),
+      ack: ignore,
+      startConfirmed: () => stream.move(new QuorumQError("closed", "killed by the test")),
       resultAcks: ignore,
       canceled: ignore,
       lost: ignore,
@@ -121,10 +126,11 @@ test("the death of a worker uses an attempt only of the tasks that it may have s
   stream.connect();
   await closed;
   const runs = await drain("death", 4);
-  assert.deepEqual(runs.sort(), [
-    [0, 2],
-    [1, 2],
+  // The unstarted tasks return before the leases of the others expire.
+  assert.deepEqual(runs.slice(0, 2).concat(runs.slice(2).sort()), [
     [2, 1],
     [3, 1],
+    [0, 2],
+    [1, 2],
   ]);
 });

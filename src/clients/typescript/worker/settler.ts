@@ -28,7 +28,7 @@ export interface SettlementResult {
 }
 
 export interface SettlerEvents {
-  /** Returns whether settlements wait for the next iteration, because more are about to follow. */
+  /** Returns whether settlements wait for the next `flushSoon`, because more are about to follow. */
   defersFlush(): boolean;
   finished(held: LeasedTask, end: SettlementResult): void;
   /**
@@ -255,18 +255,15 @@ export class Settler {
 
   private enqueue(held: LeasedTask): void {
     this.unsent.push(held);
-    if (this.isFlushDue) return;
-    this.isFlushDue = true;
     this.flushSoon();
   }
 
-  private flushSoon(): void {
+  flushSoon(): void {
+    if (this.isFlushDue || this.unsent.length === 0) return;
+    this.isFlushDue = true;
     this.effects.timers.soon(() => {
-      if (this.events.defersFlush()) {
-        this.flushSoon();
-        return;
-      }
       this.isFlushDue = false;
+      if (this.events.defersFlush()) return;
       // During a backoff, new settlements wait for the retry.
       if (this.retryTimer === null) this.flush();
       this.events.sent();

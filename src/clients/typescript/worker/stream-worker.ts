@@ -89,8 +89,6 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   /** The payload bytes of the tasks started since the last response or yield. */
   private startedBytes = 0;
   private isYielding = false;
-  /** Whether the worker yields so that buffered tasks can start. */
-  private isStartingBuffered = false;
   /** Number of tasks that the outstanding Ready requested. A server must not send more. */
   private requested = 0;
   private requestedMs = 0;
@@ -148,12 +146,13 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.mayAutoPrefetch =
       options.prefetch === undefined && this.concurrency > 1 && shared === null;
     this.policy = new PrefetchPolicy(this.concurrency);
-    this.buffer = new PrefetchBuffer(effects, this.stream, this.policy, () =>
-      this.scheduleRequest(),
-    );
+    this.buffer = new PrefetchBuffer(effects, this.stream, this.policy, () => {
+      this.settler.flushSoon();
+      this.scheduleRequest();
+    });
     const events: SettlerEvents = {
       // The results of a whole response thus share one commit.
-      defersFlush: () => this.startBuffered(),
+      defersFlush: () => this.announceBuffered(),
       finished: (held, end) => this.settled(held, end),
       sent: () => this.requestTasks(),
       denied: (error, taskId) => this.report(error, taskId),
@@ -213,6 +212,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       tasks: (tasks) => this.onTasks(tasks),
       resultAcks: (acks) => this.settler.acked(acks.decode()),
       ack: (ack) => this.acked(ack),
+      startConfirmed: (count) => this.startBuffered(count),
       canceled: (taskId, leaseToken) => this.canceled(taskId, leaseToken),
       lost: (error) => this.lost(error),
       paused: (queues) => this.paused(queues),
@@ -348,25 +348,25 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.scheduleRequest();
   }
 
-  /**
-   * Gives the free slots to buffered tasks, which start once their announcement has left.
-   * @returns whether such tasks are about to start
-   */
-  private startBuffered(): boolean {
-    if (this.buffer.isEmpty || this.isYielding || !this.stream.isOpen)
-      return this.isStartingBuffered;
-    const free = this.concurrency - this.takenSlots;
-    const range = free > 0 ? this.buffer.take(free) : null;
-    if (range === null) return false;
-    this.isStartingBuffered = true;
-    this.yieldToSocket();
-    this.accept(range.tasks, range.from, range.to);
-    return true;
+  /** Gives the free slots to buffered tasks. Returns whether any wait for the node's confirmation. */
+  private announceBuffered(): boolean {
+    if (this.stream.isOpen) this.buffer.announce(this.concurrency - this.takenSlots);
+    return this.buffer.announced > 0;
+  }
+
+  /** Starts the buffered tasks that the node has confirmed. */
+  private startBuffered(to: number): void {
+    const taken = this.buffer.take(to);
+    if (taken === null) return;
+    this.accept(taken.tasks, taken.from, to);
+    this.runWaiting();
+    this.settler.flushSoon();
+    this.scheduleRequest();
   }
 
   /** A handler whose task was lost is still running, so it keeps its slot. */
   private get takenSlots(): number {
-    return this.waiting.length + this.unconfirmed.size + this.running;
+    return this.waiting.length + this.unconfirmed.size + this.running + this.buffer.announced;
   }
 
   /** Takes charge of a range of delivered tasks. */
@@ -513,10 +513,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     timers.soon(() =>
       timers.soon(() => {
         this.isYielding = false;
-        this.isStartingBuffered = false;
         this.startedBytes = 0;
         this.runWaiting();
-        if (!this.buffer.isEmpty) this.scheduleRequest();
       }),
     );
   }
@@ -738,7 +736,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   private requestTasks(): void {
     if (this.isReadyPending || this.stopping !== null || !this.stream.isOpen) return;
-    this.startBuffered();
+    this.announceBuffered();
     if (this.settler.isDenied || !this.buffer.isEmpty || this.stopping !== null) return;
     const taken = this.takenSlots;
     const isGrpc = this.stream.protocol === "grpc";
@@ -787,7 +785,6 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     if (this.buffer.has({ id: taskId, leaseToken })) {
       // The others are claimed again. The rejected release of this one confirms the cancellation.
       this.buffer.release();
-      this.scheduleRequest();
     }
     const held = this.live.get(taskId);
     if (held === undefined || held.claim.leaseToken !== leaseToken) return;

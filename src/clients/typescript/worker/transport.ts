@@ -45,6 +45,8 @@ export interface TransportEvents {
   resultAcks(acks: { decode(): SettleAcks }): void;
   /** Called with the ack for a nack, heartbeat, abandon or release. */
   ack(ack: SettleAcks): void;
+  /** Called with the count of a `reportStart`, unless the node has released the tasks. */
+  startConfirmed?(count: number): void;
   /** Called when a task is canceled, which ends its lease. */
   canceled(taskId: string, leaseToken: number): void;
   /** Called when the stream is lost. It reconnects automatically. */
@@ -68,10 +70,10 @@ export interface WorkerTransport {
    * Requests 1..1000 tasks. The server responds once, as soon as any are available.
    * @param freeSlots - for a worker that prefetches, how many tasks it can start at once. It gets
    *   no more from limited queues. With 0 the response may be empty; see `TaskFrame.needsSlots`.
-   * @param reportsStarts - whether the worker calls `reportStart` before any further task starts
+   * @param reportsStarts - whether any further task starts only after `startConfirmed`
    */
   ready(count: number, freeSlots?: number, reportsStarts?: boolean): void;
-  /** Announces that the first `count` tasks of the last response may have started from now on. */
+  /** Asks to start the first `count` tasks of the last response. */
   reportStart(count: number): void;
   /** Returns a prefetched task that was never started, as if it had not been claimed. */
   release(claim: Claim): void;

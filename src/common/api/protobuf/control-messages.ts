@@ -17,6 +17,7 @@ export const controlArms = {
   cluster: 20,
   cancel: 21,
   paused: 22,
+  startAck: 23,
 } as const;
 
 /**
@@ -110,10 +111,12 @@ const paused = event<Events.PausedEvent>("paused", controlArms.paused, {
   queues: [1, "string", "repeated"],
 });
 
+const startAck = event<Events.StartEvent>("start", controlArms.startAck, { count: [1, "uint"] });
+
 /** The control events that a server sends on each stream. */
 export const serverControlEvents = {
   producer: [producerHelloAck, producerError, cluster],
-  worker: [workerHelloAck, workerError, cluster, cancel, paused],
+  worker: [workerHelloAck, workerError, cluster, cancel, paused, startAck],
 };
 
 export const encodeProducerHello = producerHello.encode;
@@ -124,6 +127,7 @@ export const encodeCluster = (nodes: readonly Events.WireNode[]) => cluster.enco
 export const encodeCancel = (taskId: string, leaseToken: number) =>
   cancel.encode({ taskId, leaseToken });
 export const encodePaused = (queues: readonly string[]) => paused.encode({ queues });
+export const encodeStartAck = (count: number) => startAck.encode({ count });
 
 export function encodeServerError(
   stream: StreamName,

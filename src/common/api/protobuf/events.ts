@@ -47,7 +47,7 @@ export interface ReceiptEvent {
   readonly kind: "receipt";
 }
 
-/** Announces that the first `count` tasks of the last frame may have started from now on. */
+/** Asks to start the first `count` tasks of the last frame. From the server, confirms that. */
 export interface StartEvent {
   readonly kind: "start";
   readonly count: number;

@@ -173,4 +173,5 @@ export type WorkerServerEvent =
   | Events.ClusterEvent
   | Events.CancelEvent
   | Events.PausedEvent
+  | Events.StartEvent
   | Events.UnsetEvent;

@@ -266,10 +266,6 @@ function expireLease(
   offset: number,
   leased: number,
 ): void {
-  if (block.get(col.LEASE, offset) === 0) {
-    transition.move(operations.release, offset, taskState.ready);
-    return;
-  }
   const now = state.counters.timeMs;
   const isExcused = isCrashExcused(block, offset, leased);
   state.setResult(block, offset, leaseExpiredResult);

@@ -143,10 +143,6 @@ export class SettleGroupWriter {
     this.begin(settleOps.release, id, at, token);
   }
 
-  markUnstarted(id: Uint8Array, at: number, token: number): void {
-    this.begin(settleOps.markUnstarted, id, at, token);
-  }
-
   heartbeat(id: Uint8Array, at: number, token: number, extendMs: number): void {
     this.begin(settleOps.heartbeat, id, at, token);
     this.items.varint(extendMs);
@@ -263,7 +259,6 @@ export class SettleGroupReader {
         return;
       case settleOps.abandon:
       case settleOps.release:
-      case settleOps.markUnstarted:
         return;
       default:
         throw new DecodeError(`settle operation ${this.op}`);

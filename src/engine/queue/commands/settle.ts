@@ -158,7 +158,6 @@ export function confirmRevoked(
     for (let i = 0; i < reader.count; i++, item++) {
       reader.nextItem();
       if (codes[item] === 0 || reader.op === settleOps.heartbeat) continue;
-      if (reader.op === settleOps.markUnstarted) continue;
       state.revoked.confirm(command, reader);
     }
   }
@@ -304,14 +303,7 @@ class GroupSettler {
     const { block, reader, state, result, transition } = this;
     const { op, offset } = reader;
     const now = state.counters.timeMs;
-    if (op === settleOps.markUnstarted) {
-      if (block.isLeaseRenewed(offset)) return;
-      block.set(col.LEASE, offset, 0);
-      state.touch(block);
-      return;
-    }
     if (op === settleOps.heartbeat) {
-      if (block.get(col.LEASE, offset) === 0) this.markStarted(offset);
       const until = now + (reader.ms || block.get(col.LEASE, offset));
       transition.setDue(offset, until);
       if (!block.isLeaseRenewed(offset)) this.markRenewed(offset);
@@ -356,14 +348,6 @@ class GroupSettler {
       default:
         unreachable(op as never);
     }
-  }
-
-  /** The worker has the task after all: its report of the start was lost. */
-  private markStarted(offset: number): void {
-    const { block } = this;
-    // Only a lease that was never renewed is marked, so it still has its claimed end.
-    block.set(col.LEASE, offset, block.get(col.DUE, offset) - block.get(col.UPDATED, offset));
-    this.state.touch(block);
   }
 
   private markRenewed(offset: number): void {

@@ -4,7 +4,7 @@
  *
  *   queue id u32, priority u8, count u16, created u48
  *   column count u8, repeatable u8
- *   record bytes, erase time, last erased result row and arrival, each a varint
+ *   record bytes, erase time, last erased result row, arrival, prefetched ready time: varints
  *   rules sized (task-rules.ts), empty if there are none
  *   workers: count varint, each UTF-8 sized
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values

@@ -74,7 +74,7 @@ export const col = {
   UPDATED: 9,
   /** Consecutive abandons. */
   ABANDONS: 10,
-  /** The claimed lease length, in ms; 0 if the worker is known not to have started the task. */
+  /** The claimed lease length, in ms. */
   LEASE: 11,
   /** The time at which the task expires unless a worker has started it; 0 = never. */
   START_BY: 12,

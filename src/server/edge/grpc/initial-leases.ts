@@ -10,10 +10,10 @@
  * 3. Leases that are still held two ticks later are extended. Most tasks are settled by then, and
  *    cost nothing.
  *
- * A worker that prefetches by itself also reports which tasks of its buffer it starts. The leases of
- * the others are not extended. At that tick, or when the stream closes, they are marked as unstarted
- * instead, so that their expiry costs no attempt. They are not released at once, because a report may
- * have been lost with the connection; the worker then settles or renews the lease on its next stream.
+ * A worker that prefetches by itself starts a task of its buffer only after the node has confirmed
+ * that. The node releases the other tasks if the stream closes, or at the second sweep after their
+ * delivery, and confirms no start from then on. Without the confirmation it could not tell a blocked
+ * or dead worker from one whose report was lost, and which is running the task.
  */
 import type { LeaseTerms } from "../../../common/api/protobuf/task-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
@@ -46,7 +46,7 @@ interface BufferedFrame {
   readonly grants: readonly Pick<Grant, "ids" | "count" | "leaseToken">[];
   /** The number of tasks at its beginning that may have started. */
   started: number;
-  /** Whether a tick has passed since it was sent. */
+  /** Whether a sweep has passed since it was sent. */
   isDue: boolean;
 }
 
@@ -133,9 +133,10 @@ export class InitialLeases {
     this.confirmed = this.pendingReceipts.shift() ?? this.confirmed;
   }
 
-  /** Called when the first `count` tasks of the last frame may have started. */
-  onStart(count: number): void {
+  /** Returns whether the worker may start the first `count` tasks of the last frame. */
+  onStart(count: number): boolean {
     if (this.buffered !== null) this.buffered.started = Math.max(this.buffered.started, count);
+    return this.buffered !== null;
   }
 
   /**
@@ -155,20 +156,20 @@ export class InitialLeases {
 
   /** Called on every sweep. */
   sweep(): void {
-    if (++this.sweeps % constants.grpcInitialLeaseSweeps !== 0) return;
     if (this.buffered?.isDue === false) this.buffered.isDue = true;
-    else this.markUnstarted();
+    else this.releaseUnstarted();
+    if (++this.sweeps % constants.grpcInitialLeaseSweeps !== 0) return;
     this.extend(this.due);
     this.due = Math.max(this.confirmed, this.presumed);
   }
 
   /** Called when the stream has closed, and its leases remain. */
   onClosed(): void {
-    this.markUnstarted();
+    this.releaseUnstarted();
     this.extend(this.confirmed);
   }
 
-  private markUnstarted(): void {
+  private releaseUnstarted(): void {
     const { buffered } = this;
     if (buffered === null) return;
     this.buffered = null;
@@ -178,8 +179,8 @@ export class InitialLeases {
     for (const { ids, count, leaseToken } of buffered.grants) {
       for (let at = 0; at < count * 16; at += 16) {
         if (position++ < buffered.started || held.token(ids, at) !== leaseToken) continue;
-        batch.markUnstarted(ids, at, leaseToken);
-        held.extend(ids, at, held.endMs(ids, at));
+        batch.release(ids, at, leaseToken);
+        held.delete(ids, at);
       }
     }
     // If this fails, the expiry counts like that of any lost delivery.

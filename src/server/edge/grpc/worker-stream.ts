@@ -10,6 +10,7 @@
 import {
   encodeCancel,
   encodePaused,
+  encodeStartAck,
   encodeWorkerHelloAck,
 } from "../../../common/api/protobuf/control-messages.ts";
 import type { WorkerClientEvent, WorkerHello } from "../../../common/api/protobuf/events.ts";
@@ -219,7 +220,7 @@ export class WorkerHandler {
         this.initialLeases.onReceipt();
         return;
       case "start":
-        this.initialLeases.onStart(event.count);
+        if (this.initialLeases.onStart(event.count)) this.core.write(encodeStartAck(event.count));
         return;
       case "stop":
         this.hasStopped = true;

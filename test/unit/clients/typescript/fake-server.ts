@@ -61,6 +61,7 @@ export class FakeServer {
   readonly workers = new Set<Call>();
   /** The maximum number of Readys that were outstanding at once. */
   readysAtOnce = 0;
+  confirmsStarts = true;
   shards = 1;
   nodes: Message[] = [];
   clusterId = "";
@@ -273,8 +274,9 @@ export class FakeServer {
     }
     const kind: string = event.event;
     this.settles.push({ kind, message: event[kind] });
-    if (this.holdAcks || kind === "start") return;
-    if (kind === "result_batch") {
+    if (kind === "start" ? !this.confirmsStarts : this.holdAcks) return;
+    if (kind === "start") call.write({ start_ack: event.start });
+    else if (kind === "result_batch") {
       const acks = event.result_batch.results.map((item: Message) => this.settleAck(kind, item));
       call.write({ result_ack_batch: { acks } });
     } else {

@@ -107,3 +107,20 @@ for (const cause of ["a blocked event loop", "a cancellation", "a stop", "a new 
     assert.deepEqual([claimed.length, reported()], [2, []]);
   });
 }
+
+for (const cause of ["200 ms", "a blocked event loop", "a stop"]) {
+  test(`without a confirmation, no buffered task starts, and results leave after ${cause}`, async () => {
+    const { worker, claimed } = await warmUp();
+    server.confirmsStarts = false;
+    const ids = (await answer(9)).map(({ id }) => id);
+    await server.until(() => reported().length === 1);
+    if (cause === "200 ms") effects.advance(200);
+    else if (cause === "a stop") void worker.stop();
+    else {
+      effects.nowMs += 200;
+      server.sendToWorkers({ start_ack: { count: 4 } });
+    }
+    await server.until(() => results().at(-1).task_id === ids[1]);
+    assert.deepEqual([claimed, released()], [ids.slice(0, 2), ids.slice(2)]);
+  });
+}

@@ -138,8 +138,7 @@ class Pair {
         block.getOptional(col.FAILURE_REASON, offset),
       ];
       const { state, attempts, max, due, token, worker, updated, abandons } = task;
-      const leaseMs = task.isMarked ? 0 : task.leaseMs;
-      const { startBy, crashes, priority } = task;
+      const { leaseMs, startBy, crashes, priority } = task;
       const want = [state, attempts, max, due, token, worker, leaseMs, updated, abandons];
       want.push(startBy, crashes, priority, task.reason);
       assert.deepEqual(got, want, `task ${offset}`);

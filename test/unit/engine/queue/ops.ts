@@ -140,7 +140,6 @@ export type SettleOp =
   | "postpone"
   | "abandon"
   | "release"
-  | "markUnstarted"
   | "heartbeat";
 
 export interface SettleItem extends TaskName {

@@ -2,7 +2,7 @@
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import type { TaskFields } from "../../../../src/common/base/task/fields.ts";
-import { col } from "../../../../src/engine/queue/state/block.ts";
+import { col, taskState } from "../../../../src/engine/queue/state/block.ts";
 import { limitersOf } from "../../../../src/server/features/limits/state.ts";
 import { Driver, tenant } from "./driver.ts";
 import { blockKeyOf, type Grant } from "./ops.ts";
@@ -10,16 +10,10 @@ import { blockKeyOf, type Grant } from "./ops.ts";
 const queue = "mail";
 const placeOf = ({ key, offset, attempt }: Grant) => [key, offset, attempt];
 
-function columnOf(shard: Driver, grant: Grant | undefined, column: number): number {
-  const task = grant && shard.engine.find(grant);
-  ok(task);
-  return task.block.getOptional(column, task.offset);
-}
-
 /** Creates three blocks of three tasks, and prefetches the first block and two tasks more. */
-async function setUp(rules?: TaskFields) {
+async function setUp(rules?: TaskFields, max = 2) {
   const shard = new Driver();
-  const task = { payload: "1", max: 2, delayMs: 0, runAtMs: 0 };
+  const task = { payload: "1", max, delayMs: 0, runAtMs: 0 };
   for (let n = 1; n <= 3; n++) {
     const group = { queue, priority: 0, key: blockKeyOf(n, false), tasks: [task, task, task] };
     await shard.run({ kind: "create", tenant, ...group, ...(rules && { rules }) });
@@ -54,38 +48,13 @@ for (const rules of [undefined, { fairnessKey: "a" }]) {
   }
 }
 
-test("a heartbeat after the mark renews the lease for its claimed length", async () => {
-  const { shard, grants } = await setUp();
-  await shard.settle(grants[1], "markUnstarted");
-  await shard.advance(100);
-  await shard.settle(grants[1], "heartbeat");
-  equal(columnOf(shard, grants[1], col.DUE), shard.now + 10_001);
-});
-
-test("a heartbeat at the time of the claim shows that the task has started", async () => {
-  const { shard, grants } = await setUp();
-  const [first] = grants;
-  await shard.settle(first, "heartbeat");
+test("a heartbeat at the time of the claim shows that a last attempt has started", async () => {
+  const { shard, grants } = await setUp(undefined, 1);
+  await shard.settle(grants[0], "heartbeat");
   await shard.restart();
-  await shard.settle(first, "markUnstarted");
   await shard.advance(11_000);
-  equal(columnOf(shard, first, col.ATTEMPTS), 1);
-});
-
-test("the expiry of an unstarted lease is a release, unless the lease was ever renewed", async () => {
-  const { shard, grants } = await setUp();
-  const [unmarked, renewedBefore, renewedAfter, ...unstarted] = grants;
-  await shard.advance(100);
-  await shard.settle(renewedBefore, "heartbeat");
-  for (const grant of grants.slice(1)) await shard.settle(grant, "markUnstarted");
-  await shard.settle(renewedAfter, "heartbeat");
-  await shard.restart();
-  await shard.advance(31_000);
-  const costOf = (grant: Grant | undefined) =>
-    [col.ATTEMPTS, col.CRASHES].map((column) => columnOf(shard, grant, column));
-  for (const grant of [unmarked, renewedBefore, renewedAfter]) deepEqual(costOf(grant), [1, 1]);
-  for (const grant of unstarted) deepEqual(costOf(grant), [0, 0]);
-  deepEqual((await shard.claim(queue, 2)).map(placeOf), unstarted.map(placeOf));
+  const task = grants[0] && shard.engine.find(grants[0]);
+  equal(task?.block.get(col.STATE, task.offset), taskState.failed);
 });
 
 test("a prefetched task's former place does not end the saving for a costly task", async () => {
@@ -105,8 +74,7 @@ for (const settings of [{ singleShard: true }, { ordered: true }]) {
     test(`every prefetched task runs once if ${change} before it returns`, async () => {
       const { shard, grants } = await setUp({ fairnessKey: "a" });
       await shard.setQueue(queue, settings);
-      for (const grant of grants.slice(0, 2)) await shard.settle(grant, "release");
-      for (const grant of grants.slice(2)) await shard.settle(grant, "markUnstarted");
+      for (const grant of grants) await shard.settle(grant, "release");
       if (isRemoved) await shard.setQueue(queue, null);
       await shard.restart();
       await shard.advance(11_000);

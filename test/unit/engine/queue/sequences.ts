@@ -100,8 +100,7 @@ export function withPrefetch(op: Op): Op {
 
 const prefetchOps: { readonly [K in SettleOp]?: SettleOp } = {
   complete: "release",
-  abandon: "markUnstarted",
-  postpone: "markUnstarted",
+  abandon: "release",
 };
 
 const tenants = ["acme", "bolt"];
@@ -362,7 +361,6 @@ const settleOps: readonly SettleOp[] = [
   "abandon",
   "release",
   "heartbeat",
-  "markUnstarted",
 ];
 
 /** ms; -1 = by the retry policy. */

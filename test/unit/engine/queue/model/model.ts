@@ -68,8 +68,6 @@ type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
 /** A new task, or the code with which it was refused. */
 type Created = ModelTask | number;
 
-const keepsLease = (op: SettleItem["op"]) => op === "heartbeat" || op === "markUnstarted";
-
 const erasedSize = sizeOf({ payload: "", max: 0, delayMs: 0, runAtMs: 0 });
 
 export class Model {
@@ -481,7 +479,7 @@ export class Model {
         order = ++this.stamp;
       }
       const outcome = this.settleOne(op, item, order);
-      if (outcome.code !== 0 && !keepsLease(item.op)) this.confirm(op, item);
+      if (outcome.code !== 0 && item.op !== "heartbeat") this.confirm(op, item);
       return outcome;
     });
     return { kind: "settled", items };
@@ -522,8 +520,8 @@ export class Model {
 
   private settleHeld(task: ModelTask, item: SettleItem, order: number) {
     const { op, result, error } = item;
-    if (!keepsLease(op)) this.limits.breakers.ended(task, attemptOf(op), this.now);
-    if (op !== "release" && !keepsLease(op)) {
+    if (op !== "heartbeat") this.limits.breakers.ended(task, attemptOf(op), this.now);
+    if (op !== "release" && op !== "heartbeat") {
       task.startBy = 0;
       task.isStarted = true;
       task.crashes = 0;
@@ -564,12 +562,8 @@ export class Model {
         return { time: 0, exhausted: 0 };
       case "heartbeat":
         task.isRenewed = true;
-        task.isMarked = false;
         task.due = this.now + (item.ms || task.leaseMs);
         return { time: this.wall(task.due), exhausted: 0 };
-      case "markUnstarted":
-        task.isMarked = !task.isRenewed;
-        return { time: 0, exhausted: 0 };
     }
   }
 
@@ -674,11 +668,6 @@ export class Model {
       if (task.state > leased) continue;
       if (task.state === delayed) {
         this.comeBack(task, 0, order);
-        continue;
-      }
-      if (task.isMarked) {
-        this.limits.breakers.ended(task, "none", this.now);
-        this.release(task, order);
         continue;
       }
       const isExcused = task.trace?.op !== "expired" && leases.length > 64 && isAtRisk(task, 1);

@@ -46,8 +46,6 @@ export interface ModelTask {
   leaseMs: number;
   /** Whether its last lease had a heartbeat. */
   isRenewed: boolean;
-  /** Whether its last lease is marked as unstarted. */
-  isMarked: boolean;
   trace: Trace | null;
   updated: number;
   abandons: number;
@@ -253,7 +251,6 @@ export function newTask(
     worker: "",
     leaseMs: 0,
     isRenewed: false,
-    isMarked: false,
     trace: null,
     updated: now,
     abandons: 0,
@@ -333,7 +330,6 @@ export function leaseTasks(
     task.worker = op.worker;
     task.leaseMs = leaseMs;
     task.isRenewed = false;
-    task.isMarked = false;
     task.updated = now;
     return { ...task.name, attempt: task.attempts, token, until };
   });

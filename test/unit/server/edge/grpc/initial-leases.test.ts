@@ -15,8 +15,8 @@ function setUp() {
     heartbeat: (id: Uint8Array, _at: number, _token: number, ms: number) =>
       void state.extensions.push(`${id[15]}: ${ms}`),
     count: 1,
-    markUnstarted: (ids: Uint8Array, at: number) =>
-      void state.extensions.push(`${ids[at + 15]}: unstarted`),
+    release: (ids: Uint8Array, at: number) =>
+      void state.extensions.push(`${ids[at + 15]}: released`),
     send: (done: (results: SettleResults) => void) => {
       const codes = new Uint8Array(8).fill(state.code);
       done({ codes, times: new Float64Array(8) } as SettleResults);
@@ -62,16 +62,20 @@ test("a lease is extended once, soon after the receipt", () => {
 });
 
 for (const end of ["the stream closes", "the worker is silent"]) {
-  test(`buffered tasks without a reported start are marked, not extended, if ${end}`, () => {
+  test(`buffered tasks without a confirmed start are released, and may not start, if ${end}`, () => {
     const { state, held, leases, pass } = setUp();
     const grants = [1, 2, 3, 4].map((number) => grant(number));
     leases.deliver(grants, { ...requested, bufferFrom: 1 });
     leases.onReceipt();
-    leases.onStart(2);
+    pass(0.5);
+    assert.equal(leases.onStart(2), true);
     held.delete(grant(4).ids, 0);
     if (end === "the stream closes") leases.onClosed();
-    else pass(10);
-    assert.deepEqual(state.extensions.sort(), ["1: 300000", "2: 300000", "3: unstarted"]);
+    else pass(0.5);
+    assert.equal(state.extensions[0], "3: released");
+    assert.equal(leases.onStart(3), false);
+    pass(10);
+    assert.deepEqual(state.extensions.sort(), ["1: 300000", "2: 300000", "3: released"]);
   });
 }
 

@@ -39,7 +39,6 @@ export interface Settled {
     | "postpone"
     | "abandon"
     | "release"
-    | "markUnstarted"
     | "heartbeat"
     | "refused";
   readonly id: string;
@@ -198,7 +197,6 @@ export class ScriptedRouter implements Router {
       },
       abandon: (id, at, token) => add("abandon", id.subarray(at), token, ""),
       release: (id, at, token) => add("release", id.subarray(at), token, ""),
-      markUnstarted: (id, at, token) => add("markUnstarted", id.subarray(at), token, ""),
       heartbeat: (id, at, token, ms) => add("heartbeat", id.subarray(at), token, String(ms)),
       addRejected: (error) =>
         items.push({ kind: "refused", id: "", leaseToken: 0, detail: error.code, error }),

@@ -174,9 +174,6 @@ export class FakeRouter implements Router {
         add({ kind: "abandon", id: formatTaskId(id, at), leaseToken, detail: null }),
       release: (id, at, leaseToken) =>
         add({ kind: "release", id: formatTaskId(id, at), leaseToken, detail: null }),
-      markUnstarted() {
-        throw new Error("only worker streams mark leases");
-      },
       heartbeat: (id, at, leaseToken, extendMs) =>
         add({ kind: "heartbeat", id: formatTaskId(id, at), leaseToken, detail: extendMs }),
       addRejected: (error) => items.push(error),
