@@ -72,9 +72,9 @@ export const queueBugs: readonly Planted[] = [
   {
     id: "B79",
     what: "a task whose priority was changed is retried at the priority of its block",
-    file: "src/engine/queue/state/priority-overrides.ts",
-    find: "    if (priority === block.priority) continue;\n",
-    put: "    if (priority >= 0) continue;\n",
+    file: "src/engine/queue/state/ready-rows.ts",
+    find: "    if (priority === block.priority) {\n",
+    put: "    if (priority >= 0) {\n",
     world: "node",
   },
   {

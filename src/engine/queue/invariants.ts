@@ -19,9 +19,9 @@ import {
   u48String,
   u64String,
 } from "./state/keys.ts";
-import { readyByPriority } from "./state/priority-overrides.ts";
 import type { Queue } from "./state/queue.ts";
 import { ReadyList, ReadyWindows } from "./state/ready-list.ts";
+import { readyByPriority } from "./state/ready-rows.ts";
 import { resultKey, type State } from "./state/state.ts";
 import { historyKeys } from "./state/task-history.ts";
 import { RecordCursor } from "./state/task-record.ts";
@@ -168,7 +168,7 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
     if (current === taskState.ready) {
       const priority = block.priorityOf(i);
       // Tasks with a key are in the ready list of their key queue.
-      const listId = state.limiters.listIdOf(block, priority);
+      const listId = state.limiters.listIdOf(block.queue, priority, block.fairnessKeyOf(i));
       wanted.add(readyPrefix(listId, priority) + u64String(block.get(col.SEQ, i)));
     } else {
       wanted.add((isPending(current) ? prefixes.due : prefixes.retention) + due);
@@ -195,7 +195,10 @@ function checkRecordsAndIds(block: TaskBlock, rows: Rows, wanted: Set<string>): 
   const cursor = new RecordCursor(asBuffer(records));
   for (let i = 0; i < block.count; i++) {
     cursor.next();
-    if (block.get(col.STATE, i) === taskState.removed) {
+    const isRemoved = block.get(col.STATE, i) === taskState.removed;
+    const fairnessKey = isRemoved ? "" : cursor.fairnessKey();
+    assert(block.fairnessKeyOf(i) === fairnessKey, "a task has the key of its record", i);
+    if (isRemoved) {
       assert(cursor.maxAttempts === 0 || block.eraseAt > 0, "a removed task will be erased", i);
     } else if (block.ids !== null) {
       const [key, place] = idRowOf(block, i);

@@ -2,7 +2,7 @@
  * The hooks through which limits, task keys and circuit breakers hold back ready tasks.
  * features/limits has the only implementation, so the calls stay monomorphic.
  *
- * Hooks that run per task are called only if `queue.limiter` is set or the block has rules. A queue
+ * Hooks that run per task are called only if `queue.limiter` is set or the task has a key. A queue
  * without limits, keys or breakers therefore pays one comparison with null.
  */
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
@@ -53,27 +53,27 @@ export interface Limiters {
   /** The number of key queues in memory. A key queue is a (queue, priority, key) triple with tasks. */
   readonly keyQueueCount: number;
 
-  /** Creates the key queue for the block's tasks, if they have a key and it does not exist. */
-  openKeyQueue(block: TaskBlock, priority: number): void;
-  /** Returns the ready list of the block's key; null if the tasks are in the queue's own list. */
-  listOf(block: TaskBlock, priority: number): ReadyList | null;
-  /** Returns the id in the keys of the block's ready rows: that of its key queue or its queue. */
-  listIdOf(block: TaskBlock, priority: number): number;
+  /** Creates the key queue if it does not exist. Here and below, the key "" stands for none. */
+  openKeyQueue(queue: Queue, priority: number, key: string): void;
+  /** Returns the ready list of a key; null if the tasks are in the queue's own list. */
+  listOf(queue: Queue, priority: number, key: string): ReadyList | null;
+  /** Returns the id in the keys of a list's ready rows: that of its key queue or its queue. */
+  listIdOf(queue: Queue, priority: number, key: string): number;
   /** Returns the walker that plans a claim's share of a queue that has a limiter. */
   createWalker(plan: ClaimPlan, queue: Queue, priority: number): QueueWalker;
 
   /** Records that tasks became ready (count > 0) or stopped being ready (count < 0). */
-  readyChanged(block: TaskBlock, priority: number, count: number): void;
+  readyChanged(block: TaskBlock, priority: number, key: string, count: number): void;
   /** Records that leases began (count > 0) or ended (count < 0). */
-  leasedChanged(block: TaskBlock, count: number): void;
+  leasedChanged(block: TaskBlock, key: string, count: number): void;
   /** Records that a revoked lease began (1) or ceased (-1) to hold its concurrency permits. */
   revokedChanged(lease: PermitHolder, count: number): void;
   /** Charges claimed tasks to the rate limits that apply to them. */
-  tasksStarted(block: TaskBlock, count: number, leaseToken: number): void;
-  /** Replaces the cost that a task was charged when it was claimed at `claimedMs`. */
-  correctCost(block: TaskBlock, claimedMs: number, cost: number): void;
+  tasksStarted(block: TaskBlock, key: string, count: number, leaseToken: number): void;
+  /** Replaces the cost that a leased task was charged when it was claimed. */
+  correctCost(block: TaskBlock, offset: number, cost: number): void;
   /** Reports the outcome of a lease to the circuit breakers. */
-  leaseEnded(block: TaskBlock, leaseToken: number, outcome: LeaseOutcome): void;
+  leaseEnded(queue: Queue, key: string, leaseToken: number, outcome: LeaseOutcome): void;
   /** Applies the limits, key weights and breaker rule in the queue's settings. */
   settingsChanged(queue: Queue): void;
   /** Returns the bytes that `settingsChanged` would add to the pools for these settings. */
@@ -101,7 +101,7 @@ export interface KeyQueueRebuilder {
   /** Counts the tasks of a block that is kept. */
   count(block: TaskBlock): void;
   /** See `Limiters.listIdOf`. */
-  listIdOf(block: TaskBlock, priority: number): number;
+  listIdOf(queue: Queue, priority: number, key: string): number;
   /** Writes the new rows. Called after all blocks are counted. */
   write(put: (key: string, row: Uint8Array) => void): void;
 }

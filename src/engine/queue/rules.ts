@@ -46,8 +46,3 @@ export function effectiveSettings(
 function ms(seconds: number | undefined, otherwise: number): number {
   return seconds === undefined ? otherwise : secondsToMs(seconds);
 }
-
-/** Returns the key by which the block's tasks are limited and served in round robin; "" = none. */
-export function taskKeyOf({ rules }: TaskBlock): string {
-  return rules === null ? "" : (rules.fields.fairnessKey ?? "");
-}

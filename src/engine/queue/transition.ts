@@ -194,15 +194,17 @@ export class Transition {
   /** The ready row that the moved tasks enter; 0 = a new one. And their number. */
   private readySeq: number;
   private readyCount = 0;
+  /** The offset of one of them. */
+  private readyOffset = 0;
   /** The tasks that become ready, each in a row of its own; see `nextSeq`. */
   private placed: number[] | null = null;
   /** The released tasks that return to their former rows; see `State.reenterReady`. */
-  private returned: { readonly seq: number; readonly hasRow: boolean }[] | null = null;
+  private returned: { readonly offset: number; readonly hasRow: boolean }[] | null = null;
   private failedChange = 0;
   private hasFinished = false;
   private hasRemoved = false;
   private isChanged = false;
-  /** The current series: consecutive, equal moves of tasks that entered their state together. */
+  /** The current series: consecutive, equal moves of tasks of one key that entered their state together. */
   private count = 0;
   private operation: Operation = operations.create;
   private from = 0;
@@ -212,6 +214,7 @@ export class Transition {
   private fromDueMs = 0;
   private toDueMs = 0;
   private priority = 0;
+  private fairnessKey = "";
   private last = 0;
   /** Whether the series creates, claims or completes tasks to which no feature applies. */
   private isPlain = false;
@@ -290,7 +293,7 @@ export class Transition {
 
   private hasPosition(offset: number): boolean {
     const { block } = this;
-    return block.rules !== null && block.getOptional(col.POSITION, offset) > 0;
+    return block.fairnessKeys !== null && block.getOptional(col.POSITION, offset) > 0;
   }
 
   private execute(
@@ -366,11 +369,12 @@ export class Transition {
     const former = this.operation === operations.release ? block.get(col.SEQ, offset) : 0;
     if (former > 0 && block.hasPlainPlace(offset)) {
       this.returned ??= [];
-      this.returned.push({ seq: former, hasRow: block.findReady(former, 0) >= 0 });
+      this.returned.push({ offset, hasRow: block.findReady(former, 0) >= 0 });
       return former;
     }
     if (index === null && block.ownerIds === null) {
       this.readyCount++;
+      this.readyOffset = offset;
       this.readySeq ||= this.state.nextSeq();
       return this.readySeq;
     }
@@ -423,13 +427,12 @@ export class Transition {
     if (this.hasRemoved) this.scheduleErasure();
     this.updateRows(state.due, this.dueChanges);
     this.updateRows(state.retention, this.retentionChanges);
-    if (this.readyCount > 0) state.addReady(block, this.readySeq, this.readyCount);
+    if (this.readyCount > 0) state.addReady(block, this.readyOffset, this.readyCount);
     if (this.returned !== null) {
-      for (const { seq, hasRow } of this.returned) state.reenterReady(block, seq, hasRow);
+      for (const { offset, hasRow } of this.returned) state.reenterReady(block, offset, hasRow);
     }
     if (this.placed !== null) {
-      for (const offset of this.placed)
-        state.enterReady(block, block.priorityOf(offset), block.get(col.SEQ, offset), 1);
+      for (const offset of this.placed) state.enterReady(block, offset, 1);
     }
     if (this.failedChange !== 0) state.failedChanged(block, this.failedChange);
     if (this.hasFinished) state.events.finished(block);
@@ -461,7 +464,8 @@ export class Transition {
   private endLease({ outcome, revokesLease }: Operation, offset: number): void {
     const { block, state } = this;
     const token = block.get(col.TOKEN, offset);
-    if (block.queue.limiter !== null) state.limiters.leaseEnded(block, token, outcome);
+    if (block.queue.limiter !== null)
+      state.limiters.leaseEnded(block.queue, this.fairnessKey, token, outcome);
     if (!revokesLease) return;
     state.revoked.revoke(block, offset);
     state.events.leaseCanceled(block, offset, token, block.workerOf(offset));
@@ -504,7 +508,7 @@ export class Transition {
     if (block.ownerIds !== null) state.blockBytes += block.setOwnerId(offset, "");
     dropHistory(state, block, offset);
     state.setResult(block, offset, 0);
-    for (let c = 0; c < block.width; c++) block.set(c, offset, 0);
+    block.clear(offset);
   }
 
   /** Records that tasks in the state `of` enter (change > 0) or leave the index row of `dueMs`. */
@@ -555,7 +559,8 @@ export class Transition {
       dueMs === this.toDueMs &&
       block.get(col.DUE, offset) === this.fromDueMs &&
       block.get(col.UPDATED, offset) === this.sinceMs &&
-      block.get(col.SEQ, offset) === this.seq;
+      block.get(col.SEQ, offset) === this.seq &&
+      block.fairnessKeyOf(offset) === this.fairnessKey;
     if (!isSame) {
       if (this.count > 0) this.endSeries();
       this.operation = operation;
@@ -576,6 +581,8 @@ export class Transition {
     this.seq = block.get(col.SEQ, offset);
     // A ready row has one priority.
     this.priority = block.priorityOf(offset);
+    // A plain series may span keys: without a limiter, only `addReady` depends on them.
+    this.fairnessKey = block.fairnessKeyOf(offset);
     const hasRules = block.rules !== null && !block.rules.isOnlyOwner;
     const hasFeatures = hasRules || block.queue.settings !== null || block.queue.limiter !== null;
     const { operation } = this;
@@ -589,13 +596,13 @@ export class Transition {
     const { queue } = block;
     this.count = 0;
     if (to === leased && queue.limiter !== null) {
-      state.limiters.tasksStarted(block, count, block.get(col.TOKEN, this.last));
+      state.limiters.tasksStarted(block, this.fairnessKey, count, block.get(col.TOKEN, this.last));
     }
     this.index(from, this.fromDueMs, -count);
     this.index(to, this.toDueMs, count);
     this.addToCount(to, count);
     this.addToCount(from, -count);
-    if (from === ready) state.leaveReady(block, this.priority, this.seq, count);
+    if (from === ready) state.leaveReady(block, this.priority, this.fairnessKey, this.seq, count);
     if (isFinished(to) && to !== failed) state.recentFinishes.add(block, state.counters.timeMs);
     const isFinish = isFinished(to) || operation.countsAsFinish;
     if (isFinish) this.hasFinished = true;
@@ -608,7 +615,7 @@ export class Transition {
     const { block, state } = this;
     const { queue } = block;
     if (of === delayed) queue.delayed += count;
-    else if (of === leased) state.addLeased(block, count);
+    else if (of === leased) state.addLeased(block, this.fairnessKey, count);
     else if (of === failed) this.failedChange += count;
     else if (isFinished(of)) queue.ended += count;
     if (of === completed) queue.completed += count;

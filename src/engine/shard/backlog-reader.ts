@@ -138,7 +138,7 @@ export class BacklogReader {
     const { kv, state } = this.host;
     const blocks: TaskBlock[] = [];
     const missing: string[] = [];
-    for (const key of blockKeys) {
+    for (const key of new Set(blockKeys)) {
       const block = state.block(key);
       if (block) blocks.push(block);
       else if (missing.length < readRowsMax) missing.push(key);

@@ -12,7 +12,6 @@ import { defaultTenantQuotas, type TenantQuotas } from "../../common/base/consta
 import { errorCodes, QueueError } from "../../common/base/errors.ts";
 import type { TimeShares } from "../../common/base/fair-scheduler.ts";
 import { type BlockKeySource, blockKeyBytes, taskIdBytes } from "../../common/base/task/id.ts";
-import { taskKeyIn } from "../../common/base/task/metadata.ts";
 import {
   type ClaimCommand,
   type CreateResult,
@@ -21,8 +20,9 @@ import {
 } from "../queue/command.ts";
 import { commandOverheadBytes, EntryWriter } from "../queue/command-codec.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../queue/registry.ts";
+import { RecordCursor } from "../queue/state/task-record.ts";
 
-/** New tasks of one sender, one queue and one priority. */
+/** New tasks of one sender, one queue, one priority and one fairness key. */
 export interface CreateDraft extends NewTasks {
   /** Reports the result. `firstOffset` is the offset of the draft's first task in the block. */
   done(result: CreateResult, blockKey: Buffer, firstOffset: number): void;
@@ -47,23 +47,17 @@ export interface ProposedEntry {
   readonly weight: number;
 }
 
-/**
- * Returns the name under which new tasks look for a block to join. A key has only one such block
- * per queue, so that its tasks never join a block that precedes an earlier task of the key.
- */
+/** Returns the name under which new tasks look for others that can share their block. */
 export function draftName(queue: string, priority: number, rules?: Buffer | null): string {
-  if (!rules) return `${queue}\0${priority}`;
-  const key = taskKeyIn(rules);
-  return key === "" ? `${queue}\0${priority}${rules.toString("latin1")}` : `${queue}\0\0${key}`;
+  return `${queue}\0${priority}${rules?.toString("latin1") ?? ""}`;
 }
 
-/** Returns whether tasks may join the block that they found under their `draftName`. */
-export function canShareBlock(
-  block: Pick<CreateDraft, "priority" | "rules">,
-  priority: number,
-  rules?: Buffer | null,
-): boolean {
-  return block.priority === priority && (!rules || block.rules?.equals(rules) === true);
+/**
+ * Returns the name that drafts with fairness keys use instead. They have only one block to join per
+ * queue, so that a task never joins a block that precedes an earlier task of its key.
+ */
+function fairDraftName(queue: string): string {
+  return `${queue}\0\0`;
 }
 
 /** The maximum number of commands per tenant that `waitingWork` yields. */
@@ -74,6 +68,7 @@ const applyTimeWindowMs = 50;
 
 /** A block under construction: several drafts merged into one create command. */
 class BlockDraft implements CommandCallback {
+  readonly name: string;
   readonly drafts: CreateDraft[] = [];
   readonly key = Buffer.allocUnsafe(blockKeyBytes);
   count = 0;
@@ -82,8 +77,12 @@ class BlockDraft implements CommandCallback {
   tries = 0;
   private readonly retry: (block: BlockDraft) => void;
 
-  /** @param retry - queues the block again under a new key */
-  constructor(retry: (block: BlockDraft) => void) {
+  /**
+   * @param name - the `draftName` of its tasks
+   * @param retry - queues the block again under a new key
+   */
+  constructor(name: string, retry: (block: BlockDraft) => void) {
+    this.name = name;
     this.retry = retry;
   }
 
@@ -292,8 +291,7 @@ export class Proposer {
     const bytes = bulkBytes + commandBytes;
     const backlog = this.backlogOf(tenant ?? "");
     if (command.kind === "create" && backlog.draftBlocks.size > 0) {
-      for (const { queue, priority, rules } of command.groups)
-        if (rules) backlog.draftBlocks.delete(draftName(queue, priority, rules));
+      for (const { queue } of command.groups) backlog.draftBlocks.delete(fairDraftName(queue));
     }
     this.push(backlog, { callback, command, bytes, section });
   }
@@ -366,15 +364,19 @@ export class Proposer {
   addCreate(draft: CreateDraft): void {
     const bytes = draft.records.length;
     const backlog = this.backlogOf(draft.tenant);
-    const group = draftName(draft.queue, draft.priority, draft.rules);
+    const name = draftName(draft.queue, draft.priority, draft.rules);
+    const first = new RecordCursor(draft.records);
+    first.next();
+    // A claim may need only one task of a block with several keys, so such a block stays small.
+    const isFair = first.fairnessKey() !== "";
+    const group = isFair ? fairDraftName(draft.queue) : name;
     let block = backlog.draftBlocks.get(group);
     const fits =
-      block &&
-      canShareBlock(block.drafts[0] as CreateDraft, draft.priority, draft.rules) &&
-      block.count + draft.count <= constants.blockTasks &&
-      block.bytes + bytes <= constants.draftBytes;
+      block?.name === name &&
+      block.count + draft.count <= (isFair ? constants.keyedBlockTasks : constants.blockTasks) &&
+      block.bytes + bytes <= (isFair ? constants.keyedBlockBytes : constants.draftBytes);
     if (!block || !fits) {
-      block = new BlockDraft((taken) => this.requeue(taken));
+      block = new BlockDraft(name, (taken) => this.requeue(taken));
       backlog.draftBlocks.set(group, block);
       this.push(backlog, {
         callback: block,

@@ -21,6 +21,10 @@ export function isReadDirectly({ count, recordBytes }: TaskBlock): boolean {
   return count === 1 && recordBytes <= 4 * KiB;
 }
 
+interface SmallRead extends Pick<TaskBlock, "recordBytes" | "recordUpdates"> {
+  readonly records: Promise<Buffer | undefined>;
+}
+
 export class RecordReader {
   readonly cache: PayloadCache;
   private readonly state: State;
@@ -33,6 +37,8 @@ export class RecordReader {
   /** Records that were read ahead and not used yet, oldest first. */
   private readonly ahead = new Map<TaskBlock, Buffer>();
   private aheadBytes = 0;
+  /** The small reads in progress. A claim has a grant for each fairness key of a block. */
+  private readonly reading = new Map<TaskBlock, SmallRead>();
 
   constructor(state: State, kv: Kv, cacheBytes: number) {
     this.cache = new PayloadCache(cacheBytes);
@@ -118,7 +124,7 @@ export class RecordReader {
    */
   read(block: TaskBlock): Promise<Buffer | undefined> {
     const bytes = block.recordBytes;
-    if (bytes <= smallReadBytes) return this.readNow(block);
+    if (bytes <= smallReadBytes) return this.readSmall(block);
     return new Promise<void>((start) => {
       this.waiting.push({ bytes, start });
       this.startReads();
@@ -128,6 +134,17 @@ export class RecordReader {
         this.readingBytes -= bytes;
         this.startReads();
       });
+  }
+
+  /** Joins a read in progress, unless the records have changed since it began. */
+  private readSmall(block: TaskBlock): Promise<Buffer | undefined> {
+    const { recordBytes, recordUpdates } = block;
+    const begun = this.reading.get(block);
+    if (begun?.recordBytes === recordBytes && begun.recordUpdates === recordUpdates)
+      return begun.records;
+    const records = this.readNow(block).finally(() => this.reading.delete(block));
+    this.reading.set(block, { recordBytes, recordUpdates, records });
+    return records;
   }
 
   private startReads(): void {

@@ -42,13 +42,13 @@ export interface AdmissionDeps {
   readonly poolBytes: number;
 }
 
-/** The rules of new tasks, which hold their key; null = none, undefined = unknown or several. */
-type Rules = Buffer | null | undefined;
+/** The records of new tasks, which hold their fairness keys; null = none, undefined = unknown. */
+type Records = Buffer | null | undefined;
 
 interface CommandOwner {
   readonly tenant: string;
   readonly queue?: string;
-  readonly rules?: Rules;
+  readonly records?: Buffer;
 }
 
 /** A reservation that ends when each of its holders has released it. */
@@ -389,19 +389,19 @@ export class Admission {
     const isCalls = owner.tenant === systemTenant;
     const tenant = isCalls ? (owner.queue ?? "") : owner.tenant;
     const own = isCalls ? { ...declared, queues: [] } : declared;
-    const rules = owner.queue === undefined ? undefined : (owner.rules ?? null);
-    const { footprint, error } = this.checkRefined(shard, tenant, own, rules);
+    const records = owner.queue === undefined ? undefined : (owner.records ?? null);
+    const { footprint, error } = this.checkRefined(shard, tenant, own, records);
     if (error) throw error;
     this.admitSettle(shard, owner.tenant, bytes);
-    return this.accept(shard, tenant, footprint, rules);
+    return this.accept(shard, tenant, footprint, records);
   }
 
   /** Like `check`, but refines the footprint before rejecting it. Returns the one that counts. */
-  private checkRefined(shard: Shard, tenant: string, declared: Footprint, rules?: Rules) {
-    const error = this.check(shard, tenant, declared, rules);
+  private checkRefined(shard: Shard, tenant: string, declared: Footprint, records?: Records) {
+    const error = this.check(shard, tenant, declared, records);
     if (!error || !declared.refine) return { footprint: declared, error };
     const footprint = declared.refine(shard.store);
-    return { footprint, error: this.check(shard, tenant, footprint, rules) };
+    return { footprint, error: this.check(shard, tenant, footprint, records) };
   }
 
   /** Returns why a footprint is rejected now, or null. */
@@ -409,7 +409,7 @@ export class Admission {
     shard: Shard,
     tenant: string,
     footprint: Footprint,
-    rules: Rules,
+    records: Records,
   ): QueueError | null {
     const queues = this.newQueues(tenant, footprint);
     if (addsNothing(footprint, queues)) return null;
@@ -421,7 +421,7 @@ export class Admission {
     if (error) return error;
     const exceeded = this.checkQuotas(tenant, footprint, queues);
     if (exceeded) return exceeded;
-    const request = this.poolRequest(shard, tenant, footprint, rules);
+    const request = this.poolRequest(shard, tenant, footprint, records);
     return request && this.pools.check(tenant, request);
   }
 
@@ -430,13 +430,13 @@ export class Admission {
     { state }: Shard,
     tenant: string,
     { tasks, queues }: Footprint,
-    rules: Rules,
+    records: Records,
   ) {
     if (tasks <= 0) return null;
     const { pools } = this;
     return (
       pools.requestForQueues(state, tenant, queues) ??
-      pools.requestForKey(state, tenant, queues, rules)
+      pools.requestForKey(state, tenant, queues, records)
     );
   }
 
@@ -464,11 +464,11 @@ export class Admission {
     shard: Shard,
     tenant: string,
     footprint: Footprint,
-    rules?: Rules,
+    records?: Records,
   ): Reservation | null {
     this.unsampledBytes += footprint.bytes;
     const quota = this.reserve(tenant, footprint.tasks, this.newQueues(tenant, footprint), false);
-    const request = this.poolRequest(shard, tenant, footprint, rules);
+    const request = this.poolRequest(shard, tenant, footprint, records);
     if (!request) return quota;
     const memory = this.pools.reserve(tenant, request);
     return {

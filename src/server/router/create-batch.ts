@@ -3,7 +3,7 @@
  * into groups of up to 256. The groups whose ids the client chose, by idempotency keys or run ids, and
  * those of the `CreateHandler` form one command per shard. The others are drafts, to which a shard assigns ids.
  *
- * The tasks of one `key` go to its home shard, in the order of the frame.
+ * The tasks of one fairness key go to its home shard, in the order of the frame. Only a draft is split by key.
  * Those of a queue that requires a shard (`requiredShardOf`) go there, whatever their key or run id.
  */
 
@@ -25,14 +25,18 @@ import {
   taskIdVersion,
   writeTaskId,
 } from "../../common/base/task/id.ts";
-import { equalsIgnoringWebhook, rulesIn, taskKeyIn } from "../../common/base/task/metadata.ts";
+import { equalsIgnoringWebhook, fairnessKeyIn, rulesIn } from "../../common/base/task/metadata.ts";
 import { ownerErrorMessages, ownerIn } from "../../common/base/task/owner.ts";
 import { keepsKeyOrder, type QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { UniqueOutcome } from "../../common/base/task/unique.ts";
 import { type CreateResult, type NewTasks, taskExists } from "../../engine/queue/command.ts";
 import { fanOutOf } from "../../engine/queue/footprint.ts";
-import { encodeTaskRecord, RecordCursor } from "../../engine/queue/state/task-record.ts";
-import { type CreateDraft, canShareBlock, draftName } from "../../engine/shard/proposer.ts";
+import {
+  encodeTaskRecord,
+  fairnessKeysIn,
+  RecordCursor,
+} from "../../engine/queue/state/task-record.ts";
+import { type CreateDraft, draftName } from "../../engine/shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import { type CreateCallback, CreateSubmission, RefusedKeys } from "./create-submission.ts";
 import type { DeferredSends } from "./deferred-sends.ts";
@@ -111,8 +115,12 @@ class Group {
   readonly writer: ByteWriter;
   /** The positions of its tasks in the batch. */
   items: number[] = [];
-  /** The tasks' key; "" = none. */
+  /** The fairness key of its first task; "" = none. */
   readonly key: string;
+  /** Whether another task has a different one. */
+  hasOtherKeys = false;
+  /** Its position among the groups of the batch. */
+  position = 0;
   /** The shard that their queue requires, if there are several. */
   queueHome: number | null = null;
   /** For tasks with idempotency keys or `ownerIds`: their shard when they were added; otherwise -1. */
@@ -131,32 +139,34 @@ class Group {
   constructor(
     task: Pick<TaskToCreate, "queue" | "priority">,
     rules: Buffer | null,
+    key: string,
     capacity: number,
   ) {
     this.writer = new ByteWriter(capacity);
     this.queue = task.queue;
     this.priority = task.priority;
-    this.key = taskKeyIn(rules);
+    this.key = key;
     this.rules = rules;
   }
 
-  /** Returns a group of the first `count` tasks, and a group of the rest. */
-  split(count: number): readonly [Group, Group] {
-    const records = this.writer.finish();
-    const cursor = new RecordCursor(records);
-    for (let i = 0; i < count; i++) cursor.next();
-    const part = (bytes: Buffer, from: number, to?: number) => {
-      const group = new Group(this, this.rules, bytes.length);
-      group.queueHome = this.queueHome;
-      group.writer.bytes(bytes);
-      group.items = this.items.slice(from, to);
-      group.idempotent = this.idempotent?.slice(from, to) ?? null;
-      return group;
-    };
-    return [
-      part(records.subarray(0, cursor.at), 0, count),
-      part(records.subarray(cursor.at), count),
-    ];
+  /** Returns a group for each value of `partOf`, in the order of their first tasks. */
+  split(partOf: (index: number, fairnessKey: string) => unknown): Group[] {
+    const parts = new Map<unknown, Group>();
+    const cursor = new RecordCursor(this.writer.finish());
+    for (const [i, item] of this.items.entries()) {
+      cursor.next();
+      const name = partOf(i, cursor.fairnessKey());
+      const part =
+        parts.get(name) ?? new Group(this, this.rules, cursor.fairnessKey(), cursor.size);
+      parts.set(name, part);
+      part.queueHome = this.queueHome;
+      part.writer.range(cursor.records, cursor.at - cursor.size, cursor.at);
+      part.items.push(item);
+      if (!this.idempotent) continue;
+      part.idempotent ??= [];
+      part.idempotent.push(this.idempotent[i] as IdempotentCreate);
+    }
+    return [...parts.values()];
   }
 }
 
@@ -182,8 +192,10 @@ export class CreateBatchBuilder implements CreateBatch {
   /** The result of `idPrefixOfRun`. */
   private idPrefix: Buffer | null = null;
   private refused: RefusedKeys;
-  /** Whether any task has a `key`. */
-  private hasKeys = false;
+  /** The last group of each queue and fairness key; null if no task has a key. */
+  private lastOfKey: Map<string, Group> | null = null;
+  /** The number of drafts that splitting by key would add. */
+  private keyDrafts = 0;
   /** Whether any task has an id from its client, and whether any has none. */
   private hasIds = false;
   private hasUnkeyed = false;
@@ -191,9 +203,10 @@ export class CreateBatchBuilder implements CreateBatch {
   /** The queues of a restricted token, and the owners that its tasks name. */
   private readonly queues: ReadonlySet<string> | null;
   private access: OwnerAccess | null = null;
-  /** The metadata of the last task, and its rules. Consecutive tasks often share them. */
+  /** The metadata of the last task, its rules and its fairness key. Consecutive tasks often share them. */
   private lastMetadata: Buffer | null = null;
   private lastRules: Buffer | null = null;
+  private lastKey = "";
   private arena: Arena | null = null;
   count = 0;
 
@@ -212,7 +225,7 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 
   get blocks(): number {
-    return this.groups.length;
+    return this.groups.length + this.keyDrafts;
   }
 
   nextPart(): CreateBatch {
@@ -225,6 +238,7 @@ export class CreateBatchBuilder implements CreateBatch {
     if (task.metadata !== this.lastMetadata) {
       this.lastMetadata = task.metadata;
       this.lastRules = task.metadata && rulesIn(task.metadata);
+      this.lastKey = fairnessKeyIn(task.metadata);
     }
     const rules = this.lastRules;
     // Groups that grow in turn leave their earlier buffers behind.
@@ -237,12 +251,30 @@ export class CreateBatchBuilder implements CreateBatch {
       this.addRejected(group);
       return;
     }
+    if (this.lastKey !== "" || group.key !== "") this.addKey(group);
     this.traces?.add(task.queue, task.metadata);
     this.arena?.reserve(group.writer, recordHeadBytes + (task.metadata?.length ?? 0) + to - from);
     encodeTaskRecord(group.writer, task, bytes, from, to);
     // Pushing to an empty array would reserve space for 16 more items.
     if (group.items.length === 0) group.items = [this.count++];
     else group.items.push(this.count++);
+  }
+
+  private addKey(group: Group): void {
+    const name = `${group.queue}\0${this.lastKey}`;
+    this.lastOfKey ??= new Map();
+    if (this.lastKey !== group.key) {
+      group.hasOtherKeys = true;
+      if (this.lastOfKey.get(name) !== group) this.keyDrafts++;
+    }
+    this.lastOfKey.set(name, group);
+  }
+
+  /** Returns whether the group has room for the current task, and no later group has its key. */
+  private canJoin(group: Group, bytes: number): boolean {
+    const { lastKey } = this;
+    const earlier = lastKey === "" ? undefined : this.lastOfKey?.get(`${group.queue}\0${lastKey}`);
+    return (earlier?.position ?? 0) <= group.position && hasCapacity(group, bytes);
   }
 
   /** Returns the block of the task's run, or why the task cannot be part of it. */
@@ -275,7 +307,7 @@ export class CreateBatchBuilder implements CreateBatch {
     this.hasUnkeyed = true;
     const { last } = this;
     const isSame = last?.queue === queue && last.priority === priority && rules === last.rules;
-    if (isSame && hasCapacity(last, bytes)) return last;
+    if (isSame && this.canJoin(last, bytes)) return last;
     this.last = this.openGroup(task, rules, bytes, -1);
     return this.last;
   }
@@ -293,7 +325,7 @@ export class CreateBatchBuilder implements CreateBatch {
     // The first request with an idempotency key creates the task, so a later one must not overtake it.
     if (create) this.open = null;
     else {
-      create = this.idempotentCreate(task.queue, idempotencyKey, rules);
+      create = this.idempotentCreate(task.queue, idempotencyKey);
       this.idempotent.set(idempotencyKey, create);
     }
     const group = this.openGroup(
@@ -302,7 +334,6 @@ export class CreateBatchBuilder implements CreateBatch {
       bytes,
       shardOfTaskId(create.id, 0, this.deps.shardCount),
     );
-    if (group.key !== "") this.last = null;
     if (group.idempotent) group.idempotent.push(create);
     else group.idempotent = [create];
     return group;
@@ -330,32 +361,22 @@ export class CreateBatchBuilder implements CreateBatch {
   /** Returns the newest group that the task may join, or a new one. @param shard - see `Group.shard` */
   private openGroup(task: TaskToCreate, rules: Buffer | null, bytes: number, shard: number): Group {
     let name = draftName(task.queue, task.priority, rules);
-    // The tasks of a `key` stay in order, so they have only one open group.
-    if (shard >= 0 && taskKeyIn(rules) === "") name = `${shard} ${name}`;
+    if (shard >= 0) name = `${shard} ${name}`;
     this.open ??= new Map();
     const group = this.open.get(name);
-    if (
-      group?.shard === shard &&
-      canShareBlock(group, task.priority, rules) &&
-      hasCapacity(group, bytes)
-    )
-      return group;
+    if (group && this.canJoin(group, bytes)) return group;
     const next = this.newGroup(task, rules, bytes);
     next.shard = shard;
     this.open.set(name, next);
     return next;
   }
 
-  private idempotentCreate(
-    queue: string,
-    idempotencyKey: string,
-    rules: Buffer | null,
-  ): IdempotentCreate {
+  private idempotentCreate(queue: string, idempotencyKey: string): IdempotentCreate {
     const { deps, tenant } = this;
     const baseId = keyedTaskId(tenant, idempotencyKey);
     const home = queueHomeOf(deps, tenant, queue);
     // If the queue requires a shard, a repeat goes to the same shard, so the others need not be asked.
-    const key = home === null ? taskKeyIn(rules) : "";
+    const key = home === null ? this.lastKey : "";
     const id =
       home === null
         ? deps.idempotentIds.newId(baseId, key)
@@ -365,9 +386,9 @@ export class CreateBatchBuilder implements CreateBatch {
 
   private newGroup(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
     const capacity = this.arena ? 0 : recordHeadBytes + (task.metadata?.length ?? 0) + bytes;
-    const group = new Group(task, rules, capacity);
+    const group = new Group(task, rules, this.lastKey, capacity);
     group.queueHome = queueHomeOf(this.deps, this.tenant, task.queue);
-    if (group.key !== "") this.hasKeys = true;
+    group.position = this.groups.length;
     const owner = this.queues && ownerIn(rules);
     if (this.queues && owner?.field) {
       this.access ??= new OwnerAccess(this.tenant, this.queues);
@@ -406,7 +427,7 @@ export class CreateBatchBuilder implements CreateBatch {
     const { idempotentIds, deferredSends, routes } = this.deps;
     const { tenant, queues } = this;
     const rights = this.access?.lookUp(routes) ?? null;
-    const hasKeys = this.hasKeys && !invalid;
+    const hasKeys = this.lastOfKey !== null && !invalid;
     if (!rights && !hasKeys) return slice;
     const all = this.deps.shardCount > 1 ? this.idempotent?.values() : undefined;
     const keyed = [...(all ?? [])].filter(({ key }) => key !== "");
@@ -433,12 +454,12 @@ export class CreateBatchBuilder implements CreateBatch {
         sent++
       ) {
         if (groups[sent]?.idempotent) this.splitAtMovedTask(sent);
-        else if (runId === null && groups[sent]?.runId === null) this.splitAtQuota(sent);
+        else if (runId === null && groups[sent]?.runId === null) this.splitDraft(sent);
         const group = groups[sent] as Group;
         if (bytes > 0 && bytes + group.writer.length > sliceBytes) break;
         bytes += group.writer.length;
         tasks += group.items.length;
-        const malformed = invalid ?? (group.runId && this.checkRunId(group.runId, group));
+        const malformed = invalid ?? (group.runId && this.checkRunId(group.runId, [group]));
         if (malformed) {
           // It can never be created, so the later tasks of its key need not wait for it.
           results.failItems(group.items, malformed);
@@ -450,7 +471,8 @@ export class CreateBatchBuilder implements CreateBatch {
           else this.sendGroup(group, firstId, shouldForward, commands, batch);
         } catch (error) {
           if (!(error instanceof QueueError)) throw error;
-          this.refused.add(group, error);
+          const { queue, ownerIds, writer } = group;
+          this.refused.add({ queue, ownerIds, records: writer.finish() }, error);
           results.failItems(group.items, error);
         }
       }
@@ -472,12 +494,17 @@ export class CreateBatchBuilder implements CreateBatch {
       return create.isFound || create.error !== null;
     });
     if (moved >= 0 && group.items.length > 1)
-      groups.splice(index, 1, ...group.split(Math.max(moved, 1)));
+      groups.splice(index, 1, ...group.split((i) => i < Math.max(moved, 1)));
   }
 
-  /** Splits a group after the last task that the quota allows, because a block is admitted whole. */
-  private splitAtQuota(index: number): void {
+  /**
+   * Splits a group by fairness key, which determines a draft's shard. Then splits it after the last task
+   * that the quota allows, because a block is admitted whole.
+   */
+  private splitDraft(index: number): void {
     const { deps, tenant, groups } = this;
+    const whole = groups[index] as Group;
+    if (whole.hasOtherKeys) groups.splice(index, 1, ...whole.split((_, key) => key));
     const free = deps.admission.freeTasks(tenant);
     if (free === Number.POSITIVE_INFINITY || free <= 0) return;
     const group = groups[index] as Group;
@@ -485,7 +512,7 @@ export class CreateBatchBuilder implements CreateBatch {
     // Every shard stores the settings.
     const state = deps.routes.any()?.state;
     const count = Math.ceil(free / (state ? fanOutOf(state, { tenant, queue: group.queue }) : 1));
-    if (count < group.items.length) groups.splice(index, 1, ...group.split(count));
+    if (count < group.items.length) groups.splice(index, 1, ...group.split((i) => i < count));
   }
 
   /**
@@ -503,21 +530,19 @@ export class CreateBatchBuilder implements CreateBatch {
       const text = "run_id: at most 256 tasks of one queue, priority and settings, without keys";
       return new QueueError("invalid_argument", text, { field: "run_id" });
     }
-    return this.checkRunId(runId, group);
+    return this.checkRunId(runId, this.groups);
   }
 
-  private checkRunId(runId: Uint8Array, group: Group | undefined): QueueError | null {
+  private checkRunId(runId: Uint8Array, groups: readonly Group[]): QueueError | null {
     const field = { field: "run_id" };
     const { shardCount } = this.deps;
     const malformed = checkRunIdFormat(runId, shardCount);
     if (malformed) return malformed;
-    const home = group?.queueHome === null ? this.homeOf(group) : null;
-    if (
-      group &&
-      home !== null &&
-      home !== shardOfTaskId(runId, 0, shardCount) &&
-      this.isOrdered(group)
-    ) {
+    const [first] = groups;
+    if (shardCount === 1 || first?.queueHome !== null || !this.isOrdered(first)) return null;
+    for (const key of groups.flatMap(({ writer }) => [...fairnessKeysIn(writer.finish())])) {
+      const home = homeShardOfKey(key, shardCount);
+      if (home === shardOfTaskId(runId, 0, shardCount)) continue;
       const text = `run_id: must hash to shard ${home}, the home of the key in an ordered queue`;
       return new QueueError("invalid_argument", text, field);
     }

@@ -6,19 +6,18 @@
 import { assert } from "../../common/base/assert.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { blockKeyBytes, taskIdBytes } from "../../common/base/task/id.ts";
-import { taskKeyIn } from "../../common/base/task/metadata.ts";
 import { keepsKeyOrder, type QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { CreateGroup, CreateResult } from "../../engine/queue/command.ts";
 import { bytesOfGroup } from "../../engine/queue/command-codec.ts";
 import { noDecisions } from "../../engine/queue/commands/create.ts";
 import type { CommandResult } from "../../engine/queue/registry.ts";
-import { RecordCursor } from "../../engine/queue/state/task-record.ts";
+import { fairnessKeysIn, RecordCursor } from "../../engine/queue/state/task-record.ts";
 import type { CommandCallback } from "../../engine/shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import type { ShardTarget } from "./remote/remote-shard.ts";
 import type { Reservation } from "./tenant-usage.ts";
 
-type KeyedTasks = Pick<CreateGroup, "queue" | "rules" | "ownerIds">;
+type KeyedTasks = Pick<CreateGroup, "queue" | "records" | "ownerIds">;
 
 /** The ordered keys and the owners of which a frame's task was refused, so that no later one overtakes it. */
 export class RefusedKeys {
@@ -30,8 +29,7 @@ export class RefusedKeys {
   }
 
   add(tasks: KeyedTasks, error: QueueError): void {
-    const isOrdered = taskKeyIn(tasks.rules) !== "" && keepsKeyOrder(tasks.queue, this.settingsOf);
-    if (!isOrdered && !tasks.ownerIds) return;
+    if (!tasks.ownerIds && !keepsKeyOrder(tasks.queue, this.settingsOf)) return;
     this.errors ??= new Map();
     for (const name of namesOf(tasks)) this.errors.set(name, error);
   }
@@ -43,8 +41,11 @@ export class RefusedKeys {
   }
 }
 
-function namesOf({ queue, rules, ownerIds }: KeyedTasks): string[] {
-  return ownerIds?.map((id) => `${queue}\0\0${id}`) ?? [`${queue}\0${taskKeyIn(rules)}`];
+function namesOf({ queue, records, ownerIds }: KeyedTasks): string[] {
+  return (
+    ownerIds?.map((id) => `${queue}\0\0${id}`) ??
+    [...fairnessKeysIn(records)].map((key) => `${queue}\0${key}`)
+  );
 }
 
 export interface CreateCallback {

@@ -118,19 +118,19 @@ export class PoolGuard {
   }
 
   /**
-   * Returns what it adds to a shard if tasks of one key go to these queues; null if nothing.
-   * @param rules - the tasks' rules, which hold their key; undefined if they are unknown
+   * Returns what it adds to a shard if tasks with fairness keys go to these queues; null if nothing.
+   * @param records - the tasks' records, which hold their keys; undefined if they are unknown
    */
   requestForKey(
     state: State,
     tenant: string,
     queues: readonly string[],
-    rules?: Buffer | null,
+    records?: Buffer | null,
   ): PoolRequest | null {
-    if (state.home.shards === 1 || rules === null) return null;
+    if (state.home.shards === 1 || records === null) return null;
     let bytes = 0;
     for (const name of queues)
-      bytes += state.findQueue(tenant, name)?.limiter?.remoteKeyGrowth(rules) ?? 0;
+      bytes += state.findQueue(tenant, name)?.limiter?.remoteKeyGrowth(records) ?? 0;
     return bytes > 0 ? { pool: remoteKeyPool, bytes } : null;
   }
 

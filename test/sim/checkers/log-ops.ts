@@ -57,7 +57,7 @@ function specOf(group: CreateGroup): GroupSpec {
     cursor.next();
     const { maxAttempts: max, delayMs, runAtMs, size } = cursor;
     const payload = records.toString("utf8", cursor.payloadFrom, cursor.payloadTo);
-    tasks.push({ payload, max, delayMs, runAtMs, size });
+    tasks.push({ payload, max, delayMs, runAtMs, size, fairnessKey: cursor.fairnessKey() });
   }
   const key = group.key.toString("latin1");
   const rules = group.rules ? decodeMetadata(group.rules) : {};

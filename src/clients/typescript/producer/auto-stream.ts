@@ -50,6 +50,10 @@ export class AutoTaskStream implements TaskStream {
       : this.route === "grpc" && !!this.grpc?.hasCapacity;
   }
 
+  get shardCount(): number | undefined {
+    return this.grpc?.shardCount;
+  }
+
   get lastError(): string {
     return this.outage?.error.message ?? this.grpc?.lastError ?? "";
   }

@@ -1,6 +1,7 @@
 /** A producer's calls in progress, and the queue of tasks that wait for a frame. */
 
 import { constants } from "../../../common/base/constants/index.ts";
+import { homeShardOfKey } from "../../../common/base/task/home-shard.ts";
 import type { UniqueOutcome } from "../../../common/base/task/unique.ts";
 import type { QuorumQError } from "../errors.ts";
 import type { SentFrame, StreamPart } from "./create-frame.ts";
@@ -183,6 +184,9 @@ export interface PendingFrame {
   sent: SentFrame | null;
 }
 
+/** The most groups that are searched for one frame, which bounds the time that it takes. */
+const scannedGroupsMax = 256;
+
 /** Parts that may be sent in any order of their groups. */
 interface Round {
   readonly groups: Map<string, CallPart[]>;
@@ -192,7 +196,8 @@ interface Round {
 
 /**
  * Queued parts, grouped by what may share a frame: one queue and priority, or keyed tasks. Groups
- * are served in round robin, so that one busy queue does not hold up the others.
+ * are served in round robin, so that one busy queue does not hold up the others. Tasks with a run id
+ * are also grouped by fairness key, and a small frame is filled up with those of other keys.
  *
  * The tasks of one `key` are stored in call order, which ordered queues rely on. A part that cannot
  * join the group of its key's earlier parts starts a new round. And a key has only one frame in
@@ -208,8 +213,8 @@ export class WaitingParts {
   add(part: CallPart): void {
     const { call, options, payloads } = part;
     const { groups } = this.roundFor(part);
-    const group = groups.get(options.group);
-    if (group === undefined) groups.set(options.group, [part]);
+    const group = groups.get(options.subgroup);
+    if (group === undefined) groups.set(options.subgroup, [part]);
     else group.push(part);
     let bytes = 0;
     for (const payload of payloads) bytes += payload.length;
@@ -228,9 +233,12 @@ export class WaitingParts {
   }
 
   private roundFor(part: CallPart): Round {
-    const { group, orderKey } = part.options;
+    const { subgroup, orderKey } = part.options;
     let round = orderKey === "" ? this.rounds[0] : this.rounds.at(-1);
-    if (round === undefined || (round.lastOfKey.get(orderKey)?.options.group ?? group) !== group) {
+    if (
+      round === undefined ||
+      (round.lastOfKey.get(orderKey)?.options.subgroup ?? subgroup) !== subgroup
+    ) {
       round = { groups: new Map(), lastOfKey: new Map() };
       this.rounds.push(round);
     }
@@ -239,17 +247,19 @@ export class WaitingParts {
   }
 
   /** Takes the next frame's worth of tasks in call order, or returns null if none can be sent. */
-  take(): PendingFrame | null {
+  take(shardCount?: number): PendingFrame | null {
     for (let round = this.rounds[0]; round !== undefined; round = this.rounds[0]) {
       const { groups } = round;
       let left = groups.size;
       for (const [name, group] of groups) {
         if (left-- === 0) break;
         groups.delete(name);
-        const frame = this.fill(group, round);
+        const draft = { parts: [], tasks: constants.blockTasks, bytes: constants.clientFrameBytes };
+        this.fill(draft, group, round);
+        if (shardCount !== undefined) this.fillWithOtherKeys(draft, round, shardCount);
         // Reinserting moves the group to the back, because a Map iterates in insertion order.
         if (group.length > 0) groups.set(name, group);
-        if (frame !== null) return frame;
+        if (draft.parts.length > 0) return this.frameOf(draft.parts);
       }
       if (groups.size > 0) return null;
       this.rounds.shift();
@@ -265,19 +275,36 @@ export class WaitingParts {
     }
   }
 
-  private fill(group: CallPart[], { lastOfKey }: Round): PendingFrame | null {
-    const parts: CallPart[] = [];
-    const capacity: FrameCapacity = {
-      tasks: constants.blockTasks,
-      bytes: constants.clientFrameBytes,
-    };
+  /**
+   * Adds the tasks of keys with the same home shard, so that they share a block. It stays small, because
+   * a claim may need only one of its tasks.
+   */
+  private fillWithOtherKeys(draft: FrameDraft, round: Round, shardCount: number): void {
+    const first = draft.parts[0]?.options;
+    if (first === undefined || first.subgroup === first.group) return;
+    const home = homeShardOfKey(first.key, shardCount);
+    let left = scannedGroupsMax;
+    for (const [name, group] of round.groups) {
+      const isSmall =
+        constants.blockTasks - draft.tasks < constants.keyedBlockTasks &&
+        constants.clientFrameBytes - draft.bytes < constants.keyedBlockBytes;
+      if (!isSmall || left-- === 0) return;
+      const { key, group: shared } = (group[0] as CallPart).options;
+      if (key === "" || shared !== first.group || homeShardOfKey(key, shardCount) !== home)
+        continue;
+      this.fill(draft, group, round);
+      if (group.length === 0) round.groups.delete(name);
+    }
+  }
+
+  private fill(draft: FrameDraft, group: CallPart[], { lastOfKey }: Round): void {
     let done = 0;
     for (const part of group) {
       const { orderKey } = part.options;
       if (!part.call.isFinished) {
         if (orderKey !== "" && this.inFlight.get(orderKey)) break;
-        const taken = this.takeFrom(part, capacity);
-        if (taken !== null) parts.push(taken);
+        const taken = this.takeFrom(part, draft);
+        if (taken !== null) draft.parts.push(taken);
         if (taken !== part) break;
       }
       if (orderKey !== "" && lastOfKey.get(orderKey) === part) lastOfKey.delete(orderKey);
@@ -285,9 +312,10 @@ export class WaitingParts {
     }
     if (done === group.length) group.length = 0;
     else group.splice(0, done);
-    const [first] = parts;
-    if (first === undefined) return null;
-    const isKeyed = first.options.group === keyedGroup;
+  }
+
+  private frameOf(parts: readonly CallPart[]): PendingFrame {
+    const isKeyed = parts[0]?.options.group === keyedGroup;
     const frame: PendingFrame = { parts, isKeyed, sent: null };
     // One array is shared by all calls that have no other frame, which is nearly all of them.
     const alone = [frame];
@@ -299,7 +327,7 @@ export class WaitingParts {
     return frame;
   }
 
-  private takeFrom(part: CallPart, capacity: FrameCapacity): CallPart | null {
+  private takeFrom(part: CallPart, capacity: FrameDraft): CallPart | null {
     const { call, payloads, from } = part;
     let count = 0;
     let bytes = 0;
@@ -323,8 +351,9 @@ export class WaitingParts {
   }
 }
 
-/** The remaining capacity of a frame. */
-interface FrameCapacity {
+/** A frame's parts so far, and its remaining capacity. */
+interface FrameDraft {
+  readonly parts: CallPart[];
   tasks: number;
   bytes: number;
 }

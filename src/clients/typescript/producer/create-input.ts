@@ -131,6 +131,8 @@ export interface EncodedOptions {
    * all have idempotency keys, or all are unique.
    */
   readonly group: string;
+  /** The group, or for tasks with a run id, the part of it that has their fairness key. */
+  readonly subgroup: string;
   /** The tasks' `fairnessKey` field, or "" if they have none. */
   readonly key: string;
   /** Equal for the tasks of one queue and key, which are sent in order; "" if they have no key. */
@@ -161,7 +163,14 @@ export function encodeOptions(
     const task = checkUnique(queue, options, { fields, unique }, clock);
     // A replacement that is sent again must not replace a later one.
     const orderKey = unique.onDuplicate === "replace" ? `${queue}\0${unique.uniqueKey}` : "";
-    return { task, fields: encode(task), group: uniqueGroup, key: "", orderKey };
+    return {
+      task,
+      fields: encode(task),
+      group: uniqueGroup,
+      subgroup: uniqueGroup,
+      key: "",
+      orderKey,
+    };
   }
   const shared = sharedInput(queue, options, fields, clock);
   const isKeyed = shared.idempotencyKey !== undefined;
@@ -170,7 +179,8 @@ export function encodeOptions(
     : `${shared.priority}${queue} ${fields ? serializeRules(fields) : ""}`;
   const key = fields?.fairnessKey ?? "";
   const task = { shared, fields, unique, delayMs: 0 };
-  return { task, fields: encode(task), group, key, orderKey: key && `${queue} ${key}` };
+  const subgroup = isKeyed || key === "" ? group : `${group}\0${key}`;
+  return { task, fields: encode(task), group, subgroup, key, orderKey: key && `${queue} ${key}` };
 }
 
 /** @throws QuorumQError invalid_argument if JSON would lose a part of the attributes */

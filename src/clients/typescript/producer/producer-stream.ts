@@ -125,6 +125,7 @@ function encodeGrpcFields({ shared, fields, unique, delayMs }: CheckedTask): Uin
 }
 
 class RawProducerStream implements ProducerStream {
+  shardCount: number | undefined;
   private readonly connection: ResolvedConnectOptions;
   private readonly session: GrpcSession;
   private readonly window: number;
@@ -226,7 +227,7 @@ class RawProducerStream implements ProducerStream {
     if (!this.session.isOpen) this.session.connect();
     else if (this.isCombining && blockKey !== null && !frame.isUnique) {
       frame.runId = this.runId(frame, blockKey);
-      this.messages.add(frame, shardOfTaskId(frame.runId, 0, Math.max(this.cluster.shards, 1)));
+      this.messages.add(frame, shardOfTaskId(frame.runId, 0, this.shardCount ?? 1));
     } else {
       this.messages.flush();
       this.transmit(frame);
@@ -282,6 +283,7 @@ class RawProducerStream implements ProducerStream {
 
   private opened(cluster: WireCluster): void {
     this.cluster = cluster;
+    this.shardCount = Math.max(cluster.shards, 1);
     this.limits = sizeLimitsOf(cluster);
     this.learn(cluster.nodes);
     for (const frame of this.frames.values()) this.transmit(frame);
@@ -330,7 +332,7 @@ class RawProducerStream implements ProducerStream {
    */
   private runId({ parts }: OutboundFrame, blockKey: Uint8Array): Uint8Array {
     const key = parts[0]?.options.key ?? "";
-    const shards = Math.max(this.cluster.shards, 1);
+    const shards = this.shardCount ?? 1;
     const { shardsLed } = this;
     const rotation = this.rotation++;
     const next = shardsLed.length > 0 ? shardsLed[rotation % shardsLed.length] : rotation % shards;

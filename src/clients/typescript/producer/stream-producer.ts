@@ -256,7 +256,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
   private pump(): void {
     this.stream.combine(() => {
       while (this.stream.hasCapacity) {
-        const frame = this.waiting.take();
+        const frame = this.waiting.take(this.stream.shardCount);
         if (frame === null) break;
         this.sendFrame(frame);
       }

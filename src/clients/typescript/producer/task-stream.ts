@@ -32,6 +32,8 @@ export interface TaskStreamEvents
 export interface TaskStream {
   /** Whether the window has capacity for another frame. */
   readonly hasCapacity: boolean;
+  /** The number of shards. Until it is known, tasks with different fairness keys share no run id. */
+  readonly shardCount?: number | undefined;
   /** The addresses that are currently failing and their reasons, or "" if there are none. */
   readonly lastError: string;
   /**

@@ -153,7 +153,7 @@ interface FieldSpec {
   /** Field number in Task (proto/workerpb.proto). */
   readonly task: number;
   /**
-   * Set if the queue acts on the field. With `queue`, a queue can define a default for its tasks
+   * Set if the tasks of a block share the field. With `queue`, a queue can define a default for its tasks
    * (queue-settings.ts).
    */
   readonly rule?: "task" | "queue";
@@ -341,7 +341,6 @@ export const taskFields: {
     pattern: "^[\\x21-\\x7e]+$",
     create: 60,
     task: 60,
-    rule: "task",
     doc: "Key for per-key limits and round-robin delivery, such as a customer id",
   },
   cost: {

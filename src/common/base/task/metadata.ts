@@ -164,8 +164,8 @@ export function findItemOf<T>(
   return null;
 }
 
-/** Returns the task field `key` without decoding the others; "" = none. */
-export function taskKeyIn(metadata: Buffer | null | undefined): string {
+/** Returns the task field `fairnessKey` without decoding the others; "" = none. */
+export function fairnessKeyIn(metadata: Buffer | null | undefined): string {
   return asciiItemIn(metadata, taskFields.fairnessKey.create);
 }
 
@@ -244,8 +244,8 @@ function selectFields(metadata: Buffer, numbers: Pick<ReadonlySet<number>, "has"
 }
 
 /**
- * Returns only the fields that the queue acts on (those with a `rule`, and the webhook), or null if
- * there are none.
+ * Returns only the fields that the tasks of a block share (those with a `rule`, and the webhook), or
+ * null if there are none.
  */
 export function rulesIn(metadata: Buffer): Buffer | null {
   return selectFields(metadata, ruleNumbers);

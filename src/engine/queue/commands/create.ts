@@ -18,12 +18,7 @@ import {
   taskIdBytes,
   writeTaskId,
 } from "../../../common/base/task/id.ts";
-import {
-  decodeMetadata,
-  encodeMetadata,
-  hasTag,
-  taskKeyIn,
-} from "../../../common/base/task/metadata.ts";
+import { decodeMetadata, encodeMetadata, hasTag } from "../../../common/base/task/metadata.ts";
 import type { OwnerKind } from "../../../common/base/task/owner.ts";
 import { ownerIn } from "../../../common/base/task/owner.ts";
 import {
@@ -57,7 +52,7 @@ import {
 import { idRowKey } from "../state/id-index.ts";
 import type { Queue } from "../state/queue.ts";
 import type { State } from "../state/state.ts";
-import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
+import { encodeTaskRecord, fairnessKeysIn, RecordCursor } from "../state/task-record.ts";
 import { readRules, type TaskRules } from "../state/task-rules.ts";
 import { isIndexedByCreation } from "../state/time-indexes.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
@@ -158,14 +153,14 @@ function createRun(state: State, group: CreateGroup, code: number, outcomes: Cre
  * Rejects tasks outside the shard that their queue requires, or the home shard of their key in an ordered
  * queue. A node sends them here only if it has not applied the queue's settings yet.
  */
-function checkHomeShard(state: State, { tenant, queue, rules }: NewTasks): number {
+function checkHomeShard(state: State, { tenant, queue, records }: NewTasks): number {
   const { shard, shards } = state.home;
   const settings = shards === 1 ? null : state.findQueue(tenant, queue)?.settings;
   const required = settings ? requiredShardOf(tenant, queue, settings, shards) : null;
   if (required !== null) return required === shard ? 0 : errorCodes.no_leader.number;
-  if (!rules || !settings?.ordered) return 0;
-  const key = taskKeyIn(rules);
-  return key === "" || homeShardOfKey(key, shards) === shard ? 0 : errorCodes.no_leader.number;
+  if (!settings?.ordered) return 0;
+  const isHome = [...fairnessKeysIn(records)].every((key) => homeShardOfKey(key, shards) === shard);
+  return isHome ? 0 : errorCodes.no_leader.number;
 }
 
 function checkOwner({ owners }: State, { tenant, rules }: NewTasks): number {
@@ -178,8 +173,8 @@ export function hasKeyCapacity({ limiters, holds }: State, count = 1): boolean {
   return Math.max(limiters.keyQueueCount, holds.residentCount) + count <= constants.taskKeys;
 }
 
-function checkKeyCapacity(state: State, { rules }: NewTasks): number {
-  return !rules || hasKeyCapacity(state) || taskKeyIn(rules) === ""
+function checkKeyCapacity(state: State, { records }: NewTasks): number {
+  return hasKeyCapacity(state) || fairnessKeysIn(records).size === 0
     ? 0
     : errorCodes.overloaded.number;
 }
@@ -380,7 +375,7 @@ function emptyBlock(
 ): TaskBlock {
   const queue = queueOf(state, tasks);
   const rules = tasks.rules ? readRules(tasks.rules) : null;
-  const hasKey = rules?.fields.fairnessKey !== undefined;
+  const isOrdered = holdsTasks(queue.settings) && fairnessKeysIn(tasks.records).size > 0;
   const block = new TaskBlock({
     key,
     count: 0,
@@ -389,7 +384,7 @@ function emptyBlock(
     priority: tasks.priority,
     createdAt: state.counters.timeMs,
     isRepeatable,
-    arrival: hasKey && holdsTasks(queue.settings) ? state.nextSeq() : 0,
+    arrival: isOrdered ? state.nextSeq() : 0,
     rules,
     columns: state.columns.allocate(capacity, queue.index ? columnCountMax : columnCount),
     ids: isKeyedBlock(key) ? state.kept.allocate(capacity * keyedItemBytes) : null,
@@ -450,6 +445,8 @@ class Appender {
     const attempts = cursor.maxAttempts | (isCopy ? inheritsAttempts : 0);
     block.set(col.MAX_ATTEMPTS, offset, resolveMaxAttempts(attempts, block.queue.settings));
     block.set(col.SIZE, offset, cursor.size);
+    const fairnessKey = cursor.fairnessKey();
+    if (fairnessKey !== "") state.blockBytes += block.addFairnessKey(offset, fairnessKey);
     if (options?.rank) state.setOptional(block, col.RANK, offset, options.rank);
     if (options?.finishedAs) transition.move(operations.createFinished, offset, options.finishedAs);
     else transition.enqueue(operations.create, offset, due);

@@ -124,10 +124,10 @@ export function reorder(
   // A ranked task may get its old number again, so that row is removed first.
   const plainSeq = index ? 0 : state.nextSeq();
   block.set(col.SEQ, offset, plainSeq);
-  state.leaveReady(block, before, left, 1);
+  state.leaveReady(block, before, block.fairnessKeyOf(offset), left, 1);
   const seq = index ? index.nextReadySeq(block, offset, isFront) : plainSeq;
   block.set(col.SEQ, offset, seq);
-  state.enterReady(block, block.priorityOf(offset), seq, 1);
+  state.enterReady(block, offset, 1);
   index?.enter(block, offset, null);
 }
 

@@ -314,7 +314,7 @@ class GroupSettler {
     if (op === settleOps.release) {
       // A task that reached no worker is refunded.
       if (block.queue.limiter !== null) {
-        state.limiters.correctCost(block, block.get(col.UPDATED, offset), 0);
+        state.limiters.correctCost(block, offset, 0);
       }
       transition.move(operations.release, offset, taskState.ready);
       return;
@@ -422,7 +422,7 @@ function correctCosts(state: State, command: SettleCommand, blocks: GroupBlocks)
   forEachHeldItem(command, blocks, (block, offset, item) => {
     const cost = command.costs?.[item] ?? 0;
     if (cost === 0 || block.queue.limiter === null) return;
-    state.limiters.correctCost(block, block.get(col.UPDATED, offset), cost);
+    state.limiters.correctCost(block, offset, cost);
   });
 }
 

@@ -10,6 +10,7 @@
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
  *   if the tasks are keyed, for each: id 16, ms after the block's creation u16
  *   if each task has its own owner, for each: the owner's id, sized
+ *   for each range of tasks with the same fairness key: offset u8, count - 1 u8, key latin1
  */
 
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
@@ -54,6 +55,18 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   for (let c = 0; c < columns; c++) encodeColumn(out, block, c);
   if (block.ids) out.range(block.ids, 0, block.count * keyedItemBytes);
   if (block.ownerIds) for (const id of block.ownerIds) out.latin1(id);
+  if (block.fairnessKeys) encodeFairnessKeys(out, block.fairnessKeys);
+}
+
+function encodeFairnessKeys(out: ByteWriter, keys: readonly string[]): void {
+  for (let from = 0, to = 1; from < keys.length; from = to++) {
+    const key = keys[from] as string;
+    while (to < keys.length && keys[to] === key) to++;
+    if (key === "") continue;
+    out.u8(from);
+    out.u8(to - from - 1);
+    out.latin1(key);
+  }
 }
 
 /** Optional columns are written only if the block uses them. */
@@ -143,6 +156,11 @@ export function decodeBlock(
     recordBytes,
   });
   if (block.ownerIds) for (let i = 0; i < count; i++) block.setOwnerId(i, input.latin1());
+  while (input.left > 0) {
+    const [from, more, fairnessKey] = [input.u8(), input.u8(), input.latin1()];
+    if (from + more >= count) throw new DecodeError(`fairness key of task ${from + more}`);
+    for (let i = from; i <= from + more; i++) block.addFairnessKey(i, fairnessKey);
+  }
   block.workers = workers;
   block.eraseAt = eraseAt;
   block.erasedResultRow = erasedResultRow;

@@ -9,7 +9,7 @@
  *
  * The columns alone determine which index rows a task belongs to. An index row only points to the
  * block, and exists if and only if some task belongs to it:
- * - A ready task belongs to the ready row with its SEQ, in the list of its priority.
+ * - A ready task belongs to the ready row with its SEQ, in the list of its priority and fairness key.
  * - A delayed or leased task belongs to the due row (DUE, block).
  * - A finished task belongs to the retention row (DUE, block).
  * - A task with a start deadline also belongs to the due row (START_BY, block) until it starts.
@@ -188,6 +188,10 @@ export class TaskBlock {
   readonly ownerIds: string[] | null;
   /** The approximate memory use of `ownerIds`. */
   ownerIdBytes = 0;
+  /** The tasks' fairness keys, by offset; see `fairnessKeyOf`. Null only if no task has one. */
+  fairnessKeys: string[] | null = null;
+  /** The approximate memory use of `fairnessKeys`. */
+  fairnessKeyBytes = 0;
   /** When the records and results of its removed tasks are erased; 0 = it holds none. */
   eraseAt = 0;
   /** The last result row that an unfinished erasure has done; 0 = it has not begun. */
@@ -296,6 +300,28 @@ export class TaskBlock {
   priorityOf(offset: number): number {
     const own = this.hasOptionalColumns ? this.getOptional(col.PRIORITY, offset) : 0;
     return own === 0 ? this.priority : own - 1;
+  }
+
+  /** Returns the key by which a task is limited and served in round robin; "" = none. */
+  fairnessKeyOf(offset: number): string {
+    return this.fairnessKeys?.[offset] ?? "";
+  }
+
+  /** Sets the key of a task after all that have one. Returns by how much `memoryBytes` has grown. */
+  addFairnessKey(offset: number, key: string): number {
+    this.fairnessKeys ??= [];
+    const keys = this.fairnessKeys;
+    const bytes = keys.at(-1) === key ? 8 : 32 + key.length;
+    while (keys.length < offset) keys.push("");
+    keys.push(key);
+    this.fairnessKeyBytes += bytes;
+    return bytes;
+  }
+
+  /** Clears the columns of a task that is removed. */
+  clear(offset: number): void {
+    for (let c = 0; c < this.width; c++) this.set(c, offset, 0);
+    if (this.fairnessKeys?.[offset]) this.fairnessKeys[offset] = "";
   }
 
   /** Returns whether a worker has started the task since it was created or retried. */
@@ -441,7 +467,8 @@ export class TaskBlock {
   /** The approximate memory use. */
   get memoryBytes(): number {
     const rules = this.rules === null ? 0 : 200 + this.rules.bytes.length;
-    return 320 + rules + this.columns.byteLength + (this.ids?.length ?? 0) + this.ownerIdBytes;
+    const keys = this.ownerIdBytes + this.fairnessKeyBytes;
+    return 320 + rules + this.columns.byteLength + (this.ids?.length ?? 0) + keys;
   }
 }
 

@@ -56,10 +56,10 @@ export interface QueueLimiter {
   /** Returns the name of the limit that blocks ready tasks of this priority and key; "" = none. */
   heldBy(priority: number, key: string): string;
   /**
-   * Returns the bytes that a ready task adds to `remoteKeyPool`.
-   * @param rules - the task's rules, which hold its key; undefined if they are unknown
+   * Returns the bytes that ready tasks add to `remoteKeyPool`.
+   * @param records - the tasks' records, which hold their keys; undefined if they are unknown
    */
-  remoteKeyGrowth(rules: Buffer | undefined): number;
+  remoteKeyGrowth(records: Buffer | undefined): number;
   /** See `Queue.oldestReady`. */
   oldestReady(priority: number): number | undefined;
   /** The number of ready tasks behind a breaker that admits no task, not even a probe. */

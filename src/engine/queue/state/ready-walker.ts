@@ -142,7 +142,10 @@ export class ReadyListWalker implements QueueWalker {
       if (!segment.gone && !this.source.block(segment.blockKey)) {
         const absent = this.source.isKnownAbsent(segment.blockKey);
         assert(!absent, "a ready row points to a block", this.list.queue.id, segment.seq);
-        plan.prefetch.push({ kind: "block", key: segment.blockKey });
+        // The lists of several keys may point to the same block.
+        const key = segment.blockKey;
+        if (!plan.prefetch.some((need) => need.kind === "block" && need.key === key))
+          plan.prefetch.push({ kind: "block", key });
       }
     }
   }

@@ -14,7 +14,6 @@ import { ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
 import { type Pool, TenantSlots } from "../pools.ts";
-import { taskKeyOf } from "../rules.ts";
 import { col, type TaskBlock } from "./block.ts";
 import { DueHeap, type DueItem } from "./due-heap.ts";
 import { readU64, u64String } from "./keys.ts";
@@ -93,7 +92,7 @@ export class RevokedLeases {
       workerId: block.workerOf(offset),
       queue: block.queue,
       priority: block.priority,
-      key: taskKeyOf(block),
+      key: block.fairnessKeyOf(offset),
       dueMs: counters.timeMs + constants.revocationGraceMs,
       heapAt: -1,
     };

@@ -48,10 +48,10 @@ import { IdIndex } from "./id-index.ts";
 import { prefixes, u32String, u64String } from "./keys.ts";
 import { OpenBlocks } from "./open-blocks.ts";
 import { Overlay } from "./overlay.ts";
-import { addOverridden } from "./priority-overrides.ts";
 import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
 import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
+import { enterLists } from "./ready-rows.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
@@ -349,8 +349,8 @@ export class State {
     block.dirty = true;
     this.dirtyBlocks.push(block);
     this.dirtyTasks += block.count;
-    this.dirtyBytes +=
-      96 + (block.ids?.length ?? 0) + block.ownerIdBytes + block.columns.byteLength / 16;
+    const keyBytes = block.ownerIdBytes + block.fairnessKeyBytes;
+    this.dirtyBytes += 96 + (block.ids?.length ?? 0) + keyBytes + block.columns.byteLength / 16;
   }
 
   touchQueue(queue: Queue): void {
@@ -530,43 +530,50 @@ export class State {
   }
 
   /**
-   * Appends `count` tasks of a block to their queue. Their STATE and SEQ columns must already be
-   * set.
+   * Appends `count` tasks of a block to their queue, among them the one at `offset`. Their STATE and
+   * SEQ columns must already be set.
    */
-  addReady(block: TaskBlock, seq: number, count: number): void {
-    const others = block.hasOptionalColumns ? addOverridden(this, block, seq) : 0;
-    if (count > others) this.enterReady(block, block.priority, seq, count - others);
+  addReady(block: TaskBlock, offset: number, count: number): void {
+    if (!block.hasOptionalColumns && block.fairnessKeys === null)
+      this.enterReady(block, offset, count);
+    else enterLists(this, block, block.get(col.SEQ, offset), count);
   }
 
-  /** Like `addReady`, for tasks that all have this priority. */
-  enterReady(block: TaskBlock, priority: number, seq: number, count: number): void {
+  /** Like `addReady`, for tasks that all have the same priority and fairness key. */
+  enterReady(block: TaskBlock, offset: number, count: number): void {
     const { queue } = block;
-    if (block.rules !== null) this.limiters.openKeyQueue(block, priority);
+    const priority = block.priorityOf(offset);
+    const key = block.fairnessKeyOf(offset);
+    const seq = block.get(col.SEQ, offset);
+    if (key !== "") this.limiters.openKeyQueue(queue, priority, key);
     const open = this.openBlocks.of(queue, priority);
     // Tasks that join an open block also join its row, as long as that is the list's last one.
     if (open?.lastSeq !== seq) {
-      this.listOf(block, priority).insert(this.overlay, seq, block.key, this.counters.timeMs);
+      this.listOf(queue, priority, key).insert(this.overlay, seq, block.key, this.counters.timeMs);
       if (open) open.lastSeq = open.key === block.key ? seq : 0;
     }
-    this.countReady(block, priority, count);
+    this.countReady(block, priority, key, count);
   }
 
   /**
    * Like `addReady`, for one task that returns to the row that it has left.
    * @param hasRow - whether other tasks are still in that row
    */
-  reenterReady(block: TaskBlock, seq: number, hasRow: boolean): void {
-    if (block.rules !== null) this.limiters.openKeyQueue(block, block.priority);
-    const list = this.listOf(block, block.priority);
+  reenterReady(block: TaskBlock, offset: number, hasRow: boolean): void {
+    const { queue, priority } = block;
+    const key = block.fairnessKeyOf(offset);
+    const seq = block.get(col.SEQ, offset);
+    if (key !== "") this.limiters.openKeyQueue(queue, priority, key);
+    const list = this.listOf(queue, priority, key);
     if (hasRow) list.rewind(seq);
     else list.insert(this.overlay, seq, block.key, block.prefetchedReadyAt);
-    this.countReady(block, block.priority, 1);
+    this.countReady(block, priority, key, 1);
   }
 
-  private countReady(block: TaskBlock, priority: number, count: number): void {
+  private countReady(block: TaskBlock, priority: number, key: string, count: number): void {
     const { queue } = block;
     const before = queue.setReady(priority, (queue.ready[priority] as number) + count);
-    if (queue.limiter !== null) this.limiters.readyChanged(block, priority, count);
+    if (queue.limiter !== null) this.limiters.readyChanged(block, priority, key, count);
     else if (before === 0 && !queue.paused) setClaimable(queue, priority);
     this.touchQueue(queue);
     this.events.readyAdded(queue);
@@ -575,17 +582,17 @@ export class State {
   /**
    * Records that `count` tasks have left the ready row `seq`. Their columns must already be
    * updated.
-   * @param priority - the priority of the list that has the row
+   * @param priority - that of the list that has the row, like `key`
    */
-  leaveReady(block: TaskBlock, priority: number, seq: number, count: number): void {
+  leaveReady(block: TaskBlock, priority: number, key: string, seq: number, count: number): void {
     const { queue } = block;
     const left = (queue.ready[priority] as number) - count;
     assert(left >= 0, "ready count", queue.name, left);
     queue.setReady(priority, left);
-    if (queue.limiter !== null) this.limiters.readyChanged(block, priority, -count);
+    if (queue.limiter !== null) this.limiters.readyChanged(block, priority, key, -count);
     else if (left === 0 && !queue.paused) clearClaimable(queue, priority);
     if (block.findReady(seq, 0) < 0) {
-      this.listOf(block, priority).remove(this.overlay, seq);
+      this.listOf(queue, priority, key).remove(this.overlay, seq);
       const open = this.openBlocks.of(queue, priority);
       if (open?.lastSeq === seq) open.lastSeq = 0;
     }
@@ -597,7 +604,7 @@ export class State {
    * @param readyAt - the queue time from which its waiting time counts
    */
   takePlace({ block, offset }: TaskPlace, seq: number, readyAt: number): void {
-    const list = this.listOf(block, block.priorityOf(offset));
+    const list = this.listOf(block.queue, block.priorityOf(offset), block.fairnessKeyOf(offset));
     const index = block.getOptional(col.INDEX_POSITION, offset) > 0 ? this.index : null;
     index?.leave(block, offset);
     list.insert(this.overlay, seq, block.key, readyAt);
@@ -606,16 +613,17 @@ export class State {
     index?.enter(block, offset, null);
   }
 
-  /** Returns the list that holds the block's ready tasks of a priority. */
-  private listOf(block: TaskBlock, priority: number): ReadyList {
-    const { queue } = block;
-    return (queue.limiter && this.limiters.listOf(block, priority)) ?? this.list(queue, priority);
+  /** Returns the list that holds a queue's ready tasks of a priority and fairness key. */
+  private listOf(queue: Queue, priority: number, key: string): ReadyList {
+    return (
+      (queue.limiter && this.limiters.listOf(queue, priority, key)) ?? this.list(queue, priority)
+    );
   }
 
   /** Records that leases began (count > 0) or ended (count < 0). */
-  addLeased(block: TaskBlock, count: number): void {
+  addLeased(block: TaskBlock, key: string, count: number): void {
     block.queue.leased += count;
-    if (block.queue.limiter !== null) this.limiters.leasedChanged(block, count);
+    if (block.queue.limiter !== null) this.limiters.leasedChanged(block, key, count);
     // A claim with `maxLeased` may wait for this.
     if (count < 0 && block.queue.index?.isEnabled && block.queue.readyTotal > 0) {
       this.events.readyAdded(block.queue);

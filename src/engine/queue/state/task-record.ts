@@ -8,6 +8,7 @@
  *   payload
  */
 import { type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { fairnessKeyIn } from "../../../common/base/task/metadata.ts";
 
 const flagMetadata = 1;
 const flagDelay = 2;
@@ -67,6 +68,17 @@ export function payloadAt(records: Buffer, offset: number): Buffer {
   return records.subarray(cursor.payloadFrom, cursor.payloadTo);
 }
 
+/** Returns the distinct fairness keys of the tasks that have one. */
+export function fairnessKeysIn(records: Buffer): ReadonlySet<string> {
+  const keys = new Set<string>();
+  for (const cursor = new RecordCursor(records); cursor.at < cursor.end; ) {
+    cursor.next();
+    keys.add(cursor.fairnessKey());
+  }
+  keys.delete("");
+  return keys;
+}
+
 /** A cursor over concatenated records. Its fields describe the current one. */
 export class RecordCursor {
   readonly records: Buffer;
@@ -82,6 +94,8 @@ export class RecordCursor {
   /** The bytes of the whole record. */
   size = 0;
   private lastMetadata: Buffer | null = null;
+  /** The fairness key in `lastMetadata`; null = not read yet. */
+  private lastKey: string | null = null;
 
   constructor(records: Buffer, at = 0, end = records.length) {
     this.records = records;
@@ -135,7 +149,16 @@ export class RecordCursor {
       if (i === last.length) return last;
     }
     this.lastMetadata = records.subarray(from, to);
+    this.lastKey = null;
     return this.lastMetadata;
+  }
+
+  /** Returns the current record's fairness key; "" = none. */
+  fairnessKey(): string {
+    const metadata = this.metadata();
+    if (metadata === null) return "";
+    this.lastKey ??= fairnessKeyIn(metadata);
+    return this.lastKey;
   }
 
   private varint(): number {

@@ -16,8 +16,8 @@ export interface TaskRules {
 }
 
 /**
- * Recently decoded rules, by their bytes. With many keys, each task is a block, and sharing its rules
- * saves their decoding and a third of its memory. The cache never changes a result.
+ * Recently decoded rules, by their bytes. For a block of one task, sharing its rules saves their
+ * decoding and a third of its memory. The cache never changes a result.
  */
 const recent = new Map<string, TaskRules>();
 const kept = new Slab();

@@ -10,7 +10,6 @@ import {
 } from "../../../common/base/task/state.ts";
 import type { Attachments } from "../../queue/attachments.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
-import { taskKeyOf } from "../../queue/rules.ts";
 import {
   cancelReasonOf,
   col,
@@ -189,7 +188,10 @@ function timeOf(wall: WallTime, due: number): number {
 }
 
 function heldBy(block: TaskBlock, offset: number): Pick<Head, "waitsFor"> {
-  const waitsFor = block.queue.limiter?.heldBy(block.priorityOf(offset), taskKeyOf(block));
+  const waitsFor = block.queue.limiter?.heldBy(
+    block.priorityOf(offset),
+    block.fairnessKeyOf(offset),
+  );
   return waitsFor ? { waitsFor } : {};
 }
 

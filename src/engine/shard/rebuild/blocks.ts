@@ -30,8 +30,8 @@ import {
   u48String,
   u64String,
 } from "../../queue/state/keys.ts";
-import { readyByPriority } from "../../queue/state/priority-overrides.ts";
 import type { Queue } from "../../queue/state/queue.ts";
+import { readyByPriority } from "../../queue/state/ready-rows.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
@@ -250,7 +250,7 @@ class BlocksRebuild {
     for (let i = 0; block.ids !== null && i < block.count; i++) {
       const owner = this.disputedIds.get(idRowOf(block, i)[0]) ?? block.key;
       if (owner <= block.key || block.get(col.STATE, i) === taskState.removed) continue;
-      for (let c = 0; c < block.width; c++) block.set(c, i, 0);
+      block.clear(i);
       block.live--;
       // A time in the past: the first `expire` erases the record.
       block.eraseAt ||= block.createdAt;
@@ -329,8 +329,10 @@ class BlocksRebuild {
     if (block.eraseAt > 0) keys.add(prefixes.retention + u48String(block.eraseAt) + block.key);
     for (const key of keys) await this.putIndex(key, noValue);
     this.keyQueues.count(block);
-    for (const [seq, { priority, updatedMs }] of readySequences(block)) {
-      const key = readyPrefix(this.keyQueues.listIdOf(block, priority), priority) + u64String(seq);
+    for (const [seq, { offset, updatedMs }] of readySequences(block)) {
+      const priority = block.priorityOf(offset);
+      const listId = this.keyQueues.listIdOf(block.queue, priority, block.fairnessKeyOf(offset));
+      const key = readyPrefix(listId, priority) + u64String(seq);
       const since = (await this.readySince(key, block.key)) ?? updatedMs;
       await this.putIndex(key, keyBytes(u48String(since) + block.key));
     }
@@ -432,7 +434,8 @@ function resetCounts({ index }: State, queue: Queue): Queue {
 }
 
 interface ReadySequence {
-  readonly priority: number;
+  /** One of its tasks. */
+  readonly offset: number;
   /** The time of the most recent update of its tasks. */
   readonly updatedMs: number;
 }
@@ -444,7 +447,7 @@ function readySequences(block: TaskBlock): ReadonlyMap<number, ReadySequence> {
     if (block.get(col.STATE, i) !== taskState.ready) continue;
     const seq = block.get(col.SEQ, i);
     const updatedMs = Math.max(found.get(seq)?.updatedMs ?? 0, block.get(col.UPDATED, i));
-    found.set(seq, { priority: block.priorityOf(i), updatedMs });
+    found.set(seq, { offset: i, updatedMs });
   }
   return found;
 }

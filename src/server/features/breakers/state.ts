@@ -4,8 +4,6 @@ import { ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, field, recordOf } from "../../../common/base/codec.ts";
 import type { LeaseOutcome, LimiterHost } from "../../../engine/queue/limiters.ts";
 import { type Pool, TenantSlots } from "../../../engine/queue/pools.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
-import type { TaskBlock } from "../../../engine/queue/state/block.ts";
 import { DueHeap } from "../../../engine/queue/state/due-heap.ts";
 import type { Limiter } from "../limits/limiter.ts";
 import { Breaker, type BreakerMove, type BreakerRule } from "./breaker.ts";
@@ -80,15 +78,15 @@ export class Breakers {
     }
   }
 
-  started(limiter: Limiter, block: TaskBlock, leaseToken: number): void {
-    for (const key of new Set(["", taskKeyOf(block)])) {
+  started(limiter: Limiter, taskKey: string, leaseToken: number): void {
+    for (const key of new Set(["", taskKey])) {
       const breaker = limiter.breakers.get(key);
       if (breaker?.started(leaseToken)) this.markChanged(breaker, limiter);
     }
   }
 
-  ended(limiter: Limiter, block: TaskBlock, leaseToken: number, outcome: LeaseOutcome): void {
-    for (const key of new Set(["", taskKeyOf(block)])) {
+  ended(limiter: Limiter, taskKey: string, leaseToken: number, outcome: LeaseOutcome): void {
+    for (const key of new Set(["", taskKey])) {
       const threshold = thresholdOf(limiter.breakerRule, key);
       if (threshold === 0) continue;
       if (key === "" && outcome === "success")

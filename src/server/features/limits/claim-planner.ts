@@ -4,7 +4,6 @@
  * (`RoundRobinWalker`). Planning changes no replicated state; `LimitedClaim.commit` does.
  */
 import type { LimiterHost } from "../../../engine/queue/limiters.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { ReadyList, Segment } from "../../../engine/queue/state/ready-list.ts";
@@ -137,7 +136,7 @@ function costlyTask(block: TaskBlock, offset: number): CostlyTask {
   return {
     queueId: block.queue.id,
     priority: block.priorityOf(offset),
-    key: taskKeyOf(block),
+    key: block.fairnessKeyOf(offset),
     blockKey: block.key,
     offset,
     seq: block.get(col.SEQ, offset),

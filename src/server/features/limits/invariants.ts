@@ -1,11 +1,10 @@
 /** Invariants between tasks, key queues and pools. A full scan, for tests and the simulator. */
 import { assert } from "../../../common/base/assert.ts";
 import { asBuffer } from "../../../common/base/bytes.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
-import { taskState } from "../../../engine/queue/state/block.ts";
+import { col, taskState } from "../../../engine/queue/state/block.ts";
 import { decodeBlock } from "../../../engine/queue/state/block-codec.ts";
 import { prefixes, u32String } from "../../../engine/queue/state/keys.ts";
-import { readyByPriority } from "../../../engine/queue/state/priority-overrides.ts";
+import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import {
   type KeyQueue,
@@ -28,24 +27,25 @@ interface Counts {
 /** Counts ready and leased tasks by the row key of their key queue. */
 function countTasks(state: State, rows: Rows): Map<string, Counts> {
   const counts = new Map<string, Counts>();
+  const countsOf = (queue: Queue, priority: number, key: string): Counts => {
+    const name = u32String(queue.id) + keyQueueName(priority, key);
+    const found = counts.get(name) ?? { ready: 0, leased: 0 };
+    counts.set(name, found);
+    return found;
+  };
   for (const [key, value] of rows) {
     if (!key.startsWith(prefixes.block)) continue;
     const row = asBuffer(value);
     const block = decodeBlock(key.slice(1), row, (id) => state.queues.get(id));
-    const add = (priority: number, ready: number, leased: number): void => {
-      const name = u32String(block.queue.id) + keyQueueName(priority, taskKeyOf(block));
-      const before = counts.get(name) ?? { ready: 0, leased: 0 };
-      counts.set(name, { ready: before.ready + ready, leased: before.leased + leased });
-    };
-    for (const [priority, ready] of readyByPriority(block)) add(priority, ready, 0);
-    const leased = block.countState(taskState.leased);
-    if (leased > 0) add(block.priority, 0, leased);
+    for (let i = 0; i < block.count; i++) {
+      const current = block.get(col.STATE, i);
+      const key = block.fairnessKeyOf(i);
+      if (current === taskState.ready) countsOf(block.queue, block.priorityOf(i), key).ready++;
+      if (current === taskState.leased) countsOf(block.queue, block.priority, key).leased++;
+    }
   }
-  for (const { queue, priority, key } of state.revoked.all()) {
-    const name = u32String(queue.id) + keyQueueName(priority, key);
-    const { ready = 0, leased = 0 } = counts.get(name) ?? {};
-    counts.set(name, { ready, leased: leased + 1 });
-  }
+  for (const { queue, priority, key } of state.revoked.all())
+    countsOf(queue, priority, key).leased++;
   return counts;
 }
 

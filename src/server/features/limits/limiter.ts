@@ -18,7 +18,6 @@ import {
   windowMsOf,
 } from "../../../common/base/limit-rules.ts";
 import { homeShardOfQueue } from "../../../common/base/task/home-shard.ts";
-import { taskKeyIn } from "../../../common/base/task/metadata.ts";
 import {
   type Pool,
   type PoolLedger,
@@ -34,6 +33,7 @@ import {
   ReadyList,
   type ReadyWindows,
 } from "../../../engine/queue/state/ready-list.ts";
+import { fairnessKeysIn } from "../../../engine/queue/state/task-record.ts";
 import type { Breaker, BreakerRule } from "../breakers/breaker.ts";
 import { KeyAllocations, type ShardPosition } from "./allocation/key-state.ts";
 import { type Allocation, Ledger, type Permits } from "./allocation/state.ts";
@@ -524,14 +524,13 @@ export class Limiter implements QueueLimiter {
     return [...this.pools, ...(keyQueue?.pools ?? []), ...own.filter((one) => one !== undefined)];
   }
 
-  remoteKeyGrowth(rules: Buffer | undefined): number {
+  remoteKeyGrowth(records: Buffer | undefined): number {
     let bytes = 0;
     for (const { settings, keys, keyAllocations } of this.limits) {
       if (settings?.perKey === undefined) continue;
-      const key = rules && taskKeyIn(rules);
-      const isNew =
-        key === undefined || (key !== "" && keyAllocations.isRemote(key) && !keys.has(key));
-      if (isNew) bytes += remoteKeyBytes;
+      if (records === undefined) bytes += remoteKeyBytes;
+      for (const key of records ? fairnessKeysIn(records) : [])
+        if (keyAllocations.isRemote(key) && !keys.has(key)) bytes += remoteKeyBytes;
     }
     return bytes;
   }

@@ -1,11 +1,8 @@
 /** Rebuilds the key queue rows of a damaged store, keeping their ids. For `quorumq recover`. */
 import { DecodeError, latin1Bytes } from "../../../common/base/bytes.ts";
 import type { KeyQueueRebuilder } from "../../../engine/queue/limiters.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
-
-import { type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { u32String } from "../../../engine/queue/state/keys.ts";
-import { readyByPriority } from "../../../engine/queue/state/priority-overrides.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import { keyQueueName, limiterPrefixes } from "./limiter.ts";
 import {
@@ -58,19 +55,18 @@ export class KeyQueueRebuild implements KeyQueueRebuilder {
     }
   }
 
-  count(run: TaskBlock): void {
-    const key = taskKeyOf(run);
-    if (key === "") return;
-    for (const [priority, ready] of readyByPriority(run)) {
-      this.getOrCreate(run.queue, priority, key).ready += ready;
+  count(block: TaskBlock): void {
+    for (let i = 0; i < block.count; i++) {
+      const [state, key] = [block.get(col.STATE, i), block.fairnessKeyOf(i)];
+      if (key === "") continue;
+      if (state === taskState.ready)
+        this.getOrCreate(block.queue, block.priorityOf(i), key).ready++;
+      if (state === taskState.leased) this.getOrCreate(block.queue, block.priority, key).leased++;
     }
-    const leased = run.countState(taskState.leased);
-    if (leased > 0) this.getOrCreate(run.queue, run.priority, key).leased += leased;
   }
 
-  listIdOf(run: TaskBlock, priority: number): number {
-    const key = taskKeyOf(run);
-    return key === "" ? run.queue.id : this.getOrCreate(run.queue, priority, key).id;
+  listIdOf(queue: Queue, priority: number, key: string): number {
+    return key === "" ? queue.id : this.getOrCreate(queue, priority, key).id;
   }
 
   private getOrCreate(queue: Queue, priority: number, key: string): CountedKeyQueue {

@@ -19,7 +19,6 @@ import type {
   PermitHolder,
 } from "../../../engine/queue/limiters.ts";
 import { queuePool, remoteKeyPool, TenantCounts, valueBytes } from "../../../engine/queue/pools.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { DueHeap } from "../../../engine/queue/state/due-heap.ts";
 import { clearClaimable, type Queue, setClaimable } from "../../../engine/queue/state/queue.ts";
@@ -127,30 +126,21 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   // Task events
 
-  /**
-   * Returns the key queue of a block's tasks; null if no task of that queue and priority has a key.
-   * Leases always count toward the block's priority, even for a task whose priority was changed.
-   */
-  keyQueueOf(block: TaskBlock, priority = block.priority): KeyQueue | null {
-    return this.byQueue.get(block.queue)?.keyQueueOf(priority, taskKeyOf(block)) ?? null;
-  }
-
-  /** Like `keyQueueOf`, but returns an evicted key queue to memory. */
-  private loadKeyQueue(block: TaskBlock, priority: number): KeyQueue | null {
-    const limiter = this.byQueue.get(block.queue);
-    const key = taskKeyOf(block);
+  /** Returns a key queue, which may have been evicted; null if no task of that priority has a key. */
+  private loadKeyQueue(queue: Queue, priority: number, key: string): KeyQueue | null {
+    const limiter = this.byQueue.get(queue);
     if (!limiter) return null;
     return limiter.keyQueueOf(priority, key) ?? this.parking.load(limiter, priority, key) ?? null;
   }
 
-  listOf(block: TaskBlock, priority: number): ReadyList | null {
-    const keyQueue = this.loadKeyQueue(block, priority);
+  listOf(queue: Queue, priority: number, key: string): ReadyList | null {
+    const keyQueue = this.loadKeyQueue(queue, priority, key);
     return keyQueue === null || keyQueue.key === "" ? null : keyQueue.list(this.host.windows);
   }
 
-  listIdOf(block: TaskBlock, priority: number): number {
-    const parked = this.byQueue.get(block.queue)?.parked[priority];
-    return (this.keyQueueOf(block, priority) ?? parked?.find(taskKeyOf(block)) ?? block.queue).id;
+  listIdOf(queue: Queue, priority: number, key: string): number {
+    const limiter = this.byQueue.get(queue);
+    return (limiter?.keyQueueOf(priority, key) ?? limiter?.parked[priority]?.find(key) ?? queue).id;
   }
 
   createWalker(plan: ClaimPlan, queue: Queue, priority: number): QueueWalker {
@@ -158,10 +148,9 @@ export class ShardLimiters implements Limiters, ActiveState {
     return (plan.limited as LimitedClaim).createWalker(this.getOrCreate(queue), priority);
   }
 
-  openKeyQueue(block: TaskBlock, priority: number): void {
-    const key = taskKeyOf(block);
-    if (key === "" || this.loadKeyQueue(block, priority)) return;
-    this.addKeyQueue(this.getOrCreate(block.queue), priority, key);
+  openKeyQueue(queue: Queue, priority: number, key: string): void {
+    if (key === "" || this.loadKeyQueue(queue, priority, key)) return;
+    this.addKeyQueue(this.getOrCreate(queue), priority, key);
   }
 
   private addKeyQueue(limiter: Limiter, priority: number, key: string): KeyQueue {
@@ -202,10 +191,10 @@ export class ShardLimiters implements Limiters, ActiveState {
     return id;
   }
 
-  readyChanged(block: TaskBlock, priority: number, count: number): void {
+  readyChanged(block: TaskBlock, priority: number, key: string, count: number): void {
     const limiter = this.byQueue.get(block.queue);
     if (!limiter) return;
-    const keyQueue = this.loadKeyQueue(block, priority);
+    const keyQueue = this.loadKeyQueue(block.queue, priority, key);
     if (this.saving.size > 0) {
       for (const pool of [...limiter.pools, ...(keyQueue?.pools ?? [])]) {
         if (pool.savesFor && isDisplaced(pool.savesFor, block, priority, count))
@@ -222,9 +211,10 @@ export class ShardLimiters implements Limiters, ActiveState {
     this.parking.touch(keyQueue);
   }
 
-  leasedChanged(block: TaskBlock, count: number): void {
-    const limiter = this.byQueue.get(block.queue);
-    if (limiter) this.occupy(limiter, this.keyQueueOf(block), count);
+  /** Leases always count toward the block's priority, even for a task whose priority was changed. */
+  leasedChanged({ queue, priority }: TaskBlock, key: string, count: number): void {
+    const limiter = this.byQueue.get(queue);
+    if (limiter) this.occupy(limiter, limiter.keyQueueOf(priority, key) ?? null, count);
   }
 
   revokedChanged({ queue, priority, key }: PermitHolder, count: number): void {
@@ -248,46 +238,48 @@ export class ShardLimiters implements Limiters, ActiveState {
     this.markPool(pool);
   }
 
-  /** Returns the pools from which the block's tasks take permits. */
-  poolsOf(block: TaskBlock): readonly PermitPool[] {
-    const ofQueue = this.byQueue.get(block.queue)?.pools ?? [];
-    const ofKey = this.keyQueueOf(block)?.pools ?? [];
+  /** Returns the pools from which the block's tasks with this key take permits. */
+  private poolsOf({ queue, priority }: TaskBlock, key: string): readonly PermitPool[] {
+    const limiter = this.byQueue.get(queue);
+    const ofQueue = limiter?.pools ?? [];
+    const ofKey = limiter?.keyQueueOf(priority, key)?.pools ?? [];
     return ofKey.length === 0 ? ofQueue : [...ofQueue, ...ofKey];
   }
 
-  tasksStarted(block: TaskBlock, count: number, leaseToken: number): void {
+  tasksStarted(block: TaskBlock, key: string, count: number, leaseToken: number): void {
     const { timeMs } = this.host.counters;
     const limiter = this.byQueue.get(block.queue);
     // The lease counts toward the block's priority, whose key queue may not exist if the task's
     // priority was changed.
-    if (block.hasOptionalColumns) this.openKeyQueue(block, block.priority);
-    if (limiter && limiter.breakers.size > 0) this.breakers.started(limiter, block, leaseToken);
+    if (block.hasOptionalColumns) this.openKeyQueue(block.queue, block.priority, key);
+    if (limiter && limiter.breakers.size > 0) this.breakers.started(limiter, key, leaseToken);
     if (limiter && limiter.limits.length > 0) {
       limiter.lastToken = leaseToken;
       limiter.lastStartMs = timeMs;
       limiter.lastCost = costOf(block);
-      const keyQueue = this.keyQueueOf(block);
+      const keyQueue = limiter.keyQueueOf(block.priority, key);
       if (keyQueue) keyQueue.lastToken = leaseToken;
     }
-    for (const pool of this.poolsOf(block)) {
+    for (const pool of this.poolsOf(block, key)) {
       if (pool.use(count * costOf(block), timeMs)) this.markPool(pool);
     }
   }
 
-  correctCost(block: TaskBlock, sinceMs: number, cost: number): void {
+  correctCost(block: TaskBlock, offset: number, cost: number): void {
     const { timeMs } = this.host.counters;
     const more = cost - costOf(block);
     if (more === 0) return;
-    for (const pool of this.poolsOf(block)) {
+    const sinceMs = block.get(col.UPDATED, offset);
+    for (const pool of this.poolsOf(block, block.fairnessKeyOf(offset))) {
       const isRateLimited = more > 0 ? pool.use(more, timeMs) : pool.refund(-more, sinceMs, timeMs);
       if (isRateLimited) this.markPool(pool);
     }
   }
 
-  leaseEnded(block: TaskBlock, leaseToken: number, attempt: LeaseOutcome): void {
-    const limiter = this.byQueue.get(block.queue);
+  leaseEnded(queue: Queue, key: string, leaseToken: number, attempt: LeaseOutcome): void {
+    const limiter = this.byQueue.get(queue);
     if (limiter && limiter.breakerRule !== null)
-      this.breakers.ended(limiter, block, leaseToken, attempt);
+      this.breakers.ended(limiter, key, leaseToken, attempt);
   }
 
   /** Records that a claim stopped because this pool had too few permits. */
@@ -853,10 +845,11 @@ function isDisplaced(task: CostlyTask, block: TaskBlock, priority: number, count
 /** Returns whether a rank or `front` has put a task of the block before this one in its list. */
 function overtakes(block: TaskBlock, task: CostlyTask): boolean {
   const { index, id } = block.queue;
-  if (index === null || id !== task.queueId || taskKeyOf(block) !== task.key) return false;
+  if (index === null || id !== task.queueId) return false;
   for (let i = 0; i < block.count; i++) {
     const isReady = block.get(col.STATE, i) === taskState.ready;
-    if (isReady && block.get(col.SEQ, i) < task.seq) return true;
+    if (isReady && block.get(col.SEQ, i) < task.seq && block.fairnessKeyOf(i) === task.key)
+      return true;
   }
   return false;
 }

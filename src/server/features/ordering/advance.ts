@@ -7,7 +7,6 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
 import type { FollowUp } from "../../../engine/queue/module.ts";
 import type { Prefetch } from "../../../engine/queue/prefetch.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import {
   col,
   isFinished,
@@ -19,7 +18,7 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import { moveTask, operations, Transition } from "../../../engine/queue/transition.ts";
 import {
   blocksOnFailure,
-  firstAt,
+  firstOf,
   keyOrderOf,
   type OrderedKey,
   orderPrefixes,
@@ -58,7 +57,7 @@ export function releaseTask(
 /** Returns the offset of the head among the tasks of the first position; -1 if none is left. */
 function findHead(state: State, ordered: OrderedKey, block: TaskBlock): number {
   const { queue } = block;
-  for (let i = firstAt(block, ordered.first); i >= 0; i = firstAt(block, ordered.first)) {
+  for (let i = firstOf(block, ordered); i >= 0; i = firstOf(block, ordered)) {
     const hasFinished = isFinished(block.get(col.STATE, i));
     if (hasFinished ? blocksOnFailure(queue) : queue.settings?.ordered === true) return i;
     releaseTask(state, ordered, block, i);
@@ -67,11 +66,10 @@ function findHead(state: State, ordered: OrderedKey, block: TaskBlock): number {
   return -1;
 }
 
-/** A removed task's run id, and thus its block key, may now belong to another key. */
+/** A removed task's run id, and thus its block key, may now belong to another queue. */
 function firstBlockOf(state: State, ordered: OrderedKey): TaskBlock | undefined {
   const block = state.block(ordered.firstBlock);
-  const isOwn = block?.queue.id === ordered.queueId && taskKeyOf(block) === ordered.key;
-  return isOwn ? block : undefined;
+  return block?.queue.id === ordered.queueId ? block : undefined;
 }
 
 function advance(state: State, ordered: OrderedKey): void {

@@ -12,7 +12,6 @@ import {
   type LeaderJob,
   type QueueModule,
 } from "../../../engine/queue/module.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import { readU32, u32String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { advanceFollowUp, prefetchFirst, releaseTask } from "./advance.ts";
@@ -20,7 +19,7 @@ import { checkKeyOrder } from "./invariants.ts";
 import { idsIn, keyRange } from "./key-range.ts";
 import { KeyOrderRebuild } from "./rebuild.ts";
 import {
-  firstAt,
+  firstOf,
   isMisplaced,
   keyOrderOf,
   type OrderedKey,
@@ -66,7 +65,7 @@ const skipHead: CommandType<SkipHeadCommand, SkipHeadResult> = {
     if (!ordered || !block) {
       return { kind: "headSkipped", code: errorCodes.not_found.number, blockKey: "", offset: 0 };
     }
-    const offset = firstAt(block, ordered.first);
+    const offset = firstOf(block, ordered);
     releaseTask(state, ordered, block, offset);
     keyOrderOf(state).advanceLater(ordered);
     return { kind: "headSkipped", code: 0, ...block.addressOf(offset) };
@@ -167,9 +166,9 @@ const leaderJob: LeaderJob<AdvanceKeysCommand | LoadKeysCommand> = {
 /** A task cannot change its shard, so outside its key's home shard it would run out of order. */
 const guard: RetryGuard<State> = {
   prefetch: () => null,
-  veto: (state) => (block) => {
+  veto: (state) => (block, offset) => {
     const { ordered = false, singleShard } = block.queue.settings ?? {};
-    return ordered && !singleShard && isMisplaced(state, taskKeyOf(block));
+    return ordered && !singleShard && isMisplaced(state, block.fairnessKeyOf(offset));
   },
   defers: () => false,
 };

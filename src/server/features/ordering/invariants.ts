@@ -1,7 +1,6 @@
 /** Invariants between ordered keys, their rows and their tasks, for tests and the simulator. */
 import { assert } from "../../../common/base/assert.ts";
 import { asBuffer } from "../../../common/base/bytes.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import {
   col,
   isFinished,
@@ -97,7 +96,7 @@ function positionedTasks(state: State, rows: Rows): Map<OrderedKey, PositionedTa
       const position = block.getOptional(col.POSITION, offset);
       assert(position > 0 || !isHeld(block, offset), "a held task has a position", offset);
       if (position === 0) continue;
-      const ordered = keyOrderOf(state).find(block.queue.id, taskKeyOf(block));
+      const ordered = keyOrderOf(state).find(block.queue.id, block.fairnessKeyOf(offset));
       assert(ordered !== undefined, "a task with a position has a key", position);
       const named = rows.get(positionRowKey(ordered.id, position));
       const isNamed = named !== undefined && asBuffer(named).toString("latin1") === block.key;

@@ -14,7 +14,7 @@ import { readRange, type Scan, type TaskRef } from "../../../engine/shard/querie
 import type { PageArgs, Query, ShardData } from "../../../engine/shard/queries/query.ts";
 import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
 import { idsIn, keyRange } from "./key-range.ts";
-import { firstAt, keyOrderOf, type OrderedKey, orderPrefixes, positionRowKey } from "./state.ts";
+import { firstOf, keyOrderOf, type OrderedKey, orderPrefixes, positionRowKey } from "./state.ts";
 
 /** A blocked key in one shard. The property names are wire names. */
 export interface BlockedKeyView {
@@ -66,9 +66,10 @@ async function readBlockedIds(
 }
 
 /** Returns null if the key has just been unblocked by a command whose follow-up is still loading. */
-function viewOf(shard: ShardData, { id, key, first, tasks }: OrderedKey): BlockedKeyView | null {
+function viewOf(shard: ShardData, ordered: OrderedKey): BlockedKeyView | null {
+  const { id, key, first, tasks } = ordered;
   const block = blockAt(shard, positionRowKey(id, first));
-  const offset = block ? firstAt(block, first) : -1;
+  const offset = block ? firstOf(block, ordered) : -1;
   if (!block || offset < 0) return null;
   const failureReason = failureReasonOf(block, offset);
   if (failureReason === null) return null;

@@ -1,7 +1,6 @@
 /** Regenerates the rows of ordered keys from the POSITION column, for `quorumq recover`. */
 import { latin1Bytes } from "../../../common/base/bytes.ts";
 import type { BlockRebuilder, PutRow } from "../../../engine/queue/module.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import {
   encodeOrderedKey,
@@ -24,17 +23,17 @@ export class KeyOrderRebuild implements BlockRebuilder {
   }
 
   add(block: TaskBlock): void {
-    const id = orderedKeyId(block.queue.id, taskKeyOf(block));
-    const claimed = new Map<number, number>();
+    const claimed = new Map<string, number>();
     for (let i = 0; i < block.count; i++) {
       const stored = block.getOptional(col.POSITION, i);
       if (stored === 0) continue;
+      const id = orderedKeyId(block.queue.id, block.fairnessKeyOf(i));
       const key = this.keyOf(id, stored);
-      let position = claimed.get(stored);
+      let position = claimed.get(positionRowKey(id, stored));
       if (position === undefined) {
         // A salvaged row may be older than the others, and name a position that was reused since.
         position = key.positions.has(stored) ? key.next : stored;
-        claimed.set(stored, position);
+        claimed.set(positionRowKey(id, stored), position);
         key.positions.add(position);
         key.first = Math.min(key.first, position);
         key.next = Math.max(key.next, position + 1);

@@ -2,7 +2,7 @@
  * The ordered keys of one shard: the implementation of engine/queue/holds.ts.
  *
  * A task of an ordered queue takes the next position of its key, and keeps it until it finishes.
- * Tasks that are created together share a position, and follow each other by offset. Only the first
+ * Its tasks that are created together share a position, and follow each other by offset. Only the first
  * task of a key, its head, can be ready or leased. The others are delayed (`isHeld`), so claims,
  * retries and limits need to know nothing about order.
  *
@@ -24,7 +24,6 @@ import { homeShardOfKey } from "../../../common/base/task/home-shard.ts";
 import type { ActiveState } from "../../../engine/queue/active-state.ts";
 import type { TaskHolds } from "../../../engine/queue/holds.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { readU32, u32String, u64String } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
@@ -102,10 +101,10 @@ export function positionRowKey(id: string, position: number): string {
   return `${orderPrefixes.position}${id}\0${u64String(position)}`;
 }
 
-/** Returns the offset of the block's first task with this position; -1 if there is none. */
-export function firstAt(block: TaskBlock, position: number): number {
+/** Returns the offset of the block's first task in a key's first position; -1 if there is none. */
+export function firstOf(block: TaskBlock, { key, first }: OrderedKey): number {
   for (let i = 0; i < block.count; i++) {
-    if (block.getOptional(col.POSITION, i) === position) return i;
+    if (block.getOptional(col.POSITION, i) === first && block.fairnessKeyOf(i) === key) return i;
   }
   return -1;
 }
@@ -215,7 +214,7 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
   }
 
   beforeMove(block: TaskBlock, offset: number, to: number): boolean {
-    const key = taskKeyOf(block);
+    const key = block.fairnessKeyOf(offset);
     if (key === "" || to === taskState.leased) return false;
     const isLeaving = to === taskState.removed || isFinished(to);
     const from = block.get(col.STATE, offset);
@@ -229,7 +228,7 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     const ordered = this.find(block.queue.id, key) as OrderedKey;
     const position = block.getOptional(col.POSITION, offset);
     if (position === ordered.first && (isLeaving || isFinished(from))) this.advanceLater(ordered);
-    if (!isLeaving) return position !== ordered.first || firstAt(block, position) !== offset;
+    if (!isLeaving) return position !== ordered.first || firstOf(block, ordered) !== offset;
     const isFailure = to === taskState.failed;
     if (!isFailure || !blocksOnFailure(block.queue)) this.clearPosition(ordered, block, offset);
     return false;
@@ -239,7 +238,9 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     const { state } = this;
     const { id: queueId } = block.queue;
     const ordered = this.find(queueId, key) ?? this.add(orderedKeyId(queueId, key));
-    const isCreatedTogether = offset > 0 && block.get(col.STATE, offset) === taskState.removed;
+    const isCreatedTogether =
+      block.get(col.STATE, offset) === taskState.removed &&
+      block.fairnessKeys?.indexOf(key) !== offset;
     if (!isCreatedTogether) {
       if (ordered.first === ordered.next) ordered.firstBlock = block.key;
       state.overlay.put(positionRowKey(ordered.id, ordered.next++), latin1Bytes(block.key));

@@ -6,7 +6,6 @@
 import { constants } from "../../../common/base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../../common/base/errors.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
-import { taskKeyIn } from "../../../common/base/task/metadata.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
 import { hasAttachment } from "../../../engine/queue/attachments.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
@@ -29,6 +28,7 @@ import { webhookOf } from "../../../engine/queue/state/on-finish.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { logKey } from "../../../engine/queue/state/task-history.ts";
+import { fairnessKeysIn } from "../../../engine/queue/state/task-record.ts";
 import { transactionConstants } from "./constants.ts";
 import type {
   LoggedCondition,
@@ -127,10 +127,9 @@ export function findQueueTask(
 export function isFollowedUp(block: TaskBlock, offset: number): boolean {
   const { rules, queue } = block;
   if (webhookOf(block) !== undefined || hasAttachment(block, offset)) return true;
-  if (rules === null) return false;
-  if (rules.owner !== null) return true;
+  if (rules?.owner) return true;
   const isOrdered = queue.settings?.ordered === true || block.getOptional(col.POSITION, offset) > 0;
-  return isOrdered && rules.fields.fairnessKey !== undefined;
+  return isOrdered && block.fairnessKeyOf(offset) !== "";
 }
 
 /** Returns a key that distinguishes the tasks of a shard. */
@@ -329,7 +328,10 @@ export class TransactionCheck {
     }
     const fanOut = fanOutOf(state, placed);
     // Any operation before this one may add a key as well.
-    if (!hasKeyCapacity(state, fanOut * this.operationCount) && taskKeyIn(operation.rules) !== "") {
+    if (
+      !hasKeyCapacity(state, fanOut * this.operationCount) &&
+      fairnessKeysIn(operation.record).size > 0
+    ) {
       return rejection("overloaded", "the shard has too many fairness keys");
     }
     this.workBytes += (fanOut - 1) * operation.record.length;

@@ -232,7 +232,7 @@ function growthOfTransact(state: State, command: TransactCommand): Growth | null
     if (!limiter) continue;
     for (const { operations } of command.transactions) {
       for (const one of operations)
-        if (one.kind === "create") bytes += limiter.remoteKeyGrowth(one.rules);
+        if (one.kind === "create") bytes += limiter.remoteKeyGrowth(one.record);
     }
   }
   return bytes > 0 ? { pool: remoteKeyPool, bytes } : null;

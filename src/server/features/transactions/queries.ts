@@ -5,8 +5,9 @@ import { field, listOf, nullable } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
+import { taskFields } from "../../../common/base/task/fields.ts";
 import { formatTaskAt, type TaskAddress } from "../../../common/base/task/id.ts";
-import { externalIdIn } from "../../../common/base/task/metadata.ts";
+import { externalIdIn, withItem } from "../../../common/base/task/metadata.ts";
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import { type Query, runQuery, type ShardData } from "../../../engine/shard/queries/query.ts";
 import {
@@ -81,7 +82,10 @@ async function readWithoutRecord(shard: ShardData, block: TaskBlock, offset: num
   if (head === null) return null;
   const reference = head.state === "completed" ? 0 : block.get(col.RESULT, offset);
   const error = (await readOutcome(shard, reference))?.error ?? "";
-  return { ...head, payload: noBytes, error, metadata: block.rules?.bytes ?? null, result: null };
+  const key = block.fairnessKeyOf(offset);
+  const rules = block.rules?.bytes ?? null;
+  const metadata = key ? withItem(rules, taskFields.fairnessKey.create, Buffer.from(key)) : rules;
+  return { ...head, payload: noBytes, error, metadata, result: null };
 }
 
 function withErrorUpTo(read: TaskRead, chars: number): TaskRead {

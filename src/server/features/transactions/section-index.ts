@@ -14,7 +14,6 @@
  */
 
 import type { TaskAddress } from "../../../common/base/task/id.ts";
-import { taskKeyOf } from "../../../engine/queue/rules.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import {
   keyBytes,
@@ -51,7 +50,7 @@ export function sectionKeyOf(block: TaskBlock, offset: number): string | null {
   const state = block.get(col.STATE, offset);
   const { id } = block.queue;
   if (state === taskState.ready) {
-    if (taskKeyOf(block) === "") return null;
+    if (block.fairnessKeyOf(offset) === "") return null;
     return readySectionKey(id, block.priorityOf(offset), block.get(col.SEQ, offset));
   }
   const due = state === taskState.delayed ? u48String(block.get(col.DUE, offset)) : "";

@@ -5,7 +5,7 @@
 
 import { errorCodes, QueueError } from "../../../common/base/errors.ts";
 import { shardOfTaskId } from "../../../common/base/task/id.ts";
-import { taskKeyIn } from "../../../common/base/task/metadata.ts";
+import { fairnessKeyIn } from "../../../common/base/task/metadata.ts";
 import { ownerIn } from "../../../common/base/task/owner.ts";
 import { keepsKeyOrder } from "../../../common/base/task/queue-settings.ts";
 import {
@@ -31,7 +31,7 @@ const orderedKeyError = new QueueError(
 
 export const uniqueCreateHandler: CreateHandler = {
   field: "unique",
-  assign(deps, tenant, { queue, unique }, rules) {
+  assign(deps, tenant, { queue, unique, metadata }, rules) {
     const rule = unique as UniqueRule;
     // A task has only one owner.
     const field = ownerIn(rules)?.field;
@@ -40,7 +40,10 @@ export const uniqueCreateHandler: CreateHandler = {
       return new QueueError("invalid_argument", text, { field });
     }
     // The task cannot be stored in the home shard of its `key`.
-    if (taskKeyIn(rules) !== "" && keepsKeyOrder(queue, (q) => deps.queueSettings(tenant, q))) {
+    if (
+      fairnessKeyIn(metadata) !== "" &&
+      keepsKeyOrder(queue, (q) => deps.queueSettings(tenant, q))
+    ) {
       return orderedKeyError;
     }
     const shard = homeOf(tenant, queue, rule.key, deps.shardCount);

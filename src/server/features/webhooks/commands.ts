@@ -16,7 +16,7 @@ import {
   systemTenant,
   webhookDefaults,
 } from "../../../common/base/webhooks.ts";
-import { createBlock } from "../../../engine/queue/commands/create.ts";
+import { createBlock, hasKeyCapacity } from "../../../engine/queue/commands/create.ts";
 import { readResultRow } from "../../../engine/queue/commands/settle-groups.ts";
 import type { FollowUp, QueueModule } from "../../../engine/queue/module.ts";
 import {
@@ -37,7 +37,7 @@ import { encodeTaskRecord } from "../../../engine/queue/state/task-record.ts";
 interface Batch {
   readonly tenant: string;
   /** The receiving host and port. Deliveries to different hosts are claimed round robin. */
-  readonly host: string;
+  readonly fairnessKey: string;
   readonly records: ByteWriter;
   count: number;
 }
@@ -86,13 +86,23 @@ function add(state: State, batches: Map<string, Batch>, task: TaskPlace, deliver
     flush(state, batch);
     batch = undefined;
   }
-  batch ??= { tenant, host, records: new ByteWriter(512), count: 0 };
+  // Once the shard has too many keys, deliveries are no longer claimed round robin by host.
+  batch ??= {
+    tenant,
+    fairnessKey: hasKeyCapacity(state, batches.size + 1) ? host : "",
+    records: new ByteWriter(512),
+    count: 0,
+  };
   batches.set(name, batch);
   batch.count++;
   const taskId = formatTaskId(task.block.idOf(task.offset, state.home));
   const body = bodyOf(state, task, taskId, delivery.end);
   const { maxAttempts = webhookDefaults.maxAttempts } = settingsOf(state, tenant);
-  const metadata = encodeMetadata({ webhook: delivery.url, tags: [taskId] });
+  const metadata = encodeMetadata({
+    webhook: delivery.url,
+    fairnessKey: batch.fairnessKey,
+    tags: [taskId],
+  });
   const record = { maxAttempts, delayMs: 0, runAtMs: 0, metadata };
   encodeTaskRecord(batch.records, record, body, 0, body.length);
 }
@@ -102,16 +112,13 @@ function settingsOf(state: State, tenant: string) {
   return state.findQueue(systemTenant, tenant)?.settings ?? {};
 }
 
-function flush(state: State, { tenant, host, records, count }: Batch): void {
+function flush(state: State, { tenant, records, count }: Batch): void {
   const { maxAttempts: _, ...defaults } = webhookDefaults;
   const { backoffPolicy, backoffSeconds, backoffMaxSeconds, doneRetentionSeconds } = {
     ...defaults,
     ...settingsOf(state, tenant),
   };
-  // Once the shard has too many keys, deliveries are no longer claimed round robin by host.
-  const key = state.limiters.keyQueueCount < constants.taskKeys ? { fairnessKey: host } : {};
   const rules = encodeMetadata({
-    ...key,
     backoffPolicy,
     backoffSeconds,
     backoffMaxSeconds,

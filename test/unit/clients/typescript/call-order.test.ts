@@ -9,12 +9,14 @@ import {
 } from "../../../../src/clients/typescript/producer/create-call.ts";
 import type { TaskOptions } from "../../../../src/clients/typescript/producer/create-input.ts";
 import { encodeGrpcOptions } from "../../../../src/clients/typescript/producer/producer-stream.ts";
+import { constants } from "../../../../src/common/base/constants/index.ts";
 import {
   fieldValuesOf,
   findInvalidField,
   type TaskFields,
   taskFieldList,
 } from "../../../../src/common/base/task/fields.ts";
+import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
 import { encodeMetadata, rulesIn } from "../../../../src/common/base/task/metadata.ts";
 import { serverFields } from "../../../task-fields.ts";
 
@@ -22,7 +24,7 @@ const clock = { wallMs: () => 0, monotonicMs: () => 0 };
 const ignore = () => undefined;
 
 /** Returns, per round trip, the frames in flight, each as the indexes of its tasks. */
-function roundTrips(tasks: readonly TaskOptions[]): string[] {
+function roundTrips(tasks: readonly TaskOptions[], shardCount?: number): string[] {
   const waiting = new WaitingParts();
   for (const [i, options] of tasks.entries()) {
     const call = new CreateOne(0, ignore, ignore, ignore);
@@ -33,7 +35,8 @@ function roundTrips(tasks: readonly TaskOptions[]): string[] {
   const trips: string[] = [];
   while (waiting.tasks > 0 && trips.length < tasks.length) {
     const frames: PendingFrame[] = [];
-    for (let frame = waiting.take(); frame; frame = waiting.take()) frames.push(frame);
+    for (let frame = waiting.take(shardCount); frame; frame = waiting.take(shardCount))
+      frames.push(frame);
     for (const frame of frames) waiting.frameEnded(frame);
     trips.push(frames.map(({ parts }) => parts.map(({ index }) => index).join()).join(" "));
   }
@@ -69,7 +72,8 @@ test("tasks share a frame exactly if the server stores them in one block", () =>
     const options = [2, ["a"], ...strings]
       .map((value): TaskFields => ({ [field.name]: value }))
       .find((one) => findInvalidField(one) === null) as TaskFields;
-    const isApart = rulesIn(encodeMetadata(options) as Buffer) !== null;
+    // Only a task with a key has a home shard.
+    const isApart = "fairnessKey" in options || rulesIn(encodeMetadata(options) as Buffer) !== null;
     deepEqual(roundTrips([{}, fieldValuesOf(options)]), [isApart ? "0 1" : "0,1"], field.name);
   }
 });
@@ -77,4 +81,23 @@ test("tasks share a frame exactly if the server stores them in one block", () =>
 test("a full frame holds back the next one of its key, but not the next one without a key", () => {
   const trips = (options: TaskOptions) => roundTrips(new Array(257).fill(options)).length;
   deepEqual([trips({ fairnessKey: "a" }), trips({})], [2, 1]);
+});
+
+test("keys share a frame if they have the same home shard and settings", () => {
+  const tasks = [..."abac"].map((fairnessKey) => ({ fairnessKey }));
+  deepEqual(roundTrips([...tasks, {}, { fairnessKey: "d", priority: 1 }], 1), ["0,2,1,3 4 5"]);
+  deepEqual(
+    [..."abc"].map((key) => homeShardOfKey(key, 2)),
+    [0, 1, 0],
+  );
+  deepEqual(roundTrips(tasks, 2), ["0,2,3 1"]);
+});
+
+test("a frame with several keys stays small, and does not divide a key's tasks", () => {
+  const count = constants.keyedBlockTasks - 1;
+  const tasks = [..."abc"].flatMap((fairnessKey) => new Array(count).fill({ fairnessKey }));
+  const sizes = roundTrips(tasks, 1).map((trip) =>
+    trip.split(" ").map((one) => one.split(",").length),
+  );
+  deepEqual(sizes, [[2 * count, count]]);
 });

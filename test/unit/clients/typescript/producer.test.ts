@@ -464,11 +464,23 @@ test("tasks of different keys share a message, beyond the window of frames", asy
   );
 });
 
+test("tasks of different keys share a run id if their keys have the same home shard", async () => {
+  server.shards = 4;
+  const producer = await connectFirst();
+  const keys = Array.from({ length: 40 }, (_, i) => `${i}`);
+  const tasks = await Promise.all(
+    keys.map((fairnessKey) => producer.tasks.enqueue("q", 1, { fairnessKey })),
+  );
+  assert.equal(new Set(tasks.map(({ id }) => id.slice(0, -4))).size, 4);
+});
+
 test("a shared message has the tasks of one shard", async () => {
   server.shards = 4;
   const producer = await connectFirst();
   await Promise.all(
-    Array.from({ length: 40 }, (_, i) => producer.tasks.enqueue("q", i, { fairnessKey: `${i}` })),
+    Array.from({ length: 40 }, (_, i) =>
+      producer.tasks.enqueue(`q${i}`, i, { fairnessKey: `${i}` }),
+    ),
   );
   const shards = server.frames.map(({ tasks }) => [
     ...new Set(tasks.map(({ starts_run }) => shardOfTaskId(starts_run, 0, 4))),
@@ -479,9 +491,7 @@ test("a shared message has the tasks of one shard", async () => {
 test("a lost shared message is resent as frames with the same ids", async () => {
   const producer = await connectFirst();
   server.holdAcks = true;
-  const calls = Promise.all(
-    ["a", "b", "a"].map((key, i) => producer.tasks.enqueue("q", i, { fairnessKey: key })),
-  );
+  const calls = Promise.all(["a", "b", "a"].map((queue, i) => producer.tasks.enqueue(queue, i)));
   await server.until(() => server.frames.length === 1);
   server.holdAcks = false;
   server.reset();

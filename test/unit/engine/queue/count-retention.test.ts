@@ -4,7 +4,6 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import type { TaskFields } from "../../../../src/common/base/task/fields.ts";
-import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
 import type { UniqueRule } from "../../../../src/common/base/task/unique.ts";
 import { systemTenant } from "../../../../src/common/base/webhooks.ts";
@@ -61,13 +60,12 @@ class Shard extends Driver {
   /** Returns the id of the task that holds the unique key. It has the fairness key `k`. */
   async addUnique(how: Pick<UniqueRule, "scope" | "windowMs" | "onDuplicate">): Promise<string> {
     const rule = { key: "u", maxDelayMs: 0, ...how };
-    const rules = encodeMetadata({ fairnessKey: "k" });
     const unique = {
       tenant,
       queue,
       priority: 0,
-      task,
-      rules,
+      task: { ...task, fairnessKey: "k" },
+      rules: null,
       rule,
     };
     const outcome = await this.run({ kind: "createUnique", key: null, ...unique });

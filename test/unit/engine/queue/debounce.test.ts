@@ -36,8 +36,7 @@ interface Request {
 /** @returns the id of the task that holds the unique key */
 async function create(shard: Driver, request: Request = {}): Promise<string> {
   const { rule = debounce, unique = "doc", key, priority = 0, delayMs = 0, max = 3 } = request;
-  const task = { payload: "1", max, delayMs, runAtMs: 0 };
-  const rules = key === undefined ? null : encodeMetadata({ fairnessKey: key });
+  const task = { payload: "1", max, delayMs, runAtMs: 0, fairnessKey: key };
   const outcome = await shard.run({
     kind: "createUnique",
     key: null,
@@ -45,7 +44,7 @@ async function create(shard: Driver, request: Request = {}): Promise<string> {
     queue,
     priority,
     task,
-    rules,
+    rules: null,
     rule: { ...rule, key: unique },
   });
   ok(outcome.kind === "unique" && outcome.code === (request.code ?? 0));

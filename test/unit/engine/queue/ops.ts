@@ -91,6 +91,7 @@ export interface TaskSpec {
   readonly size?: number;
   /** The JSON text of its attributes. */
   readonly attributes?: string | undefined;
+  readonly fairnessKey?: string | undefined;
 }
 
 /** New tasks with the same queue, priority and rules. */
@@ -102,6 +103,7 @@ export interface GroupSpec {
   /** Whether a client chose the key. By default, that holds for keyed tasks only. */
   readonly isRepeatable?: boolean;
   readonly tasks: readonly TaskSpec[];
+  /** A `fairnessKey` among them is that of the tasks that have none of their own. */
   readonly rules?: TaskFields;
 }
 
@@ -391,9 +393,9 @@ export function taskIdOf(task: TaskName): Buffer {
 
 export function recordsOf(tasks: readonly TaskSpec[]): Buffer {
   const out = new ByteWriter(256);
-  for (const { payload, max, delayMs, runAtMs, attributes } of tasks) {
+  for (const { payload, max, delayMs, runAtMs, attributes = "", fairnessKey = "" } of tasks) {
     const bytes = Buffer.from(payload);
-    const metadata = attributes === undefined ? null : encodeMetadata({ attributes });
+    const metadata = encodeMetadata({ attributes, fairnessKey });
     const record = { maxAttempts: max, delayMs, runAtMs, metadata };
     encodeTaskRecord(out, record, bytes, 0, bytes.length);
   }
@@ -438,7 +440,15 @@ export function toCommand(op: Op): Command {
   }
 }
 
-export function toGroup(tenant: string, spec: GroupSpec): CreateGroup {
+/** Moves the fairness key from a group's rules to its tasks. */
+export function withTaskKeys(group: GroupSpec): GroupSpec {
+  const { fairnessKey, ...rules } = group.rules ?? {};
+  if (fairnessKey === undefined) return group;
+  return { ...group, rules, tasks: group.tasks.map((task) => ({ fairnessKey, ...task })) };
+}
+
+export function toGroup(tenant: string, given: GroupSpec): CreateGroup {
+  const spec = withTaskKeys(given);
   return {
     tenant,
     queue: spec.queue,

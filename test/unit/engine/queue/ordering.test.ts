@@ -64,9 +64,11 @@ class Ledger extends RandomScenario {
     const key = blockKeyOf(this.tasks.size + 1, false);
     const all = names.split(" ");
     for (const [offset, name] of all.entries()) this.tasks.set(name, { key, offset });
-    const tasks = all.map((payload) => ({ payload, max, delayMs, runAtMs: 0 }));
-    const rules = names.startsWith("_") ? {} : { rules: { fairnessKey: names.charAt(0) } };
-    return this.apply({ kind: "create", ...at, priority, key, tasks, ...rules });
+    const tasks = all.map((payload) => {
+      const fairnessKey = payload.startsWith("_") ? "" : payload.charAt(0);
+      return { payload, max, delayMs, runAtMs: 0, fairnessKey };
+    });
+    return this.apply({ kind: "create", ...at, priority, key, tasks });
   }
 
   async claim(count = 100): Promise<string> {
@@ -508,4 +510,34 @@ test("only heads start, and all tasks run, under random operations and crashes",
       throw new Error(`seed ${seed}`, { cause });
     });
   }
+});
+
+describe("several keys in one block", () => {
+  test("each key keeps its own order, also across blocks", async () => {
+    const ledger = await Ledger.open();
+    await ledger.create("b1");
+    await ledger.create("a1 b2 _1 a2 c1 b3");
+    await ledger.create("c2 a3");
+    equal(await ledger.drain(), "_1 a1 b1 c1, a2 b2 c2, a3 b3");
+  });
+
+  test("a failed or purged task affects only its own key", async () => {
+    const ledger = await Ledger.open();
+    await ledger.create("a1 b1 c1 a2 b2 c2");
+    equal(await ledger.claim(), "a1 b1 c1");
+    await ledger.settle("b1", "fail");
+    await ledger.settle("a1", "complete");
+    await ledger.settle("c1", "nack", 1000);
+    await ledger.purge("c1");
+    equal(await ledger.drain(), "a2 c2");
+    await ledger.skip("b");
+    equal(await ledger.drain(), "b2");
+  });
+
+  test("without order, the keys take turns", async () => {
+    const ledger = await Ledger.open({});
+    await ledger.create("a1 a2 a3 b1 c1 b2");
+    equal(await ledger.claim(3), "a1 b1 c1");
+    equal(await ledger.claim(2), "a2 b2");
+  });
 });

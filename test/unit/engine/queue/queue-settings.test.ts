@@ -22,7 +22,12 @@ async function next(shard: Driver, queue: string) {
   const [grant] = await shard.claim(queue);
   const block = grant && shard.engine.peek(grant.key);
   ok(block, `${queue} has a task`);
-  return { max: block.get(col.MAX_ATTEMPTS, 0), ...block.rules?.fields };
+  const fairnessKey = block.fairnessKeyOf(0);
+  return {
+    max: block.get(col.MAX_ATTEMPTS, 0),
+    ...block.rules?.fields,
+    ...(fairnessKey && { fairnessKey }),
+  };
 }
 
 test("a task's attempts are its own, else its queue's, else the server's", async () => {

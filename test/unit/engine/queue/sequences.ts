@@ -309,6 +309,7 @@ function groupOf({ a, b, c, d }: Step, queue: string, model: Model, unused: numb
     tasks.push({
       payload: pick(texts, a + i),
       max: pick([1, 2, 3], b + i),
+      ...(d % 3 === 0 && { fairnessKey: pick(["ann", "", "bob", "ann", "cid"], c + i * a) }),
       delayMs: timed === 0 ? pick([1, 500, 1000, 60_000], a) : 0,
       runAtMs: timed === 1 ? Math.max(1, model.now + pick([-5, 1, 1000, 30_000], a)) : 0,
     });

@@ -12,13 +12,16 @@ import { Engine } from "./engine.ts";
 const tenant = "acme";
 const nowMs = 1_000_000;
 
+let lastCost = 0;
+
+/** Returns a task whose cost gives it a block of its own. */
 function keyedTask(name: string, after: NewWorkflowTask["after"] = []): NewWorkflowTask {
   const out = new ByteWriter(64);
   const task = {
     maxAttempts: 1,
     delayMs: 0,
     runAtMs: never,
-    metadata: encodeMetadata({ fairnessKey: name }),
+    metadata: encodeMetadata({ fairnessKey: name, cost: ++lastCost }),
   };
   encodeTaskRecord(out, task, Buffer.from("1"), 0, 1);
   return { name, queue: "parts", priority: 0, delayMs: 0, after, record: out.finish() };

@@ -116,7 +116,7 @@ test("a tenant's limits come from the settings, and errors name the one that was
   assert.equal(all.hasCapacity("a", 20_000), false);
   assert.match(all.whyFull("a", 20_000), /200000 bytes \(tenants\.waitingBytes\)/u);
   assert.ok(all.hasCapacity("b", 20_000));
-  for (let i = 0; i < 300; i++) all.addCreate({ ...draft("b", 1), queue: `q${i}` });
+  for (let i = 0; i < 300; i++) all.addCreate({ ...draft("b", 4), queue: `q${i}` });
   assert.equal(all.hasCapacity("b", 1), false);
   assert.match(all.whyFull("b", 1), /300 requests \(tenants\.waitingCommands\)/u);
 });

@@ -77,3 +77,16 @@ test("records that are read during an update are not used afterwards", async () 
   await Promise.all(reads);
   assert.equal(reader.tryRead(block), undefined);
 });
+
+test("the grants of a block share one read, unless its records have changed meanwhile", async () => {
+  let reads = 0;
+  const get = async () => Buffer.from([++reads]);
+  const reader = new RecordReader(emptyState(), { get } as unknown as Kv, MiB);
+  const block = { payloadKey: "P1", recordBytes: 1, count: 2, recordUpdates: 0 } as TaskBlock;
+  const all = [reader.read(block), reader.read(block)];
+  block.recordBytes++;
+  all.push(reader.read(block));
+  block.recordUpdates++;
+  all.push(reader.read(block));
+  assert.equal((await Promise.all(all)).map((records) => records?.[0]).join(), "1,1,2,3");
+});

@@ -148,7 +148,7 @@ test("a task that does not fit into its run is rejected, and so is only the run 
   const runId = runIdIn(home, 3);
   const results = await sendRuns([
     task("strict", "a", { runId }),
-    task("strict", otherKey, { runId }),
+    task("other", "a", { runId }),
     task("strict", "a", { runId, priority: 1 }),
     task("strict", "a", { runId, idempotencyKey: "in a run" }),
     task("strict", "a", { runId: runIdIn((home + 1) % count, 4) }),
@@ -161,6 +161,65 @@ test("a task that does not fit into its run is rejected, and so is only the run 
   );
   const both = await sendRuns([{ runId: runIdIn(home, 6) }], runIdIn(home, 7));
   equal(both.error(0)?.code, "invalid_argument");
+});
+
+const sameHome = [..."bcdefghijk"].find((key) => homeShardOfKey(key, count) === home) as string;
+
+test("a run with several keys is one block, and can be repeated alone", async () => {
+  const runId = runIdIn(home, 8);
+  const tasks = ["a", otherKey, "", "a", sameHome].map((key) => task("mixed", key));
+  const { ids, codes } = await sendRuns(tasks.map((one) => ({ ...one, runId })));
+  deepEqual(
+    [[...codes], codes.map((_, i) => ids[16 * i + 14] as number).join()],
+    [[0, 0, 0, 0, 0], "0,1,2,3,4"],
+  );
+  const again = await sendRuns(tasks, runId);
+  deepEqual([again.ids, [...again.duplicates]], [ids, [1, 1, 1, 1, 1]]);
+});
+
+test("an ordered queue rejects a run unless all its keys have their home in its shard", async () => {
+  await shards.admin.setQueue(tenant, "homes", { ordered: true });
+  const send = (keys: string[], number: number) =>
+    sendRuns(
+      keys.map((key) => task("homes", key)),
+      runIdIn(home, number),
+    );
+  deepEqual([...(await send(["a", sameHome], 9)).codes], [0, 0]);
+  const refused = await send(["a", otherKey], 10);
+  deepEqual(
+    [refused.error(0)?.code, refused.error(1)?.code],
+    ["invalid_argument", "invalid_argument"],
+  );
+});
+
+test("tasks without ids go to the homes of their keys, where they share a block", async () => {
+  const keys = ["a", otherKey, sameHome, "a"];
+  const ids = await shards.create(
+    tenant,
+    keys.map((key) => task("drafts", key)),
+  );
+  deepEqual(
+    ids.map((id) => shardOfTask(id, 0, count)),
+    keys.map((key) => homeShardOfKey(key, count)),
+  );
+  equal(new Set(ids.map((id) => id.toString("hex", 0, 14))).size, 2);
+});
+
+test("a task joins no block that precedes an earlier task of its key", async () => {
+  for (const hasIds of [false, true]) {
+    const queue = `overtaking-${hasIds}`;
+    await shards.admin.setQueue(tenant, queue, { ordered: true });
+    const tasks = [task(queue, sameHome), task(queue, "a", { priority: 5 }), task(queue, "a")];
+    const [other, ...ids] = await shards.create(
+      tenant,
+      tasks.map((one, i) => ({ ...one, idempotencyKey: hasIds ? `${queue} ${i}` : null })),
+    );
+    await shards.router.cancel(tenant, other as Buffer);
+    deepEqual(
+      await drain(queue),
+      ids.map((id) => formatTaskId(id)),
+    );
+  }
 });
 
 test("a queue must keep the order of keys if its copies or dead letters reach an ordered one", () => {

@@ -92,14 +92,14 @@ describe("a tenant that fills a pool", () => {
     }
     const keys = Array.from({ length: 200 }, (_, i) => `key-${i}`);
     const [first = "", ...others] = keys.filter((key) => homeShardOfKey(key, 4) !== 0);
-    const header = { maxAttempts: 1, delayMs: 0, runAtMs: 0, metadata: null };
-    const out = new ByteWriter(64);
-    encodeTaskRecord(out, header, Buffer.from("1"), 0, 1);
-    const task = { queue: "q", priority: 0, count: 1, records: out.finish(), isRepeatable: false };
+    const header = { maxAttempts: 1, delayMs: 0, runAtMs: 0 };
+    const task = { queue: "q", priority: 0, count: 1, isRepeatable: false };
     let created = 0;
     const createInFirstShard = (tenant: string, taskKey: string) => {
       const key = Buffer.from(blockKeyOf(++created, false), "latin1");
-      const rules = taskKey === "" ? null : encodeMetadata({ fairnessKey: taskKey });
+      const metadata = encodeMetadata({ fairnessKey: taskKey });
+      const out = new ByteWriter(64);
+      encodeTaskRecord(out, { ...header, metadata }, Buffer.from("1"), 0, 1);
       return new Promise((resolve, failed) => {
         const done = ({ errors }: CreateResult) => (errors ? failed(errors.get(0)) : resolve(null));
         const { admission, routes } = node.router;
@@ -109,7 +109,7 @@ describe("a tenant that fills a pool", () => {
           new RefusedKeys(() => null),
           { done, failed },
         );
-        submission.add({ tenant, key, rules, ...task });
+        submission.add({ tenant, key, records: out.finish(), ...task });
         submission.submit();
       });
     };

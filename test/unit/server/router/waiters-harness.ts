@@ -90,11 +90,11 @@ export class HandShard {
     const key = Buffer.alloc(blockKeyBytes);
     this.keys.next(1000 + this.index, key, 0);
     const out = new ByteWriter(64);
-    const task = { maxAttempts: 5, delayMs: 0, runAtMs: 0, metadata: null };
+    const metadata = encodeMetadata({ fairnessKey: taskKey });
+    const task = { maxAttempts: 5, delayMs: 0, runAtMs: 0, metadata };
     for (let i = 0; i < count; i++) encodeTaskRecord(out, task, Buffer.from("1"), 0, 1);
     const records = out.finish();
-    const rules = taskKey === "" ? null : encodeMetadata({ fairnessKey: taskKey });
-    const tasks = { tenant: "t", queue: name, priority, count, records, rules };
+    const tasks = { tenant: "t", queue: name, priority, count, records };
     this.apply({
       kind: "create",
       tenant: "t",

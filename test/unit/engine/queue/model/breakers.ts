@@ -92,15 +92,15 @@ export class ModelBreakers {
     return { kind: "limitSet", code: 0 };
   }
 
-  claimed({ block: { queue, rules }, token }: ModelTask, now: number): void {
-    for (const key of new Set(["", rules.fairnessKey ?? ""])) {
+  claimed({ block: { queue }, spec, token }: ModelTask, now: number): void {
+    for (const key of new Set(["", spec.fairnessKey ?? ""])) {
       const count = this.counts.get(`${queue.id} ${key}`);
       if (count && this.free(queue, key, now) === 1) count.probe = token;
     }
   }
 
-  ended({ block: { queue, rules }, token }: ModelTask, attempt: Attempt, now: number): void {
-    for (const key of new Set(["", rules.fairnessKey ?? ""])) {
+  ended({ block: { queue }, spec, token }: ModelTask, attempt: Attempt, now: number): void {
+    for (const key of new Set(["", spec.fairnessKey ?? ""])) {
       const max = thresholdOf(queue, key);
       if (max === 0) continue;
       const name = `${queue.id} ${key}`;

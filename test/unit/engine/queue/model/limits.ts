@@ -19,6 +19,7 @@ import type { LimitOp, Op, Outcome } from "../ops.ts";
 import { ModelBreakers } from "./breakers.ts";
 import type { Model } from "./model.ts";
 import type { ModelQueue, ModelTask } from "./task.ts";
+import { keyOf } from "./task.ts";
 
 type NamedLimitOp = Exclude<LimitOp, { readonly kind: "openLimits" | "stopSaving" }>;
 type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
@@ -141,10 +142,6 @@ type Left = Map<
   ModelPool | string,
   { tasks: number; permits: number; lacking: number; refused?: ModelTask }
 >;
-
-export function keyOf({ block }: ModelTask): string {
-  return block.rules.fairnessKey ?? "";
-}
 
 function costOf({ block }: ModelTask): number {
   return block.rules.cost ?? 1;

@@ -23,6 +23,7 @@ import {
   type SettleItems,
   type TaskName,
   type TaskSpec,
+  withTaskKeys,
 } from "../ops.ts";
 import { isOutsideModel } from "../outside-model.ts";
 import { moveTasks, purge, retry, setPriority } from "./admin.ts";
@@ -43,6 +44,7 @@ import {
   dueGroups,
   endPauses,
   isAtRisk,
+  keyOf,
   leaseTasks,
   type ModelBlock,
   type ModelQueue,
@@ -277,7 +279,7 @@ export class Model {
 
   private create(tenant: string, groups: readonly GroupSpec[]): Outcome {
     this.created++;
-    const results = groups.flatMap((group) => {
+    const results = groups.map(withTaskKeys).flatMap((group) => {
       const isClosed = this.closed.has(tenant, group.queue);
       const refusal = isClosed ? errorCodes.queue_closed.number : 0;
       return group.key.length === blockKeyBytes
@@ -315,6 +317,7 @@ export class Model {
     // Consecutive new tasks of one block become ready, and are copied, together.
     let run: ModelTask[] = [];
     let order = 0;
+    let last: ModelTask | undefined;
     for (const [i, spec] of group.tasks.entries()) {
       const id = group.key.slice(i * taskIdBytes, (i + 1) * taskIdBytes);
       const code = this.keyed.has(id) ? taskExists : refusal;
@@ -329,9 +332,10 @@ export class Model {
       }
       if (!block) {
         block = this.blockToJoin(tenant, group, spec);
-        order = openBlocks.lastOrderOf(block) || ++this.stamp;
+        [last, order] = [openBlocks.lastOf(block), ++this.stamp];
       }
-      const task = this.addTask(block, spec, order, this.wallOffset, id);
+      const joined = last && keyOf(last) === keyOf({ spec }) ? last.order : order;
+      const task = this.addTask(block, spec, joined, this.wallOffset, id);
       this.keyed.set(id, task);
       run.push(task);
       results.push(task);

@@ -7,11 +7,11 @@ import { constants } from "../../../../../src/common/base/constants/index.ts";
 import type { TaskFields } from "../../../../../src/common/base/task/fields.ts";
 import { encodeMetadata } from "../../../../../src/common/base/task/metadata.ts";
 import { taskState } from "../../../../../src/engine/queue/state/block.ts";
-import { type ModelBlock, type ModelQueue, type ModelTask, recordBytesOf } from "./task.ts";
+import { keyOf, type ModelBlock, type ModelQueue, type ModelTask, recordBytesOf } from "./task.ts";
 
 export class ModelOpenBlocks {
-  /** By queue and priority. `lastOrder` is that of the last task to become ready there, if it is the block's. */
-  private readonly lists = new Map<string, { readonly block: ModelBlock; lastOrder: number }>();
+  /** By queue and priority. `last` is the newest `placeOf` there, if it is the block's. */
+  private readonly lists = new Map<string, { readonly block: ModelBlock; last: string }>();
   private since = 0;
   private bytes = 0;
 
@@ -31,28 +31,32 @@ export class ModelOpenBlocks {
     const { lists } = this;
     const name = `${block.queue.id} ${block.priority}`;
     if (lists.size === 0) [this.since, this.bytes] = [block.createdAt, 0];
-    if (lists.size < constants.openBlocks || lists.has(name))
-      lists.set(name, { block, lastOrder: 0 });
+    if (lists.size < constants.openBlocks || lists.has(name)) lists.set(name, { block, last: "" });
   }
 
-  /** Returns the `order` of the block's tasks at the end of its list; 0 = there are none. */
-  lastOrderOf(block: ModelBlock): number {
+  /** Returns one of the block's tasks at the end of its list, which those of its key may join. */
+  lastOf(block: ModelBlock): ModelTask | undefined {
     const list = this.lists.get(`${block.queue.id} ${block.priority}`);
-    const isLast = ({ state, order, priority }: ModelTask) =>
-      state === taskState.ready && order === list?.lastOrder && priority === block.priority;
-    return block.tasks.find(isLast)?.order ?? 0;
+    return block.tasks.find(
+      (task) => task.priority === block.priority && placeOf(task) === list?.last,
+    );
   }
 
   /** Called for each task that may have become ready. */
-  enqueued({ block, state, priority, order }: ModelTask): void {
+  enqueued(task: ModelTask): void {
+    const { block, priority } = task;
     const list = this.lists.get(`${block.queue.id} ${priority}`);
-    if (list && state === taskState.ready) list.lastOrder = list.block === block ? order : 0;
+    const place = placeOf(task);
+    if (!list || place === null) return;
+    const isWith = (other: ModelTask) =>
+      other !== task && other.priority === priority && placeOf(other) === place;
+    if (!block.tasks.some(isWith)) list.last = list.block === block ? place : "";
   }
 
   /** Called before a task regains its former `order`. New tasks do not join one that all had left. */
-  returning({ block, formerOrder }: ModelTask): void {
+  returning({ block }: ModelTask): void {
     const list = this.lists.get(`${block.queue.id} ${block.priority}`);
-    if (list?.lastOrder === formerOrder) list.lastOrder = this.lastOrderOf(block);
+    if (list?.block === block && !this.lastOf(block)) list.last = "";
   }
 
   /** Counts a group of keyed tasks, by the sizes of their records. */
@@ -60,6 +64,11 @@ export class ModelOpenBlocks {
     for (const size of sizes) this.bytes += size + 160;
     if (this.bytes >= constants.checkpointBytes) this.lists.clear();
   }
+}
+
+/** Equal for the ready tasks of a key that became ready together; null in other states. */
+function placeOf(task: ModelTask): string | null {
+  return task.state === taskState.ready ? `${task.order} ${keyOf(task)}` : null;
 }
 
 export function hasRoom(block: ModelBlock, size: number): boolean {

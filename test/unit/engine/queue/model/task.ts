@@ -84,6 +84,11 @@ export interface ModelBlock {
   eraseAt: number;
 }
 
+/** Returns a task's fairness key; "" = none. */
+export function keyOf({ spec }: Pick<ModelTask, "spec">): string {
+  return spec.fairnessKey ?? "";
+}
+
 export function sizeOf(spec: TaskSpec): number {
   return spec.size ?? recordsOf([spec]).length;
 }
@@ -311,7 +316,7 @@ export function leaseTasks(
   // The tasks of one group are adjacent in the result.
   const groups = new Map<string, ModelTask[]>();
   for (const task of taken) {
-    const name = `${task.order} ${task.priority}`;
+    const name = `${task.order} ${task.priority} ${keyOf(task)}`;
     groups.set(name, [...(groups.get(name) ?? []), task]);
   }
   return [...groups.values()].flat().map((task) => {
