@@ -7,7 +7,7 @@ import type { Registry } from "../registry.ts";
 import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
 import {
-  dryRun,
+  dryRunOption,
   type PlacementFlags,
   placedNodesTable,
   printPlacement,
@@ -42,7 +42,7 @@ export function registerMembers({ program, act }: Registry): void {
     .requiredOption("--raft <address>", "host:port of its node-to-node listener")
     .option("--public-http <url>", "URL advertised to HTTP clients")
     .option("--public-grpc <address>", "address advertised to gRPC clients")
-    .option(...dryRun)
+    .option(...dryRunOption)
     .option("--zone <zone>", "zone of the node, for --dry-run")
     .action(act(runMemberAdd));
   member
@@ -54,7 +54,7 @@ export function registerMembers({ program, act }: Registry): void {
     .command("drain <id>")
     .description("move the replicas off a node, which stays a member")
     .option("--cancel", "let the node take replicas again; also cancels an unfinished removal")
-    .option(...dryRun)
+    .option(...dryRunOption)
     .option(...wait)
     .option(...noWait)
     .action(act(runMemberDrain));
@@ -62,7 +62,7 @@ export function registerMembers({ program, act }: Registry): void {
     .command("remove <id>")
     .description("move the replicas off a node, and remove it from the cluster")
     .option("-y, --yes", "confirm the removal")
-    .option(...dryRun)
+    .option(...dryRunOption)
     .option(...wait)
     .option(...noWait)
     .action(act(runMemberRemove));

@@ -21,7 +21,7 @@ export interface PlacementFlags {
 const pollMs = 500;
 const waitSecondsMax = 7 * 86_400;
 
-export const dryRun = [
+export const dryRunOption = [
   "--dry-run",
   "print the moves that this would cause, and change nothing",
 ] as const;
@@ -57,7 +57,7 @@ export function registerPlacement({ program, act }: Registry): void {
     .description("change the number of replicas per shard while the cluster serves")
     .requiredOption("--replicas <n>", "1, 3, 5, or all: every node holds every shard")
     .option("-y, --yes", "confirm a change that lowers the fault tolerance")
-    .option(...dryRun)
+    .option(...dryRunOption)
     .action(act(runPlacementSet));
   group
     .command("pause")

@@ -1,33 +1,5 @@
-/** The problems that a node can report while it is still serving. */
-export type HealthWarningKind =
-  | "little_space"
-  | "low_memory"
-  | "connection_limit"
-  | "slow_disk"
-  | "slow_node"
-  | "unreachable_node"
-  | "wrong_clock"
-  | "foreign_cluster"
-  | "clock_set_back"
-  | "hung_worker"
-  | "blocked_keys"
-  | "misplaced_keys"
-  | "misplaced_tasks"
-  | "lost_leases"
-  | "missing_limit"
-  | "failing_webhooks"
-  | "late_schedule"
-  | "blocked_schedule"
-  | "undelivered_settings"
-  | "full_pool"
-  | "expiring_certificate"
-  | "unreachable_issuer"
-  | "under_replicated"
-  | "dead_node"
-  | "stuck_move"
-  | "zone_majority";
-
-const queueKinds: readonly HealthWarningKind[] = [
+/** The kinds of warning that name a tenant's queue or pool. */
+const queueKinds = [
   "hung_worker",
   "blocked_keys",
   "misplaced_keys",
@@ -38,14 +10,37 @@ const queueKinds: readonly HealthWarningKind[] = [
   "late_schedule",
   "full_pool",
   "blocked_schedule",
-];
+] as const;
+
+export const healthWarningKinds = [
+  "little_space",
+  "low_memory",
+  "connection_limit",
+  "slow_disk",
+  "slow_node",
+  "unreachable_node",
+  "wrong_clock",
+  "foreign_cluster",
+  "clock_set_back",
+  ...queueKinds,
+  "undelivered_settings",
+  "expiring_certificate",
+  "unreachable_issuer",
+  "under_replicated",
+  "dead_node",
+  "stuck_move",
+  "zone_majority",
+] as const;
+
+/** The problems that a node can report while it is still serving. */
+export type HealthWarningKind = (typeof healthWarningKinds)[number];
 
 /**
  * Returns whether the warning names a tenant's queue or pool, and so is shown only to callers with
  * access to it.
  */
 export function isQueueWarning({ kind }: HealthWarning): boolean {
-  return queueKinds.includes(kind);
+  return queueKinds.some((one) => one === kind);
 }
 
 /**

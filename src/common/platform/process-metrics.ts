@@ -10,17 +10,7 @@ import { monitorEventLoopDelay } from "node:perf_hooks";
 import type { GaugeSample, Metrics } from "../base/effects.ts";
 import { cpuMs } from "./system.ts";
 
-/** Event-loop delay since the last `reset`, in ms. */
-export interface LoopDelay {
-  readonly meanMs: number;
-  readonly p99Ms: number;
-  readonly maxMs: number;
-}
-
 export interface ProcessMetrics {
-  loopDelay(): LoopDelay;
-  /** Starts the next period of loopDelay. */
-  resetLoopDelay(): void;
   /** Stops measuring. */
   close(): void;
 }
@@ -81,22 +71,14 @@ function startedMonitor(): ReturnType<typeof monitorEventLoopDelay> {
 /** Registers the process's metrics and starts measuring the event loop. */
 export function startProcessMetrics(metrics: Metrics): ProcessMetrics {
   const watch = new LoopMonitor();
-  const loopDelay = (): LoopDelay => ({
-    meanMs: excessMs(watch.delays.mean),
-    p99Ms: excessMs(watch.delays.percentile(99)),
-    maxMs: excessMs(watch.delays.max),
-  });
   metrics.gaugeFrom(
     "quorumq_event_loop_delay_seconds",
     "Event-loop delay in the current period",
-    () => {
-      const { meanMs, p99Ms, maxMs } = loopDelay();
-      return [
-        { value: meanMs / 1000, labels: { stat: "mean" } },
-        { value: p99Ms / 1000, labels: { stat: "p99" } },
-        { value: maxMs / 1000, labels: { stat: "max" } },
-      ];
-    },
+    () => [
+      { value: excessSeconds(watch.delays.mean), labels: { stat: "mean" } },
+      { value: excessSeconds(watch.delays.percentile(99)), labels: { stat: "p99" } },
+      { value: excessSeconds(watch.delays.max), labels: { stat: "max" } },
+    ],
   );
   metrics.gaugeFrom(
     "quorumq_process_resident_bytes",
@@ -118,16 +100,12 @@ export function startProcessMetrics(metrics: Metrics): ProcessMetrics {
   metrics.gaugeFrom("quorumq_process_heap_bytes", "JavaScript heap in use", () => [
     { value: process.memoryUsage().heapUsed },
   ]);
-  return {
-    loopDelay,
-    resetLoopDelay: () => watch.delays.reset(),
-    close: () => watch.close(),
-  };
+  return watch;
 }
 
 /** Subtracts the monitor's own 1 ms interval. Its values are NaN before the first sample. */
-function excessMs(nanoseconds: number): number {
-  return Number.isFinite(nanoseconds) ? Math.max(nanoseconds / 1e6 - 1, 0) : 0;
+function excessSeconds(nanoseconds: number): number {
+  return Number.isFinite(nanoseconds) ? Math.max(nanoseconds / 1e6 - 1, 0) / 1000 : 0;
 }
 
 function memorySamples(memory: ResidentMemory): GaugeSample[] {

@@ -1,22 +1,18 @@
 /** Metrics of the store, the shards and the router. See src/docs/reference/metrics.md. */
 
 import type { Metrics } from "../../common/base/effects.ts";
-import type { HealthWarning } from "../../common/base/health-warning.ts";
 import type { TaskTracer } from "../../common/base/task-tracer.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { FilterMetrics } from "../../engine/storage/filtered-kv.ts";
-import type { FreeSpace } from "../../engine/storage/free-space.ts";
 import type { GroupCommitMetrics } from "../../engine/storage/group-commit.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
 import type { GrpcServer } from "../edge/grpc/server.ts";
-import type { HealthCheck } from "../router/periodic-job.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import type { RouterMetrics } from "../router/router-metrics.ts";
 import type { ShardRouter } from "../router/shard-router.ts";
 import { TaskTraces } from "../router/task-traces.ts";
 import { HealthMonitor, type HealthMonitorDeps, syncMetric } from "./health-monitor.ts";
 import { findFullPools, registerPoolMetrics } from "./pool-monitor.ts";
-import { startQueueMetrics } from "./queue-metrics.ts";
 
 /** From 100 µs to 10 s. */
 export const secondsBuckets = [
@@ -77,59 +73,39 @@ export function registerNodeInfo(metrics: Metrics, node: string, version: string
   metrics.gauge("quorumq_node_info", "Name and version of the node", { node, version }).set(1);
 }
 
-export interface ShardSampler {
-  readonly warnings: readonly HealthWarning[];
-  addCheck(check: HealthCheck): void;
-  addViolationCheck(check: () => readonly HealthWarning[]): void;
-  space(space: FreeSpace): void;
-  stop(): void;
-}
-
-/** Registers gauges that read the shards at each scrape. */
+/** Registers gauges that read the shards at each scrape, and starts the health checks. */
 export function startShardMetrics(
   effects: NodeEffects,
   router: ShardRouter,
-  node: Pick<
-    HealthMonitorDeps,
-    "nodeId" | "peers" | "foreignClusters" | "unreachable" | "lowMemory"
-  >,
-): ShardSampler {
+  node: Omit<HealthMonitorDeps, "effects" | "shards" | "queryClock">,
+): HealthMonitor {
   const { metrics } = effects;
   const shards = () => router.routes.replicas();
-  const queues = startQueueMetrics(effects, shards);
   gaugePerShard(metrics, shards);
   const queryClock: HealthMonitorDeps["queryClock"] = (to, onResponse) =>
     router.routes.callNode(to, rpcKinds.clock, onResponse);
-  let free: FreeSpace | null = null;
-  const monitor = new HealthMonitor({ ...node, effects, shards, queryClock, space: () => free });
+  const monitor = new HealthMonitor({ ...node, effects, shards, queryClock });
   const { pools } = router.routes.registry;
   registerPoolMetrics(effects, router.admission.pools, pools);
   monitor.addCheck(() => findFullPools(router.admission.pools, pools));
   metrics.gaugeFrom("quorumq_waiting_claims", "Claims waiting for tasks on this node", () => [
     { value: router.waitingClaims },
   ]);
-  metrics.gaugeFrom("quorumq_disk_free_bytes", "Free bytes of the data directory's disk", () =>
-    free ? [{ value: free.freeBytes }] : [],
+  const ofDisk = (name: "freeBytes" | "reserveBytes") => () => {
+    const space = node.space();
+    return space ? [{ value: space[name] }] : [];
+  };
+  metrics.gaugeFrom(
+    "quorumq_disk_free_bytes",
+    "Free bytes of the data directory's disk",
+    ofDisk("freeBytes"),
   );
   metrics.gaugeFrom(
     "quorumq_disk_reserve_bytes",
     "Free bytes below which creates are rejected",
-    () => (free ? [{ value: free.reserveBytes }] : []),
+    ofDisk("reserveBytes"),
   );
-  return {
-    get warnings() {
-      return monitor.warnings;
-    },
-    addCheck: (check) => monitor.addCheck(check),
-    addViolationCheck: (check) => monitor.addViolationCheck(check),
-    space: (space) => {
-      free = space;
-    },
-    stop: () => {
-      monitor.stop();
-      queues.stop();
-    },
-  };
+  return monitor;
 }
 
 function gaugePerShard(metrics: Metrics, shards: () => readonly Shard[]): void {

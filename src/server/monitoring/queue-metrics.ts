@@ -5,6 +5,7 @@
 
 import { constants } from "../../common/base/constants/index.ts";
 import type { GaugeSample } from "../../common/base/effects.ts";
+import { finishSlices } from "../../common/base/fair-scheduler.ts";
 import { TopQueues } from "../../common/base/top-queues.ts";
 import { interleaveTenants } from "../../engine/queue/pools.ts";
 import { oldestReadyInMemory, type QueueState } from "../../engine/shard/queries/queue-counts.ts";
@@ -158,11 +159,8 @@ class QueueSampler {
       const isLarge = last.chosen.length + last.omitted > queuesMax;
       if (atMs - last.atMs <= (isLarge ? 3 * ageSampleMs : cacheMs)) return last;
     }
-    const steps = this.steps();
-    let step = steps.next();
-    while (step.done !== true) step = steps.next();
-    this.last = step.value;
-    return step.value;
+    this.last = finishSlices(this.steps());
+    return this.last;
   }
 
   private async scanIncrementally(): Promise<Scan> {

@@ -38,7 +38,7 @@ import {
   shardPath,
 } from "../../engine/storage/store-directory.ts";
 import type { PeerState } from "../../engine/transport/transport.ts";
-import { type Authenticator, createAuthenticator } from "../auth/authenticator.ts";
+import { Authenticator } from "../auth/authenticator.ts";
 import { createNetwork } from "../cluster/create-network.ts";
 import { standaloneLevels } from "../cluster/feature-levels.ts";
 import { expectedIdentityOf, nodeIdOf, shardCountOf } from "../cluster/hash-layout.ts";
@@ -64,15 +64,16 @@ import {
   summarizeBudget,
 } from "../monitoring/budget-metrics.ts";
 import { startDiskMonitor } from "../monitoring/disk-monitor.ts";
+import type { HealthMonitor } from "../monitoring/health-monitor.ts";
 import { findExpiringCertificate, mergeWarnings } from "../monitoring/health-warnings.ts";
 import { MemoryMonitor } from "../monitoring/memory-monitor.ts";
 import {
   createRouterMetrics,
   registerNodeInfo,
   registerStreamMetrics,
-  type ShardSampler,
   startShardMetrics,
 } from "../monitoring/node-metrics.ts";
+import { startQueueMetrics } from "../monitoring/queue-metrics.ts";
 import { ShardCopies } from "../ops/backup/shard-copies.ts";
 import { recordRelease, withRelease } from "../ops/release-file.ts";
 import type { Admin } from "../router/admin/admin.ts";
@@ -134,7 +135,8 @@ export class QueueNode implements ManagedNode {
   private httpEdge: HttpListeners | null = null;
   private grpc: GrpcServer | null = null;
   private processMetrics: ProcessMetrics | null = null;
-  private sampler: ShardSampler | null = null;
+  private health: HealthMonitor | null = null;
+  private queueSampler: { stop(): void } | null = null;
   private jobs: readonly Job[] = [];
   private scrub: Scrub | null = null;
   private network: Network | null = null;
@@ -205,7 +207,7 @@ export class QueueNode implements ManagedNode {
     const { config, effects, files, engine } = this;
     const { logger, clock, timers } = effects;
     const startedMs = clock.monotonicMs();
-    this.authenticator = createAuthenticator({
+    this.authenticator = new Authenticator({
       ...loadCredentials(config, effects.configFiles),
       keys: { clock, logger, readJson: createJsonReader(createOutbound(timers)), readJsonFile },
       open: isLoopbackOnly(config) || config.insecure,
@@ -246,7 +248,9 @@ export class QueueNode implements ManagedNode {
     const unreachable = () => this.network?.cluster.unreachableMembers() ?? [];
     const lowMemory = () => this.memory?.warnings ?? [];
     const node = { nodeId: this.nodeId, peers, foreignClusters, unreachable, lowMemory };
-    this.sampler = startShardMetrics(effects, this.router, node);
+    const { routes } = this.router;
+    this.queueSampler = startQueueMetrics(effects, () => routes.replicas());
+    this.health = startShardMetrics(effects, this.router, { ...node, space: () => this.disk });
     this.watchSpace();
     this.watchMemory(this.router);
     this.scrub = startScrub(
@@ -408,7 +412,6 @@ export class QueueNode implements ManagedNode {
       ...effects,
       sample: () => {
         this.disk = sampleFreeSpace(files, config.storage.path);
-        this.sampler?.space(this.disk);
         return this.disk;
       },
       isImpaired: () => this.leaderHealth?.isHealthy === false,
@@ -459,7 +462,7 @@ export class QueueNode implements ManagedNode {
     const context = { ...base, router, admin: ports.admin, shards: new ShardClient(router) };
     for (const feature of features) feature.registerMetrics?.(context);
     const warnings = () =>
-      mergeWarnings([this.sampler ?? { warnings: [] }, ...this.otherStatuses()]);
+      mergeWarnings([this.health ?? { warnings: [] }, ...this.otherStatuses()]);
     const rates = createRateLimiter(config, effects, router);
     if (part) this.peerHandlers.set(rpcKinds.rates, shareRates(rates, part.link, router, timers));
     const common = {
@@ -532,8 +535,8 @@ export class QueueNode implements ManagedNode {
       () => this.authenticator?.checkHealth() ?? [],
       () => (tls ? findExpiringCertificate(nodeId, tls.validity, clock.wallMs()) : []),
     ];
-    for (const check of checks) this.sampler?.addCheck(check);
-    this.sampler?.addViolationCheck(() =>
+    for (const check of checks) this.health?.addCheck(check);
+    this.health?.addViolationCheck(() =>
       features.flatMap((feature) => feature.findViolations?.(context) ?? []),
     );
   }
@@ -603,7 +606,14 @@ export class QueueNode implements ManagedNode {
     await this.directory?.release();
     for (const job of this.jobs) if (job.runsDuringDrain) await job.stop();
     this.processMetrics?.close();
-    for (const role of [this.sampler, this.history, this.scrub, this.tls, this.memory])
+    for (const role of [
+      this.health,
+      this.queueSampler,
+      this.history,
+      this.scrub,
+      this.tls,
+      this.memory,
+    ])
       role?.stop();
   }
 

@@ -1,6 +1,7 @@
 /** Schemas for the cluster: membership, Raft status, health and the overview. */
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
+import { healthWarningKinds } from "../../base/health-warning.ts";
 import { apiField, namedObject, naming, strictObject } from "./common.ts";
 import { taskCountFields } from "./queues.ts";
 
@@ -80,7 +81,7 @@ export const raftStatusSchema = namedObject("RaftStatus", {
   groups: list(raftGroupSchema, "One Raft group per shard"),
 });
 
-export const clusterNodeSchema = namedObject("ClusterNode", {
+const clusterNodeSchema = namedObject("ClusterNode", {
   id: string("ID of the node"),
   isLeader: leadsAnyShard,
   address: string("host:port for other nodes, or empty"),
@@ -136,37 +137,7 @@ export const healthSchema = namedObject("Health", {
   ),
   warnings: list(
     namedObject("HealthWarning", {
-      kind: oneOf(
-        [
-          "little_space",
-          "low_memory",
-          "connection_limit",
-          "slow_disk",
-          "slow_node",
-          "unreachable_node",
-          "wrong_clock",
-          "foreign_cluster",
-          "clock_set_back",
-          "hung_worker",
-          "blocked_keys",
-          "misplaced_keys",
-          "misplaced_tasks",
-          "lost_leases",
-          "missing_limit",
-          "failing_webhooks",
-          "late_schedule",
-          "full_pool",
-          "blocked_schedule",
-          "undelivered_settings",
-          "expiring_certificate",
-          "unreachable_issuer",
-          "under_replicated",
-          "dead_node",
-          "stuck_move",
-          "zone_majority",
-        ],
-        "Type of the warning",
-      ),
+      kind: oneOf(healthWarningKinds, "Type of the warning"),
       about: string("The affected node, or tenant/queue"),
       text: string("Description of the problem, with the recommended action"),
     }),

@@ -94,12 +94,10 @@ test("process metrics are rendered, and a blocked event loop shows in them", asy
   const started = performance.now();
   while (performance.now() - started < 60);
   await turn();
-  assert.ok(measured.loopDelay().maxMs >= 40, `max ${measured.loopDelay().maxMs}`);
   const text = await metrics.render();
-  assert.match(text, /^quorumq_event_loop_delay_seconds\{stat="max"\} 0\.\d+/mu);
+  const longest = /^quorumq_event_loop_delay_seconds\{stat="max"\} (.+)$/mu.exec(text)?.[1];
+  assert.ok(Number(longest) >= 0.04, `max ${longest}`);
   assert.match(text, /^quorumq_process_resident_bytes\{kind="anonymous"\} [1-9]/mu);
   assert.match(text, /^quorumq_process_cpu_seconds\{mode="user"\} /mu);
-  measured.resetLoopDelay();
-  assert.ok(measured.loopDelay().maxMs < 40);
   measured.close();
 });
