@@ -46,5 +46,7 @@ export function figuresOf(periods: readonly Period[]): Record<string, number> {
   }
   const mean = (some: readonly Period[]) =>
     some.reduce((sum, { rate }) => sum + rate, 0) / some.length;
-  return { "first minute": mean(periods.slice(0, 6)), "last minute": mean(periods.slice(-6)) };
+  const minute = (number: number) => mean(periods.slice(0, 6 * number).slice(-6));
+  const fifth = periods.length >= 30 && { "fifth minute": minute(5) };
+  return { "first minute": minute(1), ...fifth, "last minute": mean(periods.slice(-6)) };
 }

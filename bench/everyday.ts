@@ -29,6 +29,7 @@ const { values, positionals } = parseArgs({
     shards: { type: "string", default: "1" },
     scale: { type: "string", default: "1" },
     seconds: { type: "string", default: "300" },
+    "others-seconds": { type: "string" },
     retention: { type: "string", default: "86400" },
     data: { type: "string", default: "/var/tmp" },
     profile: { type: "string" },
@@ -116,12 +117,14 @@ for (const [name, shape] of names.map((name) => [name, pick<Shape>(shapes, name)
   const runs: Record<string, Period[][]> = {};
   const load = {
     shape: { ...shape, tasks: Math.ceil(shape.tasks * Number(values.scale)) },
-    seconds: shape.tasks === 0 ? Number(values.seconds) : 0,
     retentionSeconds: Number(values.retention),
   };
   for (let round = 0; round < Number(values.rounds); round++) {
     for (const candidate of candidates) {
-      runs[candidate.name] = [...(runs[candidate.name] ?? []), await measure(candidate, load)];
+      const given = (candidate !== candidates[0] && values["others-seconds"]) || values.seconds;
+      const seconds = shape.tasks === 0 ? Number(given) : 0;
+      const periods = await measure(candidate, { ...load, seconds });
+      runs[candidate.name] = [...(runs[candidate.name] ?? []), periods];
     }
   }
   printSummary(shape.title, runs);
