@@ -5,12 +5,14 @@
  * Handlers are timed per claim, not per task. They count as short if the first slot is free again
  * within a few round trips, and at least half of the slots are by the time the next response arrives.
  */
-import { constants } from "../../../common/base/constants/index.ts";
+import { constants, KiB } from "../../../common/base/constants/index.ts";
 
 /** Beyond this many round trips between a response and the next claim, little is left to gain. */
 const roundTripsMax = 4;
 /** Leaves a wide margin to the time after which prefetched tasks are released. */
 const busyMsMax = constants.clientPrefetchMs / 4;
+/** Larger payloads take longer to parse than to claim, and holding them costs garbage collections. */
+const payloadBytesMax = 32 * KiB;
 
 export class PrefetchPolicy {
   private readonly concurrency: number;
@@ -34,7 +36,7 @@ export class PrefetchPolicy {
     this.requestedMs = nowMs;
     const busyMs = nowMs - this.deliveredMs;
     if (busyMs >= Math.min(roundTripsMax * this.roundTripMs, busyMsMax)) this.reset();
-    if (this.claimsLeft > 0) return 0;
+    if (this.claimsLeft > 0 || this.bytes > this.tasks * payloadBytesMax) return 0;
     const fitting = (constants.clientPrefetchBytes * this.tasks) / Math.max(1, this.bytes);
     return Math.min(this.idleSlots, Math.floor(fitting));
   }
