@@ -387,6 +387,7 @@ class RawProducerStream implements ProducerStream {
   }
 
   private lost(): void {
+    this.shardCount = undefined;
     this.stopRetryTimer();
     this.messages.clear();
     for (const frame of this.frames.values()) {

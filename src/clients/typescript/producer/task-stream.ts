@@ -32,7 +32,7 @@ export interface TaskStreamEvents
 export interface TaskStream {
   /** Whether the window has capacity for another frame. */
   readonly hasCapacity: boolean;
-  /** The number of shards. Until it is known, tasks with different fairness keys share no run id. */
+  /** The number of shards, while connected. Without it, different fairness keys share no run id. */
   readonly shardCount?: number | undefined;
   /** The addresses that are currently failing and their reasons, or "" if there are none. */
   readonly lastError: string;

@@ -7,6 +7,7 @@ import {
   createClient,
   QuorumQError,
 } from "../../../../src/clients/typescript/index.ts";
+import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
 import { shardOfTaskId } from "../../../../src/common/base/task/id.ts";
 import { FakeServer } from "./fake-server.ts";
 import { ManualEffects } from "./manual-effects.ts";
@@ -472,6 +473,22 @@ test("tasks of different keys share a run id if their keys have the same home sh
     keys.map((fairnessKey) => producer.tasks.enqueue("q", 1, { fairnessKey })),
   );
   assert.equal(new Set(tasks.map(({ id }) => id.slice(0, -4))).size, 4);
+});
+
+test("keys that are enqueued while disconnected do not rely on the last number of shards", async () => {
+  const producer = await connectFirst();
+  const lost = new Promise((resolve) => producer.once("disconnected", resolve));
+  server.shards = 4;
+  server.reset();
+  await lost;
+  const keys = [..."abcdefgh"];
+  const tasks = await Promise.all(
+    keys.map((fairnessKey) => producer.tasks.enqueue("q", 1, { fairnessKey })),
+  );
+  assert.deepEqual(
+    tasks.map(({ id }) => shardOfTaskId(Buffer.from(id.replaceAll("-", ""), "hex"), 0, 4)),
+    keys.map((key) => homeShardOfKey(key, 4)),
+  );
 });
 
 test("a shared message has the tasks of one shard", async () => {
