@@ -186,16 +186,8 @@ export function bytesOfGroup({ queue, key, rules, records, ownerIds }: CreateGro
 
 function encodeCreate(out: ByteWriter, { tenant, groups }: CreateCommand): void {
   out.latin1(tenant);
-  for (const {
-    queue,
-    priority,
-    isRepeatable,
-    count,
-    key,
-    rules = null,
-    records,
-    ownerIds,
-  } of groups) {
+  for (const group of groups) {
+    const { queue, priority, isRepeatable, count, key, rules = null, records, ownerIds } = group;
     out.latin1(queue);
     out.u8(priority);
     out.u8((isRepeatable ? groupFlags.isRepeatable : 0) | (ownerIds ? groupFlags.hasOwnerIds : 0));

@@ -505,10 +505,9 @@ export class Transition {
     if (--block.live === 0 && !isIndexedByCreation(block)) block.queue.addUnindexed(-1);
     this.hasRemoved = true;
     if (block.ids !== null) state.ids.remove(block, offset);
-    if (block.ownerIds !== null) state.blockBytes += block.setOwnerId(offset, "");
     dropHistory(state, block, offset);
     state.setResult(block, offset, 0);
-    block.clear(offset);
+    state.blockBytes += block.clear(offset);
   }
 
   /** Records that tasks in the state `of` enter (change > 0) or leave the index row of `dueMs`. */

@@ -142,7 +142,9 @@ export const linkTaskBody = strictObject({
   ),
 });
 
-export const taskIdField = apiField.uuid("Task ID: UUID version 7, or 8 with an idempotency key");
+export const taskIdField = apiField.uuid(
+  "Task ID: UUID version 7, or 8 with an idempotency key, unique key or external ID",
+);
 
 export const failureReasonField = apiField.oneOf(
   failureReasons,

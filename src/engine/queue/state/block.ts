@@ -318,10 +318,11 @@ export class TaskBlock {
     return bytes;
   }
 
-  /** Clears the columns of a task that is removed. */
-  clear(offset: number): void {
+  /** Clears the columns and keys of a task that is removed. Returns the change of `memoryBytes`. */
+  clear(offset: number): number {
     for (let c = 0; c < this.width; c++) this.set(c, offset, 0);
     if (this.fairnessKeys?.[offset]) this.fairnessKeys[offset] = "";
+    return this.ownerIds === null ? 0 : this.setOwnerId(offset, "");
   }
 
   /** Returns whether a worker has started the task since it was created or retried. */

@@ -105,12 +105,16 @@ function holderKeyOf({ queue, rules, ownerIds }: TaskBlock, offset: number): str
   return holderKey(queue.tenant.name, queue.name, ownerIds?.[offset] as string);
 }
 
-/** Returns the task that a holder's row points to; null if there is no such row or task. */
+/**
+ * Returns the task that a holder's row points to; null if there is no such row or task. After `recover`
+ * has salvaged an older row of an open block, another key's task may have taken the place.
+ */
 function readHolder(store: StoreReader, rowKey: string): Holder | null {
   const row = store.row(rowKey);
   const holder = row && decodeHolder(row);
   const block = holder && store.block(holder.blockKey);
-  return holder && hasTask(block, holder.offset) ? { ...holder, block } : null;
+  if (!holder || !hasTask(block, holder.offset)) return null;
+  return holderKeyOf(block, holder.offset) === rowKey ? { ...holder, block } : null;
 }
 
 function writeHolder(

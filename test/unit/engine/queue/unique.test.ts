@@ -211,3 +211,19 @@ test("unique tasks agree with the model", async () => {
     });
   }
 });
+
+test("a holder's row that leads to another key's task, as after recover, holds nothing", async () => {
+  const engine = new Engine({ readAhead: { dueRows: 4, readyRows: 4 }, evictBytes: 0 });
+  const create = async (key: string) => {
+    const task = { payload: "{}", max: 3, delayMs: 0, runAtMs: 0 };
+    const rule = { key, ...(rules[0] as Omit<UniqueRule, "key">) };
+    const [outcome] = await engine.run(1_000, [
+      { kind: "createUnique", key: null, tenant, queue, priority: 0, task, rules: null, rule },
+    ]);
+    return outcome?.kind === "unique" && outcome.outcome;
+  };
+  await create("a");
+  const rowKey = (key: string) => `u${tenant}\0${queue}\0${key}`;
+  engine.state.overlay.replace(rowKey("b"), engine.state.requireRow(rowKey("a")));
+  deepEqual([await create("b"), await create("a")], ["created", "kept"]);
+});
