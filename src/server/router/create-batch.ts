@@ -321,19 +321,15 @@ export class CreateBatchBuilder implements CreateBatch {
   ): Group {
     this.hasIds = true;
     this.idempotent ??= new Map();
-    let create = this.idempotent.get(idempotencyKey);
+    const first = this.idempotent.get(idempotencyKey);
+    const create = first ?? this.idempotentCreate(task.queue, idempotencyKey);
     // The first request with an idempotency key creates the task, so a later one must not overtake it.
-    if (create) this.open = null;
-    else {
-      create = this.idempotentCreate(task.queue, idempotencyKey);
-      this.idempotent.set(idempotencyKey, create);
-    }
-    const group = this.openGroup(
-      task,
-      rules,
-      bytes,
-      shardOfTaskId(create.id, 0, this.deps.shardCount),
-    );
+    if (first) this.open = null;
+    else this.idempotent.set(idempotencyKey, create);
+    const shard = shardOfTaskId(create.id, 0, this.deps.shardCount);
+    const group = this.openGroup(task, rules, bytes, shard);
+    // With another fairness key, a repeat may be outside its home shard, which refuses its whole group.
+    if (first && first.key !== this.lastKey) this.open = null;
     if (group.idempotent) group.idempotent.push(create);
     else group.idempotent = [create];
     return group;
@@ -453,8 +449,9 @@ export class CreateBatchBuilder implements CreateBatch {
         sent < groups.length && sent < last && tasks < sliceTasks;
         sent++
       ) {
-        if (groups[sent]?.idempotent) this.splitAtMovedTask(sent);
-        else if (runId === null && groups[sent]?.runId === null) this.splitDraft(sent);
+        const whole = groups[sent] as Group;
+        if (whole.idempotent) this.splitAtMovedTask(sent);
+        else if (!runId && !whole.runId && !whole.ownerIds) this.splitDraft(sent);
         const group = groups[sent] as Group;
         if (bytes > 0 && bytes + group.writer.length > sliceBytes) break;
         bytes += group.writer.length;
@@ -508,7 +505,6 @@ export class CreateBatchBuilder implements CreateBatch {
     const free = deps.admission.freeTasks(tenant);
     if (free === Number.POSITIVE_INFINITY || free <= 0) return;
     const group = groups[index] as Group;
-    if (group.ownerIds) return;
     // Every shard stores the settings.
     const state = deps.routes.any()?.state;
     const count = Math.ceil(free / (state ? fanOutOf(state, { tenant, queue: group.queue }) : 1));

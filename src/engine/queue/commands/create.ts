@@ -345,7 +345,8 @@ function keyedAppender(
     return new Appender(state, group, block, from, how, readySeq);
   }
   const capacity = Math.min(count, constants.keyedBlockTasks);
-  block = emptyBlock(state, group, newBlockKey(state, 8), capacity, isRepeatable);
+  const rest = { ...group, records: group.records.subarray(from) };
+  block = emptyBlock(state, rest, newBlockKey(state, 8), capacity, isRepeatable);
   // An owner sweeps its blocks in order, and would miss a task that joins one that it has passed.
   if (mayShare && (!block.rules?.owner || block.ownerIds))
     openBlocks.open(queue, priority, block.key, state.counters.timeMs);
@@ -365,7 +366,7 @@ function queueOf(state: State, { tenant, queue }: NewTasks): Queue {
   return state.findQueue(tenant, queue) ?? state.addQueue(tenant, queue);
 }
 
-/** Adds a block without tasks. The caller must append some. */
+/** Adds a block without tasks. The caller must append the first of `tasks`. */
 function emptyBlock(
   state: State,
   tasks: NewTasks,
@@ -375,7 +376,7 @@ function emptyBlock(
 ): TaskBlock {
   const queue = queueOf(state, tasks);
   const rules = tasks.rules ? readRules(tasks.rules) : null;
-  const isOrdered = holdsTasks(queue.settings) && fairnessKeysIn(tasks.records).size > 0;
+  const isOrdered = holdsTasks(queue.settings) && fairnessKeysIn(tasks.records, capacity).size > 0;
   const block = new TaskBlock({
     key,
     count: 0,

@@ -68,10 +68,11 @@ export function payloadAt(records: Buffer, offset: number): Buffer {
   return records.subarray(cursor.payloadFrom, cursor.payloadTo);
 }
 
-/** Returns the distinct fairness keys of the tasks that have one. */
-export function fairnessKeysIn(records: Buffer): ReadonlySet<string> {
+/** Returns the distinct fairness keys of the first `count` tasks. */
+export function fairnessKeysIn(records: Buffer, count = 256): ReadonlySet<string> {
   const keys = new Set<string>();
-  for (const cursor = new RecordCursor(records); cursor.at < cursor.end; ) {
+  const cursor = new RecordCursor(records);
+  for (let i = 0; i < count && cursor.at < cursor.end; i++) {
     cursor.next();
     keys.add(cursor.fairnessKey());
   }

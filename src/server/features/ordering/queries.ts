@@ -118,11 +118,13 @@ export const unpositionedTasksQuery: Query<{ refs: readonly TaskRef[] }, TaskRef
 function waitingAt(shard: ShardData, rowKey: string): TaskRef[] {
   const block = blockAt(shard, rowKey);
   const position = readU64(rowKey, rowKey.length - 8);
+  const key = rowKey.slice(orderPrefixes.position.length + 4, -9);
   const refs: TaskRef[] = [];
   for (let offset = 0; block && offset < block.count; offset++) {
     const state = block.get(col.STATE, offset);
     if (state !== taskState.ready && state !== taskState.delayed) continue;
     if (block.getOptional(col.POSITION, offset) !== position) continue;
+    if (block.fairnessKeyOf(offset) !== key) continue;
     const id = block.idOf(offset, shard.state.home).toString("latin1");
     refs.push({ id, blockKey: block.key, offset });
   }

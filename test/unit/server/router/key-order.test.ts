@@ -1,6 +1,7 @@
 /** The shard and the order in which the router stores the tasks of a key, with four shards. */
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { after, before, test } from "node:test";
+import { constants } from "../../../../src/common/base/constants/index.ts";
 import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask, writeTaskId } from "../../../../src/common/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
@@ -9,6 +10,7 @@ import {
   type QueueSettings,
 } from "../../../../src/common/base/task/queue-settings.ts";
 import { existingTasksQuery } from "../../../../src/engine/shard/queries/core-queries.ts";
+import { positionedTasksQuery } from "../../../../src/server/features/ordering/queries.ts";
 import { keyedTaskId } from "../../../../src/server/router/keyed-ids.ts";
 import type { CreateResults, TaskToCreate } from "../../../../src/server/router/router.ts";
 import { openShards, plain, type Shards } from "./shards.ts";
@@ -220,6 +222,51 @@ test("a task joins no block that precedes an earlier task of its key", async () 
       ids.map((id) => formatTaskId(id)),
     );
   }
+});
+
+test("a repeat with another fairness key does not refuse the tasks after it", async () => {
+  await shards.admin.setQueue(tenant, "repeats", { ordered: true });
+  const results = await sendRuns([
+    task("repeats", "a", { idempotencyKey: "repeated" }),
+    task("repeats", otherKey, { idempotencyKey: "repeated" }),
+    task("repeats", "a", { idempotencyKey: "after the repeat" }),
+  ]);
+  deepEqual([...results.codes], [0, 0, 0]);
+});
+
+test("the tasks with positions are listed once, by key, although keys share a block", async () => {
+  await shards.admin.setQueue(tenant, "listed", { ordered: true });
+  const create = (keys: string[]) =>
+    shards.create(
+      tenant,
+      keys.map((key) => task("listed", key)),
+    );
+  const [a1, b1] = [await create(["a"]), await create([sameHome])];
+  const ids = [...a1, ...b1, ...(await create(["a", sameHome]))];
+  const shard = shards.shards[home];
+  const queue = shard?.state.findQueue(tenant, "listed");
+  ok(shard && queue);
+  const { refs } = await shard.reads.query(positionedTasksQuery, { queueId: queue.id, after: "" });
+  deepEqual(
+    refs.map(({ id }) => ids.findIndex((one) => one.toString("latin1") === id)),
+    [0, 2, 1, 3],
+  );
+});
+
+test("only the keys of its own tasks give a block an arrival", async (t) => {
+  const node = await openShards(1);
+  t.after(() => node.close());
+  await node.admin.setQueue(tenant, "q", { ordered: true });
+  const keys = [...new Array<string>(constants.keyedBlockTasks).fill(""), "a"];
+  await node.create(
+    tenant,
+    keys.map((key, i) => task("q", key, { idempotencyKey: `${i}` })),
+  );
+  const blocks = [...(node.shards[0]?.state.blocks.values() ?? [])];
+  deepEqual(
+    blocks.map(({ arrival }) => arrival > 0),
+    [false, true],
+  );
 });
 
 test("a queue must keep the order of keys if its copies or dead letters reach an ordered one", () => {

@@ -8,6 +8,7 @@ import {
   createBlockKeySource,
   writeTaskId,
 } from "../../../../src/common/base/task/id.ts";
+import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import { type UniqueFields, uniqueRuleOf } from "../../../../src/common/base/task/unique.ts";
 import { createRandom } from "../../../../src/common/platform/system.ts";
 import type { CreateResults } from "../../../../src/server/router/router.ts";
@@ -133,4 +134,15 @@ test("a quota admits the unique tasks of a batch one by one", async (t) => {
   const again = await send(node, newRunId(), tasks);
   const expected = outcomes.map((outcome) => (outcome === "created" ? "kept" : "rate_limited"));
   assert.deepEqual(again, { outcomes: expected, ids });
+});
+
+test("unique tasks with different fairness keys stay unique", async (t) => {
+  const node = await start(t);
+  const tasks = [..."abcdefghijkl"].map((key) => ({
+    unique: uniqueRuleOf({ uniqueKey: key }),
+    metadata: encodeMetadata({ fairnessKey: key }),
+  }));
+  const ids = await node.create("t", tasks);
+  assert.deepEqual(await node.create("t", tasks), ids);
+  assert.equal(node.router.admission.usage.tasks("t"), tasks.length);
 });
