@@ -275,13 +275,15 @@ export class WorkerHandler {
       const text = "commands: names of 1..128 of A-Za-z0-9._:-";
       return new QueueError("invalid_argument", text, { field: "commands" });
     }
+    if (ready.reportsStarts && this.pending.size > 0) {
+      const text = "reports_starts: not while another Ready waits, since a Start names no batch";
+      return new QueueError("invalid_argument", text, { field: "reports_starts" });
+    }
     const denial = findReadyDenial(identity, ready);
     if (denial) return denial;
     if (this.pending.size < constants.grpcReadys) return null;
-    return new QueueError(
-      "rate_limited",
-      `over ${constants.grpcReadys} Readys wait on this stream`,
-    );
+    const text = `over ${constants.grpcReadys} Readys wait on this stream`;
+    return new QueueError("rate_limited", text);
   }
 
   private leaseOf({ leaseSeconds, freeSlots, reportsStarts }: ReadyEvent): RequestedLease {
@@ -446,7 +448,8 @@ export class WorkerHandler {
       const token = frame.leaseTokens[i] as number;
       if (isGone && isSettle) this.isolation.confirm(this.scratch, token);
       // A response about an earlier lease of the task does not end the current one.
-      if (isGone && token !== 0 && token !== this.held.token(this.scratch, 0)) continue;
+      if ((isGone || isSettle) && token !== 0 && token !== this.held.token(this.scratch, 0))
+        continue;
       if (isSettle) this.held.delete(this.scratch, 0);
       else if (isGone) this.isolation.revoke(this.scratch);
       else if (code !== 0) this.initialLeases.onHeartbeatFailed(this.scratch, token);

@@ -3,7 +3,9 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { encodeReady } from "../../../../../src/common/api/protobuf/ready-coder.ts";
 import {
+  encodeAbandon,
   encodeHeartbeat,
   encodeResultBatch,
   encodeStop,
@@ -113,6 +115,25 @@ test("the stream that holds the lease is notified of a cancel, if it follows the
     assert.equal((await stream.next()).kind, "result_ack_batch");
     stream.cancel();
   }
+});
+
+test("the late ack for the release of an earlier lease does not end the current one", async () => {
+  const stream = await worker(on);
+  make(2);
+  const [earlier, current] = [await takeOne(stream), await takeOne(stream)];
+  stream.send(encodeAbandon(current.id, earlier.leaseToken, "release"));
+  assert.equal((await stream.next()).kind, "abandon_ack");
+  assert.notEqual(on.server.originOf({ ...current, tenant: "acme", workerId: "w1" }), null);
+  stream.cancel();
+});
+
+test("a Ready with reports_starts is refused while another one waits", async () => {
+  const stream = await worker(on);
+  const prefetching = { queues: ["mail"], leaseSeconds: 60, count: 4, freeSlots: 2 };
+  stream.send(ready()).send(encodeReady({ ...prefetching, reportsStarts: true }));
+  const error = await stream.next();
+  assert.ok(error.kind === "error");
+  assert.match(error.message, /reports_starts/u);
 });
 
 test("drain: an idle worker's stream ends at once with UNAVAILABLE", async () => {
