@@ -36,9 +36,9 @@ export interface WorkerOptions {
    * Tasks of queues that are ordered, or have a limit or a tripped circuit breaker, are claimed only
    * for a free handler, and so are all tasks over HTTP.
    *
-   * By default, the worker prefetches up to `concurrency` tasks while there is a backlog and its
-   * handlers are short. Those that have not started after 200 ms return to their places in the
-   * queue, and use no attempt even if the worker crashes. 0 turns this off.
+   * By default, the worker prefetches up to `concurrency` tasks while there is a backlog, handlers are
+   * short and payloads average at most 32 KiB. Those that have not started after 200 ms return to their
+   * places in the queue, and use no attempt even if the worker crashes. 0 turns this off.
    */
   readonly prefetch?: number | undefined;
   /** The maximum number of tasks per claim, 1..1000. Defaults to 100. */

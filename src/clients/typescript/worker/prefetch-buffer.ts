@@ -13,7 +13,7 @@ export class PrefetchBuffer {
   private readonly effects: ClientEffects;
   private readonly stream: WorkerTransport;
   private readonly policy: PrefetchPolicy;
-  private readonly onReleased: () => void;
+  private readonly onReleased: (tasks: DeliveredTasks, from: number) => void;
   /** Null if the buffer is empty. */
   private tasks: DeliveredTasks | null = null;
   /** The position of the first task that has not been taken. */
@@ -22,15 +22,13 @@ export class PrefetchBuffer {
   announced = 0;
   private endsMs = 0;
   private timer: TimerHandle | null = null;
-  /** Tasks that were released while there was no stream. */
-  private readonly unsent: Claim[] = [];
 
-  /** @param onReleased - called after `release` */
+  /** @param onReleased - releases the tasks from the position `from` on */
   constructor(
     effects: ClientEffects,
     stream: WorkerTransport,
     policy: PrefetchPolicy,
-    onReleased: () => void,
+    onReleased: (tasks: DeliveredTasks, from: number) => void,
   ) {
     this.effects = effects;
     this.stream = stream;
@@ -70,15 +68,18 @@ export class PrefetchBuffer {
 
   /** Returns whether the buffer has the task with this claim. */
   has({ id, leaseToken }: Claim): boolean {
-    return this.claims().some((claim) => claim.id === id && claim.leaseToken === leaseToken);
+    for (let i = this.next; this.tasks !== null && i < this.tasks.count; i++) {
+      const claim = this.tasks.claim(i);
+      if (claim.id === id && claim.leaseToken === leaseToken) return true;
+    }
+    return false;
   }
 
-  /** Releases all tasks. Without a stream, that is sent by the next call. */
+  /** Releases all tasks. */
   release(): void {
-    this.unsent.push(...this.claims());
+    const { tasks, next } = this;
     this.clear();
-    if (this.stream.isOpen) for (const claim of this.unsent.splice(0)) this.stream.release(claim);
-    this.onReleased();
+    if (tasks !== null) this.onReleased(tasks, next);
   }
 
   private unexpired(): DeliveredTasks | null {
@@ -90,12 +91,6 @@ export class PrefetchBuffer {
   private expire(): void {
     this.release();
     this.policy.released();
-  }
-
-  private claims(): Claim[] {
-    const { tasks, next } = this;
-    if (tasks === null) return [];
-    return Array.from({ length: tasks.count - next }, (_, i) => tasks.claim(next + i));
   }
 
   private clear(): void {

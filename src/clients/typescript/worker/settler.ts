@@ -1,6 +1,6 @@
 /**
  * Sends settlements and waits for their acks. The results of one event-loop iteration share frames;
- * nacks and abandons are sent individually. After a lost stream or a retryable error, a settlement
+ * other settlements are sent individually. After a lost stream or a retryable error, a settlement
  * is resent until its lease expires.
  */
 import type { AckFailure, SettleAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
@@ -308,6 +308,7 @@ export class Settler {
 
   private sendOther({ claim, settlement }: LeasedTask): void {
     if (settlement?.kind === "nack") this.stream.nack(claim, settlement);
+    else if (settlement?.kind === "release") this.stream.release(claim);
     else this.stream.abandon(claim);
   }
 

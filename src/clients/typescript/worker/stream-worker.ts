@@ -146,7 +146,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.mayAutoPrefetch =
       options.prefetch === undefined && this.concurrency > 1 && shared === null;
     this.policy = new PrefetchPolicy(this.concurrency);
-    this.buffer = new PrefetchBuffer(effects, this.stream, this.policy, () => {
+    this.buffer = new PrefetchBuffer(effects, this.stream, this.policy, (tasks, from) => {
+      this.accept(tasks, from, tasks.count, true);
       this.settler.flushSoon();
       this.scheduleRequest();
     });
@@ -369,11 +370,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     return this.waiting.length + this.unconfirmed.size + this.running + this.buffer.announced;
   }
 
-  /** Takes charge of a range of delivered tasks. */
-  private accept(tasks: DeliveredTasks, from: number, to: number): void {
+  /** Takes charge of a range of delivered tasks, to run or to release them. */
+  private accept(tasks: DeliveredTasks, from: number, to: number, releases = false): void {
     const confirms = this.stream.protocol === "grpc";
     let lease: NewLease | undefined;
-    const hasListener = this.has("claimed");
+    const hasListener = !releases && this.has("claimed");
     for (let i = from; i < to; i++) {
       const task = this.decode(tasks, i);
       if (task === null) continue;
@@ -383,7 +384,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       if (this.adoptRedelivery(task, lease)) continue;
       const held = new LeasedTask(task, lease);
       this.live.set(task.id, held);
-      if (this.stopping !== null) this.settle(held, { kind: "abandon" });
+      if (releases) this.settle(held, { kind: "release" });
+      else if (this.stopping !== null) this.settle(held, { kind: "abandon" });
       else if (confirms && isLastAttempt(task)) this.confirm(held, i < this.declaredSlots);
       else this.waiting.push(held);
       if (hasListener) this.emit("claimed", { task: held.workerTask });
@@ -672,6 +674,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.scheduleRequest();
     this.watchDrained();
     this.maybeIdle();
+    // Its node may have released the task first, and no event has reported it.
+    if (held.settlement?.kind === "release") return;
     held.steps?.end();
     if (end.error === null || isSuspended(held.settlement)) this.emitOutcome(held, end);
     else {
@@ -782,10 +786,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   }
 
   private canceled(taskId: string, leaseToken: number): void {
-    if (this.buffer.has({ id: taskId, leaseToken })) {
-      // The others are claimed again. The rejected release of this one confirms the cancellation.
-      this.buffer.release();
-    }
+    // The others are claimed again. The rejected release of this one confirms the cancellation.
+    if (this.buffer.has({ id: taskId, leaseToken })) this.buffer.release();
     const held = this.live.get(taskId);
     if (held === undefined || held.claim.leaseToken !== leaseToken) return;
     held.isRevoked = true;

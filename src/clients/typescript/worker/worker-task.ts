@@ -137,6 +137,8 @@ export type TaskSettlement =
        */
       readonly hasLeft?: true;
     }
+  /** Returns a task that the worker has prefetched by itself, as if it had not been claimed. */
+  | { readonly kind: "release" }
   /** The request that suspends the task for its steps is in progress. */
   | { readonly kind: "suspend" };
 

@@ -152,7 +152,7 @@ export const clientConstants = {
   /** The consecutive claims that must justify a prefetch: at first, and after a release. */
   clientPrefetchClaims: 8,
   clientPrefetchRetryClaims: 64,
-  /** The shortest lease with which a worker prefetches by itself, so that its node can mark it. */
+  /** The shortest lease with which a worker prefetches by itself; its node must release it first. */
   clientPrefetchLeaseMs: 5_000,
   /** Delay between ending a client's stream and closing its connection. */
   clientLingerMs: 1_000,

@@ -1,26 +1,40 @@
 /** What a worker does with the tasks that it has prefetched by itself. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { WorkerOptions } from "../../../../src/clients/typescript/index.ts";
-import { effects, manualHandler, results, server, start } from "./worker-harness.ts";
+import type { Worker, WorkerOptions } from "../../../../src/clients/typescript/index.ts";
+import {
+  effects,
+  errors,
+  manualHandler,
+  nextIteration,
+  results,
+  server,
+  start,
+} from "./worker-harness.ts";
 
 const released = () => server.settlesOf("release").map((one) => one.task_id);
 const reported = () => server.settlesOf("start").map((one) => one.count);
 
 /** Answers the outstanding Ready in full, 10 ms after it was sent. */
-async function answer(readys: number) {
+async function answer(readys: number, payload = Buffer.from("1")) {
   await server.until(() => server.readys.length === readys);
   effects.advance(10);
   const tasks = Array.from({ length: server.readys.at(-1).count }, (_, i) => {
     const id = `01890a5d-ac96-774b-bcce-${String(readys * 100 + i).padStart(12, "0")}`;
-    return { id, command: "mail", payload: Buffer.from("1"), attempts: 1, lease_token: 4096 };
+    return { id, command: "mail", payload, attempts: 1, lease_token: 4096 };
   });
   server.sendToWorkers({ task_batch: { tasks } });
   return tasks;
 }
 
+/** Resolves once the worker has read everything that the server has sent. */
+function ackedSoFar(worker: Worker): Promise<unknown> {
+  server.sendNodes([]);
+  return new Promise((resolve) => worker.once("cluster", resolve));
+}
+
 /** Returns a worker whose ninth Ready is outstanding. Its handlers stall once `stall` is called. */
-async function warmUp(options: Partial<WorkerOptions> = {}) {
+async function warmUp(options: Partial<WorkerOptions> = {}, payloadBytes = 1) {
   const manual = manualHandler();
   let stalls = false;
   const worker = await start(
@@ -31,7 +45,7 @@ async function warmUp(options: Partial<WorkerOptions> = {}) {
       ...options,
     },
   );
-  for (let readys = 1; readys <= 8; readys++) await answer(readys);
+  for (let readys = 1; readys <= 8; readys++) await answer(readys, Buffer.alloc(payloadBytes, "1"));
   await server.until(() => server.readys.length === 9);
   const claimed: string[] = [];
   worker.on("claimed", ({ task }) => claimed.push(task.id));
@@ -70,6 +84,48 @@ for (const options of [{ prefetch: 0 }, { concurrency: 1 }]) {
     assert.ok(server.readys.every(({ prefetches }) => !prefetches));
   });
 }
+
+for (const [payloadBytes, count] of [
+  [32 * 1024, 4],
+  [32 * 1024 + 1, 2],
+]) {
+  test(`after payloads of ${payloadBytes} bytes, two slots claim ${count} tasks`, async () => {
+    await warmUp({}, payloadBytes);
+    assert.equal(server.readys[8].count, count);
+  });
+}
+
+for (const cause of ["an election", "a lost stream"]) {
+  test(`a release is repeated after ${cause}`, async () => {
+    const { worker, stall } = await warmUp();
+    const ids = (await stall()).map(({ id }) => id);
+    if (cause === "an election") server.rejectSettles.set("release", "no_leader");
+    else server.holdAcks = true;
+    effects.advance(200);
+    await server.until(() => released().length === 2);
+    server.rejectSettles.clear();
+    server.holdAcks = false;
+    if (cause === "an election") await ackedSoFar(worker);
+    else {
+      server.reset();
+      await new Promise((resolve) => worker.once("disconnected", resolve));
+    }
+    await nextIteration();
+    effects.advance(500);
+    await server.until(() => released().length === 4);
+    assert.deepEqual(released(), [...ids, ...ids]);
+  });
+}
+
+test("a release that the node has anticipated is no error", async () => {
+  const { worker, stall } = await warmUp();
+  await stall();
+  server.rejectSettles.set("release", "lease_lost");
+  effects.advance(200);
+  await server.until(() => released().length === 2);
+  await ackedSoFar(worker);
+  assert.deepEqual(errors, []);
+});
 
 test("behind stalled handlers, tasks are released after 200 ms, and the prefetch ends", async () => {
   const { manual, claimed, stall } = await warmUp();
