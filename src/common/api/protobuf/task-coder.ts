@@ -12,8 +12,7 @@ import {
   decodeDependencyResults,
 } from "../../base/task/dependency-results.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
-import type { Grant } from "../../base/task/grant.ts";
-import { payloadBytesOf } from "../../base/task/grant.ts";
+import { type Grant, payloadBytesOf } from "../../base/task/grant.ts";
 import { decodeMetadata, internalItems, itemIn } from "../../base/task/metadata.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { putTaskFields, readTaskField, taskFieldsByTag } from "./task-fields.ts";

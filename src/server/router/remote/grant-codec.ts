@@ -2,8 +2,7 @@
 import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
 import { field } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import type { Grant } from "../../../common/base/task/grant.ts";
-import { payloadBytesOf } from "../../../common/base/task/grant.ts";
+import { type Grant, payloadBytesOf } from "../../../common/base/task/grant.ts";
 
 /** The flags of a grant. */
 const flagMetadata = 1;

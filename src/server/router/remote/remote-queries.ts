@@ -25,8 +25,7 @@ import { runSlicedIfLong, type SliceRunner } from "../scheduled-work.ts";
 import type { TopicWatches, WaitOptions } from "../watches.ts";
 import { decodeJsonInSlices, encodeJsonInSlices } from "./json-lines.ts";
 import type { RemoteShard } from "./remote-shard.ts";
-import type { PeerRequest } from "./rpc-client.ts";
-import { replyWhenDone } from "./rpc-client.ts";
+import { type PeerRequest, replyWhenDone } from "./rpc-client.ts";
 import { rpcKinds } from "./rpc-codec.ts";
 
 /** Returns the reads of a shard on another node. */
