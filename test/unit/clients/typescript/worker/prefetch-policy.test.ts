@@ -61,8 +61,8 @@ test("nothing is prefetched for slots that long handlers occupy", () => {
 });
 
 test("the prefetch is bounded in bytes", () => {
-  assert.equal(setUp().answer(8, { bytes: 256 * 1024 }), 4);
-  assert.equal(setUp().answer(8, { bytes: 2 * 1024 * 1024 }), 0);
+  assert.equal(setUp().answer(8, { bytes: 32 * 1024 }), 32);
+  assert.equal(setUp().answer(8, { bytes: 32 * 1024 + 1 }), 0);
   assert.equal(setUp().answer(8, { bytes: 0 }), 50);
 });
 
