@@ -2,7 +2,7 @@
 
 import { deepEqual, equal } from "node:assert/strict";
 import { describe, it } from "node:test";
-import { createGroupCommit } from "../../src/engine/storage/group-commit.ts";
+import { GroupCommit } from "../../src/engine/storage/group-commit.ts";
 import type { Kv } from "../../src/engine/storage/kv.ts";
 import type { StoreCopier, StoreCopy } from "../../src/engine/storage/store-copy.ts";
 
@@ -33,7 +33,7 @@ export function storeCopySuite(name: string, createHarness: () => Promise<StoreC
     it("hold the store's content between two batches, while writes continue", () =>
       withHarness(async (harness) => {
         const kv = await harness.openStore(harness.live, true);
-        const commit = createGroupCommit({
+        const commit = new GroupCommit({
           kv,
           clock: { monotonicMs: () => 0, wallMs: () => 0 },
           metrics: { batchOps: silent, batchBytes: silent, syncSeconds: silent },

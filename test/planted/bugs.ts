@@ -207,8 +207,8 @@ export const planted: readonly Planted[] = [
     id: "B59",
     what: "a follower uses its own clock instead of the leader's time",
     file: "src/engine/shard/leader-clock.ts",
-    find: "      time = monotonic + estimator.offset(timeMs, term, monotonic);",
-    put: "      time = clock.wallMs();",
+    find: "    this.time = this.monotonic + this.estimator.offset(timeMs, term, this.monotonic);",
+    put: "    this.time = this.clock.wallMs();",
   },
   {
     id: "B61",

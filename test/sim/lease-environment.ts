@@ -11,7 +11,7 @@ import type { Clock } from "../../src/common/base/effects.ts";
 import { Applier, beginEntry } from "../../src/engine/queue/apply.ts";
 import { anchorTerm } from "../../src/engine/queue/commands/time-anchor.ts";
 import type { Command, CommandResult } from "../../src/engine/queue/registry.ts";
-import { createLeaderClock, type LeaderClock } from "../../src/engine/shard/leader-clock.ts";
+import { LeaderClock } from "../../src/engine/shard/leader-clock.ts";
 import { moduleRegistry } from "../../src/server/node/features.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "./clock.ts";
 import { Stream } from "./random.ts";
@@ -51,7 +51,7 @@ export class LeaseEnvironment {
     const skewMs = this.random.pick([0, 0, 3_000, -3_000, 3_600_000]);
     const machine = new MachineClock(this.time, epochMs + skewMs, this.rate());
     const startMs = Math.max(this.state.counters.timeMs, machine.wallMs());
-    return createLeaderClock(new ProcessTime(machine), startMs);
+    return new LeaderClock(new ProcessTime(machine), startMs);
   }
 
   rate(): number {

@@ -12,7 +12,7 @@ import { localLevels } from "../../src/common/base/feature-level.ts";
 import { LiveShard } from "../../src/engine/shard/shard.ts";
 import type { ShardDeps, ShardOptions } from "../../src/engine/shard/shard-port.ts";
 import { createFenceFile } from "../../src/engine/storage/fence-file.ts";
-import { createGroupCommit } from "../../src/engine/storage/group-commit.ts";
+import { GroupCommit } from "../../src/engine/storage/group-commit.ts";
 import { type Kv, StorageError } from "../../src/engine/storage/kv.ts";
 import { checkStoreLog } from "../../src/engine/storage/level/store-log.ts";
 import { type DataDirectory, openDataDirectory } from "../../src/engine/storage/store-directory.ts";
@@ -174,7 +174,7 @@ export class SimNode {
     const deps: ShardDeps = {
       registry: moduleRegistry,
       kv,
-      commit: createGroupCommit({ kv, clock: proc, metrics, onFatal }),
+      commit: new GroupCommit({ kv, clock: proc, metrics, onFatal }),
       vote: createVoteFile(files, shardDirectory.path),
       fence: createFenceFile(files, shardDirectory.path),
       clock: proc,

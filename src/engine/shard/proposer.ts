@@ -378,12 +378,7 @@ export class Proposer {
     if (!block || !fits) {
       block = new BlockDraft(name, (taken) => this.requeue(taken));
       backlog.draftBlocks.set(group, block);
-      this.push(backlog, {
-        callback: block,
-        command: null,
-        bytes: commandBytes,
-        section: sections.client,
-      });
+      this.pushBlock(backlog, block);
     }
     block.add(draft);
     backlog.bytes += bytes;
@@ -399,16 +394,15 @@ export class Proposer {
       // This cannot happen by chance: each key has 46 random bits.
       block.failed(new QueueError("internal", "no free id was found"));
     } else {
-      const backlog = this.backlogOf((block.drafts[0] as CreateDraft).tenant);
-      this.push(backlog, {
-        callback: block,
-        command: null,
-        bytes: commandBytes,
-        section: sections.client,
-      });
-      backlog.bytes += block.bytes;
-      this.waitingBytes += block.bytes;
+      this.pushBlock(this.backlogOf((block.drafts[0] as CreateDraft).tenant), block);
     }
+  }
+
+  private pushBlock(backlog: TenantBacklog, block: BlockDraft): void {
+    const section = sections.client;
+    this.push(backlog, { callback: block, command: null, bytes: commandBytes, section });
+    backlog.bytes += block.bytes;
+    this.waitingBytes += block.bytes;
   }
 
   /** Builds one entry from the backlogs, round robin. Returns null if all are empty or paused. */

@@ -13,7 +13,6 @@ import type { TimeShares } from "../../common/base/fair-scheduler.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
 import type { ClaimedTasks, Settings } from "../queue/command.ts";
 import type { StoreReader } from "../queue/footprint.ts";
-import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { Activities } from "../queue/state/activity.ts";
 import type { State } from "../queue/state/state.ts";
@@ -36,12 +35,11 @@ import type { LogStart } from "./replication/log-store.ts";
 import type { GroupMembers } from "./replication/members.ts";
 import type { GroupLink } from "./replication/peer-link.ts";
 import type { Ticker } from "./replication/ticker.ts";
+import type { JoinerClocks } from "./wall-clocks.ts";
 
 export type { QueueActivity } from "../queue/state/activity.ts";
 export type { JobTicket } from "./job-scheduler.ts";
 export type { PendingTasksOf } from "./pending-tasks.ts";
-
-import type { JoinerClocks } from "./wall-clocks.ts";
 
 /** One replica of a shard. */
 export interface Shard extends Pick<ShardData, "inSlices"> {
@@ -58,8 +56,6 @@ export interface Shard extends Pick<ShardData, "inSlices"> {
   /** Returns the shard's wall time, which follows the clocks of a majority of its voters. */
   wallMs(): number;
   stats(): ShardStats;
-  /** The feature level that this replica has applied (common/base/feature-level.ts). */
-  readonly featureLevel: number;
   /** One reason for each node that keeps the feature level below the newest. */
   readonly heldBackBy: readonly string[];
 
@@ -82,8 +78,6 @@ export interface Shard extends Pick<ShardData, "inSlices"> {
   /** Stops the shard, and with it the node, because its store or state can no longer be trusted. */
   fail(error: unknown): void;
 
-  /** The limits that queues name but that do not exist, as of the last applied entry. */
-  missingLimits(): Iterable<MissingLimit>;
   /** The queues of a tenant, as of the last applied entry. */
   tenant(name: string): TenantQueues | undefined;
   /** All queues, as of the last applied entry. */
@@ -101,11 +95,6 @@ export interface Shard extends Pick<ShardData, "inSlices"> {
   hasKeyedTask(id: Uint8Array): boolean;
   /** Returns whether a task is leased under this token, as of the last applied entry. */
   isLeased(blockKey: string, offset: number, token: number): boolean;
-  /**
-   * Returns whether a queue rejects new tasks, as of the last applied entry. "" means the whole
-   * tenant.
-   */
-  isClosed(tenant: string, queue: string): boolean;
   /**
    * Reads when the queue's oldest ready task became ready, in ms since the epoch; 0 if there is
    * none.
@@ -170,14 +159,14 @@ export interface ShardDeps extends Pick<Effects, "clock" | "timers" | "random" |
   readonly vote: VoteFile;
   readonly fence: FenceFile;
   /** The connection to the other replicas. Absent if there are none. */
-  readonly link?: GroupLink;
+  readonly link?: GroupLink | undefined;
   /**
    * Starts sending a snapshot to a member, and returns false if it cannot. The sender must call
    * `Consensus.snapshotSent` when it is done.
    */
   readonly sendSnapshot?: (to: StoreId) => boolean;
   /** Called after each membership change, before the listener. */
-  readonly membersChanged?: () => void;
+  readonly membersChanged?: (() => void) | undefined;
   /** The process's ticker, whose period is `ShardOptions.tickMs`. Defaults to one for this replica. */
   readonly ticker?: Ticker | undefined;
   /** Returns why the replica must neither serve nor read, or "". Polled at every full tick. */

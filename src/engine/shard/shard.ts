@@ -16,11 +16,9 @@ import { finishSlices, type Slices } from "../../common/base/fair-scheduler.ts";
 import { createBlockKeySource } from "../../common/base/task/id.ts";
 import { EntryWriter } from "../queue/command-codec.ts";
 import { hasBacklog } from "../queue/commands/claim.ts";
-import { isClosed } from "../queue/commands/closed-queues.ts";
 import { equalSettings } from "../queue/commands/settings.ts";
 import { anchorTerm } from "../queue/commands/time-anchor.ts";
 import type { StoreReader } from "../queue/footprint.ts";
-import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command } from "../queue/registry.ts";
 import { col, taskState } from "../queue/state/block.ts";
 import type { State } from "../queue/state/state.ts";
@@ -34,7 +32,7 @@ import { EventBuffer } from "./event-buffer.ts";
 import { FeatureLevelManager } from "./feature-level-manager.ts";
 import { grantOf } from "./grants.ts";
 import { LeaderJobScheduler } from "./job-scheduler.ts";
-import { createLeaderClock, type LeaderClock } from "./leader-clock.ts";
+import { LeaderClock } from "./leader-clock.ts";
 import { pendingTasks } from "./pending-tasks.ts";
 import { defaultReadAhead } from "./prefetch.ts";
 import { Proposals } from "./proposals.ts";
@@ -64,7 +62,6 @@ import type {
   ShardOptions,
   ShardStats,
 } from "./shard-port.ts";
-import { shardStats } from "./shard-stats.ts";
 import { Timekeeper } from "./timekeeper.ts";
 import { TokenGuard } from "./token-guard.ts";
 import { WallClocks } from "./wall-clocks.ts";
@@ -132,7 +129,7 @@ export class LiveShard implements Shard, ShardData {
       this.proposerQuotas(),
     );
     const estimateMs = Math.max(state.counters.timeMs, deps.clock.wallMs() - state.wall.offsetMs);
-    this.leaderClock = createLeaderClock(deps.clock, estimateMs);
+    this.leaderClock = new LeaderClock(deps.clock, estimateMs);
     const clocks = new WallClocks(deps.clock, options.storeId, deps.joinerClocks);
     this.timekeeper = this.createTimekeeper(clocks);
     state.events = this.events;
@@ -384,22 +381,22 @@ export class LiveShard implements Shard, ShardData {
     return this.timekeeper.wallMs();
   }
 
-  missingLimits(): Iterable<MissingLimit> {
-    return this.state.limiters.missingLimits();
-  }
-
-  get featureLevel(): number {
-    return this.state.counters.featureLevel;
-  }
-
   stats(): ShardStats {
-    const { state, consensus, applier, checkpointer } = this;
-    return shardStats({
-      state,
-      raft: consensus.raft,
-      applied: applier.applied.index,
-      unsavedBytes: checkpointer.unsavedBytes,
-    });
+    const { overlay, counters, dirtyBlocks, blockBytes, blocks, activities } = this.state;
+    const { role, term, commitIndex: commit, lastIndex } = this.consensus.raft;
+    return {
+      role,
+      term,
+      commit,
+      lastIndex,
+      featureLevel: counters.featureLevel,
+      applied: this.applier.applied.index,
+      overlayOps: overlay.ops + overlay.frozenOps + dirtyBlocks.length,
+      overlayBytes: this.checkpointer.unsavedBytes,
+      blockBytes,
+      blocks: blocks.size,
+      activities,
+    };
   }
 
   /**
@@ -417,7 +414,11 @@ export class LiveShard implements Shard, ShardData {
    * Queues a command; the callback runs when it is applied. `bulkBytes` is the size of its body.
    */
   submit(command: Command, bulkBytes: number, callback: CommandCallback, isLast = false): void {
-    if (this.failIfRejected(this.upgradeError(command), callback)) return;
+    const rejection = this.upgradeError(command);
+    if (rejection) {
+      this.deps.timers.soon(() => callback.failed(rejection));
+      return;
+    }
     const logged = this.deps.registry.stamp(command, this.timekeeper);
     if (logged.kind === "claim" && !isLast && hasBacklog(this.state, logged)) {
       this.proposer.addBeforeSettles(logged, bulkBytes, callback);
@@ -429,14 +430,6 @@ export class LiveShard implements Shard, ShardData {
   create(draft: CreateDraft): void {
     this.proposer.addCreate(draft);
     this.scheduleFlush();
-  }
-
-  private failIfRejected(
-    rejection: QueueError | null,
-    callback: Pick<CommandCallback, "failed">,
-  ): boolean {
-    if (rejection) this.deps.timers.soon(() => callback.failed(rejection));
-    return rejection !== null;
   }
 
   readonly grant: Shard["grant"] = (claimed, workerId) =>
@@ -459,10 +452,6 @@ export class LiveShard implements Shard, ShardData {
 
   whenApplied(index: number, callback: () => void): void {
     this.consensus.reads.whenApplied(index, callback);
-  }
-
-  isClosed(tenant: string, queue: string): boolean {
-    return isClosed(this.state, tenant, queue);
   }
 
   queueOf(tenant: string, blockKey: string): string | null {

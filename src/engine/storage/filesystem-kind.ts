@@ -5,7 +5,7 @@
 
 export type FilesystemKind = "supported" | "unknown" | "unsupported";
 
-export interface FilesystemSupport {
+interface FilesystemSupport {
   readonly kind: FilesystemKind;
   /** The filesystem's name, or its magic number in hex. */
   readonly name: string;

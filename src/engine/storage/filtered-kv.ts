@@ -22,17 +22,13 @@ export interface FilterOptions extends KeyFilterOptions {
   readonly metrics: FilterMetrics;
 }
 
-/** @param store - from now on written only through the returned store, and closed with it */
-export function withFilter(store: ScannableKv, options: FilterOptions): Kv {
-  return new FilteredKv(store, options);
-}
-
-class FilteredKv implements Kv {
+export class FilteredKv implements Kv {
   readonly #store: ScannableKv;
   readonly #filter: KeyFilter;
   readonly #metrics: FilterMetrics;
   #isWriting = false;
 
+  /** @param store - from now on written only through this object, and closed with it */
   constructor(store: ScannableKv, options: FilterOptions) {
     this.#store = store;
     this.#filter = new KeyFilter((range) => store.rangeKeys(range), options);

@@ -12,29 +12,6 @@ import { constants } from "../../common/base/constants/index.ts";
 import type { Clock, Histogram } from "../../common/base/effects.ts";
 import type { Kv, KvBatch } from "./kv.ts";
 
-export interface GroupCommit {
-  /**
-   * Calls `fill` synchronously with the next batch, and `done` when that batch is durable.
-   * Callbacks run in order. After a failure this does nothing, since the node is about to exit.
-   */
-  add(fill: (batch: KvBatch) => void, done: () => void): void;
-  /**
-   * Like `add`, but later batches do not wait for this one, if the store supports that
-   * (`Kv.backgroundBatch`). It is still written after all earlier ones. At most one may be pending.
-   */
-  addInBackground(fill: (batch: KvBatch) => void, done: () => void): void;
-  /**
-   * Runs `work` while no write is in flight, so that it can read the store's files consistently. It
-   * never runs after a failure.
-   */
-  betweenWrites(work: () => void): void;
-  /**
-   * Resolves when everything added so far is durable.
-   * @throws the error that was passed to `onFatal`
-   */
-  drain(): Promise<void>;
-}
-
 /** Metrics recorded for each synced batch. */
 export interface GroupCommitMetrics {
   readonly batchOps: Histogram;
@@ -50,14 +27,10 @@ export interface GroupCommitDeps {
   readonly onFatal: (error: unknown) => void;
 }
 
-export function createGroupCommit(deps: GroupCommitDeps): GroupCommit {
-  return new Writer(deps);
-}
-
 type Done = () => void;
 type State = "idle" | "starting" | "writing" | "failed";
 
-class Writer implements GroupCommit {
+export class GroupCommit {
   readonly #deps: GroupCommitDeps;
   #state: State = "idle";
   #failure: unknown;
@@ -75,6 +48,10 @@ class Writer implements GroupCommit {
     this.#deps = deps;
   }
 
+  /**
+   * Calls `fill` synchronously with the next batch, and `done` when that batch is durable.
+   * Callbacks run in order. After a failure this does nothing, since the node is about to exit.
+   */
   add(fill: (batch: KvBatch) => void, done: Done): void {
     if (this.#state === "failed") return;
     try {
@@ -90,6 +67,10 @@ class Writer implements GroupCommit {
     queueMicrotask(() => void this.#loop());
   }
 
+  /**
+   * Like `add`, but later batches do not wait for this one, if the store supports that
+   * (`Kv.backgroundBatch`). It is still written after all earlier ones. At most one may be pending.
+   */
   addInBackground(fill: (batch: KvBatch) => void, done: Done): void {
     const { kv } = this.#deps;
     let batch: KvBatch | undefined;
@@ -115,11 +96,19 @@ class Writer implements GroupCommit {
     }
   }
 
+  /**
+   * Runs `work` while no write is in flight, so that it can read the store's files consistently. It
+   * never runs after a failure.
+   */
   betweenWrites(work: () => void): void {
     if (this.#state === "idle" && !this.#background) work();
     else this.add(fillNothing, () => this.#between.push(work));
   }
 
+  /**
+   * Resolves when everything added so far is durable.
+   * @throws the error that was passed to `onFatal`
+   */
   drain(): Promise<void> {
     if (this.#state === "failed") return Promise.reject(this.#failure);
     return new Promise((resolve, reject) => {

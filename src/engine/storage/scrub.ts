@@ -39,24 +39,14 @@ export interface ScrubDeps {
   readonly onCorrupt: (error: unknown) => void;
 }
 
-export interface Scrub {
-  /** The bytes verified and the rounds completed since the start. */
-  readonly bytes: number;
-  readonly rounds: number;
-  stop(): void;
-}
-
-/** Starts scrubbing the stores at these paths, one after another, repeatedly. */
-export function startScrub(deps: ScrubDeps, paths: () => readonly string[]): Scrub {
-  return new Scrubber(deps, paths);
-}
-
-class Scrubber implements Scrub {
+/** Scrubs the stores at the given paths, one after another, repeatedly. */
+export class Scrub {
   private readonly deps: ScrubDeps;
   private readonly paths: () => readonly string[];
   private waiting: StorePart[] = [];
   private roundStartedMs = 0;
   private timer: TimerHandle | null = null;
+  /** The bytes verified and the rounds completed since the start. */
   bytes = 0;
   rounds = 0;
 

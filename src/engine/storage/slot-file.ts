@@ -33,18 +33,6 @@ export interface SlotFormat {
   readonly fields: number;
 }
 
-export interface SlotFile {
-  /** The newest record. */
-  readonly values: readonly number[];
-  /**
-   * Writes a record with one fsync. Calls must not overlap, and all fail after the first failure.
-   * @throws StorageError io: the outcome is unknown
-   */
-  save(values: readonly number[]): Promise<void>;
-  saveSync(values: readonly number[]): void;
-  closeSync(): void;
-}
-
 /** Creates the file with its first record. Sync the directory afterwards. */
 export function createSlotFile(
   files: Files,
@@ -64,7 +52,7 @@ export function createSlotFile(
 export function openSlotFile(files: Files, path: string, format: SlotFormat): SlotFile {
   const handle = files.openSync(path);
   try {
-    return new Slots(handle, path, format, newest(handle.readSync(0, fileBytes), path, format));
+    return new SlotFile(handle, path, format, newest(handle.readSync(0, fileBytes), path, format));
   } catch (error) {
     handle.closeSync();
     throw error;
@@ -76,7 +64,7 @@ interface SlotRecord {
   readonly values: readonly number[];
 }
 
-class Slots implements SlotFile {
+export class SlotFile {
   readonly #handle: SlotFileHandle;
   readonly #path: string;
   readonly #format: SlotFormat;
@@ -91,10 +79,15 @@ class Slots implements SlotFile {
     this.#record = record;
   }
 
+  /** The newest record. */
   get values(): readonly number[] {
     return this.#record.values;
   }
 
+  /**
+   * Writes a record with one fsync. Calls must not overlap, and all fail after the first failure.
+   * @throws StorageError io: the outcome is unknown
+   */
   async save(values: readonly number[]): Promise<void> {
     const record = this.#begin(values);
     await this.#handle.write(slotOffset(record.sequence), this.#encode(record));

@@ -22,7 +22,7 @@ import { generationPath, readCurrent, writeCurrent } from "./current-file.ts";
 import { checkDirectoryFormat } from "./directory-format.ts";
 import { initFenceFile } from "./fence-file.ts";
 import type { Files } from "./files.ts";
-import { type FilesystemSupport, filesystemKind } from "./filesystem-kind.ts";
+import { filesystemKind } from "./filesystem-kind.ts";
 import { readHeader, type ShardHeader, type StoreIdentity, writeHeader } from "./header-file.ts";
 import { type Kv, StorageError } from "./kv.ts";
 import {
@@ -68,7 +68,6 @@ export interface DataDirectory {
   readonly identity: StoreIdentity;
   /** Whether this call created it. */
   readonly isNew: boolean;
-  readonly filesystem: FilesystemSupport;
   /** The shards that it held when it was opened, in ascending order. */
   readonly shards: readonly ShardDirectory[];
   /** Releases the lock. All stores in the directory must be closed. */
@@ -80,24 +79,13 @@ export interface ShardDirectory {
   readonly identity: StoreIdentity;
   /** The directory that holds vote, fence, header and current. */
   readonly path: string;
-  /** 1 or more. */
-  readonly generation: number;
   /** The path of the current store. It exists, so open it without `createIfMissing`. */
   readonly kvPath: string;
   /** Of the shard's previous replica in this directory; null if there was none. */
   readonly tombstone: Tombstone | null;
 }
 
-/** The replicas in an open data directory. Methods throw StorageError. */
-export interface ReplicaDirectories {
-  /** Returns null if the directory does not hold the shard. */
-  find(shard: ShardId): ShardDirectory | null;
-  tombstoneOf(shard: ShardId): Tombstone | null;
-  /** Creates an empty replica of a shard that is not held. */
-  create(shard: ShardId): Promise<ShardDirectory>;
-  /** Deletes a closed replica. */
-  remove(shard: ShardId, tombstone: Tombstone): Promise<void>;
-}
+export type ReplicaDirectories = ReturnType<typeof replicaDirectories>;
 
 /**
  * Locks and opens a node's data directory, creating it if necessary.
@@ -109,7 +97,7 @@ export async function openDataDirectory(
 ): Promise<DataDirectory> {
   const { files } = deps;
   const { root } = options;
-  const filesystem = checkFilesystem(files, options);
+  checkFilesystem(files, options);
   // Fail before anything is written.
   checkDirectoryFormat(files, root);
   if (readIdentity(files, options) === undefined && !options.create) {
@@ -126,13 +114,7 @@ export async function openDataDirectory(
     finishRenames(files, root, held, identity);
     removeLeftovers(files, root, held, identity);
     const shards = held.map((shard) => openShardDirectory(files, root, shard, identity));
-    return {
-      identity,
-      isNew: found === undefined,
-      filesystem,
-      shards,
-      release: () => lock.close(),
-    };
+    return { identity, isNew: found === undefined, shards, release: () => lock.close() };
   } catch (error) {
     await lock.close();
     throw error;
@@ -151,28 +133,29 @@ export function openShardDirectory(
 ): ShardDirectory {
   const path = shardPath(root, shard);
   const header = readHeader(files, path);
-  checkShard(path, header, shard);
+  checkField(path, "shard", header.shard, shard);
   checkSame(path, header, identity);
-  const generation = readCurrent(files, path);
-  const kvPath = generationPath(path, generation);
+  const kvPath = generationPath(path, readCurrent(files, path));
   if (!files.existsSync(kvPath)) throw new StorageError("missing", `${kvPath} is gone`);
   const { tombstone } = readReplicaRecord(files, root, identity, shard);
-  return { shard, identity, path, generation, kvPath, tombstone };
+  return { shard, identity, path, kvPath, tombstone };
 }
 
-/** Returns access to the replicas of a directory that this node has opened. */
+/** Returns access to the replicas of a directory that this node has opened. Methods throw StorageError. */
 export function replicaDirectories(
   deps: Pick<DataDirectoryDeps, "files" | "openStore">,
   root: string,
   identity: StoreIdentity,
-): ReplicaDirectories {
+) {
   const { files } = deps;
   const recordOf = (shard: ShardId) => readReplicaRecord(files, root, identity, shard);
   return {
-    find: (shard) =>
+    /** Returns null if the directory does not hold the shard. */
+    find: (shard: ShardId) =>
       recordOf(shard).isHeld ? openShardDirectory(files, root, shard, identity) : null,
-    tombstoneOf: (shard) => recordOf(shard).tombstone,
-    async create(shard) {
+    tombstoneOf: (shard: ShardId) => recordOf(shard).tombstone,
+    /** Creates an empty replica of a shard that is not held. */
+    async create(shard: ShardId) {
       const { tombstone } = recordOf(shard);
       await createShardDirectory(
         deps,
@@ -184,7 +167,8 @@ export function replicaDirectories(
       finishRenames(files, root, [shard], identity);
       return openShardDirectory(files, root, shard, identity);
     },
-    async remove(shard, tombstone) {
+    /** Deletes a closed replica. */
+    async remove(shard: ShardId, tombstone: Tombstone) {
       writeReplicaFile(files, root, shard, { ...identity, isHeld: false, tombstone });
       await files.remove(shardPath(root, shard));
       files.syncDirectorySync(root);
@@ -219,7 +203,7 @@ function parentOf(path: string): string {
   return end < 0 ? "." : path.slice(0, end) || "/";
 }
 
-function checkFilesystem(files: Files, options: DataDirectoryOptions): FilesystemSupport {
+function checkFilesystem(files: Files, options: DataDirectoryOptions): void {
   const { root } = options;
   const existingPath = files.existsSync(root) ? root : parentOf(root);
   const support = filesystemKind(files.filesystemSync(existingPath).type);
@@ -229,7 +213,6 @@ function checkFilesystem(files: Files, options: DataDirectoryOptions): Filesyste
       `${root} is on ${support.name}, which may lose acknowledged writes`,
     );
   }
-  return support;
 }
 
 /** The marker file that exists while `recover` runs. An interrupted run must be repeated. */
@@ -272,7 +255,7 @@ function readIdentity(files: Files, options: DataDirectoryOptions): StoreIdentit
     if (record?.tombstone && !record.isHeld && !files.existsSync(`${path}/header`)) continue;
     const header = readHeader(files, path);
     checkExpected(path, header, options);
-    checkShard(path, header, shard);
+    checkField(path, "shard", header.shard, shard);
     if (identity === undefined) identity = identityOf(header);
     else checkSame(path, header, identity);
     const { isHeld, tombstone } = readReplicaRecord(files, root, identity, shard);
@@ -381,10 +364,6 @@ function checkExpected(path: string, found: StoreIdentity, options: DataDirector
   checkField(path, "shard count", found.shardCount, expect.shardCount);
   if (!standalone && expect.clusterNodes.length === 0) return;
   checkField(path, "hashRouting.nodes", found.clusterNodes, expect.clusterNodes);
-}
-
-function checkShard(path: string, header: ShardHeader, shard: ShardId): void {
-  checkField(path, "shard", header.shard, shard);
 }
 
 function checkSame(path: string, header: ShardHeader, identity: StoreIdentity): void {

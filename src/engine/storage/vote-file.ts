@@ -16,22 +16,6 @@ export interface Vote {
   readonly vote: StoreId;
 }
 
-export interface VoteFile {
-  /** Returns the durable term and vote. */
-  load(): Vote;
-  /**
-   * Resolves when the term and vote are durable. Waiting calls are coalesced into one write of the
-   * latest values. Invariant: the term never decreases, and a vote never changes within a term
-   * (Raft paper 5.2).
-   * @throws StorageError io: the outcome is unknown, and the node must exit
-   */
-  save(term: Term, vote: StoreId): Promise<void>;
-  /** Saves synchronously. No `save` may be in progress. */
-  saveSync(term: Term, vote: StoreId): void;
-  /** No `save` may be in progress. */
-  closeSync(): void;
-}
-
 /**
  * Creates the vote file of a new shard directory. Sync the directory afterwards.
  * @param term - the last known term, when replacing the lost vote file of a sole voter or succeeding
@@ -47,10 +31,10 @@ export function initVoteFile(files: Files, directory: string, term = 0, vote = 0
  * @throws StorageError missing, corrupt, unsupported_format, io
  */
 export function createVoteFile(files: Files, directory: string): VoteFile {
-  return new Votes(openSlotFile(files, votePath(directory), format));
+  return new VoteFile(openSlotFile(files, votePath(directory), format));
 }
 
-class Votes implements VoteFile {
+export class VoteFile {
   readonly #slots: SlotFile;
   /** The latest values passed to `save`. The durable ones are in the slots. */
   #latest: Vote;
@@ -62,11 +46,18 @@ class Votes implements VoteFile {
     this.#latest = this.load();
   }
 
+  /** Returns the durable term and vote. */
   load(): Vote {
     const [term, vote] = this.#slots.values as readonly [number, number];
     return { term: toTerm(term), vote: toStoreId(vote) };
   }
 
+  /**
+   * Resolves when the term and vote are durable. Waiting calls are coalesced into one write of the
+   * latest values. Invariant: the term never decreases, and a vote never changes within a term
+   * (Raft paper 5.2).
+   * @throws StorageError io: the outcome is unknown, and the node must exit
+   */
   save(term: Term, vote: StoreId): Promise<void> {
     this.#setLatest(term, vote);
     // A caller may resume after one write and before the next has begun. That caller joins the next
@@ -80,20 +71,11 @@ class Votes implements VoteFile {
     return this.#next;
   }
 
-  saveSync(term: Term, vote: StoreId): void {
-    this.#assertIdle();
-    this.#setLatest(term, vote);
-    this.#slots.saveSync([term, vote]);
-  }
-
+  /** No `save` may be in progress. */
   closeSync(): void {
-    this.#assertIdle();
-    this.#slots.closeSync();
-  }
-
-  #assertIdle(): void {
     const idle = this.#writing === undefined && this.#next === undefined;
     assert(idle, "no vote is being written", this.#latest.term);
+    this.#slots.closeSync();
   }
 
   #setLatest(term: Term, vote: StoreId): void {

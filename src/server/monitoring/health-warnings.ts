@@ -161,11 +161,9 @@ export function findLostLeases(tenant: string, queue: string, recent: number): H
 }
 
 /** Finds the queues that name a limit that does not exist. Every shard has the same ones. */
-export function findMissingLimits(
-  shard: Pick<Shard, "missingLimits"> | undefined,
-): HealthWarning[] {
+export function findMissingLimits(shard: Pick<Shard, "state"> | undefined): HealthWarning[] {
   const byQueue = new Map<string, { queue: string; limits: string[] }>();
-  for (const { queue, limit } of shard?.missingLimits() ?? []) {
+  for (const { queue, limit } of shard?.state.limiters.missingLimits() ?? []) {
     const about = `${queue.tenant.name}/${queue.name}`;
     if (!byQueue.has(about) && byQueue.size === missingLimitQueuesMax) break;
     byQueue.set(about, {

@@ -30,7 +30,7 @@ import type { StorageEngine } from "../../engine/storage/engine.ts";
 import type { Files } from "../../engine/storage/files.ts";
 import { type FreeSpace, sampleFreeSpace } from "../../engine/storage/free-space.ts";
 import { StorageError } from "../../engine/storage/kv.ts";
-import { type Scrub, startScrub } from "../../engine/storage/scrub.ts";
+import { Scrub } from "../../engine/storage/scrub.ts";
 import {
   type DataDirectory,
   openDataDirectory,
@@ -253,9 +253,8 @@ export class QueueNode implements ManagedNode {
     this.health = startShardMetrics(effects, this.router, { ...node, space: () => this.disk });
     this.watchSpace();
     this.watchMemory(this.router);
-    this.scrub = startScrub(
-      { engine, clock, timers, onCorrupt: (error) => this.fatal(error) },
-      () => this.storePaths(),
+    this.scrub = new Scrub({ engine, clock, timers, onCorrupt: (error) => this.fatal(error) }, () =>
+      this.storePaths(),
     );
     if (this.network)
       await (role?.startNetwork(this.network, this.replicas) ?? this.network.start());

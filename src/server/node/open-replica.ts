@@ -6,16 +6,14 @@ import { eventLoopIdleMs } from "../../common/platform/system.ts";
 import type { Settings } from "../../engine/queue/command.ts";
 import type { FeatureLevelSource } from "../../engine/shard/feature-level-manager.ts";
 import type { LogStart } from "../../engine/shard/replication/log-store.ts";
-import type { PeerLink } from "../../engine/shard/replication/peer-link.ts";
-import { Replica } from "../../engine/shard/replication/replica.ts";
+import { Replica, type ReplicaDeps } from "../../engine/shard/replication/replica.ts";
 import { createReplicaStores } from "../../engine/shard/replication/replica-stores.ts";
-import type { SnapshotPacer } from "../../engine/shard/replication/snapshot-sender.ts";
-import type { ShardDeps, ShardOptions } from "../../engine/shard/shard-port.ts";
+import type { ShardOptions } from "../../engine/shard/shard-port.ts";
 import { recordFeatureLevel } from "../../engine/storage/directory-format.ts";
 import type { StorageEngine } from "../../engine/storage/engine.ts";
 import type { Files } from "../../engine/storage/files.ts";
 import { sampleFreeSpace } from "../../engine/storage/free-space.ts";
-import { createGroupCommit } from "../../engine/storage/group-commit.ts";
+import { GroupCommit } from "../../engine/storage/group-commit.ts";
 import { InlineWrites } from "../../engine/storage/inline-writes.ts";
 import type { JournalOptions } from "../../engine/storage/journal.ts";
 import { defaultScans } from "../../engine/storage/key-filter.ts";
@@ -28,25 +26,18 @@ import type { NodeEffects } from "../config/node-environment.ts";
 import { createCommitMetrics, createFilterMetrics } from "../monitoring/node-metrics.ts";
 import { moduleRegistry, shardHooks } from "./features.ts";
 
-export interface OpenReplicaDeps {
+type OwnDeps = keyof NodeEffects | "registry" | "stores" | "copier" | "hooks" | "recordLevel";
+
+export interface OpenReplicaDeps extends Omit<ReplicaDeps, OwnDeps> {
   readonly config: Config;
   readonly effects: NodeEffects;
   readonly files: Files;
   readonly engine: StorageEngine;
-  readonly peers: PeerLink | null;
   readonly levels: FeatureLevelSource;
-  readonly ticker?: ShardDeps["ticker"];
-  readonly suspension?: ShardDeps["suspension"];
   /** The number of shards that this process runs. */
   readonly localShards: number;
   /** If undefined, no schedule runs. */
   readonly calendar: Calendar | undefined;
-  readonly latestQueueMs?: ShardDeps["latestQueueMs"];
-  readonly joinerClocks?: ShardDeps["joinerClocks"];
-  readonly isOffline?: ShardDeps["isOffline"];
-  readonly onFatal: (error: unknown) => void;
-  readonly pacer?: SnapshotPacer;
-  readonly changed?: () => void;
 }
 
 /**
@@ -65,7 +56,7 @@ export function openReplica(
     files,
     path: directory.path,
     openKv: (path) => openChecked(deps, path, directory.shard),
-    createCommit: (kv) => createGroupCommit({ kv, clock, metrics, onFatal }),
+    createCommit: (kv) => new GroupCommit({ kv, clock, metrics, onFatal }),
     hasSpace: (bytes) => {
       const { freeBytes, reserveBytes } = sampleFreeSpace(files, config.storage.path);
       return freeBytes - bytes > reserveBytes;

@@ -5,7 +5,7 @@
  *     writer-child <store> <rows> <bytes>
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { createGroupCommit } from "../../../src/engine/storage/group-commit.ts";
+import { GroupCommit } from "../../../src/engine/storage/group-commit.ts";
 import { StorageError } from "../../../src/engine/storage/kv.ts";
 import { createLevelKv } from "../../../src/engine/storage/level/level-kv.ts";
 import { rowKey, rowValue } from "./rows.ts";
@@ -18,7 +18,7 @@ const failure = new Promise<void>((resolve) => {
 });
 let fatals = 0;
 const kv = await createLevelKv(path, { createIfMissing: true, writeBufferBytes: 1024 * 1024 });
-const writer = createGroupCommit({
+const writer = new GroupCommit({
   kv,
   clock: { monotonicMs: () => performance.now(), wallMs: () => Date.now() },
   metrics: { batchOps: nothing, batchBytes: nothing, syncSeconds: nothing },

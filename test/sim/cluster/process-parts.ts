@@ -1,6 +1,6 @@
 /** Process-level helpers of a simulated node: logging, shutdown and opening stores. */
 import type { Logger, Random } from "../../../src/common/base/effects.ts";
-import { withFilter } from "../../../src/engine/storage/filtered-kv.ts";
+import { FilteredKv } from "../../../src/engine/storage/filtered-kv.ts";
 import { InlineWrites } from "../../../src/engine/storage/inline-writes.ts";
 import { replayJournal } from "../../../src/engine/storage/journal.ts";
 import { withJournal } from "../../../src/engine/storage/journaled-kv.ts";
@@ -76,7 +76,7 @@ export async function journaled(
   // waits.
   const maySync = random.unit() < 0.2;
   const inline = new InlineWrites({ clock: proc, idleMs: () => proc.monotonicMs(), maySync });
-  return withJournal(files, path, withFilter(kv, tinyFilter), {
+  return withJournal(files, path, new FilteredKv(kv, tinyFilter), {
     bytes: journalBytes,
     random,
     inline,

@@ -19,7 +19,7 @@ import type { LiveShard } from "../../../src/engine/shard/shard.ts";
 import type { Shard, ShardListener } from "../../../src/engine/shard/shard-port.ts";
 import { readClusterFile } from "../../../src/engine/storage/cluster-file.ts";
 import { generationPath, readCurrent } from "../../../src/engine/storage/current-file.ts";
-import { createGroupCommit } from "../../../src/engine/storage/group-commit.ts";
+import { GroupCommit } from "../../../src/engine/storage/group-commit.ts";
 import { type Kv, StorageError } from "../../../src/engine/storage/kv.ts";
 import { checkStoreLog } from "../../../src/engine/storage/level/store-log.ts";
 import {
@@ -33,7 +33,7 @@ import type { NodeAddress } from "../../../src/engine/transport/transport.ts";
 import type { MemberService } from "../../../src/server/cluster/member-service.ts";
 import { Network } from "../../../src/server/cluster/network.ts";
 import { ReplicaHost } from "../../../src/server/cluster/placement/replica-host.ts";
-import { startBatchCoordinator } from "../../../src/server/features/batches/jobs.ts";
+import { BatchCoordinator } from "../../../src/server/features/batches/jobs.ts";
 import { startBreakerCoordinator } from "../../../src/server/features/breakers/jobs.ts";
 import { startDemandJob } from "../../../src/server/features/limits/demand-job.ts";
 import { startAllocator } from "../../../src/server/features/limits/jobs.ts";
@@ -267,7 +267,7 @@ export class SimNode {
     startAllocator({ ...jobDeps, demandOf: router.demand.of, activity: router.activity });
     startDemandJob({ ...jobDeps, router });
     startBreakerCoordinator({ ...jobDeps, router });
-    startBatchCoordinator({ ...jobDeps, router });
+    new BatchCoordinator({ ...jobDeps, router });
   }
 
   private listenerOf({ router, network }: Running): ShardListener {
@@ -303,7 +303,7 @@ export class SimNode {
       files: createMemoryFiles(disk),
       path,
       openKv: (at) => this.openChecked(proc, at),
-      createCommit: (kv) => createGroupCommit({ kv, clock: proc, metrics, onFatal }),
+      createCommit: (kv) => new GroupCommit({ kv, clock: proc, metrics, onFatal }),
       hasSpace: () => true,
     });
     return Replica.open(

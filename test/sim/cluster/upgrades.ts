@@ -65,7 +65,7 @@ export class Upgrades {
 
   private get isRaised(): boolean {
     const shards = this.sim.nodes.flatMap((node) => node.shards);
-    return shards.some((shard) => shard?.featureLevel === nextLevel);
+    return shards.some((shard) => shard?.state.counters.featureLevel === nextLevel);
   }
 
   /** Upgrades a node that asks to join with a release that the cluster no longer accepts. */

@@ -9,7 +9,7 @@ import { localLevels } from "../../../src/common/base/feature-level.ts";
 import { defaultSettings } from "../../../src/engine/queue/state/state.ts";
 import { LiveShard } from "../../../src/engine/shard/shard.ts";
 import { createFenceFile } from "../../../src/engine/storage/fence-file.ts";
-import { createGroupCommit } from "../../../src/engine/storage/group-commit.ts";
+import { GroupCommit } from "../../../src/engine/storage/group-commit.ts";
 import { openDataDirectory } from "../../../src/engine/storage/store-directory.ts";
 import { createVoteFile } from "../../../src/engine/storage/vote-file.ts";
 import { standaloneLevels } from "../../../src/server/cluster/feature-levels.ts";
@@ -105,7 +105,7 @@ export class Product {
         latestQueueMs: () => Math.max(...shards.map(({ state }) => state.counters.timeMs)),
         calendar,
         kv,
-        commit: createGroupCommit({ kv, clock: effects.clock, metrics: commitMetrics, onFatal }),
+        commit: new GroupCommit({ kv, clock: effects.clock, metrics: commitMetrics, onFatal }),
         vote: createVoteFile(files, path),
         fence: createFenceFile(files, path),
         onFatal,

@@ -67,7 +67,8 @@ export class LogStore implements LogReader {
   private compactedTerm: number;
   /** The membership at the applied index, written with each checkpoint. */
   private membership: ConfState;
-  private memberList: GroupMembers;
+  /** The members' addresses as of the applied index. */
+  members: GroupMembers;
   /** The last durable checkpoint, which is the newest snapshot that can be sent. */
   private saved: SnapshotMeta | null = null;
   private saving: SnapshotMeta | null = null;
@@ -84,7 +85,7 @@ export class LogStore implements LogReader {
     this.compactedIndex = start.compactedIndex;
     this.compactedTerm = start.compactedTerm;
     this.membership = start.membership;
-    this.memberList = start.members;
+    this.members = start.members;
     this.hardState = hardState;
     this.entriesInMemory = entries;
     this.memoryFirst = start.compactedIndex + 1;
@@ -181,15 +182,10 @@ export class LogStore implements LogReader {
     return { index, term: this.term(index), membership: this.membership };
   }
 
-  /** The members' addresses as of the applied index. */
-  get members(): GroupMembers {
-    return this.memberList;
-  }
-
   /** Records an applied membership change for the next checkpoint. */
   setMembership(membership: ConfState, members: GroupMembers): void {
     this.membership = membership;
-    this.memberList = members;
+    this.members = members;
   }
 
   private entry(index: LogIndex): Entry {

@@ -2,8 +2,10 @@
  * The addresses of a group member, used for dialing and for redirecting clients. They are
  * replicated in the context of membership changes and stored with the log.
  */
+
 import { type StoreId, toStoreId } from "../../../common/base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
 import type { NodeAddress } from "../../transport/transport.ts";
@@ -16,14 +18,19 @@ export interface GroupMember extends NodeAddress {
 export type GroupMembers = readonly GroupMember[];
 
 const version = 1;
+const { utf8 } = field;
+const memberCodec = recordOf<GroupMember>({
+  storeId: { write: field.varint.write, read: (input) => toStoreId(input.varint()) },
+  nodeId: utf8,
+  raft: utf8,
+  http: utf8,
+  grpc: utf8,
+});
 
 export function writeMembers(out: ByteWriter, members: GroupMembers): void {
   out.u8(version);
   out.varint(members.length);
-  for (const { storeId, nodeId, raft, http, grpc } of members) {
-    out.varint(storeId);
-    for (const text of [nodeId, raft, http, grpc]) out.utf8(text);
-  }
+  for (const member of members) memberCodec.write(out, member);
 }
 
 /** @throws DecodeError */
@@ -33,20 +40,7 @@ export function readMembers(input: ByteReader): GroupMembers {
     throw new UnsupportedFormatError(`members of version ${storedVersion}`);
   const count = input.varint();
   if (count > constants.memberChanges) throw new DecodeError(`${count} members`);
-  return Array.from({ length: count }, () => {
-    const storeId = toStoreId(input.varint());
-    const [nodeId, raft, http, grpc] = [
-      readString(input),
-      readString(input),
-      readString(input),
-      readString(input),
-    ];
-    return { storeId, nodeId, raft, http, grpc };
-  });
-}
-
-function readString(input: ByteReader): string {
-  return input.sized().toString("utf8");
+  return Array.from({ length: count }, () => memberCodec.read(input));
 }
 
 export function encodeMembers(members: GroupMembers): Buffer {

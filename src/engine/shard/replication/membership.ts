@@ -91,9 +91,8 @@ export class MembershipProposer {
    */
   propose(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void> {
     const { raft, isServing, proposed } = this.deps;
-    if (!isServing()) {
-      return Promise.reject(notLeaderError());
-    }
+    if (!isServing())
+      return Promise.reject(new QueueError("no_leader", "this replica does not lead"));
     if (this.isBusy()) return Promise.reject(changeInProgressError());
     const context = encodeMembers(addresses);
     const outcome = raft.proposeConfChange({ kind: "v2", transition: "auto", changes, context });
@@ -139,10 +138,6 @@ export class MembershipProposer {
     this.confirmationIndex = null;
     this.lastFinal = null;
   }
-}
-
-function notLeaderError(): QueueError {
-  return new QueueError("no_leader", "this replica does not lead");
 }
 
 function membersIn(change: ConfChange): GroupMembers {

@@ -5,7 +5,6 @@ import type { Files } from "../../storage/files.ts";
 import type { GroupCommit } from "../../storage/group-commit.ts";
 import type { Kv } from "../../storage/kv.ts";
 import { createVoteFile } from "../../storage/vote-file.ts";
-import type { ReplicaStores } from "./replica.ts";
 
 export interface ReplicaStoresDeps {
   readonly files: Files;
@@ -14,13 +13,19 @@ export interface ReplicaStoresDeps {
   /** Checks the files of the store in a directory and opens it. */
   readonly openKv: (path: string) => Promise<Kv>;
   readonly createCommit: (kv: Kv) => GroupCommit;
+  /** Returns whether the disk has this many free bytes. */
   readonly hasSpace: (bytes: number) => boolean;
 }
 
-export function createReplicaStores(deps: ReplicaStoresDeps): ReplicaStores {
+export type ReplicaStores = ReturnType<typeof createReplicaStores>;
+/** The open files of a shard's directory. */
+export type ReplicaStore = Awaited<ReturnType<ReplicaStores["open"]>>;
+
+export function createReplicaStores(deps: ReplicaStoresDeps) {
   const { files, path } = deps;
   const nextPath = () => generationPath(path, readCurrent(files, path) + 1);
   return {
+    /** Opens the current store and its files. */
     async open() {
       const kvPath = generationPath(path, readCurrent(files, path));
       removeOthers(files, path, kvPath);
@@ -33,8 +38,10 @@ export function createReplicaStores(deps: ReplicaStoresDeps): ReplicaStores {
         path: kvPath,
       };
     },
-    openAt: (at) => deps.openKv(at),
+    /** Opens a received store for verification. */
+    openAt: (at: string) => deps.openKv(at),
     nextPath,
+    /** Durably makes the next generation current. `open` removes the old one. */
     switchToNext() {
       files.syncDirectorySync(nextPath());
       files.syncDirectorySync(path);

@@ -8,67 +8,29 @@
 
 import { assert } from "../../../common/base/assert.ts";
 import type { ShardId, StoreId } from "../../../common/base/brand.ts";
-import type { Calendar } from "../../../common/base/calendar.ts";
-import type { Effects, GarbageCollector } from "../../../common/base/effects.ts";
-import type { ModuleRegistry } from "../../queue/registry.ts";
-import type { FenceFile } from "../../storage/fence-file.ts";
-import type { GroupCommit } from "../../storage/group-commit.ts";
-import type { Kv } from "../../storage/kv.ts";
+import { decodeWith } from "../../../common/base/codec.ts";
 import type { Tombstone } from "../../storage/replica-file.ts";
 import type { StoreCopier, StoreCopy } from "../../storage/store-copy.ts";
-import type { VoteFile } from "../../storage/vote-file.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
-import type { FeatureLevelSource } from "../feature-level-manager.ts";
 import { LiveShard } from "../shard.ts";
-import type { Shard, ShardDeps, ShardHooks, ShardListener, ShardOptions } from "../shard-port.ts";
+import type { Shard, ShardDeps, ShardListener, ShardOptions } from "../shard-port.ts";
 import type { GroupLink, GroupReceiver, KeepaliveReceiver, PeerLink } from "./peer-link.ts";
 import { prepareStore } from "./prepare-store.ts";
 import { type ReplicaMessage, shardFrames } from "./replica-frames.ts";
-import { decodeChunk, decodeOffer, decodeSnapshotResponse } from "./snapshot-frames.ts";
+import type { ReplicaStore, ReplicaStores } from "./replica-stores.ts";
+import { decodeChunk, decodeOffer, snapshotResponseCodec } from "./snapshot-frames.ts";
 import { SnapshotReceiver } from "./snapshot-receiver.ts";
 import { type SnapshotPacer, SnapshotSender } from "./snapshot-sender.ts";
 
-/** The open files of a shard's directory. */
-export interface ReplicaStore {
-  readonly kv: Kv;
-  readonly commit: GroupCommit;
-  readonly vote: VoteFile;
-  readonly fence: FenceFile;
-  readonly path: string;
-}
+/** The dependencies of a shard that its replica does not provide itself. */
+type SharedDeps = Omit<ShardDeps, keyof ReplicaStore | "link" | "sendSnapshot" | "membersChanged">;
 
-/** A shard's directory with its generations (engine/storage/store-directory.ts). */
-export interface ReplicaStores {
-  /** Opens the current store and its files. */
-  open(): Promise<ReplicaStore>;
-  /** Opens a received store for verification. */
-  openAt(path: string): Promise<Kv>;
-  /** Returns the path of the next generation. */
-  nextPath(): string;
-  /** Durably makes the next generation current. `open` removes the old one. */
-  switchToNext(): void;
-  /** Returns whether the disk has this many free bytes. */
-  hasSpace(bytes: number): boolean;
-}
-
-export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random" | "logger"> {
-  readonly registry: ModuleRegistry;
+export interface ReplicaDeps extends SharedDeps {
   readonly stores: ReplicaStores;
   readonly copier: StoreCopier;
-  readonly levels?: FeatureLevelSource;
-  readonly recordLevel?: ShardDeps["recordLevel"];
-  readonly ticker?: ShardDeps["ticker"];
-  readonly suspension?: ShardDeps["suspension"];
   readonly pacer?: SnapshotPacer;
-  readonly calendar?: Calendar | undefined;
-  readonly collector?: GarbageCollector | undefined;
-  readonly hooks?: readonly ShardHooks[] | undefined;
-  readonly latestQueueMs?: ShardDeps["latestQueueMs"];
-  readonly joinerClocks?: ShardDeps["joinerClocks"];
-  readonly isOffline?: ShardDeps["isOffline"];
   /** Null on a standalone node. */
   readonly peers: PeerLink | null;
-  readonly onFatal: (error: unknown) => void;
   /** Called with the new shard object after a snapshot has been installed. */
   readonly replaced?: (shard: Shard) => void;
   /** Called when the membership has changed, by a log entry or by a snapshot. */
@@ -113,40 +75,13 @@ export class Replica implements GroupReceiver {
 
   private async openShard(): Promise<void> {
     const { deps, options } = this;
-    const { stores, clock, timers, random, logger, peers, onFatal } = deps;
-    const store = await stores.open();
-    const link = peers?.group(this.id);
-    const { kv, commit, vote, fence } = store;
-    const shard = await LiveShard.open(
-      {
-        registry: this.deps.registry,
-        kv,
-        commit,
-        vote,
-        fence,
-        clock,
-        timers,
-        random,
-        logger,
-        onFatal,
-        ...(link && { link }),
-        ...(deps.levels && { levels: deps.levels }),
-        recordLevel: deps.recordLevel,
-        calendar: deps.calendar,
-        collector: deps.collector,
-        hooks: deps.hooks,
-        ticker: deps.ticker,
-        suspension: deps.suspension,
-        membersChanged: () => deps.changed?.(),
-        latestQueueMs: deps.latestQueueMs,
-        joinerClocks: deps.joinerClocks,
-        isOffline: deps.isOffline,
-        sendSnapshot: (to) => this.snapshots?.sender.send(to) ?? false,
-      },
-      options,
-    );
+    const store = await deps.stores.open();
+    const link = deps.peers?.group(this.id);
+    const sendSnapshot = (to: StoreId) => this.snapshots?.sender.send(to) ?? false;
+    const own = { link, sendSnapshot, membersChanged: deps.changed };
+    const shard = await LiveShard.open({ ...deps, ...store, ...own }, options);
     // A store from a snapshot or a backup has its level without a raise.
-    deps.recordLevel?.(shard.featureLevel);
+    deps.recordLevel?.(shard.state.counters.featureLevel);
     this.current = { shard, store };
     this.snapshots = link ? this.createSnapshotEndpoints(link, store, shard) : null;
   }
@@ -276,7 +211,7 @@ export class Replica implements GroupReceiver {
     else if (type === shardFrames.snapshotChunk)
       snapshots.receiver.onChunk(from, decodeChunk(body));
     else if (type === shardFrames.snapshotResponse) {
-      snapshots.sender.onResponse(from, decodeSnapshotResponse(body));
+      snapshots.sender.onResponse(from, decodeWith(snapshotResponseCodec, body));
     }
   }
 

@@ -1,5 +1,7 @@
 /** The three frames of a snapshot transfer: offer, chunk and response. */
+
 import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { enumOf, field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { isStoreFile, type StoreFile } from "../../storage/store-copy.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
@@ -21,7 +23,7 @@ export interface SnapshotChunk {
   readonly bytes: Buffer;
 }
 
-export const snapshotResponseKinds = ["progress", "rejected", "done"] as const;
+const snapshotResponseKinds = ["progress", "rejected", "done"] as const;
 
 /** `progress` acknowledges `chunks` written chunks; `rejected` and `done` end the transfer. */
 export interface SnapshotResponse {
@@ -82,25 +84,9 @@ export function decodeChunk(body: Buffer): SnapshotChunk {
   return { transfer, file, at, bytes: input.bytes(input.left) };
 }
 
-export function encodeSnapshotResponse({
-  transfer,
-  kind,
-  chunks,
-  reason,
-}: SnapshotResponse): Buffer {
-  const out = new ByteWriter(64);
-  out.u64(transfer);
-  out.u8(snapshotResponseKinds.indexOf(kind));
-  out.varint(chunks);
-  out.utf8(reason);
-  return out.finish();
-}
-
-/** @throws DecodeError */
-export function decodeSnapshotResponse(body: Buffer): SnapshotResponse {
-  const input = new ByteReader(body);
-  const transfer = input.u64();
-  const kind = snapshotResponseKinds[input.u8()];
-  if (!kind) throw new DecodeError("unknown snapshot response");
-  return { transfer, kind, chunks: input.varint(), reason: input.sized().toString("utf8") };
-}
+export const snapshotResponseCodec = recordOf<SnapshotResponse>({
+  transfer: field.u64,
+  kind: enumOf(snapshotResponseKinds),
+  chunks: field.varint,
+  reason: field.utf8,
+});

@@ -5,7 +5,9 @@
  *
  *   idle → receiving (chunks in order) → verifying → installed, or discarded and idle again
  */
+
 import type { StoreId } from "../../../common/base/brand.ts";
+import { encodeWith } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
 import type { StoreCopier, StoreInstall } from "../../storage/store-copy.ts";
@@ -13,10 +15,10 @@ import type { AppliedPoint } from "../checkpoint.ts";
 import type { GroupLink } from "./peer-link.ts";
 import { shardFrames } from "./replica-frames.ts";
 import {
-  encodeSnapshotResponse,
   type SnapshotChunk,
   type SnapshotOffer,
   type SnapshotResponse,
+  snapshotResponseCodec,
 } from "./snapshot-frames.ts";
 
 export interface SnapshotReceiverDeps extends Pick<Effects, "timers" | "logger"> {
@@ -203,7 +205,7 @@ export class SnapshotReceiver {
     chunks: number,
     reason: string,
   ): void {
-    const body = encodeSnapshotResponse({ transfer, kind, chunks, reason });
+    const body = encodeWith(snapshotResponseCodec, { transfer, kind, chunks, reason });
     // If the response is lost, the transfer times out.
     this.deps.link.sendBulk(to, shardFrames.snapshotResponse, [body]);
   }

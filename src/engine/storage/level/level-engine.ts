@@ -1,7 +1,7 @@
 /** LevelDB as a storage engine. */
 import type { OpenOptions, StorageEngine } from "../engine.ts";
 import type { Files } from "../files.ts";
-import { withFilter } from "../filtered-kv.ts";
+import { FilteredKv } from "../filtered-kv.ts";
 import { replayJournal } from "../journal.ts";
 import { withJournal } from "../journaled-kv.ts";
 import type { Kv } from "../kv.ts";
@@ -34,9 +34,9 @@ async function openStore(files: Files, path: string, options: OpenOptions): Prom
     await kv.close();
     throw error;
   }
-  const filtered = filter ? withFilter(kv, filter) : kv;
+  const filtered = filter ? new FilteredKv(kv, filter) : kv;
   const journaled = journal && withJournal(files, path, filtered, journal);
   const eraseJournal = async () => journaled?.eraseJournal();
-  if (compaction) kv.setCompactor(new StoreCompactor({ kv, eraseJournal, ...compaction }));
+  if (compaction) kv.compaction = new StoreCompactor({ kv, eraseJournal, ...compaction });
   return journaled ?? filtered;
 }

@@ -100,9 +100,10 @@ export class LevelKv implements ScannableKv, CompactableStore {
   readonly #scratch = new ScratchBuffer(scratchBytes);
   #failure: StorageError | undefined;
   #closed = false;
-  #compactor: StoreCompactor | null = null;
-  #writtenBytes = 0;
-  readonly #deleted = new DeletedKeys();
+  /** It is stopped when the store is closed. */
+  compaction: StoreCompactor | undefined;
+  writtenBytes = 0;
+  readonly deleted = new DeletedKeys();
   #isCompacting = false;
   #cap = 2 ** 48;
   /** The scans in progress. Closing an iterator during a native read would crash the process. */
@@ -133,18 +134,6 @@ export class LevelKv implements ScannableKv, CompactableStore {
       this.#onBadRecord(Buffer.from(key), record);
       return undefined;
     }
-  }
-
-  get compaction(): StoreCompactor | undefined {
-    return this.#compactor ?? undefined;
-  }
-
-  get deleted(): DeletedKeys {
-    return this.#deleted;
-  }
-
-  get writtenBytes(): number {
-    return this.#writtenBytes;
   }
 
   getSync(key: Uint8Array): Buffer | undefined {
@@ -258,11 +247,6 @@ export class LevelKv implements ScannableKv, CompactableStore {
     return new LevelBatch(this, this.#batches, this.#scratch);
   }
 
-  /** Attaches a compactor, which is stopped when the store is closed. */
-  setCompactor(compactor: StoreCompactor): void {
-    this.#compactor = compactor;
-  }
-
   async diskBytes(): Promise<number> {
     this.assertUsable();
     return directoryBytes(this.#path);
@@ -355,7 +339,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    await this.#compactor?.stop();
+    await this.compaction?.stop();
     await Promise.allSettled(this.#scans);
     // LevelDB waits for the write in flight (the contract suite checks this).
     await this.#level.close();
@@ -371,7 +355,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
 
   async write(native: NativeBatch, { bytes }: LevelBatch): Promise<void> {
     this.assertUsable();
-    this.#writtenBytes += bytes;
+    this.writtenBytes += bytes;
     assert(!this.#writing, "one write in flight per store", this.#path);
     this.#writing = true;
     try {

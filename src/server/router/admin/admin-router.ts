@@ -20,6 +20,7 @@ import {
 import { failureReasonNumber, taskStates } from "../../../common/base/task/state.ts";
 import { finalStates } from "../../../common/base/webhooks.ts";
 import { anyFinishTime } from "../../../engine/queue/command.ts";
+import { isClosed } from "../../../engine/queue/commands/closed-queues.ts";
 import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
 import {
   compactionQuery,
@@ -291,7 +292,7 @@ export class AdminRouter implements Admin {
         known.map(({ outcomes }) => outcomes),
         ...outcomeNames,
       ),
-      closed: this.anyReplica().isClosed(tenant, name),
+      closed: isClosed(this.anyReplica().state, tenant, name),
       ...sumFields(known, "createdPerSecond", "settledPerSecond"),
       ...(suspensions.length > 0 && { suspension: mergeSuspensions(suspensions) }),
     };
@@ -402,7 +403,7 @@ export class AdminRouter implements Admin {
 
   async missingLimits(tenant: string, name: string): Promise<readonly string[]> {
     const missing: string[] = [];
-    for (const { queue, limit } of (await this.settingsReplica()).missingLimits()) {
+    for (const { queue, limit } of (await this.settingsReplica()).state.limiters.missingLimits()) {
       if (queue.name === name && queue.tenant.name === tenant) missing.push(limit);
     }
     return missing.sort();

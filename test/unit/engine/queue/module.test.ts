@@ -14,7 +14,7 @@ import type { RowType } from "../../../../src/engine/queue/module.ts";
 import { type Command, ModuleRegistry } from "../../../../src/engine/queue/registry.ts";
 import { putCheckpoint, readState } from "../../../../src/engine/shard/checkpoint.ts";
 import { LeaderJobScheduler } from "../../../../src/engine/shard/job-scheduler.ts";
-import { createLeaderClock } from "../../../../src/engine/shard/leader-clock.ts";
+import { LeaderClock } from "../../../../src/engine/shard/leader-clock.ts";
 import type { CommandCallback } from "../../../../src/engine/shard/proposer.ts";
 import { rebuildOtherRows } from "../../../../src/engine/shard/rebuild/rows.ts";
 import { limitModule } from "../../../../src/server/features/limits/commands.ts";
@@ -114,7 +114,7 @@ describe("a queue module", () => {
       timers: life,
       registry,
       wall: life,
-      clock: createLeaderClock(life, 0),
+      clock: new LeaderClock(life, 0),
       isServing: () => true,
       submit: (command, sink) => sent.push({ command, sink }),
     });

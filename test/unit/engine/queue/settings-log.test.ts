@@ -217,7 +217,7 @@ test("a limit is created, changed and deleted only under the right precondition"
 test("a queue is reported while a limit that it names is mistyped, not yet created or deleted", async () => {
   const shard = new Driver();
   const reported = () =>
-    findMissingLimits(shard.engine.state.limiters).map(({ about, text }) => {
+    findMissingLimits(shard.engine).map(({ about, text }) => {
       return `${about} ${/named (.*), so/u.exec(text)?.[1]}`;
     });
   await shard.setQueue("a", { limits: ["api", "stirpe"] });

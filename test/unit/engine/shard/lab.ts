@@ -17,7 +17,7 @@ import { Replica } from "../../../../src/engine/shard/replication/replica.ts";
 import { createReplicaStores } from "../../../../src/engine/shard/replication/replica-stores.ts";
 import { Ticker } from "../../../../src/engine/shard/replication/ticker.ts";
 import type { LiveShard } from "../../../../src/engine/shard/shard.ts";
-import { createGroupCommit } from "../../../../src/engine/storage/group-commit.ts";
+import { GroupCommit } from "../../../../src/engine/storage/group-commit.ts";
 import { openDataDirectory } from "../../../../src/engine/storage/store-directory.ts";
 import {
   type Channel,
@@ -125,7 +125,7 @@ export class LabNode {
         files,
         path: place.path,
         openKv: (path) => createMemoryKv(disk, path, { createIfMissing: false }),
-        createCommit: (kv) => createGroupCommit({ kv, clock: life, metrics, onFatal }),
+        createCommit: (kv) => new GroupCommit({ kv, clock: life, metrics, onFatal }),
         hasSpace: () => true,
       });
       const replica = await Replica.open(

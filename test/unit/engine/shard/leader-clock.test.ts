@@ -1,7 +1,7 @@
 /** Leader time: which clocks it follows, and what does not affect it. */
 import assert from "node:assert/strict";
 import { beforeEach, describe, test } from "node:test";
-import { createLeaderClock, type LeaderClock } from "../../../../src/engine/shard/leader-clock.ts";
+import { LeaderClock } from "../../../../src/engine/shard/leader-clock.ts";
 
 const start = 1_800_000_000_000;
 
@@ -18,7 +18,7 @@ describe("leader time", () => {
   beforeEach(() => {
     passedMs = 0;
     wallMs = start;
-    time = createLeaderClock({ monotonicMs: () => passedMs, wallMs: () => wallMs }, start);
+    time = new LeaderClock({ monotonicMs: () => passedMs, wallMs: () => wallMs }, start);
   });
 
   test("follows the monotonic clock when the wall clock jumps", () => {

@@ -1,17 +1,19 @@
 /** How a receiver of a snapshot reacts to a faulty stream. */
+
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
 import { toStoreId } from "../../../../src/common/base/brand.ts";
 import { ByteWriter, DecodeError } from "../../../../src/common/base/bytes.ts";
+import { decodeWith } from "../../../../src/common/base/codec.ts";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { shardFrames } from "../../../../src/engine/shard/replication/replica-frames.ts";
 import {
   decodeChunk,
   decodeOffer,
-  decodeSnapshotResponse,
   encodeChunk,
   encodeOffer,
   type SnapshotResponse,
+  snapshotResponseCodec,
 } from "../../../../src/engine/shard/replication/snapshot-frames.ts";
 import { SnapshotReceiver } from "../../../../src/engine/shard/replication/snapshot-receiver.ts";
 import type { StoreFile, StoreInstall } from "../../../../src/engine/storage/store-copy.ts";
@@ -74,7 +76,7 @@ beforeEach(() => {
       sendKeepalives: () => undefined,
       sendBulk(_to, type, parts) {
         assert.equal(type, shardFrames.snapshotResponse);
-        answers.push(decodeSnapshotResponse(Buffer.concat(parts)));
+        answers.push(decodeWith(snapshotResponseCodec, Buffer.concat(parts)));
         return true;
       },
       whenBulkBelow: () => undefined,

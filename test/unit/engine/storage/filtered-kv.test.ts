@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type FilterOptions, withFilter } from "../../../../src/engine/storage/filtered-kv.ts";
+import { FilteredKv, type FilterOptions } from "../../../../src/engine/storage/filtered-kv.ts";
 import { createMemoryKv } from "../../../sim/memory-kv.ts";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
 import { tinyFilter } from "../../../sim/tiny-filter.ts";
@@ -38,10 +38,10 @@ async function open(options: Omit<FilterOptions, "metrics">, seed = 1) {
     store,
     seen,
     below,
-    kv: withFilter(store, { ...options, metrics }),
+    kv: new FilteredKv(store, { ...options, metrics }),
     /** Replaces the filter with an empty one. */
     restart() {
-      lab.kv = withFilter(store, { ...options, metrics });
+      lab.kv = new FilteredKv(store, { ...options, metrics });
     },
     randomKey(prefix = "R") {
       const key = Buffer.alloc(17, prefix);

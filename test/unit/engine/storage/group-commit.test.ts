@@ -7,10 +7,7 @@ import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { InvariantError } from "../../../../src/common/base/assert.ts";
 import type { Histogram } from "../../../../src/common/base/effects.ts";
-import {
-  createGroupCommit,
-  type GroupCommit,
-} from "../../../../src/engine/storage/group-commit.ts";
+import { GroupCommit } from "../../../../src/engine/storage/group-commit.ts";
 import { withJournal } from "../../../../src/engine/storage/journaled-kv.ts";
 import type { Kv, KvBatch } from "../../../../src/engine/storage/kv.ts";
 import { code } from "../../../contract/kv-suite.ts";
@@ -40,7 +37,7 @@ async function createFixture(hasJournal = false): Promise<Fixture> {
   const observed = { ops: [], bytes: [], secs: [] } as Fixture["observed"];
   let nowMs = 0;
   const into = (list: number[]): Histogram => ({ observe: (value) => list.push(value) });
-  const writer = createGroupCommit({
+  const writer = new GroupCommit({
     kv,
     clock: { monotonicMs: () => (nowMs += 5), wallMs: () => 0 },
     metrics: {

@@ -1,4 +1,4 @@
-import { withFilter } from "../../../../src/engine/storage/filtered-kv.ts";
+import { FilteredKv } from "../../../../src/engine/storage/filtered-kv.ts";
 import type { Kv, ScannableKv } from "../../../../src/engine/storage/kv.ts";
 import { type KvHarness, runKvSuite } from "../../../contract/kv-suite.ts";
 import { createMemoryKv } from "../../../sim/memory-kv.ts";
@@ -21,4 +21,4 @@ function openIn(disk: VirtualDisk, options: { readonly createIfMissing: boolean 
 }
 
 runKvSuite("memory", () => createHarness((kv) => kv));
-runKvSuite("memory with a filter", () => createHarness((kv) => withFilter(kv, tinyFilter)));
+runKvSuite("memory with a filter", () => createHarness((kv) => new FilteredKv(kv, tinyFilter)));

@@ -9,7 +9,7 @@ import { createLevelEngine } from "../../../../src/engine/storage/level/level-en
 import { createLevelKv } from "../../../../src/engine/storage/level/level-kv.ts";
 import { storeFiles } from "../../../../src/engine/storage/level/manifest.ts";
 import { createNodeFiles } from "../../../../src/engine/storage/node-files.ts";
-import { checkAtStart, startScrub } from "../../../../src/engine/storage/scrub.ts";
+import { checkAtStart, Scrub } from "../../../../src/engine/storage/scrub.ts";
 
 const MiB = 1024 * 1024;
 
@@ -98,7 +98,7 @@ describe("tables of a store", () => {
     const timers: { readonly delayMs: number; readonly run: () => void }[] = [];
     let now = 0;
     const found: unknown[] = [];
-    const scrub = startScrub(
+    const scrub = new Scrub(
       {
         engine,
         clock: { monotonicMs: () => now, wallMs: () => now },

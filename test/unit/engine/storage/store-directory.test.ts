@@ -1,8 +1,10 @@
 /** A data directory is created completely or not at all, and is never opened as another one. */
+
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { toShardId } from "../../../../src/common/base/brand.ts";
 import { createFenceFile } from "../../../../src/engine/storage/fence-file.ts";
+import { filesystemKind } from "../../../../src/engine/storage/filesystem-kind.ts";
 import { readHeader, writeHeader } from "../../../../src/engine/storage/header-file.ts";
 import { type Kv, StorageError } from "../../../../src/engine/storage/kv.ts";
 import {
@@ -82,8 +84,8 @@ describe("data directory", () => {
     assert.equal(first.isNew, true);
     assert.match(first.identity.clusterId, /^[0-9a-f]{32}$/);
     assert.ok(Number.isSafeInteger(first.identity.storeId) && first.identity.storeId > 0);
-    for (const { kvPath, path, shard, generation } of first.shards) {
-      assert.deepEqual([path, generation], [`/data/shard-${shard}`, 1]);
+    for (const { kvPath, path, shard } of first.shards) {
+      assert.equal(path, `/data/shard-${shard}`);
       assert.equal(kvPath, `${path}/db-1`);
       assert.equal(readHeader(createMemoryFiles(disk), path).storeId, first.identity.storeId);
       await (await createMemoryKv(disk, kvPath, { createIfMissing: false })).close();
@@ -213,11 +215,12 @@ describe("data directory", () => {
       disk.filesystemType = type;
       await assert.rejects(open(disk), code("unsuitable"));
       const directory = await open(disk, { allowUnsafeFilesystem: true });
-      assert.equal(directory.filesystem.kind, "unsupported");
+      assert.equal(directory.isNew, true);
     }
     const odd = createDisk();
     odd.filesystemType = 0x794c7630;
-    assert.deepEqual((await open(odd)).filesystem, { kind: "unknown", name: "0x794c7630" });
+    assert.equal((await open(odd)).isNew, true);
+    assert.deepEqual(filesystemKind(odd.filesystemType), { kind: "unknown", name: "0x794c7630" });
   });
 
   it("is complete or absent after a crash at any step of its creation", async () => {

@@ -38,10 +38,6 @@ function save(file: VoteFile, term: number, vote: number): Promise<void> {
   return file.save(toTerm(term), toStoreId(vote));
 }
 
-function saveSync(file: VoteFile, term: number, vote: number): void {
-  file.saveSync(toTerm(term), toStoreId(vote));
-}
-
 async function completeAll(pending: (() => void)[]): Promise<void> {
   while (pending.length > 0) {
     pending.shift()?.();
@@ -61,8 +57,7 @@ describe("vote file", () => {
     assert.deepEqual(file.load(), { term: 0, vote: 0 });
     await completeAll(pending);
     await saving;
-    saveSync(file, 4, 0);
-    saveSync(file, 4, 17);
+    for (const vote of [0, 17]) await Promise.all([save(file, 4, vote), completeAll(pending)]);
     assert.deepEqual(file.load(), { term: 4, vote: 17 });
     disk.crash("power");
     assert.deepEqual(open(disk).load(), { term: 4, vote: 17 });
@@ -94,14 +89,14 @@ describe("vote file", () => {
     assert.deepEqual(file.load(), { term: 3, vote: 9 });
   });
 
-  it("never lowers the term, and never changes the vote of a term", () => {
-    const file = open(createDisk().disk);
-    saveSync(file, 5, 1);
-    saveSync(file, 5, 1);
-    assert.throws(() => saveSync(file, 4, 1), InvariantError);
-    assert.throws(() => saveSync(file, 5, 2), InvariantError);
-    assert.throws(() => saveSync(file, 5, 0), InvariantError);
-    saveSync(file, 6, 2);
+  it("never lowers the term, and never changes the vote of a term", async () => {
+    const { disk, pending } = createDisk();
+    const file = open(disk);
+    await Promise.all([save(file, 5, 1), save(file, 5, 1), completeAll(pending)]);
+    assert.throws(() => save(file, 4, 1), InvariantError);
+    assert.throws(() => save(file, 5, 2), InvariantError);
+    assert.throws(() => save(file, 5, 0), InvariantError);
+    await Promise.all([save(file, 6, 2), completeAll(pending)]);
     assert.deepEqual(file.load(), { term: 6, vote: 2 });
   });
 
@@ -121,7 +116,7 @@ describe("vote file", () => {
     for (let seed = 0; seed < 200; seed++) {
       const { disk, pending } = createDisk(seed);
       const file = open(disk);
-      saveSync(file, 1, 11);
+      await Promise.all([save(file, 1, 11), completeAll(pending)]);
       const saved = save(file, 2, 12);
       await completeAll(pending);
       await saved;
@@ -135,22 +130,22 @@ describe("vote file", () => {
     assert.deepEqual([...seen].sort(), [2, 3]);
   });
 
-  it("survives one flipped bit anywhere without going back a vote", () => {
+  it("survives one flipped bit anywhere without going back a vote", async () => {
     for (let seed = 0; seed < 300; seed++) {
-      const { disk } = createDisk(seed);
+      const { disk, pending } = createDisk(seed);
       const file = open(disk);
-      saveSync(file, 1, 11);
-      saveSync(file, 2, 12);
+      await Promise.all([save(file, 1, 11), completeAll(pending)]);
+      await Promise.all([save(file, 2, 12), completeAll(pending)]);
       disk.rotFile("/s/vote");
       assert.deepEqual(open(disk).load(), { term: 2, vote: 12 }, `seed ${seed}`);
     }
   });
 
-  it("uses the previous slot when the newest is completely unreadable", () => {
-    const { disk } = createDisk();
+  it("uses the previous slot when the newest is completely unreadable", async () => {
+    const { disk, pending } = createDisk();
     const file = open(disk);
-    saveSync(file, 1, 11); // sequence 2: slot 0
-    saveSync(file, 2, 12); // sequence 3: slot 1
+    await Promise.all([save(file, 1, 11), completeAll(pending)]); // sequence 2: slot 0
+    await Promise.all([save(file, 2, 12), completeAll(pending)]); // sequence 3: slot 1
     disk.file("/s/vote").data.fill(0xaa, slotBytes);
     assert.deepEqual(open(disk).load(), { term: 1, vote: 11 });
   });

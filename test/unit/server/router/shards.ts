@@ -6,7 +6,7 @@ import { createClock, createRandom, createTimers } from "../../../../src/common/
 import { defaultSettings } from "../../../../src/engine/queue/state/state.ts";
 import { LiveShard } from "../../../../src/engine/shard/shard.ts";
 import { createFenceFile } from "../../../../src/engine/storage/fence-file.ts";
-import { createGroupCommit } from "../../../../src/engine/storage/group-commit.ts";
+import { GroupCommit } from "../../../../src/engine/storage/group-commit.ts";
 import type { Kv } from "../../../../src/engine/storage/kv.ts";
 import {
   type DataDirectory,
@@ -132,7 +132,7 @@ export class Shards {
         registry: moduleRegistry,
         ...parts,
         kv,
-        commit: createGroupCommit({ kv, clock: parts.clock, metrics, onFatal }),
+        commit: new GroupCommit({ kv, clock: parts.clock, metrics, onFatal }),
         vote: createVoteFile(files, place.path),
         fence: createFenceFile(files, place.path),
         onFatal,

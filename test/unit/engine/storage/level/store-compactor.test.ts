@@ -73,7 +73,7 @@ class Store {
       },
       onFatal: (error) => assert.fail(String(error)),
     });
-    kv.setCompactor(this.compactor);
+    kv.compaction = this.compactor;
   }
 
   /** Fires the compactor's timer once per second, and waits until it has set the next one. */
