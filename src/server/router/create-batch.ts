@@ -11,7 +11,7 @@ import { Arena } from "../../common/base/arena.ts";
 import { assert } from "../../common/base/assert.ts";
 import { asBuffer, ByteWriter } from "../../common/base/bytes.ts";
 import { constants, KiB } from "../../common/base/constants/index.ts";
-import { codeOfNumber, errorCodes, QueueError } from "../../common/base/errors.ts";
+import { codeOfNumber, QueueError } from "../../common/base/errors.ts";
 import type { WorkSlice } from "../../common/base/fair-scheduler.ts";
 import { homeShardOfKey, requiredShardOf } from "../../common/base/task/home-shard.ts";
 import {
@@ -41,7 +41,7 @@ import type { Admission } from "./admission.ts";
 import { type CreateCallback, CreateSubmission, RefusedKeys } from "./create-submission.ts";
 import type { DeferredSends } from "./deferred-sends.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
-import { ItemErrors, RejectedItems } from "./item-errors.ts";
+import { ItemResults, RejectedItems } from "./item-errors.ts";
 import { idPrefixOfRun, keyedTaskId } from "./keyed-ids.ts";
 import { OwnerAccess } from "./owner-access.ts";
 import type { ShardTarget } from "./remote/remote-shard.ts";
@@ -900,45 +900,25 @@ export function errorOfCode(number: number, messages: Partial<Record<string, str
   return new QueueError(code, messages[code] ?? code.replaceAll("_", " "));
 }
 
-export class CreateResultColumns implements CreateResults {
-  readonly count: number;
-  readonly codes: Uint8Array;
+export class CreateResultColumns extends ItemResults implements CreateResults {
   readonly ids: Buffer;
   readonly duplicates: Uint8Array;
   readonly createdAtMs: Float64Array;
   readonly runAtMs: Float64Array;
   declare outcomes?: (UniqueOutcome | undefined)[];
   areAppliedHere = true;
-  /** The number of tasks with code 0, except for unique tasks that were not created. */
-  accepted = 0;
-  private errors: ItemErrors | null = null;
 
   constructor(count: number, rejected: RejectedItems | null) {
-    this.count = count;
-    this.codes = new Uint8Array(count);
+    super(count, rejected);
     this.ids = Buffer.alloc(16 * count);
     this.duplicates = new Uint8Array(count);
     this.createdAtMs = new Float64Array(count);
     this.runAtMs = new Float64Array(count);
-    rejected?.forEach((from, to, error) => {
-      this.fail(from, to, error);
-    });
-  }
-
-  /** Rejects the items in [from, to). */
-  fail(from: number, to: number, error: QueueError): void {
-    this.errors ??= new ItemErrors(this.count);
-    this.errors.set(from, to, error);
-    this.codes.fill(errorCodes[error.code].number, from, to);
-  }
-
-  failItems(items: readonly number[], error: QueueError): void {
-    for (const item of items) this.fail(item, item + 1, error);
   }
 
   error(i: number): QueueError | undefined {
     const code = this.codes[i] as number;
     if (code === 0) return undefined;
-    return this.errors?.get(i) ?? errorOfCode(code, errorMessages);
+    return this.failureOf(i) ?? errorOfCode(code, errorMessages);
   }
 }

@@ -203,6 +203,17 @@ export type TaskView = Omit<TaskRead, "result"> & { readonly id: string };
 
 export type ReadConsistency = "linearizable" | "stale" | "leader";
 
+export interface ResultOptions {
+  readonly waitMs: number;
+  readonly consistency: ReadConsistency;
+  readonly signal?: AbortSignal;
+}
+
+export interface TaskResultView {
+  readonly task: TaskView;
+  readonly result: ResultView | null;
+}
+
 export interface ReplicaHealth {
   readonly shard: number;
   readonly role: "follower" | "pre-candidate" | "candidate" | "leader";
@@ -279,15 +290,7 @@ export interface Router {
    * @returns a null result if the task has not finished
    * @throws QueueError not_found
    */
-  result(
-    tenant: string,
-    id: Uint8Array,
-    options: {
-      readonly waitMs: number;
-      readonly consistency: ReadConsistency;
-      readonly signal?: AbortSignal;
-    },
-  ): Promise<{ readonly task: TaskView; readonly result: ResultView | null }>;
+  result(tenant: string, id: Uint8Array, options: ResultOptions): Promise<TaskResultView>;
   health(): RouterHealth;
   /** Subscribes to cancellations of leased tasks, and returns a function that unsubscribes. */
   onCancel(listener: (event: LeaseCancellation) => void): () => void;

@@ -2,7 +2,7 @@
 
 import { assert } from "../../common/base/assert.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import { errorCodes, QueueError } from "../../common/base/errors.ts";
+import { QueueError } from "../../common/base/errors.ts";
 import { boundException, type TaskException } from "../../common/base/task/exception.ts";
 import { shardOfTask } from "../../common/base/task/id.ts";
 import {
@@ -17,7 +17,7 @@ import { encodeException } from "../../engine/queue/state/task-exceptions.ts";
 import type { CommandCallback } from "../../engine/shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import { Countdown, errorOfCode } from "./create-batch.ts";
-import { ItemErrors, RejectedItems } from "./item-errors.ts";
+import { ItemResults, RejectedItems } from "./item-errors.ts";
 import type { SettleBatch, SettleResults } from "./router.ts";
 import type { RouterMetrics } from "./router-metrics.ts";
 import type { PermittedSettles, QueueFinder, SettleGroups } from "./settle-guard.ts";
@@ -329,7 +329,7 @@ class SliceCallback implements CommandCallback {
   }
 
   reject(items: readonly number[], error: QueueError): void {
-    for (const item of items) this.results.fail(item, item + 1, error);
+    this.results.failItems(items, error);
   }
 
   /** Completes a slice that has no items left. */
@@ -343,35 +343,19 @@ const errorMessages = {
   lease_lost: "the lease has expired, another worker holds it, or the task is already settled",
 };
 
-class SettleResultColumns implements SettleResults {
-  readonly count: number;
-  readonly codes: Uint8Array;
+class SettleResultColumns extends ItemResults implements SettleResults {
   readonly times: Float64Array;
   readonly exhausted: Uint8Array;
-  /** The number of items with code 0. */
-  accepted = 0;
-  private errors: ItemErrors | null = null;
 
   constructor(count: number, rejected: RejectedItems | null) {
-    this.count = count;
-    this.codes = new Uint8Array(count);
+    super(count, rejected);
     this.times = new Float64Array(count);
     this.exhausted = new Uint8Array(count);
-    rejected?.forEach((from, to, error) => {
-      this.fail(from, to, error);
-    });
-  }
-
-  /** Rejects the items in [from, to). */
-  fail(from: number, to: number, error: QueueError): void {
-    this.errors ??= new ItemErrors(this.count);
-    this.errors.set(from, to, error);
-    this.codes.fill(errorCodes[error.code].number, from, to);
   }
 
   error(i: number): QueueError | undefined {
     const code = this.codes[i] as number;
     if (code === 0) return undefined;
-    return this.errors?.get(i) ?? errorOfCode(code, errorMessages);
+    return this.failureOf(i) ?? errorOfCode(code, errorMessages);
   }
 }

@@ -49,10 +49,11 @@ import type {
   CreateBatch,
   LeaseCancellation,
   ReadConsistency,
-  ResultView,
+  ResultOptions,
   Router,
   RouterHealth,
   SettleBatch,
+  TaskResultView,
   TaskView,
 } from "./router.ts";
 import { CatchUpTracker, healthOf, leaderName } from "./router-health.ts";
@@ -68,7 +69,7 @@ import {
   type PeerFrames,
   ShardRoutes,
 } from "./shard-routes.ts";
-import { locateTask, type ResultOptions, TaskReads } from "./task-reads.ts";
+import { locateTask, TaskReads } from "./task-reads.ts";
 import { UsageExchange } from "./usage-exchange.ts";
 import { TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
@@ -422,11 +423,7 @@ export class ShardRouter implements Router, ShardListener {
     });
   }
 
-  result(
-    tenant: string,
-    id: Uint8Array,
-    options: ResultOptions,
-  ): Promise<{ readonly task: TaskView; readonly result: ResultView | null }> {
+  result(tenant: string, id: Uint8Array, options: ResultOptions): Promise<TaskResultView> {
     return this.reads.result(tenant, id, options);
   }
 

@@ -13,7 +13,7 @@ import {
 import type { TaskRead } from "../../engine/shard/queries/task-reads.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { TaskReadArgs } from "./remote/remote-queries.ts";
-import type { ReadConsistency, ResultView, TaskView } from "./router.ts";
+import type { ReadConsistency, ResultOptions, TaskResultView, TaskView } from "./router.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
 import { TenantShares } from "./tenant-shares.ts";
 
@@ -30,12 +30,6 @@ export interface TaskReadsDeps extends Pick<Effects, "clock" | "timers"> {
 /** The location of a task. */
 export interface TaskLocation extends TaskAddress {
   readonly shard: number;
-}
-
-export interface ResultOptions {
-  readonly waitMs: number;
-  readonly consistency: ReadConsistency;
-  readonly signal?: AbortSignal;
 }
 
 /** The pause before polling a node that responded earlier than requested, in ms. */
@@ -87,7 +81,8 @@ export class TaskReads {
     }
     let read: TaskRead | null = null;
     try {
-      await this.barrier(shard, consistency);
+      if (consistency === "leader" && !shard.leads) throw routes.notLeader(shard.id);
+      if (consistency !== "stale") await shard.reads.barrier();
       read = await shard.readTask(tenant, at.blockKey, at.offset);
     } catch (error) {
       if (routes.replica(at.shard) === shard) throw error;
@@ -96,12 +91,6 @@ export class TaskReads {
     if (routes.replica(at.shard) !== shard) return this.read(tenant, id, consistency, part);
     if (!read) throw notFound();
     return read;
-  }
-
-  /** Waits until the replica satisfies the requested consistency. */
-  async barrier(shard: Shard, consistency: ReadConsistency): Promise<void> {
-    if (consistency === "leader" && !shard.leads) throw this.deps.routes.notLeader(shard.id);
-    if (consistency !== "stale") await shard.reads.barrier();
   }
 
   /**
@@ -117,11 +106,7 @@ export class TaskReads {
   }
 
   /** @throws QueueError not_found, not_leader, no_leader, overloaded */
-  async result(
-    tenant: string,
-    id: Uint8Array,
-    options: ResultOptions,
-  ): Promise<{ readonly task: TaskView; readonly result: ResultView | null }> {
+  async result(tenant: string, id: Uint8Array, options: ResultOptions): Promise<TaskResultView> {
     const { clock, routes } = this.deps;
     const at = locateTask(id, routes.shardCount);
     const until = clock.monotonicMs() + options.waitMs;
@@ -161,7 +146,7 @@ export class TaskReads {
   private async remoteResult(
     { tenant, id, shard, until }: RemoteWait,
     options: ResultOptions,
-  ): Promise<{ readonly task: TaskView; readonly result: ResultView | null }> {
+  ): Promise<TaskResultView> {
     const { clock, routes, readRemote, isDraining } = this.deps;
     if (!routes.remote(shard)) throw routes.notLeader(shard);
     for (;;) {

@@ -3,43 +3,40 @@
 import { type CreateColumns, errorMessagesMax } from "../../../common/api/protobuf/ack-coder.ts";
 import type { QueueError } from "../../../common/base/errors.ts";
 import type { UniqueOutcome } from "../../../common/base/task/unique.ts";
-import { ItemErrors } from "../../router/item-errors.ts";
+import { ItemResults } from "../../router/item-errors.ts";
 import type { CreateResults } from "../../router/router.ts";
 
-export class MergedResults implements CreateColumns {
-  readonly codes: Uint8Array;
+export class MergedResults extends ItemResults implements CreateColumns {
   readonly ids: Buffer;
   readonly duplicates: Uint8Array;
   readonly outcomes: (UniqueOutcome | undefined)[] = [];
   /** The number of results so far. */
-  count = 0;
-  private readonly errors: ItemErrors;
+  length = 0;
   private rejected = 0;
   /** Stands in for the errors whose messages are not sent, by code and leader. */
   private readonly standIns = new Map<string, QueueError>();
 
   /** @param count - the number of tasks in all parts */
   constructor(count: number) {
-    this.codes = new Uint8Array(count);
+    super(count, null);
     this.ids = Buffer.alloc(16 * count);
     this.duplicates = new Uint8Array(count);
-    this.errors = new ItemErrors(count);
   }
 
   /** Appends the results from index `from` to `to` of the next part. */
   append(part: CreateResults, from: number, to: number): void {
-    this.codes.set(part.codes.subarray(from, to), this.count);
-    this.duplicates.set(part.duplicates.subarray(from, to), this.count);
-    part.ids.copy(this.ids, 16 * this.count, 16 * from, 16 * to);
-    for (let i = from; i < to; i++, this.count++) {
-      if (part.outcomes?.[i]) this.outcomes[this.count] = part.outcomes[i];
+    this.codes.set(part.codes.subarray(from, to), this.length);
+    this.duplicates.set(part.duplicates.subarray(from, to), this.length);
+    part.ids.copy(this.ids, 16 * this.length, 16 * from, 16 * to);
+    for (let i = from; i < to; i++, this.length++) {
+      if (part.outcomes?.[i]) this.outcomes[this.length] = part.outcomes[i];
       const error = part.error(i);
-      if (error) this.errors.set(this.count, this.count + 1, this.retained(error));
+      if (error) this.fail(this.length, this.length + 1, this.retained(error));
     }
   }
 
   error(i: number): QueueError | undefined {
-    return this.errors.get(i);
+    return this.failureOf(i);
   }
 
   private retained(error: QueueError): QueueError {

@@ -265,7 +265,7 @@ export class ProducerHandler {
         merged.append(results, at, Math.min(at + sliceTasks, results.count));
         yield;
       }
-      if (merged.count === frame.count) return this.acknowledge(frame, merged, sinceMs);
+      if (merged.length === frame.count) return this.acknowledge(frame, merged, sinceMs);
       batch = batch.nextPart();
       yield* this.readPart(frame, batch, nowMs);
     }
