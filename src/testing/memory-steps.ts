@@ -159,6 +159,7 @@ function findByName(values: StepOptions["steps"] = {}, names: readonly string[])
   return name === undefined ? null : { value: values[name] };
 }
 
-function afterJson(value: unknown): unknown {
+/** Returns a result as it comes back from the server. */
+export function afterJson(value: unknown): unknown {
   return value === undefined ? undefined : JSON.parse(jsonOfValue("result", value));
 }

@@ -17,7 +17,7 @@ import { runDefinition } from "../clients/typescript/worker/definition-handler.t
 import { extendContext } from "../clients/typescript/worker/handler-context.ts";
 import type { TaskContext, WorkerTask } from "../clients/typescript/worker/worker-task.ts";
 import { type TaskFieldValues, taskFields } from "../common/base/task/fields.ts";
-import { MemorySteps } from "./memory-steps.ts";
+import { afterJson, MemorySteps } from "./memory-steps.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 export interface RunHandlerOptions extends StepOptions {
@@ -133,17 +133,12 @@ async function run(
     trace: {},
   };
   const context = extendContext(base, task, client);
-  context.results = stored(options.results ?? {}) as typeof context.results;
+  context.results = afterJson(options.results ?? {}) as typeof context.results;
   const returned = await new MemorySteps(task.id, base.abortSignal, options, steps).run((step) => {
     context.step = step;
     return runDefinition(definition, task.json(), context);
   });
-  return parseWith(definition.result, "result", stored(returned));
-}
-
-/** Returns a result as it comes back from the server. */
-function stored(result: unknown): unknown {
-  return result === undefined ? result : JSON.parse(jsonOfValue("result", result));
+  return parseWith(definition.result, "result", afterJson(returned));
 }
 
 const absentClient = new Proxy({} as Client, {

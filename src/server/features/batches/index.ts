@@ -1,6 +1,6 @@
 import type { Feature } from "../feature.ts";
 import { batchModule, batchSweepModule } from "./commands.ts";
-import { startBatchCoordinator } from "./jobs.ts";
+import { BatchCoordinator } from "./jobs.ts";
 import { registerBatchMetrics } from "./metrics.ts";
 import {
   batchPageQuery,
@@ -17,6 +17,6 @@ export const batchesFeature: Feature<BatchService> = {
   queries: [batchRecordsQuery, batchPartsQuery, batchPageQuery, batchResultsQuery],
   createService: ({ shards, router }) => new BatchService(shards, router),
   routes: batchRoutes,
-  startJobs: (context) => [startBatchCoordinator(context)],
+  startJobs: (context) => [new BatchCoordinator(context)],
   registerMetrics: registerBatchMetrics,
 };

@@ -15,11 +15,7 @@ export interface BatchCoordinatorDeps extends JobDeps {
   readonly router: Pick<ShardRouter, "onChanged" | "onLeadership" | "admission">;
 }
 
-export function startBatchCoordinator(deps: BatchCoordinatorDeps): Job {
-  return new BatchCoordinator(deps);
-}
-
-class BatchCoordinator implements Job {
+export class BatchCoordinator implements Job {
   private readonly deps: BatchCoordinatorDeps;
   /** The keys of the batches to reconcile now, and after the next pause. The pool bounds both. */
   private readonly changed = new Set<string>();

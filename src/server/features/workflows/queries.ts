@@ -37,16 +37,14 @@ import { workflowConstants } from "./constants.ts";
 import type { NewEdge } from "./new-tasks.ts";
 import {
   decodeProgress,
-  decodeWorkflow,
-  definitionPrefix,
   progressPrefix,
-  readProgress,
   type Workflow,
   type WorkflowMember,
   type WorkflowState,
   workflowId,
   workflowsOf,
 } from "./state.ts";
+import { readWorkflow } from "./store.ts";
 
 /** Selects one workflow with its tasks by `key`, or a page of workflows without their tasks. */
 export interface WorkflowsArgs {
@@ -103,7 +101,7 @@ async function readWorkflows(
   { tenant, key, withDetails = false, after, limit }: WorkflowsArgs,
 ): Promise<WorkflowView[]> {
   if (key !== undefined)
-    return shard.inSlices(tenant, readWorkflow(shard, workflowId(tenant, key), withDetails));
+    return shard.inSlices(tenant, readWithTasks(shard, workflowId(tenant, key), withDetails));
   const { rows } = await progressAfter(shard, workflowId(tenant, after), limit);
   return readSummaries(shard, tenant, [...rows.keys()]);
 }
@@ -123,7 +121,11 @@ async function readSummaries(
 }
 
 /** Copies the states in one slice, so that they are consistent, and formats the tasks afterwards. */
-function* readWorkflow(shard: ShardData, id: string, withDetails: boolean): Slices<WorkflowView[]> {
+function* readWithTasks(
+  shard: ShardData,
+  id: string,
+  withDetails: boolean,
+): Slices<WorkflowView[]> {
   const workflow = findWorkflow(shard, id);
   if (!workflow) return [];
   const view = viewOf(shard, workflow);
@@ -271,18 +273,10 @@ function timeOf(order: WorkflowFilter["order"], createdMs: number): string {
 }
 
 /** Returns a workflow from memory, or decodes both of its rows synchronously without caching it. */
-function findWorkflow(shard: ShardData, id: string): Workflow | null {
-  const known = workflowsOf(shard.state).find(id);
-  if (known) return known;
-  const [definition, progress] = [definitionPrefix + id, progressPrefix + id].map((key) => {
-    const unsaved = shard.state.overlay.get(key);
-    const row = unsaved === undefined ? shard.kv.getSync(keyBytes(key)) : unsaved;
-    return row && new ByteReader(Buffer.from(row.buffer, row.byteOffset, row.length));
-  });
-  if (!definition || !progress) return null;
-  const workflow = decodeWorkflow(definition);
-  readProgress(workflow, progress);
-  return workflow;
+function findWorkflow({ state }: ShardData, id: string): Workflow | null {
+  return (
+    workflowsOf(state).find(id) ?? readWorkflow({ row: (key) => state.readRow(key) ?? null }, id)
+  );
 }
 
 function viewOf(shard: ShardData, workflow: Workflow): WorkflowView {

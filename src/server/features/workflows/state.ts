@@ -308,7 +308,7 @@ export function decodeProgress(input: ByteReader): WorkflowProgress {
 }
 
 /** @throws DecodeError */
-export function readProgress(flow: Workflow, input: ByteReader): void {
+function readProgress(flow: Workflow, input: ByteReader): void {
   const { outcomes, ...progress } = decodeProgress(input);
   if (outcomes.length !== flow.members.length) {
     throw new DecodeError(`${outcomes.length} outcomes of ${flow.members.length} tasks`);

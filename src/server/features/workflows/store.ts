@@ -47,7 +47,7 @@ export function loadWorkflow(state: State, id: string): Workflow | null {
 }
 
 /** Reads a workflow without caching it; null if there is none. */
-export function readWorkflow(store: StoreReader, id: string): Workflow | null {
+export function readWorkflow(store: Pick<StoreReader, "row">, id: string): Workflow | null {
   const [definition, progress] = [store.row(definitionPrefix + id), store.row(progressPrefix + id)];
   return definition && progress ? decodeWorkflowRows(definition, progress) : null;
 }
