@@ -15,20 +15,6 @@ import { Journal, type JournalOptions } from "./journal.ts";
 import { journalName, type TransientRow } from "./journal-format.ts";
 import { type Kv, type KvBatch, type KvRange, type KvRow, StorageError } from "./kv.ts";
 
-/**
- * @param store - a store whose journal has been replayed; it is closed with the returned one
- * @param path - the store's directory. The journal file is created with the first transient row.
- */
-export function withJournal(
-  files: Files,
-  path: string,
-  store: Kv,
-  options: JournalOptions,
-): JournaledKv {
-  const open = () => new Journal(files, path, store, options);
-  return new JournaledKv(store, open, () => files.existsSync(`${path}/${journalName}`));
-}
-
 export class JournaledKv implements Kv {
   readonly #store: Kv;
   /** Flags the first bytes of transient keys, so that other keys skip the lookup. */
@@ -47,10 +33,14 @@ export class JournaledKv implements Kv {
   /** The write of the store that is in flight. */
   #storeWrite: Promise<void> | undefined;
 
-  constructor(store: Kv, openJournal: () => Journal, hasFile: () => boolean) {
-    this.#hasFile = hasFile;
+  /**
+   * @param store - a store whose journal has been replayed; it is closed with this one
+   * @param path - the store's directory. The journal file is created with the first transient row.
+   */
+  constructor(files: Files, path: string, store: Kv, options: JournalOptions) {
     this.#store = store;
-    this.#openJournal = openJournal;
+    this.#openJournal = () => new Journal(files, path, store, options);
+    this.#hasFile = () => files.existsSync(`${path}/${journalName}`);
   }
 
   get compaction(): Kv["compaction"] {

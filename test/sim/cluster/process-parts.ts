@@ -3,7 +3,7 @@ import type { Logger, Random } from "../../../src/common/base/effects.ts";
 import { FilteredKv } from "../../../src/engine/storage/filtered-kv.ts";
 import { InlineWrites } from "../../../src/engine/storage/inline-writes.ts";
 import { replayJournal } from "../../../src/engine/storage/journal.ts";
-import { withJournal } from "../../../src/engine/storage/journaled-kv.ts";
+import { JournaledKv } from "../../../src/engine/storage/journaled-kv.ts";
 import type { Kv, ScannableKv } from "../../../src/engine/storage/kv.ts";
 import type { ReplicaHost } from "../../../src/server/cluster/placement/replica-host.ts";
 import type { ProcessTime } from "../clock.ts";
@@ -76,7 +76,7 @@ export async function journaled(
   // waits.
   const maySync = random.unit() < 0.2;
   const inline = new InlineWrites({ clock: proc, idleMs: () => proc.monotonicMs(), maySync });
-  return withJournal(files, path, new FilteredKv(kv, tinyFilter), {
+  return new JournaledKv(files, path, new FilteredKv(kv, tinyFilter), {
     bytes: journalBytes,
     random,
     inline,

@@ -3,7 +3,7 @@ import type { OpenOptions, StorageEngine } from "../engine.ts";
 import type { Files } from "../files.ts";
 import { FilteredKv } from "../filtered-kv.ts";
 import { replayJournal } from "../journal.ts";
-import { withJournal } from "../journaled-kv.ts";
+import { JournaledKv } from "../journaled-kv.ts";
 import type { Kv } from "../kv.ts";
 import { createLevelKv } from "./level-kv.ts";
 import { createLevelStoreCopier } from "./level-store-copy.ts";
@@ -35,7 +35,7 @@ async function openStore(files: Files, path: string, options: OpenOptions): Prom
     throw error;
   }
   const filtered = filter ? new FilteredKv(kv, filter) : kv;
-  const journaled = journal && withJournal(files, path, filtered, journal);
+  const journaled = journal && new JournaledKv(files, path, filtered, journal);
   const eraseJournal = async () => journaled?.eraseJournal();
   if (compaction) kv.compaction = new StoreCompactor({ kv, eraseJournal, ...compaction });
   return journaled ?? filtered;

@@ -145,17 +145,8 @@ export function leaveSection(host: State, block: TaskBlock, offset: number): voi
   }
 }
 
-/** The numbers of a queue's tasks by section. `ranked` counts the ready tasks whose rank is not 0. */
-export interface SectionCounts {
-  readonly ready: number;
-  readonly delayed: number;
-  readonly leased: number;
-  readonly completed: number;
-  readonly failed: number;
-  readonly ranked: number;
-}
-
-export function sectionCounts(queue: Queue): SectionCounts {
+/** Counts a queue's tasks by section. `ranked` counts the ready tasks whose rank is not 0. */
+export function sectionCounts(queue: Queue) {
   const { readyTotal: ready, delayed, leased, completed, ended } = queue;
   const sections = queueSectionsOf(queue);
   const failed = ended - completed + queue.failed;

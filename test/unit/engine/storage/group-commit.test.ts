@@ -8,7 +8,7 @@ import { describe, it } from "node:test";
 import { InvariantError } from "../../../../src/common/base/assert.ts";
 import type { Histogram } from "../../../../src/common/base/effects.ts";
 import { GroupCommit } from "../../../../src/engine/storage/group-commit.ts";
-import { withJournal } from "../../../../src/engine/storage/journaled-kv.ts";
+import { JournaledKv } from "../../../../src/engine/storage/journaled-kv.ts";
 import type { Kv, KvBatch } from "../../../../src/engine/storage/kv.ts";
 import { code } from "../../../contract/kv-suite.ts";
 import { createMemoryFiles } from "../../../sim/memory-files.ts";
@@ -32,7 +32,7 @@ async function createFixture(hasJournal = false): Promise<Fixture> {
   const disk = new VirtualDisk({ unit: () => 0.1, schedule: (callback) => pending.push(callback) });
   const store = await createMemoryKv(disk, "/db", { createIfMissing: true });
   const journal = { bytes: 256, random: createSeededRandom(1), inline: null };
-  const kv = hasJournal ? withJournal(createMemoryFiles(disk), "/db", store, journal) : store;
+  const kv = hasJournal ? new JournaledKv(createMemoryFiles(disk), "/db", store, journal) : store;
   const fatal: unknown[] = [];
   const observed = { ops: [], bytes: [], secs: [] } as Fixture["observed"];
   let nowMs = 0;

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { InvariantError } from "../../../../src/common/base/assert.ts";
 import { replayJournal } from "../../../../src/engine/storage/journal.ts";
 import { journalOverhead } from "../../../../src/engine/storage/journal-format.ts";
-import { withJournal } from "../../../../src/engine/storage/journaled-kv.ts";
+import { JournaledKv } from "../../../../src/engine/storage/journaled-kv.ts";
 import type { Kv, KvBatch } from "../../../../src/engine/storage/kv.ts";
 import { code } from "../../../contract/kv-suite.ts";
 import { createMemoryFiles } from "../../../sim/memory-files.ts";
@@ -38,7 +38,7 @@ function machine(seed = 1) {
   const open = async (bytes = 256, onDamage?: (text: string) => void) => {
     const store = await createMemoryKv(disk, path, { createIfMissing: true });
     await replayJournal(files, path, store, onDamage);
-    return withJournal(files, path, store, { bytes, random, inline: null });
+    return new JournaledKv(files, path, store, { bytes, random, inline: null });
   };
   return { random, disk, files, open };
 }
