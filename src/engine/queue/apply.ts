@@ -69,7 +69,7 @@ export class Applier {
         return prefetchSettle(state, this.located as SettleCommand, this.settleBlocks);
       case "expire":
         this.expirePlan = planExpire(state, command);
-        return nullIfEmpty(this.expirePlan.prefetch);
+        return this.expirePlan.prefetch.length > 0 ? this.expirePlan.prefetch : null;
       default:
         return this.commandType(command).prefetch?.(state, command) ?? null;
     }
@@ -150,8 +150,4 @@ export class Applier {
         }) as CommandResult;
     }
   }
-}
-
-function nullIfEmpty(missing: Prefetch[]): Prefetch[] | null {
-  return missing.length > 0 ? missing : null;
 }

@@ -7,7 +7,7 @@ import { ByteReader, ByteWriter, putLatin1 } from "../../common/base/bytes.ts";
 import { ScratchBuffer } from "../../common/base/scratch-buffer.ts";
 import { decodeQueueSettings, encodeQueueSettings } from "../../common/base/task/queue-settings.ts";
 import { UnsupportedFormatError } from "../../common/base/unsupported-format.ts";
-import { decodeSettings, encodeSettings } from "../queue/commands/settings.ts";
+import { shardSettingsCodec } from "../queue/commands/settings.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
 import { encodeBlock } from "../queue/state/block-codec.ts";
@@ -112,7 +112,7 @@ function encodeStateRow(state: State, applied: AppliedPoint): Buffer {
   out.u32(state.counters.nextQueueId);
   out.u64(state.counters.tokenOffset);
   out.varint(state.counters.derivedBlocks);
-  encodeSettings(out, state.settings);
+  shardSettingsCodec.write(out, state.settings);
   state.openBlocks.encode(out);
   return out.finish();
 }
@@ -220,7 +220,7 @@ export function decodeStateRow(state: State, row: Buffer, newestLevel: number): 
   state.counters.nextQueueId = input.u32();
   state.counters.tokenOffset = input.u64();
   state.counters.derivedBlocks = input.varint();
-  state.settings = decodeSettings(input);
+  state.settings = shardSettingsCodec.read(input);
   state.openBlocks.decode(input);
   return applied;
 }

@@ -137,8 +137,7 @@ export function createForClient(state: State, { count, groups }: CreateCommand):
  */
 function createRun(state: State, group: CreateGroup, code: number, outcomes: CreateOutcomes): void {
   const key = group.key.toString("latin1");
-  state.loadBlock(key);
-  const block = state.block(key);
+  const block = state.loadBlock(key);
   const { codes, first } = outcomes;
   if (block) {
     const isSame =
@@ -327,8 +326,7 @@ function keyedAppender(
   const from = cursor.at - cursor.size;
   const mayShare = isRepeatable || group.ownerIds !== undefined;
   const open = mayShare && !keepsPositions(queue) ? openBlocks.of(queue, priority) : undefined;
-  if (open) state.loadBlock(open.key);
-  let block = open && state.block(open.key);
+  let block = open && state.loadBlock(open.key);
   if (
     open &&
     block?.isRepeatable === isRepeatable &&

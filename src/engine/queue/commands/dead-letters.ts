@@ -113,8 +113,7 @@ function prefetchRecords(state: State, key: string, missing: Prefetch[] | null):
   const block = state.block(key);
   if (!block) return prefetchBlock(state, key, missing);
   const row = block.payloadKey;
-  const isLoaded = state.overlay.get(row) !== undefined || state.loadedRows.has(row);
-  if (isLoaded) return missing;
+  if (state.isRowLoaded(row)) return missing;
   return [...(missing ?? []), { kind: "row", key: row }];
 }
 

@@ -209,8 +209,7 @@ function withDelaysOf(state: State, timed: TimedTask[], rowKeys: readonly string
     const row = state.readRow(rowKey);
     if (!row || !state.index) continue;
     const { blockKey, offset } = state.index.taskOf(asBuffer(row));
-    state.loadBlock(blockKey);
-    const block = state.block(blockKey) as TaskBlock;
+    const block = state.loadBlock(blockKey) as TaskBlock;
     tasks.push({ block, offset, order: block.get(col.INDEX_POSITION, offset), leased: 0 });
   }
   return tasks;

@@ -80,28 +80,15 @@ const setPriority: CommandType<SetPriorityCommand, ChangeCountResult> = {
       const was = block.get(col.STATE, offset);
       const isOver = was === taskState.removed || isFinished(was);
       if (isOver || block.priorityOf(offset) === priority) continue;
-      changePriority(state, block, offset, priority);
+      // A ready task moves to the end of its new list. Any other does so once it is ready.
+      const own = priority === block.priority ? 0 : priority + 1;
+      reorder(state, block, offset, col.PRIORITY, own, false);
       count++;
     }
     return { kind: "changed", count };
   },
   result: changedCodec,
 };
-
-/**
- * A ready task moves to the end of its new list. For any other task the change applies once it is
- * ready.
- */
-function changePriority(state: State, block: TaskBlock, offset: number, priority: number): void {
-  reorder(
-    state,
-    block,
-    offset,
-    col.PRIORITY,
-    priority === block.priority ? 0 : priority + 1,
-    false,
-  );
-}
 
 /** Sets a column that determines a task's place among the ready tasks. */
 export function reorder(

@@ -1,6 +1,6 @@
 /** retry: reruns finished tasks with their attempts reset, if the guards allow it. */
 
-import { field, structCodec } from "../../../common/base/codec.ts";
+import { field, listOf, recordOf, structCodec } from "../../../common/base/codec.ts";
 import { formatTaskId, taskIdBytes } from "../../../common/base/task/id.ts";
 import type { RetryCommand, RetryCommandResult, SkippedTask } from "../command.ts";
 import type { Footprint } from "../footprint.ts";
@@ -91,6 +91,13 @@ function retry(state: State, command: RetryCommand): RetryCommandResult {
   return { kind: "retried", count, skipped };
 }
 
+const skippedTask = recordOf<SkippedTask>({
+  index: field.varint,
+  state: field.u8,
+  isRejected: field.bool,
+  heldBy: { write: (out, id) => out.latin1(id ?? ""), read: (from) => from.latin1() || undefined },
+});
+
 const retryCommand: CommandType<RetryCommand, RetryCommandResult> = {
   ...structCodec<RetryCommand>("retry", {
     tenant: field.latin1,
@@ -106,29 +113,10 @@ const retryCommand: CommandType<RetryCommand, RetryCommandResult> = {
   prefetch: (state, command) =>
     prefetchTasks(state, command) ?? prefetchGuards(state, select(state, command)),
   apply: retry,
-  result: {
-    kind: "retried",
-    encode(out, { count, skipped }) {
-      out.varint(count);
-      out.varint(skipped.length);
-      for (const { index, state, isRejected, heldBy = "" } of skipped) {
-        out.varint(index);
-        out.u8(state);
-        out.u8(isRejected ? 1 : 0);
-        out.latin1(heldBy);
-      }
-    },
-    decode(input) {
-      const count = input.varint();
-      const skipped: SkippedTask[] = [];
-      for (let left = input.varint(); left > 0; left--) {
-        const task = { index: input.varint(), state: input.u8(), isRejected: input.u8() === 1 };
-        const heldBy = input.latin1();
-        skipped.push(heldBy === "" ? task : { ...task, heldBy });
-      }
-      return { kind: "retried", count, skipped };
-    },
-  },
+  result: structCodec<RetryCommandResult>("retried", {
+    count: field.varint,
+    skipped: listOf(skippedTask),
+  }),
 };
 
 export const retryModule = { commands: [retryCommand] } as const satisfies QueueModule;

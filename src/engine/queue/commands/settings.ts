@@ -3,8 +3,7 @@
  * token offset and the feature level. Only leaders log these commands.
  */
 
-import { type ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
-import { field, structCodec } from "../../../common/base/codec.ts";
+import { enumOf, field, recordOf, structCodec } from "../../../common/base/codec.ts";
 import { backoffPolicies } from "../../../common/base/task/backoff-policies.ts";
 import type { ConfigureCommand, RaiseTokensCommand, Settings } from "../command.ts";
 import {
@@ -28,34 +27,19 @@ export function equalSettings(a: Settings, b: Settings): boolean {
   );
 }
 
-export function encodeSettings(out: ByteWriter, settings: Settings): void {
-  out.u8(backoffPolicies.indexOf(settings.backoffPolicy));
-  out.u48(settings.backoffBaseMs);
-  out.u48(settings.backoffMaxMs);
-  out.u48(settings.doneRetentionMs);
-  out.u48(settings.failedRetentionMs);
-}
-
-/** @throws DecodeError */
-export function decodeSettings(input: ByteReader): Settings {
-  const backoffPolicy = backoffPolicies[input.u8()];
-  if (!backoffPolicy) throw new DecodeError("unknown backoff policy");
-  return {
-    backoffPolicy,
-    backoffBaseMs: input.u48(),
-    backoffMaxMs: input.u48(),
-    doneRetentionMs: input.u48(),
-    failedRetentionMs: input.u48(),
-  };
-}
+export const shardSettingsCodec = recordOf<Settings>({
+  backoffPolicy: enumOf(backoffPolicies),
+  backoffBaseMs: field.u48,
+  backoffMaxMs: field.u48,
+  doneRetentionMs: field.u48,
+  failedRetentionMs: field.u48,
+});
 
 const configure: CommandType<ConfigureCommand, DoneResult> = {
-  kind: "configure",
+  ...structCodec<ConfigureCommand>("configure", { settings: shardSettingsCodec }),
   number: 17,
   admission: "leader",
   result: doneCodec,
-  encode: (out, { settings }) => encodeSettings(out, settings),
-  decode: (input) => ({ kind: "configure", settings: decodeSettings(input) }),
   apply(state, { settings }) {
     state.settings = settings;
     return doneResult;

@@ -20,6 +20,7 @@ import { hasAttempts, logKey, recordAttempt } from "../state/task-history.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
 import { reportProgress } from "./progress.ts";
 import { readResultRow, SettleGroupReader, SettleGroupWriter } from "./settle-groups.ts";
+import { prefetchBlock } from "./task-refs.ts";
 
 const notFound = errorCodes.not_found.number;
 const leaseLost = errorCodes.lease_lost.number;
@@ -58,13 +59,9 @@ export function prefetchSettle(
     const { key } = reader;
     const block = state.block(key);
     blocks.push(block);
-    if (block) {
-      if (reader.op <= settleOps.fail)
-        missing = prefetchStoredResults(state, block, reader, missing);
-    } else if (!state.isKnownAbsent(key)) {
-      missing ??= [];
-      missing.push({ kind: "block", key });
-    }
+    if (!block) missing = prefetchBlock(state, key, missing);
+    else if (reader.op <= settleOps.fail)
+      missing = prefetchStoredResults(state, block, reader, missing);
   }
   return missing === null && command.reports ? prefetchLogs(state, command, blocks) : missing;
 }
@@ -78,8 +75,7 @@ function prefetchLogs(
   const rows: Prefetch[] = [];
   forEachHeldItem(command, blocks, (block, offset, item) => {
     const key = command.reports?.[item]?.length ? logKey(block, offset) : null;
-    const isKnown = key === null || state.overlay.get(key) !== undefined;
-    if (!isKnown && !state.loadedRows.has(key)) rows.push({ kind: "row", key });
+    if (key !== null && !state.isRowLoaded(key)) rows.push({ kind: "row", key });
   });
   return rows.length > 0 ? rows : null;
 }
@@ -101,7 +97,7 @@ function prefetchStoredResults(
     const reference = block.get(col.RESULT, reader.offset);
     if (reference < 256) continue;
     const key = resultKey(Math.floor(reference / 256));
-    if (state.overlay.get(key) !== undefined || state.loadedRows.has(key)) continue;
+    if (state.isRowLoaded(key)) continue;
     missing ??= [];
     missing.push({ kind: "row", key });
   }

@@ -12,14 +12,14 @@
  * settle is rejected.
  */
 
-import { ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
-import { field, structCodec } from "../../../common/base/codec.ts";
+import { decodeWith, encodeRow, field, recordOf, structCodec } from "../../../common/base/codec.ts";
 import {
   type CommandType,
   type DoneResult,
   doneCodec,
   doneResult,
   type QueueModule,
+  recoverIfValid,
 } from "../module.ts";
 import { fixedSize } from "../pools.ts";
 import type { State } from "../state/state.ts";
@@ -41,6 +41,8 @@ interface Anchor {
 }
 
 const prefix = "A";
+const anchorRow = recordOf<Anchor>({ term: field.varint, breakMs: field.u48 });
+const decodeRow = (row: Buffer) => decodeWith(anchorRow, row);
 const lastAnchor = { memory: fixedSize, create: (): Anchor => ({ term: 0, breakMs: 0 }) };
 
 /** Returns the term of the leader whose clock queue time follows; 0 = unknown. */
@@ -66,18 +68,10 @@ const anchorTime: CommandType<AnchorTimeCommand, DoneResult> = {
     const anchor = state.moduleState(lastAnchor);
     anchor.term = term;
     if (isBreak) anchor.breakMs = state.counters.timeMs;
-    const row = new ByteWriter(16);
-    row.varint(anchor.term);
-    row.u48(anchor.breakMs);
-    state.overlay.replace(prefix, row.finish());
+    state.overlay.replace(prefix, encodeRow(anchorRow, anchor));
     return doneResult;
   },
 };
-
-function decodeRow(row: Buffer): Anchor {
-  const input = new ByteReader(row);
-  return { term: input.varint(), breakMs: input.u48() };
-}
 
 export const timeAnchorModule = {
   commands: [anchorTime],
@@ -86,10 +80,7 @@ export const timeAnchorModule = {
       prefix,
       memory: fixedSize,
       load: (state, _key, row) => void Object.assign(state.moduleState(lastAnchor), decodeRow(row)),
-      recover(key, row, put) {
-        decodeRow(row);
-        put(key, row);
-      },
+      recover: recoverIfValid((_key, row) => decodeRow(row)),
     },
   ],
 } as const satisfies QueueModule;

@@ -324,9 +324,10 @@ export class State {
   };
 
   /** Loads a block without a prefetch, if it exists. That is cheaper for one that usually does not. */
-  loadBlock(key: string): void {
+  loadBlock(key: string): TaskBlock | undefined {
     const row = this.blocks.has(key) ? undefined : this.readRow(prefixes.block + key);
     if (row) this.provideBlock(key, asBuffer(row));
+    return this.blocks.get(key);
   }
 
   /** Adds a block that was read from the store; `row` is undefined if the store has none. */

@@ -132,16 +132,11 @@ function writeHolder(
   );
 }
 
-function loadedBlock(state: State, key: string): TaskBlock | undefined {
-  state.loadBlock(key);
-  return state.block(key);
-}
-
 /** Reads rows and blocks within a command, where a prefetch has loaded most of them. */
 function readerOf(state: State): StoreReader {
   return {
     row: (key) => (state.isRowLoaded(key) ? state.loadedRow(key) : state.readRow(key)) ?? null,
-    block: (key) => loadedBlock(state, key) ?? null,
+    block: (key) => state.loadBlock(key) ?? null,
   };
 }
 
@@ -194,7 +189,7 @@ class GroupCreator {
    */
   private repeat(key: string): number {
     const { blockKey, offset } = this.state.ids;
-    const block = loadedBlock(this.state, blockKey) as TaskBlock;
+    const block = this.state.loadBlock(blockKey) as TaskBlock;
     if (holderKeyOf(block, offset) !== holderKey(this.group.tenant, this.group.queue, key))
       return errorCodes.idempotency_conflict.number;
     const isReplacement = itemIn(block.rules?.bytes as Buffer, internalItems.replacement) !== null;
@@ -431,7 +426,7 @@ const guard: RetryGuard<State> = {
     return missing;
   },
   veto: (state, groups) => vetoOf(state, readerOf(state), groups),
-  predict: (state, store, groups) => vetoOf(state, store, groups),
+  predict: vetoOf,
   holderOf: (state, task) =>
     task.block.isSuperseded(task.offset) ? null : otherHolder(state, readerOf(state), task),
   defers: () => false,
