@@ -14,6 +14,7 @@ export interface Codec<T> {
 export const field = {
   u8: { write: (out, v) => out.u8(v), read: (input) => input.u8() } as Codec<number>,
   u16: { write: (out, v) => out.u16(v), read: (input) => input.u16() } as Codec<number>,
+  u32: { write: (out, v) => out.u32(v), read: (input) => input.u32() } as Codec<number>,
   u48: { write: (out, v) => out.u48(v), read: (input) => input.u48() } as Codec<number>,
   u64: { write: (out, v) => out.u64(v), read: (input) => input.u64() } as Codec<number>,
   varint: {

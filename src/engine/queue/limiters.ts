@@ -18,14 +18,6 @@ import type { BlockSource, ClaimPlan, QueueWalker } from "./state/ready-walker.t
 /** How a lease ended. `none`: the worker reported neither success nor failure. */
 export type LeaseOutcome = "success" | "failure" | "none";
 
-/** Identifies the permits of a lease without its block, which may have been removed. */
-export interface PermitHolder {
-  readonly queue: Queue;
-  readonly priority: number;
-  /** The task's key; "" = none. */
-  readonly key: string;
-}
-
 /** The part of a shard's state that limiters use. */
 export interface LimiterHost extends BlockSource {
   readonly memory: PoolLedger;
@@ -64,10 +56,8 @@ export interface Limiters {
 
   /** Records that tasks became ready (count > 0) or stopped being ready (count < 0). */
   readyChanged(block: TaskBlock, priority: number, key: string, count: number): void;
-  /** Records that leases began (count > 0) or ended (count < 0). */
-  leasedChanged(block: TaskBlock, key: string, count: number): void;
-  /** Records that a revoked lease began (1) or ceased (-1) to hold its concurrency permits. */
-  revokedChanged(lease: PermitHolder, count: number): void;
+  /** Records that leases, also revoked ones, took (count > 0) or returned (count < 0) permits. */
+  leasedChanged(of: Pick<TaskBlock, "queue" | "priority">, key: string, count: number): void;
   /** Charges claimed tasks to the rate limits that apply to them. */
   tasksStarted(block: TaskBlock, key: string, count: number, leaseToken: number): void;
   /** Replaces the cost that a leased task was charged when it was claimed. */

@@ -98,7 +98,7 @@ export class RevokedLeases {
     };
     this.add(lease);
     overlay.put(rowKeyOf(lease), encodeRow(lease));
-    limiters.revokedChanged(lease, 1);
+    limiters.leasedChanged(lease, lease.key, 1);
     this.state.wake(this);
   }
 
@@ -178,7 +178,7 @@ export class RevokedLeases {
     this.slots.add(lease.queue.tenant.name, -1);
     lease.queue.revoked--;
     state.overlay.remove(rowKeyOf(lease));
-    state.limiters.revokedChanged(lease, -1);
+    state.limiters.leasedChanged(lease, lease.key, -1);
     // The queue may have become empty.
     state.touchQueue(lease.queue);
   }

@@ -6,7 +6,7 @@
  * log is idle, the leader logs `openLimits`.
  */
 
-import { field, listOf, structCodec } from "../../../common/base/codec.ts";
+import { decodeJson, field, jsonOf, listOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import type { LimitRule, LimitSettings } from "../../../common/base/limit-rules.ts";
@@ -18,6 +18,7 @@ import {
   doneResult,
   type LeaderJob,
   type QueueModule,
+  recoverIfValid,
 } from "../../../engine/queue/module.ts";
 import { remoteKeyPool, valueBytes } from "../../../engine/queue/pools.ts";
 import { readU32 } from "../../../engine/queue/state/keys.ts";
@@ -37,7 +38,7 @@ import {
   limitPool,
   overrideBytes,
 } from "./limiter.ts";
-import { decodeKeyQueue, parseStoredJson, readPool } from "./rows.ts";
+import { decodeKeyQueue, readPool } from "./rows.ts";
 import { limitersOf, ShardLimiters } from "./state.ts";
 
 /** Creates, replaces or deletes a limit. */
@@ -109,7 +110,7 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
   },
   decode(input) {
     const [tenant, name] = [input.latin1(), input.latin1()];
-    const settings = parseStoredJson<LimitSettings | null>(input.utf8());
+    const settings = decodeJson<LimitSettings | null>(input.sized());
     const [shards, id] = [input.varint(), input.varint()];
     return { kind: "setLimit", tenant, name, settings, ...(shards > 0 && { shards, id }) };
   },
@@ -175,22 +176,16 @@ function overrideAfter(
 }
 
 const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
-  kind: "setLimitKey",
+  ...structCodec<SetLimitKeyCommand>("setLimitKey", {
+    tenant: field.latin1,
+    name: field.latin1,
+    key: field.latin1,
+    rule: jsonOf<LimitRule | null>(),
+    forMs: field.u48,
+  }),
   number: 28,
   admission: "settle",
   result: limitResultCodec,
-  encode(out, { tenant, name, key, rule, forMs }) {
-    out.latin1(tenant);
-    out.latin1(name);
-    out.latin1(key);
-    out.utf8(JSON.stringify(rule));
-    out.u48(forMs);
-  },
-  decode(input) {
-    const [tenant, name, key] = [input.latin1(), input.latin1(), input.latin1()];
-    const rule = parseStoredJson<LimitRule | null>(input.utf8());
-    return { kind: "setLimitKey", tenant, name, key, rule, forMs: input.u48() };
-  },
   growth(state, command) {
     const { tenant, name, key } = command;
     const limit = limitersOf(state).limits.get(limitKey(tenant, name));
@@ -265,15 +260,9 @@ export const limitModule = {
       memory: limitPool,
       load(state, key, row) {
         const [tenant = "", name = ""] = partsOf(key);
-        limitersOf(state).setLimit(
-          limitersOf(state).limit(tenant, name),
-          parseStoredJson(row.toString()),
-        );
+        limitersOf(state).setLimit(limitersOf(state).limit(tenant, name), decodeJson(row));
       },
-      recover(key, row, put) {
-        parseStoredJson(row.toString());
-        put(key, row);
-      },
+      recover: recoverIfValid((_key, row) => decodeJson(row)),
     },
     {
       prefix: limiterPrefixes.pool,

@@ -2,20 +2,12 @@
  * The row formats of key queues and pools (limiter.ts). Rules that operators set are stored as
  * JSON, because they are rarely written and may gain fields.
  */
-import { ByteReader, ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
+import { ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
+import { decodeJson, decodeWith, encodeRow, field, recordOf } from "../../../common/base/codec.ts";
 import type { Overlay } from "../../../engine/queue/state/overlay.ts";
 import { KeyQueue, type PermitPool } from "./limiter.ts";
 
 const scratch = new ByteWriter(256);
-
-/** Format: id u32, then turn, taken, ready and leased as varints, then whether it is parked u8. */
-export function encodeKeyQueue({ id, turn, taken, ready, leased, isParked }: KeyQueueRow): Buffer {
-  scratch.reset();
-  scratch.u32(id);
-  for (const number of [turn, taken, ready, leased]) scratch.varint(number);
-  scratch.u8(isParked ? 1 : 0);
-  return scratch.copy();
-}
 
 export interface KeyQueueRow {
   readonly id: number;
@@ -26,20 +18,19 @@ export interface KeyQueueRow {
   readonly isParked: boolean;
 }
 
+const keyQueueRow = recordOf<KeyQueueRow>({
+  id: field.u32,
+  turn: field.varint,
+  taken: field.varint,
+  ready: field.varint,
+  leased: field.varint,
+  isParked: field.bool,
+});
+
+export const encodeKeyQueue = (row: KeyQueueRow) => encodeRow(keyQueueRow, row);
+
 /** @throws DecodeError */
-export function decodeKeyQueue(row: Buffer): KeyQueueRow {
-  const input = new ByteReader(row);
-  const id = input.u32();
-  const [turn, taken] = [input.varint(), input.varint()];
-  return {
-    id,
-    turn,
-    taken,
-    ready: input.varint(),
-    leased: input.varint(),
-    isParked: input.u8() === 1,
-  };
-}
+export const decodeKeyQueue = (row: Buffer) => decodeWith(keyQueueRow, row);
 
 /** The JSON at the end of a pool's row. */
 type PoolDetails = Pick<PermitPool, "override" | "savesFor">;
@@ -58,9 +49,9 @@ export function readPool(pool: PermitPool, row: Buffer): void {
   const input = new ByteReader(row);
   const need = input.varint();
   pool.window.decode(input);
-  const json = input.utf8();
-  if (json !== "") {
-    const details = parseStoredJson<PoolDetails>(json);
+  const json = input.sized();
+  if (json.length > 0) {
+    const details = decodeJson<PoolDetails>(json);
     pool.override = details.override;
     pool.savesFor = details.savesFor;
   }
@@ -78,13 +69,4 @@ export function putRow(overlay: Overlay, item: KeyQueue | PermitPool): void {
   if (hasState) overlay.replace(item.rowKey, encodePool(item));
   else if (item.isSaved) overlay.remove(item.rowKey);
   item.isSaved = hasState;
-}
-
-/** Parses JSON that this feature wrote, without validating it. @throws DecodeError */
-export function parseStoredJson<T>(text: string): T {
-  try {
-    return JSON.parse(text) as T;
-  } catch {
-    throw new DecodeError("no JSON");
-  }
 }

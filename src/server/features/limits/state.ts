@@ -16,7 +16,6 @@ import type {
   LimiterHost,
   Limiters,
   MissingLimit,
-  PermitHolder,
 } from "../../../engine/queue/limiters.ts";
 import { queuePool, remoteKeyPool, TenantCounts, valueBytes } from "../../../engine/queue/pools.ts";
 import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
@@ -212,20 +211,12 @@ export class ShardLimiters implements Limiters, ActiveState {
   }
 
   /** Leases always count toward the block's priority, even for a task whose priority was changed. */
-  leasedChanged({ queue, priority }: TaskBlock, key: string, count: number): void {
-    const limiter = this.byQueue.get(queue);
-    if (limiter) this.occupy(limiter, limiter.keyQueueOf(priority, key) ?? null, count);
-  }
-
-  revokedChanged({ queue, priority, key }: PermitHolder, count: number): void {
-    const limiter = this.byQueue.get(queue);
-    if (limiter) this.occupy(limiter, limiter.keyQueueOf(priority, key) ?? null, count);
-  }
-
-  /** Takes (count > 0) or returns (count < 0) concurrency permits, overall and for the key. */
-  private occupy(limiter: Limiter, keyQueue: KeyQueue | null, count: number): void {
+  leasedChanged(of: Pick<TaskBlock, "queue" | "priority">, key: string, count: number): void {
+    const limiter = this.byQueue.get(of.queue);
+    if (!limiter) return;
+    const keyQueue = limiter.keyQueueOf(of.priority, key);
     for (const pool of limiter.pools) this.lease(pool, count);
-    if (keyQueue === null || keyQueue.key === "") return;
+    if (!keyQueue || keyQueue.key === "") return;
     keyQueue.leased += count;
     if (count < 0) this.parking.touch(keyQueue);
     for (const other of keyQueue.lock?.keyQueues ?? []) this.markChanged(other);
@@ -393,7 +384,7 @@ export class ShardLimiters implements Limiters, ActiveState {
   invalidateAllocations(): void {
     const { overlay } = this.host;
     for (const limit of this.limits.values()) {
-      for (const key of limit.keyAllocations.parts.keys()) this.returnKeyPermits(limit, key);
+      this.keyRulesChanged(limit);
       if (!limit.allocation) continue;
       limit.ledger = new Ledger();
       this.setAllocation(limit, { ...limit.allocation, tasks: 0, permits: 0 });
@@ -406,13 +397,11 @@ export class ShardLimiters implements Limiters, ActiveState {
    * other shards have used, it may be more than the new rule allows.
    */
   keyRulesChanged(limit: Limit, keys: Iterable<string> = limit.keyAllocations.parts.keys()): void {
-    for (const key of keys) this.returnKeyPermits(limit, key);
-  }
-
-  private returnKeyPermits(limit: Limit, key: string): void {
-    if (!limit.keyAllocations.parts.has(key)) return;
-    this.reallocate(limit.keys.get(key), () => limit.keyAllocations.invalidate(key));
-    saveKey(this.host.overlay, limit, key);
+    for (const key of keys) {
+      if (!limit.keyAllocations.parts.has(key)) continue;
+      this.reallocate(limit.keys.get(key), () => limit.keyAllocations.invalidate(key));
+      saveKey(this.host.overlay, limit, key);
+    }
   }
 
   private dropLimitIfUnused(limit: Limit): void {
@@ -669,7 +658,9 @@ export class ShardLimiters implements Limiters, ActiveState {
     if (key === null && wasBlocked !== pool.isBlocked) {
       for (const limiter of limit.limiters) this.markLimiter(limiter);
     }
-    this.wait(pool, isSpent);
+    const dueMs = pool.nextDueMs(isSpent);
+    if (dueMs === Number.POSITIVE_INFINITY) this.due.remove(pool);
+    else this.due.set(pool, dueMs);
     this.unsaved.add(pool);
     this.dropPoolIfIdle(pool);
   }
@@ -691,12 +682,6 @@ export class ShardLimiters implements Limiters, ActiveState {
       limit.memory.charge(remoteKeyPool, limit.tenant, -remoteKeyBytes);
     this.saving.delete(pool);
     this.dropLimitIfUnused(limit);
-  }
-
-  private wait(pool: PermitPool, isSpent: boolean): void {
-    const dueMs = pool.nextDueMs(isSpent);
-    if (dueMs === Number.POSITIVE_INFINITY) this.due.remove(pool);
-    else this.due.set(pool, dueMs);
   }
 
   /** Returns whether the key queue belongs in the round robin. */

@@ -1,10 +1,10 @@
 /** The commands and rows of limits that several shards share (state.ts). */
+import { decodeJson } from "../../../../common/base/codec.ts";
 import { errorCodes } from "../../../../common/base/errors.ts";
 import type { CommandType, QueueModule } from "../../../../engine/queue/module.ts";
 import type { State } from "../../../../engine/queue/state/state.ts";
 import { type LimitResult, limitResultCodec } from "../commands.ts";
 import { limitKey } from "../limiter.ts";
-import { parseStoredJson } from "../rows.ts";
 import { limitersOf } from "../state.ts";
 import { type AllocationRow, allocationPrefix, saveAllocation } from "./rows.ts";
 import type { Allocation, AllocationTarget, UsageReport } from "./state.ts";
@@ -47,7 +47,7 @@ export function jsonCommand<C extends { readonly kind: string }>(
     admission: "settle",
     result: limitResultCodec,
     encode: (out, command) => out.utf8(JSON.stringify(command)),
-    decode: (input) => parseStoredJson<C>(input.utf8()),
+    decode: (input) => decodeJson<C>(input.sized()),
     apply,
   };
 }
@@ -94,14 +94,14 @@ export const allocationModule = {
       load(state, key, value) {
         const [tenant = "", name = ""] = key.slice(1).split("\0");
         const limit = limitersOf(state).limit(tenant, name);
-        const { allocation, entries } = parseStoredJson<AllocationRow>(value.toString());
+        const { allocation, entries } = decodeJson<AllocationRow>(value);
         for (const [shard, entry] of entries) limit.ledger.entries.set(shard, entry);
         limitersOf(state).setAllocation(limit, allocation);
       },
       recover(key, row, put) {
         // Later allocations are unknown, so no task starts until the home shard has polled all
         // shards.
-        const { allocation } = parseStoredJson<AllocationRow>(row.toString());
+        const { allocation } = decodeJson<AllocationRow>(row);
         const empty: AllocationRow = {
           allocation: { ...allocation, tasks: 0, permits: 0 },
           entries: [],

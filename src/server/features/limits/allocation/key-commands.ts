@@ -1,12 +1,12 @@
 /** The commands and rows of per-key permits that several shards share (key-state.ts). */
 import { assert } from "../../../../common/base/assert.ts";
+import { decodeJson } from "../../../../common/base/codec.ts";
 import { errorCodes } from "../../../../common/base/errors.ts";
 import { windowMsOf } from "../../../../common/base/limit-rules.ts";
 import type { CommandType, QueueModule } from "../../../../engine/queue/module.ts";
 import type { State } from "../../../../engine/queue/state/state.ts";
 import type { LimitResult } from "../commands.ts";
 import { type Limit, limitKey, totalPermitsOf } from "../limiter.ts";
-import { parseStoredJson } from "../rows.ts";
 import { limitersOf } from "../state.ts";
 import { jsonCommand } from "./commands.ts";
 import { keyBacklogsOf } from "./key-queries.ts";
@@ -101,7 +101,7 @@ export const keyAllocationModule = {
       load(state, rowKey, value) {
         const [tenant = "", name = "", key = ""] = rowKey.slice(1).split("\0");
         const limit = limitersOf(state).limit(tenant, name);
-        const row = parseStoredJson<KeyAllocationRow>(value.toString());
+        const row = decodeJson<KeyAllocationRow>(value);
         if ("part" in row) limit.keyAllocations.parts.set(key, row.part);
         else if ("entries" in row) {
           limit.keyAllocations.ledgers.set(key, new Ledger(row.entries));
