@@ -8,7 +8,7 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { assertConstants, constants } from "../src/common/base/constants/index.ts";
+import { constants, MiB, messageBytesFor } from "../src/common/base/constants/index.ts";
 import { errorCodes } from "../src/common/base/errors.ts";
 import { operations } from "../src/engine/queue/transition.ts";
 import { parseConfig } from "../src/server/config/config.ts";
@@ -192,7 +192,30 @@ describe("code", () => {
     for (const { path, code } of sources) assert.doesNotMatch(code, /[.]{3}\{/, path);
   });
 
-  test("the constants are consistent with each other", () => assertConstants());
+  test("the constants are consistent with each other", () => {
+    const c = constants;
+    const messageBytes = messageBytesFor(c.payloadBytesMax);
+    assert.ok(c.blockTasks <= 256, "a task's offset is one byte");
+    assert.ok(c.entryCommands <= 4096, "12 bits of the lease token");
+    assert.ok(messageBytes < c.blockBytes, "a message fits into a block");
+    assert.ok(messageBytes < c.grpcPartialBytes, "a connection receives any message");
+    assert.ok(c.payloadBytesMax + MiB <= c.clientMessageBytes, "the SDK receives any task");
+    assert.ok(c.freeStopBytes >= 2 * c.writeBufferBytes, "both write buffers fit");
+    assert.ok(c.freeStopBytes < c.freeCriticalBytes, "levels of free space in order");
+    assert.ok(c.freeCriticalBytes < c.freeReserveBytes / 2, "levels of free space in order");
+    assert.ok(
+      c.drainMs + c.drainAppliedMs + 2 * c.leaderTransferMs < c.stopSeconds * 1000,
+      "closing follows draining",
+    );
+    assert.ok(
+      c.grpcPartialBytes + messageBytes < c.grpcPartialBytesNode,
+      "one connection cannot exhaust the node's budget",
+    );
+    assert.ok(c.entryBytes <= c.proposerBytes, "an entry fits into the proposer");
+    assert.ok(c.appendBytes / 6 <= c.appendEntries, "maximum entries per append");
+    assert.ok(c.blockBytes + 4 * MiB <= c.frameBytes, "a block fits into a frame");
+    assert.ok(c.peerWaitMs < c.peerCallMs, "a wait ends before its call times out");
+  });
 
   test("every implementation of a storage interface passes its contract", () => {
     const ports = [

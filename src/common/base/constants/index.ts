@@ -5,7 +5,6 @@
  * on memory and connections.
  */
 
-import { assert } from "../assert.ts";
 import { clientConstants } from "./client.ts";
 import { electionConstants } from "./elections.ts";
 import { identityConstants } from "./identity.ts";
@@ -667,40 +666,4 @@ export function messageBytesFor(payloadBytes: number): number {
     Math.max(constants.errorBytes, constants.attributesBytes) +
     constants.httpEnvelopeBytes;
   return Math.max(constants.grpcMessageBytes, largestItem);
-}
-
-/** Asserts the relations between constants that the code relies on. */
-export function assertConstants(): void {
-  assert(constants.blockTasks <= 256, "a task's offset is one byte", constants.blockTasks);
-  assert(constants.entryCommands <= 4096, "12 bits of the lease token", constants.entryCommands);
-  const messageBytes = messageBytesFor(constants.payloadBytesMax);
-  assert(messageBytes < constants.blockBytes, "a message fits into a block", messageBytes);
-  assert(messageBytes < constants.grpcPartialBytes, "a connection receives any message", 0);
-  assert(
-    constants.payloadBytesMax + MiB <= constants.clientMessageBytes,
-    "the SDK receives any task",
-    0,
-  );
-  assert(constants.freeStopBytes >= 2 * constants.writeBufferBytes, "both write buffers fit", 0);
-  assert(constants.freeStopBytes < constants.freeCriticalBytes, "levels of free space in order", 0);
-  assert(
-    constants.freeCriticalBytes < constants.freeReserveBytes / 2,
-    "levels of free space in order",
-    0,
-  );
-  assert(
-    constants.drainMs + constants.drainAppliedMs + 2 * constants.leaderTransferMs <
-      constants.stopSeconds * 1000,
-    "closing follows draining",
-    constants.stopSeconds,
-  );
-  assert(
-    constants.grpcPartialBytes + messageBytes < constants.grpcPartialBytesNode,
-    "one connection cannot exhaust the node's budget",
-    constants.grpcPartialBytes,
-  );
-  assert(constants.entryBytes <= constants.proposerBytes, "an entry fits into the proposer", 0);
-  assert(constants.appendBytes / 6 <= constants.appendEntries, "maximum entries per append", 0);
-  assert(constants.blockBytes + 4 * MiB <= constants.frameBytes, "a block fits into a frame", 0);
-  assert(constants.peerWaitMs < constants.peerCallMs, "a wait ends before its call times out", 0);
 }
