@@ -118,7 +118,12 @@ const purgeCommand: CommandType<PurgeCommand, PurgeResult> = {
 };
 
 const pauseCommand: CommandType<PauseCommand, PauseResult> = {
-  kind: "pause",
+  ...structCodec<PauseCommand>("pause", {
+    tenant: field.latin1,
+    queue: field.latin1,
+    paused: field.bool,
+    forMs: { write: (out, ms) => out.varint(ms ?? 0), read: (from) => from.varint() || undefined },
+  }),
   number: 12,
   admission: (_, { queue }) => footprintOfQueues([queue]),
   growth: (state, { tenant, queue }) => ({
@@ -126,17 +131,6 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
     bytes: state.findQueue(tenant, queue) ? 0 : queueBytes(queue),
     isInEveryShard: true,
   }),
-  encode(out, { tenant, queue, paused, forMs }) {
-    out.latin1(tenant);
-    out.latin1(queue);
-    out.u8(paused ? 1 : 0);
-    out.varint(forMs ?? 0);
-  },
-  decode(input) {
-    const [tenant, queue, paused] = [input.latin1(), input.latin1(), input.u8() === 1];
-    const forMs = input.varint();
-    return { kind: "pause", tenant, queue, paused, ...(forMs > 0 && { forMs }) };
-  },
   apply: pause,
   result: structCodec<PauseResult>("paused", { paused: field.bool }),
 };

@@ -9,6 +9,7 @@
  */
 
 import { asBuffer, ByteWriter } from "../../../common/base/bytes.ts";
+import { field, listOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import {
   originalOnlyFields,
@@ -42,23 +43,15 @@ import { prefetchBlock } from "./task-refs.ts";
 
 export interface CopyDeadLettersCommand {
   readonly kind: "copyDeadLetters";
-  /** The keys of up to 255 blocks whose failed tasks are copied. Without any, it refills the window. */
+  /** The keys of the blocks whose failed tasks are copied. Without any, it refills the window. */
   readonly keys: readonly string[];
 }
 
 const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
-  kind: "copyDeadLetters",
+  ...structCodec<CopyDeadLettersCommand>("copyDeadLetters", { keys: listOf(field.latin1) }),
   number: 11,
   admission: "leader",
   result: doneCodec,
-  encode(out, { keys }) {
-    out.u8(keys.length);
-    for (const key of keys) out.latin1(key);
-  },
-  decode(input) {
-    const keys = Array.from({ length: input.u8() }, () => input.latin1());
-    return { kind: "copyDeadLetters", keys };
-  },
   prefetch(state, { keys }) {
     if (keys.length === 0) {
       const range = nextRange(state);

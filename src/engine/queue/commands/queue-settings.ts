@@ -3,7 +3,7 @@
  * stores the settings, in the queue's row.
  */
 
-import { field, structCodec } from "../../../common/base/codec.ts";
+import { field, nullable, structCodec } from "../../../common/base/codec.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { queueSettingsETag } from "../../../common/base/settings-etag.ts";
 import {
@@ -37,21 +37,17 @@ export interface SetQueueResult {
 }
 
 const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
-  kind: "setQueue",
+  ...structCodec<SetQueueCommand>("setQueue", {
+    tenant: field.latin1,
+    queue: field.latin1,
+    settings: nullable<QueueSettings>({
+      write: (out, settings) => out.sized(encodeQueueSettings(settings)),
+      read: (input) => decodeQueueSettings(input.sized()),
+    }),
+  }),
   number: 15,
   admission: (_, { queue, settings }) =>
     settings ? footprintOfQueues([queue, ...targetQueuesOf(settings)]) : noFootprint,
-  encode(out, { tenant, queue, settings }) {
-    out.latin1(tenant);
-    out.latin1(queue);
-    out.u8(settings === null ? 0 : 1);
-    if (settings !== null) out.sized(encodeQueueSettings(settings));
-  },
-  decode(input) {
-    const [tenant, queue] = [input.latin1(), input.latin1()];
-    const settings = input.u8() === 0 ? null : decodeQueueSettings(input.sized());
-    return { kind: "setQueue", tenant, queue, settings };
-  },
   growth(state, { tenant, queue: name, settings }) {
     if (settings === null) return null;
     const found = state.findQueue(tenant, name);
