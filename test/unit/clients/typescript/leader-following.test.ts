@@ -12,7 +12,7 @@ import {
 } from "../../../../src/clients/typescript/index.ts";
 import { silentLogger } from "../../../../src/clients/typescript/logger.ts";
 import { createClientEffects } from "../../../../src/clients/typescript/system.ts";
-import { openGrpcTransport } from "../../../../src/clients/typescript/worker/grpc-transport.ts";
+import { nodeWorkerPlatform } from "../../../../src/clients/typescript/worker/node-platform.ts";
 import { StreamWorker } from "../../../../src/clients/typescript/worker/stream-worker.ts";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { parseTaskId, shardOfTaskId } from "../../../../src/common/base/task/id.ts";
@@ -379,7 +379,7 @@ describe("in a large cluster", () => {
         effects: createClientEffects(),
         logger: silentLogger,
         tracer: null,
-        open: (settings, events) => openGrpcTransport(options, settings, events),
+        open: (settings, events) => nodeWorkerPlatform.openGrpcTransport(options, settings, events),
       },
       { handler: () => 1 },
     );
