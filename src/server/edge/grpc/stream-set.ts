@@ -3,7 +3,7 @@
 import { status } from "@grpc/grpc-js";
 import type { WireNode } from "../../../common/api/protobuf/events.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import type { Clock, Effects, TimerHandle, Timers } from "../../../common/base/effects.ts";
+import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
 import type { Lease } from "../../router/admin/lease-holders.ts";
 import type { LeaseCancellation, Router } from "../../router/router.ts";
 import type { ProducerHandler } from "./producer-stream.ts";
@@ -22,17 +22,13 @@ export class StreamSet {
   private readonly streams = new Set<AnyStream>();
   /** Worker streams by tenant and worker id, for cancels. */
   private readonly workers = new Map<string, Set<WorkerHandler>>();
-  private readonly clock: Clock;
-  private readonly timers: Timers;
-  private readonly router: StreamSetDeps["router"];
+  private readonly deps: StreamSetDeps;
   private timer: TimerHandle | null = null;
   private isDraining = false;
   private whenEmpty: (() => void)[] = [];
 
   constructor(deps: StreamSetDeps) {
-    this.clock = deps.clock;
-    this.timers = deps.timers;
-    this.router = deps.router;
+    this.deps = deps;
   }
 
   /** The status with which new streams are rejected, or null if they are accepted. */
@@ -88,8 +84,8 @@ export class StreamSet {
 
   /** Checks every stream once per `grpcSweepMs`, until `close`, and calls `onSweep` each time. */
   startSweeps(onSweep: () => void): void {
-    this.timer = this.timers.after(constants.grpcSweepMs, () => {
-      const nowMs = this.clock.monotonicMs();
+    this.timer = this.deps.timers.after(constants.grpcSweepMs, () => {
+      const nowMs = this.deps.clock.monotonicMs();
       for (const stream of this.streams) {
         stream.core.check(nowMs);
         if (!(stream instanceof WorkerHandler)) continue;
@@ -116,7 +112,7 @@ export class StreamSet {
    * since.
    */
   private drainStreams(): void {
-    const { isLeader } = this.router.health();
+    const { isLeader } = this.deps.router.health();
     for (const stream of this.streams) stream.drain(isLeader);
   }
 
