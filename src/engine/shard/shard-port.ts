@@ -95,6 +95,8 @@ export interface Shard extends Pick<ShardData, "inSlices"> {
   hasKeyedTask(id: Uint8Array): boolean;
   /** Returns whether a task is leased under this token, as of the last applied entry. */
   isLeased(blockKey: string, offset: number, token: number): boolean;
+  /** Returns whether a queue rejects new tasks, as of the last applied entry; "" = the whole tenant. */
+  isClosed(tenant: string, queue: string): boolean;
   /**
    * Reads when the queue's oldest ready task became ready, in ms since the epoch; 0 if there is
    * none.

@@ -16,6 +16,7 @@ import { finishSlices, type Slices } from "../../common/base/fair-scheduler.ts";
 import { createBlockKeySource } from "../../common/base/task/id.ts";
 import { EntryWriter } from "../queue/command-codec.ts";
 import { hasBacklog } from "../queue/commands/claim.ts";
+import { isClosed } from "../queue/commands/closed-queues.ts";
 import { equalSettings } from "../queue/commands/settings.ts";
 import { anchorTerm } from "../queue/commands/time-anchor.ts";
 import type { StoreReader } from "../queue/footprint.ts";
@@ -452,6 +453,10 @@ export class LiveShard implements Shard, ShardData {
 
   whenApplied(index: number, callback: () => void): void {
     this.consensus.reads.whenApplied(index, callback);
+  }
+
+  isClosed(tenant: string, queue: string): boolean {
+    return isClosed(this.state, tenant, queue);
   }
 
   queueOf(tenant: string, blockKey: string): string | null {

@@ -20,7 +20,6 @@ import {
 import { failureReasonNumber, taskStates } from "../../../common/base/task/state.ts";
 import { finalStates } from "../../../common/base/webhooks.ts";
 import { anyFinishTime } from "../../../engine/queue/command.ts";
-import { isClosed } from "../../../engine/queue/commands/closed-queues.ts";
 import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
 import {
   compactionQuery,
@@ -292,7 +291,7 @@ export class AdminRouter implements Admin {
         known.map(({ outcomes }) => outcomes),
         ...outcomeNames,
       ),
-      closed: isClosed(this.anyReplica().state, tenant, name),
+      closed: this.anyReplica().isClosed(tenant, name),
       ...sumFields(known, "createdPerSecond", "settledPerSecond"),
       ...(suspensions.length > 0 && { suspension: mergeSuspensions(suspensions) }),
     };
