@@ -42,8 +42,8 @@ export interface MissingLimit {
 
 /** The limiters of all queues in one shard. */
 export interface Limiters {
-  /** The number of key queues in memory. A key queue is a (queue, priority, key) triple with tasks. */
-  readonly keyQueueCount: number;
+  /** The key queues in memory. A key queue is a (queue, priority, key) triple with tasks. */
+  readonly keyQueueIds: { readonly size: number };
 
   /** Creates the key queue if it does not exist. Here and below, the key "" stands for none. */
   openKeyQueue(queue: Queue, priority: number, key: string): void;

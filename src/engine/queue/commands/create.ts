@@ -169,7 +169,7 @@ function checkOwner({ owners }: State, { tenant, rules }: NewTasks): number {
 
 /** Returns whether `count` more task keys fit in memory. Most ordered keys also have a key queue. */
 export function hasKeyCapacity({ limiters, holds }: State, count = 1): boolean {
-  return Math.max(limiters.keyQueueCount, holds.residentCount) + count <= constants.taskKeys;
+  return Math.max(limiters.keyQueueIds.size, holds.residentCount) + count <= constants.taskKeys;
 }
 
 function checkKeyCapacity(state: State, { records }: NewTasks): number {

@@ -69,7 +69,7 @@ export class ShardLimiters implements Limiters, ActiveState {
   private plans = 0;
   private readonly host: LimiterHost;
   private readonly byQueue = new Map<Queue, Limiter>();
-  private readonly keyQueueIds = new Set<number>();
+  readonly keyQueueIds = new Set<number>();
   private readonly due = new DueHeap<PermitPool>();
   readonly breakers: Breakers;
   readonly timers: KeyTimers;
