@@ -56,9 +56,10 @@ export interface RemoteLeader {
 
 /**
  * When to forward instead of redirecting: if this node leads any shard (`ifLeading`), or if it
- * leads one of the request's shards (`ifConcerned`).
+ * leads one of the request's shards (`ifConcerned`). A request of the node itself has no client to
+ * redirect (`always`).
  */
-export type ForwardPolicy = "ifLeading" | "ifConcerned";
+export type ForwardPolicy = "ifLeading" | "ifConcerned" | "always";
 
 export interface RoutesDeps {
   readonly registry: ModuleRegistry;
@@ -180,7 +181,7 @@ export class ShardRoutes {
   shouldForward(shards: Iterable<number>, forwardPolicy: ForwardPolicy): boolean {
     const { cluster } = this.deps;
     if (!cluster) return false;
-    if (cluster.forward) return true;
+    if (cluster.forward || forwardPolicy === "always") return true;
     if (forwardPolicy === "ifLeading") return this.leadsAny;
     for (const shard of shards) if (this.leads(shard)) return true;
     return false;

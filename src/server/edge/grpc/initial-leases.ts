@@ -18,11 +18,11 @@
 import type { LeaseTerms } from "../../../common/api/protobuf/task-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Clock } from "../../../common/base/effects.ts";
-import { errorCodes } from "../../../common/base/errors.ts";
 import type { Grant } from "../../../common/base/task/grant.ts";
 import { leaseSecondsIn } from "../../../common/base/task/metadata.ts";
 import { initialLeaseMs } from "../../../common/base/task/provisional-lease.ts";
 import type { Router, SettleBatch } from "../../router/router.ts";
+import { isLeaseGone, type UnstartedTask } from "./releases.ts";
 import type { StreamLeases } from "./stream-leases.ts";
 
 export interface InitialLeaseDeps {
@@ -30,6 +30,7 @@ export interface InitialLeaseDeps {
   readonly router: Pick<Router, "queueSettings">;
   readonly held: StreamLeases;
   newBatch(): SettleBatch;
+  release(tasks: readonly UnstartedTask[]): void;
 }
 
 /** The lease that a Ready asked for. */
@@ -173,18 +174,17 @@ export class InitialLeases {
     const { buffered } = this;
     if (buffered === null) return;
     this.buffered = null;
-    const { held, newBatch } = this.deps;
-    const batch = newBatch();
+    const { held, release } = this.deps;
+    const unstarted: UnstartedTask[] = [];
     let position = 0;
     for (const { ids, count, leaseToken } of buffered.grants) {
       for (let at = 0; at < count * 16; at += 16) {
         if (position++ < buffered.started || held.token(ids, at) !== leaseToken) continue;
-        batch.release(ids, at, leaseToken);
+        unstarted.push({ ids, at, token: leaseToken });
         held.delete(ids, at);
       }
     }
-    // If this fails, the expiry counts like that of any lost delivery.
-    if (batch.count > 0) batch.send(() => undefined);
+    release(unstarted);
   }
 
   /** Extends the initial leases of the frames up to this one. */
@@ -214,9 +214,4 @@ export class InitialLeases {
       }
     });
   }
-}
-
-/** Returns whether the code of a settle or heartbeat means that the lease has ended. */
-export function isLeaseGone(code: number): boolean {
-  return code === errorCodes.lease_lost.number || code === errorCodes.not_found.number;
 }

@@ -36,8 +36,9 @@ import type {
 } from "../../router/router.ts";
 import { findReadyDenial } from "./field-rights.ts";
 import { clamp, isQueueName, isWorkerId } from "./fields.ts";
-import { InitialLeases, isLeaseGone, type RequestedLease } from "./initial-leases.ts";
+import { InitialLeases, type RequestedLease } from "./initial-leases.ts";
 import { ReadyQueueLists } from "./ready-queues.ts";
+import { isLeaseGone, releaseTasks, type UnstartedTask } from "./releases.ts";
 import { type ResultRange, SettleQueue } from "./settle-queue.ts";
 import { okStatus, protocolError, statusOfReady } from "./status.ts";
 import { type StreamContext, StreamCore, type StreamDeps } from "./stream-core.ts";
@@ -104,7 +105,8 @@ export class WorkerHandler {
     this.names = new ReadyQueueLists(context.adapter.flow);
     const { clock, timers, router } = deps;
     const newBatch = () => router.settleBatch(this.tenant, this.workerId);
-    this.initialLeases = new InitialLeases({ clock, router, held: this.held, newBatch });
+    const release = (tasks: readonly UnstartedTask[]) => this.release(tasks);
+    this.initialLeases = new InitialLeases({ clock, router, held: this.held, newBatch, release });
     const resume = () => this.flowChanged();
     this.isolation = new SuspectIsolation({ clock, timers, held: this.held, resume });
     this.core = new StreamCore("worker", deps, context);
@@ -483,36 +485,36 @@ export class WorkerHandler {
     this.isolation.stop();
     for (const grants of this.core.outbound.unsent()) this.releaseGrants(grants);
     const mayRelease = this.releasesOnClose && !this.leavesWithLeases;
-    if (this.hasStopped || mayRelease) this.release();
+    if (this.hasStopped || mayRelease) this.releaseHeld();
     else this.initialLeases.onClosed();
   }
 
   private releaseGrants(grants: readonly Grant[]): void {
-    const batch = this.deps.router.settleBatch(this.tenant, this.workerId);
-    for (const grant of grants) {
-      for (let i = 0; i < grant.count; i++) {
-        batch.release(grant.ids, i * 16, grant.leaseToken);
-        this.held.delete(grant.ids, i * 16);
-      }
-    }
-    batch.send(ignoreResults);
+    const tasks = grants.flatMap(({ ids, count, leaseToken: token }) =>
+      Array.from({ length: count }, (_, i) => ({ ids, at: i * 16, token })),
+    );
+    for (const { ids, at } of tasks) this.held.delete(ids, at);
+    this.release(tasks);
   }
 
-  private release(): void {
-    let batch = this.deps.router.settleBatch(this.tenant, this.workerId);
+  /** Not repeated, because after an election the worker may continue them elsewhere. */
+  private releaseHeld(): void {
+    const newBatch = () => this.deps.router.settleBatch(this.tenant, this.workerId);
+    let batch = newBatch();
     this.held.forEach((ids, at, token) => {
       batch.release(ids, at, token);
       if (batch.count < constants.sliceTasks) return;
-      batch.send(ignoreResults);
-      batch = this.deps.router.settleBatch(this.tenant, this.workerId);
+      batch.send(() => undefined);
+      batch = newBatch();
     });
-    if (batch.count > 0) batch.send(ignoreResults);
+    if (batch.count > 0) batch.send(() => undefined);
   }
-}
 
-/** Discards the results of releases: the client is gone, and an expired lease needs no release. */
-function ignoreResults(): void {
-  return;
+  private release(tasks: readonly UnstartedTask[]): void {
+    const { router, timers } = this.deps;
+    const newBatch = () => router.settleBatch(this.tenant, this.workerId, "always");
+    releaseTasks({ timers, newBatch }, tasks);
+  }
 }
 
 /** Returns whether the code means that another node, or no node, leads the shard. */

@@ -14,9 +14,6 @@ function setUp() {
   const batch: Partial<SettleBatch> = {
     heartbeat: (id: Uint8Array, _at: number, _token: number, ms: number) =>
       void state.extensions.push(`${id[15]}: ${ms}`),
-    count: 1,
-    release: (ids: Uint8Array, at: number) =>
-      void state.extensions.push(`${ids[at + 15]}: released`),
     send: (done: (results: SettleResults) => void) => {
       const codes = new Uint8Array(8).fill(state.code);
       done({ codes, times: new Float64Array(8) } as SettleResults);
@@ -29,6 +26,8 @@ function setUp() {
     },
     held,
     newBatch: () => batch as SettleBatch,
+    release: (tasks) =>
+      void state.extensions.push(...tasks.map(({ ids, at }) => `${ids[at + 15]}: released`)),
   });
   leases.sendsReceipts = true;
   const pass = (seconds: number) => {
