@@ -172,7 +172,7 @@ export function hasKeyCapacity({ limiters, holds }: State, count = 1): boolean {
   return Math.max(limiters.keyQueueIds.size, holds.residentCount) + count <= constants.taskKeys;
 }
 
-function checkKeyCapacity(state: State, { records }: NewTasks): number {
+export function checkKeyCapacity(state: State, { records }: Pick<NewTasks, "records">): number {
   return hasKeyCapacity(state) || fairnessKeysIn(records).size === 0
     ? 0
     : errorCodes.overloaded.number;
@@ -187,21 +187,19 @@ export interface CreateMoveOptions extends MoveOptions {
 }
 
 /**
- * Creates tasks for a module's command, and their copies if the queue has `copyTo`.
+ * Creates tasks for a module's command, and their copies if the queue has `copyTo`. Nothing is refused
+ * here: a command that brings new work checks `hasKeyCapacity` first, and work that was accepted earlier,
+ * such as a schedule's run, is exempt.
  * @param key - an unused block key, or for a single task an unused version 8 id
- * @returns 0, or `overloaded` if the shard has no capacity for another key
  */
 export function create(
   state: State,
   tasks: NewTasks,
   key: string,
   options: CreateMoveOptions | null = null,
-): number {
-  const code = checkKeyCapacity(state, tasks);
-  if (code !== 0) return code;
+): void {
   if (key.length === blockKeyBytes) addBlock(state, tasks, key, { options });
   else addKeyed(state, { ...tasks, key: latin1Bytes(key), isRepeatable: false }, 0, null, options);
-  return 0;
 }
 
 /** Returns an unused key for a block that the state machine creates. */
@@ -210,13 +208,11 @@ export function newBlockKey({ counters, home }: State, version: 7 | 8 = 7): stri
   return key.toString("latin1");
 }
 
-/** Like `create`, under a new block key. */
-export function createBlock(
-  state: State,
-  tasks: NewTasks,
-): { readonly code: number; readonly blockKey: string } {
+/** Like `create`, under a new block key, which it returns. */
+export function createBlock(state: State, tasks: NewTasks): string {
   const blockKey = newBlockKey(state);
-  return { code: create(state, tasks, blockKey), blockKey };
+  create(state, tasks, blockKey);
+  return blockKey;
 }
 
 interface AppendOptions {

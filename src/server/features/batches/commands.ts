@@ -319,8 +319,7 @@ function finish(
   const { key, row } = record;
   if (!batches.parts.get(key)?.isIdle) return unchanged;
   const outcome = row.state === "canceled" ? "canceled" : observed;
-  const code = createFollowUps(state, record, outcome === "completed");
-  if (code !== 0) return { ...unchanged, code };
+  createFollowUps(state, record, outcome === "completed");
   const { doneRetentionMs, failedRetentionMs } = state.settings;
   // The failed tasks of a batch must not disappear sooner than others would.
   const serverMs = Math.max(doneRetentionMs, observed === "failed" ? failedRetentionMs : 0);
@@ -332,19 +331,18 @@ function finish(
   return changed;
 }
 
-/** Creates the follow-up tasks that are due. Returns the code with which one is rejected, or 0. */
-function createFollowUps(state: State, record: StoredBatch, isSuccess: boolean): number {
+/** Creates the follow-up tasks that are due. */
+function createFollowUps(state: State, record: StoredBatch, isSuccess: boolean): void {
   const { key, tenant, row } = record;
-  if (row.followUpQueues.length === 0) return 0;
+  if (row.followUpQueues.length === 0) return;
   const stored = state.loadedRow(batchPrefixes.followUps + key);
   // `recover` may have lost the row.
-  if (!stored) return 0;
+  if (!stored) return;
   const { onSuccess, onFinish } = followUpsCodec.read(new ByteReader(asBuffer(stored)));
   const due = [
     ["onSuccessKey", isSuccess ? onSuccess : null],
     ["onFinishKey", onFinish],
   ] as const;
-  let hasCreated = false;
   for (const [name, task] of due) {
     if (task === null || row[name] !== "") continue;
     const { queue, priority, record: records } = task;
@@ -352,18 +350,10 @@ function createFollowUps(state: State, record: StoredBatch, isSuccess: boolean):
     cursor.next();
     const metadata = cursor.metadata();
     const rules = metadata && rulesIn(metadata);
-    const block = { tenant, queue, priority, count: 1, records, rules };
-    const { code, blockKey } = createBlock(state, block);
-    if (code !== 0) {
-      if (hasCreated) batchesOf(state).saveRecord(record);
-      return code;
-    }
-    row[name] = blockKey;
-    hasCreated = true;
+    row[name] = createBlock(state, { tenant, queue, priority, count: 1, records, rules });
   }
   const remaining = onSuccess !== null && row.onSuccessKey === "" ? [onSuccess.queue] : [];
   batchesOf(state).setFollowUpQueues(record, remaining);
-  return 0;
 }
 
 const raiseBatchRevision: CommandType<RaiseBatchRevisionCommand, BatchChangeResult> = {

@@ -229,7 +229,8 @@ class RunRequest {
     for (const run of unfinished) cancelRun(state, schedule, run);
     this.canceled.set(first, unfinished);
     if (unfinished.some((run) => isUnfinished(state, run))) return this.waitForHandlers(first);
-    return fresh.every((run) => this.create(run)) ? 0 : errorCodes.overloaded.number;
+    for (const run of fresh) this.create(run);
+    return 0;
   }
 
   /** Lets a run wait for the handlers that it canceled. It replaces a waiting "run now". */
@@ -260,15 +261,13 @@ class RunRequest {
     if (!oldest || heldRunIsFirst(schedule) || unfinishedRuns(state, schedule).length > 0) {
       return false;
     }
-    if (!this.taskOf(oldest) && !this.create(oldest)) return false;
+    if (!this.taskOf(oldest)) this.create(oldest);
     runs.shift();
     return true;
   }
 
-  private create(run: ManualRun): boolean {
-    const task = this.batch.addManual(this.schedule, run);
-    if (task) this.created.set(identityOf(run), task);
-    return task !== null;
+  private create(run: ManualRun): void {
+    this.created.set(identityOf(run), this.batch.addManual(this.schedule, run));
   }
 
   private taskOf(run: ManualRun): TaskAddress | null {

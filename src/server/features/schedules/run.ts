@@ -61,14 +61,11 @@ export class ScheduledTaskBatch {
   }
 
   /** Creates the task of a manual run at once, in a block of its own. */
-  addManual(schedule: Schedule, { atMs, key }: ManualRun): ScheduleRun | null {
+  addManual(schedule: Schedule, { atMs, key }: ManualRun): ScheduleRun {
     this.finish();
     const run = this.add(schedule, atMs, true, key);
     this.finish();
-    if (taskOfRun(this.state, run).block) return run;
-    // The shard has no capacity for the task's key.
-    schedule.runs.pop();
-    return null;
+    return run;
   }
 
   /** Returns the configured metadata plus the schedule's name and the scheduled time. */

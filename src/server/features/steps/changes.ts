@@ -2,7 +2,7 @@
 
 import type { Codec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { codeOfNumber, errorCodes, QueueError } from "../../../common/base/errors.ts";
+import { errorCodes, QueueError } from "../../../common/base/errors.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { formatTaskAt } from "../../../common/base/task/id.ts";
 import { internalItems, rulesIn, withItem } from "../../../common/base/task/metadata.ts";
@@ -255,16 +255,8 @@ function invoke(state: State, steps: TaskSteps, change: StepChange) {
   const metadata = cursor.metadata();
   const parentId = Buffer.from(formatTaskAt(change, state.home), "latin1");
   const rules = withItem(metadata && rulesIn(metadata), internalItems.parent, parentId);
-  const child = createBlock(state, { tenant, queue, priority, count: 1, records, rules });
-  if (child.code !== 0) {
-    const message = "this shard has no capacity for the child's key";
-    return new QueueError(codeOfNumber(child.code) ?? "internal", message);
-  }
-  const step = newEntry(
-    entryKind.child,
-    name,
-    formatTaskAt({ blockKey: child.blockKey, offset: 0 }, state.home),
-  );
+  const blockKey = createBlock(state, { tenant, queue, priority, count: 1, records, rules });
+  const step = newEntry(entryKind.child, name, formatTaskAt({ blockKey, offset: 0 }, state.home));
   steps.begin(step);
   steps.work += createWork;
   state.tally("step invoked");

@@ -8,6 +8,7 @@ import { ByteReader } from "../../../common/base/bytes.ts";
 import { enumOf, field, optional, recordOf, structCodec } from "../../../common/base/codec.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { confinedToQueues } from "../../../engine/queue/allowed-queues.ts";
+import { checkKeyCapacity } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
 import { noFootprint } from "../../../engine/queue/footprint.ts";
 import {
@@ -144,7 +145,9 @@ function checkQueues(
   tenant: string,
   tasks: readonly NewWorkflowTask[],
 ): WorkflowResult | null {
-  for (const { queue, priority } of tasks) {
+  for (const { queue, priority, record } of tasks) {
+    if (checkKeyCapacity(state, { records: record }) !== 0)
+      return rejected("overloaded", "the shard has too many fairness keys");
     const code = checkQueueAccepts(state, { tenant, queue, priority });
     if (code === 0) continue;
     return code === errorCodes.queue_closed.number

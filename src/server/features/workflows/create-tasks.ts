@@ -41,8 +41,8 @@ export function createWorkflowTasks(
   const first = flow.blocks.length;
   for (const { queue, priority, rules, records } of groups) {
     const fields = { tenant: flow.tenant, queue, priority, count: records.length, rules };
-    const created = createBlock(state, { ...fields, records: Buffer.concat(records) });
-    flow.blocks.push({ key: created.blockKey, queue });
+    const key = createBlock(state, { ...fields, records: Buffer.concat(records) });
+    flow.blocks.push({ key, queue });
   }
   tasks.forEach(({ name, delayMs, record }, i) => {
     const { group, offset } = locations[i] as (typeof locations)[number];

@@ -1,14 +1,17 @@
 /** Manual runs and backfills obey the overlap policy. */
+
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { errorCodes } from "../../../../../src/common/base/errors.ts";
+import { scheduleModule } from "../../../../../src/server/features/schedules/commands.ts";
 import {
   encodeRunProgress,
   type Overlap,
   schedulesOf,
 } from "../../../../../src/server/features/schedules/state.ts";
 import { keyedTaskId } from "../../../../../src/server/router/keyed-ids.ts";
-import { toCommand } from "../../../engine/queue/ops.ts";
+import { recordsOf, toCommand } from "../../../engine/queue/ops.ts";
 import { at, Harness } from "./harness.ts";
 
 const past = ["11:01:00", "11:02:00", "11:03:00"].map(at);
@@ -175,4 +178,20 @@ test("an attempt to start a waiting run stores what it learns about earlier runs
   const schedule = schedulesOf(harness.state).find("t", "s");
   assert.ok(schedule?.runs[0]?.isDone);
   assert.deepEqual(harness.state.overlay.get(schedule.progressKey), encodeRunProgress(schedule));
+});
+
+test("a schedule runs although the shard has no capacity for another fairness key", () => {
+  const harness = new Harness();
+  const task = { payload: "p", max: 3, delayMs: 0, runAtMs: 0, fairnessKey: "k" };
+  harness.set({ record: recordsOf([task]) });
+  Object.defineProperty(harness.state.limiters.keyQueueIds, "size", { value: constants.taskKeys });
+  harness.apply(
+    scheduleModule.leaderJob.command(harness.state, {
+      queueMs: at("12:01:00"),
+      wallMs: at("12:01:00"),
+      calendar: harness.calendar,
+    }),
+    at("12:01:00"),
+  );
+  assert.deepEqual(harness.times(), ["12:01:00"]);
 });
