@@ -22,7 +22,7 @@ import { RedisServer, redisVersion } from "./peers/redis-server.ts";
 const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
-    other: { type: "string" },
+    other: { type: "string", multiple: true, default: [] },
     peers: { type: "string", default: "" },
     rounds: { type: "string", default: "3" },
     nodes: { type: "string", default: "1" },
@@ -106,7 +106,9 @@ function pick<T>(table: Readonly<Record<string, T>>, name: string): T {
 const profile = values.profile ? ["--cpu-prof", `--cpu-prof-dir=${values.profile}`] : [];
 const candidates = [
   quorumq("QuorumQ", distFolder, profile),
-  ...(values.other ? [quorumq("other build", pathToFileURL(`${values.other}/`), [])] : []),
+  ...values.other.map((dist, i) =>
+    quorumq(`other build${i > 0 ? ` ${i + 1}` : ""}`, pathToFileURL(`${dist}/`), []),
+  ),
   ...values.peers.split(",").flatMap((name) => (name ? pick(peers, name)() : [])),
 ];
 const phased = Object.entries(shapes).flatMap(([name, { tasks }]) => (tasks > 0 ? name : []));
