@@ -30,7 +30,7 @@ export const changes: Readonly<Record<Change, Labels>> = {
   "run-now": {
     button: "Run all now",
     title: ["Run", " now?"],
-    text: "They no longer wait for their time.",
+    text: "Their delays and sleeps end. Waits for a signal or a child task continue.",
     done: "ready",
   },
   cancel: {
@@ -49,7 +49,7 @@ export const changes: Readonly<Record<Change, Labels>> = {
 
 /** Returns the actions that apply to tasks in a state. */
 export function changesFor(state: TaskStateJson): readonly Change[] {
-  if (state === "delayed") return ["run-now", "cancel"];
+  if (state === "delayed" || state === "waiting") return ["run-now", "cancel"];
   if (state === "ready" || state === "leased") return ["cancel"];
   return state === "completed" ? ["delete"] : ["retry", "delete"];
 }

@@ -100,7 +100,15 @@ async function readCluster(stop: AbortSignal): Promise<OverviewJson> {
     ...unreachable.map(({ id }) => `node ${id} is not reachable: start it, or replace it`),
     ...warnings.map(({ text }) => text),
   ];
-  const none = { queues: 0, ready: 0, delayed: 0, leased: 0, failing: [], unserved: [] };
+  const none = {
+    queues: 0,
+    ready: 0,
+    delayed: 0,
+    waiting: 0,
+    leased: 0,
+    failing: [],
+    unserved: [],
+  };
   return {
     ...none,
     createdPerSecond: 0,

@@ -24,7 +24,7 @@ export class ChainBound {
   constructor(node: TestNode, maxChainLength: number) {
     this.node = node;
     this.generationsLeft = maxChainLength;
-    this.leftInGeneration = node.countWaiting();
+    this.leftInGeneration = node.countQueued();
     this.leftInTotal = this.leftInGeneration + generationTasks * maxChainLength;
   }
 
@@ -39,7 +39,7 @@ export class ChainBound {
     this.leftInTotal--;
     if (--this.leftInGeneration < 0 && !this.earlier.some((one) => running.has(one))) {
       this.generationsLeft--;
-      this.leftInGeneration = this.node.countWaiting(this.queues);
+      this.leftInGeneration = this.node.countQueued(this.queues);
       this.earlier = [...running];
     }
     running.add(handler);

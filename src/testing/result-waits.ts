@@ -72,7 +72,7 @@ export class ResultWaits {
   private async checkTask({ id }: ResultWait): Promise<string | null> {
     const { state, queue, waitsFor } = await this.deps.getTask(id);
     if (state === "leased" || (state === "ready" && this.deps.hasConnections())) return null;
-    if (state === "delayed" && waitsFor === "signal")
+    if (state === "waiting" && waitsFor === "signal")
       return "waits for a signal: send it first, or call advance() for its timeout";
     return `is ${state}, and ${state === "ready" ? noWorker(queue) : pausedClock}`;
   }

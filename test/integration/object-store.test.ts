@@ -108,7 +108,7 @@ test("a node is backed up, the newest backups are retained, and one is verified 
   const last = saved[2] ?? "";
   const checked = await runQuorumq(["backup", "verify", last], { ...env, QUORUMQ_DEV: "true" });
   assert.equal(checked.code, 0, checked.stderr);
-  assert.match(checked.stdout, /mail: 1 waiting, 0 failed\n.*\nthe backup is intact/u);
+  assert.match(checked.stdout, /mail: 1 unfinished, 0 failed\n.*\nthe backup is intact/u);
   server.signal("SIGTERM");
   await server.ended;
   const path = join(directory.path, "restored");

@@ -119,7 +119,7 @@ const admin: Topic = {
         return act(g, "retry", isFinished, { from, to });
       },
     ],
-    [1, (g) => change(g, "run-now", ({ state }) => state === "delayed")],
+    [1, (g) => change(g, "run-now", ({ state }) => state === "delayed" || state === "waiting")],
     [1, (g) => change(g, "run-at", isQueued, { runAt: timeText(g.model.now + g.pick(-5, 600)) })],
     [1, (g) => change(g, "priority", isUnfinished, { priority: g.pick(0, 5, 9) })],
   ],

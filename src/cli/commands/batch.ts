@@ -133,7 +133,7 @@ const columns = [
 const resultColumns = ["ID", "QUEUE", "STATE", "RESULT", "ERROR"];
 
 function row({ id, state, total, counts, createdAt, finishedAt }: BatchRecord): readonly Cell[] {
-  const unfinished = counts.delayed + counts.ready + counts.leased;
+  const unfinished = counts.delayed + counts.waiting + counts.ready + counts.leased;
   return [
     id,
     state,

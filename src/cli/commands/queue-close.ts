@@ -110,6 +110,6 @@ async function waitUntilEmpty(
   }
 }
 
-function unfinished({ ready, delayed, leased }: QueueRecord): number {
-  return ready + delayed + leased;
+function unfinished({ ready, delayed, waiting, leased }: QueueRecord): number {
+  return ready + delayed + waiting + leased;
 }

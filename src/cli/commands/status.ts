@@ -90,9 +90,9 @@ const recheckMs = 1000;
 async function queryWork({ cluster }: Client) {
   const overview = await cluster.getOverview().catch(() => undefined);
   if (overview === undefined) return undefined;
-  const { ready, delayed, leased, completed, failed } = overview;
+  const { ready, delayed, waiting, leased, completed, failed } = overview;
   const problems = overview.problems.filter((problem) => problem.startsWith("queue "));
-  return { tasks: { ready, delayed, leased, completed, failed }, problems };
+  return { tasks: { ready, delayed, waiting, leased, completed, failed }, problems };
 }
 
 function tasksLine(counts: Readonly<Record<string, number>>): string {

@@ -8,6 +8,7 @@ import type {
 } from "../../common/api/generated/types.ts";
 import { pickTaskFields, taskFieldList } from "../../common/base/task/fields.ts";
 import { shortTaskId } from "../../common/base/task/id.ts";
+import { stateSummary } from "../../common/base/task/state-summary.ts";
 import { usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseSeconds } from "../flags.ts";
 import { readPayload } from "../inputs.ts";
@@ -88,6 +89,7 @@ A task id can be abbreviated to the short id that the dashboard shows: its last 
 
 Examples:
   quorumq task list --queue mail --state failed
+  quorumq task list --state waiting --step approved
   quorumq task errors --queue mail
   quorumq task get 7b2e5c1f09ab
   quorumq task signal --idempotency-key order-7 approved '{"by": "ada"}'
@@ -232,8 +234,9 @@ const taskColumns = ["ID", "QUEUE", "STATE", "PRIORITY", "ATTEMPTS", "UPDATED", 
 
 function taskRow(task: TaskRecord): readonly Cell[] {
   const { id, queue, state, priority, updatedAt, workerId = "", error = "" } = task;
-  const attempts = `${task.attempts}/${task.maxAttempts}`;
-  return [id, queue, state, priority, attempts, updatedAt, workerId, error];
+  // A suspension does not count as an attempt, so the number would say that the task never ran.
+  const attempts = state === "waiting" ? "" : `${task.attempts}/${task.maxAttempts}`;
+  return [id, queue, stateSummary(task), priority, attempts, updatedAt, workerId, error];
 }
 
 function taskFields(
@@ -257,7 +260,11 @@ function taskFields(
     ["worker's client", worker?.client ? printable(worker.client) : undefined],
     ["lease until", task.leaseUntil],
     ["waits for", task.waitsFor],
-    ["run at", task.runAt],
+    ["step", task.step],
+    ["step attempts", task.stepAttempts],
+    ["unread signals", task.unreadSignals],
+    ["ends after cleanup as", task.ending],
+    [task.state === "waiting" ? "waits at most until" : "run at", task.runAt],
     ["progress", progressOf(task)],
     ["error", task.error],
     ["to retry it", retryCommand(task)],

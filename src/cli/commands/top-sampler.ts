@@ -97,8 +97,8 @@ export class TopSampler {
     }
     const notable = new TopQueues<QueueRecord>(shownMax);
     for (const queue of this.known.values()) {
-      const { ready, delayed, leased, failed, oldestReadyAgeMs: readyAgeMs } = queue;
-      notable.offer(queue, { failed, readyAgeMs, tasks: ready + delayed + leased });
+      const { ready, delayed, waiting, leased, failed, oldestReadyAgeMs: readyAgeMs } = queue;
+      notable.offer(queue, { failed, readyAgeMs, tasks: ready + delayed + waiting + leased });
     }
     const { chosen, omitted } = notable.choose();
     const samples = Math.ceil(this.known.size / queuesPerSample);

@@ -3,6 +3,7 @@
 import type { Client } from "../../clients/typescript/client.ts";
 import { compactJson } from "../../clients/typescript/http/json-source.ts";
 import type { ResultRecord, TaskRecord } from "../../common/api/generated/types.ts";
+import { stateSummary } from "../../common/base/task/state-summary.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
@@ -45,8 +46,9 @@ export async function waitForResult(
 }
 
 /** Explains why a task has no result yet. */
-async function waitReason(client: Client, { id, queue, state }: TaskRecord): Promise<string> {
-  const text = `${id} is ${state}`;
+async function waitReason(client: Client, task: TaskRecord): Promise<string> {
+  const { id, queue, state } = task;
+  const text = `${id} is ${printable(stateSummary(task))}`;
   if (state !== "ready" && state !== "delayed") return text;
   const isPaused = (await client.queues.get(queue).catch(() => null))?.paused === true;
   return isPaused ? `${text}, and queue ${queue} is paused` : `${text} in queue ${queue}`;

@@ -70,7 +70,8 @@ function queuedEvents(entry: QueueEventRecord, jobId: string, prev: string | und
       ? [delayed, { event: "waiting", jobId, prev: "delayed" }]
       : [delayed];
   }
-  if (prev === "waiting") return [];
+  // A task that waits for a signal or a child has no time to report.
+  if (prev === "waiting" || entry.to === "waiting") return [];
   const waiting = { event: "waiting", jobId, prev };
   return entry.operation === "leaseExpiry" ? [waiting, { event: "stalled", jobId }] : [waiting];
 }

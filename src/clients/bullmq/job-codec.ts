@@ -5,6 +5,7 @@
 import { createHash } from "node:crypto";
 import type { DeclareQueueRequest, QueueTaskRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
+import { unfinishedStates } from "../../common/base/task/state.ts";
 import { wellFormed } from "../typescript/error-text.ts";
 import type {
   JsonObject,
@@ -288,11 +289,12 @@ export type JobState = "waiting" | "prioritized" | "delayed" | "active" | "compl
 export function jobStateOf({ state, rank }: Pick<QueueTaskRecord, "state" | "rank">): JobState {
   if (state === "ready") return rank ? "prioritized" : "waiting";
   if (state === "leased") return "active";
-  return state === "delayed" || state === "completed" ? state : "failed";
+  if (state === "delayed" || state === "waiting") return "delayed";
+  return state === "completed" ? state : "failed";
 }
 
 export function hasFinished({ state }: QueueTaskRecord): boolean {
-  return state !== "ready" && state !== "delayed" && state !== "leased";
+  return !unfinishedStates.includes(state);
 }
 
 /** Returns when a finished job has finished, by the clock of this process. */

@@ -65,8 +65,9 @@ async function removeSilently(connection: Connection, tasks: readonly QueueTaskR
 export async function drain(connection: Connection, withDelayed: boolean): Promise<void> {
   const { counts } = await connection.session.read();
   // The jobs that an ordered queue holds back are delayed, and become ready as others are removed.
+  const isHeld = ({ state, runAt }: QueueTaskRecord) => state === "delayed" && !runAt;
   for await (const page of connection.pages({ section: "delayed", limit: counts.delayed })) {
-    await removeSilently(connection, withDelayed ? page : page.filter(({ runAt }) => !runAt));
+    await removeSilently(connection, withDelayed ? page : page.filter(isHeld));
   }
   // The limit ends the call even while producers add faster than it removes.
   const limit = counts.ready + counts.delayed;

@@ -12,7 +12,7 @@ export interface QueueScores {
   readonly readyAgeMs: number;
   /** Age of the oldest lease; absent or 0 if there is none or the age is unknown. */
   readonly leaseAgeMs?: number;
-  /** Number of ready, delayed and leased tasks. */
+  /** Number of unfinished tasks. */
   readonly tasks: number;
 }
 

@@ -44,7 +44,7 @@ const columns: readonly Column<QueueJson>[] = [
     (state): Column<QueueJson> => ({
       title: stateWord(state),
       isNumber: true,
-      isExtra: ["leased", "delayed", "completed"].includes(state),
+      isExtra: ["leased", "delayed", "waiting", "completed"].includes(state),
       sort: (queue) => queue[state],
       cell: (queue) => <TasksLink queue={queue.queue} state={state} n={queue[state]} />,
     }),

@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { shortTaskId } from "../../common/base/task/id.ts";
+import { stateDetail } from "../../common/base/task/state-summary.ts";
 import { call, hasRole, link, pathOf, send } from "../api.ts";
 import { useEvents } from "../events.ts";
 import { changeOrder } from "../order-actions.tsx";
@@ -26,6 +27,7 @@ import { StepTimeline } from "../parts/step-timeline.tsx";
 import { Timeline } from "../parts/timeline.tsx";
 import { copyText, Tree } from "../parts/tree.tsx";
 import { type Polled, usePath, usePolling } from "../polling.ts";
+import { plural } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import { shownException } from "../pure/stack.ts";
 import { acceptsSignals, awaitedSignals, delayReason } from "../pure/steps.ts";
@@ -158,10 +160,14 @@ function Summary({ task, steps }: TaskProps) {
       <span>
         <QueueLink name={task.queue} />
       </span>
-      <span>{`${task.attempts} of ${task.maxAttempts} attempts`}</span>
+      {task.state !== "waiting" && (
+        <span>{`${task.attempts} of ${task.maxAttempts} attempts`}</span>
+      )}
+      {stateDetail(task) && <span>{stateDetail(task)}</span>}
+      {task.unreadSignals && <span>{plural(task.unreadSignals, "unread signal")}</span>}
       {task.waitsFor && (
         <span class="mark reason">
-          {task.state === "delayed" ? (
+          {task.state !== "ready" ? (
             delayReason(task.waitsFor, steps)
           ) : (
             <>

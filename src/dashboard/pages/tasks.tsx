@@ -3,6 +3,7 @@
 import { ListChecks } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
+import { stateDetail } from "../../common/base/task/state-summary.ts";
 import { call, hasRole } from "../api.ts";
 import { changeMatches, changes, changesFor, type Match } from "../match-actions.ts";
 import { filterBy, route } from "../navigation.ts";
@@ -131,6 +132,7 @@ function Preview({ task }: { readonly task: TaskJson }) {
 const times: Readonly<Record<string, readonly [string, (task: TaskJson) => string | undefined]>> = {
   ready: ["Created", ({ createdAt }) => createdAt],
   delayed: ["Runs", ({ runAt }) => runAt],
+  waiting: ["At most until", ({ runAt }) => runAt],
   leased: ["Started", ({ updatedAt }) => updatedAt],
 };
 const ended = ["Finished", ({ updatedAt }: TaskJson) => updatedAt] as const;
@@ -145,7 +147,11 @@ function timeColumn(state: string | undefined): Column<TaskJson> {
 }
 
 /** Omits the columns that the filter makes constant. */
-function columnsFor(queue?: string, state?: string): readonly Column<TaskJson>[] {
+function columnsFor(
+  hasDetails: boolean,
+  queue?: string,
+  state?: string,
+): readonly Column<TaskJson>[] {
   const all: readonly (Column<TaskJson> | false)[] = [
     {
       title: "Task",
@@ -171,6 +177,7 @@ function columnsFor(queue?: string, state?: string): readonly Column<TaskJson>[]
       cell: (task) => <QueueLink name={task.queue} />,
     },
     !state && { title: "State", cell: (task) => <StateBadge of={task.state} /> },
+    hasDetails && { title: "Step", cell: stateDetail },
     {
       title: state === "failed" ? "Error" : "Payload or error",
       isWide: true,
@@ -186,11 +193,11 @@ function columnsFor(queue?: string, state?: string): readonly Column<TaskJson>[]
       isExtra: true,
       cell: ({ workerId }) => workerId ?? "–",
     },
-    {
+    state !== "waiting" && {
       title: "Attempts",
       isNumber: true,
       isExtra: true,
-      cell: ({ attempts, maxAttempts }) => `${attempts} of ${maxAttempts}`,
+      cell: (task) => (task.state === "waiting" ? "–" : `${task.attempts} of ${task.maxAttempts}`),
     },
     timeColumn(state),
   ];
@@ -214,12 +221,13 @@ export function TasksPage() {
     state,
     tag,
     text,
+    step,
     made,
     reason: failureReason,
     error: errorFingerprint,
     order = "newest",
   } = route.value.query;
-  const filter: Filter = { queue, state, tag, text, made, failureReason, errorFingerprint };
+  const filter: Filter = { queue, state, tag, text, step, made, failureReason, errorFingerprint };
   const about = JSON.stringify([filter, order]);
   const { data, error, reload } = usePolling(
     (signal) => search(filter, order, signal),
@@ -241,9 +249,10 @@ export function TasksPage() {
       setMore({ ...next, tasks: [...(more?.tasks ?? []), ...next.tasks] });
       return `${plural(next.tasks.length, "more task")}`;
     });
+  const hasDetails = tasks.some((task) => stateDetail(task) !== "");
   const shown = useMemo(
-    () => (isById ? columnsFor() : columnsFor(queue, state)),
-    [queue, state, isById],
+    () => (isById ? columnsFor(hasDetails) : columnsFor(hasDetails, queue, state)),
+    [hasDetails, queue, state, isById],
   );
   const chosen = tasks.filter(({ id }) => selected.includes(id));
   const onSelect = hasRole("admin") || hasRole("producer") ? setSelected : undefined;
@@ -298,6 +307,7 @@ function Filters({ children }: { readonly children: ComponentChildren }) {
     <div class="filters">
       <QueueFilter />
       <SearchField label="Tag" name="tag" />
+      <SearchField label="Step" name="step" />
       <SearchField label="Id, or text in payload or error" name="text" />
       <SelectFilter label="Created" name="made" options={spanTitles} />
       <SelectFilter

@@ -72,7 +72,7 @@ export function awaitedSignals(steps: readonly StepJson[]): readonly string[] {
   return [...new Set(waits.reverse().map(({ name, signal }) => signal ?? name))];
 }
 
-/** Describes the `waitsFor` of a delayed task. */
+/** Describes the `waitsFor` of a delayed or waiting task. */
 export function delayReason(waitsFor: string, steps: readonly StepJson[]): string {
   if (waitsFor === "sleep") return "sleeps";
   if (waitsFor === "child") return "waits for a child task";

@@ -39,6 +39,7 @@ export type TaskStateJson = TaskJson["state"];
 export const displayedTaskStates = [
   "ready",
   "delayed",
+  "waiting",
   "leased",
   "completed",
   "failed",
@@ -47,4 +48,11 @@ export const displayedTaskStates = [
 ] as const satisfies readonly TaskStateJson[];
 
 /** The states whose tasks a queue counts, in display order. */
-export const countedTaskStates = ["ready", "leased", "delayed", "completed", "failed"] as const;
+export const countedTaskStates = [
+  "ready",
+  "leased",
+  "delayed",
+  "waiting",
+  "completed",
+  "failed",
+] as const;

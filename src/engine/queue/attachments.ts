@@ -2,17 +2,32 @@
  * The hooks through which a module keeps rows for single tasks, and suspends those tasks. It provides
  * them as `QueueModule.createAttachments`. A task whose ATTACHMENT is 0 reaches none of them.
  */
+import type { taskEndings } from "../../common/base/task/state.ts";
 import { col, type TaskBlock } from "./state/block.ts";
 
 export interface Attachments {
   /** Called before the task's columns change. It must move no task. */
   beforeMove(block: TaskBlock, offset: number, from: number, to: number): void;
-  /** Returns what a suspended task waits for, as clients see it; null for any other task. */
-  waitsFor(block: TaskBlock, offset: number): string | null;
-  /** Ends a suspended task's wait for a time. Returns false if it waits for none. */
+  /** Returns what clients see of the task's rows; null if it has none. It may read the store. */
+  describe(block: TaskBlock, offset: number): AttachmentView | null;
+  /** Ends a waiting task's wait for a time. Returns false if it waits for none. */
   wake(block: TaskBlock, offset: number): boolean;
   /** Returns the task's rows; null if it has none. */
   rowsOf(block: TaskBlock, offset: number): AttachedRows | null;
+}
+
+export interface AttachmentView {
+  /** What a suspended task waits for: `sleep`, `signal` or `child`. */
+  readonly waitsFor: string | null;
+  /** The step that a waiting task waits for, that a delayed task retries, or with which a task failed. */
+  readonly step: string | null;
+  /** The attempts of that step so far. */
+  readonly stepAttempts: number;
+  readonly unreadSignals: number;
+  /** The state in which an unfinished task ends once its cleanup has run. */
+  readonly ending: (typeof taskEndings)[number] | null;
+  /** The wall time at which a sleep, timeout or retry ends. It is the `runAt` of a waiting task. */
+  readonly runAtMs: number | null;
 }
 
 export interface AttachedRows {

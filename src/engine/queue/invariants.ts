@@ -124,6 +124,7 @@ const diagnosticCounts = ["completed", "unindexed"] as const;
 class Counts {
   readonly ready = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
   delayed = 0;
+  waiting = 0;
   leased = 0;
   deadLetters = 0;
   ended = 0;
@@ -139,6 +140,7 @@ class Counts {
       this.ready[priority] = (this.ready[priority] as number) + ready;
     }
     this.delayed += block.countState(taskState.delayed);
+    this.waiting += block.countState(taskState.waiting);
     this.leased += block.countState(taskState.leased);
     this.failed += block.countState(taskState.failed);
     this.deadLetters += block.countDeadLetters();
@@ -247,7 +249,7 @@ function checkQueue(queue: Queue, counts: Counts): void {
   }
   assert(queue.delayed === counts.delayed, "delayed", queue.name, queue.delayed, counts.delayed);
   assert(queue.leased === counts.leased, "leased", queue.name, queue.leased, counts.leased);
-  for (const name of ["failed", "deadLetters"] as const) {
+  for (const name of ["waiting", "failed", "deadLetters"] as const) {
     assert(queue[name] === counts[name], name, queue.name, queue[name], counts[name]);
   }
   assert(queue.ended === counts.ended, "ended", queue.name, queue.ended, counts.ended);

@@ -43,6 +43,8 @@ export interface Operation {
   /** Bit masks: bit s stands for `taskState` value s. */
   readonly from: number;
   readonly to: number;
+  /** The state that `Transition.enqueue` gives a task which is not due yet. */
+  readonly deferredState: number;
   /** `refund`: the claim does not count. `reset`: the task starts over, without its result. */
   readonly attempts: "keep" | "count" | "refund" | "reset";
   /** `restart`: the deadline counts from when the task next becomes ready, if it never started. */
@@ -74,8 +76,11 @@ export interface MoveOptions {
   readonly retentionMs?: number | undefined;
 }
 
-const { removed, delayed, ready, leased, completed, failed, canceled, expired } = taskState;
-const queued = [delayed, ready];
+const { removed, delayed, waiting, ready, leased, completed, failed, canceled, expired } =
+  taskState;
+/** The states in which `Transition.enqueue` leaves a task, unless it is suspended. */
+const enqueued = [delayed, ready];
+const queued = [...enqueued, waiting];
 const unfinished = [...queued, leased];
 const finished = [completed, failed, canceled, expired];
 
@@ -85,6 +90,7 @@ function operation(from: number[], to: number[], effects: Partial<Operation> = {
     logName: "",
     from: mask(from),
     to: mask(to),
+    deferredState: delayed,
     attempts: "keep",
     startDeadline: "keep",
     failureReason: failureReason.permanent,
@@ -113,7 +119,7 @@ const handedBack = { ...reported, attempts: "refund" } as const;
 
 /** Every way in which a task can change state. */
 export const operations = withLogNames({
-  create: operation([removed], queued, { startDeadline: "restart", event: "created" }),
+  create: operation([removed], enqueued, { startDeadline: "restart", event: "created" }),
   createFinished: operation([removed], [completed, failed], { logName: null, isImport: true }),
   claim: operation([ready], [leased], { attempts: "count" }),
 
@@ -124,20 +130,20 @@ export const operations = withLogNames({
     event: "completed",
   }),
   fail: operation([leased], [failed], { ...reported, outcome: "failure", event: "failed" }),
-  nack: operation([leased], [...queued, failed], {
+  nack: operation([leased], [...enqueued, failed], {
     failureReason: failureReason.out_of_attempts,
     ...reported,
     outcome: "failure",
     event: "nacked",
   }),
   /** An abandon or a postpone. */
-  handBack: operation([leased], queued, handedBack),
+  handBack: operation([leased], enqueued, handedBack),
   /** The task did not reach the worker that claimed it, or was prefetched and never started. */
   release: operation([leased], [ready], { attempts: "refund" }),
 
   // Time
   delayEnd: operation([delayed], [ready]),
-  leaseExpiry: operation([leased], [...queued, failed], {
+  leaseExpiry: operation([leased], [...enqueued, failed], {
     failureReason: failureReason.out_of_attempts,
     outcome: "failure",
     event: "lease_expired",
@@ -157,7 +163,7 @@ export const operations = withLogNames({
     event: "lease_expired",
   }),
   /** The expiry of a provisional lease that no worker confirmed. */
-  lostGrant: operation([leased], queued, { ...handedBack, event: "lease_expired" }),
+  lostGrant: operation([leased], enqueued, { ...handedBack, event: "lease_expired" }),
   missedStart: operation(queued, [expired]),
   retentionEnd: operation(finished, [removed], { logName: null }),
 
@@ -168,14 +174,18 @@ export const operations = withLogNames({
     countsAsFinish: true,
   }),
   /** Commands use `retryTasks`, which asks the guards first. */
-  retry: operation(finished, queued, { attempts: "reset", startDeadline: "restart" }),
-  reschedule: operation(queued, queued, { startDeadline: "restart" }),
-  /** A running task begins to wait for other tasks, or for its steps, which may have finished. */
-  suspend: operation([leased], queued, handedBack),
+  retry: operation(finished, enqueued, { attempts: "reset", startDeadline: "restart" }),
+  reschedule: operation(queued, enqueued, { startDeadline: "restart" }),
+  /** A running task begins to wait for its steps, which may have finished. Its handler has not failed. */
+  suspend: operation([leased], [waiting, ready], {
+    ...handedBack,
+    deferredState: waiting,
+    outcome: "success",
+  }),
   /** A queued task waits again, because a task that it depends on runs again. */
   recall: operation(queued, [delayed], { startDeadline: "restart" }),
   /** The tasks or the step that a task waits for have finished. */
-  resume: operation([delayed], queued, { startDeadline: "restart" }),
+  resume: operation([delayed, waiting], enqueued, { startDeadline: "restart" }),
   /** The earlier tasks of a task's key have finished. */
   takeTurn: operation([delayed], [ready], { startDeadline: "restart" }),
 });
@@ -227,9 +237,9 @@ export class Transition {
     this.options = options;
   }
 
-  /** Makes a task ready if `dueMs` has passed, and otherwise delays it until then. */
+  /** Makes a task ready if `dueMs` has passed, and otherwise defers it until then. */
   enqueue(operation: Operation, offset: number, dueMs: number): void {
-    if (this.state.isFuture(dueMs)) this.move(operation, offset, delayed, dueMs);
+    if (this.state.isFuture(dueMs)) this.move(operation, offset, operation.deferredState, dueMs);
     else this.move(operation, offset, ready);
   }
 
@@ -615,6 +625,7 @@ export class Transition {
     const { queue } = block;
     if (of === delayed) queue.delayed += count;
     else if (of === leased) state.addLeased(block, this.fairnessKey, count);
+    else if (of === waiting) queue.waiting += count;
     else if (of === failed) this.failedChange += count;
     else if (isFinished(of)) queue.ended += count;
     if (of === completed) queue.completed += count;
@@ -626,7 +637,7 @@ export class Transition {
     const { timeMs } = state.counters;
     if (from === removed) state.rates.addCreated(block.queue.id, count, timeMs);
     if (isFinished(to)) state.rates.addSettled(block.queue.id, count, timeMs);
-    if (outcome === "success") state.rates.addCompleted(block.queue.id, count, timeMs);
+    if (event === "completed") state.rates.addCompleted(block.queue.id, count, timeMs);
     else if (outcome === "failure") state.rates.addFailed(block.queue.id, count, timeMs);
     if (event === null && from !== leased && to !== leased) return;
     const activity = state.activities.of(block.queue, timeMs);

@@ -124,6 +124,7 @@ export function encodeQueue(queue: Queue): Buffer {
   out.u8(queue.paused ? 1 : 0);
   for (const count of queue.ready) out.varint(count);
   out.varint(queue.delayed);
+  out.varint(queue.waiting);
   out.varint(queue.leased);
   out.varint(queue.failed);
   out.varint(queue.deadLetters);
@@ -189,6 +190,7 @@ export function decodeQueue(state: State, id: number, row: Buffer): Queue {
   queue.paused = input.u8() === 1;
   for (let p = 0; p < 10; p++) queue.setReady(p, input.varint());
   queue.delayed = input.varint();
+  queue.waiting = input.varint();
   queue.leased = input.varint();
   queue.failed = input.varint();
   queue.deadLetters = input.varint();

@@ -5,7 +5,7 @@
 import type { NewTasks } from "../queue/command.ts";
 import { pendingRows } from "../queue/commands/expire.ts";
 import type { Command } from "../queue/registry.ts";
-import { col, taskState } from "../queue/state/block.ts";
+import { col, isDeferred } from "../queue/state/block.ts";
 import type { State } from "../queue/state/state.ts";
 import { isTimed } from "../queue/state/task-record.ts";
 
@@ -40,7 +40,7 @@ export function* pendingTasks(
   }
 }
 
-/** Yields the tasks whose delay has elapsed. */
+/** Yields the tasks whose delay or sleep has elapsed. */
 function* dueTasks(state: State, nowMs: number): Iterable<PendingTasks> {
   const { blocks, wall } = state;
   const next = pendingRows(state, { prefetch: [] }, nowMs);
@@ -51,8 +51,8 @@ function* dueTasks(state: State, nowMs: number): Iterable<PendingTasks> {
     if (!block) continue;
     let count = 0;
     for (let offset = 0; offset < block.count; offset++) {
-      const isDelayed = block.get(col.STATE, offset) === taskState.delayed;
-      if (isDelayed && wall.queueTimeOfDue(block.get(col.DUE, offset)) === node.due) count++;
+      if (!isDeferred(block.get(col.STATE, offset))) continue;
+      if (wall.queueTimeOfDue(block.get(col.DUE, offset)) === node.due) count++;
     }
     if (count > 0) yield { tenant: block.queue.tenant.name, queue: block.queue.name, count };
   }

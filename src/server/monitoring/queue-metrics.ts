@@ -30,7 +30,7 @@ const queuesMax = 1_000;
 /** Label for the queues without their own series. It is not a valid queue or tenant name. */
 const others = "(others)";
 
-const storedStates = ["ready", "delayed", "leased", "failed"] as const;
+const storedStates = ["ready", "delayed", "waiting", "leased", "failed"] as const;
 const states = [...storedStates, "completed"] as const;
 type Counts = Record<(typeof states)[number], number>;
 
@@ -182,14 +182,15 @@ class QueueSampler {
     const scores = { failed: 0, readyAgeMs: 0, leaseAgeMs: 0, tasks: 0 };
     let scanned = 0;
     for (const shard of this.shards()) {
-      const total = { ready: 0, delayed: 0, leased: 0, completed: 0, failed: 0 };
+      const total = { ready: 0, delayed: 0, waiting: 0, leased: 0, completed: 0, failed: 0 };
       rest.set(shard, total);
       const now = shard.now();
       const { activities } = shard.stats();
       for (const queue of shard.queues()) {
-        const { readyTotal: ready, delayed, leased, completed, failed } = queue;
+        const { readyTotal: ready, delayed, waiting, leased, completed, failed } = queue;
         total.ready += ready;
         total.delayed += delayed;
+        total.waiting += waiting;
         total.leased += leased;
         total.completed += completed;
         total.failed += failed;
@@ -199,7 +200,7 @@ class QueueSampler {
         scores.failed = failed;
         scores.readyAgeMs = since === undefined ? Number.POSITIVE_INFINITY : now - since;
         scores.leaseAgeMs = Math.max(0, now - leasedSince);
-        scores.tasks = ready + delayed + leased;
+        scores.tasks = ready + delayed + waiting + leased;
         const own =
           byTenant.get(queue.tenant.name) ?? new TopQueues(constants.metricQueuesPerTenant);
         byTenant.set(queue.tenant.name, own);
@@ -209,7 +210,7 @@ class QueueSampler {
           entry ??= {
             shard,
             queue,
-            counts: { ready, delayed, leased, completed, failed },
+            counts: { ready, delayed, waiting, leased, completed, failed },
             leaseAgeMs: scores.leaseAgeMs,
           };
           ranking.offer(entry, scores);

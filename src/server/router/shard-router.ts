@@ -620,7 +620,7 @@ export class ShardRouter implements Router, ShardListener {
 }
 
 /** Returns what a cancel makes of a task. */
-function asCanceled({ waitsFor, ...task }: TaskView, nowMs: number): TaskView {
+function asCanceled({ waitsFor, step, stepAttempts, ...task }: TaskView, nowMs: number): TaskView {
   if (task.state === "canceled") return task;
   const ended = { leaseToken: 0, leaseUntilMs: 0, runAtMs: 0, updatedAtMs: nowMs };
   return { ...task, ...ended, state: "canceled", error: "CANCELED" };

@@ -144,10 +144,10 @@ export class TestNode {
     return this.shard.leads;
   }
 
-  /** The number of tasks that wait for a worker or for their time, by default in all queues. */
-  countWaiting(names?: ReadonlySet<string>): number {
+  /** The number of tasks that are ready, delayed or waiting, by default in all queues. */
+  countQueued(names?: ReadonlySet<string>): number {
     const queues = [...this.shard.queues()].filter(({ name }) => names?.has(name) ?? true);
-    return queues.reduce((sum, one) => sum + one.readyTotal + one.delayed, 0);
+    return queues.reduce((sum, one) => sum + one.readyTotal + one.delayed + one.waiting, 0);
   }
 
   /** Whether a webhook waits for the response of its receiver. */

@@ -177,10 +177,12 @@ class Run {
     await this.recorder.eventually("the locks are held", () =>
       [locks.election, ...locks.resources].every(isHeld),
     );
-    type Counts = { readonly ready: number; readonly delayed: number; readonly leased: number };
+    type Counts = Readonly<Record<"ready" | "delayed" | "waiting" | "leased", number>>;
     const isEmpty = async (queue: string) => {
-      const { ready, delayed, leased } = await this.request<Counts>(`GET /queues/${queue}/stats`);
-      return ready + delayed + leased === 0;
+      const { ready, delayed, waiting, leased } = await this.request<Counts>(
+        `GET /queues/${queue}/stats`,
+      );
+      return ready + delayed + waiting + leased === 0;
     };
     for (const queue of Object.values(queues)) {
       if (!(await this.recorder.eventually(`${queue} drains`, () => isEmpty(queue)))) return;

@@ -79,9 +79,9 @@ function rerunMany(model: Model, tasks: readonly Task[], name: "retried" | "chan
 
 export const isRetriable = (task: Task): boolean => isFinished(task) && task.state !== "completed";
 
-function reschedule(model: Model, task: Task, due: number, isNow: boolean): boolean {
+function reschedule(model: Model, task: Task, due: number, wakes: boolean): boolean {
   if (!isQueued(task)) return false;
-  if (model.rules.some((rules) => rules.reschedules?.(task, isNow) === false)) return false;
+  if (model.rules.some((rules) => rules.reschedules?.(task, wakes) === false)) return false;
   if (task.state === "ready" ? due <= model.now : isWaiting(task)) return false;
   model.enqueue(task, "reschedule", due);
   return true;
@@ -111,15 +111,16 @@ export const admin: Feature = (model) => {
     cancel(model, task);
   }
 
-  function change(tasks: Task[], { action, state, runAt, priority = 0 }: Change): Expected {
+  function change(tasks: Task[], body: Change): Expected {
+    const { action, ids, state, runAt, priority = 0 } = body;
     const count = (act: (task: Task) => boolean) => ({ changed: tasks.filter(act).length });
     const due = runAt === undefined ? model.now : timeOf(runAt);
     if (action === "retry")
       return rerunMany(model, tasks.filter(state ? isFinished : isRetriable), "changed");
     if (action === "delete") return { changed: purge(model, tasks) };
     if (action === "priority") return count((task) => setPriority(model, task, priority));
-    if (action !== "cancel")
-      return count((task) => reschedule(model, task, due, action === "run-now"));
+    const wakes = action === "run-now" && (ids !== undefined || state === "waiting");
+    if (action !== "cancel") return count((task) => reschedule(model, task, due, wakes));
     for (const task of tasks) cancelForClient(task);
     // A child that was canceled with its parent, and removed at once, is not counted.
     const mayBeGone = ({ origin, queue }: Task) =>

@@ -2,7 +2,15 @@
 import { matches } from "../protocol.ts";
 import { cancel, isRetriable, rerun } from "./admin.ts";
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
-import { finalStates, isUnfinished, type State, type Task, type TaskFields, toMs } from "./task.ts";
+import {
+  finalStates,
+  isUnfinished,
+  type State,
+  type Task,
+  type TaskFields,
+  toMs,
+  unfinishedStates,
+} from "./task.ts";
 
 interface Definition {
   readonly id: string;
@@ -116,7 +124,7 @@ class Batch {
   check(): void {
     const { members, followUps, shown, state } = this;
     const count = (one: string) => [...members.values()].filter((other) => other === one).length;
-    const counts = ["delayed", "ready", "leased", ...finalStates].map((one) => [one, count(one)]);
+    const counts = [...unfinishedStates, ...finalStates].map((one) => [one, count(one)]);
     const expected = {
       state,
       pending: undefined,

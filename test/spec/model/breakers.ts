@@ -6,6 +6,7 @@ type Outcome = "success" | "failure" | undefined;
 
 const outcomes: Partial<Record<Cause, Outcome>> = {
   complete: "success",
+  suspend: "success",
   fail: "failure",
   nack: "failure",
   leaseExpiry: "failure",

@@ -84,7 +84,7 @@ interface Rules {
   /** Returns the error code of a rejected retry of one task, unless it is `precondition_failed`. */
   refusesRetry?(task: Task): string | undefined;
   /** Returns whether `run-now` or `run-at` changes a queued task, if the feature decides that. */
-  reschedules?(task: Task, isNow: boolean): boolean | undefined;
+  reschedules?(task: Task, wakes: boolean): boolean | undefined;
   /** Called when a worker tries to settle a lease that has ended. */
   settledLate?(lease: Lease): void;
   /** Called when a worker reports the actual cost of its attempt. */
@@ -277,7 +277,7 @@ export class Model {
   /** Makes a task ready, or delays it until `due`; null means until other tasks have finished. */
   enqueue(task: Task, cause: Cause, due: number | null = this.now): void {
     if (due !== null && due <= this.now) this.move(task, cause, "ready");
-    else this.move(task, cause, "delayed", due);
+    else this.move(task, cause, cause === "suspend" ? "waiting" : "delayed", due);
   }
 
   move(task: Task, cause: Cause, to: State, due: number | null = null): void {

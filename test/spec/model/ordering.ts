@@ -2,7 +2,7 @@
 import { homeShardOfKey } from "../../../src/common/base/task/home-shard.ts";
 import { type Call, type Feature, mustWait } from "./model.ts";
 import { running } from "./running.ts";
-import { isUnfinished, type Task } from "./task.ts";
+import { isUnfinished, type Task, unfinishedStates } from "./task.ts";
 
 /** Tasks outside their key's home shard are ordered only among themselves. */
 const isSameKey = (a: Task, b: Task) =>
@@ -42,7 +42,7 @@ export const ordering: Feature = (model) => {
   function breakTies(): void {
     for (const task of [...positions].filter(isUnfinished)) {
       const head = headOf(task) as Task;
-      const hasLeft = !["delayed", "ready", "leased"].includes(model.shown(task)?.state ?? "");
+      const hasLeft = !unfinishedStates.some((state) => state === model.shown(task)?.state);
       if (hasLeft || !isTied(head, task) || headScore(task) <= headScore(head)) continue;
       positions = new Set([task, ...positions]);
     }

@@ -30,6 +30,7 @@ export const queues: Feature = (model) => {
       "GET /queues/:queue/stats": ({ params: { queue } }: Call) => ({
         ready: count(queue, "ready"),
         delayed: count(queue, "delayed"),
+        waiting: count(queue, "waiting"),
         leased: count(queue, "leased"),
         failed: count(queue, "failed"),
         closed: closed.has(queue),

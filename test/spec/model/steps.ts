@@ -11,6 +11,7 @@ import {
   type Task,
   type TaskFields,
   toMs,
+  unfinishedStates,
 } from "./task.ts";
 import {
   finishStep,
@@ -192,7 +193,8 @@ function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): E
     const refusal = rerunOne(model, task);
     Object.assign(own, { steps, signals });
     if (refusal) return refusal;
-  } else if (task.state === "delayed" && !isWaiting(task)) model.enqueue(task, "reschedule");
+  } else if (isSuspended(task) || (task.state === "delayed" && !isWaiting(task)))
+    model.enqueue(task, "reschedule");
   const dropped = steps.slice(steps.indexOf(step));
   own.drop(dropped, discardSignals);
   cancelChildren(model, dropped);
@@ -228,9 +230,9 @@ export const steps: Feature = (model) => ({
       retry(model, model.task(params.id), body),
   },
 
-  reschedules(task, isNow) {
+  reschedules(task, wakes) {
     if (!isSuspended(task)) return undefined;
-    const sleeps = isNow ? stepsOf(task).awaited.filter(({ kind }) => kind === "sleep") : [];
+    const sleeps = wakes ? stepsOf(task).awaited.filter(({ kind }) => kind === "sleep") : [];
     const [first] = sleeps.sort((a, b) => Number(a.until) - Number(b.until));
     if (first) finishStep(model, first, "completed");
     return first !== undefined;
@@ -241,7 +243,7 @@ export const steps: Feature = (model) => ({
     if (cause === "retry" && from === "completed") Object.assign(own, { steps: [], signals: [] });
     if (cause === "retry") own.drop(own.steps.filter((one) => one.state === "failed"));
     if (isUnfinished(task)) return;
-    const hasRun = from !== "delayed" && from !== "ready" && from !== "leased";
+    const hasRun = !unfinishedStates.some((state) => state === from);
     if (hasRun) return;
     const outcome = task.state === "deleted" ? "canceled" : task.state;
     if (outcome === "canceled") cancelChildren(model, own.steps);

@@ -28,8 +28,7 @@ export interface Signal {
   consumedBy?: string | undefined;
 }
 
-export const isSuspended = ({ state, cause }: Task): boolean =>
-  state === "delayed" && cause === "suspend";
+export const isSuspended = ({ state }: Task): boolean => state === "waiting";
 
 export const isPending = ({ state }: TaskStep): boolean => state === "waiting";
 

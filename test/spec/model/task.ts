@@ -2,10 +2,11 @@
 
 export type FailureReason = "out_of_attempts" | "permanent" | "crashed";
 
+export const unfinishedStates = ["delayed", "waiting", "ready", "leased"] as const;
 export const finalStates = ["completed", "failed", "canceled", "expired"] as const;
 
 /** `deleted` is not a state of the API: the task no longer exists. */
-export type State = "delayed" | "ready" | "leased" | (typeof finalStates)[number] | "deleted";
+export type State = (typeof unfinishedStates)[number] | (typeof finalStates)[number] | "deleted";
 
 /** Why a task changes state. */
 export type Cause =
@@ -130,7 +131,7 @@ export interface Task {
   since: number;
   /** The `Model.step` in which the task entered its state, or its place in the queue. */
   step: number;
-  /** When the delay or the lease ends; null in other states, and while it waits for other tasks. */
+  /** When the delay, the wait or the lease ends; null in other states, and while it waits for other tasks. */
   due: number | null;
   /** What the worker reported with `COMPLETED`. */
   result: string | undefined;
@@ -138,11 +139,12 @@ export interface Task {
   readonly leases: Lease[];
 }
 
-export const isQueued = ({ state }: Task): boolean => state === "delayed" || state === "ready";
+export const isQueued = ({ state }: Task): boolean =>
+  state === "delayed" || state === "waiting" || state === "ready";
 
 /** Returns whether the task waits for other tasks of its workflow. */
 export const isWaiting = ({ state, due, cause }: Task): boolean =>
-  state === "delayed" && due === null && cause !== "hold" && cause !== "suspend";
+  state === "delayed" && due === null && cause !== "hold";
 
 export const isUnfinished = (task: Task): boolean => isQueued(task) || task.state === "leased";
 

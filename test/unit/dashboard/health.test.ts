@@ -9,6 +9,7 @@ const queue: QueueJson = {
   queue: "mail",
   ready: 0,
   delayed: 0,
+  waiting: 0,
   leased: 0,
   paused: false,
   closed: false,

@@ -16,7 +16,7 @@ const task: TaskJson = {
   id: "t",
   queue: "orders",
   priority: 0,
-  state: "delayed",
+  state: "waiting",
   attempts: 0,
   maxAttempts: 5,
   tenant: "acme",
@@ -81,7 +81,7 @@ describe("timeline with steps", () => {
 
 describe("batch page", () => {
   function batch(state: BatchJson["state"], given: Partial<BatchJson["counts"]>): BatchJson {
-    const unfinished = { delayed: 0, ready: 0, leased: 0 };
+    const unfinished = { delayed: 0, waiting: 0, ready: 0, leased: 0 };
     const finished = { completed: 0, failed: 0, canceled: 0, expired: 0, purged: 0 };
     const counts = { ...unfinished, ...finished, ...given };
     const total = Object.values(counts).reduce((sum, one) => sum + one, 0);

@@ -9,7 +9,7 @@ from typing import Any, Literal, TypeAlias
 Json: TypeAlias = Mapping[str, Any]
 
 TaskState: TypeAlias = Literal[
-    "delayed", "ready", "leased", "completed", "failed", "canceled", "expired"
+    "delayed", "waiting", "ready", "leased", "completed", "failed", "canceled", "expired"
 ]
 FailureReason: TypeAlias = Literal["out_of_attempts", "permanent", "crashed"]
 BatchState: TypeAlias = Literal["open", "closed", "completed", "failed", "canceled"]
@@ -90,7 +90,15 @@ class Task:
     follows_batch: str | None
     """The batch whose `on_success` or `on_finish` task this is."""
     waits_for: str | None
-    """Why a delayed task waits, such as sleep, signal or child."""
+    """What the task waits for, such as sleep, signal or child."""
+    step: str | None
+    """The step that the task waits for or retries, or with which it failed."""
+    step_attempts: int
+    """The number of attempts of that step so far."""
+    unread_signals: int
+    """The number of signals that no step has consumed."""
+    ending: Literal["canceled", "failed"] | None
+    """The state in which the task ends once its cleanup has run."""
     progress: float | None
     progress_text: str | None
     error: str | None
@@ -252,6 +260,10 @@ def parse_task(record: Json) -> Task:
         batch_id=record.get("batchId"),
         follows_batch=record.get("followsBatch"),
         waits_for=record.get("waitsFor"),
+        step=record.get("step"),
+        step_attempts=record.get("stepAttempts", 0),
+        unread_signals=record.get("unreadSignals", 0),
+        ending=record.get("ending"),
         progress=record.get("progress"),
         progress_text=record.get("progressText"),
         error=record.get("error"),

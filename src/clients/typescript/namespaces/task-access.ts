@@ -1,7 +1,7 @@
 /** The calls of `client.tasks` for one existing task. */
 
 import type * as types from "../../../common/api/generated/types.ts";
-import type { TaskState } from "../../../common/base/task/state.ts";
+import { unfinishedStates } from "../../../common/base/task/state.ts";
 import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { type Api, callOf, checkRequest, inputOf } from "../http/api.ts";
@@ -162,8 +162,6 @@ async function sendSignal(
     : api.send("signalTask", [task], input, { body }));
   return input.fields.signalId === undefined ? { ...sent, duplicate: false } : sent;
 }
-
-const unfinishedStates: readonly TaskState[] = ["delayed", "ready", "leased"];
 
 /** Pause between polls during the last fraction of a second, since the server waits whole ones. */
 const shortPollMs = 100;

@@ -123,6 +123,7 @@ export const queueSettingsSchema = namedObject(
 export const taskCountFields = {
   ready: apiField.count("Number of tasks that can be claimed now"),
   delayed: apiField.count("Number of tasks that become ready later"),
+  waiting: apiField.count("Number of started tasks that wait for a sleep, signal or child"),
   leased: apiField.count("Number of tasks that workers hold"),
   completed: apiField.count("Number of completed tasks that are still retained"),
   failed: apiField.count("Number of failed tasks that are still retained"),
@@ -148,6 +149,7 @@ const exampleQueue = {
   queue: "mail",
   ready: 12,
   delayed: 0,
+  waiting: 0,
   leased: 3,
   completed: 5120,
   failed: 2,
@@ -307,6 +309,14 @@ export const taskFilterBody = strictObject({
       apiField.nonEmpty(
         constants.listTextChars,
         "Only tasks whose ID, queue, payload, fields or last error contain this string",
+      ),
+    ),
+  ),
+  step: Optional(
+    plain(
+      apiField.nonEmpty(
+        constants.listTextChars,
+        "Only tasks whose `step`, or its part after the last slash, is this name",
       ),
     ),
   ),

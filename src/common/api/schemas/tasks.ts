@@ -10,7 +10,7 @@ import {
   taskFieldList,
   taskFields,
 } from "../../base/task/fields.ts";
-import { failureReasons, taskStates } from "../../base/task/state.ts";
+import { failureReasons, taskEndings, taskStates } from "../../base/task/state.ts";
 import { duplicateRules, uniqueScopes } from "../../base/task/unique.ts";
 import { finalStates } from "../../base/webhooks.ts";
 import {
@@ -226,16 +226,30 @@ export const taskSchema = namedObject(
     maxAttempts: Type.Integer({ minimum: 1, description: "Maximum number of attempts" }),
     workerId: Optional(apiField.string("The worker that last claimed the task")),
     leaseUntil: Optional(apiField.time("When the lease expires")),
-    runAt: Optional(apiField.time("When a delayed task becomes ready")),
+    runAt: Optional(
+      apiField.time(
+        "When a delayed task becomes ready, or the sleep or timeout of a waiting one ends",
+      ),
+    ),
     error: Optional(apiField.string("The most recent error")),
     exception: Optional(exceptionSchema),
     waitsFor: Optional(
       apiField.string(
         "Name of the limit that holds back a ready task; for a delayed task, `earlier task` in an " +
-          "ordered queue, or `sleep`, `signal` or `child` if it is suspended",
+          "ordered queue; for a waiting task, `sleep`, `signal` or `child`",
       ),
     ),
     hasSteps: Optional(apiField.boolean("True if the task has stored steps or signals")),
+    step: Optional(
+      apiField.string(
+        "The step that a waiting task waits for, that a delayed task retries, or with which a task failed",
+      ),
+    ),
+    stepAttempts: Optional(apiField.count("Number of attempts of that step so far")),
+    unreadSignals: Optional(apiField.count("Number of signals that no step has consumed")),
+    ending: Optional(
+      apiField.oneOf(taskEndings, "The state in which the task ends once its cleanup has run"),
+    ),
     rank: Optional(
       apiField.count("Experimental. Within a priority, smaller ranks are claimed first; default 0"),
     ),

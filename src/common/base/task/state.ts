@@ -1,9 +1,10 @@
 /**
  * Task states. The order matches the values of the STATE column (from 1) and the numbers sent
- * between nodes, so the list is append-only. The states from `completed` on are final.
+ * between nodes. The states before `leased` are queued, and those from `completed` on are final.
  */
 export const taskStates = [
   "delayed",
+  "waiting",
   "ready",
   "leased",
   "completed",
@@ -13,6 +14,11 @@ export const taskStates = [
 ] as const;
 
 export type TaskState = (typeof taskStates)[number];
+
+export const unfinishedStates: readonly TaskState[] = ["delayed", "waiting", "ready", "leased"];
+
+/** The final states before which a task may run its cleanup. */
+export const taskEndings = ["canceled", "failed"] as const;
 
 /**
  * Why a task has failed. The list is append-only, because `failureReasonNumber` is stored.

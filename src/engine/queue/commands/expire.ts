@@ -1,6 +1,6 @@
 /**
  * expire: processes what is due at the current queue time, in (due time, block) order. Expired
- * leases are treated as a nack with reason LEASE_EXPIRED, delayed tasks become ready, and tasks
+ * leases are treated as a nack with reason LEASE_EXPIRED, delayed and waiting tasks become ready, and tasks
  * that missed their start deadline expire. Then tasks whose retention has ended are removed, and
  * what removed tasks have left in shared rows is erased.
  *
@@ -17,14 +17,27 @@ import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import type { ExpireCommand, ExpireResult } from "../command.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { effectiveRule, effectiveSettings } from "../rules.ts";
-import { col, isFinished, leaseExpiredResult, type TaskBlock, taskState } from "../state/block.ts";
+import {
+  col,
+  isDeferred,
+  isFinished,
+  leaseExpiredResult,
+  type TaskBlock,
+  taskState,
+} from "../state/block.ts";
 import type { DueIndex, DueNode } from "../state/due-index.ts";
 import { rangeAfter, rowKeysIn } from "../state/row-range.ts";
 import type { State } from "../state/state.ts";
 import { recordAttempt } from "../state/task-history.ts";
 import { wallDueBase } from "../state/wall-time.ts";
 import { isCrashExcused } from "../suspects.ts";
-import { type MoveOptions, moveTask, operations, Transition } from "../transition.ts";
+import {
+  type MoveOptions,
+  moveTask,
+  type Operation,
+  operations,
+  Transition,
+} from "../transition.ts";
 import { eraseRemoved } from "./update.ts";
 
 const noError = new Uint8Array(0);
@@ -90,7 +103,7 @@ function planFirstDelays(state: State, plan: ExpirePlan): void {
       const own = block.get(col.DUE, i);
       const isDue = own === due || own === state.wall.wallDueAt(due);
       const isIndexed = block.getOptional(col.INDEX_POSITION, i) > 0;
-      if (!isDue || !isIndexed || block.get(col.STATE, i) !== taskState.delayed) continue;
+      if (!isDue || !isIndexed || !isDeferred(block.get(col.STATE, i))) continue;
       const prefix = index.delayedPrefix(block.queue, own);
       counts.set(prefix, (counts.get(prefix) ?? 0) + 1);
     }
@@ -218,7 +231,7 @@ function withDelaysOf(state: State, timed: TimedTask[], rowKeys: readonly string
 function moveInOrder(state: State, tasks: TimedTask[]): void {
   for (const { block, offset, order, leased } of tasks.sort((a, b) => a.order - b.order)) {
     if (order > 0) {
-      moveTask(state, operations.delayEnd, block, offset, taskState.ready);
+      moveTask(state, dueOperationOf(block, offset), block, offset, taskState.ready);
       continue;
     }
     const transition = new Transition(state, block, toFront);
@@ -241,9 +254,9 @@ function expireBlock(state: State, block: TaskBlock, due: number, timed: TimedTa
     if (!isDue(block.get(col.DUE, i))) continue;
     const current = block.get(col.STATE, i);
     const position = block.queue.index === null ? 0 : block.getOptional(col.INDEX_POSITION, i);
-    if (current === taskState.delayed) {
+    if (isDeferred(current)) {
       if (position > 0) timed.push({ block, offset: i, order: position, leased });
-      else transition.move(operations.delayEnd, i, taskState.ready);
+      else transition.move(dueOperationOf(block, i), i, taskState.ready);
     } else if (current === taskState.leased) {
       if (position > 0 && requeues(block))
         timed.push({ block, offset: i, order: -position, leased });
@@ -251,6 +264,12 @@ function expireBlock(state: State, block: TaskBlock, due: number, timed: TimedTa
     }
   }
   transition.commit();
+}
+
+/** Returns the operation that makes a delayed or waiting task ready when it is due. */
+function dueOperationOf(block: TaskBlock, offset: number): Operation {
+  const isSuspended = block.get(col.STATE, offset) === taskState.waiting;
+  return isSuspended ? operations.resume : operations.delayEnd;
 }
 
 function requeues({ queue }: TaskBlock): boolean {

@@ -3,7 +3,7 @@
 import { field, structCodec } from "../../../common/base/codec.ts";
 import type { ChangeCountResult } from "../command.ts";
 import type { CommandType, QueueModule } from "../module.ts";
-import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
+import { col, isFinished, type TaskBlock, taskState, waitsForOwner } from "../state/block.ts";
 import type { State } from "../state/state.ts";
 import { enqueueTasks, operations } from "../transition.ts";
 import type { TaskRefs } from "./task-refs.ts";
@@ -14,8 +14,10 @@ const changedCodec = structCodec<ChangeCountResult>("changed", { count: field.va
 
 export interface RescheduleCommand extends TaskRefs {
   readonly kind: "reschedule";
-  /** Unix time in ms. A time in the past makes the tasks ready now. Only 0 wakes a suspended task. */
+  /** Unix time in ms. A time in the past makes the tasks ready now. */
   readonly atMs: number;
+  /** Whether it wakes waiting tasks. One that was selected as delayed may have begun a sleep since. */
+  readonly wakes: boolean;
 }
 
 const reschedule: CommandType<RescheduleCommand, ChangeCountResult> = {
@@ -23,6 +25,7 @@ const reschedule: CommandType<RescheduleCommand, ChangeCountResult> = {
     tenant: field.latin1,
     queue: field.latin1,
     atMs: field.u48,
+    wakes: field.bool,
     ids: field.rest,
   }),
   number: 8,
@@ -32,10 +35,9 @@ const reschedule: CommandType<RescheduleCommand, ChangeCountResult> = {
     const atMs = state.dueAt(command.atMs);
     let count = 0;
     for (const [block, offset] of findTasks(state, command)) {
-      const attachments = state.attachmentsOf(block, offset);
-      if (attachments?.waitsFor(block, offset)) {
+      if (block.get(col.STATE, offset) === taskState.waiting) {
         // At another time the task would only suspend again, so its wait itself must end.
-        if (command.atMs === 0 && attachments.wake(block, offset)) count++;
+        if (command.wakes && state.attachmentsOf(block, offset)?.wake(block, offset)) count++;
         continue;
       }
       if (!canReschedule(state, block, offset, atMs)) continue;
@@ -53,7 +55,7 @@ const reschedule: CommandType<RescheduleCommand, ChangeCountResult> = {
  */
 function canReschedule(state: State, block: TaskBlock, offset: number, atMs: number): boolean {
   const was = block.get(col.STATE, offset);
-  if (was === taskState.delayed) return !isWaiting(block, offset);
+  if (was === taskState.delayed) return !waitsForOwner(block, offset);
   return was === taskState.ready && state.isFuture(atMs);
 }
 

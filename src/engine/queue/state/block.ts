@@ -10,7 +10,7 @@
  * The columns alone determine which index rows a task belongs to. An index row only points to the
  * block, and exists if and only if some task belongs to it:
  * - A ready task belongs to the ready row with its SEQ, in the list of its priority and fairness key.
- * - A delayed or leased task belongs to the due row (DUE, block).
+ * - A delayed, waiting or leased task belongs to the due row (DUE, block).
  * - A finished task belongs to the retention row (DUE, block).
  * - A task with a start deadline also belongs to the due row (START_BY, block) until it starts.
  *
@@ -32,17 +32,19 @@ import { prefixes, u48String } from "./keys.ts";
 import type { Queue } from "./queue.ts";
 import type { TaskRules } from "./task-rules.ts";
 
-/** Values of the STATE column. Append-only: they are stored. */
+/** Values of the STATE column, in the order of `taskStates`. */
 export const taskState = {
   removed: 0,
   delayed: 1,
-  ready: 2,
-  leased: 3,
-  completed: 4,
-  failed: 5,
-  canceled: 6,
+  /** The task has started, and is suspended until a sleep ends, a signal arrives or a child finishes. */
+  waiting: 2,
+  ready: 3,
+  leased: 4,
+  completed: 5,
+  failed: 6,
+  canceled: 7,
   /** No worker started the task before its start deadline. */
-  expired: 7,
+  expired: 8,
 } as const;
 
 /** Values of the FAILURE_REASON column. */
@@ -61,7 +63,7 @@ export const col = {
    * and returns to that row if it is released.
    */
   SEQ: 3,
-  /** When the task's delay, lease or retention ends, depending on its state. */
+  /** When the task's delay, wait, lease or retention ends, depending on its state. */
   DUE: 4,
   /** The lease token of the last claim; 0 before the first. */
   TOKEN: 5,
@@ -417,7 +419,7 @@ export class TaskBlock {
     return found;
   }
 
-  /** Whether no task is delayed, ready or leased. */
+  /** Whether all its tasks have finished. */
   get isFinished(): boolean {
     for (let i = this.count - 1; i >= 0; i--) {
       const state = this.columns[i] as number;
@@ -540,7 +542,7 @@ export function isDeadLetter(block: TaskBlock, offset: number): boolean {
  * Returns whether the task waits for other tasks. It is delayed indefinitely, and can be canceled
  * and purged like any other, but only its owner makes it ready.
  */
-export function isWaiting(block: TaskBlock, offset: number): boolean {
+export function waitsForOwner(block: TaskBlock, offset: number): boolean {
   return block.get(col.STATE, offset) === taskState.delayed && block.get(col.DUE, offset) === never;
 }
 
@@ -554,14 +556,19 @@ export function hasTask(block: TaskBlock | null | undefined, offset: number): bl
   return !!block && offset < block.count && block.get(col.STATE, offset) !== taskState.removed;
 }
 
-/** Returns whether the state is delayed or ready. */
+/** Returns whether the state is delayed, waiting or ready. */
 export function isQueued(state: number): boolean {
-  return state === taskState.delayed || state === taskState.ready;
+  return state > taskState.removed && state < taskState.leased;
 }
 
-/** Returns whether the state is delayed or leased, which both end at a due time. */
+/** Returns whether the state is delayed or waiting, from which a task becomes ready when it is due. */
+export function isDeferred(state: number): boolean {
+  return state === taskState.delayed || state === taskState.waiting;
+}
+
+/** Returns whether the state is delayed, waiting or leased, which all end at a due time. */
 export function isPending(state: number): boolean {
-  return state === taskState.delayed || state === taskState.leased;
+  return state === taskState.leased || isDeferred(state);
 }
 
 /** Returns whether the state is completed, failed, canceled or expired. */

@@ -92,6 +92,7 @@ export class Queue {
    */
   ready: readonly number[] = noReady;
   private delayedCount = 0;
+  private waitingCount = 0;
   private leasedCount = 0;
   private failedCount = 0;
   /** The failed tasks that make up codeQ's dead-letter queue (`isDeadLetter`). */
@@ -134,6 +135,15 @@ export class Queue {
     this.delayedCount = count;
   }
 
+  get waiting(): number {
+    return this.waitingCount;
+  }
+
+  set waiting(count: number) {
+    this.tenant.tasks += count - this.waitingCount;
+    this.waitingCount = count;
+  }
+
   get leased(): number {
     return this.leasedCount;
   }
@@ -155,7 +165,7 @@ export class Queue {
 
   /** The tasks that count against `tenants.tasks`: the unfinished and the failed ones. */
   get storedTasks(): number {
-    return this.readyTotal + this.delayed + this.leased + this.failed;
+    return this.readyTotal + this.delayed + this.waiting + this.leased + this.failed;
   }
 
   /** The queue's settings, including its default task options; null = the server's defaults. */
@@ -172,9 +182,9 @@ export class Queue {
 
   /** Whether the queue can be dropped without losing anything. */
   get isEmpty(): boolean {
-    const { ready, delayed, occupied, failed, ended } = this;
+    const { ready, delayed, waiting, occupied, failed, ended } = this;
     const isPlain = !this.paused && this.settings === null && this.limiter === null;
-    return ready === noReady && isPlain && delayed + occupied + failed + ended === 0;
+    return ready === noReady && isPlain && delayed + waiting + occupied + failed + ended === 0;
   }
 
   /** The number of concurrency permits that its tasks hold: current and revoked leases. */

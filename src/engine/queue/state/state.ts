@@ -5,7 +5,8 @@
  *
  *   create ──► delayed ──► ready ──claim──► leased ──► completed, failed
  *                 ▲          ▲                │
- *                 └──────────┴────────────────┘ nack, abandon, lease expiry
+ *                 └──────────┼────────────────┤ nack, abandon, lease expiry
+ *                            └─── waiting ◄───┘ suspend
  *
  * Finished tasks (completed, failed, canceled, expired) are removed when their retention
  * ends.

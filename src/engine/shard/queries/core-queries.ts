@@ -15,7 +15,7 @@ import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import { addressOfId } from "../../../common/base/task/id.ts";
 import type { TaskOwner } from "../../../common/base/task/owner.ts";
 import { holdsTasks } from "../../../common/base/task/queue-settings.ts";
-import { failureReasons, taskStates } from "../../../common/base/task/state.ts";
+import { failureReasons, taskEndings, taskStates } from "../../../common/base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import { createdTasksQuery } from "./created-tasks.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
@@ -97,6 +97,10 @@ export const taskReadCodec = recordOf<TaskRead>({
   metadata: field.sizedOrNull,
   waitsFor: optional(utf8),
   hasSteps: optional({ write: () => undefined, read: () => true }),
+  step: optional(utf8),
+  stepAttempts: optional(varint),
+  unreadSignals: optional(varint),
+  ending: optional(enumOf(taskEndings)),
   rank: optional(varint),
   startedAtMs: optional(varint),
   expiredLeases: optional(varint),

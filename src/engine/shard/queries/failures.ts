@@ -34,12 +34,13 @@ export class FailureReader {
     this.shard = shard;
   }
 
-  /** Returns the task's last failure, or null if it has completed or has not failed since a retry. */
+  /** Returns the task's last failure, or null if it has got past it or has not failed since a retry. */
   read(block: TaskBlock, offset: number): TaskFailure | null {
     const state = block.get(col.STATE, offset);
     const reference = block.get(col.RESULT, offset);
     const pastAttempts = block.get(col.ATTEMPTS, offset) - (state === taskState.leased ? 1 : 0);
-    if (state === taskState.completed || pastAttempts === 0) return null;
+    const isPast = state === taskState.completed || state === taskState.waiting;
+    if (isPast || pastAttempts === 0) return null;
     const attempt = this.lastAttempt(block, offset);
     if (!attempt) {
       // Without a recorded attempt, only the stored error is known.

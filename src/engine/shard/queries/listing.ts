@@ -81,6 +81,8 @@ export interface SearchFilter {
    * tasks match.
    */
   readonly errorFingerprint?: string;
+  /** The task's `AttachmentView.step`, or the part of it after the last "/". */
+  readonly step?: string;
   /** Only failed tasks with this reason match. */
   readonly failureReason?: FailureReason;
   /** The range of a finished task's finish time, inclusive, in ms since the epoch. */
@@ -233,8 +235,8 @@ export class TaskMatcher {
 
   /** Returns null if the filter has no such part. */
   static of(shard: ShardData, { tag, more = {} }: ScanFilter): TaskMatcher | null {
-    const { text, shortId, errorFingerprint, failureReason, finished } = more;
-    const part = tag ?? text ?? shortId ?? errorFingerprint ?? failureReason ?? finished;
+    const { text, shortId, errorFingerprint, step, failureReason, finished } = more;
+    const part = tag ?? text ?? shortId ?? errorFingerprint ?? step ?? failureReason ?? finished;
     return part === undefined ? null : new TaskMatcher(shard, tag, more);
   }
 
@@ -262,7 +264,7 @@ export class TaskMatcher {
   }
 
   private *matchIdAndError(block: TaskBlock, candidates: () => TaskRef[]): Slices<TaskRef[]> {
-    const { shortId, errorFingerprint, failureReason, finished } = this.more;
+    const { shortId, errorFingerprint, step, failureReason, finished } = this.more;
     const isInRange = (offset: number) => {
       const ms = this.shard.state.wall.of(block.get(col.UPDATED, offset));
       return !finished || (ms >= finished.fromMs && ms <= finished.toMs);
@@ -273,15 +275,30 @@ export class TaskMatcher {
         (!shortId || formatRef(ref).endsWith(shortId)) &&
         (!failureReason || failureReasonOf(block, ref.offset) === failureReason),
     );
-    if (errorFingerprint === undefined) return refs;
+    if (errorFingerprint === undefined && step === undefined) return refs;
     const matches: TaskRef[] = [];
     for (const ref of refs) {
-      this.bytesLeft -= outcomeBytes;
-      if (this.failures.read(block, ref.offset)?.fingerprint === errorFingerprint)
-        matches.push(ref);
+      if (this.hasStep(block, ref) && this.hasFingerprint(block, ref)) matches.push(ref);
       yield;
     }
     return matches;
+  }
+
+  private hasStep(block: TaskBlock, { offset }: TaskRef): boolean {
+    const { step } = this.more;
+    if (step === undefined) return true;
+    const attachments = this.shard.state.attachmentsOf(block, offset);
+    if (attachments === null) return false;
+    this.bytesLeft -= outcomeBytes;
+    const name = attachments.describe(block, offset)?.step;
+    return name === step || name?.slice(name.lastIndexOf("/") + 1) === step;
+  }
+
+  private hasFingerprint(block: TaskBlock, { offset }: TaskRef): boolean {
+    const { errorFingerprint } = this.more;
+    if (errorFingerprint === undefined) return true;
+    this.bytesLeft -= outcomeBytes;
+    return this.failures.read(block, offset)?.fingerprint === errorFingerprint;
   }
 
   /** Returns the tasks with the tag, and whether each has the text outside its error. */
@@ -308,7 +325,7 @@ export class TaskMatcher {
 
   private async hasError(block: TaskBlock, { offset }: TaskRef, text: string): Promise<boolean> {
     const reference = block.get(col.RESULT, offset);
-    if (reference === 0) return false;
+    if (reference === 0 || block.get(col.STATE, offset) === taskState.waiting) return false;
     this.bytesLeft -= outcomeBytes;
     const reading = oneSlice(() => readOutcome(this.shard, reference));
     const outcome = await this.shard.inSlices(block.queue.tenant.name, reading);

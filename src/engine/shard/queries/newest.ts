@@ -226,9 +226,9 @@ function creationMs(block: TaskBlock, offset: number): number {
 
 /** Returns false if the queue's counts show that it has no task in any of the states. */
 function mayHaveTasks(queue: Queue, states: number): boolean {
-  const { delayed, readyTotal, leased, completed, failed, ended } = queue;
+  const { delayed, waiting, readyTotal, leased, completed, failed, ended } = queue;
   const others = ended - completed;
   // In the order of `taskState`.
-  const counts = [0, delayed, readyTotal, leased, completed, failed, others, others];
+  const counts = [0, delayed, waiting, readyTotal, leased, completed, failed, others, others];
   return counts.some((count, state) => count > 0 && ((states >> state) & 1) === 1);
 }

@@ -28,6 +28,7 @@ export interface QueueState {
   /** Whether its tasks must not be prefetched. */
   readonly isLimited: boolean;
   readonly delayed: number;
+  readonly waiting: number;
   readonly leased: number;
   readonly completed: number;
   readonly failed: number;
@@ -52,6 +53,7 @@ export interface TenantQueues {
 export interface ShardQueueCounts {
   readonly ready: number;
   readonly delayed: number;
+  readonly waiting: number;
   readonly leased: number;
   /** See `Queue.deadLetters`. */
   readonly deadLetters: number;
@@ -114,6 +116,7 @@ export async function countsOf(shard: ShardData, queue: Queue): Promise<ShardQue
   return {
     ready: queue.readyTotal,
     delayed: queue.delayed,
+    waiting: queue.waiting,
     leased: queue.leased,
     deadLetters: queue.deadLetters,
     paused: queue.paused,
@@ -227,6 +230,6 @@ export async function summarizeQueue(
   if (!queue) return null;
   const { oldestReadyMs, ...counts } = await countsOf(shard, queue);
   const oldestReadyAgeMs = oldestReadyMs === 0 ? 0 : Math.max(0, shard.now() - oldestReadyMs);
-  const tasks = queue.readyTotal + queue.delayed + queue.leased + queue.failed + queue.ended;
+  const tasks = queue.storedTasks + queue.ended;
   return { ...counts, oldestReadyAgeMs, tasks, outcomes: outcomesOf(shard, queue, shard.now()) };
 }

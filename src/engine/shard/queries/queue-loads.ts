@@ -48,9 +48,10 @@ export const queueLoadsQuery: Query<{ readonly tenant: string }, readonly QueueL
 
 /** Hashes the counts of a queue with FNV-1a. */
 export function digestOf(queue: QueueState): number {
-  const { readyTotal, openTotal, delayed, leased, completed, failed, paused } = queue;
+  const { readyTotal, openTotal, delayed, waiting, leased, completed, failed, paused } = queue;
   let digest = 0x811c9dc5;
-  for (const count of [readyTotal, openTotal, delayed, leased, completed, failed, +paused]) {
+  const counts = [readyTotal, openTotal, delayed, waiting, leased, completed, failed, +paused];
+  for (const count of counts) {
     digest = Math.imul(digest ^ (count & 0xffff), 0x01000193);
     digest = Math.imul(digest ^ (count >>> 16), 0x01000193);
   }

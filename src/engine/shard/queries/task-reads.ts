@@ -6,9 +6,10 @@ import {
   type FailureReason,
   type TaskState,
   taskStates,
+  unfinishedStates,
   waitsForEarlierTask,
 } from "../../../common/base/task/state.ts";
-import type { Attachments } from "../../queue/attachments.ts";
+import type { AttachmentView } from "../../queue/attachments.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import {
   cancelReasonOf,
@@ -52,9 +53,14 @@ export interface TaskRead {
   readonly runAtMs: number;
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
-  /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, or `Attachments.waitsFor`. */
+  /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, or `AttachmentView.waitsFor`. */
   readonly waitsFor?: string;
   readonly hasSteps?: true;
+  /** These four are those of `AttachmentView`, and are absent if null or 0. */
+  readonly step?: string;
+  readonly stepAttempts?: number;
+  readonly unreadSignals?: number;
+  readonly ending?: NonNullable<AttachmentView["ending"]>;
   /** These three are kept only for indexed tasks (engine/queue/task-index.ts), and are absent if 0. */
   readonly rank?: number;
   readonly startedAtMs?: number;
@@ -106,9 +112,10 @@ export function completeRead(
   const cursor = new RecordCursor(records);
   for (let i = 0; i <= offset; i++) cursor.next();
   const { state } = head;
-  const error =
-    outcome.error || (state === "canceled" || state === "expired" ? state.toUpperCase() : "");
-  const isFinished = state !== "delayed" && state !== "ready" && state !== "leased";
+  // A waiting task has got past the error of its last attempt.
+  const stored = state === "waiting" ? "" : outcome.error;
+  const error = stored || (state === "canceled" || state === "expired" ? state.toUpperCase() : "");
+  const isFinished = !unfinishedStates.includes(state);
   // A spread that is followed by more properties takes several times as long.
   return Object.assign({}, head, {
     payload: records.subarray(cursor.payloadFrom, cursor.payloadTo),
@@ -135,9 +142,9 @@ export type Head = Omit<TaskRead, "payload" | "error" | "metadata" | "result">;
 /** Returns the columns of a task, or null if it was removed. */
 export function headOf(shard: State, block: TaskBlock, offset: number): Head | null {
   const { wall } = shard;
-  const attachments = shard.attachmentsOf(block, offset);
   const state = stateNames[block.get(col.STATE, offset)];
   if (!state) return null;
+  const attached = shard.attachmentsOf(block, offset)?.describe(block, offset);
   const leased = state === "leased";
   return {
     tenant: block.queue.tenant.name,
@@ -155,7 +162,7 @@ export function headOf(shard: State, block: TaskBlock, offset: number): Head | n
     updatedAtMs: wall.of(block.get(col.UPDATED, offset)),
     ...(state === "ready" && block.queue.limiter && heldBy(block, offset)),
     ...(isHeld(block, offset) && { waitsFor: waitsForEarlierTask }),
-    ...(attachments?.rowsOf(block, offset) && attachedFields(attachments, block, offset)),
+    ...(attached && attachedFields(attached, state)),
     ...(block.hasOptionalColumns && indexColumns(wall, block, offset)),
   };
 }
@@ -173,16 +180,20 @@ function indexColumns(wall: WallTime, block: TaskBlock, offset: number): IndexCo
   };
 }
 
-function attachedFields(
-  attachments: Attachments,
-  block: TaskBlock,
-  offset: number,
-): Pick<Head, "waitsFor" | "hasSteps"> {
-  const waitsFor = attachments.waitsFor(block, offset);
-  return { hasSteps: true, ...(waitsFor && { waitsFor }) };
+function attachedFields(view: AttachmentView, state: TaskState): Partial<Head> {
+  const { waitsFor, step, stepAttempts, unreadSignals, ending, runAtMs } = view;
+  return {
+    hasSteps: true,
+    ...(state === "waiting" && { runAtMs: runAtMs ?? 0 }),
+    ...(waitsFor !== null && { waitsFor }),
+    ...(step !== null && { step }),
+    ...(stepAttempts > 0 && { stepAttempts }),
+    ...(unreadSignals > 0 && { unreadSignals }),
+    ...(ending !== null && { ending }),
+  };
 }
 
-/** Returns 0 for a task that waits for its dependencies, its turn, a signal or a child. */
+/** Returns 0 for a task that waits for its dependencies or its turn. */
 function timeOf(wall: WallTime, due: number): number {
   return due >= untilResumed ? 0 : wall.ofDue(due);
 }

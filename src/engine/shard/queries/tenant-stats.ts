@@ -40,6 +40,7 @@ export interface TenantTotals {
   readonly paused: number;
   readonly ready: number;
   readonly delayed: number;
+  readonly waiting: number;
   readonly leased: number;
   readonly createdPerSecond: number;
   readonly settledPerSecond: number;
@@ -118,7 +119,7 @@ function* queuesOf(
 class Sums {
   private readonly shard: ShardData;
   private readonly nowMs: number;
-  private readonly sums = { queues: 0, paused: 0, ready: 0, delayed: 0, leased: 0 };
+  private readonly sums = { queues: 0, paused: 0, ready: 0, delayed: 0, waiting: 0, leased: 0 };
   private readonly outcomes = {
     completed: 0,
     failed: 0,
@@ -143,6 +144,7 @@ class Sums {
     if (queue.paused) sums.paused++;
     sums.ready += queue.readyTotal;
     sums.delayed += queue.delayed;
+    sums.waiting += queue.waiting;
     sums.leased += queue.leased;
     const { createdPerSecond, settledPerSecond } = rates.of(queue.id, nowMs);
     this.rates.createdPerSecond += createdPerSecond;

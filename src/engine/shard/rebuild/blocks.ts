@@ -371,6 +371,7 @@ class BlocksRebuild {
       queue.setReady(priority, (queue.ready[priority] as number) + ready);
     }
     queue.delayed += block.countState(taskState.delayed);
+    queue.waiting += block.countState(taskState.waiting);
     queue.leased += block.countState(taskState.leased);
     queue.failed += block.countState(taskState.failed);
     queue.deadLetters += block.countDeadLetters();
@@ -423,6 +424,7 @@ class BlocksRebuild {
 function resetCounts({ index }: State, queue: Queue): Queue {
   for (let p = 0; p < 10; p++) queue.setReady(p, 0);
   queue.delayed = 0;
+  queue.waiting = 0;
   queue.leased = 0;
   queue.deadLetters = 0;
   queue.ended = 0;

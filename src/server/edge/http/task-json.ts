@@ -74,7 +74,7 @@ export class TaskSerializer {
     if (task.leaseUntilMs !== 0) json += `,"leaseUntil":"${formatTime(task.leaseUntilMs)}"`;
     if (task.runAtMs !== 0) json += `,"runAt":"${formatTime(task.runAtMs)}"`;
     if (task.waitsFor) json += `,"waitsFor":"${task.waitsFor}"`;
-    if (task.hasSteps) json += ',"hasSteps":true';
+    if (task.hasSteps) json += stepMembers(task);
     if (task.rank) json += `,"rank":${task.rank}`;
     if (task.expiredLeases) json += `,"expiredLeases":${task.expiredLeases}`;
     if (task.startedAtMs) json += `,"startedAt":"${formatTime(task.startedAtMs)}"`;
@@ -157,8 +157,13 @@ export class TaskSerializer {
   }
 }
 
-/** Like the task's `error`, the exception disappears when the task completes or is retried. */
+function stepMembers({ hasSteps, step, stepAttempts, unreadSignals, ending }: TaskView): string {
+  return membersOf({ hasSteps, step, stepAttempts, unreadSignals, ending });
+}
+
+/** Like the task's `error`, the exception disappears when the task waits, completes or is retried. */
 function exceptionMember(task: TaskView, { attempts }: TaskHistoryView): string {
+  if (task.state === "waiting") return "";
   const last = attempts.findLast(({ outcome }) => outcome !== "canceled");
   const pastAttempts = task.attempts - (task.state === "leased" ? 1 : 0);
   return last && pastAttempts > 0 && last.number <= pastAttempts

@@ -46,6 +46,7 @@ const batchFields = {
   total: count("Number of tasks that have been added"),
   counts: Type.Object({
     delayed: count("Number of delayed tasks"),
+    waiting: count("Number of tasks that wait for a sleep, signal or child"),
     ready: count("Number of ready tasks"),
     leased: count("Number of running tasks"),
     completed: count("Number of completed tasks"),
@@ -67,6 +68,7 @@ const exampleBatch = {
   total: 3,
   counts: {
     delayed: 0,
+    waiting: 0,
     ready: 1,
     leased: 1,
     completed: 1,

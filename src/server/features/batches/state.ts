@@ -271,7 +271,7 @@ const unsuccessful = bits(taskState.failed, taskState.canceled, taskState.expire
 /** The states of the tasks that each sweep changes, as bit masks. */
 export const sweptStates: Readonly<Record<BatchSweep, number>> = {
   none: 0,
-  cancel: bits(taskState.delayed, taskState.ready, taskState.leased),
+  cancel: bits(taskState.delayed, taskState.waiting, taskState.ready, taskState.leased),
   retry: unsuccessful,
   delete: unsuccessful | bits(taskState.completed),
   detach: unsuccessful | bits(taskState.completed),

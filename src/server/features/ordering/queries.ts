@@ -4,8 +4,8 @@ import type { FailureReason } from "../../../common/base/task/state.ts";
 import {
   col,
   failureReasonOf,
+  isQueued,
   type TaskBlock,
-  taskState,
 } from "../../../engine/queue/state/block.ts";
 import { keyBytes, readU64, u32String } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
@@ -86,7 +86,7 @@ function viewOf(shard: ShardData, ordered: OrderedKey): BlockedKeyView | null {
 const pagePositions = 128;
 
 /**
- * Returns a page of the ready and delayed tasks that have a position, by key and position. `after` is
+ * Returns a page of the ready, delayed and waiting tasks that have a position, by key and position. `after` is
  * the `end` of the previous page, or "" to start. Runs only on a local replica.
  */
 export const positionedTasksQuery: Query<{ queueId: number; after: string }, Scan> = {
@@ -121,8 +121,7 @@ function waitingAt(shard: ShardData, rowKey: string): TaskRef[] {
   const key = rowKey.slice(orderPrefixes.position.length + 4, -9);
   const refs: TaskRef[] = [];
   for (let offset = 0; block && offset < block.count; offset++) {
-    const state = block.get(col.STATE, offset);
-    if (state !== taskState.ready && state !== taskState.delayed) continue;
+    if (!isQueued(block.get(col.STATE, offset))) continue;
     if (block.getOptional(col.POSITION, offset) !== position) continue;
     if (block.fairnessKeyOf(offset) !== key) continue;
     const id = block.idOf(offset, shard.state.home).toString("latin1");

@@ -37,7 +37,6 @@ import {
   purgedOutcome,
 } from "./children.ts";
 import {
-  awaitedStepOf,
   stepDirectoryKey,
   stepFlags,
   stepFlagsOf,
@@ -45,6 +44,7 @@ import {
   stepNumberUnit,
   suspendedFlags,
 } from "./column.ts";
+import { describeSteps } from "./describe.ts";
 import { anyEntry, StepDirectory, waitingOf } from "./directory.ts";
 import { entryKind, entryState, hasSubject, type StepEntry } from "./entry.ts";
 import { parseAddress, rowOrNull, setStepsColumn, TaskSteps } from "./state.ts";
@@ -149,7 +149,7 @@ export function createStepHooks(state: State): Attachments {
       if (isFinished(from) && isQueued(to)) flags |= stepFlags.isRetried;
       setStepsColumn(state, block, offset, number * stepNumberUnit + flags);
     },
-    waitsFor: awaitedStepOf,
+    describe: (block, offset) => describeSteps(state, block, offset),
     wake(block, offset) {
       const isAsleep = (stepFlagsOf(block, offset) & stepFlags.awaitsSleep) !== 0;
       if (isAsleep) add(state, itemOf("wake", block, offset));

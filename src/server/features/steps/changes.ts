@@ -297,7 +297,7 @@ function suspend(state: State, steps: TaskSteps, { value }: StepChange): QueueEr
   state.setOptional(block, col.CRASHES, offset, 0);
   enqueueTasks(state, operations.suspend, block, [offset], hasEnded ? 0 : dueMs);
   // A superseded unique task was canceled instead.
-  if (!hasEnded && block.get(col.STATE, offset) === taskState.delayed) {
+  if (!hasEnded && block.get(col.STATE, offset) === taskState.waiting) {
     setStepsColumn(state, block, offset, block.get(col.ATTACHMENT, offset) + flags);
   }
   state.tally("step suspended");

@@ -1,6 +1,6 @@
 /**
  * Durable steps: results, waits and children that are stored with a task, so that its handler can be
- * run again without repeating them. A suspended task is an ordinary delayed task.
+ * run again without repeating them. A suspended task is in the state `waiting`.
  */
 
 import { field, listOf, nullable, recordOf, structCodec } from "../../../common/base/codec.ts";
@@ -28,10 +28,11 @@ import type { Prefetch } from "../../../engine/queue/prefetch.ts";
 import {
   col,
   hasTask,
+  isDeferred,
   isFinished,
-  isWaiting,
   type TaskBlock,
   taskState,
+  waitsForOwner,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import {
@@ -359,7 +360,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {
     return retryRejection(holderIdOf(state, { block, offset }));
   }
-  if (current === taskState.delayed && !isWaiting(block, offset)) {
+  if (isDeferred(current) && !waitsForOwner(block, offset)) {
     enqueueTasks(state, operations.reschedule, block, [offset]);
   }
   const steps = new TaskSteps(state, block, offset);

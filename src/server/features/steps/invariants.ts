@@ -64,7 +64,12 @@ function checkTask(
   const current = block.get(col.STATE, offset);
   const isSuspended = (flags & suspendedFlags) !== 0;
   const needsResume = block.get(col.DUE, offset) === untilResumed;
-  assert(isSuspended ? current === taskState.delayed : !needsResume, "suspended", current, flags);
+  assert(
+    isSuspended === (current === taskState.waiting) && (isSuspended || !needsResume),
+    "suspended",
+    current,
+    flags,
+  );
   if (number === 0) return [];
   const key = stepDirectoryKey(number);
   const entries = entriesOfRow(rows.get(key));

@@ -20,9 +20,9 @@ import {
   col,
   isFinished,
   isQueued,
-  isWaiting,
   type TaskBlock,
   taskState,
+  waitsForOwner,
 } from "../../../engine/queue/state/block.ts";
 import { webhookOf } from "../../../engine/queue/state/on-finish.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
@@ -275,8 +275,7 @@ export class TransactionCheck {
       case "reschedule": {
         const waits =
           block &&
-          (isWaiting(block, offset) ||
-            this.state.attachmentsOf(block, offset)?.waitsFor(block, offset));
+          (waitsForOwner(block, offset) || block.get(col.STATE, offset) === taskState.waiting);
         return isQueued(state) && !waits ? this.move(task, offset, taskState.ready) : wrongState;
       }
       case "retry":

@@ -16,7 +16,7 @@ import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts"
 import { encodeRow, field, recordOf } from "../../../common/base/codec.ts";
 import type { TaskObserver } from "../../../engine/queue/observer.ts";
 import type { ModuleState } from "../../../engine/queue/pools.ts";
-import { col, isFinished, taskState, untilResumed } from "../../../engine/queue/state/block.ts";
+import { col, isDeferred, isFinished, untilResumed } from "../../../engine/queue/state/block.ts";
 import { u32String, u48String } from "../../../engine/queue/state/keys.ts";
 import { storedOutcome } from "../../../engine/queue/state/outcome.ts";
 import type { DeferredRows } from "../../../engine/queue/state/overlay.ts";
@@ -311,7 +311,7 @@ export function createEventObserver(state: State): TaskObserver {
         offset,
         from,
         to,
-        runAtMs: to === taskState.delayed && dueMs < untilResumed ? state.wall.ofDue(dueMs) : 0,
+        runAtMs: isDeferred(to) && dueMs < untilResumed ? state.wall.ofDue(dueMs) : 0,
         result: outcome?.result,
         error: outcome?.error,
         data,

@@ -11,7 +11,9 @@ const event = namedObject("QueueEvent", {
   externalId: Optional(apiField.string("The task's external ID")),
   from: Optional(apiField.oneOf(taskStates, "The state before; absent for a new task")),
   to: Optional(apiField.oneOf(taskStates, "The state after; absent for a removed task")),
-  runAtMs: Optional(apiField.count("When a delayed task becomes ready, in ms since 1970")),
+  runAtMs: Optional(
+    apiField.count("When a delayed or waiting task becomes ready, in ms since 1970"),
+  ),
   result: Optional(apiField.json("The result of a task that finished")),
   resultBase64: Optional(apiField.string("The result, if it is not JSON")),
   error: Optional(apiField.string("The error of a task that finished")),

@@ -10,7 +10,8 @@ export function findMisplacedTasks({
   const { shard, shards } = state.home;
   const found: HealthWarning[] = [];
   for (const queue of leads && shards > 1 ? state.queues.values() : []) {
-    if (!queue.settings?.singleShard || queue.readyTotal + queue.delayed === 0) continue;
+    if (!queue.settings?.singleShard) continue;
+    if (queue.readyTotal + queue.delayed + queue.waiting === 0) continue;
     const { tenant, name } = queue;
     if (homeShardOfQueue(tenant.name, name, shards) === shard) continue;
     const text = `queue ${name}: some tasks are outside its home shard, where transactions do not see them: they come from a schedule, workflow or batch that predates the setting singleShard; run them with an ordinary worker or cancel them, and give their source another queue`;

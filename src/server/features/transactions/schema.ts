@@ -71,7 +71,7 @@ const referenceFields = {
 const countFields = {
   ready: apiField.count("Ready tasks"),
   ranked: apiField.count("Ready tasks whose rank is not 0"),
-  delayed: apiField.count("Delayed tasks"),
+  delayed: apiField.count("Delayed and waiting tasks"),
   leased: apiField.count("Leased tasks"),
   completed: apiField.count("Completed tasks"),
   failed: apiField.count("Tasks that finished without completing"),

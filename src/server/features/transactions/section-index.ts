@@ -9,12 +9,19 @@
  * | leased            | INDEX_POSITION u64           | from the shard's sequence    |
  * | completed, failed | INDEX_POSITION u64           | from its `FinishedSection`   |
  *
+ * The section `delayed` also has the waiting tasks, and `failed` the canceled and expired ones.
  * A ready task without a key has no row, because the queue's ready rows have the same sort key.
  * A task that was created before the queue became single-shard is indexed from its next move on.
  */
 
 import type { TaskAddress } from "../../../common/base/task/id.ts";
-import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import {
+  col,
+  isDeferred,
+  isFinished,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
 import {
   keyBytes,
   prefixes,
@@ -30,8 +37,8 @@ import { backNumberMax, frontNumberMax, numberInRank, rankOfSeq, seqInRank } fro
 
 /** Returns the start of the keys of the section that has the tasks in this state. */
 export function sectionPrefix(queueId: number, state: number): string {
-  const section = String.fromCharCode(Math.min(state, taskState.failed));
-  return prefixes.index + u32String(queueId) + section;
+  const section = isDeferred(state) ? taskState.delayed : Math.min(state, taskState.failed);
+  return prefixes.index + u32String(queueId) + String.fromCharCode(section);
 }
 
 export function finishedSectionOf(sections: QueueSections, state: number): FinishedSection {
@@ -53,7 +60,7 @@ export function sectionKeyOf(block: TaskBlock, offset: number): string | null {
     if (block.fairnessKeyOf(offset) === "") return null;
     return readySectionKey(id, block.priorityOf(offset), block.get(col.SEQ, offset));
   }
-  const due = state === taskState.delayed ? u48String(block.get(col.DUE, offset)) : "";
+  const due = isDeferred(state) ? u48String(block.get(col.DUE, offset)) : "";
   return sectionPrefix(id, state) + due + u64String(position);
 }
 
@@ -147,7 +154,8 @@ export function leaveSection(host: State, block: TaskBlock, offset: number): voi
 
 /** Counts a queue's tasks by section. `ranked` counts the ready tasks whose rank is not 0. */
 export function sectionCounts(queue: Queue) {
-  const { readyTotal: ready, delayed, leased, completed, ended } = queue;
+  const { readyTotal: ready, leased, completed, ended } = queue;
+  const delayed = queue.delayed + queue.waiting;
   const sections = queueSectionsOf(queue);
   const failed = ended - completed + queue.failed;
   return { ready, delayed, leased, completed, failed, ranked: sections?.ranked ?? 0 };

@@ -31,7 +31,10 @@ const offsetMax = 999_999_999;
 
 const filterQuery = {
   section: {
-    ...apiField.oneOf(sectionNames, "`failed` has all other finished tasks"),
+    ...apiField.oneOf(
+      sectionNames,
+      "`delayed` also has the waiting tasks, and `failed` all other finished tasks",
+    ),
     required: true,
   },
   minRank: apiField.integer("For ready tasks: the lowest rank", ranks),

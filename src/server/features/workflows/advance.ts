@@ -9,11 +9,11 @@ import { readResultRow } from "../../../engine/queue/commands/settle-groups.ts";
 import {
   col,
   isFinished,
-  isWaiting,
   never,
   predecessorFailedResult,
   type TaskBlock,
   taskState,
+  waitsForOwner,
 } from "../../../engine/queue/state/block.ts";
 import { resultKey, type State } from "../../../engine/queue/state/state.ts";
 import { enqueueTasks, operations, Transition } from "../../../engine/queue/transition.ts";
@@ -127,7 +127,7 @@ export class WorkflowAdvancer {
         const i = members[offset] as number;
         if (outcomeOf(now, seen[offset] as number) !== seen[offset]) this.updateOutcome(i);
         const isUpdated = now < taskState.leased && block?.get(col.UPDATED, offset) === timeMs;
-        if (isUpdated && !isWaiting(block, offset)) this.pending.push(i);
+        if (isUpdated && !waitsForOwner(block, offset)) this.pending.push(i);
       }
     }
   }
@@ -172,7 +172,7 @@ export class WorkflowAdvancer {
     const action = flow.actionFor(member);
     const isInQueue = member.outcome === 0 && this.stateOf(member) !== taskState.leased;
     if (isInQueue && action === "cancel") this.cancel(i, predecessorFailedResult);
-    else if (isInQueue && action === "wait" && !isWaiting(block, offset)) {
+    else if (isInQueue && action === "wait" && !waitsForOwner(block, offset)) {
       enqueueTasks(state, operations.recall, block, [offset], never);
     }
   }
@@ -198,7 +198,7 @@ export class WorkflowAdvancer {
       const member = flow.members[i] as WorkflowMember;
       const block = this.blockOf(member);
       const { offset } = member;
-      if (!block || !isWaiting(block, offset) || flow.actionFor(member) !== "release") continue;
+      if (!block || !waitsForOwner(block, offset) || flow.actionFor(member) !== "release") continue;
       block.set(col.SIZE, offset, this.recordBytes(member, block) + this.predecessorBytes(member));
       const delayMs = this.hasServedDelay(member, block) ? 0 : member.delayMs;
       const delays = groups.get(block) ?? new Map<number, number[]>();

@@ -87,7 +87,7 @@ export interface WorkflowTask extends Partial<TaskDetails> {
   readonly taskId: string;
   readonly queue: string;
   /** `waiting` means blocked by dependencies; `removed` means purged. */
-  readonly state: TaskState | "waiting" | "removed";
+  readonly state: TaskState | "removed";
   readonly after: readonly NewEdge[];
 }
 

@@ -80,8 +80,8 @@ export const workflowSchema = namedObject("Workflow", {
       taskId: apiField.uuid("ID of the task"),
       queue: string("Name of the queue"),
       state: oneOf(
-        ["waiting", ...taskStates, "removed"],
-        "State of the task; waiting: its dependencies are unfinished; removed: it was purged",
+        [...taskStates, "removed"],
+        "State of the task; waiting: its dependencies are unfinished, or it is suspended; removed: it was purged",
       ),
       after: list(Type.String(), "The task's dependencies, in the format of the request"),
       attempts: count("Number of attempts so far"),

@@ -19,8 +19,7 @@ import { type OpenReplicaDeps, openReplica } from "../../node/open-replica.ts";
 export interface RestoredQueue {
   readonly tenant: string;
   readonly name: string;
-  /** Number of ready, delayed and leased tasks. */
-  readonly waiting: number;
+  readonly unfinished: number;
   readonly failed: number;
 }
 
@@ -74,7 +73,7 @@ async function releaseAll(shard: Shard): Promise<RestoredShard> {
   const queues = [...shard.queues()].map((queue) => ({
     tenant: queue.tenant.name,
     name: queue.name,
-    waiting: queue.readyTotal + queue.delayed + queue.leased,
+    unfinished: queue.readyTotal + queue.delayed + queue.waiting + queue.leased,
     failed: queue.failed,
     leased: queue.leased,
   }));

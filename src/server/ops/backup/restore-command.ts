@@ -56,7 +56,7 @@ Creates the data directory of a stopped node. Takes the same file, environment a
              averaged over 2,000 log writes per second since an earlier restore
 
   --queue <name> --to <url>
-             add this queue's waiting tasks to a running server, for example to undo a
+             add this queue's queued tasks to a running server, for example to undo a
              purge. --queue may be repeated; --tenant <name> selects a tenant; the token is read from QUORUMQ_TOKEN
 
 The directory must not contain a store. Tasks keep their ids, keys, times and results; leases are released.
@@ -281,15 +281,15 @@ function describeCounts({ restored, known, skipped }: RestoreCounts): readonly s
 function describe(restored: RestoreResult, root: string, isCheck: boolean): readonly string[] {
   const { damages, shards, shardCount, timeMs } = restored;
   if (damages.length > 0) return [...damages, "the backup is damaged: nothing was restored"];
-  const queues = new Map<string, { waiting: number; failed: number }>();
-  for (const { tenant, name, waiting, failed } of shards.flatMap((shard) => shard.queues)) {
+  const queues = new Map<string, { unfinished: number; failed: number }>();
+  for (const { tenant, name, unfinished, failed } of shards.flatMap((shard) => shard.queues)) {
     if (tenant === systemTenant) continue;
     const label = tenant === "" ? name : `${tenant} ${name}`;
-    const sum = queues.get(label) ?? { waiting: 0, failed: 0 };
-    queues.set(label, { waiting: sum.waiting + waiting, failed: sum.failed + failed });
+    const sum = queues.get(label) ?? { unfinished: 0, failed: 0 };
+    queues.set(label, { unfinished: sum.unfinished + unfinished, failed: sum.failed + failed });
   }
   const lines = [...queues].map(
-    ([label, { waiting, failed }]) => `${label}: ${waiting} waiting, ${failed} failed`,
+    ([label, { unfinished, failed }]) => `${label}: ${unfinished} unfinished, ${failed} failed`,
   );
   const leases = shards.reduce((sum, shard) => sum + shard.leases, 0);
   const when = timeMs > 0 ? formatTime(timeMs) : "before the first task";

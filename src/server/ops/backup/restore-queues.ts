@@ -97,7 +97,7 @@ export class QueuesRestorer {
       if (!queue) continue;
       if (queue.settings?.ordered === true) await this.checkOrder(shard, name);
       this.seen.add(name);
-      for await (const page of readTaskPages(shard, tenant, listWaiting(shard, queue))) {
+      for await (const page of readTaskPages(shard, tenant, listQueued(shard, queue))) {
         const found: RestorableTask[] = [];
         for (const { id: bytes, task } of page) {
           const restorable = task && restorableOf(task, formatTaskId(bytes));
@@ -261,14 +261,15 @@ export class QueuesRestorer {
   }
 }
 
-/** Yields a queue's ready and delayed tasks, in the order in which they must be created again. */
-async function* listWaiting(shard: Shard, queue: Queue) {
+/** Yields a queue's ready, delayed and waiting tasks, in the order in which they must be created again. */
+async function* listQueued(shard: Shard, queue: Queue) {
   const [tenant, name] = [queue.tenant.name, queue.name];
   const isOrdered = queue.settings?.ordered === true;
-  async function* unpositioned(state: "ready" | "delayed") {
-    const filter = { tenant, queue: name, states: maskOf([state]), tag: null };
+  async function* unpositioned(section: "ready" | "delayed") {
+    const states = maskOf(section === "ready" ? ["ready"] : ["delayed", "waiting"]);
+    const filter = { tenant, queue: name, states, tag: null };
     const pages = queue.index
-      ? listInQueueOrder(shard, tenant, name, state)
+      ? listInQueueOrder(shard, tenant, name, section)
       : listInBlockOrder(shard, filter, pageTasks);
     for await (const refs of pages) {
       yield isOrdered ? await shard.reads.query(unpositionedTasksQuery, { refs }) : refs;

@@ -284,7 +284,7 @@ export class AdminRouter implements Admin {
     const suspensions = known.flatMap(({ suspension }) => suspension ?? []);
     return {
       queue: name,
-      ...sumFields(known, "ready", "delayed", "leased", "deadLetters"),
+      ...sumFields(known, "ready", "delayed", "waiting", "leased", "deadLetters"),
       paused: known.some(({ paused }) => paused),
       oldestReadyAgeMs: Math.max(0, ...known.map(({ oldestReadyAgeMs }) => oldestReadyAgeMs)),
       ...sumFields(

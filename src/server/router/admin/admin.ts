@@ -50,6 +50,7 @@ export interface QueueView extends Omit<QueueOutcomes, "failures" | "successes">
   readonly queue: string;
   readonly ready: number;
   readonly delayed: number;
+  readonly waiting: number;
   readonly leased: number;
   /** The failed tasks that make up codeQ's dead-letter queue. */
   readonly deadLetters: number;

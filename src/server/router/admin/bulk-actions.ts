@@ -263,8 +263,10 @@ export class BulkRouter {
         const mask = maskOf(states?.length ? states : null);
         return run({ kind: "purge", ...tasks, states: mask, failureReason: reason });
       }
-      case "move":
-        return run({ kind: "reschedule", ...tasks, atMs: action.atMs });
+      case "move": {
+        const wakes = action.atMs === 0 && (states?.includes("waiting") ?? true);
+        return run({ kind: "reschedule", ...tasks, atMs: action.atMs, wakes });
+      }
       case "priority":
         return run({ kind: "setPriority", ...tasks, priority: action.priority });
       case "cancel": {

@@ -274,7 +274,15 @@ function joinTotals(all: readonly TenantTotals[], queues: number): TenantTotals 
     mostlyFailing: mostlyFailing.slice(0, 4 * maxListedQueues),
     queues,
     paused: Math.max(0, ...all.map((one) => one.paused)),
-    ...sumFields(all, "ready", "delayed", "leased", "createdPerSecond", "settledPerSecond"),
+    ...sumFields(
+      all,
+      "ready",
+      "delayed",
+      "waiting",
+      "leased",
+      "createdPerSecond",
+      "settledPerSecond",
+    ),
     oldest,
     failing: [...failed]
       .sort(([, a], [, b]) => b - a)

@@ -109,7 +109,7 @@ export class ApiClient {
         const reads = routes.reads(shard);
         await reads.barrier();
         const counts = await reads.query(queueCountsQuery, { tenant: script.tenant, queue });
-        if (counts) sum += counts.ready + counts.delayed + counts.leased;
+        if (counts) sum += counts.ready + counts.delayed + counts.waiting + counts.leased;
       }
       return sum;
     });

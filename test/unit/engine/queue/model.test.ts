@@ -160,7 +160,7 @@ class Pair {
     }
     for (const queue of model.queues) {
       const row = counts.get(queue) ?? [];
-      const [, delayed = 0, ready = 0, leased = 0, completed = 0, failed = 0] = row;
+      const [, delayed = 0, , ready = 0, leased = 0, completed = 0, failed = 0] = row;
       const [canceled = 0, expired = 0] = row.slice(taskState.canceled);
       const ended = completed + canceled + expired;
       const got = engine.counts(queue.tenant, queue.name);

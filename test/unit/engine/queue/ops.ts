@@ -433,6 +433,7 @@ export function toCommand(op: Op): Command {
     case "purge":
       return { ...anyFailure, ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
     case "reschedule":
+      return { ...op, wakes: false, ids: Buffer.concat(op.ids.map(taskIdOf)) };
     case "setPriority":
       return { ...op, ids: Buffer.concat(op.ids.map(taskIdOf)) };
     default:

@@ -345,7 +345,7 @@ function codeName(code: number): string {
   return codes.find((name) => errorCodes[name].number === code) ?? `code ${code}`;
 }
 
-function statesOf(text = "delayed,ready,leased,completed,failed,canceled,expired"): number {
+function statesOf(text = "delayed,waiting,ready,leased,completed,failed,canceled,expired"): number {
   return text.split(",").reduce((bits, name) => bits | (1 << stateNames.indexOf(name)), 0);
 }
 

@@ -4,7 +4,7 @@ import { describe, test } from "node:test";
 import { ByteWriter } from "../../../../src/common/base/bytes.ts";
 import { errorCodes } from "../../../../src/common/base/errors.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
-import { col, isWaiting, never } from "../../../../src/engine/queue/state/block.ts";
+import { col, never, waitsForOwner } from "../../../../src/engine/queue/state/block.ts";
 import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
 import type { WorkflowAccess } from "../../../../src/server/features/workflows/access.ts";
 import type { NewWorkflowTask } from "../../../../src/server/features/workflows/new-tasks.ts";
@@ -74,7 +74,7 @@ class Driver {
     const tasks = members.map(({ name }) => {
       const { key: blockKey, offset } = this.task(name);
       const block = this.engine.peek(blockKey);
-      if (block && isWaiting(block, offset)) return "waiting";
+      if (block && waitsForOwner(block, offset)) return "waiting";
       return stateNames[block?.get(col.STATE, offset) ?? 0];
     });
     return `${state}: ${tasks.join(" ")}`;

@@ -269,6 +269,7 @@ describe("queues", () => {
       closed: false,
       ready: 0,
       delayed: 0,
+      waiting: 0,
       leased: 0,
       deadLetters: 0,
       paused: false,

@@ -90,6 +90,7 @@ const listed = { ...task, result: null };
 const counts = {
   ready: 1e9,
   delayed: 2,
+  waiting: 1,
   leased: 3,
   deadLetters: 4,
   tasks: 5,
@@ -171,6 +172,10 @@ test("sends the optional properties of a task", async () => {
     ...listed,
     waitsFor: "api",
     hasSteps: true,
+    step: "prüfen",
+    stepAttempts: 2,
+    unreadSignals: 3,
+    ending: "failed" as const,
     rank: 1,
     startedAtMs: 2,
     expiredLeases: 3,

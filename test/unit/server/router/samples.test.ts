@@ -16,6 +16,7 @@ const nothing = {
   paused: 0,
   ready: 0,
   delayed: 0,
+  waiting: 0,
   leased: 0,
   deadLetters: 0,
   completed: 0,
@@ -36,7 +37,7 @@ before(async () => {
   const totals = (tenant: string) => {
     if (tenant === "lost") return Promise.reject(new Error("no leader"));
     if (quiet.has(tenant)) return Promise.resolve(nothing);
-    const sums = { queues: 1, paused: 0, ready: 5, delayed: 0, leased: 0, failed: 1 };
+    const sums = { queues: 1, paused: 0, ready: 5, delayed: 0, waiting: 0, leased: 0, failed: 1 };
     const none = { oldest: null, failing: [], unserved: [] };
     const outcomes = { completed: 0, completedPerSecond: 0, failedPerSecond: 0 };
     const rates = { createdPerSecond: 1, settledPerSecond: 2 };

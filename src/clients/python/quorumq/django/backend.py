@@ -23,6 +23,7 @@ _PRIORITY_BOUNDS = (-50, -10, -1, 0, 1, 2, 10, 50, 100)
 
 _STATUS_OF_STATE = {
     "delayed": TaskResultStatus.READY,
+    "waiting": TaskResultStatus.RUNNING,
     "ready": TaskResultStatus.READY,
     "leased": TaskResultStatus.RUNNING,
     "completed": TaskResultStatus.SUCCESSFUL,

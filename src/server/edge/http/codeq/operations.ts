@@ -42,7 +42,13 @@ const task: Spellings = {
   state: {
     name: "status",
     keepsBoth: true,
-    values: { delayed: "PENDING", ready: "PENDING", leased: "IN_PROGRESS", ...finalStatus },
+    values: {
+      delayed: "PENDING",
+      waiting: "PENDING",
+      ready: "PENDING",
+      leased: "IN_PROGRESS",
+      ...finalStatus,
+    },
   },
 };
 const claim = { queues: { name: "commands" } };
@@ -54,11 +60,16 @@ const result = {
 const requeued = {
   state: { name: "status", values: { ready: "requeued", delayed: "requeued", failed: "dlq" } },
 };
-const keyLists = { openKeyBreakers: { omits: "[]" }, blockedKeys: { omits: "[]" } };
+/** Waiting tasks are counted as delayed (routes/queues.ts). */
+const omittedStats = {
+  waiting: { omits: "0" },
+  openKeyBreakers: { omits: "[]" },
+  blockedKeys: { omits: "[]" },
+};
 const isLeader = { name: "is_leader" };
 const queueStats: Spellings = {
   queue,
-  ...keyLists,
+  ...omittedStats,
   leased: { name: "inProgress", keepsBoth: true },
 };
 
@@ -131,7 +142,7 @@ export const codeqOperations: Readonly<Record<string, CodeqOperation>> = {
   },
   "GET /queues": {
     path: "/admin/queues",
-    response: { queues: { fields: { queue, ...keyLists } } },
+    response: { queues: { fields: { queue, ...omittedStats } } },
   },
   "GET /queues/:queue/stats": { path: "/admin/queues/:queue", response: queueStats },
   "PUT /admin/topics/:queue": { accepts: topicFields },

@@ -15,7 +15,7 @@ import {
 import { constants } from "../../../../common/base/constants/index.ts";
 import { formatTime, parseTime } from "../../../../common/base/rfc3339.ts";
 import { formatTaskId } from "../../../../common/base/task/id.ts";
-import type { TaskState } from "../../../../common/base/task/state.ts";
+import { type TaskState, unfinishedStates } from "../../../../common/base/task/state.ts";
 import type { BulkAction } from "../../../router/admin/bulk-actions.ts";
 import {
   clampOrDefault,
@@ -36,10 +36,10 @@ type ChangeBody = Type.Static<typeof changeTasksBody>;
 /** The states to which an action applies if the filter names none. A delete must name one. */
 const defaultStates: Readonly<Record<ChangeBody["action"], readonly TaskState[]>> = {
   retry: ["failed"],
-  cancel: ["delayed", "ready", "leased"],
+  cancel: unfinishedStates,
   "run-now": ["delayed"],
   "run-at": ["delayed", "ready"],
-  priority: ["delayed", "ready", "leased"],
+  priority: unfinishedStates,
   delete: [],
 };
 
@@ -190,6 +190,8 @@ function checkSelection(body: ChangeBody): void {
 /** Returns the states to which a change applies if it names none. */
 function statesOf({ action, ids, errorFingerprint, failureReason }: ChangeBody) {
   if (action === "retry" && ids !== undefined) return ["failed", "canceled", "expired"] as const;
+  // A sleep ends only if the request names its task or the state `waiting`.
+  if (action === "run-now" && ids !== undefined) return ["delayed", "waiting"] as const;
   const namesFailures = (errorFingerprint ?? failureReason) !== undefined;
   return action === "delete" && namesFailures ? (["failed"] as const) : defaultStates[action];
 }

@@ -246,7 +246,11 @@ function queueStats(call: HttpCall, { queue, suspension, deadLetters, ...counter
   return {
     queue: publicQueueName(call, queue),
     ...counters,
-    ...(call.dialect === "codeq" && { dlq: deadLetters }),
+    ...(call.dialect === "codeq" && {
+      dlq: deadLetters,
+      delayed: counters.delayed + counters.waiting,
+      waiting: 0,
+    }),
     ...(pausedUntilMs > 0 && { pausedUntil: formatTime(pausedUntilMs) }),
     ...(breakerOpenUntilMs > 0 && { breakerOpenUntil: formatTime(breakerOpenUntilMs) }),
     openKeyBreakers,

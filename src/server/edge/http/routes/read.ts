@@ -67,7 +67,8 @@ export const taskParameter = {
 
 const route = routeFactory(routeTags.tasks, taskParameter);
 
-const { state, failureReason, queue, tag, text, errorFingerprint } = taskFilterBody.properties;
+const { state, failureReason, queue, tag, text, errorFingerprint, step } =
+  taskFilterBody.properties;
 
 const listQuery = {
   state,
@@ -76,6 +77,7 @@ const listQuery = {
   tag,
   text,
   errorFingerprint,
+  step,
   shortId: plain(
     apiField.string(`Only tasks whose ID ends with these 8 to ${shortIdDigits} digits`),
   ),
@@ -392,6 +394,7 @@ export function parseTaskFilter({
   tag,
   text,
   errorFingerprint,
+  step,
   shortId,
   from,
   to,
@@ -405,6 +408,9 @@ export function parseTaskFilter({
   }
   if (text !== undefined && (text === "" || text.length > constants.listTextChars)) {
     throw fieldError("text", `must have 1 to ${constants.listTextChars} characters`);
+  }
+  if (step !== undefined && (step === "" || step.length > constants.listTextChars)) {
+    throw fieldError("step", `must have 1 to ${constants.listTextChars} characters`);
   }
   if (errorFingerprint !== undefined && !/^[0-9a-f]{16}$/u.test(errorFingerprint)) {
     throw fieldError(
@@ -423,6 +429,7 @@ export function parseTaskFilter({
     ...(reason && { failureReason: reason }),
     ...(text !== undefined && { text }),
     ...(errorFingerprint !== undefined && { errorFingerprint }),
+    ...(step !== undefined && { step }),
     ...(shortId !== undefined && { shortId: shortId.toLowerCase() }),
     ...(from !== undefined && { fromMs: timeFieldMs("from", from) }),
     ...(to !== undefined && { beforeMs: timeFieldMs("to", to) }),

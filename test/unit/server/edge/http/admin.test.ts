@@ -116,6 +116,7 @@ describe("GET /queues", () => {
       queue: "a",
       ready: 1,
       delayed: 2,
+      waiting: 5,
       leased: 3,
       completed: 6,
       failed: 7,
@@ -144,6 +145,7 @@ describe("GET /queues", () => {
   test("a single queue also has codeQ's field names", async () => {
     const { body } = await http.get("/v1/codeq/admin/queues/mail");
     assert.deepEqual([body["command"], body["inProgress"], body["dlq"]], ["mail", 3, 4]);
+    assert.deepEqual([body["delayed"], body["waiting"]], [7, undefined]);
   });
 
   test("5.1-15 an invalid name is rejected", async () => {

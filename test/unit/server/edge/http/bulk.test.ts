@@ -42,7 +42,7 @@ test("a change continues from its cursor, and each step is audited", async () =>
   const last = await change({ action: "cancel", queue: "mail", cursor });
   assert.deepEqual(last.body, { changed: 3, more: false });
   const [one, two] = http.bulk.steps;
-  assert.deepEqual(one?.filter.states, ["delayed", "ready", "leased"]);
+  assert.deepEqual(one?.filter.states, ["delayed", "waiting", "ready", "leased"]);
   assert.deepEqual([one?.after, two?.after], [null, Buffer.of(1, 2)]);
   const lines = http.debugLines().filter((line) => line["text"] === "admin action");
   assert.deepEqual(

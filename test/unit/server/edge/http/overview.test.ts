@@ -21,6 +21,7 @@ test("the overview reports problems, the backlog and the most failing queues", a
     paused: 1,
     ready: 3,
     delayed: 4,
+    waiting: 6,
     leased: 5,
     completed: 0,
     failed: 0,

@@ -51,12 +51,16 @@ export class StepNode {
   }
 
   /** @param id - the value of the route's first parameter, and of `:name` after a space */
-  async send(route: string, id = "", body: object = {}): Promise<Body> {
+  async send(route: string, id = "", body: object = {}, query = {}): Promise<Body> {
     const [first = "", name = first] = id.split(" ");
     const params = { id: first, queue: first, name };
-    const exchange = this.product.send({ route, params, body }, this.identity);
+    const exchange = this.product.send({ route, params, body, query }, this.identity);
     await this.product.loop.runUntil(() => exchange.response !== null);
     return present(exchange.response, "a response").body as Body;
+  }
+
+  get(route: string, query: Readonly<Record<string, string>>, id = ""): Promise<Body> {
+    return this.send(route, id, {}, query);
   }
 
   async must(route: string, id = "", body: object = {}): Promise<Body> {

@@ -119,12 +119,12 @@ describe("recover", () => {
   }
 
   test("keeps intact steps", async () => {
-    assert.equal(await recoverWithout(() => "?"), "delayed large:completed kid:waiting");
+    assert.equal(await recoverWithout(() => "?"), "waiting large:completed kid:waiting");
   });
 
   test("drops a step whose value is lost", async () => {
     const valueRow = ({ number }: TaskSteps) => stepDirectoryKey(number) + u32String(1);
-    assert.equal(await recoverWithout(valueRow), "delayed kid:waiting");
+    assert.equal(await recoverWithout(valueRow), "waiting kid:waiting");
   });
 
   test("resumes a parent whose child is lost", async () => {

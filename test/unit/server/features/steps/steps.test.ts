@@ -165,7 +165,7 @@ describe("a suspended task", () => {
     await node.create({ fairnessKey: "a" });
     const other = await node.create({ fairnessKey: "b" });
     await node.sleep(lease, 20);
-    assertHas(await node.task(lease.id), { state: "delayed", waitsFor: "sleep", attempts: 0 });
+    assertHas(await node.task(lease.id), { state: "waiting", waitsFor: "sleep", attempts: 0 });
     const next = await node.claim();
     assert.equal(next.id, other.id);
     await node.finish(next);

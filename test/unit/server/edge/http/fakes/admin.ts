@@ -108,6 +108,7 @@ export function queueView(queue: string, more: Partial<QueueView> = {}): QueueVi
     queue,
     ready: 1,
     delayed: 2,
+    waiting: 5,
     leased: 3,
     deadLetters: 4,
     paused: false,

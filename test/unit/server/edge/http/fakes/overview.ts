@@ -22,6 +22,7 @@ export const fakeOverview: OverviewReader = {
         paused: 1,
         ready: 3,
         delayed: 4,
+        waiting: 6,
         leased: 5,
         createdPerSecond: 7.5,
         settledPerSecond: 8,
