@@ -20,6 +20,7 @@ import { adminModule } from "./commands/admin.ts";
 import { closedQueuesModule } from "./commands/closed-queues.ts";
 import { createdCodec } from "./commands/create.ts";
 import { deadLetterModule } from "./commands/dead-letters.ts";
+import { displacingTenantsModule } from "./commands/displacing-tenants.ts";
 import { dropIdleQueuesModule } from "./commands/drop-idle-queues.ts";
 import { queueSettingsModule } from "./commands/queue-settings.ts";
 import { rescheduleModule } from "./commands/reschedule.ts";
@@ -53,6 +54,7 @@ const coreModules = [
   timeAnchorModule,
   wallClockModule,
   sharedSlotsModule,
+  displacingTenantsModule,
 ] as const;
 
 /**

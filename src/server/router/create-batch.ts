@@ -199,6 +199,8 @@ export class CreateBatchBuilder implements CreateBatch {
   /** Whether any task has an id from its client, and whether any has none. */
   private hasIds = false;
   private hasUnkeyed = false;
+  /** Whether the queue of any task requires a shard. */
+  private hasQueueHome = false;
   private readonly traces: BatchTraces | null;
   /** The queues of a restricted token, and the owners that its tasks name. */
   private readonly queues: ReadonlySet<string> | null;
@@ -371,19 +373,19 @@ export class CreateBatchBuilder implements CreateBatch {
     const { deps, tenant } = this;
     const baseId = keyedTaskId(tenant, idempotencyKey);
     const home = queueHomeOf(deps, tenant, queue);
-    // If the queue requires a shard, a repeat goes to the same shard, so the others need not be asked.
     const key = home === null ? this.lastKey : "";
     const id =
       home === null
         ? deps.idempotentIds.newId(baseId, key)
         : keyedIdIn(baseId, home, deps.shardCount);
-    return { baseId, key, id, isFound: false, error: null };
+    return { baseId, key, isPinned: home !== null, id, isFound: false, error: null };
   }
 
   private newGroup(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
     const capacity = this.arena ? 0 : recordHeadBytes + (task.metadata?.length ?? 0) + bytes;
     const group = new Group(task, rules, this.lastKey, capacity);
     group.queueHome = queueHomeOf(this.deps, this.tenant, task.queue);
+    this.hasQueueHome ||= group.queueHome !== null;
     group.position = this.groups.length;
     const owner = this.queues && ownerIn(rules);
     if (this.queues && owner?.field) {
@@ -424,12 +426,11 @@ export class CreateBatchBuilder implements CreateBatch {
     const { tenant, queues } = this;
     const rights = this.access?.lookUp(routes) ?? null;
     const hasKeys = this.lastOfKey !== null && !invalid;
-    if (!rights && !hasKeys) return slice;
-    const all = this.deps.shardCount > 1 ? this.idempotent?.values() : undefined;
-    const keyed = [...(all ?? [])].filter(({ key }) => key !== "");
-    // A batch that is not forwarded is either redirected, or this node leads all shards.
-    const ids = shouldForward ? idempotentIds.lookUp(tenant, keyed) : null;
-    const isDeferred = deferredSends.defer({ tenant, queues, hasKeys, rights, ids, slice });
+    const creates = invalid ? null : this.idempotent;
+    const ids = creates && idempotentIds.prepare(tenant, creates.values(), hasKeys, shouldForward);
+    const keepsOrder = hasKeys || this.hasQueueHome;
+    if (!rights && !keepsOrder && !ids) return slice;
+    const isDeferred = deferredSends.defer({ tenant, queues, keepsOrder, rights, ids, slice });
     return isDeferred ? () => true : slice;
   }
 

@@ -1,7 +1,8 @@
 /**
- * Sends the creates that first wait for other shards. Those with keys must not overtake each other, so
- * they pass two queues: that of their token's rights, and then that of their tenant. A lookup of rights
- * lasts long while a shard is unavailable, and holds up only the first.
+ * Sends the creates that first wait for other shards. Those with keys, or for a queue
+ * that requires a shard, must not overtake each other, so they pass two queues: that of their token's
+ * rights, and then that of their tenant. A lookup of rights lasts long while a shard is unavailable, and
+ * holds up only the first.
  */
 import type { FairScheduler, WorkSlice } from "../../common/base/fair-scheduler.ts";
 
@@ -9,7 +10,7 @@ export interface DeferredSend {
   readonly tenant: string;
   /** The queues of a restricted token. */
   readonly queues: ReadonlySet<string> | null;
-  readonly hasKeys: boolean;
+  readonly keepsOrder: boolean;
   /** The pending lookups of the token's rights, and of idempotency keys. Neither rejects. */
   readonly rights: Promise<void> | null;
   readonly ids: Promise<void> | null;
@@ -26,10 +27,14 @@ export class DeferredSends {
   }
 
   /** Runs the slices later. Returns false if there is nothing to wait for: the caller then runs them. */
-  defer({ tenant, queues, hasKeys, rights, ids, slice }: DeferredSend): boolean {
+  defer({ tenant, queues, keepsOrder, rights, ids, slice }: DeferredSend): boolean {
     if (!rights && !ids && this.last.size === 0) return false;
     const send = () => this.run(tenant, slice);
-    if (!hasKeys) return rights?.then(send) !== undefined;
+    if (!keepsOrder) {
+      if (!rights && !ids) return false;
+      void Promise.all([rights, ids]).then(send);
+      return true;
+    }
     const inTenant = () => this.enqueue(tenant, ids, send);
     const token = queues && [tenant, ...queues, ""].join("\0");
     const inToken = token === null ? null : this.enqueue(token, rights, () => inTenant() ?? send());

@@ -2,6 +2,10 @@
  * Chooses the ids of tasks with idempotency keys. Such a task must be stored in the home shard of
  * its `key`, if it has one, so an idempotency key has one possible id per shard (`keyedIdIn`). A
  * create goes to the id that already exists, if any does.
+ *
+ * A create without a `key` asks other shards only if its tenant is marked as one that has displaced
+ * tasks (engine/queue/commands/displacing-tenants.ts). The tenant's first create with a `key` waits
+ * for that mark.
  */
 import { constants } from "../../common/base/constants/index.ts";
 import type { Timers } from "../../common/base/effects.ts";
@@ -17,6 +21,8 @@ export interface IdempotentCreate {
   readonly baseId: Buffer;
   /** The task's key; "" = none. */
   readonly key: string;
+  /** Whether its queue requires a shard. A repeat goes there too, so the others need not be asked. */
+  readonly isPinned: boolean;
   id: Buffer;
   /** Whether `id` was changed to that of an existing task. */
   isFound: boolean;
@@ -32,8 +38,17 @@ function useExisting(create: IdempotentCreate, id: Buffer): void {
 export class IdempotentIds {
   private readonly routes: ShardRoutes;
   private readonly timers: Timers;
+  private readonly markDisplacing: (tenant: string) => Promise<void>;
+  /** The marks in progress, by tenant. Each resolves with its error, or null. */
+  private readonly marking = new Map<string, Promise<QueueError | null>>();
 
-  constructor(routes: ShardRoutes, timers: Timers) {
+  /** @param markDisplacing - marks a tenant in all shards */
+  constructor(
+    routes: ShardRoutes,
+    timers: Timers,
+    markDisplacing: (tenant: string) => Promise<void>,
+  ) {
+    this.markDisplacing = markDisplacing;
     this.routes = routes;
     this.timers = timers;
   }
@@ -58,11 +73,63 @@ export class IdempotentIds {
   }
 
   /**
-   * Prepares `findLocally` for tasks with a key: waits until the local replicas are current, and
+   * Returns what a batch must wait for before it is sent, or null. It does not reject.
+   * @param hasKeys - false if none of its tasks has a key
+   * @param isForwarded - if false, the batch is either redirected, or this node leads all shards
+   */
+  prepare(
+    tenant: string,
+    all: Iterable<IdempotentCreate>,
+    hasKeys: boolean,
+    isForwarded: boolean,
+  ): Promise<void> | null {
+    const { routes } = this;
+    if (routes.shardCount === 1) return null;
+    if (this.isMarked(tenant)) {
+      return isForwarded
+        ? this.lookUp(
+            tenant,
+            [...all].filter(({ isPinned }) => !isPinned),
+          )
+        : null;
+    }
+    if (!hasKeys || !(isForwarded || routes.leadsAny)) return null;
+    const displaced = [...all].filter(({ key }) => key !== "");
+    if (displaced.length === 0) return null;
+    return this.mark(tenant).then(async (error) => {
+      if (error) for (const create of displaced) create.error = error;
+      else if (isForwarded) await this.lookUp(tenant, displaced);
+    });
+  }
+
+  private isMarked(tenant: string): boolean {
+    return this.routes.any()?.state.displacingTenants.has(tenant) === true;
+  }
+
+  private mark(tenant: string): Promise<QueueError | null> {
+    const failed = (error: unknown) => {
+      if (!(error instanceof QueueError)) throw error;
+      // The mark is saved, and an unavailable shard gets it later.
+      if (this.isMarked(tenant)) return null;
+      if (error.code !== "unknown_outcome") return error;
+      const text = "shard 0 must record that the tenant uses idempotency keys with fairness keys";
+      return new QueueError("no_leader", text, { retryAfterSeconds: 1 });
+    };
+    const marked =
+      this.marking.get(tenant) ??
+      this.markDisplacing(tenant)
+        .then(() => null, failed)
+        .finally(() => this.marking.delete(tenant));
+    this.marking.set(tenant, marked);
+    return marked;
+  }
+
+  /**
+   * Prepares `findLocally`: waits until the local replicas are current, and
    * asks the shards that have none. A shard that does not respond in time holds up no other.
    * @returns null if this node leads all shards, so that there is nothing to wait for
    */
-  lookUp(tenant: string, creates: readonly IdempotentCreate[]): Promise<void> | null {
+  private lookUp(tenant: string, creates: readonly IdempotentCreate[]): Promise<void> | null {
     const { routes, timers } = this;
     const all = Array.from({ length: routes.shardCount }, (_, shard) => shard);
     const others = all.filter((shard) => !routes.leads(shard));

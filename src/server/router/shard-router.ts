@@ -59,6 +59,7 @@ import type {
 import { CatchUpTracker, healthOf, leaderName } from "./router-health.ts";
 import { type RouterMetrics, silentRouterMetrics } from "./router-metrics.ts";
 import { runSliced, type SliceRunner } from "./scheduled-work.ts";
+import { changeAllShards } from "./settings-delivery.ts";
 import { SettleBatchBuilder } from "./settle-batch.ts";
 import { QueueFinder } from "./settle-guard.ts";
 import { ShardClient } from "./shard-client.ts";
@@ -162,7 +163,9 @@ export class ShardRouter implements Router, ShardListener {
       cluster: deps.cluster ?? null,
     });
     this.activity = new ClusterActivity(this.routes, clock);
-    this.idempotentIds = new IdempotentIds(this.routes, timers);
+    this.idempotentIds = new IdempotentIds(this.routes, timers, (tenant) =>
+      changeAllShards(new ShardClient(this), { kind: "markDisplacing", tenant }, {}),
+    );
     this.deferredSends = new DeferredSends(this.scheduler);
     this.watches = new TopicWatches(clock, timers, buffers.watchedElections, this.isLowOnMemory);
     this.queryServer = new QueryServer(deps.queries ?? [], inSlices, this.watches);

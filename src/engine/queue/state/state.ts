@@ -192,6 +192,8 @@ export class State {
    * create pays only one comparison.
    */
   closed: Set<string> | null = null;
+  /** See commands/displacing-tenants.ts. */
+  readonly displacingTenants = new Set<string>();
   /** Empty queues, with the queue time of their last change. Not replicated. */
   readonly emptySince = new Map<Queue, number>();
   /** Not replicated. */

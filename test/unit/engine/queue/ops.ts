@@ -226,7 +226,10 @@ export interface SelectedTasks {
 }
 
 export type Op =
-  | Extract<Command, { readonly kind: "setWallClock" | "repairClock" | "setSlots" }>
+  | Extract<
+      Command,
+      { readonly kind: "setWallClock" | "repairClock" | "setSlots" | "markDisplacing" }
+    >
   | Extract<Command, { readonly kind: "setPlacement" }>
   | SettingsLogOp
   | WorkflowOp

@@ -36,6 +36,7 @@ const kinds = [
   "allocateKeys",
   "setKeyAllocations",
   "setSlots",
+  "markDisplacing",
   "setPlacement",
   "changeSteps",
   "signalTask",

@@ -109,6 +109,18 @@ for (const isForwarded of [false, true]) {
       deepEqual([task.maxAttempts, task.priority, task.state], [plain.maxAttempts, 0, "ready"]);
     });
 
+    test("repeats a task without its fairness key, which marks only its tenant", async (t) => {
+      const { leader, send } = await start(t, 4);
+      const marks = () => leader.shards.map(({ state }) => [...state.displacingTenants]);
+      const key = (i: number) => ({ metadata: encodeMetadata({ fairnessKey: `f${i}` }) });
+      await send([keyed("alone"), key(0)]);
+      deepEqual(marks(), [[], [], [], []]);
+      const first = await send(many(key));
+      deepEqual([outcomesOf(first), marks()], [all("created"), [["t"], ["t"], ["t"], ["t"]]]);
+      const again = await send(many());
+      deepEqual([outcomesOf(again), again.ids], [all("duplicate"), first.ids]);
+    });
+
     test("gets a conflict that names the task and what differs", async (t) => {
       const { send } = await start(t, 4);
       const first = await send(many());

@@ -18,7 +18,7 @@ function setUp() {
   /** Each send takes two slices. */
   const defer = (name: string, more: Partial<DeferredSend> = {}) => {
     const slice = () => sent.push(name) > sent.indexOf(name) + 1;
-    const usual = { tenant: "t", queues: null, hasKeys: true, rights: null, ids: null };
+    const usual = { tenant: "t", queues: null, keepsOrder: true, rights: null, ids: null };
     return sends.defer({ ...usual, slice, ...more });
   };
   /** Runs the scheduled slices in turn, and returns the names of all that have run. */
@@ -47,7 +47,7 @@ test("a lookup of rights holds up only the later keyed creates of the same token
 
 test("a create without keys holds up nothing, and is sent in time slices", async () => {
   const { sent, lookup, release, defer, drain } = setUp();
-  equal(defer("a", { queues, rights: lookup, hasKeys: false }), true);
+  equal(defer("a", { queues, rights: lookup, keepsOrder: false }), true);
   equal(defer("x", { queues }), false);
   release();
   await nextTurn();
