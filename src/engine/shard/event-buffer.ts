@@ -35,7 +35,13 @@ export class EventBuffer implements ApplyEvents {
     this.finishedBlocks.add(block);
   }
 
-  leaseCanceled(block: TaskBlock, offset: number, token: number, workerId: string): void {
+  leaseCanceled(
+    block: TaskBlock,
+    offset: number,
+    token: number,
+    workerId: string,
+    ifUnstarted?: true,
+  ): void {
     const { shard } = this;
     this.canceled.push(() => {
       this.listener?.leaseCanceled(
@@ -44,6 +50,7 @@ export class EventBuffer implements ApplyEvents {
         block.queue,
         token,
         workerId,
+        ifUnstarted,
       );
     });
   }

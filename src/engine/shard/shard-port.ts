@@ -250,6 +250,7 @@ export interface ShardListener extends Partial<Pick<ShardData, "inSlices">> {
     queue: QueueState,
     leaseToken: number,
     workerId: string,
+    ifUnstarted?: true,
   ): void;
   /** Reports the `TaskAddress.blockKey` of tasks that may have finished. Valid only during the call. */
   finished(blockKeys: Iterable<string>): void;

@@ -239,6 +239,8 @@ export interface LeaseCancellation {
   readonly taskId: string;
   readonly leaseToken: number;
   readonly workerId: string;
+  /** Set if the task was only updated. Its lease is then to be released unless it has started. */
+  readonly ifUnstarted?: true;
 }
 
 export interface Router {
@@ -268,6 +270,8 @@ export interface Router {
    * have ready tasks.
    */
   pausedQueues(tenant: string, queues: readonly string[] | null): readonly string[];
+  /** Returns false if the queue is paused or limited, so that no task may start from a buffer. */
+  mayPrefetch(tenant: string, queue: string): boolean;
   /** @param queues - if given, tasks of other queues are rejected with `not_found` */
   settleBatch(
     tenant: string,

@@ -341,6 +341,11 @@ export class ShardRouter implements Router, ShardListener {
     return [...found];
   }
 
+  mayPrefetch(tenant: string, name: string): boolean {
+    const queue = this.routes.any()?.state.findQueue(tenant, name);
+    return !queue || !(queue.paused || queue.isLimited);
+  }
+
   get demand(): ClaimDemand {
     return this.waiters.demand;
   }
@@ -519,8 +524,10 @@ export class ShardRouter implements Router, ShardListener {
     queue: QueueState,
     leaseToken: number,
     workerId: string,
+    ifUnstarted?: true,
   ): void {
-    const event = { tenant: queue.tenant.name, taskId: formatTaskId(id), leaseToken, workerId };
+    const lease = { tenant: queue.tenant.name, taskId: formatTaskId(id), leaseToken, workerId };
+    const event = ifUnstarted ? { ...lease, ifUnstarted } : lease;
     this.notifyCancel(event);
     if (shard.leads) this.exchange?.leaseCanceled(shard, event);
   }

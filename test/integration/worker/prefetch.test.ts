@@ -134,3 +134,42 @@ test("the death of a worker uses an attempt only of the tasks that it may have s
     [1, 2],
   ]);
 });
+
+const changes: Record<string, (queue: string, id: string) => Promise<unknown>> = {
+  paused: (queue) => client.queues.pause(queue),
+  async limited(queue) {
+    await client.limits.set(queue, { concurrency: 1 });
+    await client.queues.set(queue, { limits: [queue] });
+  },
+  updated: (_, id) => client.tasks.update(id, { payload: "new" }),
+};
+
+for (const [queue, change] of Object.entries(changes)) {
+  test(`the start of a buffered task is refused once it is ${queue}`, async () => {
+    await enqueue(queue, 1);
+    const { id } = await client.tasks.enqueue(queue, "old");
+    const events = new EventEmitter();
+    const delivered = once(events, "delivered");
+    const ignore = () => undefined;
+    const stream = createWorkerStream(
+      { endpoints: `127.0.0.1:${server.ports.grpc}`, queues: [queue] },
+      {
+        opened: () => stream.ready(2, 1, true),
+        tasks: () => events.emit("delivered"),
+        ack: ignore,
+        startConfirmed: (count) => events.emit("answered", count),
+        resultAcks: ignore,
+        canceled: ignore,
+        lost: ignore,
+        refused: (error) => events.emit("error", error),
+      },
+    );
+    stream.connect();
+    await delivered;
+    await change(queue, id);
+    stream.reportStart(2);
+    assert.deepEqual(await once(events, "answered"), [0]);
+    while ((await client.queues.get(queue)).leased > 1) await new Promise(setImmediate);
+    await stream.close();
+  });
+}

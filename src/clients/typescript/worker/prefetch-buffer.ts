@@ -56,10 +56,17 @@ export class PrefetchBuffer {
     this.stream.reportStart(this.next + this.announced);
   }
 
-  /** Takes the tasks before the confirmed position. Returns null if they have been released. */
+  /**
+   * Takes the tasks before the confirmed position. Returns null if they have been released.
+   * @param to - 0 if the node has refused the start
+   */
   take(to: number): { tasks: DeliveredTasks; from: number } | null {
     const [tasks, from] = [this.unexpired(), this.next];
     if (tasks === null) return null;
+    if (to === 0) {
+      this.expire();
+      return null;
+    }
     this.announced -= to - from;
     this.next = to;
     if (to === tasks.count) this.clear();

@@ -45,7 +45,7 @@ export interface TransportEvents {
   resultAcks(acks: { decode(): SettleAcks }): void;
   /** Called with the ack for a nack, heartbeat, abandon or release. */
   ack(ack: SettleAcks): void;
-  /** Called with the count of a `reportStart`, unless the node has released the tasks. */
+  /** Called with the count of a `reportStart`, or with 0 if the node has released the tasks. */
   startConfirmed?(count: number): void;
   /** Called when a task is canceled, which ends its lease. */
   canceled(taskId: string, leaseToken: number): void;

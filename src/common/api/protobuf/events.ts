@@ -47,7 +47,7 @@ export interface ReceiptEvent {
   readonly kind: "receipt";
 }
 
-/** Asks to start the first `count` tasks of the last frame. From the server, confirms that. */
+/** Asks to start the first `count` tasks of the last frame. From the server, confirms that; 0 refuses it. */
 export interface StartEvent {
   readonly kind: "start";
   readonly count: number;

@@ -51,6 +51,10 @@ export function updateTask(
   }
   block.set(col.SIZE, offset, block.get(col.SIZE, offset) + records.length - before.length);
   replaceRecords(state, block, records);
+  if (block.get(col.STATE, offset) === taskState.leased) {
+    const token = block.get(col.TOKEN, offset);
+    state.events.leaseCanceled(block, offset, token, block.workerOf(offset), true);
+  }
   return 0;
 }
 

@@ -78,8 +78,14 @@ export interface ApplyEvents {
   claimedFrom(list: ReadyList): void;
   /** Tasks of this block finished. */
   finished(block: TaskBlock): void;
-  /** A leased task was canceled. */
-  leaseCanceled(block: TaskBlock, offset: number, leaseToken: number, workerId: string): void;
+  /** A leased task was canceled. With `ifUnstarted`, it was updated, and its lease is still valid. */
+  leaseCanceled(
+    block: TaskBlock,
+    offset: number,
+    leaseToken: number,
+    workerId: string,
+    ifUnstarted?: true,
+  ): void;
   /** A module changed something that callers may be waiting for. */
   changed(topic: string): void;
 }

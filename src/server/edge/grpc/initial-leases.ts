@@ -13,7 +13,8 @@
  * A worker that prefetches by itself starts a task of its buffer only after the node has confirmed
  * that. The node releases the other tasks if the stream closes, or at the second sweep after their
  * delivery, and confirms no start from then on. Without the confirmation it could not tell a blocked
- * or dead worker from one whose report was lost, and which is running the task.
+ * or dead worker from one whose report was lost, and which is running the task. It also releases them
+ * if one of them is updated, or if its queue has been paused or limited since the claim.
  */
 import type { LeaseTerms } from "../../../common/api/protobuf/task-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
@@ -27,7 +28,7 @@ import type { StreamLeases } from "./stream-leases.ts";
 
 export interface InitialLeaseDeps {
   readonly clock: Clock;
-  readonly router: Pick<Router, "queueSettings">;
+  readonly router: Pick<Router, "queueSettings" | "mayPrefetch">;
   readonly held: StreamLeases;
   newBatch(): SettleBatch;
   release(tasks: readonly UnstartedTask[]): void;
@@ -44,7 +45,7 @@ export interface RequestedLease {
 
 /** The last frame of a worker that reports starts. */
 interface BufferedFrame {
-  readonly grants: readonly Pick<Grant, "ids" | "count" | "leaseToken">[];
+  readonly grants: readonly Pick<Grant, "tenant" | "queue" | "ids" | "count" | "leaseToken">[];
   /** The number of tasks at its beginning that may have started. */
   started: number;
   /** Whether a sweep has passed since it was sent. */
@@ -107,7 +108,13 @@ export class InitialLeases {
     }
     if (requested.bufferFrom !== undefined) {
       // Without their payloads, which need not stay in memory.
-      const leases = grants.map(({ ids, count, leaseToken }) => ({ ids, count, leaseToken }));
+      const leases = grants.map(({ tenant, queue, ids, count, leaseToken }) => ({
+        tenant,
+        queue,
+        ids,
+        count,
+        leaseToken,
+      }));
       this.buffered = { grants: leases, started: requested.bufferFrom, isDue: false };
     }
     const nowMs = clock.monotonicMs();
@@ -136,8 +143,40 @@ export class InitialLeases {
 
   /** Returns whether the worker may start the first `count` tasks of the last frame. */
   onStart(count: number): boolean {
-    if (this.buffered !== null) this.buffered.started = Math.max(this.buffered.started, count);
-    return this.buffered !== null;
+    const { buffered } = this;
+    if (buffered === null) return false;
+    if (!this.mayStart(buffered, count)) {
+      this.releaseUnstarted();
+      return false;
+    }
+    buffered.started = Math.max(buffered.started, count);
+    return true;
+  }
+
+  /** Returns whether the queues of the unstarted tasks before the position `to` still allow a prefetch. */
+  private mayStart({ grants, started }: BufferedFrame, to: number): boolean {
+    let position = 0;
+    let allowed = "";
+    for (const { tenant, queue, count } of grants) {
+      if (position >= to) break;
+      position += count;
+      if (position <= started || queue === allowed) continue;
+      if (!this.deps.router.mayPrefetch(tenant, queue)) return false;
+      allowed = queue;
+    }
+    return true;
+  }
+
+  /** Called when a task of the stream was updated. Releases the buffer if that has its old contents. */
+  onUpdate(id: Uint8Array): void {
+    if (this.buffered === null) return;
+    const { grants, started } = this.buffered;
+    const unstarted = grants
+      .flatMap(({ ids, count }) =>
+        Array.from({ length: count }, (_, i) => ids.subarray(16 * i, 16 * i + 16)),
+      )
+      .slice(started);
+    if (unstarted.some((other) => other.equals(id))) this.releaseUnstarted();
   }
 
   /**

@@ -146,10 +146,14 @@ export class WorkerHandler {
     return parseTaskId(id, this.scratch) && this.held.token(this.scratch, 0) === leaseToken;
   }
 
-  /** Notifies the worker that one of its tasks was canceled. */
+  /** Notifies the worker that one of its tasks was canceled, or takes back one that was updated. */
   notifyCancel(notice: LeaseCancellation): void {
     if (!parseTaskId(notice.taskId, this.scratch)) return;
     if (this.held.token(this.scratch, 0) !== notice.leaseToken) return;
+    if (notice.ifUnstarted) {
+      this.initialLeases.onUpdate(this.scratch);
+      return;
+    }
     this.isolation.revoke(this.scratch);
     if (this.core.isOpen && this.core.followsLeader) {
       this.core.write(encodeCancel(notice.taskId, notice.leaseToken));
@@ -222,7 +226,7 @@ export class WorkerHandler {
         this.initialLeases.onReceipt();
         return;
       case "start":
-        if (this.initialLeases.onStart(event.count)) this.core.write(encodeStartAck(event.count));
+        this.core.write(encodeStartAck(this.initialLeases.onStart(event.count) ? event.count : 0));
         return;
       case "stop":
         this.hasStopped = true;

@@ -78,6 +78,14 @@ test("short handlers double the claim, whose results are sent together", async (
   assert.equal(server.readys[9].count, 4);
 });
 
+test("a refused start releases the buffer at once", async () => {
+  const { claimed, stall } = await warmUp();
+  const buffered = (await stall()).map(({ id }) => id);
+  server.sendToWorkers({ start_ack: { count: 0 } });
+  await server.until(() => released().length === 2);
+  assert.deepEqual([released(), claimed.filter((id) => buffered.includes(id))], [buffered, []]);
+});
+
 for (const options of [{ prefetch: 0 }, { concurrency: 1 }]) {
   test(`nothing is prefetched with ${JSON.stringify(options)}`, async () => {
     await warmUp(options);

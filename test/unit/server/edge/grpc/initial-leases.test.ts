@@ -23,6 +23,7 @@ function setUp() {
     clock: { monotonicMs: () => state.nowMs, wallMs: () => state.nowMs },
     router: {
       queueSettings: (_tenant, queue) => (queue === "slow" ? { leaseSeconds: 900 } : null),
+      mayPrefetch: (_tenant, queue) => queue !== "limited",
     },
     held,
     newBatch: () => batch as SettleBatch,
@@ -58,6 +59,13 @@ test("a lease is extended once, soon after the receipt", () => {
   assert.deepEqual(state.extensions, ["1: 300000"]);
   pass(10);
   assert.equal(state.extensions.length, 1);
+});
+
+test("a limited or updated task that has started does not release the buffer", () => {
+  const { state, leases } = setUp();
+  leases.deliver([grant(1, { queue: "limited" }), grant(2)], { ...requested, bufferFrom: 1 });
+  leases.onUpdate(grant(1).ids);
+  assert.deepEqual([leases.onStart(2), state.extensions], [true, []]);
 });
 
 for (const end of ["the stream closes", "the worker is silent"]) {

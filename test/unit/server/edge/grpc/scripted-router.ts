@@ -58,6 +58,7 @@ export class ScriptedRouter implements Router {
   readonly isLowOnMemory = () => false;
   nodeBudget = defaultBudget;
   queueSettings = () => null;
+  mayPrefetch = () => true;
   readonly shardCount = 1;
   readonly scheduler = new FairScheduler({ clock: createClock(), timers: createTimers() });
   /** Time slices so long that a busy machine never exceeds them. */

@@ -59,6 +59,7 @@ export class FakeRouter implements Router {
   isUnderPressure = false;
   readonly isLowOnMemory = () => this.isUnderPressure;
   queueSettings = () => null;
+  mayPrefetch = () => true;
   readonly shardCount = 1;
   readonly scheduler = new FairScheduler({ clock: createClock(), timers: createTimers() });
   /** A budget so large that even a busy machine never exhausts it. */
