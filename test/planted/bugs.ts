@@ -186,7 +186,7 @@ export const planted: readonly Planted[] = [
     world: "node",
     file: "src/engine/queue/commands/claim.ts",
     find: "  transition.commit();\n",
-    put: "  transition.commit();\n  if (count > 3) for (const p of pick.offsets) block.set(col.STATE, p, 2);\n",
+    put: "  transition.commit();\n  if (count > 3) for (const p of pick.offsets) block.set(col.STATE, p, taskState.ready);\n",
   },
   {
     id: "B55",

@@ -169,7 +169,7 @@ test("a retry reruns the newest task of a key, but no superseded one", async () 
   const completed = { index: 0, state: taskState.completed, isRejected: false };
   const superseded = { index: 1, state: taskState.failed, isRejected: true };
   deepEqual(retried, { kind: "retried", count: 1, skipped: [completed, superseded] });
-  const again = await shard.run({ kind: "retry", tenant, queue, ids, states: 0xff });
+  const again = await shard.run({ kind: "retry", tenant, queue, ids, states: 0x1ff });
   const ready = { index: 2, state: taskState.ready, isRejected: false };
   const skipped = [{ ...completed, isRejected: true }, superseded, ready];
   deepEqual(again, { kind: "retried", count: 0, skipped });

@@ -68,7 +68,7 @@ for (const kind of ["plain", "keyed"]) {
     test("the end of its retention erases a task, and the others can still be claimed", async () => {
       const { shard, grants } = await withLeases();
       await settleAll(shard, grants, "complete");
-      await shard.run({ kind: "retry", tenant, queue, ids: grants.slice(1), states: 0xff });
+      await shard.run({ kind: "retry", tenant, queue, ids: grants.slice(1), states: 0x1ff });
       await shard.advance(1000);
       await shard.advance(twoMinutes);
       ok(!isStored(shard, "<0>"));

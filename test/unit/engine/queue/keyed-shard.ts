@@ -46,7 +46,7 @@ export class KeyedShard extends Driver {
   }
 
   purge(...ids: TaskName[]) {
-    return this.run({ kind: "purge", tenant, queue, ids, states: 0xff });
+    return this.run({ kind: "purge", tenant, queue, ids, states: 0x1ff });
   }
 
   setPriority(id: TaskName, priority: number) {

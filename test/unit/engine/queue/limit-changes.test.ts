@@ -53,7 +53,7 @@ type Env = Awaited<ReturnType<typeof begin>>;
 const inA = (task: TaskName) => ({ tenant, queue: "a", ids: [task] });
 const removals: Record<string, (env: Env, task: TaskName) => Promise<unknown>> = {
   "is canceled": (env, task) => env.run({ kind: "cancel", tenant, ...task }),
-  "is purged": (env, task) => env.run({ kind: "purge", ...inA(task), states: 0xff }),
+  "is purged": (env, task) => env.run({ kind: "purge", ...inA(task), states: 0x1ff }),
   "is rescheduled": (env, task) => env.run({ kind: "reschedule", ...inA(task), atMs: 9e9 }),
   "loses its priority": (env, task) => env.run({ kind: "setPriority", ...inA(task), priority: 0 }),
   "is paused": (env) => env.run({ kind: "pause", tenant, queue: "a", paused: true }),

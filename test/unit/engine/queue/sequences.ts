@@ -160,7 +160,7 @@ export function toOp(
       return { kind: "retry", tenant, queue, ids, states: pick([0x1ff, 0x10], a), fromMs, toMs };
     }
     if (c % 2 === 0 && ids.length > 0) {
-      return { kind: "retry", tenant, queue, ids, states: pick([0xff, 0xe0, 1 << 5], d) };
+      return { kind: "retry", tenant, queue, ids, states: pick([0x1ff, 0x1c0, 1 << 6], d) };
     }
     const failed = model.tasks().filter((task) => task.state === taskState.failed);
     const names = failed.map(({ name }) => name);
@@ -174,7 +174,7 @@ export function toOp(
       tenant,
       queue,
       ids,
-      states: pick([0xff, 0xf0, 0x06, 1 << 5], d),
+      states: pick([0x1ff, 0x1e0, 0x0a, 1 << 6], d),
       failureReason: pick([0, 0, 0, 1, 2], a),
     };
   }

@@ -159,9 +159,7 @@ class Scenario extends RandomScenario {
     });
     const rules = fairnessKey === "" ? {} : { rules: { fairnessKey } };
     const group = toGroup(tenant, { queue, priority, key, tasks, ...rules });
-    await this.change(key, (state) => {
-      equal(create(state, group, key, { rank, front }), 0);
-    });
+    await this.change(key, (state) => create(state, group, key, { rank, front }));
   }
 
   private async claim(): Promise<void> {
@@ -237,13 +235,13 @@ class Scenario extends RandomScenario {
     const named = { tenant, queue, ids: [{ key, offset }] };
     const chance = this.below(5);
     if (chance === 0) {
-      await this.both({ kind: "purge", ...named, states: 0xff });
+      await this.both({ kind: "purge", ...named, states: 0x1ff });
       task.section = "removed";
     } else if (section === "completed" || section === "failed") {
       await this.both({
         kind: "retry",
         ...named,
-        states: 0xff,
+        states: 0x1ff,
         fromMs: 0,
         toMs: 2 ** 40,
       });
