@@ -29,8 +29,8 @@ export const blockBugs: readonly Planted[] = [
     id: "OB4",
     what: "tasks join a ready row that is not the last of its list, and overtake others",
     file: "src/engine/queue/state/state.ts",
-    find: "if (open) open.lastSeq = open.key === block.key ? seq : 0;",
-    put: "if (open?.key === block.key) open.lastSeq = seq;",
+    find: "if (open && !isResumedSeq(seq)) open.lastSeq = open.key === block.key ? seq : 0;",
+    put: "if (open?.key === block.key && !isResumedSeq(seq)) open.lastSeq = seq;",
     world: "node",
   },
   {

@@ -22,6 +22,11 @@ export interface Footprint {
    */
   readonly mayExceed?: boolean;
   /**
+   * Whether started tasks need `tasks` in order to finish. They may then exceed the quota up to
+   * `startedWorkQuota`, or tasks that fill it would wait for each other for ever.
+   */
+  readonly isForStartedWork?: boolean;
+  /**
    * Returns a tighter bound from the store, such as `noFootprint` for a repeated request. It is called
    * only before a rejection, so accepted commands do not pay for the reads. With `tasks: Infinity`,
    * it is called whenever there is a task quota.

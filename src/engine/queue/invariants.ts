@@ -20,7 +20,7 @@ import {
   u64String,
 } from "./state/keys.ts";
 import type { Queue } from "./state/queue.ts";
-import { ReadyList, ReadyWindows } from "./state/ready-list.ts";
+import { isResumedSeq, ReadyList, ReadyWindows } from "./state/ready-list.ts";
 import { readyByPriority } from "./state/ready-rows.ts";
 import { resultKey, type State } from "./state/state.ts";
 import { historyKeys } from "./state/task-history.ts";
@@ -224,6 +224,8 @@ function checkTask(block: TaskBlock, offset: number, state: number): void {
   const due = block.get(col.DUE, offset);
   if (state !== taskState.leased)
     assert(seq > 0 === (state === taskState.ready), "ready tasks have a sequence", state, seq);
+  if (state === taskState.ready)
+    assert(isResumedSeq(seq) === block.isResumed(offset), "only resumed tasks go first", seq);
   assert(due > 0 === (state !== taskState.ready), "only ready tasks have no due time", state, due);
   if (state === taskState.leased) {
     assert(attempts > 0 && block.get(col.TOKEN, offset) > 0, "a lease has a token", attempts);

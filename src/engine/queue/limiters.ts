@@ -58,9 +58,12 @@ export interface Limiters {
   readyChanged(block: TaskBlock, priority: number, key: string, count: number): void;
   /** Records that leases, also revoked ones, took (count > 0) or returned (count < 0) permits. */
   leasedChanged(of: Pick<TaskBlock, "queue" | "priority">, key: string, count: number): void;
-  /** Charges claimed tasks to the rate limits that apply to them. */
-  tasksStarted(block: TaskBlock, key: string, count: number, leaseToken: number): void;
-  /** Replaces the cost that a leased task was charged when it was claimed. */
+  /**
+   * Charges the claimed tasks of one ready row to the rate limits that apply to them.
+   * @param offset - that of one of them
+   */
+  tasksStarted(block: TaskBlock, key: string, count: number, offset: number): void;
+  /** Replaces the cost that a leased task was charged. A resumed task gets no refund. */
   correctCost(block: TaskBlock, offset: number, cost: number): void;
   /** Reports the outcome of a lease to the circuit breakers. */
   leaseEnded(queue: Queue, key: string, leaseToken: number, outcome: LeaseOutcome): void;

@@ -13,7 +13,7 @@ import type { Queue, QueueIndex } from "./state/queue.ts";
 export interface TaskIndex {
   /** @param stored - the result of `QueueIndex.encode`; null for an empty one @throws DecodeError */
   open(queue: Queue, stored: Buffer | null): QueueIndex;
-  /** Returns the sequence number for a task that becomes ready. */
+  /** Returns the sequence number for a task that becomes ready, unless it is resumed. */
   nextReadySeq(block: TaskBlock, offset: number, isFront: boolean): number;
   /** Removes a task, if it is indexed. Call it before the task's columns change. */
   leave(block: TaskBlock, offset: number): void;
@@ -27,6 +27,6 @@ export interface TaskIndex {
   delayedPrefix(queue: Queue, dueMs: number): string;
   /** Adds an indexed task to the counters of its queue, for `quorumq recover`. */
   recount(block: TaskBlock, offset: number): void;
-  /** Returns the value of `State.nextSeq` from which a task's SEQ was derived; 0 = none. */
+  /** Returns the value of `State.nextSeq` from which it derived a SEQ, or 0. Returns any other SEQ as it is. */
   shardSeqOf(seq: number): number;
 }

@@ -49,6 +49,8 @@ export interface Operation {
   readonly attempts: "keep" | "count" | "refund" | "reset";
   /** `restart`: the deadline counts from when the task next becomes ready, if it never started. */
   readonly startDeadline: "keep" | "restart" | "clear";
+  /** What becomes of the mark that the task's next execution resumes it (`TaskBlock.isResumed`). */
+  readonly resumption: "keep" | "set" | "clear";
   /** The `failureReason` of a task that it moves to `failed`. */
   readonly failureReason: number;
   /** What circuit breakers learn if a lease ends. */
@@ -93,6 +95,7 @@ function operation(from: number[], to: number[], effects: Partial<Operation> = {
     deferredState: delayed,
     attempts: "keep",
     startDeadline: "keep",
+    resumption: "keep",
     failureReason: failureReason.permanent,
     outcome: "none",
     event: null,
@@ -114,7 +117,7 @@ function withLogNames<Table extends Record<string, Operation>>(table: Table): Re
 const countedTimesMin = 8;
 
 /** The worker received the task and responded. */
-const reported = { startDeadline: "clear" } as const;
+const reported = { startDeadline: "clear", resumption: "clear" } as const;
 const handedBack = { ...reported, attempts: "refund" } as const;
 
 /** Every way in which a task can change state. */
@@ -145,6 +148,7 @@ export const operations = withLogNames({
   delayEnd: operation([delayed], [ready]),
   leaseExpiry: operation([leased], [...enqueued, failed], {
     failureReason: failureReason.out_of_attempts,
+    resumption: "clear",
     outcome: "failure",
     event: "lease_expired",
   }),
@@ -174,12 +178,17 @@ export const operations = withLogNames({
     countsAsFinish: true,
   }),
   /** Commands use `retryTasks`, which asks the guards first. */
-  retry: operation(finished, enqueued, { attempts: "reset", startDeadline: "restart" }),
+  retry: operation(finished, enqueued, {
+    attempts: "reset",
+    startDeadline: "restart",
+    resumption: "clear",
+  }),
   reschedule: operation(queued, enqueued, { startDeadline: "restart" }),
   /** A running task begins to wait for its steps, which may have finished. Its handler has not failed. */
   suspend: operation([leased], [waiting, ready], {
     ...handedBack,
     deferredState: waiting,
+    resumption: "set",
     outcome: "success",
   }),
   /** A queued task waits again, because a task that it depends on runs again. */
@@ -327,6 +336,8 @@ export class Transition {
     if (block.hasOptionalColumns)
       state.attachmentsOf(block, offset)?.beforeMove(block, offset, from, to);
     if (from === failed) this.leaveFailed(offset);
+    if (operation.resumption !== "keep")
+      state.setOptional(block, col.RESUMED, offset, operation.resumption === "set" ? 1 : 0);
     const { queue } = block;
     const { settings } = queue;
     const index = queue.index?.isEnabled ? state.index : null;
@@ -372,7 +383,7 @@ export class Transition {
 
   /**
    * Returns the sequence number of the ready row that a task enters. It has a row of its own in a queue
-   * with an index, and if it has its own owner, which may give its place to another task.
+   * with an index, if it is resumed, and if it has its own owner, which may give its place to another task.
    */
   private nextSeq(offset: number, index: TaskIndex | null): number {
     const { block } = this;
@@ -382,15 +393,15 @@ export class Transition {
       this.returned.push({ offset, hasRow: block.findReady(former, 0) >= 0 });
       return former;
     }
-    if (index === null && block.ownerIds === null) {
+    if (index === null && block.ownerIds === null && !block.isResumed(offset)) {
       this.readyCount++;
       this.readyOffset = offset;
-      this.readySeq ||= this.state.nextSeq();
+      this.readySeq ||= this.state.nextRegularSeq();
       return this.readySeq;
     }
     if (this.placed === null) this.placed = [offset];
     else this.placed.push(offset);
-    return index?.nextReadySeq(block, offset, this.options?.front === true) ?? this.state.nextSeq();
+    return this.state.nextReadySeq(block, offset, this.options?.front === true);
   }
 
   private reportMove(
@@ -605,7 +616,7 @@ export class Transition {
     const { queue } = block;
     this.count = 0;
     if (to === leased && queue.limiter !== null) {
-      state.limiters.tasksStarted(block, this.fairnessKey, count, block.get(col.TOKEN, this.last));
+      state.limiters.tasksStarted(block, this.fairnessKey, count, this.last);
     }
     this.index(from, this.fromDueMs, -count);
     this.index(to, this.toDueMs, count);

@@ -13,7 +13,7 @@
  */
 
 import { constants } from "../../common/base/constants/index.ts";
-import type { TenantQuotas } from "../../common/base/constants/tenancy.ts";
+import { startedWorkQuota, type TenantQuotas } from "../../common/base/constants/tenancy.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { systemTenant } from "../../common/base/webhooks.ts";
 import type { CreateGroup, NewTasks } from "../../engine/queue/command.ts";
@@ -447,12 +447,14 @@ export class Admission {
     queues: readonly string[],
   ): QueueError | null {
     const { tasks } = footprint;
-    const free = tasks > 0 ? this.freeTasks(tenant) : Number.POSITIVE_INFINITY;
+    const max = footprint.isForStartedWork ? startedWorkQuota(this.tasksMax) : this.tasksMax;
+    const free =
+      tasks > 0 ? this.freeTasks(tenant) + max - this.tasksMax : Number.POSITIVE_INFINITY;
     if (free <= 0) return this.tooManyTasks;
     if (free < tasks && !footprint.mayExceed) {
       return quotaError(
         `the request needs ${tasks} unfinished tasks, and the tenant has capacity for ${free} ` +
-          `of ${this.tasksMax} (tenants.tasks)`,
+          `of ${max} (tenants.tasks)`,
       );
     }
     const isOver =

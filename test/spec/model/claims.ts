@@ -128,13 +128,14 @@ export class Claim {
 
   /**
    * tasks.md, "Ordering": within a shard, higher priorities go first, and within a priority each key
-   * of a queue is first in, first out.
+   * of a queue is first in, first out, with its resumed tasks before the others.
    */
   private checkOrder(task: Task, passedOver: readonly Task[]): void {
     for (const other of passedOver) {
       const isSameKey =
         other.queue === task.queue && other.fields.fairnessKey === task.fields.fairnessKey;
-      const isEarlier = isSameKey && other.priority === task.priority && other.step < task.step;
+      const isAhead = other.isResumed === task.isResumed ? other.step < task.step : other.isResumed;
+      const isEarlier = isSameKey && other.priority === task.priority && isAhead;
       if (other.priority > task.priority || isEarlier) {
         throw new Difference("order", `${task.name} started before ${other.name}`);
       }

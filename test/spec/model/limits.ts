@@ -93,7 +93,8 @@ class Limit {
       if (known.length >= concurrency) return mustWait(`${what} has ${known.length} running`);
       if (all.length >= concurrency) return mayWait(`${what} is full`);
       const rivals = model.tasks.filter((other) => other.state === "ready" && shares(other));
-      return this.windowOf(key).hold(what, costOf(task), Math.max(...rivals.map(costOf))) ?? [];
+      const cost = task.isResumed ? 0 : costOf(task);
+      return this.windowOf(key).hold(what, cost, Math.max(...rivals.map(costOf))) ?? [];
     });
   }
 }
@@ -136,12 +137,13 @@ export const limits: Feature = (model) => {
     },
 
     moved(task, _from, cause) {
-      if (cause !== "claim") return;
+      if (cause !== "claim" || task.isResumed) return;
       const windows = limitsOf(task).flatMap((limit) => limit.windowsOf(task));
       for (const window of windows) window.use(latest(task), costOf(task));
     },
 
     costReported(task, cost) {
+      if (task.isResumed && cost < costOf(task)) return;
       const windows = limitsOf(task).flatMap((limit) => limit.windowsOf(task));
       for (const window of windows) window.correct(latest(task), costOf(task), cost);
     },

@@ -67,8 +67,8 @@ interface Choice {
 interface Rules {
   /** What each of the feature's requests does, by route. */
   readonly routes?: Readonly<Record<string, (call: Call<never, never>) => Expected>>;
-  /** Returns the error code with which a client's new task is rejected, if any. */
-  rejects?(fields: TaskFields): string | undefined;
+  /** Returns the error code with which a client's or a parent's new task is rejected, if any. */
+  rejects?(fields: TaskFields, isChild: boolean): string | undefined;
   /** Returns whether the task must be stored in a certain shard, which its origin cannot ensure. */
   needsHomeShard?(fields: TaskFields, isUnique: boolean): boolean;
   /** Returns whether a queue may not get these settings. */
@@ -206,8 +206,10 @@ export class Model {
     return value as (typeof defaults)[Name];
   }
 
-  rejection(fields: TaskFields): string | undefined {
-    return this.rules.map((rules) => rules.rejects?.(fields)).find((code) => code !== undefined);
+  rejection(fields: TaskFields, isChild = false): string | undefined {
+    return this.rules
+      .map((rules) => rules.rejects?.(fields, isChild))
+      .find((code) => code !== undefined);
   }
 
   needsHomeShard(fields: TaskFields, isUnique = false): boolean {
@@ -260,6 +262,7 @@ export class Model {
       failureReason: null,
       crashes: 0,
       hasStarted: false,
+      isResumed: false,
       state: "deleted",
       cause: "create",
       since: this.now,
@@ -284,6 +287,7 @@ export class Model {
     const from = task.state;
     task.state = to;
     if (to !== "failed") task.failureReason = null;
+    if (from === "leased" || cause === "retry") task.isResumed = cause === "suspend";
     task.cause = cause;
     task.due = due;
     task.since = this.now;

@@ -45,8 +45,8 @@ export const queues: Feature = (model) => {
       },
     },
 
-    rejects({ queue, priority = 0 }) {
-      if (closed.has(queue)) return "queue_closed";
+    rejects({ queue, priority = 0 }, isChild) {
+      if (closed.has(queue) && !isChild) return "queue_closed";
       const isAllowed = model.settings(queue).priorities?.includes(priority) ?? true;
       return isAllowed ? undefined : "invalid_argument";
     },

@@ -99,7 +99,7 @@ function begin(model: Model, task: Task, item: Item): Expected {
       errorName: item.errorName,
       finishedAt: model.now,
     });
-  const code = model.rejection(fields);
+  const code = model.rejection(fields, true);
   if (code) return { code };
   const due = model.now + toMs(fields.delaySeconds);
   return add({ child: model.create({ name: fields.payload, origin: "child", fields, due }) });

@@ -120,6 +120,8 @@ export interface Task {
   crashes: number;
   /** Whether a worker has received the task since it was created or retried. */
   hasStarted: boolean;
+  /** Whether its next or current execution continues a suspended one. */
+  isResumed: boolean;
   /** Whether a newer unique task keeps its payload from running again. */
   isSuperseded?: boolean;
   state: State;

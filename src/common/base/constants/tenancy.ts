@@ -137,3 +137,12 @@ export const defaultTenantQuotas: TenantQuotas = {
   queues: tenancyConstants.queuesPerTenant,
   concurrentLists: tenancyConstants.listsPerTenant,
 };
+
+/**
+ * Returns how many tasks a tenant with this task quota may have once its started tasks have added
+ * their children. It fits three levels of children below every task, or one wide fan-out under a
+ * small quota, and still bounds a recursion.
+ */
+export function startedWorkQuota(tasks: number): number {
+  return 4 * tasks + 1_000;
+}

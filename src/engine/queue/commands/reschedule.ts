@@ -111,11 +111,9 @@ export function reorder(
   state.indexOf(block.queue)?.leave(block, offset);
   state.setOptional(block, column, offset, value);
   // A ranked task may get its old number again, so that row is removed first.
-  const plainSeq = index ? 0 : state.nextSeq();
-  block.set(col.SEQ, offset, plainSeq);
+  block.set(col.SEQ, offset, 0);
   state.leaveReady(block, before, block.fairnessKeyOf(offset), left, 1);
-  const seq = index ? index.nextReadySeq(block, offset, isFront) : plainSeq;
-  block.set(col.SEQ, offset, seq);
+  block.set(col.SEQ, offset, state.nextReadySeq(block, offset, isFront));
   state.enterReady(block, offset, 1);
   index?.enter(block, offset, null);
 }

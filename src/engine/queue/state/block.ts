@@ -108,6 +108,8 @@ export const col = {
   CREATED_DIGEST: 25,
   /** The token of the last lease whose heartbeat set DUE to the claimed end; see `isLeaseRenewed`. */
   RENEWED_TOKEN: 26,
+  /** 1 from a suspension until the execution that resumes it has ended; see `isResumed`. */
+  RESUMED: 27,
 } as const;
 
 /** A task, by its block and its offset there. */
@@ -118,7 +120,7 @@ export interface TaskPlace {
 
 /** The number of columns that every block has. The optional ones are added on first use. */
 export const columnCount = 12;
-export const columnCountMax = 27;
+export const columnCountMax = 28;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;
@@ -330,6 +332,14 @@ export class TaskBlock {
   /** Returns whether a worker has started the task since it was created or retried. */
   hasStarted(offset: number): boolean {
     return this.get(col.ATTEMPTS, offset) > 0 || this.getOptional(col.STARTED, offset) > 0;
+  }
+
+  /**
+   * Returns whether the task's next or current execution continues a suspended one. It then goes
+   * before the other ready tasks of its list, and its cost has been charged already.
+   */
+  isResumed(offset: number): boolean {
+    return this.hasOptionalColumns && this.getOptional(col.RESUMED, offset) === 1;
   }
 
   /** Returns whether the task has a start deadline and no worker has started it. */

@@ -212,7 +212,7 @@ export class Queue {
   }
 
   /**
-   * Returns when the first ready task of this priority became ready; undefined if that is not in
+   * Returns when the oldest ready task of this priority became ready; undefined if that is not in
    * memory.
    */
   oldestReady(priority: number): number | undefined {
@@ -220,7 +220,7 @@ export class Queue {
       return this.limiter.oldestReady(priority);
     }
     if (this.packedPriority === priority) return packedOldest(this.packed);
-    return this.listOf(priority)?.at(0)?.readyAt;
+    return this.listOf(priority)?.oldestReadyAt;
   }
 
   /** Returns the list ids in the keys of its ready rows: its own, and those of its key queues. */

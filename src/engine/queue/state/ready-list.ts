@@ -1,7 +1,7 @@
 /**
- * The ready tasks of one queue and priority, in the order of their sequence numbers: FIFO, except
- * in a queue with an index (task-index.ts). A window of the first ready rows is in memory. Later
- * rows are in the overlay and the store.
+ * The ready tasks of one queue and priority, in the order of their sequence numbers: first the
+ * resumed tasks and then the others, each FIFO, except in a queue with an index (task-index.ts). A
+ * window of the first ready rows is in memory. Later rows are in the overlay and the store.
  *
  * Invariant: every ready row with seq ≤ `loadedTo` is in the window. If `complete` is set, all rows
  * are.
@@ -11,6 +11,17 @@ import { asBuffer } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { keyBytes, readU48, readU64, readyKey, readyPrefix, u48String, u64String } from "./keys.ts";
 import type { Overlay } from "./overlay.ts";
+
+/**
+ * The ready row of a resumed task has a value of `State.nextSeq` as its sequence number. All others
+ * have higher ones, from this number on. `State.nextSeq` stays below it, as the RESULT column requires.
+ */
+export const firstRegularSeq = 2 ** 45;
+
+/** Returns whether a ready row is that of a resumed task. */
+export function isResumedSeq(seq: number): boolean {
+  return seq < firstRegularSeq;
+}
 
 /** One ready row: tasks of one block that became ready together. */
 export interface Segment {
@@ -86,9 +97,12 @@ export class ReadyWindows {
   }
 }
 
-/** Returns when the first task of a packed list became ready. */
+/** Returns when the oldest task of a packed list became ready. */
 export function packedOldest(packed: string): number {
-  return readU48(packed, 9);
+  let oldest = Number.POSITIVE_INFINITY;
+  for (let at = 1; at < packed.length; at += 15 + packed.charCodeAt(at + 14))
+    oldest = Math.min(oldest, readU48(packed, at + 8));
+  return oldest;
 }
 
 /** The queue or key queue that a list belongs to. */
@@ -260,6 +274,20 @@ export class ReadyList {
   /** Returns the i-th row of the window, which may be `gone`; undefined beyond the window. */
   at(i: number): Segment | undefined {
     return this.items[this.head + i];
+  }
+
+  /**
+   * When the first resumed task or the first of the others became ready, whichever was earlier;
+   * undefined if the window does not show that.
+   */
+  get oldestReadyAt(): number | undefined {
+    const first = this.at(0);
+    if (!first || !isResumedSeq(first.seq)) return first?.readyAt;
+    let at = this.positionOf(firstRegularSeq);
+    while (this.items[at]?.gone) at++;
+    const regular = this.items[at];
+    if (regular) return Math.min(first.readyAt, regular.readyAt);
+    return this.complete ? first.readyAt : undefined;
   }
 
   /** Returns the key range of the rows after the window. */

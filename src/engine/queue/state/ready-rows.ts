@@ -6,7 +6,7 @@ import { col, type TaskBlock, taskState } from "./block.ts";
 
 /** The part of the state that this file uses. */
 interface ReadyRows {
-  nextSeq(): number;
+  nextRegularSeq(): number;
   enterReady(block: TaskBlock, offset: number, count: number): void;
 }
 
@@ -25,7 +25,7 @@ export function enterLists(state: ReadyRows, block: TaskBlock, seq: number, coun
       if (key === block.fairnessKeyOf(first)) continue;
     }
     const list = `${priority}${key}`;
-    const row = others.get(list) ?? { seq: state.nextSeq(), first: i, count: 0 };
+    const row = others.get(list) ?? { seq: state.nextRegularSeq(), first: i, count: 0 };
     if (row.count++ === 0) others.set(list, row);
     block.set(col.SEQ, i, row.seq);
     kept--;

@@ -51,7 +51,7 @@ import { OpenBlocks } from "./open-blocks.ts";
 import { Overlay } from "./overlay.ts";
 import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
 import { RateMeters } from "./rate-meters.ts";
-import { ReadyList, ReadyWindows } from "./ready-list.ts";
+import { firstRegularSeq, isResumedSeq, ReadyList, ReadyWindows } from "./ready-list.ts";
 import { enterLists } from "./ready-rows.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
@@ -531,6 +531,21 @@ export class State {
     return this.counters.nextSeq++;
   }
 
+  /** Returns the sequence number of a ready row at the end of its list. */
+  nextRegularSeq(): number {
+    return firstRegularSeq + this.nextSeq();
+  }
+
+  /**
+   * Returns the sequence number for a task that gets a ready row of its own.
+   * @param isFront - see `MoveOptions.front`
+   */
+  nextReadySeq(block: TaskBlock, offset: number, isFront: boolean): number {
+    if (block.isResumed(offset)) return this.nextSeq();
+    const index = block.queue.index?.isEnabled ? this.index : null;
+    return index?.nextReadySeq(block, offset, isFront) ?? this.nextRegularSeq();
+  }
+
   /**
    * Returns a number that is higher than all earlier ones. Like a lease token, it is also higher than
    * those of a lost history, because the token offset then rises by more than that history used.
@@ -560,7 +575,7 @@ export class State {
     // Tasks that join an open block also join its row, as long as that is the list's last one.
     if (open?.lastSeq !== seq) {
       this.listOf(queue, priority, key).insert(this.overlay, seq, block.key, this.counters.timeMs);
-      if (open) open.lastSeq = open.key === block.key ? seq : 0;
+      if (open && !isResumedSeq(seq)) open.lastSeq = open.key === block.key ? seq : 0;
     }
     this.countReady(block, priority, key, count);
   }

@@ -5,8 +5,9 @@ import { finishSlices, firstByName } from "../../../common/base/fair-scheduler.t
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { pauseEndOf } from "../../queue/commands/timed-pause.ts";
 import type { RecentAttempts } from "../../queue/state/activity.ts";
-import { keyBytes, readyPrefix } from "../../queue/state/keys.ts";
+import { keyBytes, readyPrefix, u64String } from "../../queue/state/keys.ts";
 import type { Queue, QueueIndex } from "../../queue/state/queue.ts";
+import { firstRegularSeq } from "../../queue/state/ready-list.ts";
 import type { ShardData } from "./query.ts";
 
 /** The part of a queue's state that is always in memory. */
@@ -145,23 +146,25 @@ export async function readOldestReady(shard: ShardData, queue: QueueState): Prom
   for (let p = 0; p < 10; p++) {
     if ((queue.ready[p] as number) === 0) continue;
     for (const id of queue.listIds(p)) {
-      const since = await readFirst(shard, readyPrefix(id, p));
-      if (since > 0) oldest = oldest === 0 ? since : Math.min(oldest, since);
+      for (const fromSeq of [0, firstRegularSeq]) {
+        const since = await readFirst(shard, readyPrefix(id, p), fromSeq);
+        if (since > 0) oldest = oldest === 0 ? since : Math.min(oldest, since);
+      }
     }
   }
   return oldest;
 }
 
-async function readFirst(shard: ShardData, prefix: string): Promise<number> {
+async function readFirst(shard: ShardData, prefix: string, fromSeq: number): Promise<number> {
   const { overlay } = shard.state;
-  const lt = `${prefix}\xff`;
-  const range = { gte: keyBytes(prefix), lt: keyBytes(lt), limit: firstRows };
+  const [gte, lt] = [prefix + u64String(fromSeq), `${prefix}\xff`];
+  const range = { gte: keyBytes(gte), lt: keyBytes(lt), limit: firstRows };
   for (const { key, value } of await shard.kv.range(range)) {
     if (overlay.get(key.toString("latin1")) !== null) return readyAt(value);
   }
   let first = "";
   let since = 0;
-  overlay.forRange(prefix, lt, (key, value) => {
+  overlay.forRange(gte, lt, (key, value) => {
     if (value === null || (first !== "" && key > first)) return;
     first = key;
     since = readyAt(value);

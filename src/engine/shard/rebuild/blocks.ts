@@ -31,6 +31,7 @@ import {
   u64String,
 } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
+import { firstRegularSeq } from "../../queue/state/ready-list.ts";
 import { readyByPriority } from "../../queue/state/ready-rows.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
@@ -382,7 +383,8 @@ class BlocksRebuild {
     report.tasks += block.live;
     for (let i = 0; i < block.count; i++) {
       const seq = block.get(col.SEQ, i);
-      report.maxSeq = Math.max(report.maxSeq, this.state.index?.shardSeqOf(seq) ?? seq);
+      const shardSeq = (this.state.index?.shardSeqOf(seq) ?? seq) % firstRegularSeq;
+      report.maxSeq = Math.max(report.maxSeq, shardSeq);
       report.maxTimeMs = Math.max(report.maxTimeMs, block.get(col.UPDATED, i), block.createdAt);
       const claim = Math.floor(block.get(col.TOKEN, i) / constants.entryCommands);
       report.maxClaimIndex = Math.max(report.maxClaimIndex, claim);

@@ -15,7 +15,7 @@ import {
 } from "../../../engine/queue/state/ready-walker.ts";
 import {
   type CostlyTask,
-  costOf,
+  chargeOf,
   type KeyQueue,
   type Limiter,
   PermitPool,
@@ -120,7 +120,7 @@ class LimitedWalker extends ReadyListWalker {
     offset: number,
   ): boolean {
     const { claim, sources } = this;
-    const cost = costOf(block);
+    const cost = chargeOf(block, offset);
     for (const source of sources) {
       if (source.fits(claim.id, cost, claim.host.counters.timeMs)) continue;
       if (!claim.exhausted.has(source)) claim.exhausted.set(source, costlyTask(block, offset));

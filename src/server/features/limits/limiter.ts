@@ -599,7 +599,7 @@ export class Limiter implements QueueLimiter {
     for (const keyQueue of this.firstKeyQueues(priority)) {
       const { queue } = this;
       const list = keyQueue.key === "" ? queue.listOf(priority) : keyQueue.listInMemory;
-      const since = keyQueue.packed === "" ? list?.at(0)?.readyAt : packedOldest(keyQueue.packed);
+      const since = keyQueue.packed === "" ? list?.oldestReadyAt : packedOldest(keyQueue.packed);
       if (since === undefined) return undefined;
       oldest = Math.min(oldest ?? since, since);
     }
@@ -642,6 +642,11 @@ export function homeOfLimit(tenant: string, name: string, shards: number): numbe
 /** Returns the rate permits that each task of the block consumes. */
 export function costOf({ rules }: TaskBlock): number {
   return rules === null ? 1 : (rules.fields.cost ?? 1);
+}
+
+/** Returns the rate permits that a task's claim consumes. Those of a resumed task were charged before. */
+export function chargeOf(block: TaskBlock, offset: number): number {
+  return block.isResumed(offset) ? 0 : costOf(block);
 }
 
 /** Orders the key queues that join a round robin at the same time. */

@@ -32,6 +32,7 @@ import { KeyLock } from "./key-lock.ts";
 import { type KeyOverride, withoutExpired } from "./key-override.ts";
 import {
   type CostlyTask,
+  chargeOf,
   compareKeyQueues,
   costOf,
   isColocated,
@@ -237,8 +238,9 @@ export class ShardLimiters implements Limiters, ActiveState {
     return ofKey.length === 0 ? ofQueue : [...ofQueue, ...ofKey];
   }
 
-  tasksStarted(block: TaskBlock, key: string, count: number, leaseToken: number): void {
+  tasksStarted(block: TaskBlock, key: string, count: number, offset: number): void {
     const { timeMs } = this.host.counters;
+    const leaseToken = block.get(col.TOKEN, offset);
     const limiter = this.byQueue.get(block.queue);
     // The lease counts toward the block's priority, whose key queue may not exist if the task's
     // priority was changed.
@@ -251,15 +253,18 @@ export class ShardLimiters implements Limiters, ActiveState {
       const keyQueue = limiter.keyQueueOf(block.priority, key);
       if (keyQueue) keyQueue.lastToken = leaseToken;
     }
+    const charge = count * chargeOf(block, offset);
+    if (charge === 0) return;
     for (const pool of this.poolsOf(block, key)) {
-      if (pool.use(count * costOf(block), timeMs)) this.markPool(pool);
+      if (pool.use(charge, timeMs)) this.markPool(pool);
     }
   }
 
   correctCost(block: TaskBlock, offset: number, cost: number): void {
     const { timeMs } = this.host.counters;
     const more = cost - costOf(block);
-    if (more === 0) return;
+    // When a resumed task was charged is no longer known, so there is no window to refund to.
+    if (more === 0 || (more < 0 && block.isResumed(offset))) return;
     const sinceMs = block.get(col.UPDATED, offset);
     for (const pool of this.poolsOf(block, block.fairnessKeyOf(offset))) {
       const isRateLimited = more > 0 ? pool.use(more, timeMs) : pool.refund(-more, sinceMs, timeMs);
@@ -827,10 +832,10 @@ function isDisplaced(task: CostlyTask, block: TaskBlock, priority: number, count
   return block.key === task.blockKey && block.get(col.SEQ, task.offset) !== task.seq;
 }
 
-/** Returns whether a rank or `front` has put a task of the block before this one in its list. */
+/** Returns whether a resumption, a rank or `front` has put a task of the block before this one in its list. */
 function overtakes(block: TaskBlock, task: CostlyTask): boolean {
-  const { index, id } = block.queue;
-  if (index === null || id !== task.queueId) return false;
+  // The tasks of an index and the resumed ones have optional columns.
+  if (!block.hasOptionalColumns || block.queue.id !== task.queueId) return false;
   for (let i = 0; i < block.count; i++) {
     const isReady = block.get(col.STATE, i) === taskState.ready;
     if (isReady && block.get(col.SEQ, i) < task.seq && block.fairnessKeyOf(i) === task.key)

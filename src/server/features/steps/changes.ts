@@ -2,13 +2,13 @@
 
 import type { Codec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { errorCodes, QueueError } from "../../../common/base/errors.ts";
+import { QueueError } from "../../../common/base/errors.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { formatTaskAt } from "../../../common/base/task/id.ts";
 import { internalItems, rulesIn, withItem } from "../../../common/base/task/metadata.ts";
 import { stepKinds } from "../../../common/base/task/steps.ts";
 import { createBlock } from "../../../engine/queue/commands/create.ts";
-import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
+import { checkQueuePriority } from "../../../engine/queue/commands/queue-checks.ts";
 import { col, taskState, untilResumed } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
@@ -242,11 +242,8 @@ const createWork = 2048;
 function invoke(state: State, steps: TaskSteps, change: StepChange) {
   const { name, subject: queue, amount: priority, value: records } = change;
   const tenant = steps.block.queue.tenant.name;
-  const rejection = checkQueueAccepts(state, { tenant, queue, priority });
-  if (rejection === errorCodes.queue_closed.number) {
-    return new QueueError("queue_closed", `queue ${queue} takes no new tasks here`);
-  }
-  if (rejection !== 0) {
+  // A closed queue takes children, because their parents could not finish otherwise.
+  if (checkQueuePriority(state, { tenant, queue, priority }) !== 0) {
     const message = `queue ${queue} takes no tasks of priority ${priority}`;
     return new QueueError("invalid_argument", message, { field: "task.priority" });
   }

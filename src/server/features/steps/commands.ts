@@ -119,7 +119,7 @@ export function needsAdmission({ op, value }: StepChange): boolean {
 function footprintOfChanges(changes: readonly StepChange[]): Footprint {
   const queues = changes.filter(({ op }) => op === changeOps.invoke).map(({ subject }) => subject);
   const bytes = changes.reduce((sum, { value }) => sum + value.length, 0);
-  return { tasks: queues.length, queues: [...new Set(queues)], bytes };
+  return { tasks: queues.length, queues: [...new Set(queues)], bytes, isForStartedWork: true };
 }
 
 const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSteps", {

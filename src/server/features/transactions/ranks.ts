@@ -7,7 +7,8 @@
  *    │        rank 0        │      rank 1      │      rank 2      │
  *
  * Rank 0 counts with the shard's sequence. The other ranks share two counters of the queue, which
- * restart whenever none of their tasks is ready. Lower numbers are those of other queues.
+ * restart whenever none of their tasks is ready. Lower numbers are those of resumed tasks, which go
+ * before all ranks, and those of other queues.
  */
 
 /** The highest rank. With more, sequence numbers would not fit into 53 bits. */

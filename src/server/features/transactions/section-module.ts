@@ -40,7 +40,7 @@ function createTaskIndex(state: State): TaskIndex {
       state.setOptional(block, col.INDEX_POSITION, offset, position);
       enterSection(state, block, offset);
       // A task that takes the place of another one also takes its rank.
-      if (current === taskState.ready)
+      if (current === taskState.ready && !block.isResumed(offset))
         block.set(col.RANK, offset, rankOfSeq(block.get(col.SEQ, offset)));
       if (current === taskState.leased) block.set(col.STARTED_AT, offset, state.counters.timeMs);
       if (event === "lease_expired")
@@ -98,10 +98,11 @@ function checkTask(state: State, block: TaskBlock, i: number, rows: Rows): void 
   assert(!row || encodeSectionRow(block, i).equals(row), "an index row points to its task", i);
   if (block.get(col.STATE, i) !== taskState.ready) return;
   const seq = block.get(col.SEQ, i);
-  const rank = block.get(col.RANK, i);
-  assert(rankOfSeq(seq) === rank, "a sequence encodes the rank", seq, rank);
   const isAlone = block.findReady(seq, 0) === i && block.findReady(seq, i + 1) < 0;
   assert(isAlone, "an indexed task has a ready row of its own", seq);
+  if (block.isResumed(i)) return;
+  const rank = block.get(col.RANK, i);
+  assert(rankOfSeq(seq) === rank, "a sequence encodes the rank", seq, rank);
   const number = numberInRank(seq);
   const isIssued =
     rank === 0

@@ -5,6 +5,7 @@ import { type TestContext, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import {
   defaultTenantQuotas,
+  startedWorkQuota,
   type TenantQuotas,
 } from "../../../../src/common/base/constants/tenancy.ts";
 import { QueueError } from "../../../../src/common/base/errors.ts";
@@ -17,12 +18,14 @@ import type { QueueModule } from "../../../../src/engine/queue/module.ts";
 import { ModuleRegistry } from "../../../../src/engine/queue/registry.ts";
 import { ScheduleService } from "../../../../src/server/features/schedules/service.ts";
 import type { Overlap } from "../../../../src/server/features/schedules/state.ts";
+import { changeOps } from "../../../../src/server/features/steps/changes.ts";
 import { WorkflowService } from "../../../../src/server/features/workflows/service.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { RemoteShard } from "../../../../src/server/router/remote/remote-shard.ts";
 import type { CreateResults, TaskToCreate } from "../../../../src/server/router/router.ts";
 import { ShardClient } from "../../../../src/server/router/shard-client.ts";
 import { trackingRouter } from "../../../../src/server/router/shard-router.ts";
+import { locateTask } from "../../../../src/server/router/task-reads.ts";
 import { WriteTracker } from "../../../../src/server/router/write-tracker.ts";
 import { recordsOf } from "../../engine/queue/ops.ts";
 import { remindersModule } from "../../engine/queue/reminders.ts";
@@ -180,6 +183,32 @@ for (const shards of [1, 4]) {
     await assert.rejects(node.unique("newer"), tooManyQueues);
   });
 }
+
+test("the children of started tasks may exceed the quota, up to a bound", async (t) => {
+  const node = await Node.start(t, 1, { tasks: 1 });
+  await node.batch([{ queue: "q" }]);
+  const [grant] = await node.claim("t", "q", 1);
+  assert.ok(grant);
+  const { blockKey, offset } = locateTask(grant.ids, 1);
+  const value = recordsOf([{ payload: "1", max: 1, delayMs: 0, runAtMs: 0 }]);
+  const child = { blockKey, offset, token: grant.leaseToken, op: changeOps.invoke, value };
+  const invoke = (count: number) => {
+    const changes = numbers(count).map((i) => ({
+      ...child,
+      name: `${i}`,
+      amount: 0,
+      subject: "q",
+    }));
+    return node.client.submit(0, { kind: "changeSteps", tenant: "t", changes }, { bytes: 0 });
+  };
+  assert.deepEqual(
+    (await invoke(3)).outcomes.map(({ error }) => error),
+    [null, null, null],
+  );
+  assert.equal(node.used, 4);
+  assert.deepEqual(await node.batch([{ queue: "q" }]), [false]);
+  await assert.rejects(invoke(startedWorkQuota(1) - 3), tooManyTasks);
+});
 
 test("a request that adds no task is accepted at the quota", async (t) => {
   const node = await Node.start(t, 4, { tasks: 6 });

@@ -99,15 +99,15 @@ describe("a child", () => {
 
   test("that its queue rejects leaves no step, and does not affect other items", async () => {
     const node = await StepNode.start();
-    await node.must("POST /queues/:queue/close", "closed");
+    await node.must("PUT /queues/:queue", "urgent", { priorities: [9] });
     await node.must("PUT /queues/:queue", "ordered", { ordered: true });
     const lease = await node.lease();
     const invoke = (queue: string) =>
       itemOf(lease, { op: "invoke", name: queue, task: { queue, payload: 1, fairnessKey: "k" } });
-    const results = await node.items(["closed", "ordered", "open"].map(invoke));
+    const results = await node.items(["urgent", "ordered", "open"].map(invoke));
     assert.deepEqual(
       results.map(({ code }) => code),
-      ["queue_closed", "invalid_argument", undefined],
+      ["invalid_argument", "invalid_argument", undefined],
     );
     assert.equal(await node.states(lease.id), "open:waiting");
   });
