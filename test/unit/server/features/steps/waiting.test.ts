@@ -3,6 +3,9 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { jobStateOf } from "../../../../../src/clients/bullmq/job-codec.ts";
 import { stateSummary } from "../../../../../src/common/base/task/state-summary.ts";
+import { BulkRouter } from "../../../../../src/server/router/admin/bulk-actions.ts";
+import { ShardClient } from "../../../../../src/server/router/shard-client.ts";
+import { specTenant } from "../../../../spec/product/http-api.ts";
 import { assertHas, type Lease, StepNode } from "./harness.ts";
 
 const day = 86_400;
@@ -71,6 +74,34 @@ describe("a waiting task", () => {
     assert.equal(await change(node, { action: "run-now", state: "waiting" }), 1);
     assert.equal(await node.states(id), "nap:completed");
     assertHas(await node.task(id), { state: "ready" });
+  });
+
+  test("sleeps on if it was still delayed when run-now selected it", async () => {
+    const node = await StepNode.start();
+    const { id } = await sleepAfterError(node);
+    const { loop, services } = node.product;
+    const bulk = new BulkRouter({
+      clock: loop,
+      timers: loop,
+      shards: new ShardClient(services.router),
+    });
+    const filter = {
+      queue: null,
+      states: ["delayed"],
+      tag: null,
+      more: {},
+      allowed: null,
+    } as const;
+    const ids = [Buffer.from(id.replaceAll("-", ""), "hex")];
+    const slice = {
+      action: { kind: "move", atMs: 0 },
+      filter,
+      ids,
+      after: null,
+      limit: 1,
+    } as const;
+    assertHas(await loop.finish(bulk.change(specTenant, slice)), { changed: 0 });
+    assert.equal(await node.states(id), "nap:waiting");
   });
 
   test("is reprioritized, canceled and purged like any unfinished task", async () => {
