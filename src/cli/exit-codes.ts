@@ -58,7 +58,6 @@ const byCode: Readonly<Record<ClientErrorCode, number>> = {
   closed: cliExitCodes.software,
   canceled: cliExitCodes.conflict,
   paused: cliExitCodes.tempFail,
-  suspended: cliExitCodes.tempFail,
 };
 
 /** Returns the exit code for an error from the server or the SDK. */

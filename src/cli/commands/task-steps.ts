@@ -101,25 +101,26 @@ export function stepLines(output: Output, { steps, signals }: TaskStepsRecord): 
   ];
 }
 
-const stepColumns = ["STEP", "KIND", "STATE", "ATTEMPT", "STARTED", "FINISHED", "DETAILS"];
-const signalColumns = ["SIGNAL", "ID", "RECEIVED", "CONSUMED BY", "PAYLOAD"];
+const stepColumns = ["STEP", "KIND", "STATE", "ATTEMPTS", "STARTED", "FINISHED", "DETAILS"];
+const signalColumns = ["UNREAD SIGNAL", "ID", "RECEIVED", "PAYLOAD"];
 
 function stepRow(step: StepRecord): readonly Cell[] {
-  const { name, kind, state, attempt, startedAt, finishedAt = "-", signal, until } = step;
-  const isWaiting = state === "waiting";
+  const { name, kind, state, attempts = "-", startedAt, finishedAt = "-", signal, until } = step;
+  const isWaiting = state === "waiting" || state === "retrying";
   const details = [
+    step.rounds !== undefined && `after ${step.rounds} rounds`,
     step.childId && `task ${step.childId}`,
     isWaiting && signal && `for ${signal}`,
     isWaiting && until && `until ${until}`,
     step.error ?? valueCell(resultOf(step), step.omitted),
   ];
-  return [name, kind, state, attempt, startedAt, finishedAt, details.filter(Boolean).join(" ")];
+  return [name, kind, state, attempts, startedAt, finishedAt, details.filter(Boolean).join(" ")];
 }
 
 function signalRow(signal: SignalRecord): readonly Cell[] {
-  const { name, signalId = "-", receivedAt, consumedBy = "-", payloadText, omitted } = signal;
+  const { name, signalId = "-", receivedAt, payloadText, omitted } = signal;
   const payload = valueCell(payloadText && compactJson(payloadText), omitted);
-  return [name, signalId, receivedAt, consumedBy, payload];
+  return [name, signalId, receivedAt, payload];
 }
 
 function stepFields(step: StepRecord): readonly (readonly [string, Cell | undefined])[] {
@@ -127,7 +128,8 @@ function stepFields(step: StepRecord): readonly (readonly [string, Cell | undefi
     ["step", step.name],
     ["kind", step.kind],
     ["state", step.state],
-    ["attempt", step.attempt],
+    ["attempts", step.attempts],
+    ["rounds", step.rounds],
     ["started", step.startedAt],
     ["finished", step.finishedAt],
     ["until", step.until],

@@ -59,7 +59,7 @@ export function stepOutcome(step: StepJson, isTaskFinished: boolean): string {
   }
   const took = span(Date.parse(finishedAt) - Date.parse(startedAt));
   if (state === "timed_out") return `timed out after ${took} without ${awaited}`;
-  if (kind === "variable") return "saved a variable";
+  if (kind === "loop") return `has finished ${step.rounds} rounds`;
   if (kind === "sleep") return `slept for ${took}`;
   if (kind === "signal") return `received ${awaited} after ${took}`;
   if (kind === "child") return `waited ${took} for ${awaited}`;

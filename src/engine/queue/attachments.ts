@@ -6,8 +6,24 @@ import type { taskEndings } from "../../common/base/task/state.ts";
 import { col, type TaskBlock } from "./state/block.ts";
 
 export interface Attachments {
-  /** Called before the task's columns change. It must move no task. */
-  beforeMove(block: TaskBlock, offset: number, from: number, to: number): void;
+  /**
+   * Called before the task's columns change. It must move no task.
+   * @param isRescheduled - whether an operator has chosen when the task runs
+   */
+  beforeMove(
+    block: TaskBlock,
+    offset: number,
+    from: number,
+    to: number,
+    isRescheduled: boolean,
+  ): void;
+  /**
+   * Returns whether a task that is about to be canceled or to fail (`to`) must first run its cleanup,
+   * or is doing so.
+   */
+  cleanupOf(block: TaskBlock, offset: number, to: number): "none" | "due" | "running";
+  /** Records how the task ends after its cleanup. It must move no task. */
+  beginCleanup(block: TaskBlock, offset: number, to: number, failureReason: number): void;
   /** Returns what clients see of the task's rows; null if it has none. It may read the store. */
   describe(block: TaskBlock, offset: number): AttachmentView | null;
   /** Ends a waiting task's wait for a time. Returns false if it waits for none. */

@@ -135,6 +135,8 @@ export interface OptionalSettleColumns {
 export interface CancelCommand extends TaskAddress {
   readonly kind: "cancel";
   readonly tenant: string;
+  /** Whether the task is canceled without its cleanup. */
+  readonly force?: boolean | undefined;
 }
 
 /** Ends the leases, delays and retention periods that are due, for at most `limit` tasks. */

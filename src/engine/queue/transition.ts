@@ -9,6 +9,7 @@
 import { assert } from "../../common/base/assert.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { holdsTasks } from "../../common/base/task/queue-settings.ts";
+import type { Attachments } from "./attachments.ts";
 import type { TaskGroup } from "./guard.ts";
 import type { LeaseOutcome } from "./limiters.ts";
 import type { Prefetch } from "./prefetch.ts";
@@ -62,6 +63,8 @@ export interface Operation {
    * stay held until it confirms (state/revoked-leases.ts).
    */
   readonly revokesLease: boolean;
+  /** Whether a task is canceled or fails at once, even if it needs a cleanup (attachments.ts). */
+  readonly skipsCleanup: boolean;
   /** Whether the task's owner and those who wait for it treat its removal as a finish. */
   readonly countsAsFinish: boolean;
   /** Whether the task finished elsewhere, so that it takes no position in a key and calls no webhook. */
@@ -100,6 +103,7 @@ function operation(from: number[], to: number[], effects: Partial<Operation> = {
     outcome: "none",
     event: null,
     revokesLease: false,
+    skipsCleanup: false,
     countsAsFinish: false,
     isImport: false,
     ...effects,
@@ -139,6 +143,10 @@ export const operations = withLogNames({
     outcome: "failure",
     event: "nacked",
   }),
+  /** A step has failed. It has attempts of its own, so the task's is refunded. */
+  retryStep: operation([leased], enqueued, { ...handedBack, outcome: "failure", event: "nacked" }),
+  /** The task has run its cleanup, and gets the state that it was about to get before. */
+  endCleanup: operation([leased], [canceled, failed], { ...reported, skipsCleanup: true }),
   /** An abandon or a postpone. */
   handBack: operation([leased], enqueued, handedBack),
   /** The task did not reach the worker that claimed it, or was prefetched and never started. */
@@ -173,6 +181,13 @@ export const operations = withLogNames({
 
   // Operators and features
   cancel: operation(unfinished, [canceled], { revokesLease: true }),
+  forceCancel: operation(unfinished, [canceled], {
+    logName: "cancel",
+    revokesLease: true,
+    skipsCleanup: true,
+  }),
+  /** Takes the place of an operation that would cancel or fail a task which needs a cleanup. */
+  beginCleanup: operation([delayed, waiting, leased], [ready], { ...reported, resumption: "set" }),
   purge: operation([...unfinished, ...finished], [removed], {
     revokesLease: true,
     countsAsFinish: true,
@@ -264,8 +279,15 @@ export class Transition {
     if (((operation.from >> from) & (operation.to >> to) & 1) === 0) {
       assert(false, "a valid move", from, to);
     }
+    const attachments = block.hasOptionalColumns ? state.attachmentsOf(block, offset) : null;
+    if (attachments !== null && this.defersEnd(attachments, operation, offset, to)) return;
     // A nack or hand-back would run an old payload after the newer one.
-    if (from === leased && isQueued(to) && block.isSuperseded(offset)) {
+    if (
+      from === leased &&
+      isQueued(to) &&
+      block.isSuperseded(offset) &&
+      attachments?.cleanupOf(block, offset, canceled) !== "running"
+    ) {
       this.move({ ...operation, to: 1 << canceled }, offset, canceled);
       return;
     }
@@ -278,6 +300,36 @@ export class Transition {
     ) {
       this.execute(operation, offset, from, delayed, untilItsTurn);
     } else this.execute(operation, offset, from, to, untilMs);
+  }
+
+  /**
+   * Keeps a task from being canceled or failing if it needs a cleanup. It becomes ready with new attempts,
+   * except that a canceled task keeps its lease, and its worker is notified.
+   */
+  private defersEnd(attachments: Attachments, operation: Operation, offset: number, to: number) {
+    if ((to !== canceled && to !== failed) || operation.skipsCleanup) return false;
+    const { block, state } = this;
+    const cleanup = attachments.cleanupOf(block, offset, to);
+    if (cleanup !== "due") return cleanup === "running" && to === canceled;
+    attachments.beginCleanup(block, offset, to, operation.failureReason);
+    const from = block.get(col.STATE, offset);
+    const keepsLease = from === leased && operation.revokesLease;
+    block.set(col.ATTEMPTS, offset, keepsLease ? 1 : 0);
+    state.setOptional(block, col.STARTED, offset, keepsLease ? 0 : 1);
+    if (keepsLease)
+      state.events.leaseCanceled(
+        block,
+        offset,
+        block.get(col.TOKEN, offset),
+        block.workerOf(offset),
+      );
+    if (keepsLease || from === ready) this.isChanged = true;
+    else {
+      const { outcome, event } = operation;
+      const effects = { outcome, event: event === "failed" ? "nacked" : event };
+      this.move({ ...operations.beginCleanup, ...effects }, offset, ready);
+    }
+    return true;
   }
 
   /**
@@ -333,8 +385,10 @@ export class Transition {
     if (to === failed)
       state.setOptional(block, col.FAILURE_REASON, offset, operation.failureReason);
     state.ownersOf(block)?.beforeMove?.(block, offset, from, to);
-    if (block.hasOptionalColumns)
-      state.attachmentsOf(block, offset)?.beforeMove(block, offset, from, to);
+    if (block.hasOptionalColumns) {
+      const isRescheduled = operation === operations.reschedule;
+      state.attachmentsOf(block, offset)?.beforeMove(block, offset, from, to, isRescheduled);
+    }
     if (from === failed) this.leaveFailed(offset);
     if (operation.resumption !== "keep")
       state.setOptional(block, col.RESUMED, offset, operation.resumption === "set" ? 1 : 0);

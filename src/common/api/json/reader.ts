@@ -232,6 +232,7 @@ export class JsonReader extends JsonScanner {
 
   private isRaw(name: string, isField: boolean): boolean {
     const { rawField, nestedRawFields } = this.shape;
+    if (name === "errorData") return true;
     return (
       name === rawField || (isField && name === "payload") || nestedRawFields?.has(name) === true
     );

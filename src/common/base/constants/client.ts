@@ -201,11 +201,26 @@ export const clientConstants = {
   clientStepChars: 1 * MiB,
   /** Interval at which a handler's waits are checked while its task is not suspended. */
   clientStepPollMs: 1_000,
+  clientStepPollMsMin: 20,
+  /** The same for a cancel, whose notice a worker may miss. */
+  clientStepCancelPollMs: 5_000,
+  /** The least time for which a replay waits for a step that was first called after other work. */
+  clientStepLeadMs: 1_000,
+  /** Added to the time for which an execution waits, after the last one was suspended too early. */
+  clientStepGraceMs: 100,
+  /** The number of pending children from which a handler that only collects them is resumed less often. */
+  clientCoalescedChildren: 8,
+  /** The executions that a worker keeps for each handler slot, and at least. */
+  clientParkedPerSlot: 10,
+  clientParkedMin: 100,
+  /** How often a worker with parked executions looks for stalled handlers, and when one is that. */
+  clientHandlerStallCheckMs: 500,
+  clientHandlerStallMs: 1_000,
+  clientHandlerStallWarningMs: 10_000,
   /** How long the steps of a handler that has ended may take to finish and be stored. */
   clientStepDrainMs: 5_000,
-  /** How long a task is postponed if its child exceeds a quota, and if the cluster lacks steps. */
-  clientInvokePostponeSeconds: 5,
-  clientUpgradePostponeSeconds: 15,
+  /** How long a task is postponed if the server cannot accept a step, such as a child beyond a quota. */
+  clientStepPostponeSeconds: 5,
   /** How long a closing or pausing BullMQ object waits for a server that does not respond. */
   bullmqStopMs: 5_000,
   /** Up to this difference from the server's clock, due times are sent as BullMQ computes them. */

@@ -5,12 +5,25 @@ const MiB = 1024 * KiB;
 export const stepConstants = {
   /** Steps per task. Every change copies the task's directory, so its size must stay moderate. */
   stepsPerTask: 1_000,
-  /** Signals per task, consumed or not. They share the directory. */
-  signalsPerTask: 1_000,
+  /** Further steps for a cleanup, which must be possible whatever the handler has stored. */
+  cleanupSteps: 100,
+  /** Names with unread signals per task. Each has an entry in the directory. */
+  signalNames: 1_000,
+  /** Unread signals of one name, and the bytes of their payloads. */
+  signalsPerName: 100_000,
+  signalBytesPerName: 16 * MiB,
+  /** The bytes of all unread signals of a task. */
+  signalBytesPerTask: 64 * MiB,
+  /** The number of consumed signals whose ids a task remembers. */
+  signalIdsKept: 1_000,
+  /** The unread signals of one name that a task's list of steps includes. */
+  signalsListed: 20,
   /** UTF-8 bytes of a step's or signal's name, and of a signal's id. */
-  stepNameBytes: 128,
-  /** Total bytes of a task's step results, errors and signal payloads. */
+  stepNameBytes: 255,
+  /** Total bytes of a task's step results and errors. */
   stepValuesBytes: 16 * MiB,
+  /** The JSON from which a worker restores a step's error. */
+  stepErrorDataBytes: 32 * KiB,
   /** The largest value that is stored in the directory, and so returned with it. */
   stepInlineBytes: 4 * KiB,
   /** The size of a directory from which further values get rows of their own. */
@@ -21,4 +34,8 @@ export const stepConstants = {
   stepCommandBytes: 4 * MiB,
   /** How often the items of one request and shard are halved to find those that can be admitted. */
   stepAdmissionSplits: 32,
+  /** After how many ms a tentative suspension ends, unless its worker has made it final. */
+  stepTentativeMs: 60_000,
+  /** The shortest time for which a task collects the outcomes of its children, in ms. */
+  stepCoalesceMs: 250,
 } as const;

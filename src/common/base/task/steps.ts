@@ -1,3 +1,48 @@
-/** The kinds and states of durable steps. Their indexes are stored, so both lists are append-only. */
-export const stepKinds = ["run", "variable", "sleep", "signal", "child"] as const;
-export const stepStates = ["waiting", "completed", "failed", "timed_out"] as const;
+/** The kinds and states of durable steps. The indexes of the kinds are stored, so that list is append-only. */
+export const stepKinds = ["run", "loop", "sleep", "signal", "child"] as const;
+
+/** The first five are stored by their index. The others are how a waiting `run` or `loop` is shown. */
+export const stepStates = [
+  "waiting",
+  "completed",
+  "failed",
+  "timed_out",
+  "canceled",
+  "retrying",
+  "running",
+] as const;
+
+export type StepKind = (typeof stepKinds)[number];
+export type StepState = (typeof stepStates)[number];
+
+/** The operations of `POST /tasks/steps` (docs/reference/step-protocol.md). */
+export const stepOps = [
+  "open",
+  "load",
+  "save",
+  "fail",
+  "sleep",
+  "wait",
+  "take",
+  "invoke",
+  "cancel",
+  "checkpoint",
+  "confirm",
+  "suspend",
+  "stay",
+  "resume",
+  "finish",
+] as const;
+
+export type StepOp = (typeof stepOps)[number];
+
+/**
+ * How a handler has ended, as `finish` reports it.
+ * - `threw`: with an error of its own, so a further attempt may follow.
+ * - `failed`: with the stored error of a step, which every attempt would get again.
+ * - `cleaned_up`: the cleanup of an ending task is done.
+ */
+export const finishOutcomes = ["threw", "failed", "cleaned_up"] as const;
+
+/** Joins the name of a loop, the number of its round and the name of a step in that round. */
+export const stepScopeSeparator = "/";

@@ -36,11 +36,21 @@ import { setQueuePaused } from "./timed-pause.ts";
 /** Cancels a task whose block is in memory. */
 export function cancel(state: State, command: Omit<CancelCommand, "kind">): CancelResult {
   const task = prefetchedTask(state, command);
-  return task ? cancelTask(state, task.block, task.offset) : canceled(errorCodes.not_found.number);
+  return task
+    ? cancelTask(state, task.block, task.offset, command.force)
+    : canceled(errorCodes.not_found.number);
 }
 
-/** Cancels a task of a block that is in memory. */
-export function cancelTask(state: State, block: TaskBlock, offset: number): CancelResult {
+/**
+ * Cancels a task of a block that is in memory. One that needs a cleanup stays unfinished until that is done.
+ * @param force - whether to skip or end the cleanup
+ */
+export function cancelTask(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  force = false,
+): CancelResult {
   const was = block.get(col.STATE, offset);
   if (was === taskState.removed) return canceled(errorCodes.not_found.number);
   if (was === taskState.canceled) {
@@ -48,10 +58,18 @@ export function cancelTask(state: State, block: TaskBlock, offset: number): Canc
     return canceled(0);
   }
   if (isFinished(was)) return canceled(errorCodes.already_settled.number);
-  const token = was === taskState.leased ? block.get(col.TOKEN, offset) : 0;
+  const cleanup = state.attachmentsOf(block, offset)?.cleanupOf(block, offset, taskState.canceled);
+  const isAtOnce = force || (cleanup ?? "none") === "none";
+  const token = isAtOnce && was === taskState.leased ? block.get(col.TOKEN, offset) : 0;
   const workerId = block.workerOf(offset);
   if (token !== 0) recordAttempt(state, block, offset, "canceled", new Uint8Array(0));
-  moveTask(state, operations.cancel, block, offset, taskState.canceled);
+  moveTask(
+    state,
+    force ? operations.forceCancel : operations.cancel,
+    block,
+    offset,
+    taskState.canceled,
+  );
   return { kind: "canceled", code: 0, leaseToken: token, workerId };
 }
 
@@ -90,6 +108,10 @@ const cancelCommand: CommandType<CancelCommand, CancelResult> = {
     tenant: field.latin1,
     blockKey: field.latin1,
     offset: field.u8,
+    force: {
+      write: (out, force) => out.u8(force ? 1 : 0),
+      read: (from) => from.u8() === 1 || undefined,
+    },
   }),
   number: 5,
   admission: "settle",

@@ -92,7 +92,7 @@ export const col = {
   SUPERSEDED: 17,
   /** The task's position among the tasks that take turns with it (holds.ts); 0 = none. */
   POSITION: 18,
-  /** Which rows a module keeps for the task, and whether it is suspended (attachments.ts); 0 = none. */
+  /** The flags of the module that keeps rows for the task (attachments.ts); 0 = it has none. */
   ATTACHMENT: 19,
   /** For an indexed task: the task's rank within its priority, smallest first. */
   RANK: 20,
@@ -110,6 +110,8 @@ export const col = {
   RENEWED_TOKEN: 26,
   /** 1 from a suspension until the execution that resumes it has ended; see `isResumed`. */
   RESUMED: 27,
+  /** The number in the keys of the rows that a module keeps for the task; 0 = none. */
+  ATTACHED_ROWS: 28,
 } as const;
 
 /** A task, by its block and its offset there. */
@@ -120,7 +122,7 @@ export interface TaskPlace {
 
 /** The number of columns that every block has. The optional ones are added on first use. */
 export const columnCount = 12;
-export const columnCountMax = 28;
+export const columnCountMax = 29;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;

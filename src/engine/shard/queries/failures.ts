@@ -2,6 +2,7 @@
 
 import { asBuffer } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { hasAttachment } from "../../queue/attachments.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import { col, leaseExpiredResult, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { keyBytes } from "../../queue/state/keys.ts";
@@ -40,7 +41,10 @@ export class FailureReader {
     const reference = block.get(col.RESULT, offset);
     const pastAttempts = block.get(col.ATTEMPTS, offset) - (state === taskState.leased ? 1 : 0);
     const isPast = state === taskState.completed || state === taskState.waiting;
-    if (isPast || pastAttempts === 0) return null;
+    // The attempts of a step are not those of its task.
+    const retriesStep =
+      state === taskState.delayed && reference > 0 && hasAttachment(block, offset);
+    if (isPast || (pastAttempts === 0 && !retriesStep)) return null;
     const attempt = this.lastAttempt(block, offset);
     if (!attempt) {
       // Without a recorded attempt, only the stored error is known.

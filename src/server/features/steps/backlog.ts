@@ -13,19 +13,11 @@ import { encodeRow, enumOf, field, recordOf } from "../../../common/base/codec.t
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
-import type { Attachments } from "../../../engine/queue/attachments.ts";
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
 import type { BlockRebuilder, PutRow } from "../../../engine/queue/module.ts";
 import { type Owners, ownerIdOf } from "../../../engine/queue/owners.ts";
 import { fixedSize } from "../../../engine/queue/pools.ts";
-import {
-  col,
-  isFinished,
-  isQueued,
-  parentCanceledResult,
-  type TaskBlock,
-  taskState,
-} from "../../../engine/queue/state/block.ts";
+import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { readU48, u48String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import {
@@ -33,28 +25,28 @@ import {
   cancelChild,
   finishChildStep,
   outcomeOfChild,
-  parentCanceledOutcome,
   purgedOutcome,
 } from "./children.ts";
+import { stepDirectoryKey, stepFlags, stepNumberOf, suspendedFlags } from "./column.ts";
+import { StepDirectory } from "./directory.ts";
 import {
-  stepDirectoryKey,
-  stepFlags,
-  stepFlagsOf,
-  stepNumberOf,
-  stepNumberUnit,
-  suspendedFlags,
-} from "./column.ts";
-import { describeSteps } from "./describe.ts";
-import { anyEntry, StepDirectory, waitingOf } from "./directory.ts";
-import { entryKind, entryState, hasSubject, type StepEntry } from "./entry.ts";
-import { parseAddress, rowOrNull, setStepsColumn, TaskSteps } from "./state.ts";
+  anyEntry,
+  entryFlags,
+  entryKind,
+  entryState,
+  hasSubject,
+  type StepEntry,
+  waitingOf,
+} from "./entry.ts";
+import { deleteSignals } from "./inbox.ts";
+import { parseAddress, rowOrNull, TaskSteps } from "./state.ts";
 
 export const stepBacklogPrefix = "i";
 
 /**
  * Append-only: the index is stored.
  * - report: a child has finished. The item's task is its parent.
- * - cancel: the task was canceled, or purged before it finished.
+ * - cancel: the task has begun its cleanup, was canceled, or was purged before it finished.
  * - delete: the rows no longer belong to a task.
  * - wake: an operator has ended the task's sleep.
  * - repair: `recover` may have lost the task's children, its values or items of this FIFO.
@@ -114,8 +106,17 @@ function add(state: State, item: BacklogItem): void {
   state.pendingFollowUps.add(stepBacklogPrefix);
 }
 
+export function addToBacklog(
+  state: State,
+  kind: BacklogItem["kind"],
+  block: TaskBlock,
+  offset: number,
+): void {
+  add(state, itemOf(kind, block, offset));
+}
+
 /** Returns whether a move finishes a task, or removes one that has not finished. */
-function endsTask(from: number, to: number): boolean {
+export function endsTask(from: number, to: number): boolean {
   return (to === taskState.removed || isFinished(to)) && !isFinished(from);
 }
 
@@ -129,42 +130,8 @@ export function createParents(state: State): Owners {
   };
 }
 
-export function createStepHooks(state: State): Attachments {
-  return {
-    beforeMove(block, offset, from, to) {
-      const isEnd = endsTask(from, to);
-      const number = stepNumberOf(block, offset);
-      if (number === 0) return;
-      let flags = stepFlagsOf(block, offset) & ~suspendedFlags;
-      const isCanceled = isEnd && (to === taskState.canceled || to === taskState.removed);
-      if (isCanceled && flags & stepFlags.hasChildren) add(state, itemOf("cancel", block, offset));
-      if (to === taskState.removed || from === taskState.completed) {
-        // An earlier item may still need the directory of a parent.
-        const isSimple = (flags & (stepFlags.hasChildren | stepFlags.hasValueRows)) === 0;
-        if (isSimple) state.overlay.remove(stepDirectoryKey(number));
-        else add(state, itemOf("delete", block, offset));
-        setStepsColumn(state, block, offset, 0);
-        return;
-      }
-      if (isFinished(from) && isQueued(to)) flags |= stepFlags.isRetried;
-      setStepsColumn(state, block, offset, number * stepNumberUnit + flags);
-    },
-    describe: (block, offset) => describeSteps(state, block, offset),
-    wake(block, offset) {
-      const isAsleep = (stepFlagsOf(block, offset) & stepFlags.awaitsSleep) !== 0;
-      if (isAsleep) add(state, itemOf("wake", block, offset));
-      return isAsleep;
-    },
-    rowsOf(block, offset) {
-      const seq = stepNumberOf(block, offset);
-      return seq === 0 ? null : { key: stepDirectoryKey(seq), seq };
-    },
-  };
-}
-
 /** The item carries the outcome, because the child may be retried or removed before its turn. */
 function reportToParent(state: State, block: TaskBlock, offset: number, to: number): void {
-  if (block.get(col.RESULT, offset) === parentCanceledResult) return;
   const outcome =
     to === taskState.removed ? purgedOutcome : outcomeOfChild(state, { block, offset }, to);
   const parent = parseAddress(ownerIdOf(block, "parent") ?? "");
@@ -194,77 +161,78 @@ function processItem(state: State, item: BacklogItem): number {
   if (!task || (kind !== "report" && stepNumberOf(task.block, task.offset) !== number)) {
     if (kind !== "cancel" && kind !== "delete") return 0;
     const orphaned = new StepDirectory(state, number, 0);
-    if (kind === "delete") orphaned.delete();
-    else cancelChildren(state, orphaned);
+    if (kind === "cancel") cancelChildren(orphaned, () => true);
+    else if (!deleteRows(orphaned)) add(state, item);
     return orphaned.work;
   }
   const steps = new TaskSteps(state, task.block, task.offset);
-  if (kind === "report") recordReport(state, steps, item);
+  if (kind === "report") recordReport(steps, item);
   else if (kind === "wake") endFirstSleep(state, steps, item);
   else if (kind === "repair") repair(state, steps);
   // A task that was retried in the meantime keeps its children.
   const isCanceled = task.block.get(col.STATE, task.offset) === taskState.canceled;
-  if (isCanceled && kind !== "report") cancelChildren(state, steps);
+  if (kind !== "report") cancelChildren(steps, ({ flags }) => isCanceled || steps.refuses(flags));
   steps.commit();
   return steps.work;
 }
 
+/** Returns whether all rows are deleted. A task's signals can exceed the budget of one command. */
+function deleteRows(steps: StepDirectory): boolean {
+  const isDone = deleteSignals(steps);
+  if (isDone) steps.update(anyEntry, () => false);
+  steps.save();
+  if (isDone) steps.state.overlay.remove(stepDirectoryKey(steps.number));
+  return isDone;
+}
+
 const isWaitingChild = waitingOf(entryKind.child);
 
-function recordReport(state: State, steps: TaskSteps, item: BacklogItem): void {
+function recordReport(steps: TaskSteps, item: BacklogItem): void {
   steps.update(
     (row, at) => isWaitingChild(row, at) && hasSubject(row, at, item.childId),
-    (step) => void finishChildStep(state, steps, step, item),
+    (step) => void finishChildStep(steps, step, item),
   );
 }
 
-function cancelChildren(state: State, steps: StepDirectory): void {
-  steps.update(isWaitingChild, (step) => {
-    if (cancelChild(state, steps, step)) finishChildStep(state, steps, step, parentCanceledOutcome);
-    return true;
-  });
+function cancelChildren(steps: StepDirectory, test: (step: StepEntry) => boolean): void {
+  for (const step of steps.select(isWaitingChild)) if (test(step)) cancelChild(steps, step);
 }
 
 function endFirstSleep(state: State, steps: TaskSteps, { token }: BacklogItem): void {
   const isSameSuspension =
     steps.flags & stepFlags.awaitsSleep && steps.block.get(col.TOKEN, steps.offset) === token;
-  if (!isSameSuspension || steps.hasEndedWait) return;
+  if (!isSameSuspension || !state.isFuture(steps.resumeDue())) return;
   const endOf = ({ dueMs }: StepEntry) => state.wall.queueTimeOfDue(dueMs);
-  const sleeps = steps.select(waitingOf(entryKind.sleep)).filter(({ isAwaited }) => isAwaited);
+  const sleeps = steps.select(waitingOf(entryKind.sleep)).filter(isAwaited);
   const [first] = sleeps.sort((a, b) => endOf(a) - endOf(b));
   if (!first) return;
-  steps.updateStep(first.name, (step) => {
-    step.state = entryState.completed;
-    step.finishedMs = state.counters.timeMs;
-  });
+  steps.updateStep(first.name, (step) => steps.finish(step, entryState.completed));
 }
+
+const isAwaited = ({ flags }: StepEntry) => (flags & entryFlags.isAwaited) !== 0;
 
 /**
  * Drops the entries whose values were lost, so that those steps run again, and finishes the steps of
  * children that can no longer report. A task that is left with nothing to wait for is resumed.
  */
 function repair(state: State, steps: TaskSteps): void {
-  const lost = new Set<number>();
-  for (const entry of steps.select(anyEntry)) {
-    if (entry.valueBytes > 0 && !steps.wholeValue(entry)) lost.add(entry.sequence);
-  }
+  steps.flags |= stepFlags.hasChildren | stepFlags.hasParts;
+  steps.nextGeneration();
   let isWaiting = false;
   steps.update(anyEntry, (entry) => {
-    if (entry.kind === entryKind.child) steps.flags |= stepFlags.hasChildren;
-    if (entry.valueBytes > 0 && !entry.value) steps.flags |= stepFlags.hasValueRows;
-    if (entry.state !== entryState.waiting) {
-      return !lost.has(entry.kind === entryKind.wait ? entry.link : entry.sequence);
-    }
-    isWaiting ||= entry.isAwaited;
+    if (entry.valueBytes > 0 && !steps.wholeValue(entry)) return false;
+    if (entry.state !== entryState.waiting) return true;
+    isWaiting ||= isAwaited(entry);
     if (entry.kind !== entryKind.child) return true;
     const child = loadTask(state, parseAddress(entry.subject));
     const childState = child?.block.get(col.STATE, child.offset) ?? taskState.canceled;
     if (!isFinished(childState)) return true;
-    const outcome = child ? outcomeOfChild(state, child, childState) : purgedOutcome;
-    finishChildStep(state, steps, entry, outcome);
+    finishChildStep(steps, entry, child ? outcomeOfChild(state, child, childState) : purgedOutcome);
     return true;
   });
-  if (!isWaiting) steps.hasEndedWait = true;
+  if (isWaiting || (steps.flags & suspendedFlags) === 0) return;
+  steps.flags &= ~suspendedFlags;
+  steps.resumeAt(0);
 }
 
 /** `recover` drops the FIFO, and starts a new one that repairs every task with steps. */

@@ -1,302 +1,238 @@
 /** What a worker can do to the steps of a task that it holds. Every change can be repeated. */
 
-import type { Codec } from "../../../common/base/codec.ts";
+import { encodeRow } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
-import type { TaskAddress } from "../../../common/base/task/id.ts";
-import { formatTaskAt } from "../../../common/base/task/id.ts";
-import { internalItems, rulesIn, withItem } from "../../../common/base/task/metadata.ts";
-import { stepKinds } from "../../../common/base/task/steps.ts";
-import { createBlock } from "../../../engine/queue/commands/create.ts";
-import { checkQueuePriority } from "../../../engine/queue/commands/queue-checks.ts";
-import { col, taskState, untilResumed } from "../../../engine/queue/state/block.ts";
-import type { State } from "../../../engine/queue/state/state.ts";
-import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
-import { enqueueTasks, operations } from "../../../engine/queue/transition.ts";
-import { stepFlags } from "./column.ts";
-import type { EntryTest } from "./directory.ts";
-import { entryKind, entryState, hasSubject, kindAt, newEntry, type StepEntry } from "./entry.ts";
+import { stepKinds, stepScopeSeparator } from "../../../common/base/task/steps.ts";
+import { retryBackoffMs } from "../../../engine/queue/backoff.ts";
+import { effectiveSettings } from "../../../engine/queue/rules.ts";
+import { col } from "../../../engine/queue/state/block.ts";
+import { changeFlags, type StepChange, type StepRetry, stepsHaveChanged } from "./change.ts";
+import { cancelChild, invoke } from "./children.ts";
+import { endingFlags, stepFlags } from "./column.ts";
+import { confirm, finishHandler } from "./ending.ts";
+import {
+  entryFlags,
+  entryKind,
+  entryState,
+  isStepAt,
+  nameStartsWith,
+  newEntry,
+  type StepEntry,
+} from "./entry.ts";
+import { failureCodec, plainFailure } from "./failure.ts";
+import { consumeSignal, signalFor } from "./inbox.ts";
 import { decodeStepName } from "./names.ts";
-import { setStepsColumn, type TaskSteps } from "./state.ts";
+import type { TaskSteps } from "./state.ts";
+import { resume, stay, suspend } from "./suspension.ts";
 
-/** Append-only: they are logged. */
-export const changeOps = {
-  save: 0,
-  fail: 1,
-  variable: 2,
-  sleep: 3,
-  sleepUntil: 4,
-  wait: 5,
-  invoke: 6,
-  suspend: 7,
-  /** A `wait` that also confirms its signal. */
-  confirm: 8,
-} as const;
+/** The step to respond with, if any, or the error. */
+export type ChangeOutcome = StepEntry | QueueError | null;
 
-/**
- * | op         | amount                           | subject     | value                      |
- * | ---------- | -------------------------------- | ----------- | -------------------------- |
- * | save, fail | the duration in ms               | errorName   | the result, the error      |
- * | variable   |                                  |             | the result                 |
- * | sleep      | the duration in ms               |             |                            |
- * | sleepUntil | the wall time                    |             |                            |
- * | wait       | 1 + the timeout in ms; 0 = none  | the signal  | the names that it replaces |
- * | invoke     | the child's priority             | its queue   | its task record            |
- * | suspend    |                                  |             | the names, one on each line |
- */
-export interface StepChange extends TaskAddress {
-  readonly op: number;
-  readonly token: number;
-  readonly name: string;
-  readonly amount: number;
-  readonly subject: string;
-  readonly value: Buffer;
+/** @param step - the stored step, or else a new one that is not added yet (its sequence is 0) */
+type StepAction = (steps: TaskSteps, change: StepChange, step: StepEntry) => ChangeOutcome;
+
+/** Returns a change that needs a step of this kind, and commits it unless it is rejected. */
+function onStep(kind: number, action: StepAction) {
+  return (steps: TaskSteps, change: StepChange): ChangeOutcome => {
+    const existing = steps.step(change.name);
+    if (existing && existing.kind !== kind) {
+      const message = `the step ${decodeStepName(change.name)} exists with the kind ${stepKinds[existing.kind]}`;
+      return new QueueError("invalid_argument", message, { field: "name" });
+    }
+    const isCleanup = (change.flags & changeFlags.isCleanup) !== 0;
+    const stepsMax = constants.stepsPerTask + (isCleanup ? constants.cleanupSteps : 0);
+    if (!existing && steps.header.stepCount >= stepsMax) return tooManySteps;
+    const step = existing ?? newEntry(kind, change.name, change.subject);
+    if (!existing) {
+      step.flags = isCleanup ? entryFlags.isCleanup : 0;
+      step.amount = change.leadMs;
+      steps.header.graceMs = 0;
+    }
+    const outcome = action(steps, change, step);
+    if (!(outcome instanceof QueueError)) steps.commit();
+    return outcome;
+  };
 }
 
-/** Written out, because saves are hot. */
-export const changeCodec: Codec<StepChange> = {
-  write(out, change) {
-    out.u8(change.op);
-    out.latin1(change.blockKey);
-    out.u8(change.offset);
-    out.varint(change.token);
-    out.latin1(change.name);
-    out.varint(change.amount);
-    out.latin1(change.subject);
-    out.sized(change.value);
-  },
-  read: (input) => ({
-    op: input.u8(),
-    blockKey: input.string(input.varint()),
-    offset: input.u8(),
-    token: input.varint(),
-    name: input.latin1(),
-    amount: input.varint(),
-    subject: input.latin1(),
-    value: input.sized(),
-  }),
-};
+const isNew = ({ sequence }: StepEntry) => sequence === 0;
 
-/** The kind of step that each op but `suspend` creates. */
-const kindOfOp: Readonly<Record<number, number>> = {
-  [changeOps.save]: entryKind.run,
-  [changeOps.fail]: entryKind.run,
-  [changeOps.variable]: entryKind.variable,
-  [changeOps.sleep]: entryKind.sleep,
-  [changeOps.sleepUntil]: entryKind.sleep,
-  [changeOps.wait]: entryKind.wait,
-  [changeOps.invoke]: entryKind.child,
-  [changeOps.confirm]: entryKind.wait,
+/** Returns a change that begins a step, unless that exists. */
+function beginning(kind: number, action: StepAction) {
+  return onStep(kind, (steps, change, step) => (isNew(step) ? action(steps, change, step) : step));
+}
+
+export const stepChanges: Readonly<
+  Record<StepChange["op"], (steps: TaskSteps, change: StepChange) => ChangeOutcome>
+> = {
+  open,
+  save: onStep(entryKind.run, save),
+  fail: onStep(entryKind.run, fail),
+  sleep: beginning(entryKind.sleep, (steps, { flags, amount }, step) => {
+    const { state } = steps;
+    step.dueMs = flags & changeFlags.isTime ? state.dueAt(amount) : state.counters.timeMs + amount;
+    return steps.begin(step);
+  }),
+  wait: beginning(entryKind.wait, (steps, change, step) =>
+    steps.begin(withTimeout(steps, change, step)),
+  ),
+  take: onStep(entryKind.wait, take),
+  invoke: beginning(entryKind.child, (steps, change, step) =>
+    invoke(steps, change, withTimeout(steps, change, step)),
+  ),
+  cancel: onStep(entryKind.child, (steps, _, step) => {
+    if (isNew(step)) return stepsHaveChanged;
+    if (step.state === entryState.waiting) cancelChild(steps, step);
+    return null;
+  }),
+  checkpoint: onStep(entryKind.loop, checkpoint),
+  confirm,
+  suspend,
+  stay,
+  resume,
+  finish: finishHandler,
 };
 
 const tooManySteps = new QueueError(
   "invalid_argument",
-  `a task has at most ${constants.stepsPerTask} steps: use a variable or child tasks for longer loops`,
+  `a task has at most ${constants.stepsPerTask} steps: use step.loop, whose finished rounds take no space`,
   { field: "name" },
 );
 
-export const tooManyValueBytes = new QueueError(
+const tooManyValueBytes = new QueueError(
   "payload_too_large",
-  `the steps and signals of a task hold at most ${constants.stepValuesBytes} bytes`,
+  `the steps of a task hold at most ${constants.stepValuesBytes} bytes`,
 );
 
-/**
- * Applies a change, and commits it unless it is rejected.
- * @returns the step to respond with, if any, or the error
- */
-export function applyStepChange(
-  state: State,
-  steps: TaskSteps,
-  change: StepChange,
-): StepEntry | QueueError | null {
-  if (change.op === changeOps.suspend) return suspend(state, steps, change);
-  const outcome = changeStep(state, steps, change);
-  if (!(outcome instanceof QueueError)) steps.commit();
-  return outcome;
-}
-
-function changeStep(state: State, steps: TaskSteps, change: StepChange) {
-  const { op, name, amount } = change;
-  const kind = kindOfOp[op] as number;
-  const existing = steps.step(name);
-  if (existing && existing.kind !== kind) {
-    const message = `the step ${decodeStepName(name)} exists with the kind ${stepKinds[existing.kind]}`;
-    return new QueueError("invalid_argument", message, { field: "name" });
-  }
-  if (!existing && steps.isFullOfSteps) return tooManySteps;
-  if (kind === entryKind.variable) return saveVariable(state, steps, change, existing);
-  if (kind === entryKind.run) {
-    if (!existing) return saveRun(state, steps, change);
-    return isSameOutcome(steps, existing, change) ? null : existing;
-  }
-  const confirms = op === changeOps.confirm;
-  if (existing) return confirms && existing.isProvisional ? confirm(steps, existing) : existing;
-  if (kind === entryKind.child) return invoke(state, steps, change);
-  const step = newEntry(kind, name, change.subject);
-  const { timeMs } = state.counters;
-  if (op === changeOps.sleep) step.dueMs = timeMs + amount;
-  else if (op === changeOps.sleepUntil) step.dueMs = state.dueAt(amount);
-  else {
-    step.dueMs = amount === 0 ? 0 : timeMs + amount - 1;
-    takeSignal(state, steps, step, change.value);
-    if (confirms) step.isProvisional = false;
-  }
-  steps.begin(step);
+function withTimeout({ state }: TaskSteps, { amount }: StepChange, step: StepEntry): StepEntry {
+  step.dueMs = amount === 0 ? 0 : state.counters.timeMs + amount - 1;
   return step;
 }
 
-function saveRun(state: State, steps: TaskSteps, change: StepChange) {
-  const { op, name, amount, subject, value } = change;
-  if (!steps.hasCapacity(value.length)) return tooManyValueBytes;
-  const step = newEntry(entryKind.run, name, subject);
-  step.state = op === changeOps.save ? entryState.completed : entryState.failed;
-  step.finishedMs = state.counters.timeMs;
-  step.startedMs = Math.max(step.finishedMs - amount, 1);
-  steps.begin(step, value);
-  state.tally("step saved");
-  return null;
-}
-
-function isSameOutcome(steps: TaskSteps, step: StepEntry, { op, value }: StepChange): boolean {
-  if ((step.state === entryState.failed) !== (op === changeOps.fail)) return false;
-  return step.valueBytes === value.length && (steps.wholeValue(step)?.equals(value) ?? true);
-}
-
-function saveVariable(
-  state: State,
-  steps: TaskSteps,
-  { name, value }: StepChange,
-  existing: StepEntry | null,
-): QueueError | null {
-  if (!steps.hasCapacity(value.length - (existing?.valueBytes ?? 0))) return tooManyValueBytes;
-  const { timeMs } = state.counters;
-  if (existing) {
-    steps.updateStep(name, (step) => {
-      step.attempt = steps.block.get(col.ATTEMPTS, steps.offset);
-      step.finishedMs = timeMs;
-      steps.setValue(step, value);
-    });
-  } else {
-    const step = newEntry(entryKind.variable, name);
-    step.state = entryState.completed;
-    step.finishedMs = timeMs;
-    steps.begin(step, value);
-  }
-  state.tally("step saved");
-  return null;
-}
-
-const namesIn = (value: Buffer) => new Set(value.toString("latin1").split("\n"));
-
-/**
- * Gives a new wait the oldest signal that is unconsumed, or provisional in a wait that it replaces.
- * That wait then continues. A signal is consumed while a step refers to it, so dropping the step
- * frees it.
- */
-function takeSignal(state: State, steps: TaskSteps, step: StepEntry, replaces: Buffer): void {
-  const signals = steps.signals(step.subject);
-  if (signals.length === 0) return;
-  const isWait: EntryTest = (row, at) =>
-    row[at + kindAt] === entryKind.wait && hasSubject(row, at, step.subject);
-  const consumers = new Map(steps.select(isWait).map((wait) => [wait.link, wait]));
-  const replaced = namesIn(replaces);
-  const signal = signals.find(({ sequence }) => {
-    const wait = consumers.get(sequence);
-    return !wait || (wait.isProvisional && replaced.has(wait.name));
-  });
-  if (!signal) return;
-  consume(state, step, signal);
-  const previous = consumers.get(signal.sequence);
-  if (!previous) return;
-  const next = signals.find(({ sequence }) => !consumers.has(sequence));
-  steps.updateStep(previous.name, (wait) => {
-    const isOverdue = wait.dueMs > 0 && !state.isFuture(wait.dueMs);
-    wait.state = isOverdue ? entryState.timedOut : entryState.waiting;
-    wait.finishedMs = isOverdue ? state.counters.timeMs : 0;
-    wait.finishOrder = 0;
-    wait.link = 0;
-    wait.isProvisional = false;
-    if (next && !isOverdue) consume(state, wait, next);
-  });
-}
-
-/** Completes a wait with a signal. */
-export function consume(state: State, wait: StepEntry, signal: StepEntry): void {
-  wait.state = entryState.completed;
-  wait.isProvisional = true;
-  wait.link = signal.sequence;
-  wait.finishedMs = state.counters.timeMs;
-}
-
-/** Makes a wait's signal final, because the worker is about to pass it to the handler. */
-function confirm(steps: TaskSteps, wait: StepEntry): StepEntry {
-  steps.updateStep(wait.name, (stored) => {
-    stored.isProvisional = false;
-  });
-  return { ...wait, isProvisional: false };
-}
-
-/** The work of creating a task, in the unit of `constants.stepWorkBytes`. */
-const createWork = 2048;
-
-function invoke(state: State, steps: TaskSteps, change: StepChange) {
-  const { name, subject: queue, amount: priority, value: records } = change;
-  const tenant = steps.block.queue.tenant.name;
-  // A closed queue takes children, because their parents could not finish otherwise.
-  if (checkQueuePriority(state, { tenant, queue, priority }) !== 0) {
-    const message = `queue ${queue} takes no tasks of priority ${priority}`;
-    return new QueueError("invalid_argument", message, { field: "task.priority" });
-  }
-  const cursor = new RecordCursor(records);
-  cursor.next();
-  const metadata = cursor.metadata();
-  const parentId = Buffer.from(formatTaskAt(change, state.home), "latin1");
-  const rules = withItem(metadata && rulesIn(metadata), internalItems.parent, parentId);
-  const blockKey = createBlock(state, { tenant, queue, priority, count: 1, records, rules });
-  const step = newEntry(entryKind.child, name, formatTaskAt({ blockKey, offset: 0 }, state.home));
-  steps.begin(step);
-  steps.work += createWork;
-  state.tally("step invoked");
-  return step;
-}
-
-const awaitedFlags: Readonly<Record<number, number>> = {
-  [entryKind.sleep]: stepFlags.awaitsSleep,
-  [entryKind.wait]: stepFlags.awaitsSignal,
-  [entryKind.child]: stepFlags.awaitsChild,
-};
-
-const isWaitEntry: EntryTest = (row, at) => awaitedFlags[row[at + kindAt] as number] !== undefined;
-
-/** Ends the lease, and delays the task until the first of the named steps finishes. */
-function suspend(state: State, steps: TaskSteps, { value }: StepChange): QueueError | null {
-  const { block, offset } = steps;
-  const unknown = namesIn(value);
-  const endOf = (dueMs: number) => state.wall.queueTimeOfDue(dueMs);
-  let dueMs = untilResumed;
-  let flags = 0;
-  let hasEnded = false;
-  steps.update(isWaitEntry, (step) => {
-    step.isAwaited = unknown.delete(step.name);
-    if (!step.isAwaited) return true;
-    hasEnded ||= step.state !== entryState.waiting;
-    flags |= awaitedFlags[step.kind] as number;
-    if (step.dueMs > 0 && endOf(step.dueMs) < endOf(dueMs)) dueMs = step.dueMs;
-    return true;
-  });
-  for (const name of unknown) {
-    const message = `the task has no sleep, wait or child named ${decodeStepName(name)}`;
-    return new QueueError("invalid_argument", message, { field: "names" });
-  }
+/** From now on the task's handler may have effects that need a cleanup. */
+function open(steps: TaskSteps, { flags }: StepChange): null {
+  steps.flags = (steps.flags & ~stepFlags.hasFailureHook) | stepFlags.isOpened;
+  if (flags & changeFlags.hasFailureHook) steps.flags |= stepFlags.hasFailureHook;
+  if (steps.flags & endingFlags) steps.flags |= stepFlags.isCleaningUp;
+  steps.isChanged ||= steps.number === 0;
   steps.commit();
-  // The worker received the task and did not crash.
-  block.set(col.ABANDONS, offset, 0);
-  state.setOptional(block, col.CRASHES, offset, 0);
-  enqueueTasks(state, operations.suspend, block, [offset], hasEnded ? 0 : dueMs);
-  // A superseded unique task was canceled instead.
-  if (!hasEnded && block.get(col.STATE, offset) === taskState.waiting) {
-    setStepsColumn(state, block, offset, block.get(col.ATTACHMENT, offset) + flags);
+  return null;
+}
+
+/** Adds or changes a step, and replaces its value. */
+function store(
+  steps: TaskSteps,
+  step: StepEntry,
+  value: Buffer,
+  change: (step: StepEntry) => void,
+) {
+  if (isNew(step)) {
+    change(step);
+    return steps.begin(step, value);
   }
-  state.tally("step suspended");
+  return steps.updateStep(step.name, (stored) => {
+    change(stored);
+    steps.setValue(stored, value);
+  });
+}
+
+/** Attempts and crashes bound the failures without progress. */
+function recordProgress(steps: TaskSteps): void {
+  const { state, block, offset } = steps;
+  steps.clearFlag(entryFlags.isPinned);
+  state.tally("step saved");
+  if (block.get(col.ATTEMPTS, offset) <= 1 && block.getOptional(col.CRASHES, offset) === 0) return;
+  block.set(col.ATTEMPTS, offset, 1);
+  state.setOptional(block, col.CRASHES, offset, 0);
+  state.touch(block);
+}
+
+/** The first outcome wins, except that an attempt which succeeds outweighs a cancel during it. */
+function save(steps: TaskSteps, { amount, number, value }: StepChange, step: StepEntry) {
+  const isOpen =
+    step.state === entryState.waiting ||
+    (step.state === entryState.canceled && step.flags & entryFlags.isProvisional);
+  if (!isOpen) {
+    const isSame = step.state === entryState.completed && step.valueBytes === value.length;
+    return isSame && (steps.wholeValue(step)?.equals(value) ?? true) ? null : step;
+  }
+  if (!steps.hasCapacity(value.length - step.valueBytes)) return tooManyValueBytes;
+  store(steps, step, value, (stored) => {
+    steps.finish(stored, entryState.completed);
+    stored.startedMs ||= Math.max(stored.finishedMs - amount, 1);
+    stored.count = number;
+    stored.dueMs = 0;
+  });
+  recordProgress(steps);
+  return null;
+}
+
+const errorTooLarge = encodeRow(failureCodec, plainFailure("ERROR_TOO_LARGE"));
+
+/** Records a failed attempt, and decides whether another follows. */
+function fail(steps: TaskSteps, change: StepChange, step: StepEntry): StepEntry {
+  const { amount, number: attempt, value } = change;
+  if (step.state !== entryState.waiting || step.count >= attempt) return step;
+  const { state, block, offset } = steps;
+  const { timeMs } = state.counters;
+  const retry = change.retry as StepRetry;
+  const maxAttempts = retry.maxAttempts ?? block.get(col.MAX_ATTEMPTS, offset);
+  const fits = steps.hasCapacity(value.length - step.valueBytes);
+  return store(steps, step, fits ? value : errorTooLarge, (stored) => {
+    stored.startedMs ||= Math.max(timeMs - amount, 1);
+    stored.dueMs = 0;
+    if (steps.refuses(stored.flags)) return steps.finish(stored, entryState.canceled);
+    if (!retry.postpones) stored.count = attempt;
+    if (stored.count >= maxAttempts) return steps.finish(stored, entryState.failed);
+    const delayMs = retry.delayMs ?? backoffMsOf(steps, retry, attempt);
+    stored.dueMs = delayMs === 0 ? 0 : timeMs + delayMs;
+  });
+}
+
+function backoffMsOf({ state, block, offset }: TaskSteps, retry: StepRetry, attempt: number) {
+  const own = effectiveSettings(state.settings, block);
+  const settings = {
+    ...own,
+    backoffPolicy: retry.backoffPolicy ?? own.backoffPolicy,
+    backoffBaseMs: retry.backoffMs ?? own.backoffBaseMs,
+    backoffMaxMs: retry.backoffMaxMs ?? Math.max(own.backoffMaxMs, retry.backoffMs ?? 0),
+  };
+  return retryBackoffMs(settings, block.addressOf(offset), attempt);
+}
+
+/** Ends a wait with the signal that its worker has seen, or discards that signal. */
+function take(steps: TaskSteps, { number, flags }: StepChange, wait: StepEntry): ChangeOutcome {
+  if (isNew(wait)) return stepsHaveChanged;
+  const signal = wait.state === entryState.waiting ? signalFor(steps, wait) : null;
+  if (signal?.number !== number) return wait;
+  const discards = (flags & changeFlags.discards) !== 0;
+  if (!discards && !steps.hasCapacity(signal.payload.length)) return tooManyValueBytes;
+  consumeSignal(steps, wait.subject);
+  const taken = steps.updateStep(wait.name, (stored) => {
+    if (discards) return void stored.count++;
+    steps.finish(stored, entryState.completed);
+    stored.finishOrder = Math.max(number, stored.sequence);
+    stored.link = number;
+    steps.setValue(stored, signal.payload);
+  });
+  // Another wait for the same signal may have been kept from timing out by this one.
+  steps.endOverdueSteps();
+  return steps.step(taken.name);
+}
+
+/** Stores the state of a loop after a round, and drops the steps of that round. */
+function checkpoint(steps: TaskSteps, { name, number, flags, value }: StepChange, loop: StepEntry) {
+  if (loop.state !== entryState.waiting || loop.count >= number) return null;
+  const prefix = `${name}${stepScopeSeparator}${number - 1}${stepScopeSeparator}`;
+  steps.update(
+    (row, at) => nameStartsWith(row, at, prefix) && isStepAt(row, at),
+    () => false,
+  );
+  if (!steps.hasCapacity(value.length - loop.valueBytes)) return tooManyValueBytes;
+  store(steps, loop, value, (stored) => {
+    stored.count = number;
+    if (flags & changeFlags.isDone) steps.finish(stored, entryState.completed);
+  });
+  recordProgress(steps);
   return null;
 }

@@ -1,50 +1,89 @@
 /**
- * What steps keep in a task's ATTACHMENT column.
- *
- * The column is the number of the task's rows times 64, plus `stepFlags`. The number is never reused,
- * unlike a block key, so the rows of a removed task can be deleted later.
+ * What steps keep in a task's columns. ATTACHMENT has the `stepFlags`, and ATTACHED_ROWS the number of the
+ * task's rows. That number is never reused, unlike a block key, so the rows of a removed task can be
+ * deleted later.
  */
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import { u48String } from "../../../engine/queue/state/keys.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
 
 export const stepFlags = {
-  /** The kinds of steps for which a suspended task waits. Every move clears them. */
-  awaitsSleep: 1,
-  awaitsSignal: 2,
-  awaitsChild: 4,
+  /** Set for every task with a directory. */
+  hasDirectory: 1,
+  /** What a suspended task waits for. */
+  awaitsSleep: 1 << 1,
+  awaitsSignal: 1 << 2,
+  awaitsChild: 1 << 3,
+  awaitsRetry: 1 << 4,
   /** It has invoked a child. */
-  hasChildren: 8,
-  /** It has stored a value in a row of its own. */
-  hasValueRows: 16,
-  /** It was retried, and its directory still has the failed steps, which no longer count. */
-  isRetried: 32,
+  hasChildren: 1 << 5,
+  /** It has stored a value or a signal in a row of its own. */
+  hasParts: 1 << 6,
+  /** It was retried, and its directory still has the provisional failures, which no longer count. */
+  isRetried: 1 << 7,
+  /** A worker has opened its steps, so it gets a cleanup unless its handler has seen the end. */
+  isOpened: 1 << 8,
+  /** It gets a cleanup after every kind of failure. */
+  hasFailureHook: 1 << 9,
+  /** Its handler has thrown under the current lease, or in the attempt that has begun its cleanup. */
+  isUnwound: 1 << 10,
+  /** It is in its cleanup, and then becomes canceled or failed. */
+  endsCanceled: 1 << 11,
+  endsFailed: 1 << 12,
+  /** Its cleanup has had effects, so a retry continues that instead of the work. */
+  isEndConfirmed: 1 << 13,
+  /** It has acted on its failure, so a retry could only repeat that failure. */
+  isDecided: 1 << 14,
+  /** An operator has rescheduled it, which ends the backoff of the steps that it waited for. */
+  skipsBackoff: 1 << 15,
+  /** It has been delivered for its cleanup, which can therefore fail. */
+  isCleaningUp: 1 << 16,
 } as const;
 
-export const suspendedFlags =
-  stepFlags.awaitsSleep | stepFlags.awaitsSignal | stepFlags.awaitsChild;
+/** With `endsFailed`, the flags also hold the FAILURE_REASON times this. */
+export const reasonUnit = 1 << 24;
 
-export const stepNumberUnit = 64;
+export const suspendedFlags =
+  stepFlags.awaitsSleep | stepFlags.awaitsSignal | stepFlags.awaitsChild | stepFlags.awaitsRetry;
+
+export const endingFlags = stepFlags.endsCanceled | stepFlags.endsFailed;
+
+/** Returns the flags of a task that is not in its cleanup. */
+export function withoutEnding(flags: number): number {
+  const { isEndConfirmed, isUnwound, isCleaningUp } = stepFlags;
+  return (flags % reasonUnit) & ~(endingFlags | isEndConfirmed | isUnwound | isCleaningUp);
+}
+
+export function endingOf(flags: number): "canceled" | "failed" | null {
+  if (flags & stepFlags.endsCanceled) return "canceled";
+  return flags & stepFlags.endsFailed ? "failed" : null;
+}
 
 export const stepRowsPrefix = "a";
 
-/** Returns the key of a task's directory. The keys of its values start with it. */
+/** Returns the key of a task's directory. The keys of its other rows start with it. */
 export function stepDirectoryKey(number: number): string {
   return stepRowsPrefix + u48String(number);
 }
 
 /** Returns the number of the task's rows; 0 if it has none. */
 export function stepNumberOf(block: TaskBlock, offset: number): number {
-  return Math.floor(block.getOptional(col.ATTACHMENT, offset) / stepNumberUnit);
+  return block.getOptional(col.ATTACHED_ROWS, offset);
 }
 
 export function stepFlagsOf(block: TaskBlock, offset: number): number {
-  return block.getOptional(col.ATTACHMENT, offset) % stepNumberUnit;
+  return block.getOptional(col.ATTACHMENT, offset);
 }
 
-/** Returns what a suspended task waits for; null for any other task. */
-export function awaitedStepOf(block: TaskBlock, offset: number) {
-  const flags = stepFlagsOf(block, offset);
-  if (flags & stepFlags.awaitsChild) return "child";
-  if (flags & stepFlags.awaitsSignal) return "signal";
-  return flags & stepFlags.awaitsSleep ? "sleep" : null;
+export function setStepColumns(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  flags: number,
+  number = stepNumberOf(block, offset),
+): void {
+  if (stepFlagsOf(block, offset) === flags && stepNumberOf(block, offset) === number) return;
+  state.setOptional(block, col.ATTACHMENT, offset, flags);
+  state.setOptional(block, col.ATTACHED_ROWS, offset, number);
+  state.touch(block);
 }

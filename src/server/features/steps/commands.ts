@@ -1,6 +1,6 @@
 /**
  * Durable steps: results, waits and children that are stored with a task, so that its handler can be
- * run again without repeating them. A suspended task is in the state `waiting`.
+ * run again without repeating them.
  */
 
 import { field, listOf, nullable, recordOf, structCodec } from "../../../common/base/codec.ts";
@@ -43,35 +43,40 @@ import {
 } from "../../../engine/queue/transition.ts";
 import {
   createParents,
-  createStepHooks,
   createStepsRebuilder,
   loadBacklogRow,
   processStepBacklog,
   stepBacklogOf,
   stepBacklogPrefix,
 } from "./backlog.ts";
-import {
-  applyStepChange,
-  changeCodec,
-  changeOps,
-  consume,
-  type StepChange,
-  tooManyValueBytes,
-} from "./changes.ts";
+import { changeCodec, type StepChange } from "./change.ts";
+import { stepChanges } from "./changes.ts";
 import { cancelChild } from "./children.ts";
-import { stepRowsPrefix } from "./column.ts";
-import { anyEntry, type EntryTest, waitingOf } from "./directory.ts";
 import {
+  endingFlags,
+  setStepColumns,
+  stepFlags,
+  stepFlagsOf,
+  stepNumberOf,
+  stepRowsPrefix,
+  suspendedFlags,
+  withoutEnding,
+} from "./column.ts";
+import { stepsGuard } from "./ending.ts";
+import {
+  anyEntry,
   entryCodec,
+  entryFlags,
   entryKind,
   entryState,
-  hasSubject,
-  kindAt,
-  newEntry,
+  isStep,
   type StepEntry,
 } from "./entry.ts";
+import { noBytes } from "./failure.ts";
+import { createStepHooks } from "./hooks.ts";
+import { addSignal, checkInbox, hasSignalId } from "./inbox.ts";
 import { checkSteps } from "./invariants.ts";
-import { setStepsColumn, TaskSteps, viewOfEntry } from "./state.ts";
+import { TaskSteps, viewOfEntry } from "./state.ts";
 
 export interface ChangeStepsCommand extends WithAllowedQueues {
   readonly kind: "changeSteps";
@@ -79,11 +84,15 @@ export interface ChangeStepsCommand extends WithAllowedQueues {
   readonly changes: readonly StepChange[];
 }
 
-/** The outcome of a change that was rejected, or that responds with a step. */
+/** The outcome of a change that has more to say than that it was applied. */
 interface ChangeOutcome {
   readonly index: number;
   readonly error: QueueError | null;
   readonly step: StepEntry | null;
+  /** Whether the task is in its cleanup. */
+  readonly isEnding: boolean;
+  /** The number of the directory that an `open` has created, which needs no load; otherwise 0. */
+  readonly created: number;
 }
 
 export interface StepsChangedResult {
@@ -96,28 +105,32 @@ export interface StepsChangedResult {
 export const noSuchTask = new QueueError("not_found", "no such task");
 const leaseLost = new QueueError("lease_lost", "the task is not leased with this token");
 
-/** Returns why a caller does not hold a task's lease, or null. */
+/** Returns why a caller does not hold a task's lease, or has not suspended the task; or null. */
 export function checkHolder(
   block: TaskBlock | null | undefined,
   { offset, token }: Pick<StepChange, "offset" | "token">,
   tenant: string,
   allowed: ReadonlySet<string> | undefined,
+  holder: "lease" | "suspension" | "any" = "lease",
 ): QueueError | null {
   if (!hasTask(block, offset) || block.queue.tenant.name !== tenant) return noSuchTask;
   if (allowed?.has(block.queue.name) === false) return noSuchTask;
-  const isLeased = block.get(col.STATE, offset) === taskState.leased;
-  return isLeased && block.get(col.TOKEN, offset) === token ? null : leaseLost;
+  if (holder === "any") return null;
+  const isHeld =
+    holder === "lease"
+      ? block.get(col.STATE, offset) === taskState.leased
+      : (stepFlagsOf(block, offset) & suspendedFlags) !== 0;
+  return isHeld && block.get(col.TOKEN, offset) === token ? null : leaseLost;
 }
 
 /** Returns whether a change needs admission. A small value is admitted like a settle's result. */
 export function needsAdmission({ op, value }: StepChange): boolean {
-  if (op === changeOps.invoke) return true;
-  const hasNames = op === changeOps.suspend || op === changeOps.wait || op === changeOps.confirm;
-  return !hasNames && value.length > constants.reserveResultBytes;
+  const hasValue = op === "save" || op === "checkpoint";
+  return op === "invoke" || (hasValue && value.length > constants.reserveResultBytes);
 }
 
 function footprintOfChanges(changes: readonly StepChange[]): Footprint {
-  const queues = changes.filter(({ op }) => op === changeOps.invoke).map(({ subject }) => subject);
+  const queues = changes.filter(({ op }) => op === "invoke").map(({ subject }) => subject);
   const bytes = changes.reduce((sum, { value }) => sum + value.length, 0);
   return { tasks: queues.length, queues: [...new Set(queues)], bytes, isForStartedWork: true };
 }
@@ -143,9 +156,9 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
         const block = store.block(change.blockKey);
         if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;
         const existing = new TaskSteps(state, block, change.offset).step(change.name);
-        return existing && change.op !== changeOps.variable
-          ? noFootprint
-          : footprintOfChanges(growing);
+        const isRepeat =
+          existing && (change.op === "invoke" || existing.state !== entryState.waiting);
+        return isRepeat ? noFootprint : footprintOfChanges(growing);
       },
     };
   },
@@ -162,6 +175,8 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
         index: field.varint,
         error: nullable(errorCodec),
         step: nullable(entryCodec),
+        isEnding: field.bool,
+        created: field.varint,
       }),
     ),
   }),
@@ -178,18 +193,22 @@ function applyChanges(
     const change = changes[index] as StepChange;
     const task = state.ids.locate(change);
     const block = state.block(task.blockKey);
-    const error = checkHolder(block, task, tenant, allowed);
+    const holder = change.op === "stay" || change.op === "resume" ? "suspension" : "lease";
+    const error = checkHolder(block, task, tenant, allowed, holder);
+    const plain = { index, error: null, step: null, isEnding: false, created: 0 };
     if (error || !block) {
-      if (change.op === changeOps.suspend) confirmRevoked(state, change, tenant, allowed);
-      outcomes.push({ index, error, step: null });
+      if (change.op === "suspend") confirmRevoked(state, change, tenant, allowed);
+      outcomes.push({ ...plain, error });
       continue;
     }
     const steps = new TaskSteps(state, block, task.offset);
-    const outcome = applyStepChange(state, steps, change);
-    if (outcome instanceof QueueError) outcomes.push({ index, error: outcome, step: null });
-    else if (outcome) {
-      const step = viewOfEntry(state, outcome, steps.sourceOf(outcome));
-      outcomes.push({ index, error: null, step });
+    const isFirst = change.op === "open" && steps.number === 0;
+    const outcome = stepChanges[change.op](steps, change);
+    const isEnding = (steps.flags & endingFlags) !== 0;
+    if (outcome instanceof QueueError) outcomes.push({ ...plain, error: outcome });
+    else if (outcome || isEnding || isFirst) {
+      const step = outcome && viewOfEntry(steps, outcome);
+      outcomes.push({ ...plain, step, isEnding, created: isFirst ? steps.number : 0 });
     }
     work += steps.work;
   }
@@ -224,7 +243,7 @@ export interface SignalTaskCommand extends TaskCommand {
 export interface RetryFromStepCommand extends TaskCommand {
   readonly kind: "retryFromStep";
   readonly name: string;
-  /** Whether the confirmed signals of the dropped steps are dropped too. */
+  /** Whether the signals of the dropped steps are dropped too, instead of being read again. */
   readonly discardsSignals: boolean;
 }
 
@@ -270,41 +289,24 @@ const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
     const task = prefetchedTask(state, command);
     if (!task) return actionResult(noSuchTask);
     const steps = new TaskSteps(state, task.block, task.offset);
-    const isRepeat: EntryTest = (row, at) =>
-      row[at + kindAt] === entryKind.received && hasSubject(row, at, command.signalId);
-    if (command.signalId !== "" && steps.select(isRepeat).length > 0)
-      return actionResult(null, true);
-    const error = checkSignal(steps, command);
-    if (!error) receiveSignal(state, steps, command);
-    return actionResult(error);
+    const { name, signalId: id, payload } = command;
+    if (hasSignalId(steps, id)) return actionResult(null, true);
+    const current = task.block.get(col.STATE, task.offset);
+    if (isFinished(current) && current !== taskState.failed) return actionResult(noMoreSignals);
+    const error = checkInbox(steps, name, payload.length);
+    if (error) return actionResult(error);
+    const receivedMs = state.counters.timeMs;
+    addSignal(steps, name, { number: steps.nextSequence(), receivedMs, id, payload });
+    steps.commit();
+    state.tally("step signaled");
+    return actionResult(null);
   },
 };
 
-function checkSignal(steps: TaskSteps, { payload }: SignalTaskCommand): QueueError | null {
-  const current = steps.block.get(col.STATE, steps.offset);
-  if (isFinished(current) && current !== taskState.failed) {
-    return new QueueError("already_settled", "the task has finished, and takes no more signals");
-  }
-  if (steps.isFullOfSignals) {
-    const message = `a task has at most ${constants.signalsPerTask} signals`;
-    return new QueueError("invalid_argument", message, { field: "name" });
-  }
-  return steps.hasCapacity(payload.length) ? null : tooManyValueBytes;
-}
-
-const isOpenWait = waitingOf(entryKind.wait);
-
-function receiveSignal(state: State, steps: TaskSteps, command: SignalTaskCommand): void {
-  const { name, signalId, payload } = command;
-  const signal = newEntry(entryKind.received, name, signalId);
-  signal.state = entryState.completed;
-  steps.begin(signal, payload);
-  // An older wait may have lost a race, and its handler has then moved on.
-  const newest = steps.select((row, at) => isOpenWait(row, at) && hasSubject(row, at, name)).at(-1);
-  if (newest) steps.updateStep(newest.name, (wait) => consume(state, wait, signal));
-  steps.commit();
-  state.tally("step signaled");
-}
+const noMoreSignals = new QueueError(
+  "already_settled",
+  "the task has finished, and takes no more signals",
+);
 
 const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
   ...structCodec<RetryFromStepCommand>("retryFromStep", {
@@ -345,7 +347,9 @@ export function retryRejection(heldBy: string | null): QueueError {
     const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
     return new QueueError("idempotency_conflict", text);
   }
-  const text = "the task's workflow, unique key or ordered key does not allow it to run again";
+  const text =
+    "the task's workflow, unique key or ordered key does not allow it to run again, or it has " +
+    "already acted on its failure and can only be retried from a step";
   return new QueueError("precondition_failed", text);
 }
 
@@ -364,29 +368,34 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
     enqueueTasks(state, operations.reschedule, block, [offset]);
   }
   const steps = new TaskSteps(state, block, offset);
-  const waits = discardsSignals
-    ? steps.select((row, at) => row[at + kindAt] === entryKind.wait)
-    : [];
-  const dropped = waits.filter((wait) => wait.sequence >= first.sequence && !wait.isProvisional);
-  const discarded = new Set(dropped.map(({ link }) => link));
+  steps.flags = withoutEnding(steps.flags) & ~stepFlags.isDecided;
+  steps.nextGeneration();
+  const returned: [StepEntry, Buffer][] = [];
   steps.update(anyEntry, (entry) => {
-    if (entry.kind === entryKind.received) return !discarded.has(entry.sequence);
-    if (entry.sequence < first.sequence) return true;
-    if (entry.kind === entryKind.child && entry.state === entryState.waiting) {
-      cancelChild(state, steps, entry);
-    }
+    if (!isStep(entry)) return entry.kind === entryKind.inbox;
+    // The handler is about to act on the failures that it has seen before this step.
+    entry.flags &= entryFlags.isCleanup;
+    if (entry.sequence < first.sequence && entry.state !== entryState.canceled) return true;
+    if (entry.kind === entryKind.child && entry.state === entryState.waiting)
+      cancelChild(steps, entry);
+    if (entry.kind === entryKind.wait && entry.link > 0 && !discardsSignals)
+      returned.push([{ ...entry }, steps.wholeValue(entry) ?? noBytes]);
     return false;
   });
+  for (const [wait, payload] of returned.sort(([a], [b]) => b.link - a.link)) {
+    const signal = { number: wait.link, receivedMs: wait.finishedMs, id: "", payload };
+    addSignal(steps, wait.subject, signal, true);
+  }
   steps.commit();
   return null;
 }
 
 /** Hides the steps from `retryTasks`, which would drop the failed ones, or all of a completed task. */
 function retryKeepingSteps(state: State, block: TaskBlock, offset: number): boolean {
-  const column = block.get(col.ATTACHMENT, offset);
-  setStepsColumn(state, block, offset, 0);
+  const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
+  setStepColumns(state, block, offset, 0, 0);
   const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
-  setStepsColumn(state, block, offset, column);
+  setStepColumns(state, block, offset, flags, number);
   return refused === 0;
 }
 
@@ -420,6 +429,7 @@ export const stepsModule = {
     command: () => ({ kind: "continueSteps" }),
   },
   followUp: { prefix: stepBacklogPrefix, prefetch: () => null, apply: processStepBacklog },
+  guard: stepsGuard,
   createAttachments: createStepHooks,
   createOwners: createParents,
   createRebuilder: createStepsRebuilder,

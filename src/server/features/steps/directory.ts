@@ -1,78 +1,74 @@
 /**
- * A task's directory: one row with its steps and signals, in order of creation. It is scanned and
- * appended to as bytes. A value that is not inline has a row of its own, whose key is that of the
- * directory followed by the entry's sequence (u32).
- *
- *   last sequence u32, steps u16, signals u16, value bytes u32, entries (entry.ts)
+ * A task's directory: one row with its entries (entry.ts), in order of creation, after a header of
+ * u48 fields. It is scanned and appended to as bytes. Large values and signals are *parts*: rows whose
+ * keys start with that of the directory. A value's key continues with its entry's sequence (u48).
  *
  * Changes stay in the object until `save`, so queries use it too.
  */
 import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { u32String } from "../../../engine/queue/state/keys.ts";
+import { u48String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { stepDirectoryKey, stepFlags } from "./column.ts";
 import {
-  dueOfEntry,
+  type EntryTest,
   entryCodec,
-  entryKind,
   entryState,
-  hasName,
-  kindAt,
+  isStep,
   type StepEntry,
-  stateAt,
-  stateMask,
+  stepNamed,
+  withFlag,
 } from "./entry.ts";
 
-const headerBytes = 12;
+/** The positions of the header's fields. */
+const headerFields = {
+  lastSequence: 0,
+  stepCount: 6,
+  valueBytes: 12,
+  /** Of the unread signals. */
+  signalBytes: 18,
+  /** The number of consumed signals that had an id. */
+  consumedIds: 24,
+  /** The sequence at which steps were last dropped or reopened, other than by a loop. */
+  generation: 30,
+  /** The queue time until which a suspended task collects the outcomes of its children; 0 = it does not. */
+  coalesceUntil: 36,
+  /** How long a worker waits for the handler's next new step before it suspends the task, in ms. */
+  graceMs: 42,
+} as const;
+
+export type DirectoryHeader = Record<keyof typeof headerFields, number>;
+
+const headerNames = Object.keys(headerFields) as (keyof DirectoryHeader)[];
+const headerBytes = 6 * headerNames.length;
 const emptyRow = Buffer.alloc(headerBytes);
 /** An upper bound of an entry's size without its texts and value. */
-const entryOverheadBytes = 56;
+const entryOverheadBytes = 72;
 
-/** The work of decoding an entry, and of writing or deleting a row, in bytes copied. */
+/** The work of decoding an entry, and of reading, writing or deleting a row, in bytes copied. */
 const decodeWork = 256;
 const rowWork = 512;
-
-/** Tests the entry that starts at `at`. */
-export type EntryTest = (row: Buffer, at: number) => boolean;
 
 /** Changes an entry in place. Returns false to drop it. */
 type EntryChange = (entry: StepEntry) => boolean | undefined;
 
-export const anyEntry: EntryTest = () => true;
-
-/** Returns a test for the waiting steps of a kind. */
-export function waitingOf(kind: number): EntryTest {
-  return (row, at) => row[at + kindAt] === kind && isWaitingAt(row, at);
-}
-
-function isWaitingAt(row: Buffer, at: number): boolean {
-  return ((row[at + stateAt] as number) & stateMask) === entryState.waiting;
-}
-
-const isFailedAt: EntryTest = (row, at) =>
-  ((row[at + stateAt] as number) & stateMask) === entryState.failed;
-
 export class StepDirectory {
-  /** The sequence number in the keys of the task's step rows; 0 before the first is written. */
+  /** The sequence number in the keys of the task's rows; 0 before the first is written. */
   number: number;
   /** The task's `stepFlags`. */
   flags: number;
   /** The work done so far, in the unit of `constants.stepWorkBytes`. */
   work: number;
-  /** Whether a step that the last suspension named has finished since the row was read. */
-  hasEndedWait = false;
-  protected readonly state: State;
+  /** Whether `save` has anything to write. Set it after changing only the header. */
+  isChanged = false;
+  readonly state: State;
+  readonly header = {} as DirectoryHeader;
   private row: Buffer;
-  private isChanged = false;
-  /** The value rows to write (or delete: null), by sequence. */
-  private values: Map<number, Buffer | null> | null = null;
-  private lastSequence: number;
-  private stepCount: number;
-  private signalCount: number;
-  private valueBytes: number;
+  /** Whether `row` is a copy that only this object has. */
+  private ownsRow = false;
+  /** The parts to write (or delete: null), by the ends of their keys. */
+  private parts: Map<string, Buffer | null> | null = null;
 
-  /** Reads the directory, and makes the changes that are due: see `catchUp`. */
   constructor(state: State, number: number, flags: number) {
     const stored = number === 0 ? undefined : state.readRow(stepDirectoryKey(number));
     // A row that was lost with a damaged store is empty.
@@ -82,62 +78,32 @@ export class StepDirectory {
     this.flags = flags;
     this.row = row;
     this.work = row.length;
-    this.lastSequence = row.readUInt32BE(0);
-    this.stepCount = row.readUInt16BE(4);
-    this.signalCount = row.readUInt16BE(6);
-    this.valueBytes = row.readUInt32BE(8);
-    this.catchUp();
+    for (const name of headerNames) this.header[name] = row.readUIntBE(headerFields[name], 6);
   }
 
-  /** A retry and the passing of time change steps without rewriting the row. This catches up. */
-  private catchUp(): void {
-    const { state } = this;
-    if (this.flags & stepFlags.isRetried) {
-      this.flags &= ~stepFlags.isRetried;
-      this.update(isFailedAt, () => false);
-    }
-    const isOverdue: EntryTest = (row, at) => {
-      const dueMs = isWaitingAt(row, at) ? dueOfEntry(row, at) : 0;
-      return dueMs > 0 && !state.isFuture(dueMs);
-    };
-    const overdue = this.select(isOverdue);
-    if (overdue.length === 0) return;
-    const endOf = ({ dueMs }: StepEntry) => state.wall.queueTimeOfDue(dueMs);
-    overdue.sort((a, b) => endOf(a) - endOf(b));
-    const orders = new Map(overdue.map(({ sequence }) => [sequence, ++this.lastSequence]));
-    this.update(isOverdue, (entry) => {
-      this.endByTime(entry);
-      entry.finishOrder = orders.get(entry.sequence) as number;
-      return true;
-    });
-  }
-
-  /** Ends a sleep or wait whose due time has been reached. */
-  endByTime(entry: StepEntry): void {
-    entry.state = entry.kind === entryKind.sleep ? entryState.completed : entryState.timedOut;
-    entry.finishedMs = Math.max(entry.startedMs, this.state.wall.queueTimeOfDue(entry.dueMs));
-  }
-
-  get isFullOfSteps(): boolean {
-    return this.stepCount >= constants.stepsPerTask;
-  }
-
-  get isFullOfSignals(): boolean {
-    return this.signalCount >= constants.signalsPerTask;
+  nextSequence(): number {
+    this.isChanged = true;
+    return ++this.header.lastSequence;
   }
 
   /** Returns whether the task's values may grow by `bytes`. */
   hasCapacity(bytes: number): boolean {
-    return this.valueBytes + bytes <= constants.stepValuesBytes;
+    return this.header.valueBytes + bytes <= constants.stepValuesBytes;
   }
 
   /** Returns the step with this name, or null. */
   step(name: string): StepEntry | null {
-    const { row } = this;
-    for (let at = headerBytes; at < row.length; at += row.readUInt32BE(at)) {
-      if (hasName(row, at, name) && row[at + kindAt] !== entryKind.received) return this.decode(at);
-    }
-    return null;
+    return this.find(stepNamed(name));
+  }
+
+  /** Returns the oldest entry that passes a test, or null. */
+  find(test: EntryTest): StepEntry | null {
+    const at = this.positionOf(test);
+    return at < 0 ? null : this.decode(at);
+  }
+
+  some(test: EntryTest): boolean {
+    return this.positionOf(test) >= 0;
   }
 
   /** Returns the entries that pass a test, oldest first. */
@@ -152,18 +118,32 @@ export class StepDirectory {
 
   /** Returns an entry's whole value; null if it has none, or if that was lost. */
   wholeValue({ value, valueBytes, sequence }: StepEntry): Buffer | null {
-    if (value !== null || valueBytes === 0) return value;
-    this.work += valueBytes;
-    const row = this.values?.get(sequence) ?? this.state.readRow(this.valueKey(sequence));
+    return value !== null || valueBytes === 0 ? value : this.part(u48String(sequence));
+  }
+
+  /** Returns a part by the end of its key; null if it does not exist. */
+  part(suffix: string): Buffer | null {
+    const staged = this.parts?.get(suffix);
+    if (staged !== undefined || this.number === 0) return staged ?? null;
+    const row = this.state.readRow(stepDirectoryKey(this.number) + suffix);
+    this.work += rowWork + (row?.length ?? 0);
     return row ? asBuffer(row) : null;
+  }
+
+  /** @param value - null deletes the part */
+  setPart(suffix: string, value: Buffer | null): void {
+    this.parts ??= new Map();
+    this.parts.set(suffix, value);
+    this.flags |= stepFlags.hasParts;
+    this.work += rowWork;
+    this.isChanged = true;
   }
 
   /** Adds an entry that has no sequence and no value yet. */
   append(entry: StepEntry, value: Buffer | null): void {
-    entry.sequence = ++this.lastSequence;
+    entry.sequence = this.nextSequence();
     if (entry.state !== entryState.waiting) entry.finishOrder = entry.sequence;
-    this.count(entry, 1);
-    if (entry.kind === entryKind.child) this.flags |= stepFlags.hasChildren;
+    if (isStep(entry)) this.header.stepCount++;
     this.setValue(entry, value);
     const bytes = entry.name.length + entry.subject.length + (entry.value?.length ?? 0);
     const out = new ByteWriter(this.row.length + bytes + entryOverheadBytes);
@@ -172,7 +152,7 @@ export class StepDirectory {
     this.replaceRow(out);
   }
 
-  /** Changes or drops the entries that pass a test, in one pass. */
+  /** Changes or drops the entries that pass a test, in one pass. `change` must not change others. */
   update(test: EntryTest, change: EntryChange): void {
     const { row } = this;
     let out: ByteWriter | null = null;
@@ -183,27 +163,37 @@ export class StepDirectory {
       out.range(row, copiedTo, at);
       copiedTo = at + row.readUInt32BE(at);
       const entry = this.decode(at);
-      const wasAwaited = entry.isAwaited && entry.state === entryState.waiting;
       if (change(entry) === false) {
-        this.count(entry, -1);
+        if (isStep(entry)) this.header.stepCount--;
         this.setValue(entry, null);
-      } else {
-        if (entry.state !== entryState.waiting) entry.finishOrder ||= ++this.lastSequence;
-        entryCodec.write(out, entry);
+        continue;
       }
-      if (wasAwaited && entry.state !== entryState.waiting) this.hasEndedWait = true;
+      if (entry.state === entryState.waiting) entry.finishOrder = 0;
+      else entry.finishOrder ||= this.nextSequence();
+      entryCodec.write(out, entry);
     }
     if (out === null) return;
     out.range(row, copiedTo, row.length);
     this.replaceRow(out);
   }
 
-  /** Changes the step with this name. */
-  updateStep(name: string, change: (entry: StepEntry) => void): void {
-    this.update(
-      (row, at) => hasName(row, at, name) && row[at + kindAt] !== entryKind.received,
-      (entry) => void change(entry),
-    );
+  /** Removes one of the `entryFlags` from all entries. */
+  clearFlag(flag: number): void {
+    this.update(withFlag(flag), (entry) => {
+      entry.flags &= ~flag;
+      return true;
+    });
+  }
+
+  /** Changes the step with this name, which must exist, and returns it. */
+  updateStep(name: string, change: (entry: StepEntry) => void): StepEntry {
+    let changed: StepEntry | undefined;
+    this.update(stepNamed(name), (entry) => {
+      changed = entry;
+      change(entry);
+      return true;
+    });
+    return changed as StepEntry;
   }
 
   /** Replaces the value of an entry that is being added or changed. */
@@ -213,51 +203,42 @@ export class StepDirectory {
     const isInline =
       bytes <= constants.stepInlineBytes && otherBytes < constants.stepInlineRowBytes;
     const needsRow = bytes > 0 && !isInline;
-    if (needsRow || (entry.valueBytes > 0 && entry.value === null)) {
-      this.values ??= new Map();
-      this.values.set(entry.sequence, needsRow ? value : null);
-      this.flags |= stepFlags.hasValueRows;
-      this.work += rowWork;
-    }
-    this.valueBytes += bytes - entry.valueBytes;
+    if (needsRow || (entry.valueBytes > 0 && entry.value === null))
+      this.setPart(u48String(entry.sequence), needsRow ? value : null);
+    this.header.valueBytes += bytes - entry.valueBytes;
     entry.valueBytes = bytes;
     entry.value = bytes > 0 && isInline ? value : null;
   }
 
   /** Writes the changes, and gives a new directory its number. */
   save(): void {
-    const { state, row } = this;
+    const { state, header } = this;
     if (!this.isChanged) return;
     this.isChanged = false;
-    row.writeUInt32BE(this.lastSequence, 0);
-    row.writeUInt16BE(this.stepCount, 4);
-    row.writeUInt16BE(this.signalCount, 6);
-    row.writeUInt32BE(this.valueBytes, 8);
+    // The stored row must not change in place, because a checkpoint may be writing it.
+    if (!this.ownsRow) this.row = Buffer.from(this.row);
+    this.ownsRow = false;
+    const { row } = this;
+    for (const name of headerNames) row.writeUIntBE(header[name], headerFields[name], 6);
+    this.flags |= stepFlags.hasDirectory;
     if (this.number === 0) {
       this.number = state.nextSeq();
       state.overlay.put(stepDirectoryKey(this.number), row);
     } else state.overlay.replace(stepDirectoryKey(this.number), row);
-    for (const [sequence, value] of this.values ?? []) {
-      if (value) state.overlay.replace(this.valueKey(sequence), value);
-      else state.overlay.remove(this.valueKey(sequence));
+    for (const [suffix, value] of this.parts ?? []) {
+      const key = stepDirectoryKey(this.number) + suffix;
+      if (value) state.overlay.replace(key, value);
+      else state.overlay.remove(key);
     }
-    this.values = null;
+    this.parts = null;
   }
 
-  /** Deletes all rows. */
-  delete(): void {
-    this.update(anyEntry, () => false);
-    this.save();
-    this.state.overlay.remove(stepDirectoryKey(this.number));
-  }
-
-  valueKey(sequence: number): string {
-    return stepDirectoryKey(this.number) + u32String(sequence);
-  }
-
-  private count({ kind }: StepEntry, change: 1 | -1): void {
-    if (kind === entryKind.received) this.signalCount += change;
-    else this.stepCount += change;
+  private positionOf(test: EntryTest): number {
+    const { row } = this;
+    for (let at = headerBytes; at < row.length; at += row.readUInt32BE(at)) {
+      if (test(row, at)) return at;
+    }
+    return -1;
   }
 
   private decode(at: number): StepEntry {
@@ -267,6 +248,7 @@ export class StepDirectory {
 
   private replaceRow(out: ByteWriter): void {
     this.row = out.finish();
+    this.ownsRow = true;
     this.isChanged = true;
   }
 }

@@ -1,71 +1,98 @@
 /**
- * An entry of a task's directory: a step, or a signal that the task has received. The fields that
- * scans test come first, so that only the entries that match are decoded.
+ * An entry of a task's directory: a step, the inbox of a signal name, or the reason for the task's
+ * cleanup. The fields that scans test come first, so that only the entries that match are decoded.
  *
- *   size u32, kind u8, state u8 (128 = awaited, 64 = provisional), name length u8, subject length u8,
- *   name, subject
- *   varints: due, sequence, finish order, attempt, start, finish, link, child's reason, value bytes
+ *   size u32, kind u8, state u8, flags u8, name length u8, subject length u8, name, subject
+ *   varints: due, sequence, finish order, start, finish, count, link, amount, value bytes
  *   [value]
+ *
+ * | kind   | subject    | count              | link                   | amount                 |
+ * | ------ | ---------- | ------------------ | ---------------------- | ---------------------- |
+ * | run    |            | its attempts       |                        | its lead               |
+ * | loop   |            | finished rounds    |                        |                        |
+ * | sleep  |            |                    |                        | its lead               |
+ * | wait   | the signal | discarded signals  | the signal's number    | its lead               |
+ * | child  | its id     | its FAILURE_REASON | its final STATE        | its lead               |
+ * | ending |            |                    | the task's RESULT then |                        |
+ * | inbox  |            | unread signals     | position of the oldest | the bytes of all       |
+ *
+ * A step's lead is the time in ms for which its handler worked outside steps before it called the step.
  */
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
 import type { Codec } from "../../../common/base/codec.ts";
 
-/** Indexes into `stepKinds` and `stepStates` (common/base/task/steps.ts), except for a received signal. */
+/** Indexes into `stepKinds` (common/base/task/steps.ts), except for the last two. */
 export const entryKind = {
   run: 0,
-  variable: 1,
+  loop: 1,
   sleep: 2,
   wait: 3,
   child: 4,
-  received: 127,
+  ending: 126,
+  inbox: 127,
 } as const;
-export const entryState = { waiting: 0, completed: 1, failed: 2, timedOut: 3 } as const;
+
+/** Indexes into `stepStates`. A run is `waiting` between its attempts, and a loop between its rounds. */
+export const entryState = {
+  waiting: 0,
+  completed: 1,
+  failed: 2,
+  timedOut: 3,
+  canceled: 4,
+} as const;
+
+export const entryFlags = {
+  /** The task's last suspension has named this step. */
+  isAwaited: 1,
+  /** No worker has confirmed that the handler has acted on this outcome. */
+  isProvisional: 2,
+  /** The step runs even while its task is ending. */
+  isCleanup: 4,
+  /** The handler has ended with this step's error. */
+  isCause: 8,
+  /** The last step of an attempt that then threw. The next attempt must reach it too. */
+  isPinned: 16,
+} as const;
 
 export interface StepEntry {
   kind: number;
   state: number;
-  /** Whether the task's last suspension named this step. */
-  isAwaited: boolean;
-  /** Whether a wait has consumed a signal that its worker has not confirmed. */
-  isProvisional: boolean;
+  flags: number;
   /** This and `subject` hold UTF-8, one byte per character (names.ts). */
   name: string;
-  /** A wait's signal, a child's id, a received signal's id, or the name of a run's error; else "". */
   subject: string;
-  /** The due time (engine/queue/state/wall-time.ts) at which a sleep or wait ends; 0 = none. */
+  /** The due time (engine/queue/state/wall-time.ts) at which a wait, backoff or child's time ends; 0 = none. */
   dueMs: number;
-  /** Orders the entries by creation. It shares a counter with `finishOrder`. */
+  /** Orders the entries by creation. It shares a counter with `finishOrder` and the numbers of signals. */
   sequence: number;
   /** Orders the entries by when they finished, also within one millisecond; 0 while it waits. */
   finishOrder: number;
-  attempt: number;
   /** Queue times. */
   startedMs: number;
   finishedMs: number;
-  /** The sequence of the signal that a wait has consumed, or the final STATE of a child; else 0. */
+  count: number;
   link: number;
-  /** The FAILURE_REASON of a failed child; else 0. */
-  childReason: number;
-  /** The size of the result, error or payload; 0 = none. */
+  amount: number;
+  /** The size of the result or payload, or of the error (failure.ts); 0 = none. */
   valueBytes: number;
   /** Null if there is none, or if it has a row of its own. */
   value: Buffer | null;
 }
 
-export const kindAt = 4;
-export const stateAt = 5;
-export const nameAt = 8;
-export const stateMask = 63;
-const provisionalBit = 64;
-const awaitedBit = 128;
+const kindAt = 4;
+const stateAt = 5;
+const flagsAt = 6;
+const nameLengthAt = 7;
+const subjectLengthAt = 8;
+const nameAt = 9;
 
 export const entryCodec: Codec<StepEntry> = {
   write(out: ByteWriter, entry) {
     const from = out.length;
     out.u32(0);
     out.u8(entry.kind);
-    const flags = (entry.isAwaited ? awaitedBit : 0) | (entry.isProvisional ? provisionalBit : 0);
-    out.u8(entry.state | flags);
+    out.u8(entry.state);
+    out.u8(entry.flags);
     out.u8(entry.name.length);
     out.u8(entry.subject.length);
     out.string(entry.name);
@@ -73,34 +100,33 @@ export const entryCodec: Codec<StepEntry> = {
     out.varint(entry.dueMs);
     out.varint(entry.sequence);
     out.varint(entry.finishOrder);
-    out.varint(entry.attempt);
     out.varint(entry.startedMs);
     out.varint(entry.finishedMs);
+    out.varint(entry.count);
     out.varint(entry.link);
-    out.varint(entry.childReason);
+    out.varint(entry.amount);
     out.varint(entry.valueBytes);
     if (entry.value) out.bytes(entry.value);
     out.buffer.writeUInt32BE(out.length - from, from);
   },
   read(input) {
     const end = input.at + input.u32();
-    const [kind, state] = [input.u8(), input.u8()];
+    const [kind, state, flags] = [input.u8(), input.u8(), input.u8()];
     const [nameLength, subjectLength] = [input.u8(), input.u8()];
     const entry: StepEntry = {
       kind,
-      state: state & stateMask,
-      isAwaited: (state & awaitedBit) !== 0,
-      isProvisional: (state & provisionalBit) !== 0,
+      state,
+      flags,
       name: input.string(nameLength),
       subject: input.string(subjectLength),
       dueMs: input.varint(),
       sequence: input.varint(),
       finishOrder: input.varint(),
-      attempt: input.varint(),
       startedMs: input.varint(),
       finishedMs: input.varint(),
+      count: input.varint(),
       link: input.varint(),
-      childReason: input.varint(),
+      amount: input.varint(),
       valueBytes: input.varint(),
       value: null,
     };
@@ -115,38 +141,85 @@ export function newEntry(kind: number, name: string, subject = ""): StepEntry {
   return {
     kind,
     state: entryState.waiting,
-    isAwaited: false,
-    isProvisional: false,
+    flags: 0,
     name,
     subject,
     dueMs: 0,
     sequence: 0,
     finishOrder: 0,
-    attempt: 0,
     startedMs: 0,
     finishedMs: 0,
+    count: 0,
     link: 0,
-    childReason: 0,
+    amount: 0,
     valueBytes: 0,
     value: null,
   };
 }
 
-/** Returns whether the entry that starts at `at` has this name. */
+export function isStep({ kind }: Pick<StepEntry, "kind">): boolean {
+  return kind < entryKind.ending;
+}
+
+/** Tests the entry that starts at `at`. */
+export type EntryTest = (row: Buffer, at: number) => boolean;
+
+export const anyEntry: EntryTest = () => true;
+
+export const isStepAt: EntryTest = (row, at) => kindOf(row, at) < entryKind.ending;
+
+export const isWaitingAt: EntryTest = (row, at) =>
+  stateOf(row, at) === entryState.waiting && isStepAt(row, at);
+
+/** Whether the step has failed or was canceled, and a retry of its task would reopen it. */
+export const isOpenFailureAt: EntryTest = (row, at) => hasFlag(row, at, entryFlags.isProvisional);
+
+export function kindOf(row: Buffer, at: number): number {
+  return row[at + kindAt] as number;
+}
+
+export function stateOf(row: Buffer, at: number): number {
+  return row[at + stateAt] as number;
+}
+
+export function hasFlag(row: Buffer, at: number, flag: number): boolean {
+  return ((row[at + flagsAt] as number) & flag) !== 0;
+}
+
+export function ofKind(kind: number): EntryTest {
+  return (row, at) => kindOf(row, at) === kind;
+}
+
+export function withFlag(flag: number): EntryTest {
+  return (row, at) => hasFlag(row, at, flag);
+}
+
+/** Returns a test for the waiting steps of a kind. */
+export function waitingOf(kind: number): EntryTest {
+  return (row, at) => kindOf(row, at) === kind && isWaitingAt(row, at);
+}
+
+export function stepNamed(name: string): EntryTest {
+  return (row, at) => hasName(row, at, name) && isStepAt(row, at);
+}
+
 export function hasName(row: Buffer, at: number, name: string): boolean {
-  return row[at + 6] === name.length && hasText(row, at + nameAt, name);
+  return row[at + nameLengthAt] === name.length && hasText(row, at + nameAt, name);
+}
+
+export function nameStartsWith(row: Buffer, at: number, prefix: string): boolean {
+  return (row[at + nameLengthAt] as number) >= prefix.length && hasText(row, at + nameAt, prefix);
 }
 
 export function hasSubject(row: Buffer, at: number, subject: string): boolean {
-  const from = at + nameAt + (row[at + 6] as number);
-  return row[at + 7] === subject.length && hasText(row, from, subject);
+  const from = at + nameAt + (row[at + nameLengthAt] as number);
+  return row[at + subjectLengthAt] === subject.length && hasText(row, from, subject);
 }
 
 export function dueOfEntry(row: Buffer, at: number): number {
-  return new ByteReader(
-    row,
-    at + nameAt + (row[at + 6] as number) + (row[at + 7] as number),
-  ).varint();
+  const texts = (row[at + nameLengthAt] as number) + (row[at + subjectLengthAt] as number);
+  const from = at + nameAt + texts;
+  return row[from] === 0 ? 0 : new ByteReader(row, from).varint();
 }
 
 /** Compares from the end, where numbered names differ. */

@@ -2,9 +2,11 @@
 import type Type from "typebox";
 import type { RawJson } from "../../../common/api/json/reader.ts";
 import { ByteWriter } from "../../../common/base/bytes.ts";
+import { encodeRow } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
+import { boundException } from "../../../common/base/task/exception.ts";
 import { pickTaskOptions } from "../../../common/base/task/fields.ts";
 import {
   addressOfId,
@@ -13,6 +15,8 @@ import {
   taskIdBytes,
 } from "../../../common/base/task/id.ts";
 import { encodeMetadata } from "../../../common/base/task/metadata.ts";
+import { finishOutcomes } from "../../../common/base/task/steps.ts";
+import { encodeException } from "../../../engine/queue/state/task-exceptions.ts";
 import { encodeTaskRecord } from "../../../engine/queue/state/task-record.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
 import {
@@ -28,8 +32,9 @@ import {
 } from "../../edge/http/fields.ts";
 import type { HttpCall } from "../../edge/http/route.ts";
 import { fieldError, parseItem } from "../../edge/http/validation.ts";
-import { changeOps } from "./changes.ts";
+import { changeFlags } from "./change.ts";
 import { noSuchTask } from "./commands.ts";
+import { failureCodec } from "./failure.ts";
 import { encodeStepName } from "./names.ts";
 import type { stepItemBody } from "./schema.ts";
 import type { ShardItems, StepItemOutcome } from "./service.ts";
@@ -39,15 +44,38 @@ type Change = { -readonly [Key in keyof ShardItems["changes"][0]]: ShardItems["c
 
 const common = ["taskId", "leaseToken", "op"];
 
+const beginning = [...common, "name", "cleanup", "leadMs"];
+const attempt = [...beginning, "attempt", "durationMs"];
+const backoff = ["maxAttempts", "backoffPolicy", "backoffSeconds", "backoffMaxSeconds"];
+
 const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
-  load: new Set([...common, "skip"]),
-  save: new Set([...common, "name", "result", "error", "errorName", "durationMs"]),
-  variable: new Set([...common, "name", "result"]),
-  sleep: new Set([...common, "name", "durationSeconds", "until"]),
-  wait: new Set([...common, "name", "signal", "timeoutSeconds", "replaces", "confirm"]),
-  invoke: new Set([...common, "name", "task"]),
-  suspend: new Set([...common, "names"]),
+  open: new Set([...common, "failureHook"]),
+  load: new Set([...common, "after"]),
+  save: new Set([...attempt, "result"]),
+  fail: new Set([
+    ...attempt,
+    ...backoff,
+    "error",
+    "exception",
+    "errorData",
+    "delaySeconds",
+    "postpone",
+  ]),
+  sleep: new Set([...beginning, "durationSeconds", "until"]),
+  wait: new Set([...beginning, "signal", "timeoutSeconds"]),
+  take: new Set([...common, "name", "signalNumber", "discard"]),
+  invoke: new Set([...beginning, "task", "timeoutSeconds"]),
+  cancel: new Set([...common, "name"]),
+  checkpoint: new Set([...common, "name", "cleanup", "rounds", "result", "done"]),
+  confirm: new Set([...common, "names"]),
+  suspend: new Set([...common, "names", "name", "tentative", "coalesce"]),
+  stay: new Set(common),
+  resume: new Set([...common, "leadMs"]),
+  finish: new Set([...common, "outcome", "name"]),
 };
+
+/** The ops that need no `name`. */
+const unnamedOps = new Set<string>(["open", "confirm", "suspend", "stay", "resume", "finish"]);
 
 /** The items that are validated without yielding, in about 200 µs. */
 const itemsPerSlice = 50;
@@ -77,35 +105,60 @@ function addItem(call: HttpCall, value: unknown, index: number, byShard: Map<num
   const path = `items[${index}]`;
   const item = parseItem<Item>(callFor(call, value, path), value, path);
   for (const name in item) {
-    if (fieldsOfOp[item.op].has(name) || (name === "result" && !hasResult(item))) continue;
+    if (fieldsOfOp[item.op].has(name) || isNull(item[name as keyof Item])) continue;
     throw fieldError(`${path}.${name}`, `is not allowed with the op ${item.op}`);
   }
   const shard = parseTaskId(item.taskId, id) ? shardOfTask(id, 0, call.deps.router.shardCount) : -1;
   if (shard < 0) throw noSuchTask;
   const { blockKey, offset } = addressOfId(id);
+  if (item.leaseToken === undefined && item.op !== "load")
+    throw fieldError(`${path}.leaseToken`, "is required");
   const token = leaseTokenOf(item.leaseToken);
   let own = byShard.get(shard);
   if (!own) {
     own = { changes: [], loads: [] };
     byShard.set(shard, own);
   }
-  if (item.op === "load") own.loads.push({ index, blockKey, offset, token, skip: item.skip ?? 0 });
-  else {
-    const name = item.op === "suspend" ? "" : checkStepName(item.name, path, "name");
-    const change = {
+  const { op } = item;
+  if (op !== "load") {
+    const isUnnamed = item.name === undefined && unnamedOps.has(op);
+    const change: Change = {
       index,
-      op: 0,
+      op,
+      flags: flagsOf(item),
       blockKey,
       offset,
       token,
-      name,
-      amount: 0,
+      name: isUnnamed ? "" : checkStepName(item.name, path, "name"),
+      leadMs: Math.round(item.leadMs ?? 0),
+      amount: item.timeoutSeconds === undefined ? 0 : 1 + delayMsOf(item.timeoutSeconds),
+      number: 0,
       subject: "",
-      value: noValue,
+      value: item.names ? Buffer.from(item.names.join("\n")) : noValue,
+      retry: null,
     };
     completeChange(call, item, change, path);
     own.changes.push(change);
   }
+  if (op === "load" || op === "open")
+    own.loads.push({ index, blockKey, offset, token, after: item.after ?? 0 });
+}
+
+function flagsOf(item: Item): number {
+  return (
+    (item.cleanup ? changeFlags.isCleanup : 0) |
+    (item.until === undefined ? 0 : changeFlags.isTime) |
+    (item.done ? changeFlags.isDone : 0) |
+    (item.discard ? changeFlags.discards : 0) |
+    (item.tentative ? changeFlags.isTentative : 0) |
+    (item.coalesce ? changeFlags.coalesces : 0) |
+    (item.failureHook ? changeFlags.hasFailureHook : 0)
+  );
+}
+
+function required<Value>(value: Value | undefined, path: string, field: string): Value {
+  if (value === undefined) throw fieldError(`${path}.${field}`, "is required");
+  return value;
 }
 
 /**
@@ -142,45 +195,65 @@ export function checkStepName(name: string | undefined, path: string, field: str
 function completeChange(call: HttpCall, item: Item, change: Change, path: string): void {
   switch (item.op) {
     case "save":
-      change.op = item.error === undefined ? changeOps.save : changeOps.fail;
+    case "fail":
       change.amount = Math.round(item.durationMs ?? 0);
-      change.value =
-        item.error === undefined
-          ? rawBytesOf(call, item.result, path, "result")
-          : errorOf(item, path);
-      if (item.errorName === undefined) return;
-      if (item.error === undefined) throw fieldError(`${path}.errorName`, "needs an error");
-      change.subject = checkStepName(item.errorName, path, "errorName");
-      return;
-    case "variable":
-      if (item.result === undefined) throw fieldError(`${path}.result`, "is required");
-      change.op = changeOps.variable;
-      change.value = rawBytesOf(call, item.result, path, "result");
+      change.number = item.attempt ?? 1;
+      if (item.op === "fail") addFailure(item, change, path);
+      else change.value = rawBytesOf(call, item.result, path, "result");
       return;
     case "sleep":
       if ((item.until === undefined) === (item.durationSeconds === undefined)) {
         throw fieldError(`${path}.durationSeconds`, "or until is required, but not both");
       }
-      change.op = item.until === undefined ? changeOps.sleep : changeOps.sleepUntil;
       change.amount =
         item.until === undefined
           ? delayMsOf(item.durationSeconds ?? 0)
           : untilMsOf(call, item.until, `${path}.until`);
       return;
     case "wait":
-      change.op = item.confirm ? changeOps.confirm : changeOps.wait;
       change.subject = checkStepName(item.signal ?? item.name, path, "signal");
-      if (item.replaces) change.value = Buffer.from(item.replaces.join("\n"));
-      change.amount = item.timeoutSeconds === undefined ? 0 : 1 + delayMsOf(item.timeoutSeconds);
+      return;
+    case "take":
+      change.number = required(item.signalNumber, path, "signalNumber");
       return;
     case "invoke":
       addChild(call, item, change, `${path}.task`);
       return;
+    case "checkpoint":
+      change.number = required(item.rounds, path, "rounds");
+      change.value = rawBytesOf(call, item.result, path, "result");
+      return;
+    case "suspend":
+      required(item.names, path, "names");
+      return;
+    case "finish":
+      change.number = finishOutcomes.indexOf(required(item.outcome, path, "outcome"));
+      if (item.outcome === "failed") required(item.name, path, "name");
+      return;
     default:
-      if (item.names === undefined) throw fieldError(`${path}.names`, "is required");
-      change.op = changeOps.suspend;
-      change.value = Buffer.from(item.names.join("\n"));
   }
+}
+
+function addFailure(item: Item, change: Change, path: string): void {
+  const error = Buffer.from(item.error ?? "");
+  if (error.length > constants.reasonBytes)
+    throw fieldTooLarge(`${path}.error`, constants.reasonBytes);
+  const raw = item.errorData;
+  const data = raw === undefined ? noValue : raw.bytes.subarray(raw.from, raw.to);
+  if (data.length > constants.stepErrorDataBytes)
+    throw fieldTooLarge(`${path}.errorData`, constants.stepErrorDataBytes);
+  const bounded = item.exception && boundException(item.exception);
+  const exception = bounded ? encodeException(bounded) : noValue;
+  change.value = encodeRow(failureCodec, { error, exception, data });
+  const msOf = (seconds: number | undefined) => (seconds === undefined ? null : delayMsOf(seconds));
+  change.retry = {
+    maxAttempts: item.maxAttempts ?? null,
+    backoffPolicy: item.backoffPolicy ?? null,
+    backoffMs: msOf(item.backoffSeconds),
+    backoffMaxMs: msOf(item.backoffMaxSeconds),
+    delayMs: msOf(item.delaySeconds),
+    postpones: item.postpone === true,
+  };
 }
 
 /**
@@ -194,17 +267,10 @@ export function rawBytesOf(call: HttpCall, raw: RawJson | undefined, path: strin
   throw fieldTooLarge(path === "" ? field : `${path}.${field}`, payloadBytes);
 }
 
-/** Where a result is not allowed, `null` stands for an absent field. */
-function hasResult({ result }: Item): boolean {
-  return result !== undefined && result.bytes[result.from] !== "n".charCodeAt(0);
-}
-
-function errorOf(item: Item, path: string): Buffer {
-  if (hasResult(item)) throw fieldError(`${path}.result`, "must be absent with an error");
-  const text = Buffer.from(item.error ?? "");
-  if (text.length > constants.errorBytes)
-    throw fieldTooLarge(`${path}.error`, constants.errorBytes);
-  return text;
+/** Where raw JSON is not allowed, `null` stands for an absent field. */
+function isNull(value: unknown): boolean {
+  const { bytes, from = 0 } = value as Partial<RawJson>;
+  return bytes?.[from] === "n".charCodeAt(0);
 }
 
 function untilMsOf({ deps }: HttpCall, text: string, field: string): number {
@@ -227,8 +293,7 @@ function addChild(call: HttpCall, { task, taskId }: Item, change: Change, path: 
   const { bytes, from, to } = task.payload;
   const out = new ByteWriter(to - from + (header.metadata?.length ?? 0) + 48);
   encodeTaskRecord(out, header, bytes, from, to);
-  change.op = changeOps.invoke;
-  change.amount = priorityOf(task);
+  change.number = priorityOf(task);
   change.subject = task.queue;
   change.value = out.finish();
 }

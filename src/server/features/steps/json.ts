@@ -1,32 +1,40 @@
 /** Serializes steps and signals by hand, so that their values are copied verbatim. */
+import { decodeWith } from "../../../common/base/codec.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { failureReasons, taskStates } from "../../../common/base/task/state.ts";
-import { stepKinds, stepStates } from "../../../common/base/task/steps.ts";
+import { type StepState, stepKinds, stepStates } from "../../../common/base/task/steps.ts";
+import { decodeException } from "../../../engine/queue/state/task-exceptions.ts";
 import type { HttpCall } from "../../edge/http/route.ts";
-import { entryKind, entryState, type StepEntry } from "./entry.ts";
+import { endingOf, reasonUnit, stepFlags } from "./column.ts";
+import { entryFlags, entryKind, entryState, type StepEntry } from "./entry.ts";
+import { failureCodec } from "./failure.ts";
 import { decodeStepName } from "./names.ts";
+import type { ListedSignal, LoadedSteps } from "./queries.ts";
 
 const omitted = ',"omitted":true';
 const quoted = (stored: string) => JSON.stringify(decodeStepName(stored));
 
+function stateOf({ kind, state }: StepEntry): StepState {
+  if (state === entryState.waiting && kind === entryKind.run) return "retrying";
+  if (state === entryState.waiting && kind === entryKind.loop) return "running";
+  return stepStates[state] as StepState;
+}
+
 export function stepJson({ context }: HttpCall, step: StepEntry): string {
-  const { kind, value } = step;
-  let json = `{"name":${quoted(step.name)},"kind":"${stepKinds[kind]}"`;
-  json += `,"state":"${stepStates[step.state]}","sequence":${step.sequence}`;
-  json += `,"attempt":${step.attempt},"startedAt":"${formatTime(step.startedMs)}"`;
-  if (step.finishedMs > 0) json += `,"finishedAt":"${formatTime(step.finishedMs)}"`;
+  const { kind, value, flags } = step;
+  const state = stateOf(step);
+  let json = `{"name":${quoted(step.name)},"kind":"${stepKinds[kind]}","state":"${state}"`;
+  json += `,"sequence":${step.sequence},"startedAt":"${formatTime(step.startedMs)}"`;
+  if (step.finishOrder > 0)
+    json += `,"order":${step.finishOrder},"finishedAt":"${formatTime(step.finishedMs)}"`;
   if (step.dueMs > 0) json += `,"until":"${formatTime(step.dueMs)}"`;
-  if (kind === entryKind.wait) json += `,"signal":${quoted(step.subject)}`;
-  if (step.isProvisional) json += ',"provisional":true';
-  if (kind === entryKind.run && step.subject !== "") json += `,"errorName":${quoted(step.subject)}`;
-  if (kind === entryKind.child) json += `,"childId":"${step.subject}"`;
-  if (kind === entryKind.child && step.link > 0)
-    json += `,"childState":"${taskStates[step.link - 1]}"`;
-  if (step.childReason > 0)
-    json += `,"childFailureReason":"${failureReasons[step.childReason - 1]}"`;
+  if (step.amount > 0) json += `,"leadMs":${step.amount}`;
+  if (flags & entryFlags.isProvisional) json += ',"provisional":true';
+  if (flags & entryFlags.isCleanup) json += ',"cleanup":true';
+  if (flags & entryFlags.isPinned) json += ',"pinned":true';
+  json += fieldsOfKind(step);
   if (value === null) return `${json}${step.valueBytes > 0 ? omitted : ""}}`;
-  if (step.state === entryState.failed)
-    return `${json},"error":${JSON.stringify(value.toString())}}`;
+  if (state !== "completed" && state !== "running") return `${json}${failureJson(value)}}`;
   // Only a child's result can have arrived over gRPC, which does not validate it.
   const isJson = kind !== entryKind.child || context.reader.isJson(value, 0, value.length);
   return isJson
@@ -34,12 +42,55 @@ export function stepJson({ context }: HttpCall, step: StepEntry): string {
     : `${json},"resultBase64":"${value.toString("base64")}"}`;
 }
 
-/** @param consumedBy - the name of the step that has consumed the signal */
-export function signalJson(signal: StepEntry, consumedBy: string | undefined): string {
+function fieldsOfKind({ kind, subject, count, link }: StepEntry): string {
+  switch (kind) {
+    case entryKind.run:
+      return `,"attempts":${count}`;
+    case entryKind.loop:
+      return `,"rounds":${count}`;
+    case entryKind.wait:
+      return (
+        `,"signal":${quoted(subject)}` +
+        (link > 0 ? `,"signalNumber":${link}` : "") +
+        (count > 0 ? `,"discardedSignals":${count}` : "")
+      );
+    case entryKind.child:
+      return (
+        (subject === "" ? "" : `,"childId":"${subject}"`) +
+        (link > 0 ? `,"childState":"${taskStates[link - 1]}"` : "") +
+        (count > 0 ? `,"childFailureReason":"${failureReasons[count - 1]}"` : "")
+      );
+    default:
+      return "";
+  }
+}
+
+/** Returns members with a leading comma. */
+function failureJson(value: Buffer): string {
+  const { error, exception, data } = decodeWith(failureCodec, value);
+  let json = error.length > 0 ? `,"error":${JSON.stringify(error.toString())}` : "";
+  if (exception.length > 0) json += `,"exception":${JSON.stringify(decodeException(exception))}`;
+  return data.length > 0 ? `${json},"errorData":${data.toString()}` : json;
+}
+
+export function loadedJson(call: HttpCall, loaded: LoadedSteps): string {
+  const { steps, number, generation, flags, failure } = loaded;
+  let json = `{"steps":[${steps.map((step) => stepJson(call, step)).join()}]`;
+  json += `,"generation":"${number}-${generation}"`;
+  if (loaded.graceMs > 0) json += `,"graceMs":${loaded.graceMs}`;
+  const state = endingOf(flags);
+  if (state === null) return `${json}}`;
+  json += `,"ending":{"state":"${state}"`;
+  if (flags & stepFlags.isUnwound) json += ',"unwound":true';
+  if (state === "failed")
+    json += `,"failureReason":"${failureReasons[Math.floor(flags / reasonUnit) - 1]}"`;
+  return `${json}${failure ? failureJson(failure) : ""}}}`;
+}
+
+export function signalJson(signal: ListedSignal): string {
   let json = `{"name":${quoted(signal.name)}`;
-  if (signal.subject !== "") json += `,"signalId":${quoted(signal.subject)}`;
-  if (signal.value !== null) json += `,"payload":${signal.value.toString()}`;
-  else if (signal.valueBytes > 0) json += omitted;
-  json += `,"receivedAt":"${formatTime(signal.startedMs)}"`;
-  return consumedBy === undefined ? `${json}}` : `${json},"consumedBy":${quoted(consumedBy)}}`;
+  if (signal.id !== "") json += `,"signalId":${quoted(signal.id)}`;
+  if (signal.payload !== null) json += `,"payload":${signal.payload.toString()}`;
+  else if (signal.payloadBytes > 0) json += omitted;
+  return `${json},"receivedAt":"${formatTime(signal.receivedMs)}"}`;
 }

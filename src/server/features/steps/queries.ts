@@ -1,23 +1,24 @@
 /** Reads of the steps and signals of tasks. Entries are returned as `viewOfEntry` converts them. */
 
-import { listOf, nullable, recordOf } from "../../../common/base/codec.ts";
+import { field, listOf, nullable, recordOf } from "../../../common/base/codec.ts";
+import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodec } from "../../../common/base/error-codec.ts";
 import type { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
-import type { State } from "../../../engine/queue/state/state.ts";
 import type { Query } from "../../../engine/shard/queries/query.ts";
 import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
 import { checkHolder } from "./commands.ts";
-import { anyEntry } from "./directory.ts";
-import { entryCodec, entryKind, type StepEntry } from "./entry.ts";
-import { TaskSteps, viewOfEntry } from "./state.ts";
+import { entryCodec, isStepAt, type StepEntry } from "./entry.ts";
+import { isInbox, signalAt } from "./inbox.ts";
+import { isEndingEntry, TaskSteps, viewOfEntry } from "./state.ts";
 
 /** The property names of the arguments are wire names. */
 export interface StepLoad extends TaskAddress {
+  /** 0 reads the steps without a lease. */
   readonly token: number;
-  /** The number of finished steps to leave out, from the first. */
-  readonly skip: number;
+  /** The steps that have finished with an order up to this one are left out. */
+  readonly after: number;
 }
 
 interface LoadArgs {
@@ -32,7 +33,25 @@ interface LoadArgs {
 export interface LoadedSteps {
   readonly error: QueueError | null;
   readonly steps: readonly StepEntry[];
+  /** The number of the directory, and its `generation`. */
+  readonly number: number;
+  readonly generation: number;
+  readonly graceMs: number;
+  /** The task's `stepFlags`. */
+  readonly flags: number;
+  /** The failure that has begun the task's cleanup (failure.ts). */
+  readonly failure: Buffer | null;
 }
+
+export const noSteps: LoadedSteps = {
+  error: null,
+  steps: [],
+  number: 0,
+  generation: 0,
+  graceMs: 0,
+  flags: 0,
+  failure: null,
+};
 
 /** The approximate size of a step in a response, without its name and value. */
 const stepJsonBytes = 200;
@@ -44,6 +63,11 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
     recordOf<LoadedSteps>({
       error: nullable(errorCodec),
       steps: listOf(entryCodec),
+      number: field.varint,
+      generation: field.varint,
+      graceMs: field.varint,
+      flags: field.varint,
+      failure: field.sizedOrNull,
     }),
   ),
   *run(shard, { tenant, allowed: queues, tasks, bytesMax }): Slices<LoadedSteps[]> {
@@ -54,51 +78,47 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
       if (bytes >= bytesMax) break;
       const task = shard.state.ids.locate(address);
       const block = findBlock(shard, task.blockKey);
-      const error = checkHolder(block, task, tenant, allowed);
-      const own = block && !error ? new TaskSteps(shard.state, block, task.offset) : null;
-      const steps = own ? viewsOf(shard.state, own, task.skip, bytesMax - bytes) : [];
-      for (const { name, value } of steps) {
+      const error = checkHolder(block, task, tenant, allowed, task.token === 0 ? "any" : "lease");
+      const own =
+        block && !error
+          ? load(new TaskSteps(shard.state, block, task.offset), task.after, bytesMax - bytes)
+          : { ...noSteps, error };
+      for (const { name, value } of own.steps)
         bytes += stepJsonBytes + name.length + (value?.length ?? 0);
-      }
-      loaded.push({ error, steps });
+      loaded.push(own);
       yield;
     }
     return loaded;
   },
 };
 
-const isStep = ({ kind }: StepEntry) => kind !== entryKind.received;
-
 /** Waiting steps come last. */
 const orderOf = ({ finishOrder }: StepEntry) => finishOrder || Number.MAX_SAFE_INTEGER;
 
-/** Returns the steps in the order in which they finished, without the first `skip` finished ones. */
-function finishedAfter(entries: readonly StepEntry[], skip: number): StepEntry[] {
-  const sorted = entries.filter(isStep).sort((a, b) => orderOf(a) - orderOf(b));
-  return sorted.filter(({ finishOrder }, i) => i >= skip || finishOrder === 0);
-}
-
-/**
- * @param skip - that of a load; null for all steps and signals, in order of creation
- * @param spareBytes - how much to include of the steps' values that have rows of their own
- */
-function viewsOf(state: State, steps: TaskSteps, skip: number | null, spareBytes = 0): StepEntry[] {
-  const entries = steps.select(anyEntry);
-  let bySequence: Map<number, StepEntry> | undefined;
+/** @param spareBytes - how much to include of the values that have rows of their own */
+function load(steps: TaskSteps, after: number, spareBytes: number): LoadedSteps {
   let left = spareBytes;
-  return (skip === null ? entries : finishedAfter(entries, skip)).map((entry) => {
-    let source = entry;
-    if (entry.kind === entryKind.wait) {
-      bySequence ??= new Map(entries.map((one) => [one.sequence, one]));
-      source = bySequence.get(entry.link) ?? entry;
-    }
-    const view = viewOfEntry(state, entry, source);
-    if (view.value === null && view.valueBytes <= left && isStep(entry)) {
-      left -= view.valueBytes;
-      view.value = steps.wholeValue(source);
-    }
-    return view;
-  });
+  const views = steps
+    .select(isStepAt)
+    .filter((entry) => orderOf(entry) > after)
+    .map((entry) => {
+      const view = viewOfEntry(steps, entry);
+      const isLarge = view.valueBytes > constants.stepInlineBytes || view.value === null;
+      if (!isLarge) return view;
+      view.value = view.valueBytes <= left ? (view.value ?? steps.wholeValue(entry)) : null;
+      left -= view.value?.length ?? 0;
+      return view;
+    });
+  const ending = steps.find(isEndingEntry);
+  return {
+    error: null,
+    steps: views.sort((a, b) => orderOf(a) - orderOf(b)),
+    number: steps.number,
+    generation: steps.header.generation,
+    graceMs: steps.header.graceMs,
+    flags: steps.flags,
+    failure: ending && steps.wholeValue(ending),
+  };
 }
 
 interface TaskStepsArgs extends TaskAddress {
@@ -108,20 +128,69 @@ interface TaskStepsArgs extends TaskAddress {
   readonly name?: string;
 }
 
+export interface ListedSignal {
+  readonly name: string;
+  readonly id: string;
+  /** A wall time. */
+  readonly receivedMs: number;
+  readonly payloadBytes: number;
+  /** Null if it has none, or a large one. */
+  readonly payload: Buffer | null;
+}
+
+export interface ListedSteps {
+  readonly steps: readonly StepEntry[];
+  /** The oldest unread signals of each name. */
+  readonly signals: readonly ListedSignal[];
+}
+
 /** Returns a task's steps and signals; null if there is no such task. */
-export const taskStepsQuery: Query<TaskStepsArgs, readonly StepEntry[] | null> = {
+export const taskStepsQuery: Query<TaskStepsArgs, ListedSteps | null> = {
   name: "taskSteps",
-  result: nullable(listOf(entryCodec)),
+  result: nullable(
+    recordOf<ListedSteps>({
+      steps: listOf(entryCodec),
+      signals: listOf(
+        recordOf<ListedSignal>({
+          name: field.latin1,
+          id: field.latin1,
+          receivedMs: field.varint,
+          payloadBytes: field.varint,
+          payload: field.sizedOrNull,
+        }),
+      ),
+    }),
+  ),
   run(shard, { tenant, allowed, name, ...address }) {
-    const { state } = shard;
     const { block, offset } = findTask(shard, address);
     if (block?.queue.tenant.name !== tenant) return null;
     if (allowed?.includes(block.queue.name) === false) return null;
-    const steps = new TaskSteps(state, block, offset);
-    if (name === undefined) return viewsOf(state, steps, null);
+    const steps = new TaskSteps(shard.state, block, offset);
+    if (name === undefined) {
+      const views = steps.select(isStepAt).map((entry) => viewOfEntry(steps, entry));
+      for (const view of views) if (view.valueBytes > constants.stepInlineBytes) view.value = null;
+      return { steps: views, signals: listSignals(steps) };
+    }
     const step = steps.step(name);
-    if (!step) return [];
-    const source = steps.sourceOf(step);
-    return [viewOfEntry(state, step, { ...source, value: steps.wholeValue(source) })];
+    const view = step && viewOfEntry(steps, step);
+    if (view) view.value ??= steps.wholeValue(step);
+    return { steps: view ? [view] : [], signals: [] };
   },
 };
+
+function listSignals(steps: TaskSteps): ListedSignal[] {
+  const listed: (ListedSignal & { readonly number: number })[] = [];
+  for (const inbox of steps.select(isInbox)) {
+    const count = Math.min(inbox.count, constants.signalsListed);
+    for (let i = 0; i < count && steps.work < constants.stepWorkBytes; i++) {
+      const signal = signalAt(steps, inbox, i);
+      if (signal === null) continue;
+      const { number, id, payload } = signal;
+      const isShown = payload.length > 0 && payload.length <= constants.stepInlineBytes;
+      const receivedMs = steps.state.wall.of(signal.receivedMs);
+      const shown = { payloadBytes: payload.length, payload: isShown ? payload : null };
+      listed.push({ number, name: inbox.name, id, receivedMs, ...shown });
+    }
+  }
+  return listed.sort((a, b) => a.number - b.number);
+}

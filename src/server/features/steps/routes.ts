@@ -22,10 +22,10 @@ import { findByKeyedId, readVisibleTask, taskParameter } from "../../edge/http/r
 import { fieldError } from "../../edge/http/validation.ts";
 import { keyedTaskId } from "../../router/keyed-ids.ts";
 import { retryRejection } from "./commands.ts";
-import { entryKind, type StepEntry } from "./entry.ts";
 import { checkStepName, parseStepItems, rawBytesOf } from "./items.ts";
-import { signalJson, stepJson } from "./json.ts";
+import { loadedJson, signalJson, stepJson } from "./json.ts";
 import { encodeStepName } from "./names.ts";
+import type { ListedSteps } from "./queries.ts";
 import {
   changeStepsBody,
   keyedSignalBody,
@@ -81,7 +81,7 @@ export const stepRoutes = [
   route({
     id: "getTaskSteps",
     endpoint: "GET /tasks/:id/steps",
-    summary: "Get a task's steps and signals",
+    summary: "Get a task's steps and its unread signals",
     role: "any",
     response: [200, taskStepsSchema, "The steps and signals, without large values"],
     handle: async (call) => inSlices(call, entriesJson(call, await readEntries(call))),
@@ -93,7 +93,7 @@ export const stepRoutes = [
     role: "any",
     response: [200, stepSchema, "The step"],
     async handle(call) {
-      const [step] = await readEntries(call, encodeStepName(pathParameter(call, "name")));
+      const [step] = (await readEntries(call, encodeStepName(pathParameter(call, "name")))).steps;
       if (!step) throw new QueueError("not_found", "no such step");
       return heldJson(call, step.valueBytes, () => stepJson(call, step));
     },
@@ -167,7 +167,7 @@ async function retryFinished(call: StepCall, id: Buffer): Promise<void> {
   throw new QueueError("precondition_failed", message);
 }
 
-async function readEntries(call: StepCall, name?: string): Promise<readonly StepEntry[]> {
+async function readEntries(call: StepCall, name?: string): Promise<ListedSteps> {
   return call.service.read(call.identity, requestedId(call), name);
 }
 
@@ -212,22 +212,22 @@ function* resultsJson(call: HttpCall, outcomes: readonly StepItemOutcome[]): Sli
   for (const [i, outcome] of outcomes.entries()) {
     if (outcome === undefined) continue;
     if (outcome instanceof QueueError) parts[i] = itemErrorJson(outcome, {});
-    else if ("kind" in outcome) parts[i] = `{"step":${stepJson(call, outcome)}}`;
-    else parts[i] = `{"steps":[${outcome.map((step) => stepJson(call, step)).join()}]}`;
+    else if ("steps" in outcome) parts[i] = loadedJson(call, outcome);
+    else {
+      const step = outcome.step ? [`"step":${stepJson(call, outcome.step)}`] : [];
+      parts[i] = `{${[...step, ...(outcome.isEnding ? ['"isEnding":true'] : [])].join()}}`;
+    }
     yield;
   }
   return new JsonText(`{"results":[${parts.join()}]}`);
 }
 
-function* entriesJson(call: HttpCall, entries: readonly StepEntry[]): Slices<JsonText> {
-  const waits = entries.filter(({ kind }) => kind === entryKind.wait);
-  const consumers = new Map(waits.map(({ link, name }) => [link, name]));
+function* entriesJson(call: HttpCall, listed: ListedSteps): Slices<JsonText> {
   const steps: string[] = [];
-  const signals: string[] = [];
-  for (const entry of entries) {
-    if (entry.kind !== entryKind.received) steps.push(stepJson(call, entry));
-    else signals.push(signalJson(entry, consumers.get(entry.sequence)));
+  for (const step of listed.steps) {
+    steps.push(stepJson(call, step));
     yield;
   }
+  const signals = listed.signals.map(signalJson);
   return new JsonText(`{"steps":[${steps.join()}],"signals":[${signals.join()}]}`);
 }

@@ -9,10 +9,17 @@ import {
   plain,
   strictObject,
 } from "../../../common/api/schemas/common.ts";
-import { exampleTask, newTaskFields, taskOptionFields } from "../../../common/api/schemas/tasks.ts";
+import {
+  exampleTask,
+  exceptionBody,
+  exceptionSchema,
+  newTaskFields,
+  taskOptionFields,
+} from "../../../common/api/schemas/tasks.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { failureReasons } from "../../../common/base/task/state.ts";
-import { stepKinds, stepStates } from "../../../common/base/task/steps.ts";
+import { backoffPolicies } from "../../../common/base/task/backoff-policies.ts";
+import { failureReasons, taskEndings } from "../../../common/base/task/state.ts";
+import { finishOutcomes, stepKinds, stepOps, stepStates } from "../../../common/base/task/steps.ts";
 import { finalStates } from "../../../common/base/webhooks.ts";
 
 const { boolean, count, json, list, oneOf, string, time } = apiField;
@@ -25,63 +32,77 @@ export function stepNameField(description: string) {
 
 const seconds = { minimum: 0, maximum: constants.delaySecondsMax };
 
-export const stepOps = ["load", "save", "variable", "sleep", "wait", "invoke", "suspend"] as const;
+function integer(description: string, minimum: number, maximum = Number.MAX_SAFE_INTEGER) {
+  return plain(Type.Integer({ minimum, maximum, description }));
+}
+
+const milliseconds = { minimum: 0, maximum: constants.delaySecondsMax * 1000 };
 
 export const stepItemBody = strictObject(
   {
     taskId: naming("leasedTask", string("ID of the task")),
-    leaseToken: apiField.token("The lease token that the claim returned"),
+    leaseToken: Optional(
+      apiField.token("The lease token that the claim returned; only a load works without it"),
+    ),
     op: oneOf(stepOps, "The operation"),
-    name: Optional(stepNameField("Name of the step; required except for load and suspend")),
-    result: Optional(apiField.raw("For save and variable: the step's result")),
-    error: Optional(
-      plain(
-        Type.String({ minLength: 1, description: "For save: why the step failed permanently" }),
+    name: Optional(stepNameField("Name of the step")),
+    names: Optional(
+      apiField.batch(
+        stepNameField("Name of a step"),
+        constants.stepsPerTask + constants.cleanupSteps,
+        "For suspend: the steps of which the first resumes the task. For confirm: failed steps",
       ),
     ),
-    errorName: Optional(stepNameField("For save with an error: the name of the error's class")),
-    skip: Optional(
-      plain(
-        Type.Integer({
-          minimum: 0,
-          maximum: constants.stepsPerTask,
-          description: "For load: how many finished steps to leave out, from the first; default: 0",
-        }),
+    cleanup: Optional(boolean("Whether a new step runs even while its task is ending")),
+    leadMs: Optional(
+      apiField.number(
+        "How long the handler worked outside steps before this one. For resume: the next graceMs",
+        milliseconds,
       ),
+    ),
+    failureHook: Optional(boolean("For open: whether every failure of the task needs a cleanup")),
+    after: Optional(integer("For load: leaves out the steps with an order up to this one", 0)),
+    result: Optional(apiField.raw("For save: the step's result. For checkpoint: the loop's state")),
+    attempt: Optional(
+      integer("For save and fail: the number of the step's attempt; default: 1", 1),
     ),
     durationMs: Optional(
-      apiField.number("For save: how long the step ran, in milliseconds", {
-        minimum: 0,
-        maximum: constants.delaySecondsMax * 1000,
-      }),
+      apiField.number("For save and fail: how long the attempt ran, in milliseconds", milliseconds),
     ),
+    error: Optional(plain(Type.String({ description: "For fail: why the attempt failed" }))),
+    exception: Optional(exceptionBody),
+    errorData: Optional(apiField.raw("For fail: what a worker needs to restore the error")),
+    maxAttempts: Optional(integer("For fail: the step's attempts; default: the task's", 1)),
+    backoffPolicy: Optional(oneOf(backoffPolicies, "For fail: replaces the task's policy")),
+    backoffSeconds: Optional(apiField.number("For fail: replaces the task's base delay", seconds)),
+    backoffMaxSeconds: Optional(
+      apiField.number("For fail: replaces the task's longest delay", seconds),
+    ),
+    delaySeconds: Optional(apiField.number("For fail: replaces the backoff", seconds)),
+    postpone: Optional(boolean("For fail: whether the attempt does not count")),
     durationSeconds: Optional(apiField.number("For sleep: seconds until it ends", seconds)),
     until: Optional(apiField.timeInput("For sleep: when it ends")),
     signal: Optional(stepNameField("For wait: name of the signal; default: the step's name")),
     timeoutSeconds: Optional(
-      apiField.number("For wait: seconds until it times out; default: never", seconds),
+      apiField.number("For wait and invoke: seconds until it times out; default: never", seconds),
     ),
-    replaces: Optional(
-      apiField.batch(
-        stepNameField("Name of a wait for the same signal"),
-        constants.stepsPerTask,
-        "For wait: abandoned waits, whose provisional signals the new one may take over",
-      ),
-    ),
-    confirm: Optional(boolean("For wait: whether to make its signal final; default: false")),
+    signalNumber: Optional(integer("For take: the signal that the wait was loaded with", 1)),
+    discard: Optional(boolean("For take: whether to drop the signal and keep waiting")),
     task: Optional(
       Type.Object(
         { ...newTaskFields, ...taskOptionFields },
         { additionalProperties: false, description: "For invoke: the child task" },
       ),
     ),
-    names: Optional(
-      apiField.batch(
-        stepNameField("Name of a sleep, wait or child step"),
-        constants.stepsPerTask,
-        "For suspend: the steps of which the first to finish resumes the task",
-      ),
+    rounds: Optional(integer("For checkpoint: the number of finished rounds", 1)),
+    done: Optional(boolean("For checkpoint: whether the loop has ended with this result")),
+    tentative: Optional(
+      boolean("For suspend: whether the task resumes after a minute, unless a stay follows"),
     ),
+    coalesce: Optional(
+      boolean("For suspend: whether to collect the outcomes of several children before resuming"),
+    ),
+    outcome: Optional(oneOf(finishOutcomes, "For finish: how the handler has ended")),
   },
   "StepItem",
 );
@@ -111,7 +132,7 @@ export const retryTaskBody = strictObject({
     ),
   ),
   discardSignals: Optional(
-    boolean("Whether to delete the confirmed signals of the dropped steps; default: false"),
+    boolean("Whether the signals of the dropped steps are deleted, not read again; default: false"),
   ),
 });
 
@@ -120,9 +141,10 @@ const exampleStep = {
   kind: "run",
   state: "completed",
   sequence: 1,
-  attempt: 1,
   startedAt: exampleTime,
+  order: 1,
   finishedAt: exampleTime,
+  attempts: 1,
   result: { price: 7 },
 };
 
@@ -135,19 +157,33 @@ export const stepSchema = namedObject(
     kind: oneOf(stepKinds, "What the step does"),
     state: oneOf(stepStates, "State of the step"),
     sequence: count("Orders the task's steps by creation; it can have gaps"),
-    attempt: count("The attempt of the task that stored the step"),
     startedAt: time("When the step started"),
+    order: Optional(count("Orders the task's steps by when they finished")),
     finishedAt: Optional(time("When the step finished")),
-    until: Optional(time("When a sleep ends, or a wait times out")),
+    until: Optional(
+      time("When a sleep ends, a wait or child times out, or the next attempt is due"),
+    ),
+    leadMs: Optional(count("How long the handler worked outside steps before this one")),
+    provisional: Optional(
+      boolean("True until a worker has taken this wait's signal, or has acted on this failure"),
+    ),
+    cleanup: Optional(boolean("True if the step runs even while its task is ending")),
+    pinned: Optional(boolean("True if the next attempt of the handler must reach this step")),
+    attempts: Optional(count("The attempts of a run step so far")),
+    rounds: Optional(count("The finished rounds of a loop")),
     signal: Optional(string("Name of the signal that the step waits for")),
-    provisional: Optional(boolean("True until a worker has confirmed the signal of this wait")),
+    signalNumber: Optional(count("Identifies the signal that has ended the wait")),
+    discardedSignals: Optional(count("The invalid signals that the wait has skipped")),
     childId: Optional(apiField.uuid("ID of the child task")),
     childState: Optional(oneOf(finalStates, "The state in which the child finished")),
     childFailureReason: Optional(oneOf(failureReasons, "Why the child failed")),
-    result: Optional(json("The step's result, the signal's payload or the child's result")),
+    result: Optional(
+      json("The step's result, the loop's state, the signal's payload or the child's result"),
+    ),
     resultBase64: Optional(string("Replaces a child's result that is not JSON (sent over gRPC)")),
-    error: Optional(string("Why the step failed")),
-    errorName: Optional(string("The class of an error that the handler has caught")),
+    error: Optional(string("Why the step, or its last attempt, failed")),
+    exception: Optional(exceptionSchema),
+    errorData: Optional(json("What a worker needs to restore the error")),
     omitted,
   },
   exampleStep,
@@ -159,16 +195,29 @@ export const signalSchema = namedObject("Signal", {
   payload: Optional(json("The payload as it was sent")),
   omitted,
   receivedAt: time("When the signal arrived"),
-  consumedBy: Optional(string("Name of the step that received it")),
 });
 
 export const taskStepsSchema = namedObject(
   "TaskSteps",
   {
     steps: list(stepSchema, "The task's steps, in order of creation"),
-    signals: list(signalSchema, "The task's signals, in order of arrival"),
+    signals: list(
+      signalSchema,
+      `The task's unread signals, in order of arrival: the oldest ${constants.signalsListed} of each name`,
+    ),
   },
   { steps: [exampleStep], signals: [{ name: "approved", receivedAt: exampleTime }] },
+);
+
+const endingSchema = Type.Object(
+  {
+    state: oneOf(taskEndings, "The state in which the task ends"),
+    unwound: Optional(boolean("True if the handler has already seen the failure")),
+    failureReason: Optional(oneOf(failureReasons, "Why the task fails")),
+    error: Optional(string("The error with which it fails")),
+    exception: Optional(exceptionSchema),
+  },
+  { description: "For open and load: present if the task is in its cleanup" },
 );
 
 export const stepResultsSchema = namedObject(
@@ -180,8 +229,12 @@ export const stepResultsSchema = namedObject(
         Type.Object({
           step: Optional(stepSchema),
           steps: Optional(
-            list(stepSchema, "For load: the steps in the order in which they finished"),
+            list(stepSchema, "For open and load: the steps in the order in which they finished"),
           ),
+          generation: Optional(string("For open and load: changes when a retry changes steps")),
+          graceMs: Optional(count("For open and load: how long to wait before a suspension")),
+          ending: Optional(endingSchema),
+          isEnding: Optional(boolean("For other operations: true if the task is in its cleanup")),
         }),
       ]),
       "One entry per item, in request order",

@@ -3,10 +3,17 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { CommandWith, ShardClient } from "../../router/shard-client.ts";
 import { locateTask } from "../../router/task-reads.ts";
-import type { StepChange } from "./changes.ts";
+import type { StepChange } from "./change.ts";
 import { needsAdmission, noSuchTask, type StepActionResult } from "./commands.ts";
-import { entryState, type StepEntry } from "./entry.ts";
-import { type LoadedSteps, loadStepsQuery, type StepLoad, taskStepsQuery } from "./queries.ts";
+import { entryKind, entryState, type StepEntry } from "./entry.ts";
+import {
+  type ListedSteps,
+  type LoadedSteps,
+  loadStepsQuery,
+  noSteps,
+  type StepLoad,
+  taskStepsQuery,
+} from "./queries.ts";
 
 /** A tenant, and the queues to which its token is restricted. */
 export interface StepCaller {
@@ -22,8 +29,14 @@ export interface ShardItems {
 
 type IndexedChange = StepChange & { readonly index: number };
 
-/** The outcome of an item: an error, a step, the steps of a load, or undefined for none of them. */
-export type StepItemOutcome = QueueError | StepEntry | readonly StepEntry[] | undefined;
+/** The response to a change that was applied. */
+export interface AppliedChange {
+  readonly step: StepEntry | null;
+  readonly isEnding: boolean;
+}
+
+/** The outcome of an item. Undefined stands for a change that has nothing to report. */
+export type StepItemOutcome = QueueError | AppliedChange | LoadedSteps | undefined;
 
 export interface NewSignal {
   readonly name: string;
@@ -55,8 +68,13 @@ export class StepService {
     wallMs: number,
   ): Promise<void> {
     const loading = [...byShard.values()].filter(({ loads }) => loads.length > 0).length;
-    const runShard = async ([shard, { changes, loads }]: [number, ShardItems]) => {
+    const runShard = async ([shard, { changes, loads: all }]: [number, ShardItems]) => {
       await new ChangeSubmitter(this.shards, shard, caller.tenant, outcomes).submit(changes);
+      // An `open` is a change and a load, unless that change has failed or has found no steps.
+      const loads = all.filter(({ index }) => {
+        const outcome = outcomes[index];
+        return outcome === undefined || "isEnding" in outcome;
+      });
       if (loads.length === 0) return;
       const bytesMax = constants.listBytes / loading;
       try {
@@ -69,7 +87,7 @@ export class StepService {
           loaded = await this.shards.query(shard, loadStepsQuery, args);
         }
         for (const [i, { index }] of loads.entries()) {
-          outcomes[index] = loaded[i]?.error ?? loaded[i]?.steps ?? responseFull;
+          outcomes[index] = loaded[i]?.error ?? loaded[i] ?? responseFull;
         }
       } catch (error) {
         if (!(error instanceof QueueError)) throw error;
@@ -83,7 +101,7 @@ export class StepService {
    * Returns a task's steps and signals, or only the step `name` with its whole value.
    * @throws QueueError not_found if there is no such task
    */
-  async read(caller: StepCaller, id: Buffer, name?: string): Promise<readonly StepEntry[]> {
+  async read(caller: StepCaller, id: Buffer, name?: string): Promise<ListedSteps> {
     const { shard, ...address } = locateTask(id, this.shards.routes.shardCount);
     const args = { ...argsOf(caller), ...address, ...(name !== undefined && { name }) };
     const entries = await this.shards.query(shard, taskStepsQuery, args);
@@ -114,8 +132,8 @@ export class StepService {
 }
 
 function hasOverdueWait(loaded: readonly LoadedSteps[], wallMs: number): boolean {
-  const isOverdue = ({ state, dueMs }: StepEntry) =>
-    state === entryState.waiting && dueMs > 0 && dueMs <= wallMs;
+  const isOverdue = ({ kind, state, dueMs }: StepEntry) =>
+    kind !== entryKind.child && state === entryState.waiting && dueMs > 0 && dueMs <= wallMs;
   return loaded.some(({ steps }) => steps.some(isOverdue));
 }
 
@@ -145,8 +163,10 @@ class ChangeSubmitter {
       try {
         const command = { kind: "changeSteps", tenant, changes } as const;
         const result = await this.shards.submit(this.shard, command, { bytes });
-        for (const { index, error, step } of result.outcomes) {
-          outcomes[(changes[index] as IndexedChange).index] = error ?? step ?? undefined;
+        for (const outcome of result.outcomes) {
+          const { index, error, created } = outcome;
+          const applied = created > 0 ? { ...noSteps, number: created } : outcome;
+          outcomes[(changes[index] as IndexedChange).index] = error ?? applied;
         }
         from += result.count;
         // Changes beyond a command's budget are logged but not applied, so the next one has fewer.

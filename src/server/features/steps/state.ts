@@ -1,17 +1,49 @@
-/** The steps of one task, joined to its columns. Nothing per task stays in memory. */
+/**
+ * The steps of one task, joined to its columns. Nothing per task stays in memory.
+ *
+ * A retry, the beginning of a cleanup and the passing of time change steps without rewriting their row,
+ * because one command can do that to a thousand tasks. Every reader catches up first.
+ */
 import { asBuffer } from "../../../common/base/bytes.ts";
+import { encodeRow } from "../../../common/base/codec.ts";
 import {
   addressOfId,
   parseTaskId,
   type TaskAddress,
   taskIdBytes,
 } from "../../../common/base/task/id.ts";
-import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
+import { col, type TaskBlock, taskState, untilResumed } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { moveTask, operations } from "../../../engine/queue/transition.ts";
-import { stepFlagsOf, stepNumberOf, stepNumberUnit, suspendedFlags } from "./column.ts";
-import { type EntryTest, StepDirectory } from "./directory.ts";
-import { entryKind, entryState, hasName, kindAt, type StepEntry } from "./entry.ts";
+import { moveTask, operations, Transition } from "../../../engine/queue/transition.ts";
+import {
+  endingFlags,
+  setStepColumns,
+  stepFlags,
+  stepFlagsOf,
+  stepNumberOf,
+  suspendedFlags,
+} from "./column.ts";
+import { StepDirectory } from "./directory.ts";
+import {
+  anyEntry,
+  dueOfEntry,
+  type EntryTest,
+  entryFlags,
+  entryKind,
+  entryState,
+  hasFlag,
+  isWaitingAt,
+  kindOf,
+  newEntry,
+  ofKind,
+  type StepEntry,
+  stateOf,
+  waitingOf,
+} from "./entry.ts";
+import { failureCodec, failureOfTask } from "./failure.ts";
+import { signalFor } from "./inbox.ts";
+
+export const isEndingEntry = ofKind(entryKind.ending);
 
 export class TaskSteps extends StepDirectory {
   readonly block: TaskBlock;
@@ -21,60 +53,197 @@ export class TaskSteps extends StepDirectory {
     super(state, stepNumberOf(block, offset), stepFlagsOf(block, offset));
     this.block = block;
     this.offset = offset;
+    if (this.flags & stepFlags.isRetried) this.reopenFailures();
+    if (this.flags & stepFlags.skipsBackoff) this.skipBackoff();
+    this.endOverdueSteps();
+    if (this.flags & endingFlags && !this.some(isEndingEntry)) this.beginEnding();
+  }
+
+  /** Returns whether the task is in its cleanup, which a step with these `entryFlags` is not part of. */
+  refuses(flags: number): boolean {
+    return (this.flags & endingFlags) !== 0 && (flags & entryFlags.isCleanup) === 0;
   }
 
   /** Adds a step that starts now, unless it has a start time. */
-  begin(entry: StepEntry, value: Buffer | null = null): void {
-    entry.attempt = this.block.get(col.ATTEMPTS, this.offset);
+  begin(entry: StepEntry, value: Buffer | null = null): StepEntry {
     entry.startedMs ||= this.state.counters.timeMs;
-    if (entry.dueMs > 0 && entry.state === entryState.waiting) {
-      if (!this.state.isFuture(entry.dueMs)) this.endByTime(entry);
+    if (entry.state === entryState.waiting && entry.kind !== entryKind.loop) {
+      if (this.refuses(entry.flags)) this.finish(entry, entryState.canceled);
+      else if (this.isOverdue(entry)) this.endByTime(entry);
     }
     this.append(entry, value);
+    return entry;
+  }
+
+  /** Gives a step that is being added or changed its outcome. A failure is provisional at first. */
+  finish(entry: StepEntry, state: number): void {
+    const isFailure = state === entryState.failed || state === entryState.canceled;
+    entry.state = state;
+    entry.flags &= ~entryFlags.isProvisional;
+    if (isFailure) entry.flags |= entryFlags.isProvisional;
+    entry.finishOrder = 0;
+    entry.finishedMs = this.state.counters.timeMs;
+  }
+
+  /** Tells the workers that keep an execution of the handler that it no longer matches the steps. */
+  nextGeneration(): void {
+    this.header.generation = this.nextSequence();
   }
 
   /** Writes the changes, and resumes the task if a step that it waits for has finished. */
   commit(): void {
-    const { state, block, offset } = this;
+    const { state, block, offset, isChanged } = this;
     this.save();
-    setStepsColumn(state, block, offset, this.number * stepNumberUnit + this.flags);
-    if (this.hasEndedWait && this.flags & suspendedFlags) {
+    setStepColumns(state, block, offset, this.flags, this.number);
+    if (!isChanged || (this.flags & suspendedFlags) === 0) return;
+    this.resumeAt(this.earlierOf(this.resumeDue(), block.get(col.DUE, offset)));
+  }
+
+  /** Sets when the suspended task resumes. */
+  resumeAt(dueMs: number): void {
+    const { state, block, offset } = this;
+    if (!state.isFuture(dueMs)) {
       moveTask(state, operations.resume, block, offset, taskState.ready);
+      return;
     }
+    const transition = new Transition(state, block);
+    transition.setDue(offset, dueMs);
+    transition.commit();
   }
 
-  /** Returns the signals with this name, oldest first. */
-  signals(name: string): StepEntry[] {
-    const test: EntryTest = (row, at) =>
-      row[at + kindAt] === entryKind.received && hasName(row, at, name);
-    return this.select(test);
+  /** Returns the due time at which the awaited steps let the task continue; 0 if they do now. */
+  resumeDue(): number {
+    const { coalesceUntil } = this.header;
+    const ended = { completed: false, failed: false, wasFailed: false, waiting: false };
+    let dueMs = untilResumed;
+    const waits = this.select((row, at) => {
+      const [kind, state] = [kindOf(row, at), stateOf(row, at)];
+      const isChild = kind === entryKind.child;
+      if (!hasFlag(row, at, entryFlags.isAwaited)) {
+        ended.wasFailed ||= isChild && state === entryState.failed;
+      } else if (state !== entryState.waiting) {
+        if (!isChild) dueMs = 0;
+        else ended[state === entryState.completed ? "completed" : "failed"] = true;
+      } else {
+        const ownMs = dueOfEntry(row, at);
+        if (ownMs > 0 || kind === entryKind.run) dueMs = this.earlierOf(dueMs, ownMs);
+        ended.waiting ||= isChild;
+        return kind === entryKind.wait;
+      }
+      return false;
+    });
+    if (waits.some((wait) => signalFor(this, wait) !== null)) return 0;
+    if (!ended.completed && !ended.failed) return dueMs;
+    // The first failure may end a `Promise.all`. A handler that has ignored one is likely to ignore more.
+    const isUrgent = !ended.waiting || (ended.failed && !ended.wasFailed);
+    return isUrgent ? 0 : this.earlierOf(dueMs, coalesceUntil);
   }
 
-  /** Returns the entry that holds a step's value: for a wait, the signal that it has consumed. */
-  sourceOf(step: StepEntry): StepEntry {
-    if (step.kind !== entryKind.wait || step.link === 0) return step;
-    return this.signals(step.subject).find(({ sequence }) => sequence === step.link) ?? step;
+  earlierOf(oneDue: number, otherDue: number): number {
+    const { wall } = this.state;
+    return wall.queueTimeOfDue(otherDue) < wall.queueTimeOfDue(oneDue) ? otherDue : oneDue;
+  }
+
+  private isOverdue(entry: StepEntry): boolean {
+    if (entry.dueMs === 0 || this.state.isFuture(entry.dueMs)) return false;
+    // A child's step ends with the child, which its timeout only cancels.
+    if (entry.kind === entryKind.child) return false;
+    return entry.kind !== entryKind.wait || signalFor(this, entry) === null;
+  }
+
+  endOverdueSteps(): void {
+    const { state } = this;
+    const isDue: EntryTest = (row, at) => {
+      const dueMs = isWaitingAt(row, at) ? dueOfEntry(row, at) : 0;
+      return dueMs > 0 && !state.isFuture(dueMs);
+    };
+    const overdue = this.select(isDue).filter((entry) => this.isOverdue(entry));
+    if (overdue.length === 0) return;
+    const endOf = ({ dueMs }: StepEntry) => state.wall.queueTimeOfDue(dueMs);
+    overdue.sort((a, b) => endOf(a) - endOf(b));
+    const orders = new Map(overdue.map(({ sequence }) => [sequence, this.nextSequence()]));
+    this.update(isDue, (entry) => {
+      const order = orders.get(entry.sequence);
+      if (order === undefined) return true;
+      this.endByTime(entry);
+      entry.finishOrder = order;
+      return true;
+    });
+  }
+
+  /** Ends a sleep, a wait or a backoff whose due time has been reached. */
+  private endByTime(entry: StepEntry): void {
+    if (entry.kind === entryKind.run) {
+      entry.dueMs = 0;
+      return;
+    }
+    entry.state = entry.kind === entryKind.sleep ? entryState.completed : entryState.timedOut;
+    entry.finishedMs = Math.max(entry.startedMs, this.state.wall.queueTimeOfDue(entry.dueMs));
+  }
+
+  private skipBackoff(): void {
+    this.flags &= ~stepFlags.skipsBackoff;
+    this.update(waitingOf(entryKind.run), (entry) => {
+      entry.dueMs = 0;
+      return true;
+    });
+  }
+
+  /** Records why the task ends, and cancels what it waits for. Its children end by themselves. */
+  private beginEnding(): void {
+    const ending = newEntry(entryKind.ending, "");
+    ending.link = this.block.get(col.RESULT, this.offset);
+    const hasFailed = (this.flags & stepFlags.endsFailed) !== 0;
+    this.append(
+      ending,
+      hasFailed ? encodeRow(failureCodec, failureOfTask(this.state, this)) : null,
+    );
+    this.update(isWaitingAt, (entry) => {
+      const isWait = entry.kind !== entryKind.child && entry.kind !== entryKind.loop;
+      if (isWait && this.refuses(entry.flags)) this.finish(entry, entryState.canceled);
+      return true;
+    });
+  }
+
+  /** After a retry, the steps that have failed run again, unless the handler has acted on that. */
+  private reopenFailures(): void {
+    this.flags &= ~stepFlags.isRetried;
+    this.nextGeneration();
+    this.update(anyEntry, (entry) => {
+      const { kind, flags } = entry;
+      if (kind === entryKind.ending) return (this.flags & stepFlags.isEndConfirmed) !== 0;
+      entry.flags &= entryFlags.isCleanup | entryFlags.isPinned;
+      const isOpen = (flags & entryFlags.isProvisional) !== 0;
+      if (kind === entryKind.run) return !isOpen && entry.state !== entryState.waiting;
+      if (!isOpen) return true;
+      entry.state = entryState.waiting;
+      entry.finishedMs = 0;
+      return kind !== entryKind.child;
+    });
   }
 }
 
-export function setStepsColumn(state: State, block: TaskBlock, offset: number, value: number) {
-  if (block.getOptional(col.ATTACHMENT, offset) === value) return;
-  state.setOptional(block, col.ATTACHMENT, offset, value);
-  state.touch(block);
-}
-
-/**
- * Returns an entry as clients see it: with wall times, and for a wait with its signal's payload.
- * @param source - see `TaskSteps.sourceOf`
- */
-export function viewOfEntry({ wall }: State, entry: StepEntry, source: StepEntry): StepEntry {
-  return {
+/** Returns an entry as clients see it: with wall times, and for a wait with the signal that it can take. */
+export function viewOfEntry(steps: TaskSteps, entry: StepEntry): StepEntry {
+  const { wall } = steps.state;
+  const isOpenWait = entry.kind === entryKind.wait && entry.state === entryState.waiting;
+  const signal = isOpenWait ? signalFor(steps, entry) : null;
+  const view = {
     ...entry,
     dueMs: entry.dueMs && wall.ofDue(entry.dueMs),
     startedMs: wall.of(entry.startedMs),
     finishedMs: entry.finishedMs && wall.of(entry.finishedMs),
-    valueBytes: source.valueBytes,
-    value: source.value,
+  };
+  if (signal === null) return view;
+  return {
+    ...view,
+    state: entryState.completed,
+    flags: entry.flags | entryFlags.isProvisional,
+    finishOrder: Math.max(signal.number, entry.sequence),
+    finishedMs: wall.of(Math.max(signal.receivedMs, entry.startedMs)),
+    link: signal.number,
+    valueBytes: signal.payload.length,
+    value: signal.payload.length > 0 ? signal.payload : null,
   };
 }
 

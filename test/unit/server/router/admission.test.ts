@@ -18,7 +18,6 @@ import type { QueueModule } from "../../../../src/engine/queue/module.ts";
 import { ModuleRegistry } from "../../../../src/engine/queue/registry.ts";
 import { ScheduleService } from "../../../../src/server/features/schedules/service.ts";
 import type { Overlap } from "../../../../src/server/features/schedules/state.ts";
-import { changeOps } from "../../../../src/server/features/steps/changes.ts";
 import { WorkflowService } from "../../../../src/server/features/workflows/service.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { RemoteShard } from "../../../../src/server/router/remote/remote-shard.ts";
@@ -191,12 +190,12 @@ test("the children of started tasks may exceed the quota, up to a bound", async 
   assert.ok(grant);
   const { blockKey, offset } = locateTask(grant.ids, 1);
   const value = recordsOf([{ payload: "1", max: 1, delayMs: 0, runAtMs: 0 }]);
-  const child = { blockKey, offset, token: grant.leaseToken, op: changeOps.invoke, value };
+  const child = { blockKey, offset, token: grant.leaseToken, op: "invoke", value } as const;
   const invoke = (count: number) => {
     const changes = numbers(count).map((i) => ({
       ...child,
       name: `${i}`,
-      amount: 0,
+      ...{ flags: 0, leadMs: 0, amount: 0, number: 0, retry: null },
       subject: "q",
     }));
     return node.client.submit(0, { kind: "changeSteps", tenant: "t", changes }, { bytes: 0 });

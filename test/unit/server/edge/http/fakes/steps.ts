@@ -4,7 +4,10 @@ import type { StepService } from "../../../../../../src/server/features/steps/se
 
 export const fakeSteps: Pick<StepService, keyof StepService> = {
   run: async () => undefined,
-  read: async () => [{ ...newEntry(entryKind.wait, "a", "a"), startedMs: 1_800_000_000_000 }],
+  read: async () => ({
+    steps: [{ ...newEntry(entryKind.wait, "a", "a"), startedMs: 1_800_000_000_000 }],
+    signals: [],
+  }),
   signal: async () => false,
   retry: async () => undefined,
 };

@@ -1,0 +1,124 @@
+/**
+ * How a task with steps ends. If it is canceled, or fails before its handler has seen that, it stays
+ * unfinished for a *cleanup*: it is delivered again, and only its cleanup steps run.
+ *
+ * A step's failure is provisional until the handler acts on it. A retry of the task reopens only the
+ * provisional ones, so it never continues work that has been compensated.
+ */
+import { decodeWith } from "../../../common/base/codec.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import { finishOutcomes } from "../../../common/base/task/steps.ts";
+import type { RetryGuard } from "../../../engine/queue/guard.ts";
+import {
+  cancelReasonOf,
+  col,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
+import { recordAttempt } from "../../../engine/queue/state/task-history.ts";
+import { moveTask, operations } from "../../../engine/queue/transition.ts";
+import { namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
+import { endingFlags, reasonUnit, stepFlags, stepFlagsOf, withoutEnding } from "./column.ts";
+import {
+  entryFlags,
+  entryState,
+  hasFlag,
+  isOpenFailureAt,
+  isStepAt,
+  type StepEntry,
+} from "./entry.ts";
+import { failureCodec, noBytes, plainFailure, recordFailure } from "./failure.ts";
+import { isEndingEntry, type TaskSteps } from "./state.ts";
+
+const hasFailed = ({ state }: StepEntry) =>
+  state === entryState.failed || state === entryState.canceled;
+
+/**
+ * Makes failures final, because the handler is about to act on them. In a cleanup, this includes the
+ * reason for the cleanup, and all failures that led to it.
+ */
+export function confirm(steps: TaskSteps, change: StepChange): QueueError | null {
+  const names = namesIn(change);
+  const isOvertaken = (name: string) => {
+    const step = steps.step(name);
+    return step === null || !hasFailed(step);
+  };
+  if ([...names].some(isOvertaken)) return stepsHaveChanged;
+  if (steps.flags & endingFlags) steps.flags |= stepFlags.isEndConfirmed;
+  steps.update(isOpenFailureAt, (step) => {
+    if (names.has(step.name) || steps.refuses(step.flags)) step.flags &= ~entryFlags.isProvisional;
+    return true;
+  });
+  steps.commit();
+  return null;
+}
+
+const notEnding = new QueueError("invalid_argument", "the task is not in its cleanup", {
+  field: "outcome",
+});
+
+/** Records how the handler has ended. Unless that ends a cleanup, the worker then settles the task. */
+export function finishHandler(steps: TaskSteps, { name, number }: StepChange): QueueError | null {
+  const { state, block, offset } = steps;
+  const outcome = finishOutcomes[number];
+  if (outcome === "cleaned_up") return steps.flags & endingFlags ? endCleanup(steps) : notEnding;
+  const step = name === "" ? null : steps.step(name);
+  if (outcome === "failed" && (step === null || !hasFailed(step))) return stepsHaveChanged;
+  const flag = outcome === "failed" ? entryFlags.isCause : entryFlags.isPinned;
+  if (step !== null) {
+    steps.clearFlag(flag);
+    steps.updateStep(name, (stored) => {
+      stored.flags |= flag;
+    });
+  }
+  if ((steps.flags & endingFlags) === 0) steps.flags |= stepFlags.isUnwound;
+  if (outcome === "failed") {
+    block.set(col.ATTEMPTS, offset, block.get(col.MAX_ATTEMPTS, offset));
+    state.touch(block);
+    if (!steps.some(isOpenFailureAt)) steps.flags |= stepFlags.isDecided;
+  }
+  steps.commit();
+  return null;
+}
+
+function endCleanup(steps: TaskSteps): null {
+  const { state, block, offset, flags } = steps;
+  const ending = steps.find(isEndingEntry) as StepEntry;
+  const isCanceled = (flags & stepFlags.endsCanceled) !== 0;
+  if (isCanceled) {
+    recordAttempt(state, block, offset, "canceled", noBytes);
+    state.setResult(block, offset, cancelReasonOf(ending.link) === null ? 0 : ending.link);
+  } else if (block.get(col.RESULT, offset) !== ending.link) {
+    // An attempt of the cleanup has replaced the error.
+    const value = steps.wholeValue(ending);
+    const failure = value ? decodeWith(failureCodec, value) : plainFailure("");
+    recordFailure(state, steps, "failed", failure);
+  }
+  const isWork = (row: Buffer, at: number) =>
+    isStepAt(row, at) && !hasFlag(row, at, entryFlags.isCleanup);
+  if (!steps.some(isWork)) {
+    // A retry starts such a task from the top, and it may then need another cleanup.
+    steps.update(
+      (row, at) => isStepAt(row, at) || isEndingEntry(row, at),
+      () => false,
+    );
+    steps.nextGeneration();
+    steps.flags = withoutEnding(flags);
+  } else if (flags & stepFlags.isEndConfirmed) steps.flags |= stepFlags.isDecided;
+  steps.commit();
+  const operation = { ...operations.endCleanup, failureReason: Math.floor(flags / reasonUnit) };
+  moveTask(state, operation, block, offset, isCanceled ? taskState.canceled : taskState.failed);
+  return null;
+}
+
+const isDecided = (block: TaskBlock, offset: number) =>
+  (stepFlagsOf(block, offset) & stepFlags.isDecided) !== 0;
+
+/** Refuses the retry of a task that could only replay its failure. It needs a retry from a step. */
+export const stepsGuard: RetryGuard<State> = {
+  prefetch: () => null,
+  veto: () => isDecided,
+  predict: () => isDecided,
+  defers: () => false,
+};

@@ -1,0 +1,78 @@
+/** The value of an entry that has failed, or whose last attempt has. */
+
+import { asBuffer } from "../../../common/base/bytes.ts";
+import { field, recordOf } from "../../../common/base/codec.ts";
+import { storeOutcome } from "../../../engine/queue/commands/settle.ts";
+import { readResultRow, SettleGroupWriter } from "../../../engine/queue/commands/settle-groups.ts";
+import {
+  cancelReasonOf,
+  col,
+  leaseExpiredResult,
+  type TaskPlace,
+} from "../../../engine/queue/state/block.ts";
+import { resultKey, type State } from "../../../engine/queue/state/state.ts";
+import { readExceptions } from "../../../engine/queue/state/task-exceptions.ts";
+import {
+  type AttemptOutcome,
+  attemptKeys,
+  exceptionsKey,
+  readAttempt,
+  recordAttempt,
+} from "../../../engine/queue/state/task-history.ts";
+
+/** Each part is empty if it is absent. */
+export interface StepFailure {
+  /** UTF-8. */
+  readonly error: Buffer;
+  /** As `encodeException` returns it. */
+  readonly exception: Buffer;
+  /** The JSON from which a worker restores the error. */
+  readonly data: Buffer;
+}
+
+export const failureCodec = recordOf<StepFailure>({
+  error: field.sized,
+  exception: field.sized,
+  data: field.rest,
+});
+
+export const noBytes = Buffer.alloc(0);
+
+export function plainFailure(error: string): StepFailure {
+  return { error: Buffer.from(error), exception: noBytes, data: noBytes };
+}
+
+/** Returns the result and the error that a task's RESULT refers to. */
+export function storedResultOf(state: State, { block, offset }: TaskPlace) {
+  const reference = block.get(col.RESULT, offset);
+  const row = reference < 256 ? undefined : state.readRow(resultKey(Math.floor(reference / 256)));
+  return row ? readResultRow(asBuffer(row), reference % 256) : { result: null, error: null };
+}
+
+/** Returns the error and the exception of a task's last attempt. */
+export function failureOfTask(state: State, task: TaskPlace): StepFailure {
+  const { block, offset } = task;
+  const reference = block.get(col.RESULT, offset);
+  const fixed = reference === leaseExpiredResult ? "LEASE_EXPIRED" : cancelReasonOf(reference);
+  if (fixed !== null) return plainFailure(fixed);
+  const [attemptKey, key] = [attemptKeys(block, offset).at(-1), exceptionsKey(block, offset)];
+  const attempt = key && attemptKey ? state.readRow(attemptKey) : undefined;
+  const number = attempt && readAttempt(attempt).exceptionNumber;
+  const exception =
+    key && number !== undefined ? readExceptions(state.readRow(key)).get(number) : undefined;
+  const error = storedResultOf(state, task).error ?? noBytes;
+  return { error, exception: exception ?? noBytes, data: noBytes };
+}
+
+/** Records the failure of a leased task's attempt, and makes it the task's error. */
+export function recordFailure(
+  state: State,
+  { block, offset }: TaskPlace,
+  outcome: AttemptOutcome,
+  { error, exception }: StepFailure,
+): void {
+  recordAttempt(state, block, offset, outcome, error, exception.length > 0 ? exception : undefined);
+  const group = new SettleGroupWriter();
+  group.fail(block.idOf(offset, state.home), 0, 0, error, null);
+  storeOutcome(state, block, offset, group.finish());
+}

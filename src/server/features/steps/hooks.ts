@@ -1,0 +1,117 @@
+/** How the moves of a task affect its steps, and what clients see of them. */
+import type { Attachments, AttachmentView } from "../../../engine/queue/attachments.ts";
+import {
+  col,
+  isFinished,
+  isQueued,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
+import { addToBacklog, endsTask } from "./backlog.ts";
+import {
+  endingFlags,
+  endingOf,
+  reasonUnit,
+  setStepColumns,
+  stepDirectoryKey,
+  stepFlags,
+  stepFlagsOf,
+  stepNumberOf,
+  suspendedFlags,
+  withoutEnding,
+} from "./column.ts";
+import { entryFlags, entryKind, entryState, type StepEntry, withFlag } from "./entry.ts";
+import { isInbox } from "./inbox.ts";
+import { decodeStepName } from "./names.ts";
+import { TaskSteps } from "./state.ts";
+
+export function createStepHooks(state: State): Attachments {
+  return {
+    beforeMove(block, offset, from, to, isRescheduled) {
+      const before = stepFlagsOf(block, offset);
+      let flags = before & ~suspendedFlags;
+      const isCanceled =
+        endsTask(from, to) && (to === taskState.canceled || to === taskState.removed);
+      if (isCanceled && flags & stepFlags.hasChildren) addToBacklog(state, "cancel", block, offset);
+      if (to === taskState.removed || from === taskState.completed) {
+        // An earlier item may still need the directory of a parent.
+        const isSimple = (flags & (stepFlags.hasChildren | stepFlags.hasParts)) === 0;
+        if (isSimple) state.overlay.remove(stepDirectoryKey(stepNumberOf(block, offset)));
+        else addToBacklog(state, "delete", block, offset);
+        setStepColumns(state, block, offset, 0, 0);
+        return;
+      }
+      if ((flags & endingFlags) === 0) flags &= ~stepFlags.isUnwound;
+      if (!isFinished(to) && (flags & endingFlags) === 0) flags &= ~stepFlags.isDecided;
+      if (isFinished(from) && isQueued(to)) {
+        if ((flags & stepFlags.isEndConfirmed) === 0) flags = withoutEnding(flags);
+        flags |= stepFlags.isRetried;
+      }
+      if (isRescheduled && before & stepFlags.awaitsRetry) flags |= stepFlags.skipsBackoff;
+      setStepColumns(state, block, offset, flags);
+    },
+    cleanupOf(block, offset, to) {
+      const flags = stepFlagsOf(block, offset);
+      // The attempt that a cancel has overtaken must not fail the cleanup.
+      if (flags & endingFlags)
+        return to === taskState.failed && (flags & stepFlags.isCleaningUp) === 0
+          ? "due"
+          : "running";
+      const hasSeenEnd = to === taskState.failed && flags & stepFlags.isUnwound;
+      const needsCleanup = flags & (hasSeenEnd ? stepFlags.hasFailureHook : stepFlags.isOpened);
+      return needsCleanup ? "due" : "none";
+    },
+    beginCleanup(block, offset, to, failureReason) {
+      const flags = stepFlagsOf(block, offset);
+      if (flags & endingFlags)
+        return setStepColumns(state, block, offset, flags | stepFlags.isCleaningUp);
+      const ending =
+        to === taskState.canceled
+          ? stepFlags.endsCanceled
+          : stepFlags.endsFailed + failureReason * reasonUnit;
+      setStepColumns(state, block, offset, flags | ending);
+      addToBacklog(state, "cancel", block, offset);
+    },
+    describe: (block, offset) => describeSteps(state, block, offset),
+    wake(block, offset) {
+      const isAsleep = (stepFlagsOf(block, offset) & stepFlags.awaitsSleep) !== 0;
+      if (isAsleep) addToBacklog(state, "wake", block, offset);
+      return isAsleep;
+    },
+    rowsOf(block, offset) {
+      const seq = stepNumberOf(block, offset);
+      return seq === 0 ? null : { key: stepDirectoryKey(seq), seq };
+    },
+  };
+}
+
+/** The kinds of steps that a suspended task can wait for, from the most telling. */
+const awaitedKinds = [
+  [entryKind.run, null],
+  [entryKind.child, "child"],
+  [entryKind.wait, "signal"],
+  [entryKind.sleep, "sleep"],
+] as const;
+
+function describeSteps(state: State, block: TaskBlock, offset: number): AttachmentView {
+  const steps = new TaskSteps(state, block, offset);
+  const current = block.get(col.STATE, offset);
+  const isSuspended = (steps.flags & suspendedFlags) !== 0;
+  const awaited = isSuspended ? steps.select(withFlag(entryFlags.isAwaited)) : [];
+  const waiting = awaited.filter((step) => step.state === entryState.waiting);
+  const candidates = waiting.length > 0 ? waiting : awaited;
+  const [kind, waitsFor = null] =
+    awaitedKinds.find(([one]) => candidates.some((step) => step.kind === one)) ?? [];
+  let step: StepEntry | null = candidates.find((one) => one.kind === kind) ?? null;
+  if (current === taskState.failed) step = steps.find(withFlag(entryFlags.isCause));
+  const ends = awaited.flatMap(({ dueMs }) => (dueMs > 0 ? state.wall.ofDue(dueMs) : []));
+  return {
+    waitsFor,
+    step: step && decodeStepName(step.name),
+    stepAttempts: step?.kind === entryKind.run ? step.count : 0,
+    unreadSignals: steps.select(isInbox).reduce((sum, { count }) => sum + count, 0),
+    ending: isFinished(current) ? null : endingOf(steps.flags),
+    runAtMs: ends.length > 0 ? Math.min(...ends) : null,
+  };
+}
