@@ -1,28 +1,32 @@
 /** The steps of `runHandler`. They are kept in memory, and waits end without a suspension. */
 import { describeThrown } from "../clients/typescript/error-text.ts";
-import { FailTask, invalidArgument } from "../clients/typescript/errors.ts";
+import { FailTask, invalidArgument, QuorumQError } from "../clients/typescript/errors.ts";
 import { jsonOfValue } from "../clients/typescript/http/encode.ts";
 import type { StepCalls } from "../clients/typescript/steps/api.ts";
+import { conclude } from "../clients/typescript/steps/conclusion.ts";
 import { StepExecution } from "../clients/typescript/steps/execution.ts";
 import { HandlerSteps } from "../clients/typescript/steps/handler-steps.ts";
 import type {
-  StepKind,
+  Departure,
   StepLink,
-  StepOp,
-  StoredOutcome,
+  StepResponse,
   StoredStep,
 } from "../clients/typescript/steps/link.ts";
 import { createClientEffects } from "../clients/typescript/system.ts";
 import { exceptionOf } from "../clients/typescript/worker/exception.ts";
+import type { WorkerTask } from "../clients/typescript/worker/worker-task.ts";
+import type { StepOp } from "../common/base/task/steps.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 /** An item of `POST /tasks/steps`. */
-interface Item {
-  readonly op: "load" | "save" | "variable" | "sleep" | "wait" | "invoke";
-  readonly name: string;
-  readonly skip?: number;
-  readonly result?: unknown;
-  readonly error?: string;
+interface Item extends Pick<StoredStep, "name" | "result" | "error" | "exception" | "errorData"> {
+  readonly after?: number;
+  readonly attempt?: number;
+  readonly maxAttempts?: number;
+  readonly postpone?: boolean;
+  readonly rounds?: number;
+  readonly done?: boolean;
+  readonly discard?: boolean;
   readonly durationSeconds?: number;
   readonly until?: string;
   readonly signal?: string;
@@ -30,66 +34,114 @@ interface Item {
   readonly task?: { readonly queue: string; readonly payload: unknown };
 }
 
+/** A step that is postponed for ever would keep a test from ending. */
+const postponementsMax = 1000;
+
 export class MemorySteps implements StepLink {
   readonly taskId: string;
+  readonly queue: string;
   readonly effects = createClientEffects();
-  readonly signal: () => AbortSignal;
+  readonly startedMs = this.effects.clock.monotonicMs();
+  readonly timeLimitSeconds = undefined;
+  readonly usesSignal = true;
   readonly trace = () => ({});
+  readonly resume = () => undefined;
+  readonly restartTimeLimit = () => undefined;
+  readonly abortHandler = () => undefined;
+  readonly warn: (text: string) => void;
+  private readonly task: WorkerTask;
+  private readonly signal: AbortSignal;
   private readonly options: StepOptions;
   private readonly recorded: RecordedStep[];
   private readonly execution = new StepExecution(this);
-  /** In the order in which they finished. */
-  private readonly finished: StoredStep[] = [];
-  /** The waits with the simulated time at which they end, which may be infinite. */
-  private waits: { readonly step: StoredStep; readonly endMs: number }[] = [];
+  private readonly steps = new Map<string, StoredStep>();
+  /** The simulated times at which the waits end, which may be infinite. */
+  private readonly endsMs = new Map<string, number>();
   private nowMs = Date.now();
+  private lastOrder = 0;
+  private postponements = 0;
+  private giveUp: (error: unknown) => void = () => undefined;
 
-  constructor(taskId: string, signal: AbortSignal, options: StepOptions, recorded: RecordedStep[]) {
-    this.taskId = taskId;
-    this.signal = () => signal;
+  constructor(
+    task: WorkerTask,
+    signal: AbortSignal,
+    options: StepOptions,
+    recorded: RecordedStep[],
+  ) {
+    this.taskId = task.id;
+    this.queue = task.queue;
+    this.warn = task.log;
+    this.task = task;
+    this.signal = signal;
     this.options = options;
     this.recorded = recorded;
     for (const [name, value] of Object.entries(options.steps ?? {})) {
-      this.finished.push({ name, state: "completed", result: afterJson(value) });
+      const order = ++this.lastOrder;
+      this.steps.set(name, { name, state: "completed", order, result: afterJson(value) });
     }
   }
 
   /** Calls a handler, and returns or throws its outcome. */
   async run(handler: (step: StepCalls) => unknown): Promise<unknown> {
-    const { execution } = this;
-    const signal = this.signal();
-    const abort = () => execution.abort(signal.reason);
+    const { execution, signal } = this;
+    const cause = () => ({ cause: signal.reason });
+    const abort = () =>
+      execution.interrupt(new QuorumQError("canceled", "the task was canceled", cause()));
     if (signal.aborted) abort();
     signal.addEventListener("abort", abort);
     const source = { execution: () => execution, currentExecution: () => execution };
-    const outcome = (async () => handler(new HandlerSteps(source)))();
-    const [{ status }] = await Promise.allSettled([outcome]);
-    signal.removeEventListener("abort", abort);
-    const violation = await execution.close(status === "rejected");
-    if (violation !== null) throw violation;
-    return outcome;
+    const ended = (async () => handler(new HandlerSteps(source)))().then(
+      (value) => conclude(execution, { hasThrown: false, value }),
+      (value: unknown) => conclude(execution, { hasThrown: true, value }),
+    );
+    const givenUp = new Promise<never>((_, reject) => {
+      this.giveUp = reject;
+    });
+    try {
+      const { hasThrown, value } = await Promise.race([ended, givenUp]);
+      if (hasThrown) throw value;
+      return value;
+    } finally {
+      signal.removeEventListener("abort", abort);
+      execution.dispose();
+    }
   }
 
-  async send(op: StepOp, fields: string) {
+  async send(op: StepOp, fields: string): Promise<StepResponse> {
     const item = JSON.parse(`{"op":"${op}"${fields}}`) as Item;
-    const { name, result, error } = item;
-    switch (item.op) {
+    const { name, result, attempt = 1, rounds = 0 } = item;
+    const attempts = attempt > 1 ? { attempts: attempt } : {};
+    switch (op) {
+      case "open":
       case "load":
-        return { steps: this.finished.slice(item.skip) };
+        return this.load(item.after);
       case "save":
-      case "variable": {
-        const outcome: StoredOutcome =
-          error === undefined ? { state: "completed", result } : { state: "failed", error };
-        return { step: this.finish(name, item.op === "save" ? "run" : "variable", outcome) };
-      }
+        return this.finish({ name, kind: "run", state: "completed", result, ...attempts });
+      case "fail":
+        return this.fail(item);
+      case "checkpoint":
+        for (const other of this.steps.keys())
+          if (other.startsWith(`${name}/${rounds - 1}/`)) this.steps.delete(other);
+        if (item.done)
+          return this.finish({ name, kind: "loop", state: "completed", rounds, result });
+        return this.store({ name, kind: "loop", state: "running", rounds, result });
       case "sleep": {
         const endMs = this.nowMs + (item.durationSeconds ?? 0) * 1000;
-        return { step: this.wait(name, "sleep", item.until ? Date.parse(item.until) : endMs) };
+        this.endsMs.set(name, item.until ? Date.parse(item.until) : endMs);
+        return this.store({ name, kind: "sleep", state: "waiting" });
       }
       case "wait":
-        return { step: this.receive(item) };
+        return this.receive(item);
+      case "take": {
+        const { provisional: _, ...step } = this.steps.get(name) as StoredStep;
+        return item.discard
+          ? this.store({ name, kind: "signal", state: "waiting" })
+          : this.finish(step);
+      }
       case "invoke":
-        return { step: this.finish(name, "child", await this.invoke(item)) };
+        return this.finish({ name, kind: "child", childId: name, ...(await this.invoke(item)) });
+      default:
+        return {};
     }
   }
 
@@ -97,32 +149,65 @@ export class MemorySteps implements StepLink {
     throw invalidArgument(`${name}: values in memory are never omitted`);
   }
 
-  /** Ends the first of these waits instead. */
-  suspend(names: readonly string[]): void {
-    this.execution.resume();
-    const waits = this.waits.filter(({ step }) => names.includes(step.name));
-    const [first] = waits.sort((a, b) => (a.endMs === b.endMs ? 0 : a.endMs - b.endMs));
-    if (first === undefined || first.endMs === Number.POSITIVE_INFINITY) {
-      this.execution.fail(`signals: the handler waits for "${names[0]}"; pass its payload`);
+  /** Instead of a suspension, ends the first of the waits. */
+  leave(departure: Departure): void {
+    if (departure.kind !== "suspend") {
+      this.giveUp("error" in departure && departure.error);
       return;
     }
-    const { name, kind = "sleep" } = first.step;
-    this.waits = this.waits.filter((wait) => wait !== first);
-    this.nowMs = Math.max(this.nowMs, first.endMs);
-    this.finish(name, kind, { state: kind === "sleep" ? "completed" : "timed_out" });
+    const { names } = JSON.parse(`{${departure.fields.slice(1)}}`) as { names: string[] };
+    const endOf = (name: string) => this.endsMs.get(name) ?? Number.POSITIVE_INFINITY;
+    const name = names.reduce((first, other) => (endOf(other) < endOf(first) ? other : first));
+    if (endOf(name) === Number.POSITIVE_INFINITY)
+      this.execution.fail(`signals: the handler waits for "${name}"; pass its payload`);
+    else {
+      this.nowMs = Math.max(this.nowMs, endOf(name));
+      const { kind = "sleep" } = this.steps.get(name) as StoredStep;
+      this.finish({ name, kind, state: kind === "sleep" ? "completed" : "timed_out" });
+    }
+    this.execution.continueWith(this, this.load());
   }
 
-  private receive({ name, signal = name, timeoutSeconds }: Item): StoredStep {
+  private load(after = 0): StepResponse {
+    const steps = [...this.steps.values()].filter(
+      ({ order }) => order === undefined || order > after,
+    );
+    return { steps, generation: "" };
+  }
+
+  private fail({ name, attempt = 1, maxAttempts = this.task.maxAttempts, ...item }: Item) {
+    const { error, exception, errorData } = item;
+    const isPostponed = item.postpone && ++this.postponements <= postponementsMax;
+    const attempts = isPostponed ? attempt - 1 : attempt;
+    if (attempts < maxAttempts)
+      return this.store({ name, kind: "run", state: "retrying", attempts });
+    return this.finish({
+      name,
+      kind: "run",
+      state: "failed",
+      attempts,
+      error,
+      exception,
+      errorData,
+    });
+  }
+
+  private receive({ name, signal = name, timeoutSeconds }: Item): StepResponse {
     const found = findByName(this.options.signals, [name, signal]);
-    const timeoutMs = (timeoutSeconds ?? Number.POSITIVE_INFINITY) * 1000;
-    if (found === null) return this.wait(name, "signal", this.nowMs + timeoutMs);
-    return this.finish(name, "signal", { state: "completed", result: afterJson(found.value) });
+    this.endsMs.set(name, this.nowMs + (timeoutSeconds ?? Number.POSITIVE_INFINITY) * 1000);
+    if (found === null) return this.store({ name, kind: "signal", state: "waiting" });
+    const order = ++this.lastOrder;
+    const untaken = { state: "completed", provisional: true, order, signalNumber: order } as const;
+    return this.store({ name, kind: "signal", ...untaken, result: afterJson(found.value) });
   }
 
-  private async invoke({ name, task }: Item): Promise<StoredOutcome> {
+  private async invoke({ name, task }: Item): Promise<Omit<StoredStep, "name">> {
     const found = findByName(this.options.children, [name, task?.queue ?? name]);
     if (found === null) {
-      throw this.execution.fail(`children: the handler invokes "${name}"; pass its result`);
+      const { message } = this.execution.fail(
+        `children: the handler invokes "${name}"; pass its result`,
+      );
+      throw invalidArgument(message);
     }
     try {
       const { value } = found;
@@ -134,23 +219,22 @@ export class MemorySteps implements StepLink {
         state: "failed",
         error: describeThrown(error),
         childFailureReason: error instanceof FailTask ? "permanent" : "out_of_attempts",
-        childException: exceptionOf(error),
+        exception: exceptionOf(error),
       };
     }
   }
 
-  private wait(name: string, kind: StepKind, endMs: number): StoredStep {
-    const step = { name, kind, state: "waiting" } as const;
-    this.waits.push({ step, endMs });
-    return step;
+  private store(step: StoredStep): StepResponse {
+    this.steps.set(step.name, step);
+    return { step };
   }
 
-  private finish(name: string, kind: StepKind, outcome: StoredOutcome): StoredStep {
-    const step = { name, kind, ...outcome };
-    this.finished.push(step);
+  private finish(step: StoredStep): StepResponse {
+    const { name, kind, state, result, error, attempts, childFailureReason } = step;
     // A copy, since the handler may change the result.
-    this.recorded.push(afterJson({ ...step, childException: undefined }) as RecordedStep);
-    return step;
+    const copy = afterJson({ name, kind, state, result, error, attempts, childFailureReason });
+    this.recorded.push(copy as RecordedStep);
+    return this.store({ order: ++this.lastOrder, ...step });
   }
 }
 

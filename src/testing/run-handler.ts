@@ -23,7 +23,7 @@ import type { RecordedStep, StepOptions } from "./step-types.ts";
 export interface RunHandlerOptions extends StepOptions {
   /** The number of the attempt. Defaults to 1. */
   readonly attempt?: number | undefined;
-  /** Defaults to 5, or to `attempt` if that is higher. */
+  /** Defaults to the definition's or else 5, or to `attempt` if that is higher. Steps get as many. */
   readonly maxAttempts?: number | undefined;
   /** Further fields of `context.task`, such as `id`, `priority` or `fairnessKey`. */
   readonly task?:
@@ -67,7 +67,8 @@ const taskNames = new Set(["id", "priority", ...Object.keys(taskFields)]);
 /**
  * Calls a definition's handler in this thread, even if it has a sandbox. The payload and the result
  * pass through JSON and their schemas, as they do on their way through a server. Steps are kept in
- * memory, and the handler runs only once: sleeps end at once, and so do timeouts without a signal.
+ * memory, and the handler runs only once: sleeps and the backoffs of steps end at once, and so do timeouts
+ * without a signal. `onCancel` and `onFailure` need a test server.
  *
  * @example
  * const run = runHandler(sendMail, { to: "ada@example.org" }, { attempt: 2 });
@@ -104,7 +105,13 @@ async function run(
   if (!isTaskDefinition(definition) || definition.handler === undefined)
     throw invalidArgument("definition: must come from defineTask, and have a handler");
   const options = checkOptions<RunHandlerOptions>(given, optionNames) as RunHandlerOptions;
-  const { attempt = 1, maxAttempts = Math.max(attempt, 5), client = absentClient } = options;
+  const ownMax =
+    typeof definition.options === "object" ? definition.options.maxAttempts : undefined;
+  const {
+    attempt = 1,
+    maxAttempts = Math.max(attempt, ownMax ?? 5),
+    client = absentClient,
+  } = options;
   for (const [name, value] of Object.entries({ attempt, maxAttempts })) {
     if (!Number.isInteger(value) || value < 1)
       throw invalidArgument(`${name}: must be an integer, 1 or more`);
@@ -134,7 +141,7 @@ async function run(
   };
   const context = extendContext(base, task, client);
   context.results = afterJson(options.results ?? {}) as typeof context.results;
-  const returned = await new MemorySteps(task.id, base.abortSignal, options, steps).run((step) => {
+  const returned = await new MemorySteps(task, base.abortSignal, options, steps).run((step) => {
     context.step = step;
     return runDefinition(definition, task.json(), context);
   });

@@ -4,7 +4,7 @@ import type { FailureReason } from "../common/base/task/state.ts";
 
 export interface StepOptions {
   /**
-   * The results of the steps that earlier attempts have completed, and the values of variables, by name.
+   * The results of the steps that earlier attempts have completed, by name.
    * Their functions are not called.
    */
   readonly steps?: Readonly<Record<string, unknown>> | undefined;
@@ -23,9 +23,11 @@ export interface StepOptions {
 /** A step that has finished in `runHandler`. */
 export interface RecordedStep {
   readonly name: string;
-  readonly kind: "run" | "variable" | "sleep" | "signal" | "child";
+  readonly kind: "run" | "loop" | "sleep" | "signal" | "child";
   readonly state: "completed" | "failed" | "timed_out";
   readonly result?: unknown;
   readonly error?: string | undefined;
+  /** The attempts of a `run` step that has needed several. */
+  readonly attempts?: number | undefined;
   readonly childFailureReason?: FailureReason | undefined;
 }

@@ -177,7 +177,9 @@ class InProcessServer {
     this.client = createClient(this.url, { effects: this.effects, logger });
     this.workerClient = createClient(this.url, { effects: own, logger });
     // A sandbox would load its module without the test runner's transforms and mocks.
-    const local = { tasks: tasks.map((task) => ({ ...task, sandbox: undefined })), concurrency };
+    const unboxed = tasks.map((task) => ({ ...task, sandbox: undefined }));
+    // A handler must also work when it starts from the top after every suspension, as on another worker.
+    const local = { tasks: unboxed, concurrency, parkedExecutions: 0 };
     this.worker = tasks.length > 0 ? this.workerClient.createWorker(local) : null;
   }
 

@@ -18,7 +18,12 @@ import type { WebhookCalls } from "./namespaces/webhooks.ts";
 import type { LeaseCalls, WorkerCalls } from "./namespaces/workers.ts";
 import type { WorkflowCalls } from "./namespaces/workflows.ts";
 import type { StepCalls } from "./steps/api.ts";
-import type { NoDependencies, TaskDefinition, WithDurations } from "./tasks/definition.ts";
+import type {
+  NoDependencies,
+  SignalSchemas,
+  TaskDefinition,
+  WithDurations,
+} from "./tasks/definition.ts";
 import type { TaskCreation } from "./tasks/enqueue.ts";
 import type { Worker, WorkerOptions } from "./worker/options.ts";
 import type { TaskContext, WorkerTask } from "./worker/worker-task.ts";
@@ -27,15 +32,17 @@ import type { TaskContext, WorkerTask } from "./worker/worker-task.ts";
  * The second argument of a handler.
  * @typeParam Results - the results of the tasks in the definition's `after`
  */
-export interface HandlerContext<Results = NoDependencies>
-  extends TaskContext,
+export interface HandlerContext<
+  Results = NoDependencies,
+  Signals extends SignalSchemas = SignalSchemas,
+> extends TaskContext,
     Pick<WorkerTask, "progress" | "log"> {
   /** The task that is being processed. */
   readonly task: WorkerTask;
   /** The results of the tasks in the definition's `after`, parsed by their schemas. */
   readonly results: Results;
   /** Stores the handler's progress with the task, and waits for times, signals and child tasks. */
-  readonly step: StepCalls;
+  readonly step: StepCalls<Signals>;
   /** The client of the task's cluster, for enqueueing further tasks. A sandbox has none. */
   readonly client: Client;
 }

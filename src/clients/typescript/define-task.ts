@@ -3,7 +3,7 @@
 import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { checkOptions, namesOf } from "./check-options.ts";
 import type { HandlerContext } from "./client.ts";
-import { invalidArgument } from "./errors.ts";
+import { invalidArgument, type TaskFailedError } from "./errors.ts";
 import { checkQueueName, taskOptionNames } from "./producer/create-input.ts";
 import type {
   Dependencies,
@@ -11,6 +11,7 @@ import type {
   NoDependencies,
   ResultsOf,
   SandboxOptions,
+  SignalSchemas,
   TaskDefinition,
   Uninferred,
 } from "./tasks/definition.ts";
@@ -19,7 +20,14 @@ import { serveKey } from "./worker/sandbox/messages.ts";
 import { serveSandbox } from "./worker/sandbox/serve.ts";
 
 /** The argument of `defineTask`. */
-export interface TaskConfig<Payload, Input, ResultSchema, Returned, After extends Dependencies> {
+export interface TaskConfig<
+  Payload,
+  Input,
+  ResultSchema,
+  Returned,
+  After extends Dependencies,
+  Signals extends SignalSchemas = SignalSchemas,
+> {
   /** The name of the task's queue: 1..128 characters of A-Z a-z 0-9 . _ : - */
   readonly name: string;
   /**
@@ -49,22 +57,58 @@ export interface TaskConfig<Payload, Input, ResultSchema, Returned, After extend
    * Processes one task and returns its result. An error fails the attempt; see also `FailTask`,
    * `RetryTask` and `PostponeTask`. A program that only enqueues needs no handler.
    */
-  readonly handler?: HandlerFor<Payload, ResultsOf<After>, ResultSchema, Returned> | undefined;
+  readonly handler?:
+    | HandlerFor<Payload, ResultsOf<After>, ResultSchema, Returned, Signals>
+    | undefined;
+  /**
+   * The schemas of the signals that the handler waits for, by name. A handle rejects any other signal, and
+   * a wait skips one that is invalid. By default, all signals are allowed.
+   */
+  readonly signals?: Signals | undefined;
+  /**
+   * Compensates for a task that was canceled after it had started. It runs at least once, when the handler
+   * has ended, and the task is canceled only then. It can use steps, and is retried like a handler.
+   */
+  readonly onCancel?:
+    | ((
+        payload: Uninferred<Payload>,
+        context: HandlerContext<ResultsOf<After>, Signals>,
+      ) => unknown)
+    | undefined;
+  /** The same for a task that has failed for good, also by a crash. Its error is that of the task. */
+  readonly onFailure?:
+    | ((
+        payload: Uninferred<Payload>,
+        context: HandlerContext<ResultsOf<After>, Signals>,
+        error: TaskFailedError,
+      ) => unknown)
+    | undefined;
 }
 
 /** The handler of a definition. */
-export type DefinitionHandler<Payload, Results, Returned> = (
+export type DefinitionHandler<
+  Payload,
+  Results,
+  Returned,
+  Signals extends SignalSchemas = SignalSchemas,
+> = (
   payload: Payload,
-  context: HandlerContext<Results>,
+  context: HandlerContext<Results, Signals>,
 ) => Returned | PromiseLike<Returned>;
 
 /**
  * A result schema determines what a handler returns. The condition encloses the whole function,
  * because the compiler would otherwise widen the literals that the handler returns.
  */
-export type HandlerFor<Payload, Results, Schema, Returned> = Schema extends StandardSchemaV1
-  ? DefinitionHandler<Payload, Results, StandardSchemaV1.InferInput<Schema>>
-  : DefinitionHandler<Payload, Results, Returned>;
+export type HandlerFor<
+  Payload,
+  Results,
+  Schema,
+  Returned,
+  Signals extends SignalSchemas = SignalSchemas,
+> = Schema extends StandardSchemaV1
+  ? DefinitionHandler<Payload, Results, StandardSchemaV1.InferInput<Schema>, Signals>
+  : DefinitionHandler<Payload, Results, Returned, Signals>;
 
 const configNames = namesOf<TaskConfig<unknown, unknown, unknown, unknown, Dependencies>>()([
   "name",
@@ -74,6 +118,9 @@ const configNames = namesOf<TaskConfig<unknown, unknown, unknown, unknown, Depen
   "after",
   "sandbox",
   "handler",
+  "signals",
+  "onCancel",
+  "onFailure",
 ]);
 const sandboxNames = namesOf<SandboxOptions>()(["kind", "module", "memoryMb", "env"]);
 
@@ -95,13 +142,15 @@ export function defineTask<
   ResultSchema extends StandardSchemaV1 | undefined = undefined,
   Returned = unknown,
   After extends Dependencies = NoDependencies,
+  Signals extends SignalSchemas = SignalSchemas,
 >(
-  config: TaskConfig<Payload, Input, ResultSchema, Returned, After>,
+  config: TaskConfig<Payload, Input, ResultSchema, Returned, After, Signals>,
 ): Uninferred<
   TaskDefinition<
     Input,
     ResultSchema extends StandardSchemaV1 ? StandardSchemaV1.InferOutput<ResultSchema> : Returned,
-    After
+    After,
+    Signals
   >
 >;
 export function defineTask(given: object): TaskDefinition {
@@ -112,15 +161,25 @@ export function defineTask(given: object): TaskDefinition {
     after = {},
     sandbox,
     handler,
+    signals,
+    onCancel,
+    onFailure,
     ...schemas
   } = checkOptions(config, configNames);
   checkQueueName(name, "name");
   if (options !== undefined && typeof options !== "object" && typeof options !== "function") {
     throw invalidArgument("options: must be an object or a function");
   }
-  if (handler !== undefined && typeof handler !== "function") {
-    throw invalidArgument("handler: must be a function");
+  for (const [field, value] of Object.entries({ handler, onCancel, onFailure })) {
+    if (value !== undefined && typeof value !== "function")
+      throw invalidArgument(`${field}: must be a function`);
   }
+  if (typeof (signals ?? {}) !== "object" || Array.isArray(signals))
+    throw invalidArgument(
+      "signals: must be an object of schemas, such as { approved: z.string() }",
+    );
+  for (const [signal, schema] of Object.entries(signals ?? {}))
+    checkSchema(`signals.${signal}`, schema ?? ({} as never));
   if (Array.isArray(after) || !Object.values(after).every(isTaskDefinition)) {
     throw invalidArgument("after: must be an object of task definitions, such as { video: cut }");
   }
@@ -136,6 +195,9 @@ export function defineTask(given: object): TaskDefinition {
     after,
     sandbox: sandbox === undefined ? undefined : checkSandbox(sandbox),
     handler,
+    signals,
+    onCancel,
+    onFailure,
     with: (payload, own) => ({ definition, payload, options: own }),
   };
   if (sandbox) Object.defineProperty(definition, Symbol.for(serveKey), { value: serveSandbox });

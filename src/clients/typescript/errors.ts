@@ -18,10 +18,26 @@ class SharedError extends Error {
   static override readonly [Symbol.hasInstance] = isOneOf;
 }
 
+const unknownClasses = new WeakMap<object, readonly string[]>();
+
+/** The errors that were restored from a step without their classes (steps/step-errors.ts). */
+export const restoredClasses = {
+  add: (error: object, names: readonly string[]) => void unknownClasses.set(error, names),
+  /** Implements `value instanceof type`. A restored error gets the first class that has one of its names. */
+  isInstance(type: object, value: unknown): boolean {
+    if (Function.prototype[Symbol.hasInstance].call(type, value)) return true;
+    const names = unknownClasses.get(value as object);
+    const { name, prototype } = type as { readonly name: string; readonly prototype: object };
+    if (!names?.includes(name)) return false;
+    unknownClasses.set(value as object, names.slice(0, names.indexOf(name)));
+    return Reflect.setPrototypeOf(value as object, prototype);
+  },
+};
+
 /** Implements `value instanceof this` by comparing marks along the prototype chain. */
 function isOneOf(this: { readonly mark: symbol }, value: unknown): boolean {
   const isOurs = Object.hasOwn(this, "mark") && typeof value === "object" && value !== null;
-  if (!isOurs) return Function.prototype[Symbol.hasInstance].call(this, value);
+  if (!isOurs) return restoredClasses.isInstance(this, value);
   let prototype: unknown = Object.getPrototypeOf(value);
   while (typeof prototype === "object" && prototype !== null) {
     if (markOf(prototype) === this.mark) return true;
@@ -41,9 +57,8 @@ function markOf(prototype: object): unknown {
  * - `closed`: the client or worker was closed.
  * - `canceled`: the task was canceled while its handler was running.
  * - `paused`: the queues that a worker is waiting on are paused.
- * - `suspended`: the handler's task waits for a sleep, a signal or a child task.
  */
-export type ClientErrorCode = ErrorCode | "closed" | "canceled" | "paused" | "suspended";
+export type ClientErrorCode = ErrorCode | "closed" | "canceled" | "paused";
 
 export interface QuorumQErrorDetail {
   readonly cause?: unknown;
@@ -120,15 +135,15 @@ export class TaskFailedError extends SharedError {
   }
 }
 
-const storedMark = Symbol.for("quorumq.storedFailure");
+const finalMark = Symbol.for("quorumq.finalFailure");
 
-/** Marks the error of a stored step. Every attempt would get it again, so it rules out a retry. */
-export function markStoredFailure<Failure extends Error>(error: Failure): Failure {
-  return Object.defineProperty(error, storedMark, { value: true });
+/** Marks an error that every attempt would get again, so that it fails the task like `FailTask`. */
+export function markFinalFailure(error: unknown): void {
+  if (error instanceof Error) Reflect.defineProperty(error, finalMark, { value: true });
 }
 
-export function isStoredFailure(thrown: unknown): boolean {
-  return thrown instanceof Error && storedMark in thrown;
+export function isFinalFailure(thrown: unknown): boolean {
+  return thrown instanceof Error && finalMark in thrown;
 }
 
 /** Returns whether the string is one of the server's error codes. */

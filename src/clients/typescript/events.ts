@@ -1,5 +1,7 @@
 /** Events of producers and workers. */
+
 import type { WireNode } from "../../common/api/protobuf/events.ts";
+import type { FailureReason } from "../../common/base/task/state.ts";
 import { namesOf } from "./check-options.ts";
 import type { QuorumQError } from "./errors.ts";
 import type { WorkerTask } from "./worker/worker-task.ts";
@@ -51,7 +53,7 @@ export interface WorkerEvents extends ConnectionEvents {
   };
   /** Emitted when a task has failed, through `FailTask` or because its last attempt has failed. */
   failed: EndEvent & {
-    readonly failureReason: "permanent" | "out_of_attempts";
+    readonly failureReason: FailureReason;
     /** The value that the handler threw. */
     readonly error: unknown;
   };

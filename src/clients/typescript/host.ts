@@ -2,6 +2,7 @@
 
 import { createHash } from "node:crypto";
 import { types, inspect as utilInspect } from "node:util";
+import { getHeapStatistics } from "node:v8";
 
 export const { isBoxedPrimitive, isDate, isNativeError, isUint8Array } = types;
 
@@ -46,4 +47,28 @@ export function writeErrorLine(text: string): void {
 
 export function emitWarning(text: string): void {
   process.emitWarning(text, "QuorumQWarning");
+}
+
+/** Returns whether half of the heap's limit is in use, counting buffers. */
+export function isMemoryTight(): boolean {
+  const heap = getHeapStatistics();
+  return heap.used_heap_size + heap.external_memory > heap.heap_size_limit / 2;
+}
+
+let isIgnoring = false;
+
+/**
+ * Keeps the rejections whose reason passes a test from counting as unhandled. A listener could not do
+ * that: it would disable the default for all others, and not the application's own listeners.
+ */
+export function ignoreRejections(test: (reason: unknown) => boolean): void {
+  if (isIgnoring) return;
+  isIgnoring = true;
+  const { emit } = process;
+  const ignored = new WeakSet<object>();
+  Reflect.set(process, "emit", function (this: unknown, ...args: [string, object, object]) {
+    const [event, first, second] = args;
+    if (event === "unhandledRejection" && test(first)) return Boolean(ignored.add(second));
+    return (event === "rejectionHandled" && ignored.has(first)) || Reflect.apply(emit, this, args);
+  });
 }

@@ -60,7 +60,7 @@ async function callSteps({ tasks, createWorker }: Client): Promise<void> {
   await worker.start();
   assert.equal(await handle.result(), 1);
   await worker.stop();
-  assert.equal((await tasks.steps(handle.id)).signals[0]?.consumedBy, "go");
+  assert.equal((await tasks.steps(handle.id)).signals[0]?.name, "other");
   assert.equal((await tasks.getStep(handle.id, "go")).result, 1);
   assert.equal((await tasks.retry(handle.id, { fromStep: "go" })).state, "ready");
 }

@@ -1,11 +1,13 @@
 /** `context.step`, through which a handler stores its progress with the task. */
 
 import type { StandardSchemaV1 } from "@standard-schema/spec";
-import type { Duration } from "../../../common/base/task/duration.ts";
+import type { BackoffPolicy } from "../../../common/base/task/backoff-policies.ts";
+import type { Duration, DurationText } from "../../../common/base/task/duration.ts";
 import type { TimeInput } from "../http/types/common.ts";
 import type {
   Independent,
   NewTaskOptions,
+  SignalSchemas,
   TaskDefinition,
   Uninferred,
 } from "../tasks/definition.ts";
@@ -40,14 +42,29 @@ export interface StepContext {
    * external system can use it to ignore a repeated call. Characters beyond ASCII are percent-encoded.
    */
   readonly idempotencyKey: string;
-  /** The handler's `abortSignal`. */
+  /** The number of this attempt of the step, starting at 1. */
+  readonly attempt: number;
+  /** Aborted when the attempt exceeds its time limit, the task is canceled, or its worker loses it. */
   readonly abortSignal: AbortSignal;
 }
 
+/** How a step is retried. Each option defaults to the task's. */
+export interface RunOptions {
+  /** The number of attempts after which the handler gets the error, 1 or more. */
+  readonly maxAttempts?: number | undefined;
+  readonly backoffPolicy?: BackoffPolicy | undefined;
+  /** The base delay between two attempts. */
+  readonly backoffSeconds?: Duration | undefined;
+  /** The longest delay between two attempts. */
+  readonly backoffMaxSeconds?: Duration | undefined;
+  /** The time limit of each attempt, 0.001..86,400 s. */
+  readonly timeLimitSeconds?: Duration | undefined;
+}
+
 export interface WaitForOptions<Payload = unknown> {
-  /** How long to wait, counted from the first call. By default there is no limit. */
-  readonly timeout?: Duration | undefined;
-  /** Validates the signal's payload. If it is invalid, `waitFor` throws `FailTask`. */
+  /** How long to wait, counted from the first call, such as `"7d"`. By default there is no limit. */
+  readonly timeout?: DurationText | undefined;
+  /** Replaces the schema in the definition's `signals`. A signal that it rejects is skipped. */
   readonly schema?: StandardSchemaV1<unknown, Payload> | undefined;
   /** The name of the signal. Defaults to the name of the step. */
   readonly signal?: string | undefined;
@@ -67,53 +84,105 @@ export interface InvokeOptions
   > {
   /** The name of the step. Defaults to the name of the child's queue. */
   readonly name?: string | undefined;
+  /** After this time, such as `"1h"`, the child is canceled. By default there is no limit. */
+  readonly timeout?: DurationText | undefined;
 }
 
-/** A value that a handler can replace any number of times, such as its position in a loop. */
-export interface StepVariable<Value> {
-  /** The value that was saved last, or the initial value. */
-  readonly value: Value;
-  /** Stores a value, and resolves when it is durable. */
-  save(value: Value): Promise<void>;
+/** The promise of a child's result, and its handle. */
+export interface ChildTask<Result> extends Promise<Result> {
+  /** Resolves when the child exists. */
+  readonly id: Promise<string>;
+  /** Cancels the child. Its result then rejects, unless it completes first. */
+  cancel(): Promise<void>;
 }
+
+/** What the body of a loop returns to end it. */
+export interface LoopResult<Result> {
+  /** Carries the type. It is absent at run time. */
+  readonly "~loopResult": Result;
+}
+
+/** The second argument of a loop's body. */
+export interface LoopRound<Signals extends SignalSchemas = SignalSchemas> {
+  /** The steps of this round. Their names need to be unique only within it. */
+  readonly step: StepCalls<Signals>;
+  /** The number of the round, starting at 0. */
+  readonly round: number;
+  /** Return its value to end the loop with this result. */
+  done<Result = undefined>(result?: Result): LoopResult<Result>;
+}
+
+type ResultOfLoop<Returned> = Returned extends LoopResult<infer Result> ? Result : never;
+
+/** The names of the signals that a definition declares; none if it declares nothing. */
+type Declared<Signals> = string extends keyof Signals ? never : keyof Signals & string;
+
+type OutputOf<Schema> = Schema extends StandardSchemaV1
+  ? StandardSchemaV1.InferOutput<Schema>
+  : never;
 
 /**
- * The steps of a task. A handler always starts from the top, and the steps that have finished
- * return what they returned before. Steps are found by name: 1..128 bytes of text without
- * control characters. A task can have 1,000.
+ * The steps of a task. A handler with steps behaves like the same function run once in a process that
+ * never crashes, in which each step retries by itself. To continue on another worker it starts from the
+ * top, and the steps that have finished return or throw what they did before.
  *
- * While a handler only waits for `sleep`, `sleepUntil`, `waitFor` or `invoke`, its task is
- * *suspended*: it has no lease, uses no attempt, and the promise never settles, so that no `catch`
- * or `finally` block runs. The handler starts again when the wait has ended.
+ * Steps are found by name: 1..255 bytes of text without control characters. A task can have 1,000, not
+ * counting the finished rounds of loops. Using a name twice, calling a step inside `run` or passing an
+ * invalid argument fails the task permanently, even if the handler catches the error.
  *
- * Using a name twice, or calling a step inside `run`, fails the task permanently, even if the
- * handler catches the error. Once the handler's `abortSignal` is aborted, calls reject with its reason.
+ * Once the task is canceled, calls throw a QuorumQError with the code `canceled`, except those of `cleanup`.
  */
-export interface StepCalls {
+export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
   /**
-   * Calls a function and stores its result, unless the step has finished before. **The function
-   * runs at least once:** it runs again if the worker fails before the result is stored.
+   * The same calls for compensation. They also run after the task was canceled, or has run out of
+   * attempts through crashes or its time limit.
+   * @example try { await step.sleep("keep", "1d"); } finally { await step.cleanup.run("return", giveBack); }
+   */
+  readonly cleanup: StepCalls<Signals>;
+  /**
+   * Calls a function until it succeeds or has no attempt left, and stores the outcome. **The function
+   * runs at least once:** it runs again if the worker fails before the outcome is stored. It can throw
+   * `FailTask`, `RetryTask` or `PostponeTask`, which then apply to the step.
    *
    * @example const id = await step.run("charge", ({ idempotencyKey }) => charge(idempotencyKey));
    * @returns the result after a round trip through JSON, also the first time
-   * @throws whatever the function throws. A `FailTask` is stored at once, and any other error if the
-   *   task is then suspended. Later executions get an error with its `name` and `message`.
+   * @throws a copy of the last attempt's error, with its class, message, cause and plain properties
    */
   run<Result>(
     name: string,
     work: (context: StepContext) => Result,
+    options?: RunOptions,
   ): Promise<AfterJson<Awaited<Result>>>;
   /**
    * Waits for a duration, counted from the first call.
-   * @param duration - in seconds, or a string such as `"1d"`
+   * @param duration - a text with a unit, such as `"500ms"`, `"1d"` or `"2 hours"`
    */
-  sleep(name: string, duration: Duration): Promise<void>;
+  sleep(name: string, duration: DurationText): Promise<void>;
   /** Waits until the time that the first call has given. */
   sleepUntil(name: string, time: TimeInput): Promise<void>;
   /**
    * Waits for a signal, which may also have arrived earlier. Each signal ends one wait.
    * @returns the signal's payload, null if it has none, or undefined after the timeout
    */
+  waitFor<Name extends Declared<Signals>>(name: Name): Promise<OutputOf<Signals[Name]>>;
+  waitFor<Name extends Declared<Signals>>(
+    name: string,
+    options: { readonly signal: Name; readonly timeout?: undefined; readonly schema?: undefined },
+  ): Promise<OutputOf<Signals[Name]>>;
+  waitFor<Name extends Declared<Signals>>(
+    name: Name,
+    options: Pick<WaitForOptions, "timeout"> & {
+      readonly signal?: undefined;
+      readonly schema?: undefined;
+    },
+  ): Promise<OutputOf<Signals[Name]> | undefined>;
+  waitFor<Name extends Declared<Signals>>(
+    name: string,
+    options: Pick<WaitForOptions, "timeout"> & {
+      readonly signal: Name;
+      readonly schema?: undefined;
+    },
+  ): Promise<OutputOf<Signals[Name]> | undefined>;
   waitFor<Payload = unknown>(
     name: string,
     options?: WaitForOptions<Payload> & { readonly timeout?: undefined },
@@ -124,18 +193,31 @@ export interface StepCalls {
   ): Promise<Payload | undefined>;
   /**
    * Creates a child task once, and waits for its result. Canceling this task cancels the child.
-   * @throws TaskFailedError if the child finishes without completing; uncaught, it rules out a retry
-   * @throws QuorumQError if the child cannot be created, such as queue_closed
+   * @throws TaskFailedError if the child finishes without completing
    */
   invoke<Input, Result, After extends object>(
     task: TaskDefinition<Input, Result, After> & Independent<After>,
     payload: Uninferred<Input>,
     options?: InvokeOptions,
-  ): Promise<Result>;
-  invoke(queue: string, payload: unknown, options?: InvokeOptions): Promise<unknown>;
+  ): ChildTask<Result>;
+  invoke(queue: string, payload: unknown, options?: InvokeOptions): ChildTask<unknown>;
   /**
-   * Returns a variable, with which a loop of any length continues where an earlier attempt stopped.
-   * @param initial - its value until one is saved
+   * Calls `body` until it returns `done(result)`. Any other value is stored as the state for the next
+   * round, in place of the round's steps, so a loop can run for ever. A handler that starts again continues
+   * with the round in progress: keep whatever the rounds change in the state.
+   *
+   * @example
+   * const job = await step.loop("poll", 0, async (polls, { step, done }) => {
+   *   const job = await step.run("get", getJob);
+   *   if (job.isDone) return done(job);
+   *   await step.sleep("pause", "1m");
+   *   return polls + 1;
+   * });
+   * @param initial - the state of the first round; any JSON value
    */
-  variable<Value>(name: string, initial: Value): Promise<StepVariable<AfterJson<Value>>>;
+  loop<State, Returned extends Uninferred<State> | LoopResult<unknown>>(
+    name: string,
+    initial: State,
+    body: (state: AfterJson<State>, round: LoopRound<Signals>) => Returned | PromiseLike<Returned>,
+  ): Promise<AfterJson<ResultOfLoop<Returned>>>;
 }

@@ -6,12 +6,13 @@
 
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
+import type { StepOp } from "../../../common/base/task/steps.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
 import { requiredArray } from "../http/json-source.ts";
 import { errorOfBody, type HttpRequester } from "../http/request.ts";
 import { backoffMs, decideRetry } from "../retry.ts";
-import type { StepOp, StepResponse } from "./link.ts";
+import type { StepResponse } from "./link.ts";
 
 export interface StepItem {
   readonly op: StepOp;
@@ -111,7 +112,7 @@ export class StepBatcher {
     let at = 0;
     for (const part of parts) {
       const failures = this.receive(part, results, at);
-      const isLoadDeferred = hasLoads && part.queue.items[0]?.op === "load";
+      const isLoadDeferred = hasLoads && ["load", "open"].includes(part.queue.items[0]?.op ?? "");
       this.resume(part.queue, isLoadDeferred ? 0 : failures);
       at += part.items.length;
     }
@@ -151,7 +152,7 @@ export class StepBatcher {
   private receive({ queue, items }: Part, results: readonly ItemResult[], at: number): number {
     for (const [i, item] of items.entries()) {
       const result = results[at + i] as ItemResult;
-      // After a retryable error, the later items are repeated too, since a variable keeps the last.
+      // After a retryable error, the later items are repeated too, so that they keep their order.
       if (queue.items[0] !== item) break;
       const isError = "code" in result;
       if (isError && this.mayRetry(item, result)) return ++item.failures;

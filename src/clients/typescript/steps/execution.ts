@@ -1,519 +1,794 @@
 /**
- * The steps of one execution of a handler: which are stored, which are in progress, and when the
- * task can be suspended.
+ * One execution of a handler with steps. It behaves like the same function in a process that never
+ * crashes: the handler sees the outcomes of its steps and a cancel, but no lease, outage or suspension.
  *
- * A race between steps must have the same winner in every execution. Finished steps are therefore
- * delivered in the order in which the server saw them finish, and one per turn of the event loop, so
- * that the handler has reacted to each before the next. While a wait is pending, that order is only
- * known after loading the steps that have finished since the last load.
+ * `advance` decides what happens next, once per turn of the event loop, so that the handler has reacted
+ * to each event before the next:
  *
- * The task is suspended on the waits that the handler still awaits (step-promise.ts). If the server
- * cannot accept a step yet, it is postponed instead. Before either, the errors that the handler has
- * caught are stored, so that the next execution takes the same branches.
+ * 1. Calls that are not stored, or are due for an attempt, begin.
+ * 2. Outcomes are delivered in the order in which the server saw them, so a race has the same winner in
+ *    every execution. If the first execution called an earlier step only after other work, later ones
+ *    wait for that call.
+ * 3. If the handler awaits only steps that cannot continue, the task is suspended.
  *
- * A wait's signal is provisional until it is confirmed, just before its delivery. A new wait can thus
- * take over the signal of one that was renamed or has lost a race.
- *
- * | state   | meaning                                        | step calls                     |
- * | running |                                                | work                           |
- * | aborted | the signal was aborted, or a rule was violated | reject; running ones are saved |
- * | closing | the handler has ended                          | hang; running ones are saved   |
- * | ended   | the task is suspended or settled               | hang                           |
+ * An execution without a lease is *parked*: its calls stay pending. If its handler continues in another
+ * branch, it ends the suspension. If its worker receives the task again, it continues in place.
  */
 
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
+import { parseTime } from "../../../common/base/rfc3339.ts";
+import type { StepOp } from "../../../common/base/task/steps.ts";
 import { FailTask, PostponeTask, QuorumQError } from "../errors.ts";
-import { hasImmediates, utf8Bytes } from "../host.ts";
+import { hasImmediates } from "../host.ts";
 import { warnOnce } from "../logger.ts";
 import { createClientEffects } from "../system.ts";
-import { isThenable } from "../tasks/validate.ts";
-import type {
-  StepKind,
-  StepLink,
-  StepOp,
-  StepResponse,
-  StoredOutcome,
-  StoredStep,
+import type { SignalSchemas } from "../tasks/definition.ts";
+import { Call, type CallSpec, isStepName, type StepRequest } from "./call.ts";
+import {
+  type CleanupHooks,
+  type Departure,
+  fieldsOf,
+  type StepLink,
+  type StepListener,
+  type StepResponse,
+  type StoredStep,
 } from "./link.ts";
-import { callAsStep, isInsideStep } from "./nesting.ts";
-import { StepPromise } from "./step-promise.ts";
+import { isInsideStep } from "./nesting.ts";
+import { markStepError } from "./step-errors.ts";
+import { hasFinished, isUntaken, roundPrefix, StepLog } from "./step-log.ts";
 
-/** How to store a step that does not exist yet. */
-export interface NewStep {
-  /** The item's further members as JSON, with a leading comma; null to send nothing. */
-  readonly fields: string | null;
-  /** Its outcome, unless the response has another. */
-  readonly outcome?: StoredOutcome;
-}
-
-/** A step call that the handler is waiting for. */
-interface OpenCall {
-  step: StoredStep;
-  /** What the handler has received for a wait. */
-  readonly promise: StepPromise | undefined;
-  /** Whether another step was delivered while this one was waiting. */
-  isOvertaken: boolean;
-  resolve(step: StoredStep): void;
-  reject(error: unknown): void;
-}
-
-const operations: Readonly<Record<StepKind, StepOp>> = {
-  run: "save",
-  variable: "variable",
-  sleep: "sleep",
-  signal: "wait",
-  child: "invoke",
-};
-const stepName = /^(?!\.\.?$)[^\p{Cc}\p{Surrogate}]+$/u;
 /** The clock of a test server is paused while a handler runs. */
-const realTimers = createClientEffects().timers;
+export const { timers: realTimers, clock: realClock } = createClientEffects();
 
-const isAwaited = ({ promise }: OpenCall) => !promise || StepPromise.isAwaited(promise);
+const noStep = { name: "", isCleanup: false, isOutOfAttempts: false };
 
-const hasLost = ({ promise }: OpenCall) => !!promise && StepPromise.hasLost(promise);
+/** The errors after which the server may accept the same item later. */
+const passingCodes = new Set(["rate_limited", "insufficient_storage", "overloaded", "upgrading"]);
 
-/** The loser of a race leaves its signal to a later wait, unless it is awaited again. */
-const isDeliverable = (call: OpenCall) => !call.step.provisional || !hasLost(call);
-
-const isFinal = ({ state, provisional }: StoredStep) => state !== "waiting" && !provisional;
-
-/** Returns whether the server accepts a text as the name of a step, a signal or an error. */
-export function isStepName(name: unknown): name is string {
-  if (typeof name !== "string" || !stepName.test(name)) return false;
-  const bytesMax = constants.stepNameBytes;
-  return name.length * 3 <= bytesMax || utf8Bytes(name).length <= bytesMax;
+/** The function of a step that is running. */
+export interface Work {
+  readonly isCleanup: boolean;
+  /** When its time is up, in monotonic ms. */
+  readonly endsMs: number;
+  abort(reason: QuorumQError): void;
 }
 
-/** Returns a promise that never settles. A shared one would retain everything that awaits it. */
-export function neverSettles(): Promise<never> {
-  return new Promise(() => undefined);
-}
-
-export class StepExecution {
-  readonly link: StepLink;
-  private state: "running" | "aborted" | "closing" | "ended" = "running";
-  private abortReason: unknown;
+export class StepExecution implements StepListener {
+  link: StepLink;
+  readonly log = new StepLog();
+  /** What the task's definition declares. */
+  signals: SignalSchemas | undefined;
+  hooks: CleanupHooks | null = null;
+  /** Aborts the signal of a hook. */
+  onInterrupt: ((reason: QuorumQError) => void) | null = null;
   /** The error with which the task fails, whatever its handler does. */
-  private violation: FailTask | null = null;
-  /** The calls that the server cannot accept yet, and the reason of the first. */
-  private readonly blocked: ((error: unknown) => void)[] = [];
-  private postponement: PostponeTask | null = null;
-  /** The steps whose functions have thrown, with the members of the items that would store that. */
-  private thrown: { name: string; fields: string; promise: StepPromise }[] = [];
-  /** The steps that the first load has found, and those that were begun since. */
-  private stepCount = 0;
-  private readonly used = new Set<string>();
-  /** The steps as last loaded, with their ranks in the order of finishing. Null before that. */
-  private stored: Map<string, { step: StoredStep; rank: number }> | null = null;
-  /** How many of `stored`, from the first, are final. They are not loaded again. */
-  private finishedCount = 0;
-  private loading: Promise<void> | null = null;
-  private waits: OpenCall[] = [];
-  /** The steps that have finished but were not delivered yet. */
-  private finished: OpenCall[] = [];
-  /** Whether one of `waits` may have ended before one of `finished`. */
-  private isOrderUnknown = false;
-  /** The operations that prevent a suspension, and how many of them are functions of steps. */
-  private busy = 0;
-  private working = 0;
-  /** The schemas that are validating a delivered step. The next delivery waits for them. */
-  private validating = 0;
-  /** The calls of the SDK, other than steps, that prevent a suspension. */
+  violation: FailTask | null = null;
+  /** Whether the handler has been told that its task is ending. */
+  hasSeenEnding = false;
+  /** Whether a step has thrown the reason for the ending. */
+  wasRefused = false;
+  /** The step that the handler received last; "" = none. */
+  lastDelivered = "";
+  /** When the handler last called or received a step, in real monotonic ms. */
+  activeMs = realClock.monotonicMs();
+  /** `starting`: the handler has returned, and its last calls still begin. `closed`: none does. */
+  phase: "open" | "starting" | "closed" = "open";
+  private readonly calls = new Set<Call>();
+  private readonly work = new Set<Work>();
+  /** The rounds that are in progress, by the names of their loops. */
+  private readonly rounds = new Map<string, number>();
+  /** The failures that the handler has received, and that the server must confirm before any new step. */
+  private unconfirmed: string[] = [];
+  private isEndingConfirmed = false;
+  /** Resolves when the execution has a lease again. Null while it has one. */
+  private parked: { readonly promise: Promise<void>; resolve(): void } | null = null;
+  /** The steps on which the task is suspended; null if it is not, or has been asked to resume. */
+  private suspendedOn: ReadonlySet<string> | null = null;
+  /** Whether a parked execution receives the outcomes that other executions have stored. */
+  private isFollowing = false;
+  /** Why the task is given up once no step is running. */
+  private departure: Departure | null = null;
+  /** Why every call is rejected: the task was canceled without a cleanup. */
+  private revocation: QuorumQError | null = null;
+  private endingReason: Error | null = null;
+  /** The last attempt that has failed under this lease. */
+  private failed: { readonly call: Call; readonly error: unknown } | null = null;
+  /** The events since the last load that may have changed steps. Nothing proceeds before the next. */
+  private unloaded = 1;
+  private isStopping = false;
+  private isDisposed = false;
+  /** The promises of the SDK that prevent a suspension, and those that also delay the next delivery. */
   private deferrals = 0;
-  /** The waits on which the task was suspended, if all may have lost a race. */
-  private possibleLosers: readonly string[] | null = null;
+  private validating = 0;
+  private rejections = 0;
+  /** The requests that wait for another lease. */
+  private blocked = 0;
+  /** When the handler last received a step, and whether it is still in that turn of the event loop. */
+  private deliveredMs: number;
+  private deliveredRealMs = this.activeMs;
+  private isInDeliveryTurn = false;
+  /** Whether it has received a child's outcome since it last called a step. */
+  private isCollecting = false;
   private isAdvancing = false;
+  private isAdvanceDue = false;
   private pollTimer: TimerHandle | null = null;
-  private onProgress: (() => void) | null = null;
+  private pollDueMs = 0;
+  private holdTimer: TimerHandle | null = null;
+  private waiters: (() => void)[] = [];
 
   constructor(link: StepLink) {
     this.link = link;
+    this.deliveredMs = link.startedMs;
   }
 
-  /**
-   * Returns a step once it has finished.
-   * @param create - called if the step does not exist, in the caller's asynchronous context
-   * @param promise - for a wait, the promise that the handler receives
-   */
-  async perform(
-    name: string,
-    kind: StepKind,
-    create: () => NewStep | Promise<NewStep>,
-    promise?: StepPromise,
-  ): Promise<StoredStep> {
-    this.warnIfSuspended();
-    if (this.state === "running") this.reserve(name);
-    if (this.state !== "running") return this.rejectCall();
-    let step: StoredStep | undefined;
-    let isNew = false;
-    let isOwnError = false;
-    this.busy++;
-    try {
-      // Also when they are loaded, so that steps which start together are not taken for nested ones.
-      await (this.stored === null ? this.load() : undefined);
-      if (this.abortReason !== undefined || this.isOver) throw this.abortReason;
-      step = this.stored?.get(name)?.step;
-      if (step === undefined) {
-        if (++this.stepCount > constants.stepsPerTask) {
-          const rule = `a task has at most ${constants.stepsPerTask} steps`;
-          throw this.fail(
-            `the step "${name}" cannot be stored: ${rule}; use a variable or child tasks`,
-          );
-        }
-        const { clock } = this.link.effects;
-        const startMs = clock.monotonicMs();
-        isOwnError = true;
-        const { fields, outcome } = await create();
-        isOwnError = false;
-        const durationMs = kind === "run" ? Math.round(clock.monotonicMs() - startMs) : 0;
-        const members = durationMs > 0 ? `${fields},"durationMs":${durationMs}` : fields;
-        const response = members === null ? null : await this.send(kind, name, members);
-        step = response?.step ?? (Object.assign({ name, kind }, outcome) as StoredStep);
-        isNew = true;
-      }
-      if ((step.kind ?? kind) !== kind) {
-        throw this.fail(`the step "${name}" is stored with the kind ${step.kind}, not ${kind}`);
-      }
-    } catch (error) {
-      const blocked = isOwnError ? null : this.blockCall(error);
-      // A loser that runs again, because its error was not stored, must not overtake the winner.
-      if (isOwnError && this.state === "running" && this.finished.some(isDeliverable)) {
-        const turn = this.deliver({ name, kind, state: "failed" }, false, undefined);
-        this.release();
-        await turn;
-      } else this.release();
-      return blocked ?? (this.hasEnded ? neverSettles() : Promise.reject(error));
-    }
-    const delivery = this.deliver(step, isNew, promise);
-    this.release();
-    return delivery;
-  }
-
-  /** Calls the function of a step. */
-  async call<Context>(work: (context: Context) => unknown, context: Context): Promise<unknown> {
-    this.working++;
-    this.onProgress?.();
-    try {
-      return await callAsStep(work, context);
-    } finally {
-      this.working--;
+  /** Returns a step once it has an outcome, and it is that outcome's turn. */
+  async perform(spec: CallSpec): Promise<StoredStep> {
+    if (spec.rounds === undefined) this.reserve(spec.name);
+    const leadMs = this.link.effects.clock.monotonicMs() - this.deliveredMs;
+    const isFirst = this.log.generation === null && this.calls.size === 0;
+    const isLate = isFirst ? leadMs >= 1 : !this.isInDeliveryTurn;
+    const call = new Call(spec, isLate ? Math.max(1, Math.round(leadMs)) : 0);
+    if (isFirst) this.noteDelivery();
+    this.calls.add(call);
+    this.learn(call);
+    this.isCollecting = false;
+    this.activeMs = realClock.monotonicMs();
+    for (;;) {
+      const step = await new Promise<StoredStep | null>((resolve, reject) => {
+        call.proceed = resolve;
+        call.reject = reject;
+        if (!this.proceedAtOnce(call)) this.changed();
+      });
+      if (step !== null) return step;
+      await this.begin(call);
     }
   }
 
-  /** Replaces the value of a variable. This is still possible after an abort, like saving a step. */
-  async saveVariable(name: string, json: string): Promise<void> {
-    if (this.hasEnded) return neverSettles();
-    await this.during(this.send("variable", name, `,"result":${json}`));
+  /** Registers a loop, and returns its stored step, if any, once the steps are open. */
+  async enterLoop(name: string): Promise<StoredStep | undefined> {
+    this.reserve(name);
+    await this.opened();
+    const step = this.log.get(name);
+    this.rounds.set(name, step?.rounds ?? 0);
+    return step;
   }
 
-  /** Notes the error of a step's function. It is stored if the handler continues to a suspension. */
-  noteThrown(name: string, fields: string, promise: StepPromise): void {
-    this.thrown.push({ name, fields, promise });
+  exitLoop(name: string): void {
+    this.rounds.delete(name);
   }
 
-  /** Returns the waits for a signal that this execution has not called, or that have lost a race. */
-  abandonedWaits(signal: string): string[] {
-    const stored = [...(this.stored?.values() ?? [])];
-    const uncalled = stored.filter(({ step }) => !isFinal(step) && !this.used.has(step.name));
-    const calls = [...this.waits, ...this.finished];
-    const losers = calls.filter((call) => !isFinal(call.step) && hasLost(call));
-    return [...uncalled, ...losers].flatMap(({ step }) =>
-      step.signal === signal ? step.name : [],
-    );
+  /** The members of the item `open`. */
+  get openFields(): string {
+    return this.hooks?.onFailure ? ',"failureHook":true' : "";
   }
 
-  /** Returns a schema's output. If that is a promise, no other step is delivered until it settles. */
-  validated(value: unknown): unknown {
-    if (!isThenable(value)) return value;
-    this.validating++;
-    return this.during(Promise.resolve(value).finally(() => this.validating--));
+  /** Resolves when the steps have been loaded. */
+  async opened(): Promise<void> {
+    await this.until(() => this.unloaded === 0 || this.revocation !== null);
+    if (this.revocation !== null) throw this.revocation;
   }
 
-  /** The task is not suspended before the promise has settled. */
-  private during(value: Promise<unknown>): Promise<unknown> {
-    this.busy++;
-    return value.finally(() => {
-      this.release();
-      return this.hasEnded ? neverSettles() : undefined;
-    });
+  /** Resolves when a condition holds. It is tested after every change. */
+  async until(condition: () => boolean): Promise<void> {
+    this.changed();
+    while (!condition()) await new Promise<void>((resolve) => this.waiters.push(resolve));
+  }
+
+  /** Returns whether a name belongs to a round of a loop that has ended. Such a step never runs. */
+  isDropped(scope: readonly (readonly [string, number])[]): boolean {
+    return scope.some(([loop, round]) => this.rounds.get(loop) !== round);
+  }
+
+  /** Registers the function of a step while it runs. @returns the function to call when it has ended */
+  track(work: Work): () => void {
+    this.work.add(work);
+    this.limitTime();
+    this.watch();
+    return () => {
+      if (!this.work.delete(work)) return;
+      this.limitTime();
+      this.changed();
+    };
+  }
+
+  /** Whether an attempt that fails now was interrupted, and does not count. */
+  get isInterrupted(): boolean {
+    return this.revocation !== null || this.parked !== null || this.departure?.kind === "error";
+  }
+
+  /** Whether the handler is blocked by something other than its steps. */
+  get isElsewhere(): boolean {
+    return this.work.size === 0 && !this.some((call) => call.isBusy || call.isAwaited);
+  }
+
+  get isParked(): boolean {
+    return this.parked !== null;
+  }
+
+  /** Returns whether any call is due or has a request in progress, or with `isWorking` also runs. */
+  hasOpenCalls(isWorking: boolean): boolean {
+    let busy = 0;
+    for (const call of this.calls) {
+      if (this.phase === "starting" && call.step === undefined && !call.isBusy) return true;
+      if (call.isBusy) busy++;
+    }
+    return busy > (isWorking ? 0 : this.work.size);
+  }
+
+  /** Lets a cleanup hook use the execution. The handler's remaining calls never settle. */
+  reopen(): void {
+    for (const call of this.calls) if (!call.isBusy) this.calls.delete(call);
+    this.phase = "open";
+    this.limitTime();
   }
 
   /** Keeps the task from being suspended until a promise has settled. */
-  deferSuspension(promise: PromiseLike<unknown>): void {
-    const end = () => {
-      this.deferrals--;
-      this.scheduleAdvance();
+  deferSuspension(promise: PromiseLike<unknown>, holdsDeliveries = false): void {
+    const count = (change: number) => {
+      this.deferrals += change;
+      if (holdsDeliveries) this.validating += change;
+      this.changed();
     };
-    this.deferrals++;
+    count(1);
+    const end = () => count(-1);
     promise.then(end, end);
   }
 
-  /** Called when the handler subscribes to a step, which may be a wait that it had left. */
-  readonly onSubscribe = (): void => this.scheduleAdvance();
+  /** Called when anything may have changed, also when the handler subscribes to a step. */
+  readonly changed = (): void => {
+    this.isAdvanceDue = true;
+    if (this.isAdvancing) return;
+    this.isAdvancing = true;
+    const { timers } = this.link.effects;
+    const run = async () => {
+      this.isInDeliveryTurn = false;
+      this.isAdvanceDue = false;
+      await this.advance();
+      this.isAdvancing = false;
+      for (const waiter of this.waiters.splice(0)) waiter();
+      if (this.isAdvanceDue) this.changed();
+    };
+    if (hasImmediates) timers.soon(run);
+    else timers.after(0, run);
+  };
 
   /** Makes the task fail permanently when its handler ends. @returns the error to throw */
   fail(reason: string): FailTask {
-    this.violation ??= new FailTask(reason);
-    this.abort(this.violation);
+    this.violation ??= markStepError(new FailTask(reason), noStep);
+    this.changed();
     return this.violation;
   }
 
-  /** Rejects the pending waits and all later calls. */
-  abort(reason: unknown): void {
-    if (this.state !== "running") return;
-    this.state = "aborted";
-    this.abortReason = reason;
-    for (const { reject } of [...this.finished.splice(0), ...this.waits.splice(0)]) reject(reason);
-    for (const reject of this.blocked.splice(0)) reject(reason);
+  /** Returns the error that the steps of an ending task throw, and tells the handler of the ending. */
+  refusal(): Error {
+    this.wasRefused = true;
+    return this.announceEnding();
+  }
+
+  interrupt(reason: QuorumQError): void {
+    if (this.parked !== null) return;
+    for (const work of this.work) work.abort(reason);
+    this.onInterrupt?.(reason);
+    if (reason.code === "canceled") this.revocation ??= markStepError(reason, noStep);
+    else this.departure = { kind: "error", error: markStepError(reason, noStep) };
+    this.changed();
+  }
+
+  refresh(): void {
+    this.unloaded++;
+    this.changed();
+  }
+
+  stop(): void {
+    this.isStopping = true;
+    this.changed();
   }
 
   /**
-   * Called when the handler has ended. Waits briefly for the steps in progress, which the next attempt
-   * would otherwise repeat. Never resolves if the task was suspended.
-   * @param isRetried - whether there may be a next attempt; otherwise only requests are awaited
-   * @returns the error that replaces the handler's outcome, or null
+   * Sends an item. If the lease is lost, or the server cannot accept the item now, the task is given up,
+   * and the item is sent again if this execution continues.
+   * @throws FailTask if the item is invalid, or the reason of a cancel without a cleanup
    */
-  async close(isRetried: boolean): Promise<Error | null> {
-    this.warnIfSuspended();
-    if (this.state === "ended") return neverSettles();
-    const awaitsWork = isRetried && this.state === "running";
-    this.state = "closing";
-    const isIdle = () => this.busy <= (awaitsWork ? 0 : this.working);
-    if (!isIdle()) {
-      let timer: TimerHandle | undefined;
-      await new Promise<void>((resolve) => {
-        timer = realTimers.after(constants.clientStepDrainMs, resolve);
-        this.onProgress = () => (isIdle() ? resolve() : undefined);
-      });
-      timer?.cancel();
+  async send(op: StepOp, fields: string): Promise<StepResponse> {
+    for (;;) {
+      await this.leased();
+      const { link } = this;
+      try {
+        const response = await link.send(op, fields);
+        if (response.isEnding && this.log.ending === null) this.refresh();
+        return response;
+      } catch (error) {
+        if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
+        this.blocked++;
+        await this.until(() => this.link !== link || this.revocation !== null);
+        this.blocked--;
+      }
     }
-    this.end();
-    return this.violation ?? (this.abortReason === this.postponement ? this.postponement : null);
   }
 
-  /** Continues after a suspension, for a link that can end a wait at once. */
-  resume(): void {
-    this.state = "running";
-    this.possibleLosers = null;
-    this.isOrderUnknown = true;
+  /** Resolves when the execution has a lease, which it asks for if the task is suspended. */
+  async leased(): Promise<void> {
+    if (this.revocation !== null) throw this.revocation;
+    while (this.parked !== null) {
+      this.resume();
+      await this.parked.promise;
+    }
   }
 
-  private get hasEnded(): boolean {
-    return this.state === "closing" || this.state === "ended";
-  }
-
-  private get isOver(): boolean {
-    return this.state === "ended";
-  }
-
-  private end(): void {
-    this.state = "ended";
+  /** Gives up the task. */
+  leave(departure: Departure): void {
+    if (this.parked !== null) return;
+    let resolve = (): void => undefined;
+    const promise = new Promise<void>((done) => {
+      resolve = done;
+    });
+    this.parked = { promise, resolve };
+    this.departure = null;
+    this.failed = null;
+    this.holdTimer?.cancel();
     this.pollTimer?.cancel();
     this.pollTimer = null;
+    this.link.leave(departure);
   }
 
-  /** A handler that continues after its suspension did not depend on these waits. */
-  private warnIfSuspended(): void {
-    if (this.possibleLosers === null) return;
-    const subject = `the task ${this.link.taskId} is suspended on "${this.possibleLosers[0]}"`;
-    const advice = "pass steps to Promise.race directly, or move the later work into step.run";
-    warnOnce("race", `step: ${subject}, although its handler has moved on; ${advice}`);
+  /**
+   * Continues a parked execution under a new lease.
+   * @param response - that of the lease's `open`
+   * @returns false if the stored steps no longer match what the handler has received
+   */
+  continueWith(link: StepLink, response: StepResponse): boolean {
+    const { parked } = this;
+    if (parked === null || !this.matches(response)) return false;
+    this.link = link;
+    this.parked = null;
+    this.suspendedOn = null;
+    this.isFollowing = false;
+    this.activeMs = realClock.monotonicMs();
+    this.unloaded = 0;
+    this.take(response, true);
+    parked.resolve();
+    this.changed();
+    return true;
+  }
+
+  /** Lets a parked execution receive the outcomes that are stored, so that it frees what it holds. */
+  follow(response: StepResponse): void {
+    if (this.parked === null || !this.matches(response)) return;
+    this.isFollowing = true;
+    this.take(response, true);
+    this.changed();
+  }
+
+  private matches({ generation, steps = [] }: StepResponse): boolean {
+    if (this.isDisposed || generation !== this.log.generation) return false;
+    const stored = new Map(steps.map((step) => [step.name, step]));
+    return [...this.rounds].every(([name, round]) => (stored.get(name)?.rounds ?? 0) === round);
   }
 
   private reserve(name: string): void {
+    const { used } = this.log;
     if (!isStepName(name)) {
       const rule = `1 to ${constants.stepNameBytes} bytes of text without control characters`;
       this.fail(`${JSON.stringify(name)} is not a valid step name (${rule})`);
-    } else if (this.used.has(name)) {
-      this.fail(`the step name "${name}" is used twice; in a loop, add the index to the name`);
-    } else if (this.working > 0 && isInsideStep()) {
+    } else if (used.has(name)) {
+      const advice = "add an index to the name, or use step.loop and the `step` that it passes";
+      this.fail(`the step name "${name}" is used twice; ${advice}`);
+    } else if (this.work.size > 0 && isInsideStep()) {
       this.fail(`the step "${name}" is called inside another step; steps cannot be nested`);
     }
-    this.used.add(name);
+    used.add(name);
+  }
+
+  /** Gives a call its stored step. */
+  private learn(call: Call): void {
+    const { name, kind } = call.spec;
+    const step = this.log.get(name);
+    if (step?.kind !== undefined && step.kind !== kind)
+      this.fail(`the step "${name}" is stored with the kind ${step.kind}, not ${kind}`);
+    else call.learn(step);
+  }
+
+  private take(response: StepResponse, isWhole: boolean): void {
+    const { log } = this;
+    const wasEnding = log.ending !== null;
+    if (isWhole) log.replace(response);
+    else log.add(response);
+    for (const call of this.calls) if (!call.isBusy) this.learn(call);
+    if (wasEnding || log.ending === null) return;
+    const reason = this.reasonOfEnding();
+    for (const work of this.work) if (!work.isCleanup) work.abort(reason as QuorumQError);
+    // An earlier abort could keep a replay from reaching the steps that it must undo.
+    if (log.isReplayed && !isWhole) this.announceEnding();
+  }
+
+  private reasonOfEnding(): Error {
+    const { state, error = "" } = this.log.ending ?? { state: "canceled" };
+    const text = state === "canceled" ? "the task was canceled" : `the task has failed: ${error}`;
+    this.endingReason ??= markStepError(new QuorumQError("canceled", text), noStep);
+    return this.endingReason;
+  }
+
+  private announceEnding(): Error {
+    const reason = this.reasonOfEnding();
+    if (!this.hasSeenEnding) this.link.abortHandler(reason as QuorumQError);
+    this.hasSeenEnding = true;
+    return reason;
+  }
+
+  /** Returns whether the error of an item is final, and the handler gets it. */
+  private onError(link: StepLink, error: unknown, fields: string): boolean {
+    const { code, message } = error as QuorumQError;
+    if (link !== this.link || this.parked !== null) return false;
+    if (code === "canceled") this.interrupt(error as QuorumQError);
+    else if (code === "invalid_argument" || code === "payload_too_large") {
+      // Another attempt would repeat the work, and be rejected in the same way.
+      const name = /^,"name":("(?:[^"\\]|\\.)*")/u.exec(fields)?.[1];
+      this.fail(`${name ? `the step ${name}` : "a step"} cannot be stored: ${message}`);
+      return true;
+    } else if (code === "precondition_failed") this.departure ??= { kind: "handBack" };
+    else if (passingCodes.has(code)) {
+      const reason = `postponed until the server accepts a step: ${message}`;
+      warnOnce(`step ${code}`, `step: a task is ${reason}`);
+      const delaySeconds = constants.clientStepPostponeSeconds;
+      this.departure ??= { kind: "error", error: new PostponeTask(reason, { delaySeconds }) };
+    } else this.departure ??= { kind: "error", error };
+    this.changed();
+    return this.revocation !== null;
+  }
+
+  /** Runs or begins a step, and stores that. */
+  private async begin(call: Call): Promise<void> {
+    const { spec } = call;
+    const { name, kind, isCleanup } = spec;
+    const isRefused = this.isRefused(call);
+    if (isRefused && this.wasRefused && kind !== "loop") {
+      const advice = "compensation belongs in step.cleanup, such as step.cleanup.run";
+      warnOnce("refused", `step: "${name}" does not run, because its task is ending; ${advice}`);
+    }
+    try {
+      const refusal: StepRequest = { op: "fail", fields: "" };
+      const request = isRefused && kind === "run" ? refusal : await spec.begin(call);
+      if (request === null || !this.calls.has(call)) return;
+      const { leadMs } = call;
+      const own = fieldsOf({
+        name,
+        cleanup: isCleanup || undefined,
+        leadMs: (kind !== "loop" && leadMs) || undefined,
+      });
+      const { step = request.step } = await this.send(request.op, own + request.fields);
+      if (!this.calls.has(call)) return;
+      if (spec.rounds !== undefined) this.endRound(name, spec.rounds);
+      this.log.merge(step as StoredStep);
+      this.learn(call);
+      call.isNew = true;
+      if (step?.state === "retrying") this.failed = { call, error: request.error };
+      // Another call may have finished first, unknown to this execution.
+      if (hasFinished(step as StoredStep) && this.some((other) => other.isWaiting)) this.unloaded++;
+    } catch (error) {
+      this.calls.delete(call);
+      throw error;
+    } finally {
+      call.isBusy = false;
+      this.changed();
+    }
+  }
+
+  private endRound(loop: string, rounds: number): void {
+    const prefix = roundPrefix(loop, rounds - 1);
+    for (const call of this.calls) if (call.spec.name.startsWith(prefix)) this.calls.delete(call);
+    for (const name of this.rounds.keys()) if (name.startsWith(prefix)) this.rounds.delete(name);
+    this.rounds.set(loop, rounds);
+    this.log.dropRound(loop, rounds - 1);
+  }
+
+  private isRefused({ spec }: Call): boolean {
+    return this.log.ending !== null && !spec.isCleanup && spec.kind !== "loop";
+  }
+
+  private some(test: (call: Call) => boolean): boolean {
+    for (const call of this.calls) if (test(call)) return true;
+    return false;
+  }
+
+  /** Whether nothing but the server's confirmation keeps a due call from beginning. */
+  private mayBegin(call: Call): boolean {
+    const { name, kind, rounds } = call.spec;
+    if (this.phase === "closed" || this.departure !== null) return false;
+    if (this.isStopping && (kind === "run" || kind === "loop") && !this.isRefused(call))
+      return false;
+    if (call.step === undefined && this.isPinUnreached) return false;
+    if (rounds === undefined) return true;
+    // The round's last calls must begin before its steps are dropped.
+    const prefix = roundPrefix(name, rounds - 1);
+    const isUnstored = (other: Call) =>
+      other.step === undefined && (other.spec.kind !== "run" || !other.isBusy);
+    return !this.some((other) => other.spec.name.startsWith(prefix) && isUnstored(other));
+  }
+
+  private get isPinUnreached(): boolean {
+    const { pinned, used, ending } = this.log;
+    return pinned !== null && !used.has(pinned) && ending === null;
+  }
+
+  /** A retry of the task must not reopen a failure on which this step may be acting. */
+  private needsConfirmation(call: Call): boolean {
+    if (this.isRefused(call) || call.step?.state === "retrying") return false;
+    const beginsCleanup = this.log.ending !== null && call.spec.isCleanup;
+    return this.unconfirmed.length > 0 || (beginsCleanup && !this.isEndingConfirmed);
+  }
+
+  /** Tells the server that the handler acts on the failures that it has received, and on an ending. */
+  async confirm(send = (fields: string) => this.send("confirm", fields)): Promise<void> {
+    const names = this.unconfirmed.filter((name) => this.log.get(name) !== undefined);
+    const count = this.unconfirmed.length;
+    const isEnding = this.log.ending !== null;
+    await send(fieldsOf({ names: names.length > 0 ? names : undefined }));
+    this.unconfirmed = this.unconfirmed.slice(count);
+    this.isEndingConfirmed ||= isEnding;
+  }
+
+  /** Spares a handler that does one thing at a time the turns of `advance`. */
+  private proceedAtOnce(call: Call): boolean {
+    const isUsual = this.parked === null && this.revocation === null && this.violation === null;
+    if (!isUsual || this.unloaded > 0) return false;
+    if (call.isDue && this.mayBegin(call) && !this.needsConfirmation(call)) this.start(call);
+    else if (call.isNew && this.calls.size === 1 && this.isPlainOutcome(call)) this.deliver(call);
+    else return false;
+    return true;
+  }
+
+  private isPlainOutcome(call: Call): boolean {
+    const { step } = call;
+    if (this.phase !== "open" || this.validating > 0 || !call.isDeliverable) return false;
+    const isNext = this.log.firstUncalled() === undefined;
+    return isNext && step !== undefined && !step.omitted && !isUntaken(step);
+  }
+
+  private start(call: Call): void {
+    call.isBusy = true;
+    call.proceed(null);
+  }
+
+  private deliver(call: Call): void {
+    const step = call.step as StoredStep;
+    this.calls.delete(call);
+    if (step.provisional) this.unconfirmed.push(step.name);
+    if (step.state !== "running") this.lastDelivered = step.name;
+    this.isCollecting = call.spec.kind === "child";
+    this.noteDelivery();
+    call.proceed(step);
+  }
+
+  private noteDelivery(): void {
+    this.deliveredMs = this.link.effects.clock.monotonicMs();
+    this.activeMs = realClock.monotonicMs();
+    this.deliveredRealMs = this.activeMs;
+    this.isInDeliveryTurn = true;
+    this.changed();
+  }
+
+  /** Does the next thing. It never rejects, and its requests do not outlast the lease. */
+  private async advance(): Promise<void> {
+    if (this.parked !== null) return this.advanceParked();
+    if (this.rejectCalls()) return;
+    const { link } = this;
+    try {
+      if (this.departure !== null) this.departIfIdle(this.departure);
+      else if (this.unloaded > 0) await this.load();
+      else await this.advanceCalls();
+    } catch (error) {
+      this.onError(link, error, "");
+      // Nothing can continue without this request.
+      if (this.revocation === null)
+        this.departure ??= { kind: "error", error: this.violation ?? error };
+    }
+  }
+
+  private async load(): Promise<void> {
+    const { log, link } = this;
+    const isFirst = log.generation === null;
+    const events = this.unloaded;
+    const response = await (isFirst
+      ? link.send("open", this.openFields)
+      : link.send("load", `,"after":${log.cursor}`));
+    this.unloaded -= events;
+    if (!isFirst && response.generation !== log.generation) this.departure ??= { kind: "handBack" };
+    else this.take(response, isFirst);
+    this.changed();
+  }
+
+  private async advanceCalls(): Promise<void> {
+    const due = [...this.calls].filter((call) => call.isDue && this.mayBegin(call));
+    if (due.some((call) => this.needsConfirmation(call))) {
+      await this.confirm((fields) => this.link.send("confirm", fields));
+      return this.changed();
+    }
+    for (const call of due) this.start(call);
+    this.watch();
+    if (this.phase === "starting" && due.length === 0 && this.some((call) => call.isDue))
+      this.rest();
+    if (this.phase !== "open" || this.validating > 0) return;
+    const next = this.nextOutcome();
+    if (next === undefined) return due.length === 0 ? this.rest() : undefined;
+    if (this.waitsForCallBefore(next.order)) return;
+    const step = next.step as StoredStep;
+    if (step.omitted) next.learn({ ...(await this.link.read(step.name)), omitted: false });
+    else if (isUntaken(step)) await this.takeSignal(next, step);
+    else return this.deliver(next);
+    this.log.merge(next.step as StoredStep);
+    this.changed();
+  }
+
+  private nextOutcome(): Call | undefined {
+    let first: Call | undefined;
+    for (const call of this.calls) {
+      if ((!first || call.order < first.order) && call.isDeliverable) first = call;
+    }
+    return first;
+  }
+
+  /** Consumes a wait's signal, or discards it if it is invalid. Another wait may have been first. */
+  private async takeSignal(call: Call, { name, result = null, signalNumber }: StoredStep) {
+    const flaw = (await call.spec.check?.(result)) ?? null;
+    const fields = fieldsOf({ name, signalNumber, discard: flaw !== null || undefined });
+    const { step } = await this.link.send("take", fields);
+    if (flaw !== null) this.link.warn(`the step "${name}" has skipped a signal: ${flaw}`);
+    const isSame = step?.signalNumber === signalNumber && flaw === null;
+    call.learn(isSame && step?.omitted ? { ...step, result, omitted: false } : step);
+    // The views of other waits for this signal have changed.
+    if (!isSame || this.some((other) => other !== call && other.spec.kind === "signal"))
+      this.unloaded++;
   }
 
   /**
-   * Holds a call whose request the server will accept later, until the other steps are idle.
-   * @returns null for any other error
+   * Returns whether the handler may be about to call a stored step that finished before this order. Code
+   * that no longer has that step costs a bounded wait.
    */
-  private blockCall(error: unknown): Promise<never> | null {
-    if (this.state !== "running" || !(error instanceof QuorumQError)) return null;
-    const { code, message } = error;
-    if (code !== "upgrading" && code !== "rate_limited") return null;
-    const [subject, delaySeconds] =
-      code === "upgrading"
-        ? ["the cluster is upgraded", constants.clientUpgradePostponeSeconds]
-        : ["the quota allows its child", constants.clientInvokePostponeSeconds];
-    const reason = `postponed until ${subject}: ${message}`;
-    warnOnce(`step ${code}`, `step: a task is ${reason}`);
-    this.postponement ??= new PostponeTask(reason, { delaySeconds });
-    return new Promise((_, reject) => this.blocked.push(reject));
+  private waitsForCallBefore(order: number): boolean {
+    for (let step = this.log.firstUncalled(); step; step = this.log.firstUncalled()) {
+      if ((step.order ?? Number.MAX_SAFE_INTEGER) > order) return false;
+      if (this.holdsFor(constants.clientStepLeadMs + 4 * (step.leadMs ?? 0))) return true;
+      this.log.skipUncalled();
+    }
+    return false;
   }
 
-  /** Rejects after a turn, so that a loop that ignores errors does not block the event loop. */
-  private rejectCall(): Promise<never> {
-    return new Promise((_, reject) =>
-      this.afterTurn(() => (this.hasEnded ? undefined : reject(this.abortReason))),
+  /** Returns whether less than this has passed since the last delivery, and advances when it has. */
+  private holdsFor(ms: number): boolean {
+    const leftMs = this.deliveredRealMs + ms - realClock.monotonicMs();
+    this.holdTimer?.cancel();
+    this.holdTimer = leftMs > 0 ? realTimers.after(Math.min(leftMs, 60_000), this.changed) : null;
+    this.holdTimer?.unref?.();
+    return leftMs > 0;
+  }
+
+  /** Nothing can begin or be delivered. Gives up the task, unless the handler is working. */
+  private rest(): void {
+    if (this.deferrals > 0 || this.some((call) => call.isBusy)) return;
+    const isBlocked = this.some((call) => call.isDue);
+    const waiting = [...this.calls].filter((call) => call.isWaiting);
+    if (!isBlocked && !waiting.some((call) => call.isAwaited)) return;
+    if (isBlocked && this.isStopping) {
+      this.leave({ kind: "handBack" });
+      return;
+    }
+    if (this.waitsForCallBefore(Number.POSITIVE_INFINITY) || this.holdsFor(this.log.graceMs))
+      return;
+    if (!isBlocked) {
+      this.suspend(waiting);
+      return;
+    }
+    const cause =
+      "An error outside a step has changed its path: move the code that can fail into step.run";
+    const advice = "If the code has changed, retry the task from a step";
+    this.fail(
+      `the handler does not reach the step "${this.log.pinned}" of its last attempt. ${cause}. ${advice}`,
     );
   }
 
-  private send(kind: StepKind, name: string, fields: string): Promise<StepResponse> {
-    if (this.state === "ended") return neverSettles();
-    if (this.violation !== null) return Promise.reject(this.violation);
-    const members = `,"name":${JSON.stringify(name)}${fields}`;
-    return this.link.send(operations[kind], members).catch((error: unknown) => {
-      const code = error instanceof QuorumQError ? error.code : undefined;
-      if (code !== "invalid_argument" && code !== "payload_too_large") throw error;
-      // Another attempt would repeat the work, and be rejected in the same way.
-      throw this.fail(`the step "${name}" cannot be stored: ${(error as Error).message}`);
-    });
+  /** A step between two attempts resumes the task even if nothing awaits it yet. */
+  private suspend(waiting: readonly Call[]): void {
+    const calls = waiting.filter((call) => call.isAwaited || call.spec.kind === "run");
+    const names = calls.map(({ spec }) => spec.name);
+    const failed = this.failed !== null && calls.includes(this.failed.call) ? this.failed : null;
+    const children = calls.filter(({ spec }) => spec.kind === "child").length;
+    const coalesce = this.isCollecting && children >= constants.clientCoalescedChildren;
+    const name = failed?.call.spec.name;
+    const fields = fieldsOf({ names, name, tentative: true, coalesce: coalesce || undefined });
+    const delayMs = failed ? Math.max(0, this.msUntil(failed.call)) : 0;
+    this.suspendedOn = new Set(names);
+    this.leave({ kind: "suspend", fields, retry: failed && { error: failed.error, delayMs } });
   }
 
-  private load(): Promise<void> {
-    const skip = this.finishedCount;
-    this.loading ??= this.link.send("load", skip > 0 ? `,"skip":${skip}` : "").then(
-      ({ steps = [] }) => {
-        this.loading = null;
-        if (this.stored === null) this.stepCount = steps.length;
-        this.stored ??= new Map();
-        for (const [i, step] of steps.entries()) {
-          this.stored.set(step.name, { step, rank: skip + i });
-          if (isFinal(step) && this.finishedCount === skip + i) this.finishedCount++;
-        }
-        if (this.waits.length > 0) this.noticeEndedWaits();
-      },
-      (error: unknown) => {
-        this.loading = null;
-        throw error;
-      },
-    );
-    return this.loading;
+  private msUntil({ step }: Call): number {
+    const untilMs = parseTime(step?.until ?? "") ?? Number.NaN;
+    return untilMs - this.link.effects.clock.wallMs();
   }
 
-  private noticeEndedWaits(): void {
-    for (const call of this.waits) call.step = this.stored?.get(call.step.name)?.step ?? call.step;
-    this.finished.push(...this.waits.filter(({ step }) => step.state !== "waiting"));
-    this.waits = this.waits.filter(({ step }) => step.state === "waiting");
+  private departIfIdle(departure: Departure): void {
+    const busy = [...this.calls].filter((call) => call.isBusy).length;
+    if (this.work.size > 0 || busy > this.blocked) return;
+    // Otherwise the handler is outside its steps, and keeps its slot until it ends or calls one.
+    if (this.blocked > 0 || this.waiters.length > 0 || this.some((call) => call.isAwaited))
+      this.leave(departure);
   }
 
-  /** @param isNew - whether it was stored in this execution */
-  private deliver(step: StoredStep, isNew: boolean, promise: StepPromise | undefined) {
-    if (this.state !== "running") {
-      // The work is done, so a handler that is at its last step may still return its result.
-      const isUsable = this.state === "aborted" && this.violation === null && step.kind === "run";
-      return isUsable && !step.omitted ? step : this.rejectCall();
+  /** After a violation only cleanup steps run, and after a cancel without a cleanup none does. */
+  private rejectCalls(): boolean {
+    const error = this.revocation ?? this.violation;
+    if (error === null) return false;
+    for (const call of this.calls) {
+      const isExempt =
+        this.revocation === null &&
+        call.spec.isCleanup &&
+        this.log.size < constants.stepsPerTask + constants.cleanupSteps;
+      if (call.isBusy || isExempt || this.phase === "closed") continue;
+      this.calls.delete(call);
+      // A loop that ignores every error would never end.
+      if (++this.rejections > 2 * constants.stepsPerTask) this.leave({ kind: "error", error });
+      else call.reject(error);
     }
-    const isWaiting = step.state === "waiting";
-    const isAlone = this.busy === 1 && this.waits.length === 0 && !this.isAdvancing;
-    if (isNew && isAlone && isFinal(step) && !step.omitted && this.finished.length === 0)
-      return step;
-    if (isNew && !isWaiting && this.waits.length > 0) this.isOrderUnknown = true;
-    return new Promise<StoredStep>((resolve, reject) => {
-      (isWaiting ? this.waits : this.finished).push({
-        step,
-        promise,
-        isOvertaken: false,
-        resolve,
-        reject,
-      });
-      this.watchWaits();
-    });
+    return this.revocation !== null || this.parked !== null;
   }
 
-  private release(): void {
-    this.busy--;
-    this.onProgress?.();
-    this.scheduleAdvance();
+  private advanceParked(): void {
+    const isNew = (call: Call) =>
+      call.isDue ||
+      call.isDeliverable ||
+      (call.isAwaited && !this.suspendedOn?.has(call.spec.name));
+    if (this.some(isNew)) this.resume();
+    const next = this.isFollowing && this.validating === 0 ? this.nextOutcome() : undefined;
+    const step = next?.step;
+    if (next && step && !step.omitted && !isUntaken(step)) this.deliver(next);
   }
 
-  private afterTurn(callback: () => void): void {
-    const { timers } = this.link.effects;
-    if (hasImmediates) timers.soon(callback);
-    else timers.after(0, callback);
+  /** The handler has continued after its suspension. The next execution waits longer for it. */
+  private resume(): void {
+    if (this.suspendedOn === null) return;
+    this.suspendedOn = null;
+    const lateMs = realClock.monotonicMs() - this.deliveredRealMs;
+    this.link.resume(this.isFollowing ? 0 : Math.ceil(2 * lateMs) + constants.clientStepGraceMs);
   }
 
-  private get maySuspend(): boolean {
-    if (this.busy > 0 || this.deferrals > 0) return false;
-    return this.blocked.length > 0 || this.waits.some(isAwaited);
-  }
-
-  private scheduleAdvance(): void {
-    if (this.isAdvancing || this.state !== "running" || this.validating > 0) return;
-    if (!this.finished.some(isDeliverable) && !this.maySuspend) return;
-    this.isAdvancing = true;
-    this.afterTurn(async () => {
-      // Without the order or a value, the handler cannot continue correctly.
-      await this.advance().catch((error: unknown) => this.abort(error));
-      this.isAdvancing = false;
-      this.scheduleAdvance();
-    });
-  }
-
-  /** Delivers the step that finished first, or suspends the task if there are only waits. */
-  private async advance(): Promise<void> {
-    while (this.isOrderUnknown && this.state === "running") {
-      this.isOrderUnknown = false;
-      await this.load();
+  /** Loads the steps from time to time, to notice the end of a wait or a cancel without a suspension. */
+  private watch(): void {
+    const { timers, clock } = this.link.effects;
+    let delayMs: number = constants.clientStepCancelPollMs;
+    for (const call of this.calls) {
+      if (!call.isWaiting) continue;
+      const leftMs = call.spec.kind === "child" ? Number.NaN : this.msUntil(call);
+      const ownMs = Number.isNaN(leftMs)
+        ? delayMs
+        : Math.max(leftMs + 1, constants.clientStepPollMsMin);
+      delayMs = Math.min(delayMs, constants.clientStepPollMs, ownMs);
     }
-    if (this.state !== "running" || this.validating > 0) return;
-    const rankOf = ({ step }: OpenCall) =>
-      this.stored?.get(step.name)?.rank ?? Number.POSITIVE_INFINITY;
-    let first: OpenCall | undefined;
-    for (const call of this.finished) {
-      if ((!first || rankOf(call) < rankOf(first)) && isDeliverable(call)) first = call;
-    }
-    if (first?.step.provisional) {
-      await this.confirm(first);
-    } else if (first?.step.omitted) {
-      first.step = { ...(await this.link.read(first.step.name)), omitted: false };
-    } else if (first !== undefined) {
-      this.finished.splice(this.finished.indexOf(first), 1);
-      for (const wait of this.waits) wait.isOvertaken = true;
-      first.resolve(first.step);
-    } else if (this.maySuspend) await this.leave();
-  }
-
-  /** Makes a wait's signal final. Another wait may have taken it over in the meantime. */
-  private async confirm(call: OpenCall): Promise<void> {
-    const { name, finishedAt } = call.step;
-    const { step = call.step } = await this.send("signal", name, ',"confirm":true');
-    if (this.state !== "running") return;
-    call.step = step;
-    if (step.finishedAt !== finishedAt) this.isOrderUnknown = true;
-    if (step.state !== "waiting") return;
-    this.waits.push(...this.finished.splice(this.finished.indexOf(call), 1));
-    this.watchWaits();
-  }
-
-  /** Stores the caught errors, if there are any. Otherwise suspends or postpones the task. */
-  private async leave(): Promise<void> {
-    const caught = this.thrown.filter(({ promise }) => StepPromise.isObserved(promise));
-    if (caught.length > 0) {
-      this.thrown = this.thrown.filter((one) => !caught.includes(one));
-      await Promise.all(caught.map(({ name, fields }) => this.send("run", name, fields)));
-    } else if (this.postponement !== null) {
-      this.abort(this.postponement);
-    } else {
-      const awaited = this.waits.filter(isAwaited);
-      const names = awaited.map(({ step }) => step.name);
-      if (awaited.every(({ isOvertaken }) => isOvertaken)) this.possibleLosers = names;
-      this.end();
-      this.link.suspend(names);
-    }
-  }
-
-  /** Polls for the end of the waits for as long as the task is not suspended. */
-  private watchWaits(): void {
-    if (this.waits.length === 0 || this.state !== "running") return;
-    this.pollTimer ??= this.link.effects.timers.after(constants.clientStepPollMs, () => {
+    const dueMs = clock.monotonicMs() + delayMs;
+    if (this.parked !== null || this.isDisposed) return;
+    if (this.pollTimer !== null && this.pollDueMs <= dueMs) return;
+    this.pollTimer?.cancel();
+    this.pollDueMs = dueMs;
+    this.pollTimer = timers.after(delayMs, () => {
       this.pollTimer = null;
-      if (this.waits.length === 0 || this.state !== "running") return;
-      const next = () => {
-        this.scheduleAdvance();
-        this.watchWaits();
-      };
-      this.load().then(next, next);
+      this.refresh();
     });
+  }
+
+  /** Stops the timers of an execution whose handler has ended. */
+  dispose(): void {
+    this.isDisposed = true;
+    this.phase = "closed";
+    this.pollTimer?.cancel();
+    this.holdTimer?.cancel();
+  }
+
+  /** The handler's own limit applies between steps, and is a backstop for a step that blocks its thread. */
+  private limitTime(): void {
+    const { link } = this;
+    if (link.timeLimitSeconds === undefined || this.parked !== null || this.phase === "closed")
+      return;
+    const endsMs = Math.max(...[...this.work].map((work) => work.endsMs));
+    const leftMs = endsMs - link.effects.clock.monotonicMs() + constants.clientAbortGraceMs;
+    link.restartTimeLimit(this.work.size === 0 ? undefined : leftMs / 1000);
   }
 }

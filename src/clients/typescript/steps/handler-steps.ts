@@ -1,28 +1,42 @@
 /** Implements `context.step`: checks the arguments, and converts values to and from JSON. */
 
-import type { Duration } from "../../../common/base/task/duration.ts";
+import type { StandardSchemaV1 } from "@standard-schema/spec";
+import { constants } from "../../../common/base/constants/index.ts";
+import { backoffPolicies } from "../../../common/base/task/backoff-policies.ts";
+import { parseDuration } from "../../../common/base/task/duration.ts";
 import { checkOptions, namesOf, secondsOfDuration } from "../check-options.ts";
-import { describeThrown } from "../error-text.ts";
-import {
-  FailTask,
-  invalidArgument,
-  markStoredFailure,
-  QuorumQError,
-  TaskFailedError,
-} from "../errors.ts";
+import { FailTask, invalidArgument, QuorumQError, TaskFailedError } from "../errors.ts";
 import { base64Bytes } from "../host.ts";
 import { formatTimeInput, withValue } from "../http/encode.ts";
 import type { TimeInput } from "../http/types/common.ts";
-import { toJson, warnDataLoss } from "../json-loss.ts";
 import { checkQueueName, memberOptionNames } from "../producer/create-input.ts";
-import { isTaskDefinition, type TaskDefinition } from "../tasks/definition.ts";
+import { isTaskDefinition, type SignalSchemas, type TaskDefinition } from "../tasks/definition.ts";
 import { checkIndependent, prepareMember } from "../tasks/prepare.ts";
 import { isThenable } from "../tasks/validate.ts";
 import { parseOrFail } from "../worker/definition-handler.ts";
-import { failureTextOf } from "../worker/worker-task.ts";
-import type { InvokeOptions, StepCalls, StepContext, WaitForOptions } from "./api.ts";
-import { isStepName, type StepExecution } from "./execution.ts";
-import { deferKey, type StepLink, type StoredStep } from "./link.ts";
+import { checkTimeLimit } from "../worker/options.ts";
+import type {
+  InvokeOptions,
+  LoopRound,
+  RunOptions,
+  StepCalls,
+  StepContext,
+  WaitForOptions,
+} from "./api.ts";
+import { type CallSpec, isStepName } from "./call.ts";
+import { skippedHandler } from "./conclusion.ts";
+import type { StepExecution } from "./execution.ts";
+import {
+  type CleanupHooks,
+  deferKey,
+  fieldsOf,
+  neverSettles,
+  prepareKey,
+  type StoredStep,
+} from "./link.ts";
+import { type AttemptRules, attemptStep, jsonOf } from "./run-step.ts";
+import { markStepError, restoreError } from "./step-errors.ts";
+import { roundPrefix } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
 
 /** Creates the execution when a handler first needs it. */
@@ -32,196 +46,262 @@ export interface ExecutionSource {
   currentExecution(): StepExecution | null;
 }
 
+/** Where a `step` object is used. */
+interface Scope {
+  /** The enclosing loops with their rounds, outermost first. */
+  readonly rounds: readonly (readonly [string, number])[];
+  readonly prefix: string;
+  readonly isCleanup: boolean;
+}
+
+const topScope: Scope = { rounds: [], prefix: "", isCleanup: false };
+
+/** What the implementation of a method gets. */
+interface StepCall {
+  readonly execution: StepExecution;
+  readonly scope: Scope;
+  /** Calls `StepExecution.perform` for the step with this name in the scope. */
+  perform(
+    name: string,
+    spec: Omit<CallSpec, "name" | "isCleanup" | "promise">,
+  ): Promise<StoredStep>;
+}
+
+const runNames = namesOf<RunOptions>()([
+  "maxAttempts",
+  "backoffPolicy",
+  "backoffSeconds",
+  "backoffMaxSeconds",
+  "timeLimitSeconds",
+]);
 const waitNames = namesOf<WaitForOptions>()(["timeout", "schema", "signal"]);
 const childNames = new Set([...memberOptionNames, "delaySeconds"]);
-const invokeNames = new Set([...childNames, "name"]);
+const invokeNames = new Set([...childNames, "name", "timeout"]);
 invokeNames.delete("queue");
 invokeNames.delete("payload");
-const notForChildren = /\b(unique\w+|onDuplicate|idempotencyKey|runAt|batchId): unknown/u;
-const childRule = "a child cannot be unique, or have an idempotency key, a run time or a batch";
 
-/** One is created for every task, so it has a single field and its methods are on the prototype. */
+/** One is created for every task, so it has few fields and its methods are on the prototype. */
 export class HandlerSteps implements StepCalls {
   readonly #source: ExecutionSource;
+  readonly #scope: Scope;
 
-  constructor(source: ExecutionSource) {
+  constructor(source: ExecutionSource, scope = topScope) {
     this.#source = source;
+    this.#scope = scope;
   }
 
-  run(name: string, work: (context: StepContext) => unknown): Promise<never> {
-    return this.#start((call) => run(call, name, work));
+  get cleanup(): StepCalls {
+    return new HandlerSteps(this.#source, { ...this.#scope, isCleanup: true });
   }
 
-  sleep(name: string, duration: Duration): Promise<void> {
-    const end = () => ({ durationSeconds: secondsOf("duration", duration) });
-    return this.#startWait("sleep", (call) => sleep(call, name, end));
+  run(name: string, work: (context: StepContext) => unknown, options?: RunOptions): Promise<never> {
+    return this.#start("run", (call) => run(call, name, work, options));
+  }
+
+  sleep(name: string, duration: string): Promise<void> {
+    return this.#start("sleep", (call) =>
+      sleep(call, name, { durationSeconds: secondsOf("duration", duration) }),
+    );
   }
 
   sleepUntil(name: string, time: TimeInput): Promise<void> {
-    const end = () => ({ until: formatTimeInput("time", time) });
-    return this.#startWait("sleepUntil", (call) => sleep(call, name, end));
+    return this.#start("sleepUntil", (call) =>
+      sleep(call, name, { until: formatTimeInput("time", time) }),
+    );
   }
 
   waitFor(name: string, options?: WaitForOptions): Promise<never> {
-    return this.#startWait("waitFor", (call) => waitFor(call, name, options));
+    return this.#start("waitFor", (call) => waitFor(call, name, options));
   }
 
-  invoke(task: TaskDefinition | string, payload: unknown, options?: InvokeOptions): Promise<never> {
-    return this.#startWait("invoke", (call) => invoke(call, task, payload, options));
+  invoke(task: TaskDefinition | string, payload: unknown, options?: InvokeOptions): never {
+    const child = new ChildLink(this.invoke);
+    const promise = this.#start("invoke", (call) =>
+      invoke(call, child, task, payload, options).catch((error: unknown) => {
+        child.refuse(error);
+        throw error;
+      }),
+    );
+    const execution = this.#source.execution();
+    return Object.assign(promise, { id: child.id, cancel: () => child.cancel(execution) }) as never;
   }
 
-  variable(name: string, initial: unknown): Promise<never> {
-    return this.#start(({ execution }) => variable(execution, name, initial));
+  loop(name: string, initial: unknown, body: (state: never, round: LoopRound) => unknown) {
+    return this.#start("loop", (call) => loop(call, this.#source, name, initial, body));
   }
 
   [deferKey](promise: PromiseLike<unknown>): void {
     this.#source.currentExecution()?.deferSuspension(promise);
   }
 
-  /** Invalid arguments fail the task, since every attempt would pass them again. */
-  #startWait(method: string, perform: (call: StepCall) => Promise<unknown>): Promise<never> {
-    return this.#start((call) =>
-      perform(call).catch((error: unknown) => {
-        if (!(error instanceof QuorumQError) || error.code !== "invalid_argument") throw error;
-        const advice = notForChildren.test(error.message) ? `; ${childRule}` : "";
-        throw call.execution.fail(`step.${method}: ${error.message}${advice}`);
-      }),
-    );
+  /** Gives the execution what a definition declares. With hooks, it returns only once they are armed. */
+  [prepareKey](
+    signals: SignalSchemas | undefined,
+    hooks: CleanupHooks | null,
+    handle: () => unknown,
+  ) {
+    const execution = this.#source.execution();
+    execution.signals = signals;
+    if (hooks === null) return handle();
+    execution.hooks = hooks;
+    return execution.opened().then(() => {
+      const { log } = execution;
+      const needsReplay = !log.ending?.unwound && log.some(({ cleanup }) => !cleanup);
+      return log.ending === null || needsReplay ? handle() : skippedHandler;
+    });
   }
 
   /**
-   * A handler that starts two steps and awaits them in turn never sees the second one's error. That
-   * must not crash the process, so the promise counts as handled.
+   * Invalid arguments fail the task, since every attempt would pass them again. A handler that starts two
+   * steps and awaits them in turn may never see the second one's error, so the promise counts as handled.
    */
-  #start(perform: (call: StepCall) => Promise<unknown>): Promise<never> {
+  #start(method: string, implement: (call: StepCall) => Promise<unknown>): Promise<never> {
     const execution = this.#source.execution();
-    const promise = new StepPromise(execution.onSubscribe);
-    StepPromise.follow(promise, perform({ execution, promise }), true);
+    const scope = this.#scope;
+    if (execution.isDropped(scope.rounds)) return neverSettles();
+    const promise = new StepPromise(execution.changed);
+    const { prefix, isCleanup } = scope;
+    const perform: StepCall["perform"] = (name, spec) => {
+      const whole = typeof name === "string" && name !== "" ? prefix + name : name;
+      return execution.perform({ name: whole, isCleanup, promise, ...spec });
+    };
+    const onError = (error: unknown): never => {
+      const isInvalid = error instanceof QuorumQError && error.code === "invalid_argument";
+      throw isInvalid && !ownErrors.has(error)
+        ? execution.fail(`step.${method}: ${error.message}`)
+        : error;
+    };
+    let outcome: Promise<unknown>;
+    try {
+      outcome = implement({ execution, scope, perform });
+    } catch (error) {
+      outcome = Promise.reject(error);
+    }
+    StepPromise.follow(promise, outcome.catch(onError), true);
     return promise as Promise<unknown> as Promise<never>;
   }
 }
 
-interface StepCall {
-  readonly execution: StepExecution;
-  /** What the handler receives. */
-  readonly promise: StepPromise;
+/** The errors that the functions of steps and the bodies of loops have thrown. */
+const ownErrors = new WeakSet<object>();
+
+function asOwn<Thrown>(error: Thrown): Thrown {
+  if (typeof error === "object" && error !== null) ownErrors.add(error);
+  return error;
 }
 
-const ignore = () => undefined;
-
-/** An error that the handler does not await must not crash the process. */
-function handled(promise: Promise<unknown>): Promise<never> {
-  promise.catch(ignore);
-  return promise as Promise<never>;
-}
-
-class RunContext implements StepContext {
-  readonly idempotencyKey: string;
-  readonly #link: StepLink;
-
-  constructor(link: StepLink, name: string) {
-    // Keys are often sent in HTTP headers.
-    this.idempotencyKey = `${link.taskId}:${name.replace(/[^ -~]+/gu, encodeURIComponent)}`;
-    this.#link = link;
-  }
-
-  /** A getter, because an AbortSignal costs more than the rest of a step. */
-  get abortSignal(): AbortSignal {
-    return this.#link.signal();
-  }
+/** Returns a step unless the ending of its task has canceled it. */
+function unlessCanceled(execution: StepExecution, step: StoredStep): StoredStep {
+  if (step.state === "canceled") throw execution.refusal();
+  return step;
 }
 
 async function run(
-  { execution, promise }: StepCall,
+  { execution, scope, perform }: StepCall,
   name: string,
-  work: (c: StepContext) => unknown,
+  work: (context: StepContext) => unknown,
+  options: RunOptions | undefined,
 ) {
-  if (typeof work !== "function") throw invalidArgument("step.run: needs a name and a function");
-  let failure: FailTask | undefined;
-  const step = await execution.perform(name, "run", async () => {
-    try {
-      const value = await execution.call(work, new RunContext(execution.link, name));
-      const json = jsonOf(execution, name, value);
-      if (json === undefined) return { fields: "", outcome: { state: "completed" } };
-      const outcome = { state: "completed", result: JSON.parse(json) } as const;
-      return { fields: `,"result":${json}`, outcome };
-    } catch (thrown) {
-      const error = failureTextOf(thrown) || `the step "${name}" has failed`;
-      if (!(thrown instanceof FailTask)) {
-        const given: unknown = Object(thrown).name;
-        const errorName = isStepName(given) ? given : "Error";
-        execution.noteThrown(name, fieldsOf({ error, errorName }), promise);
-        throw thrown;
-      }
-      failure = thrown;
-      return { fields: fieldsOf({ error }), outcome: { state: "failed", error } };
-    }
-  });
+  if (typeof work !== "function") throw invalidArgument("needs a name and a function");
+  const rules = options === undefined ? noRules : rulesOf(options);
+  const begin: CallSpec["begin"] = (call) => attemptStep(execution, call, work, rules);
+  const step = unlessCanceled(execution, await perform(name, { kind: "run", begin }));
   if (step.state === "completed") return step.result;
-  const { error = `the step "${name}" has failed`, errorName } = step;
-  if (errorName === undefined) throw failure ?? new FailTask(error);
-  throw markStoredFailure(Object.assign(new Error(error), { name: errorName }));
+  const error = restoreError(step.errorData, step.error ?? "", step.exception?.stack);
+  const isOutOfAttempts = !(error instanceof FailTask);
+  throw asOwn(
+    markStepError(error, { name: step.name, isCleanup: scope.isCleanup, isOutOfAttempts }),
+  );
 }
 
-/** Returns undefined for no value. @throws FailTask, and fails the task, if JSON cannot hold it */
-function jsonOf(execution: StepExecution, name: string, value: unknown): string | undefined {
-  try {
-    return value === undefined ? undefined : toJson("its result", value, warnDataLoss);
-  } catch (error) {
-    throw execution.fail(`the step "${name}" cannot be stored: ${describeThrown(error, 0)}`);
+const noRules: AttemptRules = {};
+
+function rulesOf(options: RunOptions): AttemptRules {
+  const rules = checkOptions(options, runNames) as AttemptRules;
+  const { maxAttempts = 1, backoffPolicy = "fixed" } = rules;
+  if (!Number.isSafeInteger(maxAttempts) || maxAttempts < 1)
+    throw invalidArgument("maxAttempts: must be an integer, 1 or more");
+  if (!(backoffPolicies as readonly string[]).includes(backoffPolicy))
+    throw invalidArgument(`backoffPolicy: must be one of ${backoffPolicies.join(", ")}`);
+  for (const name of ["backoffSeconds", "backoffMaxSeconds"] as const) {
+    const seconds = rules[name] ?? 0;
+    if (!(seconds >= 0 && seconds <= constants.delaySecondsMax))
+      throw invalidArgument(`${name}: must be 0..${constants.delaySecondsMax}`);
   }
+  checkTimeLimit(rules.timeLimitSeconds);
+  return rules;
 }
 
-/** Returns the members of an object as JSON, with a leading comma. */
-function fieldsOf(fields: object): string {
-  const json = JSON.stringify(fields);
-  return json === "{}" ? "" : `,${json.slice(1, -1)}`;
+/** A number could mean seconds or milliseconds. A computed duration may be negative, and means no wait. */
+function secondsOf(name: string, duration: unknown): number {
+  if (typeof duration !== "string")
+    throw invalidArgument(`${name}: needs a unit, such as "5s", "500ms" or "1 day"`);
+  const isNegative = duration.startsWith("-") && parseDuration(duration.slice(1)) !== null;
+  return isNegative ? 0 : secondsOfDuration(name, duration);
 }
 
-/** A computed duration may have become negative, and then means no wait. */
-function secondsOf(name: string, duration: Duration): number {
-  const seconds = secondsOfDuration(name, duration);
-  if (Number.isFinite(seconds)) return Math.max(seconds, 0);
-  throw invalidArgument(`${name}: must be a finite number of seconds, or a string such as "5m"`);
+async function sleep({ execution, perform }: StepCall, name: string, end: object): Promise<void> {
+  const begin = () => ({ op: "sleep", fields: fieldsOf(end) }) as const;
+  unlessCanceled(execution, await perform(name, { kind: "sleep", begin }));
 }
 
-async function sleep(
-  { execution, promise }: StepCall,
-  name: string,
-  end: () => object,
-): Promise<void> {
-  const fields = fieldsOf(end());
-  await execution.perform(name, "sleep", () => ({ fields }), promise);
-}
-
-async function waitFor(
-  { execution, promise }: StepCall,
-  name: string,
-  given: WaitForOptions | undefined,
-) {
-  const { timeout, schema, signal } = checkOptions(given, waitNames);
+async function waitFor({ execution, perform }: StepCall, name: string, given?: WaitForOptions) {
+  const { timeout, schema: own, signal = name } = checkOptions(given, waitNames);
   const timeoutSeconds = timeout === undefined ? undefined : secondsOf("timeout", timeout);
-  const create = () => {
-    const abandoned = execution.abandonedWaits(signal ?? name);
-    const replaces = abandoned.length > 0 ? abandoned : undefined;
-    return { fields: fieldsOf({ signal, timeoutSeconds, replaces }) };
+  const { signals } = execution;
+  if (!isStepName(signal)) throw invalidArgument(`${JSON.stringify(signal)} is not a valid name`);
+  if (signals !== undefined && !Object.hasOwn(signals, signal))
+    throw invalidArgument(`the definition's signals do not include "${signal}"`);
+  const schema = own ?? signals?.[signal];
+  const begin = () => ({ op: "wait", fields: fieldsOf({ signal, timeoutSeconds }) }) as const;
+  const parse = (payload: unknown) => parseOrFail(schema, `signals.${signal}`, payload);
+  const check = async (payload: unknown) => {
+    try {
+      await parse(payload);
+      return null;
+    } catch (error) {
+      if (error instanceof FailTask) return error.message;
+      throw error;
+    }
   };
-  const { state, result = null } = await execution.perform(name, "signal", create, promise);
-  if (state === "timed_out") return undefined;
-  const explain = (error: unknown): never => {
-    const advice = `to drop the signal, retry from the step "${name}" with discardSignals`;
-    throw error instanceof FailTask ? new FailTask(`${error.message}; ${advice}`) : error;
-  };
-  try {
-    const parsed = parseOrFail(schema, `signals.${signal ?? name}`, result);
-    return execution.validated(isThenable(parsed) ? parsed.then(undefined, explain) : parsed);
-  } catch (error) {
-    return explain(error);
+  const step = unlessCanceled(execution, await perform(name, { kind: "signal", begin, check }));
+  return step.state === "timed_out" ? undefined : validated(execution, parse(step.result ?? null));
+}
+
+/** Returns a schema's output. If that is a promise, no other step is delivered until it settles. */
+function validated(execution: StepExecution, value: unknown): unknown {
+  if (isThenable(value)) execution.deferSuspension(value, true);
+  return value;
+}
+
+/** The handle of a child, and the place from which it was invoked. */
+class ChildLink {
+  readonly id: Promise<string>;
+  name = "";
+  stack?: string;
+  resolve: (id: string) => void = () => undefined;
+  refuse: (error: unknown) => void = () => undefined;
+
+  constructor(caller: (...args: never[]) => unknown) {
+    this.id = new Promise((resolve, reject) => {
+      this.resolve = resolve;
+      this.refuse = reject;
+    });
+    this.id.catch(() => undefined);
+    Error.captureStackTrace?.(this, caller);
+  }
+
+  cancel(execution: StepExecution): Promise<void> {
+    const send = () => execution.send("cancel", fieldsOf({ name: this.name }));
+    const sent = this.id.then(send).then(() => undefined);
+    execution.deferSuspension(sent);
+    return sent;
   }
 }
 
 async function invoke(
-  { execution, promise }: StepCall,
+  { execution, scope, perform }: StepCall,
+  child: ChildLink,
   task: TaskDefinition | string,
   payload: unknown,
   given: InvokeOptions | undefined,
@@ -230,43 +310,118 @@ async function invoke(
   const queue = definition?.name ?? (task as string);
   checkQueueName(queue, "task");
   if (definition) checkIndependent(definition);
-  const { name = queue, ...options } = checkOptions(given, invokeNames);
-  const create = async () => {
-    const child = definition ? definition.with(payload, options) : { ...options, queue, payload };
-    const prepared = await prepareMember(child, childNames, "options");
+  const { name = queue, timeout, ...options } = checkOptions(given, invokeNames);
+  const timeoutSeconds = timeout === undefined ? undefined : secondsOf("timeout", timeout);
+  const begin = async () => {
+    const bound = definition ? definition.with(payload, options) : { ...options, queue, payload };
+    const prepared = await prepareMember(bound, childNames, "options");
     const trace = prepared.fields["traceParent"] === undefined ? execution.link.trace() : {};
     const json = withValue({ ...prepared.fields, ...trace }, "payload", prepared.payload);
-    return { fields: `,"task":${json}` };
+    return { op: "invoke", fields: `${fieldsOf({ timeoutSeconds })},"task":${json}` } as const;
   };
-  const step = await execution.perform(name, "child", create, promise);
-  if (step.childState === "failed") {
-    const reject = (read: StoredStep) => Promise.reject(childErrorOf(read, queue));
-    return execution.validated(execution.link.read(name).then(reject, () => reject(step)));
+  const onStored = (stored: StoredStep) => {
+    child.name = stored.name;
+    if (stored.childId !== undefined) child.resolve(stored.childId);
+    else if (stored.state === "canceled") child.refuse(execution.refusal());
+  };
+  const step = unlessCanceled(execution, await perform(name, { kind: "child", begin, onStored }));
+  if (step.state !== "completed") {
+    const origin = { name: step.name, isCleanup: scope.isCleanup, isOutOfAttempts: false };
+    throw markStepError(childErrorOf(step, queue, child.stack), origin);
   }
-  if (step.state !== "completed") throw childErrorOf(step, queue);
   const { resultBase64: base64 } = step;
   const result = base64 === undefined ? step.result : new Uint8Array(base64Bytes(base64));
-  return execution.validated(parseOrFail(definition?.result, `results.${name}`, result));
+  const schema: StandardSchemaV1 | undefined = definition?.result;
+  return validated(execution, parseOrFail(schema, `results.${name}`, result));
 }
 
-function childErrorOf(step: StoredStep, queue: string): TaskFailedError {
-  const { childId: id = "", childState: state = "failed", error, result } = step;
-  const { childFailureReason: failureReason, childException: exception } = step;
-  const child = { id, queue, state, error, failureReason, ...(exception && { exception }) };
-  return markStoredFailure(new TaskFailedError(child, result));
-}
-
-async function variable(execution: StepExecution, name: string, initial: unknown) {
-  const encode = (value: unknown) => jsonOf(execution, name, value) ?? "null";
-  const step = await execution.perform(name, "variable", () => {
-    const json = jsonOf(execution, name, initial);
-    return { fields: null, outcome: { state: "completed", result: json && JSON.parse(json) } };
+/** Its stack is that of the call of `invoke`, and its cause is the child's own error. */
+function childErrorOf(step: StoredStep, queue: string, callStack = ""): TaskFailedError {
+  const { childId: id = "", childState: state = "failed", error: text, exception } = step;
+  const child = { id, queue, state, error: text, failureReason: step.childFailureReason };
+  const error = new TaskFailedError({ ...child, ...(exception && { exception }) });
+  error.message = `the step "${step.name}" has failed: ${error.message}`;
+  error.stack = `${error.name}: ${error.message}${callStack.slice(callStack.indexOf("\n"))}`;
+  if (exception === undefined) return error;
+  const { type: name = "Error", message = "", stack } = exception;
+  const cause = restoreError({ classes: ["Error"], name, message }, message, stack);
+  return Object.defineProperty(error, "cause", {
+    value: cause,
+    configurable: true,
+    writable: true,
   });
-  const save = async (value: unknown) => {
-    const json = encode(value);
-    await execution.saveVariable(name, json);
-    opened.value = JSON.parse(json);
+}
+
+/** What `done` returns. */
+class LoopEnd {
+  readonly result: unknown;
+
+  constructor(result: unknown) {
+    this.result = result;
+  }
+}
+
+const done = (result: unknown) => new LoopEnd(result) as never;
+
+async function loop(
+  { execution, scope, perform }: StepCall,
+  source: ExecutionSource,
+  own: string,
+  initial: unknown,
+  body: (state: never, round: LoopRound) => unknown,
+) {
+  if (typeof body !== "function") throw invalidArgument("needs a name, a state and a function");
+  if (!isStepName(own)) throw invalidArgument(`${JSON.stringify(own)} is not a valid name`);
+  const name = scope.prefix + own;
+  const { isCleanup } = scope;
+  /** Stores the state after some rounds, unless that has been done. The handler awaits only the end. */
+  const checkpoint = async (rounds: number, value: unknown, isDone: boolean) => {
+    const json = jsonOf(execution, name, value);
+    const result = json === undefined ? undefined : JSON.parse(json);
+    const step = {
+      name,
+      kind: "loop",
+      state: isDone ? "completed" : "running",
+      rounds,
+      result,
+    } as const;
+    const fields =
+      fieldsOf({ rounds, done: isDone || undefined }) + (json ? `,"result":${json}` : "");
+    const spec = {
+      kind: "loop",
+      rounds,
+      begin: () => ({ op: "checkpoint", fields, step }) as const,
+    } as const;
+    return isDone
+      ? perform(own, spec)
+      : execution.perform({ ...spec, name, isCleanup, promise: null });
   };
-  const opened = { value: step.result, save: (value: unknown) => handled(save(value)) };
-  return opened;
+  const stored = await execution.enterLoop(name);
+  const json = stored ? undefined : jsonOf(execution, name, initial);
+  let step: Pick<StoredStep, "state" | "rounds" | "result"> = stored
+    ? await checkpoint(stored.rounds ?? 0, undefined, stored.state === "completed")
+    : { state: "running", result: json && JSON.parse(json) };
+  while (step.state === "running") {
+    const round = step.rounds ?? 0;
+    const prefix = roundPrefix(name, round);
+    const inner = new HandlerSteps(source, {
+      rounds: [...scope.rounds, [name, round]],
+      prefix,
+      isCleanup,
+    });
+    let next: unknown;
+    try {
+      next = await body(step.result as never, { step: inner, round, done });
+      // A body that ignores errors must not keep its task from ending.
+      if (!(next instanceof LoopEnd) && execution.log.ending !== null && !isCleanup)
+        await inner.run("(next round)", () => undefined);
+    } catch (error) {
+      throw asOwn(error);
+    }
+    if (execution.isDropped(scope.rounds)) return neverSettles();
+    const isDone = next instanceof LoopEnd;
+    step = await checkpoint(round + 1, isDone ? (next as LoopEnd).result : next, isDone);
+  }
+  execution.exitLoop(name);
+  return step.result;
 }

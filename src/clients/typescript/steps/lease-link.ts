@@ -1,20 +1,26 @@
-/** Connects the steps of a handler to the server, under the lease of its task. */
+/** Connects the steps of a handler to the server, under one lease of its task. */
 
+import { constants } from "../../../common/base/constants/index.ts";
+import type { TimerHandle } from "../../../common/base/effects.ts";
+import type { StepOp } from "../../../common/base/task/steps.ts";
 import { QuorumQError } from "../errors.ts";
 import type { Claim } from "../worker/transport.ts";
 import type { ItemQueue, StepBatcher, StepItem } from "./batcher.ts";
-import { neverSettles, StepExecution } from "./execution.ts";
-import type { StepLink, StepOp, StepResponse, StoredStep } from "./link.ts";
+import { StepExecution } from "./execution.ts";
+import type { Departure, StepLink, StepListener, StepResponse, StoredStep } from "./link.ts";
 
 /** What the link needs of a task that a worker holds. */
-export interface SteppingTask extends Pick<StepLink, "signal" | "trace"> {
+export interface SteppingTask
+  extends Pick<StepLink, "trace" | "startedMs" | "usesSignal" | "abortHandler" | "warn"> {
   readonly claim: Claim;
+  readonly task: { readonly queue: string };
   readonly state: "waiting" | "running" | "settling" | "done";
+  readonly timeLimit: { readonly seconds: number; restart(seconds?: number): void } | null;
   /** Whether progress or log lines may not have reached the server. */
   readonly hasUnconfirmedReports: boolean;
   heartbeat(extendSeconds: undefined): Promise<void>;
-  /** Frees the handler's slot, and settles the task by sending `request`. */
-  suspend(request: () => Promise<unknown>): void;
+  /** Frees the handler's slot. @param request - ends the lease, if the departure needs a request */
+  leave(departure: Departure, request: () => Promise<unknown>): void;
 }
 
 interface PendingItem extends StepItem {
@@ -22,22 +28,27 @@ interface PendingItem extends StepItem {
 }
 
 const settledError = new QuorumQError("closed", "the handler has finished");
+const ignore = () => undefined;
 
 export class LeaseLink implements StepLink, ItemQueue {
   readonly taskId: string;
   readonly effects: StepLink["effects"];
   items: PendingItem[] = [];
   isScheduled = false;
-  private readonly held: SteppingTask;
-  private readonly batcher: StepBatcher;
-  /** The start of every item. The steps that were loaded are valid only under this lease. */
-  private readonly prefix: string;
   /** Null if the handler runs in a sandbox. */
   local: StepExecution | null = null;
+  private listener: StepListener | null = null;
+  private readonly held: SteppingTask;
+  private readonly batcher: StepBatcher;
+  /** The start of every item. */
+  private readonly prefix: string;
   private abortReason: QuorumQError | null = null;
+  private isStopping = false;
   /** Why no further item can be sent, or null. */
   private endReason: QuorumQError | null = null;
-  private isSuspended = false;
+  /** Settles when the request that ends the lease has; null before it is sent. */
+  private left: Promise<unknown> | null = null;
+  private stayTimer: TimerHandle | null = null;
 
   constructor(held: SteppingTask, batcher: StepBatcher) {
     const { id, leaseToken } = held.claim;
@@ -48,64 +59,127 @@ export class LeaseLink implements StepLink, ItemQueue {
     this.prefix = `{"taskId":${JSON.stringify(id)},"leaseToken":"${leaseToken}",`;
   }
 
-  execution(): StepExecution {
-    this.local ??= new StepExecution(this);
-    if (this.abortReason !== null) this.local.abort(this.abortReason);
-    return this.local;
+  get queue(): string {
+    return this.held.task.queue;
   }
 
-  signal(): AbortSignal {
-    return this.held.signal();
+  get startedMs(): number {
+    return this.held.startedMs;
+  }
+
+  get timeLimitSeconds(): number | undefined {
+    return this.held.timeLimit?.seconds;
+  }
+
+  get usesSignal(): boolean {
+    return this.held.usesSignal;
+  }
+
+  execution(): StepExecution {
+    return this.local ?? this.attach(new StepExecution(this));
+  }
+
+  /** Makes a listener, or an execution in this thread, the user of the link. */
+  attach<Listener extends StepListener>(listener: Listener): Listener {
+    this.listener = listener;
+    if (listener instanceof StepExecution) this.local = listener;
+    if (this.isStopping) listener.stop();
+    if (this.abortReason !== null) listener.interrupt(this.abortReason);
+    return listener;
   }
 
   trace() {
     return this.held.trace();
   }
 
+  restartTimeLimit(seconds?: number): void {
+    this.held.timeLimit?.restart(seconds);
+  }
+
+  abortHandler(reason: QuorumQError): void {
+    this.held.abortHandler(reason);
+  }
+
+  warn(text: string): void {
+    this.held.warn(text);
+  }
+
   send(op: StepOp, fields: string): Promise<StepResponse> {
-    return new Promise((resolve, reject) => {
-      if (this.endReason !== null) {
-        // A loop that ignores errors must not block the event loop.
-        this.effects.timers.after(0, () => reject(this.endReason));
-        return;
-      }
-      const json = `${this.prefix}"op":"${op}"${fields}}`;
-      this.items.push({ op, json, failures: 0, resolve, reject });
-      this.batcher.schedule(this);
-    });
+    if (this.endReason !== null) return Promise.reject(this.endReason);
+    return this.enqueue(this, op, `${this.prefix}"op":"${op}"${fields}}`);
+  }
+
+  /** Loads the task's steps, whoever holds it. */
+  peek(): Promise<StepResponse> {
+    return this.sendAside("load", `{"taskId":${JSON.stringify(this.taskId)},"op":"load"}`);
+  }
+
+  /** Resolves to whether the lease has outlasted a cancel, because the task needs a cleanup. */
+  async survivesCancel(): Promise<boolean> {
+    const load = `${this.prefix}"op":"load","after":${Number.MAX_SAFE_INTEGER}}`;
+    const { ending } = await this.sendAside("load", load).catch((): StepResponse => ({}));
+    if (ending !== undefined) this.listener?.refresh();
+    return ending !== undefined;
   }
 
   /** After `lease_lost`, a heartbeat lets the worker drop the task, and learn if it was canceled. */
   rejected({ reject }: PendingItem, error: QuorumQError): void {
     const isGone = error.code === "lease_lost" || error.code === "not_found";
-    if (!isGone || this.isSuspended) reject(error);
+    if (!isGone || this.left !== null) reject(error);
     else this.held.heartbeat(undefined).then(() => reject(error), reject);
   }
 
   async read(name: string): Promise<StoredStep> {
-    const { http } = this.batcher;
-    const step = (await http.call("getTaskStep", [this.taskId, name])) as StoredStep;
-    if (step.childId === undefined || step.childState !== "failed") return step;
-    // The child may have been deleted or retried, or the token may not allow reading it.
-    const child = await http.call("getTask", [step.childId]).catch(() => null);
-    return child?.state === "failed" ? { ...step, childException: child.exception } : step;
+    return (await this.batcher.http.call("getTaskStep", [this.taskId, name])) as StoredStep;
   }
 
-  suspend(names: readonly string[]): void {
+  leave(departure: Departure): void {
     const { held } = this;
-    this.isSuspended = true;
-    const request = () => this.send("suspend", `,"names":${JSON.stringify(names)}`);
-    const leave = () => held.suspend(request);
-    // Reports travel on the worker's stream, and would be rejected after the suspension.
+    let done: (request?: Promise<unknown>) => void = ignore;
+    this.left = new Promise((resolve) => {
+      done = (request) => resolve(request?.catch(ignore));
+    });
+    const request = () => {
+      const sent =
+        departure.kind === "suspend"
+          ? this.send("suspend", departure.fields)
+          : this.send("finish", ',"outcome":"cleaned_up"');
+      done(sent);
+      return sent;
+    };
+    const leave = () => held.leave(departure, request);
+    // Reports travel on the worker's stream, and would be rejected after the request.
     if (held.hasUnconfirmedReports) held.heartbeat(undefined).then(leave, leave);
     else leave();
+    if (departure.kind !== "suspend") return;
+    // By then, a branch that was working outside its steps has called its next one.
+    this.stayTimer = this.effects.timers.after(constants.stepTentativeMs / 2, () =>
+      this.afterSuspension("stay", ""),
+    );
+    this.stayTimer.unref?.();
   }
 
-  /** Called when the handler's signal is aborted. While the lease lasts, results are still saved. */
+  resume(graceMs: number): void {
+    this.forgetSuspension();
+    this.afterSuspension("resume", `,"leadMs":${graceMs}`);
+  }
+
+  /** Called when the task has been delivered again, or the handler has been lost with its sandbox. */
+  forgetSuspension(): void {
+    this.stayTimer?.cancel();
+    this.stayTimer = null;
+  }
+
+  /** Called when the attempt is over. While the lease lasts, results are still saved. */
   abort(reason: QuorumQError): void {
     this.abortReason ??= reason;
-    this.local?.abort(reason);
+    if (this.left === null) this.listener?.interrupt(reason);
     if (this.held.state === "done") this.end(reason);
+  }
+
+  stop(): void {
+    this.isStopping = true;
+    this.listener?.stop();
   }
 
   /** Called when the lease has ended. */
@@ -114,9 +188,23 @@ export class LeaseLink implements StepLink, ItemQueue {
     for (const { reject } of this.items.splice(0)) reject(reason);
   }
 
-  /** See `StepExecution.close`. */
-  async close(isRetried: boolean): Promise<Error | null> {
-    if (this.local !== null) return this.local.close(isRetried);
-    return this.isSuspended ? neverSettles() : null;
+  /** If the item is lost, or the task has resumed meanwhile, the task only runs once more. */
+  private afterSuspension(op: StepOp, fields: string): void {
+    const send = () => this.sendAside(op, `${this.prefix}"op":"${op}"${fields}}`);
+    this.left?.then(send).catch(ignore);
+  }
+
+  /** Sends an item that neither waits for the others nor ends with the lease. */
+  private sendAside(op: StepOp, json: string): Promise<StepResponse> {
+    const rejected = (item: StepItem, error: QuorumQError) => (item as PendingItem).reject(error);
+    return this.enqueue({ items: [], isScheduled: false, rejected }, op, json);
+  }
+
+  private enqueue(queue: ItemQueue, op: StepOp, json: string): Promise<StepResponse> {
+    return new Promise((resolve, reject) => {
+      const item: PendingItem = { op, json, failures: 0, resolve, reject };
+      queue.items.push(item);
+      this.batcher.schedule(queue);
+    });
   }
 }

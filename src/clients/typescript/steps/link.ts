@@ -1,49 +1,86 @@
 /** How the steps of a handler reach their store: a server, a sandbox's worker, or a test's memory. */
 
+import type { TaskException } from "../../../common/base/task/exception.ts";
 import type { FailureReason, TaskState } from "../../../common/base/task/state.ts";
-import { type FailedTask, QuorumQError } from "../errors.ts";
+import type { StepKind, StepOp, StepState } from "../../../common/base/task/steps.ts";
+import type { QuorumQError } from "../errors.ts";
 import type { ClientEffects } from "../system.ts";
 import type { TaskContext } from "../worker/worker-task.ts";
 
-export type StepKind = "run" | "variable" | "sleep" | "signal" | "child";
-
-export type StepOp = "load" | "save" | "variable" | "sleep" | "wait" | "invoke" | "suspend";
-
-export interface StoredOutcome {
-  readonly state: "waiting" | "completed" | "failed" | "timed_out";
-  readonly result?: unknown;
-  readonly error?: string | undefined;
-  readonly errorName?: string | undefined;
-  readonly childFailureReason?: FailureReason | undefined;
-  /** From the record of a failed child, which `StepLink.read` adds if it is still available. */
-  readonly childException?: FailedTask["exception"];
-}
-
 /** What a handler needs of a step, in the format of the HTTP API. */
-export interface StoredStep extends StoredOutcome {
+export interface StoredStep {
   readonly name: string;
   /** Absent in a step that a test provides, which fits any call. */
   readonly kind?: StepKind;
-  readonly omitted?: boolean;
-  readonly finishedAt?: string;
-  readonly signal?: string;
+  readonly state: StepState;
+  /** Absent while it waits. */
+  readonly order?: number;
+  readonly until?: string;
+  readonly leadMs?: number;
   readonly provisional?: boolean;
+  readonly cleanup?: boolean;
+  readonly pinned?: boolean;
+  readonly attempts?: number;
+  readonly rounds?: number;
+  readonly signalNumber?: number;
+  readonly result?: unknown;
   readonly resultBase64?: string;
+  readonly omitted?: boolean;
+  readonly error?: string | undefined;
+  readonly exception?: TaskException | undefined;
+  readonly errorData?: unknown;
   readonly childId?: string;
   readonly childState?: TaskState;
+  readonly childFailureReason?: FailureReason | undefined;
+}
+
+/** Why a task is in its cleanup. */
+export interface Ending {
+  readonly state: "canceled" | "failed";
+  /** Whether the handler has already seen the failure, and need not run again. */
+  readonly unwound?: boolean;
+  readonly failureReason?: FailureReason;
+  readonly error?: string;
+  readonly exception?: TaskException;
 }
 
 /** The response to an item of `POST /tasks/steps`. */
 export interface StepResponse {
   readonly step?: StoredStep;
+  readonly isEnding?: boolean;
   /** In the order in which they finished. */
   readonly steps?: readonly StoredStep[];
+  readonly generation?: string;
+  readonly graceMs?: number;
+  readonly ending?: Ending;
 }
 
+/** Why an execution gives up its task, although its handler has not returned or thrown. */
+export type Departure =
+  | {
+      readonly kind: "suspend";
+      /** The members of the item. */
+      readonly fields: string;
+      /** The error of a step that has failed under this lease, and the ms until its next attempt. */
+      readonly retry: { readonly error: unknown; readonly delayMs: number } | null;
+    }
+  | { readonly kind: "cleanedUp"; readonly ending: Ending; readonly error: unknown }
+  /** The task returns to its queue without using an attempt. */
+  | { readonly kind: "handBack" }
+  /** The attempt ends as if the handler had thrown this. */
+  | { readonly kind: "error"; readonly error: unknown };
+
+/** One lease of a task. */
 export interface StepLink {
   readonly taskId: string;
+  readonly queue: string;
   readonly effects: Pick<ClientEffects, "clock" | "timers">;
-  signal(): AbortSignal;
+  /** When the handler got this lease, in monotonic ms. */
+  readonly startedMs: number;
+  /** The task's time limit, which is the default for each step. */
+  readonly timeLimitSeconds: number | undefined;
+  /** Whether the handler has read its `abortSignal`. */
+  readonly usesSignal: boolean;
   trace(): TaskContext["trace"];
   /**
    * Sends an item. The items of one task take effect in order.
@@ -52,12 +89,37 @@ export interface StepLink {
   send(op: StepOp, fields: string): Promise<StepResponse>;
   /** Returns a step with its whole value. */
   read(name: string): Promise<StoredStep>;
-  /** Gives up the task until one of these waits ends. The handler's outcome is then ignored. */
-  suspend(names: readonly string[]): void;
+  /** Gives up the task. The handler's outcome is then ignored, unless it gets another link. */
+  leave(departure: Departure): void;
+  /** Ends the suspension, because the handler has continued. @param graceMs - see `StepResponse` */
+  resume(graceMs: number): void;
+  /** Restarts the handler's time limit. @param seconds - by default the task's */
+  restartTimeLimit(seconds?: number): void;
+  /** Aborts the handler's signal while the lease continues. */
+  abortHandler(reason: QuorumQError): void;
+  /** Adds a line to the task's log and to the worker's. */
+  warn(text: string): void;
 }
 
-/** The key of the method of `context.step` that implements `deferSuspension`. */
-export const deferKey = Symbol("deferSuspension");
+/** What a worker tells the execution that uses its link. */
+export interface StepListener {
+  /** The attempt is over: its lease is lost, its time is up, or the task was canceled at once. */
+  interrupt(reason: QuorumQError): void;
+  /** The task may have been canceled, and keeps its lease for the cleanup. */
+  refresh(): void;
+  /** The worker is stopping, so no further step may start. */
+  stop(): void;
+}
+
+/** The functions of a definition that clean up, bound to their task. */
+export interface CleanupHooks {
+  readonly onCancel: ((abortSignal: AbortSignal) => unknown) | undefined;
+  readonly onFailure: ((abortSignal: AbortSignal, error: Error) => unknown) | undefined;
+}
+
+/** The keys of the methods of `context.step` that only the SDK calls. */
+export const deferKey = Symbol.for("quorumq.deferSuspension");
+export const prepareKey = Symbol.for("quorumq.prepareSteps");
 
 /** Returns a promise of the SDK, and keeps the task from being suspended until it has settled. */
 export function deferSuspension<Value extends PromiseLike<unknown>>(
@@ -69,10 +131,13 @@ export function deferSuspension<Value extends PromiseLike<unknown>>(
   return promise;
 }
 
-/** Creates the reason with which the signal of a suspended handler is aborted. */
-export function suspensionReason(): QuorumQError {
-  return new QuorumQError(
-    "suspended",
-    "the task is suspended, and starts again when its wait ends",
-  );
+/** Returns the members of an object as JSON, with a leading comma. */
+export function fieldsOf(fields: object): string {
+  const json = JSON.stringify(fields);
+  return json === "{}" ? "" : `,${json.slice(1, -1)}`;
+}
+
+/** Returns a promise that never settles. A shared one would retain everything that awaits it. */
+export function neverSettles(): Promise<never> {
+  return new Promise(() => undefined);
 }

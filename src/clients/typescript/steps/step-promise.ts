@@ -18,8 +18,6 @@ interface Subscription {
   readonly onRejected: Callback;
   /** The promise that `then` has returned. */
   readonly derived: StepPromise;
-  /** Whether its race was already decided when it received the outcome. */
-  isLate: boolean;
 }
 
 type Outcome = "onFulfilled" | "onRejected";
@@ -80,15 +78,6 @@ export class StepPromise extends Promise<unknown> {
     return promise.#subscriptions.some((one) => isSpent(one) || StepPromise.hasLost(one.derived));
   }
 
-  /** Returns whether the handler has received the error of a rejected promise. */
-  static isObserved(promise: StepPromise): boolean {
-    if (promise.#awaits > 0) return true;
-    return promise.#subscriptions.some(({ onRejected, derived, isLate }) => {
-      if (isLate || onRejected === ignore) return false;
-      return typeof onRejected === "function" || StepPromise.isObserved(derived);
-    });
-  }
-
   /**
    * Settles a promise like `source`.
    * @param isHandled - whether an error is not reported as an unhandled rejection
@@ -119,8 +108,9 @@ export class StepPromise extends Promise<unknown> {
     const derived = new StepPromise(this.#onSubscribe);
     StepPromise.follow(derived, super.then(onFulfilled as never, onRejected as never), false);
     this.#awaits = awaits;
-    const subscription = { onFulfilled, onRejected, derived, isLate: false };
+    const subscription = { onFulfilled, onRejected, derived };
     this.#subscriptions.push(subscription);
+    this.#onSubscribe();
     if (this.#outcome !== null) markSpent(subscription, this.#outcome);
     return derived as Promise<unknown> as Promise<never>;
   }
@@ -137,7 +127,6 @@ function isSpent({ onFulfilled, onRejected }: Subscription): boolean {
 }
 
 function markSpent(subscription: Subscription, outcome: Outcome): void {
-  subscription.isLate = isSpent(subscription);
   const callback = subscription[outcome];
   if (callback && isBuiltIn(callback)) spent.add(callback);
 }

@@ -32,6 +32,18 @@ export type Dependencies = Readonly<Record<string, TaskDefinition>>;
 /** The dependencies of a task that has none. */
 export type NoDependencies = Record<never, never>;
 
+/** The schemas of the signals that a task accepts, by name. */
+export type SignalSchemas = Readonly<Record<string, StandardSchemaV1>>;
+
+/** The name and payload of a signal. Any are allowed if the definition declares none. */
+export type SignalArguments<Signals extends SignalSchemas, Options> = string extends keyof Signals
+  ? [name: string, payload?: unknown, options?: Options]
+  : {
+      [Name in keyof Signals & string]: null extends StandardSchemaV1.InferInput<Signals[Name]>
+        ? [name: Name, payload?: StandardSchemaV1.InferInput<Signals[Name]>, options?: Options]
+        : [name: Name, payload: StandardSchemaV1.InferInput<Signals[Name]>, options?: Options];
+    }[keyof Signals & string];
+
 /** Runs a handler in isolation from the worker and its other tasks. */
 export interface SandboxOptions {
   /** Whether the handler runs in a worker thread or in a child process. */
@@ -56,6 +68,7 @@ export interface TaskDefinition<
   Input = unknown,
   Result = unknown,
   After extends object = NoDependencies,
+  Signals extends SignalSchemas = SignalSchemas,
 > {
   /** The name of its queue. */
   readonly name: string;
@@ -68,6 +81,9 @@ export interface TaskDefinition<
   readonly after: Dependencies;
   readonly sandbox: SandboxOptions | undefined;
   readonly handler: ((payload: never, context: never) => unknown) | undefined;
+  readonly signals: Signals | undefined;
+  readonly onCancel: ((payload: never, context: never) => unknown) | undefined;
+  readonly onFailure: ((payload: never, context: never, error: never) => unknown) | undefined;
   /** Carries the types. It is absent at run time. */
   readonly "~types"?: { readonly input: Input; readonly result: Result; readonly after: After };
   /**

@@ -14,6 +14,8 @@ import {
   type Independent,
   isTaskDefinition,
   type NewTaskOptions,
+  type NoDependencies,
+  type SignalSchemas,
   type TaskDefinition,
   type Uninferred,
   type UntypedTask,
@@ -63,10 +65,10 @@ export interface TaskCreation {
    * @throws QuorumQError invalid_argument if the payload does not match the schema; see also above
    * @example const handle = await client.tasks.enqueue(sendMail, { to }, { delaySeconds: "5m" });
    */
-  enqueue<Input, Result, After extends object>(
-    definition: TaskDefinition<Input, Result, After> & Independent<After>,
+  enqueue<Input, Result, After extends object, Signals extends SignalSchemas>(
+    definition: TaskDefinition<Input, Result, After, Signals> & Independent<After>,
     ...rest: EnqueueArguments<Uninferred<Input>>
-  ): Promise<TaskHandle<Result, Input>>;
+  ): Promise<TaskHandle<Result, Input, Signals>>;
   /**
    * Creates tasks on any queues, in order. Await the call for one outcome per task, or iterate over
    * it to get each outcome as it arrives. A rejected task does not affect the others.
@@ -85,10 +87,10 @@ export interface TaskCreation {
   /** Returns the handle of an existing task of a queue, without contacting the server. */
   handle(queue: string, id: string): TaskHandle;
   /** Returns the handle of an existing task of a definition, without contacting the server. */
-  handle<Input, Result>(
-    definition: TaskDefinition<Input, Result>,
+  handle<Input, Result, Signals extends SignalSchemas>(
+    definition: TaskDefinition<Input, Result, NoDependencies, Signals>,
     id: string,
-  ): TaskHandle<Result, Input>;
+  ): TaskHandle<Result, Input, Signals>;
 }
 
 type TaskKind = TaskDefinition | string;

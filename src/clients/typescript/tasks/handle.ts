@@ -7,16 +7,17 @@ import type {
 } from "../../../common/api/generated/types.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { UniqueOutcome } from "../../../common/base/task/unique.ts";
-import { QuorumQError, TaskFailedError } from "../errors.ts";
+import { invalidArgument, QuorumQError, TaskFailedError } from "../errors.ts";
 import { base64Bytes } from "../host.ts";
 import { callOf, type OpenCalls } from "../http/api.ts";
+import { jsonOfValue } from "../http/encode.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { SignalOptions, TaskAccess, TaskUpdate } from "../namespaces/task-access.ts";
 import type { Enqueued } from "../producer/create-call.ts";
 import { orAborted } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
-import type { TaskDefinition } from "./definition.ts";
-import { parseWith } from "./validate.ts";
+import type { SignalArguments, SignalSchemas, TaskDefinition } from "./definition.ts";
+import { isThenable, parseWith } from "./validate.ts";
 
 /** A task record whose payload has a known type. */
 export interface TaskRecordOf<Payload> extends TaskRecord {
@@ -25,7 +26,11 @@ export interface TaskRecordOf<Payload> extends TaskRecord {
 }
 
 /** A task that exists on the server. Only its `id` is needed to get another handle. */
-export interface TaskHandle<Result = unknown, Payload = unknown> {
+export interface TaskHandle<
+  Result = unknown,
+  Payload = unknown,
+  Signals extends SignalSchemas = SignalSchemas,
+> {
   readonly id: string;
   readonly queue: string;
   /** True if the task already existed: under its idempotency key, or as the unique key's holder. */
@@ -49,9 +54,10 @@ export interface TaskHandle<Result = unknown, Payload = unknown> {
   cancel(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
   /**
    * Sends a signal, which ends a `step.waitFor` of the task. See `client.tasks.signal`.
-   * @throws QuorumQError, such as already_settled
+   * @throws QuorumQError invalid_argument if the definition declares signals and does not allow this
+   *   one; already_settled
    */
-  signal(name: string, payload?: unknown, options?: SignalOptions): Promise<SignalSentRecord>;
+  signal(...signal: SignalArguments<Signals, SignalOptions>): Promise<SignalSentRecord>;
   /** Yields the task's state and progress now and after each change, until it has finished. */
   events(options?: CallOptions): AsyncIterable<TaskUpdate>;
 }
@@ -71,7 +77,7 @@ export class ClientTaskHandle implements TaskHandle {
   readonly outcome: UniqueOutcome | undefined;
   readonly cluster: string | undefined;
   readonly #owner: HandleOwner;
-  readonly #schema: TaskDefinition["result"];
+  readonly #definition: TaskDefinition | undefined;
 
   constructor(owner: HandleOwner, kind: TaskDefinition | string, task: Enqueued) {
     this.id = task.id;
@@ -80,7 +86,7 @@ export class ClientTaskHandle implements TaskHandle {
     this.outcome = task.outcome;
     this.cluster = task.cluster;
     this.#owner = owner;
-    this.#schema = typeof kind === "string" ? undefined : kind.result;
+    this.#definition = typeof kind === "string" ? undefined : kind;
   }
 
   async result(options?: CallOptions): Promise<unknown> {
@@ -111,7 +117,7 @@ export class ClientTaskHandle implements TaskHandle {
       const { resultBase64: base64 } = result;
       // The copy has a buffer of its own, and the same class in every runtime.
       const value = base64 === undefined ? result.result : new Uint8Array(base64Bytes(base64));
-      return parseWith(this.#schema, "result", value);
+      return parseWith(this.#definition?.result, "result", value);
     }
   }
 
@@ -123,7 +129,20 @@ export class ClientTaskHandle implements TaskHandle {
     return this.#owner.tasks.cancel(this.id, options) as ReturnType<TaskHandle["cancel"]>;
   }
 
-  signal(name: string, payload?: unknown, options?: SignalOptions) {
+  async signal(name: string, payload?: unknown, options?: SignalOptions) {
+    const signals = this.#definition?.signals;
+    if (signals !== undefined) {
+      const known = Object.keys(signals).join(", ") || "none";
+      if (!Object.hasOwn(signals, name))
+        throw invalidArgument(`name: ${this.queue} has no signal "${name}"; it has ${known}`);
+      // The schema gets what the worker will get.
+      const parsed = parseWith(
+        signals[name],
+        "payload",
+        JSON.parse(jsonOfValue("payload", payload ?? null)),
+      );
+      if (isThenable(parsed)) await parsed;
+    }
     return this.#owner.tasks.signal(this.id, name, payload, options);
   }
 

@@ -26,3 +26,14 @@ export const sha256Hex: typeof Host.sha256Hex = async (text) => {
 
 /** The build substitutes this for `Buffer.byteLength`. */
 export const utf8Length = (text: string): number => encoder.encode(text).length;
+
+export const isMemoryTight: typeof Host.isMemoryTight = () => false;
+
+let isIgnoring = false;
+
+export const ignoreRejections: typeof Host.ignoreRejections = (test) => {
+  if (isIgnoring) return;
+  isIgnoring = true;
+  const listener = (event: Event) => test(Reflect.get(event, "reason")) && event.preventDefault();
+  Reflect.get(globalThis, "addEventListener")?.call(globalThis, "unhandledrejection", listener);
+};

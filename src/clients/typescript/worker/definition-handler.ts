@@ -1,7 +1,7 @@
 /** Runs the handler of a task definition, and validates what goes in and what comes out. */
 import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { FailTask, QuorumQError } from "../errors.ts";
-import { deferSuspension } from "../steps/link.ts";
+import { type CleanupHooks, deferSuspension, prepareKey } from "../steps/link.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
 import { isThenable, parseWith } from "../tasks/validate.ts";
 import { storedResultOf } from "./worker-task.ts";
@@ -28,7 +28,34 @@ export function runDefinition(
   return parsed.then((value) => callHandler(definition, value, context));
 }
 
-function callHandler({ handler, result }: TaskDefinition, payload: unknown, context: object) {
+/** The part of `context.step` that `callHandler` uses. */
+interface Steps {
+  readonly cleanup: unknown;
+  [prepareKey](
+    signals: TaskDefinition["signals"],
+    hooks: CleanupHooks | null,
+    handle: () => unknown,
+  ): unknown;
+}
+
+function callHandler(definition: TaskDefinition, payload: unknown, context: object) {
+  const { signals, onCancel, onFailure } = definition;
+  if (!signals && !onCancel && !onFailure) return handle(definition, payload, context);
+  const { step } = context as { readonly step: Steps };
+  const contextWith = (abortSignal: AbortSignal) =>
+    ({ ...context, step: step.cleanup, abortSignal }) as never;
+  const hooks: CleanupHooks = {
+    onCancel: onCancel && ((signal) => onCancel(payload as never, contextWith(signal))),
+    onFailure:
+      onFailure &&
+      ((signal, error) => onFailure(payload as never, contextWith(signal), error as never)),
+  };
+  return step[prepareKey](signals, onCancel || onFailure ? hooks : null, () =>
+    handle(definition, payload, context),
+  );
+}
+
+function handle({ handler, result }: TaskDefinition, payload: unknown, context: object) {
   const returned = handler?.(payload as never, context as never);
   if (result === undefined) return returned;
   if (!isThenable(returned)) return checkResult(result, context, returned);

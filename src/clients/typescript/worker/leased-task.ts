@@ -18,6 +18,7 @@ import { type ClientLogger, warnOnce } from "../logger.ts";
 import type { StepBatcher } from "../steps/batcher.ts";
 import type { StepExecution } from "../steps/execution.ts";
 import { LeaseLink } from "../steps/lease-link.ts";
+import type { Departure } from "../steps/link.ts";
 import type { WorkSpan } from "./spans.ts";
 import { createTaskContext, type TimeLimit } from "./task-context.ts";
 import type { Claim } from "./transport.ts";
@@ -67,8 +68,10 @@ export interface HeartbeatSender {
 /** What the steps of a task need of its worker. */
 export interface StepHost {
   readonly batcher: StepBatcher;
-  /** See `SteppingTask.suspend`. */
-  suspend(held: LeasedTask, request: () => Promise<unknown>): void;
+  readonly logger: ClientLogger;
+  isStopping: boolean;
+  /** See `SteppingTask.leave`. */
+  leave(held: LeasedTask, departure: Departure, request: () => Promise<unknown>): void;
 }
 
 export class LeasedTask implements ProgressReporter {
@@ -118,6 +121,14 @@ export class LeasedTask implements ProgressReporter {
   progressSentMs = 0;
   /** Null unless the handler has used `step`. */
   steps: LeaseLink | null = null;
+  /** Why its execution has given it up, or null. */
+  departure: Departure | null = null;
+  /** The lease under which the handler that started here runs now, after it has continued in place. */
+  current: LeasedTask = this;
+  /** The lease under which the handler started. Its context refers to that one. */
+  private origin: LeasedTask = this;
+  /** Aborts the handler's signal, while the lease continues for the cleanup. */
+  private endingReason: QuorumQError | null = null;
   private stepHost: StepHost | null = null;
   private leases: HeartbeatSender | null = null;
   private unsentProgress: Pick<ProgressReport, "progress" | "progressText"> | null = null;
@@ -175,7 +186,7 @@ export class LeasedTask implements ProgressReporter {
 
   /** See `TaskContext.trace`. */
   trace(): TaskContext["trace"] {
-    const { traceParent, traceState } = this.span?.fields ?? this.task.fields ?? {};
+    const { traceParent, traceState } = this.current.span?.fields ?? this.task.fields ?? {};
     return {
       ...(traceParent === undefined ? {} : { traceParent }),
       ...(traceState === undefined ? {} : { traceState }),
@@ -185,7 +196,9 @@ export class LeasedTask implements ProgressReporter {
   stepLink(): LeaseLink {
     if (this.steps !== null) return this.steps;
     // Only a handler's context calls this, and `context` has set the host.
-    this.steps = new LeaseLink(this, (this.stepHost as StepHost).batcher);
+    const { batcher, isStopping } = this.stepHost as StepHost;
+    this.steps = new LeaseLink(this, batcher);
+    if (isStopping) this.steps.stop();
     if (this.aborted !== null) this.steps.abort(this.aborted);
     return this.steps;
   }
@@ -198,17 +211,43 @@ export class LeasedTask implements ProgressReporter {
     return this.steps?.local ?? null;
   }
 
-  suspend(request: () => Promise<unknown>): void {
-    this.stepHost?.suspend(this, request);
+  leave(departure: Departure, request: () => Promise<unknown>): void {
+    this.stepHost?.leave(this, departure, request);
+  }
+
+  warn(text: string): void {
+    this.log(text);
+    this.stepHost?.logger.warn({ taskId: this.task.id, queue: this.task.queue }, text);
+  }
+
+  /** Returns whether the handler of this earlier lease could continue under a new one. */
+  mayContinueAs({ task }: LeasedTask): boolean {
+    const { payload, createdAtMs } = this.task;
+    const hasSeenAbort = this.aborted !== null && this.usesSignal;
+    if (hasSeenAbort || createdAtMs !== task.createdAtMs || payload.length !== task.payload.length)
+      return false;
+    return payload.every((byte, i) => byte === task.payload[i]);
+  }
+
+  /** Lets the context of the handler refer to a new lease. */
+  continueAs(next: LeasedTask): void {
+    const { origin } = this;
+    next.origin = origin;
+    origin.current = next;
+    const { progress, log } = origin.workerTask;
+    Object.assign(origin.workerTask, next.workerTask, { progress, log });
   }
 
   /** See `TaskContext.setCost`. */
   setCost(cost: number): void {
-    this.cost = Math.min(Math.max(1, Math.round(cost)), taskFields.cost.maximum);
+    this.current.cost = Math.min(Math.max(1, Math.round(cost)), taskFields.cost.maximum);
   }
 
   /** See `TaskContext.heartbeat`. */
   heartbeat(extendSeconds: Duration | undefined): Promise<void> {
+    if (this.current !== this) return this.current.heartbeat(extendSeconds);
+    // A parked handler has no lease to renew, and must not notice that.
+    if (this.departure !== null) return Promise.resolve();
     const renewed = new Promise<void>((resolve, reject) => {
       const finished = this.hasSlot ? null : new QuorumQError("closed", "the handler has finished");
       const error = this.aborted ?? finished;
@@ -227,6 +266,10 @@ export class LeasedTask implements ProgressReporter {
   }
 
   progress(share: number, text: string): void {
+    if (this.current !== this) {
+      this.current.progress(share, text);
+      return;
+    }
     const isNew = !this.hasProgress;
     if (share > 1) warnOnce("progress", "progress: expected a fraction from 0 to 1");
     this.unsentProgress = {
@@ -237,6 +280,10 @@ export class LeasedTask implements ProgressReporter {
   }
 
   log(line: string): void {
+    if (this.current !== this) {
+      this.current.log(line);
+      return;
+    }
     const isNew = !this.hasProgress;
     this.lines ??= new LineCollector();
     const text = typeof line === "string" ? line : describeThrown(line);
@@ -312,14 +359,24 @@ export class LeasedTask implements ProgressReporter {
     this.steps?.abort(reason);
     if (this.aborted !== null) return;
     this.aborted = reason;
-    this.controller?.abort(reason);
+    if (this.origin.current === this) this.origin.controller?.abort(reason);
     for (const { reject } of this.waiters.splice(0)) reject(reason);
+  }
+
+  abortHandler(reason: QuorumQError): void {
+    this.origin.endingReason ??= reason;
+    this.origin.controller?.abort(reason);
+  }
+
+  get usesSignal(): boolean {
+    return this.origin.controller !== null;
   }
 
   signal(): AbortSignal {
     if (this.controller === null) {
       this.controller = new AbortController();
-      if (this.aborted !== null) this.controller.abort(this.aborted);
+      const reason = this.current.aborted ?? this.endingReason;
+      if (reason !== null) this.controller.abort(reason);
     }
     return this.controller.signal;
   }

@@ -15,6 +15,7 @@ export const workerOptionNames = [
   "handler",
   "concurrency",
   "prefetch",
+  "parkedExecutions",
   "claimSize",
   "leaseSeconds",
   "timeLimitSeconds",
@@ -41,6 +42,12 @@ export interface WorkerOptions {
    * places in the queue, and use no attempt even if the worker crashes. 0 turns this off.
    */
   readonly prefetch?: number | undefined;
+  /**
+   * The number of handlers of suspended tasks to keep in memory, 0..100,000. If such a task returns to this
+   * worker, its handler continues instead of starting from the top. Defaults to ten times `concurrency`,
+   * and at least 100. Fewer are kept once half of the heap is in use.
+   */
+  readonly parkedExecutions?: number | undefined;
   /** The maximum number of tasks per claim, 1..1000. Defaults to 100. */
   readonly claimSize?: number | undefined;
   /**

@@ -22,7 +22,8 @@ import { sizeLimitsOf } from "../grpc/size-limits.ts";
 import { type ClientLogger, warnVisibly } from "../logger.ts";
 import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
 import { StepBatcher } from "../steps/batcher.ts";
-import { suspensionReason } from "../steps/link.ts";
+import { conclude, type HandlerOutcome } from "../steps/conclusion.ts";
+import type { Departure } from "../steps/link.ts";
 import type { ClientEffects } from "../system.ts";
 import { exceptionOf } from "./exception.ts";
 import { isFresh, LeaseRenewer } from "./lease-renewer.ts";
@@ -34,6 +35,7 @@ import {
   type Worker,
   type WorkerOptions,
 } from "./options.ts";
+import { ParkedExecutions } from "./parked-executions.ts";
 import { PrefetchBuffer } from "./prefetch-buffer.ts";
 import { PrefetchPolicy } from "./prefetch-policy.ts";
 import { type SettlementResult, Settler, type SettlerEvents } from "./settler.ts";
@@ -66,7 +68,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly spans: WorkSpans | null;
   private readonly leases: LeaseRenewer;
   private readonly stepHost: StepHost;
+  private readonly parked: ParkedExecutions;
   private readonly concurrency: number;
+  /** 1 while all handlers are stalled, so that the task which holds what they wait for can run. */
+  private spareSlots = 0;
   private readonly capacity: number;
   private readonly mayAutoPrefetch: boolean;
   private readonly policy: PrefetchPolicy;
@@ -163,8 +168,19 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const { stream, settler, live } = this;
     const lose = (held: LeasedTask, reason: QuorumQError): void => this.lose(held, reason);
     this.leases = new LeaseRenewer({ effects, stream, settler, live, lose });
-    const suspend: StepHost["suspend"] = (held, request) => this.suspend(held, request);
-    this.stepHost = { batcher: new StepBatcher(connection.http), suspend };
+    const leave: StepHost["leave"] = (...args) => this.leave(...args);
+    this.stepHost = { batcher: new StepBatcher(connection.http), logger, isStopping: false, leave };
+    const kept = Math.max(
+      constants.clientParkedPerSlot * this.concurrency,
+      constants.clientParkedMin,
+    );
+    const capacity = checkRange("parkedExecutions", options.parkedExecutions ?? kept, [0, 100_000]);
+    const onStalled = (count: number) => {
+      this.spareSlots = count >= this.concurrency ? 1 : 0;
+      this.runWaiting();
+      this.scheduleRequest();
+    };
+    this.parked = new ParkedExecutions({ capacity, live, onStalled });
   }
 
   start(): Promise<void> {
@@ -200,6 +216,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     }
     this.unconfirmed.clear();
     this.slotHolders.clear();
+    this.stepHost.isStopping = true;
+    for (const held of this.live.values()) held.steps?.stop();
     this.maybeIdle();
     return promise;
   }
@@ -258,6 +276,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     }
     this.settler.stop();
     this.stepHost.batcher.close();
+    this.parked.clear();
     await this.stream.close();
     this.emit("stopped", {});
   }
@@ -457,7 +476,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   private runWaiting(): void {
     let isRefreshDue = false;
-    while (this.running + this.slotHolders.size < this.concurrency && !this.isYielding) {
+    while (
+      this.running + this.slotHolders.size < this.concurrency + this.spareSlots &&
+      !this.isYielding
+    ) {
       const held = this.waiting[0];
       if (held === undefined) break;
       const nowMs = this.effects.clock.monotonicMs();
@@ -522,30 +544,37 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   }
 
   /** Never rejects: anything that the handler throws becomes the task's outcome. */
-  private async run(held: LeasedTask): Promise<void> {
+  private async run(first: LeasedTask): Promise<void> {
     const { options } = this;
-    const span = this.spans?.begin(held.task) ?? null;
-    held.span = span;
-    const context = held.context(this.leases, this.logger, this.stepHost);
-    if (this.has("started")) this.emit("started", { task: held.workerTask });
-    held.timeLimit = this.limitTime(held);
+    if (this.running > this.concurrency && this.wouldStall(first)) return;
+    const span = this.spans?.begin(first.task) ?? null;
+    first.span = span;
+    const context = first.context(this.leases, this.logger, this.stepHost);
+    if (this.has("started")) this.emit("started", { task: first.workerTask });
+    first.timeLimit = this.limitTime(first);
+    if (this.parked.size > 0 && this.parked.has(first) && (await this.continueParked(first)))
+      return;
     let outcome: unknown;
-    let settlement: TaskSettlement | null = null;
+    let hasThrown = false;
     try {
       outcome = await (span
-        ? span.run(() => options.handler(held.workerTask, context))
-        : options.handler(held.workerTask, context));
+        ? span.run(() => options.handler(first.workerTask, context))
+        : options.handler(first.workerTask, context));
     } catch (error) {
-      // The timeout is more informative than what the handler threw in response to its signal.
-      const { timeoutError } = held;
-      outcome = timeoutError ?? error;
-      settlement = timeoutError
-        ? settlementOfTimeout(timeoutError, error)
-        : settlementOfError(error);
+      outcome = error;
+      hasThrown = true;
     }
+    if (first.steps?.local) {
+      const ended: HandlerOutcome = await conclude(first.steps.local, {
+        hasThrown,
+        value: outcome,
+      });
+      [hasThrown, outcome] = [ended.hasThrown, ended.value];
+    }
+    const held = first.current;
     held.timeLimit?.cancel();
-    const violation = held.steps && (await held.steps.close(settlement !== null));
-    if (violation !== null) [outcome, settlement] = [violation, settlementOfError(violation)];
+    let settlement = hasThrown ? failureOf(held, outcome) : null;
+    if (hasThrown) outcome = held.timeoutError ?? outcome;
     if (settlement?.kind === "nack" && !settlement.postpone && held.timeoutError === null) {
       const { isShutdownError = isTerminatedChild } = options;
       if (isShutdownError(outcome)) {
@@ -563,12 +592,46 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     else this.returned(held, outcome);
   }
 
-  /** Settles a task that waits for its steps. Its handler never ends, and is garbage collected. */
-  private suspend(held: LeasedTask, request: () => Promise<unknown>): void {
+  /** Returns a task that has got the spare slot, but would only stall like the others. */
+  private wouldStall(held: LeasedTask): boolean {
+    if (this.parked.has(held) || !this.parked.hasQueue(held.task.queue)) return false;
+    this.spareSlots = 0;
+    this.releaseSlot(held, undefined, { kind: "abandon" });
+    return true;
+  }
+
+  /** Resolves to whether the task's parked execution continues. The `run` that started it then settles. */
+  private async continueParked(held: LeasedTask): Promise<boolean> {
+    const earlier = this.parked.take(held) as LeasedTask;
+    earlier.steps?.forgetSuspension();
+    const execution = earlier.steps?.local;
+    if (!execution || !earlier.mayContinueAs(held)) return false;
+    const link = held.stepLink();
+    const opened = await link.send("open", execution.openFields).catch(() => null);
+    if (opened === null || !execution.continueWith(link, opened)) return false;
+    earlier.continueAs(held);
+    link.attach(execution);
+    return true;
+  }
+
+  /** Settles a task whose execution has given it up, and keeps that. */
+  private leave(held: LeasedTask, departure: Departure, request: () => Promise<unknown>): void {
+    if (!held.hasSlot) return;
     held.timeLimit?.cancel();
-    this.releaseSlot(held, undefined, { kind: "suspend" });
-    if (held.settlement?.kind === "suspend") void this.settler.followSuspension(held, request());
-    held.abort(suspensionReason());
+    held.departure = departure;
+    if (departure.kind !== "cleanedUp" && held.steps?.local) this.parked.add(held);
+    if (departure.kind === "handBack") this.releaseSlot(held, undefined, { kind: "abandon" });
+    else if (departure.kind === "error")
+      this.releaseSlot(held, departure.error, failureOf(held, departure.error));
+    else {
+      const retry = departure.kind === "suspend" ? departure.retry : null;
+      if (retry !== null) {
+        const fields = { err: retry.error, ...logFieldsOf(held.task) };
+        this.logger.warn(fields, `attempt of a step failed: ${describeThrown(retry.error)}`);
+      }
+      this.releaseSlot(held, undefined, { kind: "suspend" });
+      if (held.settlement?.kind === "suspend") void this.settler.followSuspension(held, request());
+    }
   }
 
   /** Returns whether the worker is stopping, after waiting briefly for a signal on its way. */
@@ -656,11 +719,13 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       this.emit("timedOut", { task: held.workerTask, timeLimitSeconds: seconds });
     };
     let timer = timers.after(seconds * 1000, expire);
-    const restart = () => {
-      if (held.timeoutError === null) timer = timers.after(seconds * 1000, expire);
-    };
     const cancel = () => timer.cancel();
-    return { cancel, restart };
+    const restart = (length = seconds) => {
+      if (held.timeoutError !== null || !held.hasSlot) return;
+      cancel();
+      timer = timers.after(length * 1000, expire);
+    };
+    return { seconds, cancel, restart };
   }
 
   private settle(held: LeasedTask, settlement: TaskSettlement): void {
@@ -704,7 +769,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
         });
         return;
       case "suspend":
-        if (this.has("suspended")) this.emit("suspended", { task: held.workerTask, durationMs });
+        this.emitDeparture(held, durationMs);
         return;
       case "nack": {
         const end = { task: held.workerTask, error: outcome, durationMs };
@@ -717,6 +782,18 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       default:
         this.emit("abandoned", { task: held.workerTask });
     }
+  }
+
+  private emitDeparture({ departure, workerTask: task }: LeasedTask, durationMs: number): void {
+    if (departure?.kind === "cleanedUp") {
+      const { state, unwound, failureReason = "out_of_attempts" } = departure.ending;
+      if (state === "canceled") this.emit("canceled", { task });
+      // Otherwise the worker that ran the handler has reported the failure.
+      else if (!unwound)
+        this.emit("failed", { task, error: departure.error, durationMs, failureReason });
+    } else if (departure?.kind === "suspend" && departure.retry !== null)
+      this.emit("retried", { task, durationMs, ...departure.retry });
+    else this.emit("suspended", { task, durationMs });
   }
 
   private report(error: QuorumQError, taskId: string | undefined): void {
@@ -747,7 +824,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     // An HTTP claim cannot keep the tasks of limited queues out of the buffer.
     const prefetches = this.capacity > this.concurrency && isGrpc;
     const free =
-      (prefetches && this.unbufferedLeft === 0 ? this.capacity : this.concurrency) - taken;
+      (prefetches && this.unbufferedLeft === 0 ? this.capacity : this.concurrency) +
+      this.spareSlots -
+      taken;
     const holdable = constants.clientHeldTasks - this.settler.size - this.live.size;
     const share = this.shared?.share ?? free;
     const count = Math.min(free, this.claimSize, holdable, share);
@@ -790,8 +869,20 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     if (this.buffer.has({ id: taskId, leaseToken })) this.buffer.release();
     const held = this.live.get(taskId);
     if (held === undefined || held.claim.leaseToken !== leaseToken) return;
-    held.isRevoked = true;
-    this.lose(held, new QuorumQError("canceled", "the task was canceled"));
+    const revoke = () => {
+      held.isRevoked = true;
+      this.lose(held, new QuorumQError("canceled", "the task was canceled"));
+    };
+    if (held.steps === null) {
+      revoke();
+      return;
+    }
+    void held.steps.survivesCancel().then((survives) => {
+      if (this.live.get(taskId) !== held) return;
+      // The heartbeat returns the lease to the stream.
+      if (survives) this.leases.extend(held, undefined);
+      else revoke();
+    });
   }
 
   /** Drops a task whose lease was lost or canceled. */
@@ -815,6 +906,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       this.emit("lost", { task, error: reason });
     }
   }
+}
+
+/** A timeout is more informative than what the handler threw in response to its signal. */
+function failureOf({ timeoutError }: LeasedTask, error: unknown): TaskSettlement {
+  return timeoutError ? settlementOfTimeout(timeoutError, error) : settlementOfError(error);
 }
 
 function logFieldsOf({ id, queue, attempts }: ReceivedTask): object {

@@ -14,9 +14,10 @@ import type { TaskContext } from "./worker-task.ts";
 
 /** The timer of a handler's time limit. */
 export interface TimeLimit {
+  readonly seconds: number;
   cancel(): void;
-  /** Starts the limit again from now, after `cancel`. */
-  restart(): void;
+  /** Starts the limit again from now. @param seconds - replaces its length this time */
+  restart(seconds?: number): void;
 }
 
 /** The parts of a task that its context needs. */

@@ -8,7 +8,7 @@ import type { TaskException } from "../../../common/base/task/exception.ts";
 import { fieldValuesOf, type TaskFieldValues } from "../../../common/base/task/fields.ts";
 import type { TaskState } from "../../../common/base/task/state.ts";
 import { describeThrown, truncateText } from "../error-text.ts";
-import { FailTask, isStoredFailure, PostponeTask, QuorumQError, RetryTask } from "../errors.ts";
+import { FailTask, isFinalFailure, PostponeTask, QuorumQError, RetryTask } from "../errors.ts";
 import { utf8Text } from "../host.ts";
 import { warnDataLoss } from "../json-loss.ts";
 import type { ClientLogger } from "../logger.ts";
@@ -75,8 +75,8 @@ export type TaskOutcomes = Readonly<Record<string, TaskOutcome>>;
 export interface TaskContext {
   /**
    * Aborted when the handler should stop. The reason is a QuorumQError with the code `canceled`,
-   * `lease_lost`, `timeout` (the time limit was exceeded), `closed` (the worker is stopping and
-   * the grace period has ended) or `suspended` (the task waits for a step).
+   * `lease_lost`, `timeout` (the time limit was exceeded) or `closed` (the worker is stopping and
+   * the grace period has ended).
    */
   readonly abortSignal: AbortSignal;
   /**
@@ -242,7 +242,7 @@ export function settlementOfError(error: unknown): TaskSettlement {
     const delay = delaySeconds === undefined ? 0 : wholeSeconds(delaySeconds, -1);
     return { kind: "nack", reason, delaySeconds: delay, postpone: false, exception };
   }
-  if (isStoredFailure(error)) return { kind: "fail", error: reason, result: null, exception };
+  if (isFinalFailure(error)) return { kind: "fail", error: reason, result: null, exception };
   if (!(error instanceof FailTask)) return nackFor(reason, exception);
   try {
     return { kind: "fail", error: reason, result: encodeResultValue(error.result), exception };

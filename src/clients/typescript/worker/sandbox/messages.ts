@@ -1,9 +1,10 @@
 /** The messages between a worker and its sandboxes, and how errors cross that boundary. */
 import type { Duration } from "../../../../common/base/task/duration.ts";
 import type { ExceptionCause, TaskException } from "../../../../common/base/task/exception.ts";
+import type { StepOp } from "../../../../common/base/task/steps.ts";
 import type { ClientErrorCode } from "../../errors.ts";
-import { FailTask, isStoredFailure, PostponeTask, RetryTask } from "../../errors.ts";
-import type { StepOp } from "../../steps/link.ts";
+import { FailTask, isFinalFailure, PostponeTask, RetryTask } from "../../errors.ts";
+import type { Departure } from "../../steps/link.ts";
 import { exceptionOf } from "../exception.ts";
 import { encodeResultValue, type TaskContext, type WorkerTask } from "../worker-task.ts";
 
@@ -25,8 +26,11 @@ export type ToSandbox = { readonly run: number } & (
       readonly payload: Uint8Array;
       readonly results: Readonly<Record<string, unknown>>;
       readonly trace: TaskContext["trace"];
+      readonly timeLimitSeconds: number | undefined;
     }
   | { readonly kind: "abort"; readonly reason: ErrorCopy }
+  /** See `StepListener`. */
+  | { readonly kind: "refresh" | "stop" }
   | {
       readonly kind: "response";
       readonly call: number;
@@ -55,7 +59,11 @@ export type HandlerReport =
     }
   | { readonly kind: "cost"; readonly cost: number }
   | (WorkerRequest & { readonly call: number })
-  | { readonly kind: "suspended"; readonly names: readonly string[] }
+  /** See `StepLink`. The errors of a departure are copies. A resume comes after the end of its run. */
+  | { readonly kind: "left"; readonly departure: Departure }
+  | { readonly kind: "resume"; readonly graceMs: number }
+  | { readonly kind: "timeLimit"; readonly seconds: number | undefined }
+  | { readonly kind: "warning"; readonly text: string }
   | { readonly kind: "returned"; readonly value: ValueCopy }
   | { readonly kind: "threw"; readonly thrown: ThrownCopy };
 
@@ -76,6 +84,16 @@ export function copyValue(value: unknown): ValueCopy {
 
 export function restoreValue(copy: ValueCopy): unknown {
   return typeof copy === "string" ? JSON.parse(copy) : copy;
+}
+
+/** Returns a departure with its error converted. */
+export function mapDeparture(departure: Departure, convert: (error: never) => unknown): Departure {
+  if ("error" in departure) return { ...departure, error: convert(departure.error as never) };
+  if (departure.kind !== "suspend" || departure.retry === null) return departure;
+  return {
+    ...departure,
+    retry: { ...departure.retry, error: convert(departure.retry.error as never) },
+  };
 }
 
 export interface ThrownCopy {
@@ -105,7 +123,7 @@ export function copyThrown(thrown: unknown): ThrownCopy {
 
 function effectOf(thrown: unknown): ThrownCopy["effect"] {
   if (thrown instanceof FailTask) return { kind: "fail", result: copyValue(thrown.result) };
-  if (isStoredFailure(thrown)) return { kind: "fail", result: undefined };
+  if (isFinalFailure(thrown)) return { kind: "fail", result: undefined };
   if (thrown instanceof RetryTask) return { kind: "retry", delaySeconds: thrown.delaySeconds };
   if (!(thrown instanceof PostponeTask)) return undefined;
   return { kind: "postpone", delaySeconds: thrown.delaySeconds };

@@ -2,14 +2,16 @@
  * The sandboxes of one definition. A task takes an idle one or starts a new one, so the worker's
  * concurrency bounds their number.
  */
+
 import { constants } from "../../../../common/base/constants/index.ts";
 import type { TimerHandle, Timers } from "../../../../common/base/effects.ts";
 import { describeThrown } from "../../error-text.ts";
 import { QuorumQError } from "../../errors.ts";
+import { neverSettles } from "../../steps/link.ts";
 import type { SandboxOptions } from "../../tasks/definition.ts";
 import type { OpenContext } from "../handler-context.ts";
 import { taskOfContext } from "../task-context.ts";
-import { Sandbox, SuspendedRun } from "./sandbox.ts";
+import { LeftRun, Sandbox } from "./sandbox.ts";
 
 export class SandboxPool {
   private readonly name: string;
@@ -52,8 +54,13 @@ export class SandboxPool {
     } finally {
       this.release(sandbox);
     }
-    if (outcome instanceof SuspendedRun) held.stepLink().suspend(outcome.names);
-    return outcome;
+    if (!(outcome instanceof LeftRun)) return outcome;
+    const { departure } = outcome;
+    held.stepLink().leave(departure);
+    // A limiter around a step that has failed would never get its permit back.
+    if (departure.kind !== "cleanedUp" && (departure.kind !== "suspend" || departure.retry))
+      this.discard(sandbox);
+    return neverSettles();
   }
 
   /** Kills all sandboxes. */

@@ -11,6 +11,8 @@ import { constants } from "../../../../common/base/constants/index.ts";
 import type { TimerHandle, Timers } from "../../../../common/base/effects.ts";
 import { describeThrown } from "../../error-text.ts";
 import type { QuorumQError } from "../../errors.ts";
+import type { LeaseLink } from "../../steps/lease-link.ts";
+import type { Departure } from "../../steps/link.ts";
 import type { SandboxOptions } from "../../tasks/definition.ts";
 import type { OpenContext } from "../handler-context.ts";
 import { taskOfContext } from "../task-context.ts";
@@ -19,6 +21,7 @@ import {
   type ErrorCopy,
   type FromSandbox,
   type HandlerReport,
+  mapDeparture,
   restoreThrown,
   restoreValue,
 } from "./messages.ts";
@@ -33,12 +36,12 @@ class SandboxError extends Error {
   }
 }
 
-/** The outcome of a handler that waits for these steps. */
-export class SuspendedRun {
-  readonly names: readonly string[];
+/** The outcome of a handler whose execution has given up its task. */
+export class LeftRun {
+  readonly departure: Departure;
 
-  constructor(names: readonly string[]) {
-    this.names = names;
+  constructor(departure: Departure) {
+    this.departure = departure;
   }
 }
 
@@ -56,6 +59,8 @@ export class Sandbox {
   private readonly timers: Timers;
   private pending: Pending | null = null;
   private runs = 0;
+  /** The links of the last runs that have used steps, whose handlers may yet continue. */
+  private readonly links = new Map<number, LeaseLink>();
   /** Why the sandbox was killed or has ended; null while it is usable. */
   private end: { readonly error: unknown } | null = null;
 
@@ -66,6 +71,7 @@ export class Sandbox {
       ended: (reason, cause) => {
         this.end ??= { error: new SandboxError(reason, cause) };
         this.finish()?.reject(this.end.error);
+        for (const link of this.links.values()) link.forgetSuspension();
       },
     });
     const timer = timers.after(constants.sandboxLoadMs, () => {
@@ -90,7 +96,11 @@ export class Sandbox {
       timer = this.timers.after(constants.sandboxKillMs, () => this.kill(signal.reason));
     };
     // A copy, because the payload is a view of a frame that also holds other tasks.
-    this.isolate.send({ kind: "run", run, task, payload: new Uint8Array(payload), results, trace });
+    const [bytes, timeLimitSeconds] = [
+      new Uint8Array(payload),
+      taskOfContext(context).timeLimit?.seconds,
+    ];
+    this.isolate.send({ kind: "run", run, task, payload: bytes, results, trace, timeLimitSeconds });
     signal.addEventListener("abort", abort);
     try {
       return await this.wait(context);
@@ -127,10 +137,27 @@ export class Sandbox {
         this.kill(restoreThrown({ exception: message.thrown.exception }));
       } else if (message.kind === "ready") {
         if (context === null) this.finish()?.resolve(undefined);
+      } else if (message.kind === "resume") {
+        this.links.get(message.run)?.resume(Number(message.graceMs));
       } else if (context && message.run === this.runs) this.report(context, message);
     } catch (error) {
       this.kill(new SandboxError(`sent an invalid message: ${describeThrown(error)}`));
     }
+  }
+
+  /** An interruption reaches the sandbox through the handler's signal instead. */
+  private linkOf(context: OpenContext): LeaseLink {
+    const link = taskOfContext(context).stepLink();
+    const run = this.runs;
+    if (this.links.has(run)) return link;
+    this.links.set(run, link);
+    for (const old of this.links.keys()) {
+      if (this.links.size <= constants.clientParkedMin) break;
+      this.links.delete(old);
+    }
+    const send = (kind: "refresh" | "stop") => () => this.isolate.send({ kind, run });
+    link.attach({ interrupt: () => undefined, refresh: send("refresh"), stop: send("stop") });
+    return link;
   }
 
   private respond(call: number, result: Promise<unknown>): void {
@@ -159,13 +186,19 @@ export class Sandbox {
         this.respond(report.call, context.heartbeat(report.extension));
         break;
       case "sendStep":
-        this.respond(report.call, taskOfContext(context).stepLink().send(report.op, report.fields));
+        this.respond(report.call, this.linkOf(context).send(report.op, report.fields));
         break;
       case "readStep":
-        this.respond(report.call, taskOfContext(context).stepLink().read(report.name));
+        this.respond(report.call, this.linkOf(context).read(report.name));
         break;
-      case "suspended":
-        this.finish()?.resolve(new SuspendedRun(report.names));
+      case "timeLimit":
+        this.linkOf(context).restartTimeLimit(report.seconds);
+        break;
+      case "warning":
+        this.linkOf(context).warn(report.text);
+        break;
+      case "left":
+        this.finish()?.resolve(new LeftRun(mapDeparture(report.departure, restoreThrown)));
         break;
       case "returned": {
         const value = restoreValue(report.value);

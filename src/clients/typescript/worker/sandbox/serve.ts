@@ -10,12 +10,13 @@ import { LineCollector } from "../../../../common/base/task/progress.ts";
 import { describeThrown, truncateText } from "../../error-text.ts";
 import { invalidArgument, QuorumQError } from "../../errors.ts";
 import type { ClientLogger } from "../../logger.ts";
+import { conclude, type HandlerOutcome } from "../../steps/conclusion.ts";
 import { StepExecution } from "../../steps/execution.ts";
 import { HandlerSteps } from "../../steps/handler-steps.ts";
-import { suspensionReason } from "../../steps/link.ts";
 import { createClientEffects } from "../../system.ts";
 import type { TaskDefinition } from "../../tasks/definition.ts";
 import { runDefinition } from "../definition-handler.ts";
+import { warnOfStall } from "../parked-executions.ts";
 import { payloadValueOf, unstorableResultError } from "../worker-task.ts";
 import {
   copyThrown,
@@ -23,6 +24,7 @@ import {
   type FromSandbox,
   type HandlerReport,
   type LoggerMethod,
+  mapDeparture,
   type ToSandbox,
   type WorkerRequest,
 } from "./messages.ts";
@@ -37,10 +39,12 @@ export interface SandboxPort {
 
 export function serveSandbox(definition: TaskDefinition, port: SandboxPort): void {
   let current: SandboxedRun | null = null;
+  let hasLeftRuns = false;
   port.onUncaught((thrown) => port.send({ kind: "crashed", thrown: copyThrown(thrown) }));
   port.onMessage((message) => {
     if (message.kind === "run") {
-      current = new SandboxedRun(port, message.run);
+      hasLeftRuns ||= current?.hasLeft === true;
+      current = new SandboxedRun(port, message.run, hasLeftRuns);
       void current.execute(definition, message);
     } else if (message.run === current?.number) current.receive(message);
   });
@@ -52,11 +56,15 @@ type RunMessage = ToSandbox & { kind: "run" };
 
 class SandboxedRun {
   readonly number: number;
+  hasLeft = false;
   private readonly port: SandboxPort;
+  private readonly mayStall: boolean;
   private readonly effects = createClientEffects();
   private readonly abort = new AbortController();
   private readonly requests = new Map<number, (response: WorkerResponse) => void>();
+  private readonly startedMs = this.effects.clock.monotonicMs();
   private steps: StepExecution | null = null;
+  private usesSignal = false;
   private calls = 0;
   private isFinished = false;
   /** The reports in the current second, and those that were held back beyond the bound. */
@@ -64,7 +72,9 @@ class SandboxedRun {
   private heldProgress: HandlerReport | null = null;
   private readonly heldLines = new LineCollector();
 
-  constructor(port: SandboxPort, number: number) {
+  /** @param mayStall - whether an earlier handler is parked, and may hold what this one needs */
+  constructor(port: SandboxPort, number: number, mayStall: boolean) {
+    this.mayStall = mayStall;
     this.port = port;
     this.number = number;
   }
@@ -72,15 +82,34 @@ class SandboxedRun {
   /** Never rejects. */
   async execute(definition: TaskDefinition, message: RunMessage): Promise<void> {
     const context = this.contextOf(message);
-    let end: HandlerReport;
+    if (this.mayStall) this.watchForStall(message);
+    let outcome: HandlerOutcome;
     try {
       const value = await runDefinition(definition, payloadValueOf(context.task.payload), context);
-      end = { kind: "returned", value: copyResult(value) };
-    } catch (thrown) {
-      end = { kind: "threw", thrown: copyThrown(thrown) };
+      outcome = { hasThrown: false, value };
+    } catch (value) {
+      outcome = { hasThrown: true, value };
     }
-    const violation = await this.steps?.close(end.kind === "threw");
-    this.finish(violation ? { kind: "threw", thrown: copyThrown(violation) } : end);
+    if (this.steps !== null) outcome = await conclude(this.steps, outcome);
+    try {
+      if (outcome.hasThrown) throw outcome.value;
+      this.finish({ kind: "returned", value: copyResult(outcome.value) });
+    } catch (thrown) {
+      this.finish({ kind: "threw", thrown: copyThrown(thrown) });
+    }
+  }
+
+  private watchForStall(message: RunMessage): void {
+    const { clock, timers } = this.effects;
+    const check = () => {
+      if (this.isFinished) return;
+      const idleMs = clock.monotonicMs() - (this.steps?.activeMs ?? this.startedMs);
+      const isStalled =
+        idleMs >= constants.clientHandlerStallWarningMs && this.steps?.isElsewhere !== false;
+      if (isStalled) warnOfStall(message.task);
+      else this.watchForStall(message);
+    };
+    timers.after(constants.clientHandlerStallMs, check).unref?.();
   }
 
   private finish(end: HandlerReport): void {
@@ -92,28 +121,38 @@ class SandboxedRun {
   receive(message: Exclude<ToSandbox, { kind: "run" }>): void {
     if (message.kind === "abort") {
       this.abort.abort(new QuorumQError(message.reason.code, message.reason.message));
-      this.steps?.abort(this.abort.signal.reason);
-      return;
-    }
-    this.requests.get(message.call)?.(message);
-    this.requests.delete(message.call);
+      this.steps?.interrupt(new QuorumQError(message.reason.code, message.reason.message));
+    } else if (message.kind === "response") {
+      this.requests.get(message.call)?.(message);
+      this.requests.delete(message.call);
+    } else this.steps?.[message.kind]();
   }
 
-  private executionOf({ task, trace }: RunMessage): StepExecution {
-    const { signal } = this.abort;
-    this.steps ??= new StepExecution({
+  private executionOf({ task, trace, timeLimitSeconds }: RunMessage): StepExecution {
+    if (this.steps !== null) return this.steps;
+    const usesSignal = () => this.usesSignal;
+    this.steps = new StepExecution({
       taskId: task.id,
+      queue: task.queue,
       effects: this.effects,
-      signal: () => signal,
+      startedMs: this.startedMs,
+      timeLimitSeconds,
+      get usesSignal() {
+        return usesSignal();
+      },
       trace: () => trace,
       send: (op, fields) => this.request({ kind: "sendStep", op, fields }),
       read: (name) => this.request({ kind: "readStep", name }),
-      suspend: (names) => {
-        this.abort.abort(suspensionReason());
-        this.finish({ kind: "suspended", names });
+      leave: (departure) => {
+        this.hasLeft = true;
+        this.finish({ kind: "left", departure: mapDeparture(departure, copyThrown) });
       },
+      resume: (graceMs) => this.port.send({ kind: "resume", graceMs, run: this.number }),
+      restartTimeLimit: (seconds) => this.send({ kind: "timeLimit", seconds }),
+      abortHandler: (reason) => this.abort.abort(reason),
+      warn: (text) => this.send({ kind: "warning", text }),
     });
-    if (signal.aborted) this.steps.abort(signal.reason);
+    if (this.abort.signal.aborted) this.steps.interrupt(this.abort.signal.reason);
     return this.steps;
   }
 
@@ -131,16 +170,23 @@ class SandboxedRun {
       if (this.mayReport()) this.sendHeld();
     };
     const json = () => (payload.length === 0 ? null : JSON.parse(payload.toString()));
+    const signal = () => {
+      this.usesSignal = true;
+      return this.abort.signal;
+    };
     return {
       task: { ...task, payload, json, progress, log },
       results,
       trace,
       progress,
       log,
-      abortSignal: this.abort.signal,
+      get abortSignal() {
+        return signal();
+      },
       logger: this.loggerWith({}),
       setCost: (cost: number) => this.send({ kind: "cost", cost: Number(cost) }),
       heartbeat: (extension?: Duration) => {
+        if (this.hasLeft) return Promise.resolve();
         const renewed = this.request({ kind: "heartbeat", extension });
         this.steps?.deferSuspension(renewed);
         return renewed;

@@ -13,7 +13,7 @@ for (const op of ["load", "save", "sleep", "suspend"]) {
     };
     const handler = async ({ step }: HandlerContext) => {
       await step.run("a", () => ++calls);
-      await step.sleep("b", 1);
+      await step.sleep("b", "1s");
     };
     const { advance, events } = await startTask(t, handler, { intercept });
     await advance(2);
@@ -46,7 +46,7 @@ test("loads that do not fit into a response are repeated without a backoff", asy
 test("a suspension that is rejected fails the attempt", async (t) => {
   const intercept: Setup["intercept"] = async (items, forward) =>
     items[0]?.op === "suspend" ? itemError(items, "permission_denied") : forward();
-  const { drain, handle } = await startTask(t, ({ step }) => step.sleep("a", 9), { intercept });
+  const { drain, handle } = await startTask(t, ({ step }) => step.sleep("a", "9s"), { intercept });
   await drain();
   assert.equal((await handle.get()).error, "permission_denied");
 });

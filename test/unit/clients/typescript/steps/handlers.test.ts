@@ -43,7 +43,7 @@ describe("step.run", () => {
     const { handle, advance } = await startTask(t, async ({ step }) => {
       const decline = () => Promise.reject(new FailTask(`declined ${++calls}`));
       const error = await step.run("charge", decline).catch((thrown) => thrown);
-      await step.sleep("later", 1);
+      await step.sleep("later", "1s");
       return error instanceof FailTask && error.message;
     });
     await advance("1m");
@@ -65,7 +65,7 @@ describe("step.run", () => {
     const sizes = [100_000, ...Array.from({ length: 30 }, () => 2000)];
     const { handle, advance, requests } = await startTask(t, async ({ step }) => {
       const texts = await Promise.all(sizes.map((n, i) => step.run(`a/${i}`, () => "x".repeat(n))));
-      await step.sleep("later", 1);
+      await step.sleep("later", "1s");
       return texts.map(({ length }) => length);
     });
     await advance("1m");
@@ -110,7 +110,7 @@ const one = () => 1;
 const violations: Record<string, [RegExp, (step: StepCalls) => Promise<unknown>]> = {
   "a repeated name": [
     /"a" is used twice/,
-    (step) => step.run("a", one).then(() => step.sleep("a", 1)),
+    (step) => step.run("a", one).then(() => step.sleep("a", "1s")),
   ],
   "a nested step": [/"b" is called inside/, (step) => step.run("a", () => step.run("b", one))],
   "a nested sleep after an await": [
@@ -118,11 +118,11 @@ const violations: Record<string, [RegExp, (step: StepCalls) => Promise<unknown>]
     (step) =>
       step.run("a", async () => {
         await realWork();
-        await step.sleep("b", 1);
+        await step.sleep("b", "1s");
       }),
   ],
   "a control character": [/not a valid step name/, (step) => step.run("a\n", one)],
-  "a long name": [/not a valid step name/, (step) => step.run("ü".repeat(65), one)],
+  "a long name": [/not a valid step name/, (step) => step.run("ü".repeat(128), one)],
   "a unique child": [
     /cannot be unique/,
     (step) => step.invoke(defineTask({ name: "a", options: { uniqueKey: "u" } }), {}),
@@ -181,7 +181,7 @@ describe("waits", () => {
   test("signals are kept, count once, may lack a payload, and time out", async (t) => {
     const schema = z.string().transform(Number);
     const handler = async ({ step }: HandlerContext) => {
-      await step.sleep("first", 1);
+      await step.sleep("first", "1s");
       const early: number = await step.waitFor("vote", { schema });
       const second = await step.waitFor("second vote", { signal: "vote", timeout: "1h" });
       return [early, second === undefined, await step.waitFor("bare")];
@@ -237,7 +237,7 @@ describe("a race has the same winner in every execution", () => {
       labeled(step.waitFor("own"), "winner"),
     ],
     "a chain of steps and a sleep": (step) => [
-      labeled(step.sleep("sleep", 1), "loser"),
+      labeled(step.sleep("sleep", "1s"), "loser"),
       labeled(
         step.run("a", one).then(() => step.run("b", one)),
         "winner",
@@ -268,7 +268,7 @@ describe("runHandler", () => {
       const quote = await step.run("quote", one);
       const first = await Promise.race([
         step.sleep("week", "7d"),
-        step.waitFor("a", { timeout: 5 }),
+        step.waitFor("a", { timeout: "5s" }),
       ]);
       return [quote, first, await step.waitFor("approved"), await step.invoke("child", 2)];
     },

@@ -26,10 +26,10 @@ describe("work outside a step finishes after", () => {
     "a race of derived promises": (step) =>
       Promise.race([
         step.waitFor("ok").then(one).catch(one).finally(one),
-        step.sleep("t", 1).then(one),
+        step.sleep("t", "1s").then(one),
       ]),
     "a race against a sleep that has already ended": async (step) => {
-      const deadline = step.sleep("t", 1);
+      const deadline = step.sleep("t", "1s");
       await deadline;
       await Promise.race([step.waitFor("ok"), deadline]);
     },
@@ -38,7 +38,7 @@ describe("work outside a step finishes after", () => {
       await failed.catch(one);
       await Promise.race([step.waitFor("ok"), failed]).catch(one);
     },
-    "Promise.any": (step) => Promise.any([step.waitFor("ok"), step.sleep("t", 1)]),
+    "Promise.any": (step) => Promise.any([step.waitFor("ok"), step.sleep("t", "1s")]),
     "a Promise.all that rejects": (step) =>
       Promise.all([step.waitFor("ok"), step.run("a", decline)]).catch(one),
     "a wait that is never awaited": (step) => {
@@ -75,22 +75,22 @@ describe("a task is suspended until its signal by", () => {
     },
     "a loser that is awaited again": async (step) => {
       const ok = step.waitFor("ok");
-      await Promise.race([ok, step.sleep("t", 1)]);
+      await Promise.race([ok, step.sleep("t", "1s")]);
       await realWork();
       return await ok;
     },
     "a loser that is also awaited elsewhere": async (step) => {
       const ok = step.waitFor("ok");
       const other = (async () => await ok)();
-      await Promise.race([ok, step.sleep("t", 1)]);
+      await Promise.race([ok, step.sleep("t", "1s")]);
       return other;
     },
     "the rest of a Promise.all": async (step) =>
-      (await Promise.all([step.waitFor("ok"), step.sleep("t", 1)]))[0],
+      (await Promise.all([step.waitFor("ok"), step.sleep("t", "1s")]))[0],
     "a callback that several steps share": (step) =>
       new Promise((resolve) => {
         const collect = (value: unknown) => value && resolve(value);
-        for (const wait of [step.waitFor("ok"), step.sleep("t", 1)]) void wait.then(collect);
+        for (const wait of [step.waitFor("ok"), step.sleep("t", "1s")]) void wait.then(collect);
       }),
   };
   for (const [name, handler] of Object.entries(handlers)) {
@@ -155,11 +155,11 @@ test("a pending wait does not make later steps load the earlier ones again", asy
 
 test("a wait that loses to a finished step leaves its signal to a later one", async (t) => {
   const { handle, advance } = await startTask(t, async ({ step }) => {
-    const deadline = step.sleep("t", 1);
+    const deadline = step.sleep("t", "1s");
     await deadline;
     await Promise.race([step.waitFor("first", { signal: "ok" }), deadline]);
     await step.run("a", one);
-    return step.waitFor("second", { signal: "ok", timeout: 1 });
+    return step.waitFor("second", { signal: "ok", timeout: "1s" });
   });
   await handle.signal("ok", "yes");
   await advance(5);
@@ -179,7 +179,7 @@ for (const isDerived of [false, true]) {
       const loser = step.run("flaky", flaky);
       const winner = await Promise.race([isDerived ? loser.then(one) : loser, step.run("a", one)]);
       open();
-      for (const name of "bc") await step.sleep(name, 1);
+      for (const name of "bc") await step.sleep(name, "1s");
       return [winner, await loser];
     });
     await advance(5);

@@ -36,10 +36,10 @@ describe("a signal", () => {
 
   test("passes from the loser of a race to a later wait", async (t) => {
     const { handle, advance } = await startTask(t, async ({ step }) => {
-      const first = await Promise.race([step.waitFor("ok"), step.sleep("limit", 1)]);
-      await step.sleep("pause", 10);
-      const second = await step.waitFor("again", { signal: "ok", timeout: 1 });
-      await step.sleep("later", 1);
+      const first = await Promise.race([step.waitFor("ok"), step.sleep("limit", "1s")]);
+      await step.sleep("pause", "10s");
+      const second = await step.waitFor("again", { signal: "ok", timeout: "1s" });
+      await step.sleep("later", "1s");
       return [first, second];
     });
     await advance(5);
@@ -50,9 +50,9 @@ describe("a signal", () => {
 
   test("that came early and has lost a race is kept", async (t) => {
     const { handle, advance } = await startTask(t, async ({ step }) => {
-      await step.sleep("first", 1);
+      await step.sleep("first", "1s");
       const winner = await Promise.race([step.waitFor("a"), step.waitFor("b")]);
-      return [winner, await step.waitFor("again", { signal: "b", timeout: 1 })];
+      return [winner, await step.waitFor("again", { signal: "b", timeout: "1s" })];
     });
     for (const name of ["b", "a"]) await handle.signal(name, name);
     await advance(5);
@@ -100,7 +100,7 @@ describe("the error of a step", () => {
         trail.push(String(error));
         await step.run("invoice", () => trail.push("invoice"));
       }
-      await step.sleep("later", 1);
+      await step.sleep("later", "1s");
     });
     await advance(5);
     assert.deepEqual(trail, ["card", "RangeError: declined", "invoice", "RangeError: declined"]);
@@ -110,9 +110,9 @@ describe("the error of a step", () => {
     "the handler compensates and throws it again": (step, card) =>
       card.catch((error) => step.run("undo", () => 1).then(() => Promise.reject(error))),
     "the handler awaits it only after a sleep": (step, card) =>
-      step.sleep("later", 1).then(() => card),
+      step.sleep("later", "1s").then(() => card),
     "it ends a Promise.all with a sleep": (step, card) =>
-      Promise.all([card, step.sleep("later", 1)]),
+      Promise.all([card, step.sleep("later", "1s")]),
   };
   for (const [name, use] of Object.entries(retried)) {
     test(`is not stored if ${name}`, async (t) => {
@@ -131,7 +131,7 @@ describe("the error of a step", () => {
   test("that is stored and not caught uses no further attempt", async (t) => {
     const { advance, events } = await startTask(t, async ({ step }) => {
       const error = await step.run("card", decline).catch((thrown) => thrown);
-      await step.sleep("later", 1);
+      await step.sleep("later", "1s");
       throw error;
     });
     await advance(5);

@@ -50,7 +50,7 @@ test("a handler with steps starts again under a new lease, and loads them again"
 test("a suspension follows the log lines, and then ends the lease on the stream", async (t) => {
   const { server, sent } = await start(t, (_, { step, log }) => {
     log("waiting");
-    return step.sleep("a", 60);
+    return step.sleep("a", "60s");
   });
   server.addTask("mail", "1", { lease_token: 5000 });
   await server.until(() => server.settlesOf("abandon").length > 0);
@@ -59,7 +59,7 @@ test("a suspension follows the log lines, and then ends the lease on the stream"
 });
 
 test("a token that may not abandon tasks can suspend them, and keeps claiming", async (t) => {
-  const { server, worker } = await start(t, (_, { step }) => step.sleep("a", 60));
+  const { server, worker } = await start(t, (_, { step }) => step.sleep("a", "60s"));
   server.rejectSettles.set("abandon", "permission_denied");
   for (const payload of ["1", "2"]) {
     server.addTask("mail", payload);

@@ -1,0 +1,113 @@
+/** A step that a handler has called and not received yet. */
+import { constants } from "../../../common/base/constants/index.ts";
+import type { StepKind, StepOp } from "../../../common/base/task/steps.ts";
+import { utf8Bytes } from "../host.ts";
+import type { StoredStep } from "./link.ts";
+import { hasFinished } from "./step-log.ts";
+import { StepPromise } from "./step-promise.ts";
+
+/** The item that begins a step, or stores the outcome of an attempt. */
+export interface StepRequest {
+  readonly op: StepOp;
+  /** Its further members as JSON, with a leading comma. */
+  readonly fields: string;
+  /** The step that it stores, unless the response has another. */
+  readonly step?: StoredStep;
+  /** What the attempt has thrown. */
+  readonly error?: unknown;
+}
+
+export interface CallSpec {
+  readonly name: string;
+  readonly kind: StepKind;
+  readonly isCleanup: boolean;
+  /** What the handler has received; null if the SDK itself awaits the call. */
+  readonly promise: StepPromise | null;
+  /**
+   * Called in the caller's asynchronous context when the step does not exist, or is due for an attempt.
+   * It returns null if the attempt was interrupted, and must be repeated.
+   */
+  begin(call: Call): StepRequest | Promise<StepRequest | null>;
+  /** For a wait: resolves to why a signal's payload is invalid, or to null. */
+  check?(payload: unknown): Promise<string | null>;
+  /** Called whenever the call learns of its stored step. */
+  onStored?(step: StoredStep): void;
+  /** For a checkpoint: the number of rounds that it stores. */
+  readonly rounds?: number;
+}
+
+export class Call {
+  readonly spec: CallSpec;
+  readonly leadMs: number;
+  /** Undefined until it is stored. */
+  step: StoredStep | undefined;
+  /** Whether its function or its request is in progress. */
+  isBusy = false;
+  /** Whether this execution has stored it. */
+  isNew = false;
+  /** Ends the wait of `perform`: with the step that the handler gets, or with null to begin it. */
+  proceed: (step: StoredStep | null) => void = () => undefined;
+  reject: (error: unknown) => void = () => undefined;
+
+  constructor(spec: CallSpec, leadMs: number) {
+    this.spec = spec;
+    this.leadMs = leadMs;
+  }
+
+  learn(step: StoredStep | undefined): void {
+    this.step = step;
+    if (step !== undefined) this.spec.onStored?.(step);
+  }
+
+  /** Whether it must begin: it is not stored, or its next attempt is due. */
+  get isDue(): boolean {
+    const { step, spec } = this;
+    if (this.isBusy || step === undefined) return !this.isBusy;
+    if (step.state === "running") return (step.rounds ?? 0) < (spec.rounds ?? 0);
+    return step.state === "retrying" && step.until === undefined;
+  }
+
+  /** Whether only time, a signal or a child can let it continue. */
+  get isWaiting(): boolean {
+    const { step } = this;
+    return (
+      !this.isBusy &&
+      step !== undefined &&
+      step.state !== "running" &&
+      !hasFinished(step) &&
+      !this.isDue
+    );
+  }
+
+  get isAwaited(): boolean {
+    const { promise } = this.spec;
+    return promise === null || StepPromise.isAwaited(promise);
+  }
+
+  /**
+   * Whether its outcome may be passed to the handler. One that nobody has asked for is held back, so that
+   * the winner of a later race does not depend on when that begins. A wait that has lost a race leaves its
+   * signal to another.
+   */
+  get isDeliverable(): boolean {
+    const { step, spec } = this;
+    if (this.isBusy || step === undefined || this.isDue || this.isWaiting) return false;
+    if (this.isAwaited) return true;
+    const takesSignal = spec.kind === "signal" && step.state === "completed";
+    return !takesSignal && StepPromise.hasLost(spec.promise as StepPromise);
+  }
+
+  /** Its place among the outcomes. A checkpoint between two rounds has none, and does not wait. */
+  get order(): number {
+    return this.step?.state === "running" ? 0 : (this.step?.order ?? Number.POSITIVE_INFINITY);
+  }
+}
+
+const stepName = /^(?!\.\.?$)[^\p{Cc}\p{Surrogate}]+$/u;
+
+/** Returns whether the server accepts a text as the name of a step or a signal. */
+export function isStepName(name: unknown): name is string {
+  if (typeof name !== "string" || !stepName.test(name)) return false;
+  const bytesMax = constants.stepNameBytes;
+  return name.length * 3 <= bytesMax || utf8Bytes(name).length <= bytesMax;
+}

@@ -1,0 +1,128 @@
+/** What an execution does when its handler has returned or thrown: report that, and clean up. */
+import { constants } from "../../../common/base/constants/index.ts";
+import type { finishOutcomes } from "../../../common/base/task/steps.ts";
+import { FailTask, markFinalFailure, PostponeTask, TaskFailedError } from "../errors.ts";
+import { realTimers, type StepExecution } from "./execution.ts";
+import { type Ending, fieldsOf, neverSettles } from "./link.ts";
+import { originOf } from "./step-errors.ts";
+
+export interface HandlerOutcome {
+  readonly hasThrown: boolean;
+  /** What the handler has returned or thrown. */
+  readonly value: unknown;
+}
+
+/** Stands for the outcome of a handler that is not run, because only its hook is left. */
+export const skippedHandler = Symbol("skipped");
+
+/**
+ * Returns the outcome with which the worker settles the task. It never resolves if the task is given up,
+ * unless the execution continues.
+ */
+export async function conclude(
+  execution: StepExecution,
+  given: HandlerOutcome,
+): Promise<HandlerOutcome> {
+  try {
+    let outcome = await drain(execution, given);
+    if (execution.log.generation === null) return outcome;
+    if (execution.log.ending === null && outcome.hasThrown) await report(execution, outcome.value);
+    const { ending } = execution.log;
+    if (ending === null || isUndisturbed(execution, outcome)) return outcome;
+    if (!hasUnwound(execution, outcome)) return await reported(execution, outcome);
+    await execution.until(() => !execution.hasOpenCalls(true));
+    outcome = await runHook(execution, ending);
+    if (outcome.hasThrown) return await reported(execution, outcome);
+    await execution.leased();
+    execution.leave({ kind: "cleanedUp", ending, error: errorOfEnding(execution, ending) });
+    return await neverSettles();
+  } catch (error) {
+    // The task was canceled at once, or the server has rejected the report.
+    return { hasThrown: true, value: error };
+  } finally {
+    execution.dispose();
+  }
+}
+
+/**
+ * Lets the last calls of a handler that has returned begin. After an error, waits briefly for the steps
+ * in progress, which the next attempt would otherwise repeat.
+ */
+async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise<HandlerOutcome> {
+  execution.phase = outcome.hasThrown ? "closed" : "starting";
+  if (execution.isParked) await execution.leased();
+  let isOverdue = false;
+  const isDone = () => !execution.hasOpenCalls(outcome.hasThrown && !isOverdue);
+  if (!isDone()) {
+    execution.link.restartTimeLimit();
+    const timer = realTimers.after(constants.clientStepDrainMs, () => {
+      isOverdue = true;
+      execution.changed();
+    });
+    await execution.until(isDone);
+    timer.cancel();
+  }
+  execution.phase = "closed";
+  const { violation } = execution;
+  return violation === null ? outcome : { hasThrown: true, value: violation };
+}
+
+/** Tells the server how the handler has failed. If the task was canceled meanwhile, loads its ending. */
+async function report(execution: StepExecution, error: unknown): Promise<void> {
+  if (error instanceof PostponeTask || execution.isInterrupted) return;
+  const { log, lastDelivered } = execution;
+  const origin = originOf(error);
+  const isStored = origin !== null && log.get(origin.name) !== undefined;
+  const outcome: (typeof finishOutcomes)[number] = isStored ? "failed" : "threw";
+  // An attempt that fails earlier than the last one must not hide how far that one got.
+  const pin = log.pinned === null || log.used.has(log.pinned) ? lastDelivered : "";
+  const name = (isStored ? origin.name : pin) || undefined;
+  if (isStored && !origin.isOutOfAttempts) markFinalFailure(error);
+  const { isEnding } = await execution.send("finish", fieldsOf({ name, outcome }));
+  if (isEnding) await execution.opened();
+}
+
+async function reported(execution: StepExecution, outcome: HandlerOutcome) {
+  await report(execution, outcome.value);
+  return outcome;
+}
+
+/** Whether the handler has done all its work although its task was canceled, and so completes it. */
+function isUndisturbed({ log, link, wasRefused }: StepExecution, outcome: HandlerOutcome): boolean {
+  if (outcome.hasThrown || outcome.value === skippedHandler || wasRefused) return false;
+  // A handler without steps may have returned early, because its signal was aborted.
+  return log.used.size > 0 || !link.usesSignal;
+}
+
+/** Whether the handler has run its cleanup. Otherwise that has failed, or the replay before it. */
+function hasUnwound(execution: StepExecution, { hasThrown, value }: HandlerOutcome): boolean {
+  if (!hasThrown) return true;
+  const origin = originOf(value);
+  if (origin !== null) return !origin.isCleanup;
+  return execution.hasSeenEnding || execution.log.isReplayed || value instanceof FailTask;
+}
+
+async function runHook(execution: StepExecution, ending: Ending) {
+  const { hooks } = execution;
+  const hook = ending.state === "canceled" ? hooks?.onCancel : hooks?.onFailure;
+  if (hook === undefined) return { hasThrown: false, value: undefined };
+  await execution.confirm();
+  execution.violation = null;
+  execution.reopen();
+  const controller = new AbortController();
+  execution.onInterrupt = (reason) => controller.abort(reason);
+  let outcome: HandlerOutcome;
+  try {
+    outcome = {
+      hasThrown: false,
+      value: await hook(controller.signal, errorOfEnding(execution, ending)),
+    };
+  } catch (value) {
+    outcome = { hasThrown: true, value };
+  }
+  return drain(execution, outcome);
+}
+
+function errorOfEnding({ link }: StepExecution, ending: Ending): TaskFailedError {
+  return new TaskFailedError({ id: link.taskId, queue: link.queue, ...ending });
+}

@@ -1,0 +1,146 @@
+/** One attempt of `step.run`. */
+import { constants } from "../../../common/base/constants/index.ts";
+import type { TimerHandle } from "../../../common/base/effects.ts";
+import { boundException } from "../../../common/base/task/exception.ts";
+import { describeThrown } from "../error-text.ts";
+import { FailTask, PostponeTask, type QuorumQError, RetryTask } from "../errors.ts";
+import { toJson, warnDataLoss } from "../json-loss.ts";
+import { exceptionOf } from "../worker/exception.ts";
+import { failureTextOf, timeLimitError } from "../worker/worker-task.ts";
+import type { StepContext } from "./api.ts";
+import type { Call, StepRequest } from "./call.ts";
+import type { StepExecution, Work } from "./execution.ts";
+import { fieldsOf } from "./link.ts";
+import { callAsStep } from "./nesting.ts";
+import { errorDataOf } from "./step-errors.ts";
+
+/** The options of a step, with durations in seconds. */
+export interface AttemptRules {
+  readonly maxAttempts?: number | undefined;
+  readonly backoffPolicy?: string | undefined;
+  readonly backoffSeconds?: number | undefined;
+  readonly backoffMaxSeconds?: number | undefined;
+  readonly timeLimitSeconds?: number | undefined;
+}
+
+class Attempt implements Work {
+  readonly isCleanup: boolean;
+  readonly endsMs: number;
+  readonly context: StepContext;
+  reason: QuorumQError | null = null;
+  #controller: AbortController | null = null;
+
+  constructor(taskId: string, { spec, step }: Call, endsMs: number) {
+    this.isCleanup = spec.isCleanup;
+    this.endsMs = endsMs;
+    // Keys are often sent in HTTP headers.
+    const key = `${taskId}:${spec.name.replace(/[^ -~]+/gu, encodeURIComponent)}`;
+    this.context = new RunContext(key, (step?.attempts ?? 0) + 1, this);
+  }
+
+  abort(reason: QuorumQError): void {
+    this.reason ??= reason;
+    this.#controller?.abort(reason);
+  }
+
+  signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.reason !== null) this.#controller.abort(this.reason);
+    return this.#controller.signal;
+  }
+}
+
+class RunContext implements StepContext {
+  readonly idempotencyKey: string;
+  readonly attempt: number;
+  readonly #owner: Attempt;
+
+  constructor(idempotencyKey: string, attempt: number, owner: Attempt) {
+    this.idempotencyKey = idempotencyKey;
+    this.attempt = attempt;
+    this.#owner = owner;
+  }
+
+  /** A getter, because an AbortSignal costs more than the rest of a step. */
+  get abortSignal(): AbortSignal {
+    return this.#owner.signal();
+  }
+}
+
+/** Calls a step's function, and returns the item that stores its outcome; null if it was interrupted. */
+export async function attemptStep(
+  execution: StepExecution,
+  call: Call,
+  work: (context: StepContext) => unknown,
+  { timeLimitSeconds: ownLimit, ...rules }: AttemptRules,
+): Promise<StepRequest | null> {
+  const { link } = execution;
+  const { clock, timers } = link.effects;
+  const { name } = call.spec;
+  const startMs = clock.monotonicMs();
+  const seconds = ownLimit ?? link.timeLimitSeconds;
+  const attempt = new Attempt(link.taskId, call, startMs + 1000 * (seconds ?? 0));
+  const untrack = execution.track(attempt);
+  let timer: TimerHandle | undefined;
+  let timeout: QuorumQError | undefined;
+  const fields = () => {
+    const durationMs = Math.round(clock.monotonicMs() - startMs) || undefined;
+    const number = attempt.context.attempt;
+    return fieldsOf({ attempt: number > 1 ? number : undefined, durationMs });
+  };
+  let value: unknown;
+  try {
+    const result = callAsStep(work, attempt.context);
+    value = await (seconds === undefined
+      ? result
+      : new Promise((resolve, reject) => {
+          result.then(resolve, reject);
+          timer = timers.after(seconds * 1000, () => {
+            timeout = timeLimitError(seconds);
+            // A function that ends soon after its signal does not overlap its next attempt.
+            timer = timers.after(constants.clientAbortGraceMs / 2, () => reject(timeout));
+            attempt.abort(timeout);
+          });
+        }));
+  } catch (thrown) {
+    if (attempt.reason !== null && timeout === undefined && execution.isInterrupted) return null;
+    const error = timeout ?? thrown;
+    return { op: "fail", fields: fields() + failureFieldsOf(name, error, rules), error };
+  } finally {
+    timer?.cancel();
+    untrack();
+  }
+  const json = jsonOf(execution, name, value);
+  const result = json === undefined ? undefined : JSON.parse(json);
+  const step = { name, kind: "run", state: "completed", result } as const;
+  return {
+    op: "save",
+    fields: json === undefined ? fields() : `${fields()},"result":${json}`,
+    step,
+  };
+}
+
+function failureFieldsOf(name: string, thrown: unknown, rules: AttemptRules): string {
+  const hasDelay = thrown instanceof RetryTask || thrown instanceof PostponeTask;
+  const postpone = thrown instanceof PostponeTask || undefined;
+  const given = hasDelay ? thrown.delaySeconds : undefined;
+  const delaySeconds = given && Math.min(Math.max(given, 0), constants.delaySecondsMax);
+  return fieldsOf({
+    ...rules,
+    ...(thrown instanceof FailTask && { maxAttempts: 1 }),
+    error: failureTextOf(thrown) || `the step "${name}" has failed`,
+    exception: boundException(exceptionOf(thrown)) ?? undefined,
+    errorData: errorDataOf(thrown),
+    delaySeconds: postpone ? delaySeconds || 1 : delaySeconds,
+    postpone,
+  });
+}
+
+/** Returns undefined for no value. @throws FailTask, and fails the task, if JSON cannot hold it */
+export function jsonOf(execution: StepExecution, name: string, value: unknown): string | undefined {
+  try {
+    return value === undefined ? undefined : toJson("its result", value, warnDataLoss);
+  } catch (error) {
+    throw execution.fail(`the step "${name}" cannot be stored: ${describeThrown(error, 0)}`);
+  }
+}

@@ -1,0 +1,111 @@
+/** What an execution knows of its task's stored steps. */
+import { stepScopeSeparator } from "../../../common/base/task/steps.ts";
+import type { Ending, StepResponse, StoredStep } from "./link.ts";
+
+/** Returns whether a step has an outcome. That includes a wait whose signal has not been taken yet. */
+export function hasFinished({ state }: StoredStep): boolean {
+  return state !== "waiting" && state !== "retrying" && state !== "running";
+}
+
+/** Returns whether a wait has a signal that another wait could still take. */
+export function isUntaken({ state, provisional }: StoredStep): boolean {
+  return state === "completed" && provisional === true;
+}
+
+export class StepLog {
+  /** Null until the steps have been opened. */
+  generation: string | null = null;
+  ending: Ending | null = null;
+  /** How long after the last delivery the task may be suspended, in ms. */
+  graceMs = 0;
+  /** The step that the handler must call before any new one starts, or null. */
+  pinned: string | null = null;
+  /** The steps up to this order are final and known. */
+  cursor = 0;
+  /** The names that the handler has called. */
+  readonly used = new Set<string>();
+  private readonly steps = new Map<string, StoredStep>();
+  /** The steps that an earlier execution called after work outside steps, from the last to finish. */
+  private late: StoredStep[] = [];
+  private lastOrder = 0;
+
+  get size(): number {
+    return this.steps.size;
+  }
+
+  get(name: string): StoredStep | undefined {
+    return this.steps.get(name);
+  }
+
+  some(test: (step: StoredStep) => boolean): boolean {
+    return [...this.steps.values()].some(test);
+  }
+
+  /**
+   * Takes the step that an item has stored. A load in the same request may have seen a later state. An
+   * outcome whose order the server has not told follows all that are known.
+   */
+  merge(step: StoredStep): void {
+    const known = this.steps.get(step.name);
+    const isLoaded = known?.order !== undefined && !isUntaken(known) && step.order === undefined;
+    if (isLoaded && (known.state === step.state || !hasFinished(step))) return;
+    const isUnordered = step.order === undefined && hasFinished(step);
+    this.lastOrder = isUnordered
+      ? this.lastOrder + 2 ** -12
+      : Math.max(this.lastOrder, step.order ?? 0);
+    this.steps.set(step.name, isUnordered ? { ...step, order: this.lastOrder } : step);
+  }
+
+  /** Whether the handler has called all steps that are stored. */
+  get isReplayed(): boolean {
+    for (const name of this.steps.keys()) if (!this.used.has(name)) return false;
+    return true;
+  }
+
+  /** Takes the response to an `open`, or to a `load` of all steps. */
+  replace(response: StepResponse): void {
+    const { steps = [] } = response;
+    this.steps.clear();
+    this.cursor = 0;
+    this.generation = response.generation ?? "";
+    this.graceMs = response.graceMs ?? 0;
+    this.pinned = steps.find(({ pinned }) => pinned)?.name ?? null;
+    this.late = steps.filter(({ leadMs }) => leadMs !== undefined).reverse();
+    this.add(response);
+  }
+
+  /** Takes the response to a `load` from the cursor. */
+  add({ steps = [], ending }: StepResponse): void {
+    this.ending = ending ?? this.ending;
+    for (const step of steps) {
+      this.steps.set(step.name, step);
+      this.lastOrder = Math.max(this.lastOrder, step.order ?? 0);
+      if (!isUntaken(step)) this.cursor = Math.max(this.cursor, step.order ?? 0);
+    }
+  }
+
+  /** Returns the first step that an earlier execution called late, and this one has not called yet. */
+  firstUncalled(): StoredStep | undefined {
+    while (this.late.length > 0 && this.used.has(this.late.at(-1)?.name ?? "")) this.late.pop();
+    return this.late.at(-1);
+  }
+
+  /** Stops waiting for that step, which the code no longer has. */
+  skipUncalled(): void {
+    this.late.pop();
+  }
+
+  /** Forgets the steps of a loop's round. */
+  dropRound(loop: string, round: number): void {
+    const prefix = roundPrefix(loop, round);
+    for (const name of this.steps.keys()) if (name.startsWith(prefix)) this.steps.delete(name);
+    for (const name of this.used) if (name.startsWith(prefix)) this.used.delete(name);
+    this.late = this.late.filter(({ name }) => !name.startsWith(prefix));
+    if (this.pinned?.startsWith(prefix)) this.pinned = null;
+  }
+}
+
+/** Returns the start of the names of the steps in a loop's round. */
+export function roundPrefix(loop: string, round: number): string {
+  return `${loop}${stepScopeSeparator}${round}${stepScopeSeparator}`;
+}
