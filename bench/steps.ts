@@ -4,6 +4,8 @@
  * - `rate`: steps per second, against plain tasks that the same worker processes. The two alternate in
  *   short slices, so that a change in the machine's speed affects both. Tasks are enqueued beforehand.
  * - `memory`: how much memory the node needs for sleeping tasks.
+ * - `entity`: time and storage per signal of one task that serves signals in a loop.
+ * - `children`: how often a parent runs while its children finish one by one.
  * - `dbos`: steps per second of DBOS on PostgreSQL. It needs `npm -C bench run setup`.
  */
 import { readFileSync } from "node:fs";
@@ -17,13 +19,15 @@ import { distFolder } from "./paths.ts";
 
 const { values } = parseArgs({
   options: {
-    scenario: { type: "string", default: "rate,memory,dbos" },
+    scenario: { type: "string", default: "rate,memory,entity,children,dbos" },
     /** Plain tasks, or steps, in each slice. */
     slice: { type: "string", default: "40000" },
     slices: { type: "string", default: "15" },
     steps: { type: "string", default: "20" },
     concurrency: { type: "string", default: "500" },
     sleepers: { type: "string", default: "1000000" },
+    signals: { type: "string", default: "100000" },
+    children: { type: "string", default: "900" },
     dir: { type: "string", default: "/var/tmp" },
     /** A folder for the node's CPU profile. */
     profile: { type: "string" },
@@ -159,9 +163,67 @@ async function measureMemory(client: Sdk.Client, node: NodeProcess, metricsUrl: 
   await report("after a restart");
 }
 
+/** Sends signals in ten parts, and reports after each. A part of them arrives before it can be read. */
+async function measureEntity(client: Sdk.Client, node: NodeProcess) {
+  const part = Math.ceil(Number(values.signals) / 10);
+  let onPart = (): void => undefined;
+  const account = sdk.defineTask({
+    name: "account",
+    handler: (_: object, { step }) =>
+      step.loop("serve", 0, async (balance, { step, round }) => {
+        if (round % part === 0) onPart();
+        return balance + (await step.waitFor<number>("deposit"));
+      }),
+  });
+  const started = new Promise<void>((resolve) => {
+    onPart = resolve;
+  });
+  await client.createWorker({ tasks: [account] }).start();
+  const handle = await client.tasks.enqueue(account, {});
+  await started;
+  for (let sent = 0; sent < 10 * part; ) {
+    const [fromMs, nodeMs, end] = [performance.now(), cpuMs(node.pid), sent + part];
+    const served = new Promise<void>((resolve) => {
+      onPart = resolve;
+    });
+    const send = async () => {
+      while (sent < end) await handle.signal("deposit", 1, { signalId: String(sent++) });
+    };
+    await Promise.all([served, ...Array.from({ length: 16 }, send)]);
+    const times = [performance.now() - fromMs, cpuMs(node.pid) - nodeMs].map((ms) =>
+      (ms / part).toFixed(2),
+    );
+    const { steps, signals } = await client.tasks.steps(handle.id);
+    const stored = `${steps.length} steps, ${signals.length} signals, ${(node.diskBytes() / 1e6).toFixed(0)} MB on disk`;
+    console.log(`${end} signals: ${times[0]} ms each, ${times[1]} ms in the node; ${stored}`);
+  }
+}
+
+async function measureChildren(client: Sdk.Client) {
+  const count = Number(values.children);
+  let runs = 0;
+  const child = sdk.defineTask({ name: "child", handler: () => sleep(10) });
+  const parent = sdk.defineTask({
+    name: "parent",
+    async handler(_: object, { step }) {
+      runs++;
+      await Promise.all(
+        Array.from({ length: count }, (_, i) => step.invoke(child, {}, { name: `${i}` })),
+      );
+    },
+  });
+  await client.createWorker({ tasks: [child], concurrency: 1 }).start();
+  await client.createWorker({ tasks: [parent], parkedExecutions: 0 }).start();
+  const fromMs = performance.now();
+  await (await client.tasks.enqueue(parent, {})).result();
+  const seconds = ((performance.now() - fromMs) / 1000).toFixed(1);
+  console.log(`a parent of ${count} children ran ${runs} times in ${seconds} s`);
+}
+
 const scenarios = values.scenario.split(",");
-if (!scenarios.every((name) => ["rate", "memory", "dbos"].includes(name)))
-  throw new Error("--scenario must list some of rate, memory and dbos");
+const known = ["rate", "memory", "entity", "children", "dbos"];
+if (!scenarios.every((name) => known.includes(name)))
+  throw new Error(`--scenario must list some of ${known.join(", ")}`);
 const ownRate = scenarios.includes("rate") ? await withNode(measureRate) : null;
 if (scenarios.includes("dbos")) {
   const { measureDbos } = await import("./steps-dbos.ts");
@@ -171,3 +233,5 @@ if (scenarios.includes("dbos")) {
   console.log(`${version}: ${Math.round(stepsPerSecond)} steps/s${factor}`);
 }
 if (scenarios.includes("memory")) await withNode(measureMemory);
+if (scenarios.includes("entity")) await withNode(measureEntity);
+if (scenarios.includes("children")) await withNode(measureChildren);
