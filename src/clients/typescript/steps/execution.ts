@@ -114,6 +114,8 @@ export class StepExecution implements StepListener {
   private isAdvanceDue = false;
   private pollTimer: TimerHandle | null = null;
   private pollDueMs = 0;
+  private cancelTimer: TimerHandle | null = null;
+  private cancelPollMs: number = constants.clientStepPollMs;
   private holdTimer: TimerHandle | null = null;
   private waiters: (() => void)[] = [];
 
@@ -326,9 +328,7 @@ export class StepExecution implements StepListener {
     this.parked = { promise, resolve };
     this.departure = null;
     this.failed = null;
-    this.holdTimer?.cancel();
-    this.pollTimer?.cancel();
-    this.pollTimer = null;
+    this.stopTimers();
     this.link.leave(departure);
   }
 
@@ -447,6 +447,7 @@ export class StepExecution implements StepListener {
       warnOnce("refused", `step: "${name}" does not run, because its task is ending; ${advice}`);
     }
     try {
+      if (call.step === undefined) this.checkCapacity(call);
       const refusal: StepRequest = { op: "fail", fields: "" };
       const request = isRefused && kind === "run" ? refusal : await spec.begin(call);
       if (request === null || !this.calls.has(call)) return;
@@ -472,6 +473,16 @@ export class StepExecution implements StepListener {
       call.isBusy = false;
       this.changed();
     }
+  }
+
+  /** The server would reject the step only after its work. @throws FailTask */
+  private checkCapacity({ spec }: Call): void {
+    const stepsMax = constants.stepsPerTask + (spec.isCleanup ? constants.cleanupSteps : 0);
+    if (this.log.size + this.calls.size <= stepsMax) return;
+    const running = [...this.calls].filter((call) => call.step === undefined && call.isBusy);
+    if (this.log.size + running.length <= stepsMax) return;
+    const rule = `a task has at most ${constants.stepsPerTask} steps; use step.loop or child tasks`;
+    throw this.fail(`the step "${spec.name}" cannot be stored: ${rule}`);
   }
 
   private endRound(loop: string, rounds: number): void {
@@ -659,7 +670,6 @@ export class StepExecution implements StepListener {
     const leftMs = this.deliveredRealMs + ms - realClock.monotonicMs();
     this.holdTimer?.cancel();
     this.holdTimer = leftMs > 0 ? realTimers.after(Math.min(leftMs, 60_000), this.changed) : null;
-    this.holdTimer?.unref?.();
     return leftMs > 0;
   }
 
@@ -751,10 +761,16 @@ export class StepExecution implements StepListener {
     this.link.resume(this.isFollowing ? 0 : Math.ceil(2 * lateMs) + constants.clientStepGraceMs);
   }
 
-  /** Loads the steps from time to time, to notice the end of a wait or a cancel without a suspension. */
+  /** Loads the steps from time to time, to notice the end of a wait without a suspension, and a cancel. */
   private watch(): void {
-    const { timers, clock } = this.link.effects;
-    let delayMs: number = constants.clientStepCancelPollMs;
+    if (this.parked !== null || this.isDisposed) return;
+    this.cancelTimer ??= realTimers.after(this.cancelPollMs, () => {
+      this.cancelTimer = null;
+      this.cancelPollMs = Math.min(2 * this.cancelPollMs, constants.clientStepCancelPollMs);
+      this.refresh();
+    });
+    this.cancelTimer.unref?.();
+    let delayMs = Number.POSITIVE_INFINITY;
     for (const call of this.calls) {
       if (!call.isWaiting) continue;
       const leftMs = call.spec.kind === "child" ? Number.NaN : this.msUntil(call);
@@ -763,9 +779,9 @@ export class StepExecution implements StepListener {
         : Math.max(leftMs + 1, constants.clientStepPollMsMin);
       delayMs = Math.min(delayMs, constants.clientStepPollMs, ownMs);
     }
+    const { timers, clock } = this.link.effects;
     const dueMs = clock.monotonicMs() + delayMs;
-    if (this.parked !== null || this.isDisposed) return;
-    if (this.pollTimer !== null && this.pollDueMs <= dueMs) return;
+    if (dueMs >= (this.pollTimer === null ? Number.POSITIVE_INFINITY : this.pollDueMs)) return;
     this.pollTimer?.cancel();
     this.pollDueMs = dueMs;
     this.pollTimer = timers.after(delayMs, () => {
@@ -774,12 +790,17 @@ export class StepExecution implements StepListener {
     });
   }
 
+  private stopTimers(): void {
+    for (const timer of [this.pollTimer, this.cancelTimer, this.holdTimer]) timer?.cancel();
+    this.pollTimer = null;
+    this.cancelTimer = null;
+  }
+
   /** Stops the timers of an execution whose handler has ended. */
   dispose(): void {
     this.isDisposed = true;
     this.phase = "closed";
-    this.pollTimer?.cancel();
-    this.holdTimer?.cancel();
+    this.stopTimers();
   }
 
   /** The handler's own limit applies between steps, and is a backstop for a step that blocks its thread. */

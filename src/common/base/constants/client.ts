@@ -202,7 +202,7 @@ export const clientConstants = {
   /** Interval at which a handler's waits are checked while its task is not suspended. */
   clientStepPollMs: 1_000,
   clientStepPollMsMin: 20,
-  /** The same for a cancel, whose notice a worker may miss. */
+  /** The longest interval of the check for a cancel, whose notice a worker may miss. */
   clientStepCancelPollMs: 5_000,
   /** The least time for which a replay waits for a step that was first called after other work. */
   clientStepLeadMs: 1_000,

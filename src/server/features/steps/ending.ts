@@ -22,6 +22,7 @@ import { namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
 import { endingFlags, reasonUnit, stepFlags, stepFlagsOf, withoutEnding } from "./column.ts";
 import {
   entryFlags,
+  entryKind,
   entryState,
   hasFlag,
   isOpenFailureAt,
@@ -74,7 +75,8 @@ export function finishHandler(steps: TaskSteps, { name, number }: StepChange): Q
   }
   if ((steps.flags & endingFlags) === 0) steps.flags |= stepFlags.isUnwound;
   if (outcome === "failed") {
-    block.set(col.ATTEMPTS, offset, block.get(col.MAX_ATTEMPTS, offset));
+    if (step?.kind === entryKind.run)
+      block.set(col.ATTEMPTS, offset, block.get(col.MAX_ATTEMPTS, offset));
     state.touch(block);
     if (!steps.some(isOpenFailureAt)) steps.flags |= stepFlags.isDecided;
   }
