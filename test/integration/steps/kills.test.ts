@@ -88,7 +88,7 @@ test("every task finishes, no stored step runs again, and no signal is lost", {
   for (const handle of handles) {
     const outcome = (await handle.result()) as Outcome;
     assert.deepEqual([outcome.tokens.length, outcome.signals], [steps, [1, 2]]);
-    assert.equal((await client.tasks.steps(handle.id)).signals.length, 2);
+    assert.equal((await client.tasks.steps(handle.id)).signals.length, 0);
     outcomes.set(handle.id, outcome);
   }
   const repeated = runs().filter((line) => {

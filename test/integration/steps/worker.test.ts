@@ -1,4 +1,5 @@
 /** Steps in the workers of a real server: over both transports, in sandboxes, and on two clusters. */
+
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -9,8 +10,9 @@ import {
   type TaskDefinition,
 } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
+import { until } from "../shard-processes.ts";
 
-const sandboxed: Record<string, TaskDefinition> = await import(
+const { withCleanup, ...sandboxed }: Record<string, TaskDefinition> = await import(
   new URL("sandbox-child.mjs", import.meta.url).href
 );
 const directory = makeDirectory();
@@ -44,7 +46,7 @@ for (const transport of ["grpc", "http"] as const) {
             logged.set(task.id, (logged.get(task.id) ?? 0) + 1);
             log("line");
           });
-          await step.sleep(`sleep ${i}`, i / 1000);
+          await step.sleep(`sleep ${i}`, `${i}ms`);
         }
       },
     });
@@ -82,6 +84,18 @@ for (const [name, job] of Object.entries(sandboxed)) {
   });
 }
 
+test("a sandbox retries a step, reports a late branch, and cleans up", slow, async (t) => {
+  const job = withCleanup as TaskDefinition;
+  const worker = client.createWorker({ tasks: [job] });
+  t.after(() => worker.stop());
+  await worker.start();
+  const handle = await client.tasks.enqueue(job, {});
+  await until("the step runs", async () => (await client.tasks.getLog(handle.id)).lines.length > 0);
+  await handle.cancel();
+  await assert.rejects(handle.result(), { state: "canceled" });
+  assert.equal((await client.tasks.getStep(handle.id, "undo")).result, "undone");
+});
+
 test("steps, signals and children stay in the cluster of their task", slow, async (t) => {
   const clusters = servers.map(({ url }, i) => ({ name: `c${i}`, url }));
   const both = createClient({ clusters });
@@ -100,3 +114,29 @@ test("steps, signals and children stay in the cluster of their task", slow, asyn
     assert.equal((await both.tasks.getStep(handle.id, "echo")).result, idempotencyKey);
   }
 });
+
+test(
+  "tasks that share a limiter finish on two workers, although steps fail in it",
+  slow,
+  async (t) => {
+    const workers = ["a", "b"].map(() => {
+      let tail: Promise<unknown> = Promise.resolve();
+      const job = defineTask({
+        name: "limited",
+        handler(_: object, { step }) {
+          const call = () => step.run("call", ({ attempt }) => assert.notEqual(attempt, 1));
+          tail = tail.then(call);
+          return tail;
+        },
+      });
+      return client.createWorker({ tasks: [job], concurrency: 1 });
+    });
+    t.after(() => Promise.all(workers.map((worker) => worker.stop())));
+    const options = { backoffPolicy: "fixed", backoffSeconds: 0.05 } as const;
+    const handles = await Promise.all(
+      [1, 2, 3, 4].map(() => client.tasks.enqueue("limited", {}, options)),
+    );
+    await Promise.all(workers.map((worker) => worker.start()));
+    await Promise.all(handles.map((handle) => handle.result()));
+  },
+);

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { HandlerContext } from "../../../../../src/clients/typescript/index.ts";
 import { gate, itemError, realWork, type Setup, startTask } from "./harness.ts";
 
-for (const op of ["load", "save", "sleep", "suspend"]) {
+for (const op of ["open", "save", "sleep", "suspend"]) {
   test(`a ${op} whose response is lost is repeated, and uses no attempt`, async (t) => {
     let [calls, losses] = [0, 0];
     const intercept: Setup["intercept"] = async (items, forward) => {
@@ -26,7 +26,7 @@ test("loads that do not fit into a response are repeated without a backoff", asy
     const response = await forward();
     let loads = 0;
     const results = JSON.parse(response.text).results.map((result: object, i: number) =>
-      items[i]?.op === "load" && loads++ > 0 ? { code: "overloaded" } : result,
+      items[i]?.op === "open" && loads++ > 0 ? { code: "overloaded" } : result,
     );
     return { ...response, text: JSON.stringify({ results }) };
   };
@@ -88,11 +88,11 @@ test("a value that the node rejects fails only its own task", async (t) => {
   await assert.rejects(handle.result(), { state: "failed" });
 });
 
-test("a cancel rejects running steps, waits and later calls with its code", async (t) => {
+test("a forced cancel rejects running steps, waits and later calls with its code", async (t) => {
   const codes: unknown[] = [];
   const { drain, events } = await startTask(t, async ({ step, client, task }) => {
     const wait = step.waitFor("never");
-    const cancel = step.run("a", () => client.tasks.cancel(task.id));
+    const cancel = step.run("a", () => client.tasks.cancel(task.id, { force: true }));
     await cancel.catch(({ code }) => codes.push(code));
     await wait.catch(({ code }) => codes.push(code));
     await step.run("b", () => codes.push("ran")).catch(({ code }) => codes.push(code));
@@ -127,7 +127,7 @@ test("a child that exceeds a quota postpones its parent, after the running steps
   const setup = { intercept, options: { maxAttempts: 1 } };
   const { advance, handle } = await startTask(t, handler, setup);
   await advance(12);
-  assert.match((await handle.get()).error ?? "", /postponed until the quota/u);
+  assert.match((await handle.get()).error ?? "", /postponed until the server accepts a step/u);
   isFull = false;
   await advance(6);
   assert.deepEqual([(await handle.get()).waitsFor, calls], ["child", 1]);
@@ -142,7 +142,7 @@ test("a task is postponed while the cluster responds with upgrading", async (t) 
   const setup = { intercept, options: { maxAttempts: 1 } };
   const { advance, handle } = await startTask(t, handler, setup);
   await advance(20);
-  assert.match((await handle.get()).error ?? "", /until the cluster is upgraded/u);
+  assert.match((await handle.get()).error ?? "", /postponed until the server accepts a step/u);
   isUpgrading = false;
   await advance(20);
   assert.equal(await handle.result(), 1);

@@ -17,15 +17,15 @@ describe("step.run", () => {
   test("a retry skips stored steps, and repeats the one that threw with the same key", async (t) => {
     const keys: string[] = [];
     const seen: unknown[] = [];
-    const { handle, advance } = await startTask(t, async ({ step, task }) => {
+    const { handle, advance } = await startTask(t, async ({ step }) => {
       const first: { at: string; payload: number } = await step.run("first", (context) => {
         keys.push(context.idempotencyKey);
         return { at: new Date(0), payload: 1, lost: undefined };
       });
       seen.push([first, await step.run("null", () => null), await step.run("none", realWork)]);
-      await step.run("second", ({ idempotencyKey }) => {
+      await step.run("second", ({ idempotencyKey, attempt }) => {
         keys.push(idempotencyKey);
-        if (task.attempt === 1) throw new Error("down");
+        if (attempt === 1) throw new Error("down");
       });
     });
     await advance("1m");
@@ -50,11 +50,11 @@ describe("step.run", () => {
     assert.equal(await handle.result(), "declined 1");
   });
 
-  test("a step concurrent with one that throws is stored before the attempt fails", async (t) => {
+  test("a step concurrent with one that throws is stored before the task is delayed", async (t) => {
     let calls = 0;
-    const { handle, advance } = await startTask(t, async ({ step, task }) => {
+    const { handle, advance } = await startTask(t, async ({ step }) => {
       const slow = step.run("slow", () => realWork().then(() => ++calls));
-      const flaky = step.run("flaky", () => assert.notEqual(task.attempt, 1));
+      const flaky = step.run("flaky", ({ attempt }) => assert.notEqual(attempt, 1));
       return (await Promise.all([slow, flaky]))[0];
     });
     await advance("1m");
@@ -73,20 +73,18 @@ describe("step.run", () => {
     assert.equal(requests[1]?.length, sizes.length);
   });
 
-  test("a variable continues where the last attempt stopped, and an operator can go back", async (t) => {
+  test("a loop continues where the last attempt stopped, and an operator can go back", async (t) => {
     const pages: number[] = [];
-    const { handle, advance, client } = await startTask(t, async ({ step, task }) => {
-      const variable = await step.variable("page", { payload: 0 });
-      while (variable.value.payload < 3) {
-        pages.push(variable.value.payload);
-        await variable.save({ payload: variable.value.payload + 1 });
-        if (pages.length === 2 && task.attempt === 1) throw new Error("down");
-      }
-      return variable.value;
-    });
+    const { handle, advance, client } = await startTask(t, ({ step }) =>
+      step.loop("pages", { payload: 0 }, ({ payload }, { done }) => {
+        if (payload === 3) return done(payload);
+        if (pages.push(payload) === 2) throw new Error("down");
+        return { payload: payload + 1 };
+      }),
+    );
     await advance("1m");
-    await client.tasks.retry(handle.id, { fromStep: "page" });
-    assert.deepEqual([await handle.result(), pages], [{ payload: 3 }, [0, 1, 2, 0, 1, 2]]);
+    await client.tasks.retry(handle.id, { fromStep: "pages" });
+    assert.deepEqual([await handle.result(), pages], [3, [0, 1, 1, 2, 0, 1, 2]]);
   });
 
   test("a step's function keeps the asynchronous context of its caller", async (t) => {
@@ -123,10 +121,9 @@ const violations: Record<string, [RegExp, (step: StepCalls) => Promise<unknown>]
   ],
   "a control character": [/not a valid step name/, (step) => step.run("a\n", one)],
   "a long name": [/not a valid step name/, (step) => step.run("ü".repeat(128), one)],
-  "a unique child": [
-    /cannot be unique/,
-    (step) => step.invoke(defineTask({ name: "a", options: { uniqueKey: "u" } }), {}),
-  ],
+  "a duration without a unit": [/needs a unit/, (step) => step.sleep("a", 5000 as never)],
+  "an invalid option": [/maxAttempts: must be/, (step) => step.run("a", one, { maxAttempts: 0 })],
+  "an outer step in a loop": [/used twice/, (step) => step.loop("l", 0, () => step.run("a", one))],
   "a result that is not JSON": [/"a" cannot be stored/, (step) => step.run("a", () => 1n)],
   "a result that is too large": [
     /"a" cannot be stored/,
@@ -154,13 +151,13 @@ test("a step that starts while another is running is not taken for a nested one"
 });
 
 describe("waits", () => {
-  test("a suspension uses no attempt, aborts the signal, and runs no catch or finally", async (t) => {
+  test("a suspension uses no attempt, and the handler does not notice it", async (t) => {
     const trail: unknown[] = [];
     const handler = async ({ step, abortSignal: signal, log }: HandlerContext) => {
       signal.addEventListener("abort", () => trail.push(signal.reason.code));
       try {
         log("before");
-        await step.sleep("day", "1d");
+        await step.sleep("day", "1 day");
         await step.sleepUntil("date", "2030-01-03T00:00:00Z");
       } catch {
         trail.push("catch");
@@ -173,7 +170,7 @@ describe("waits", () => {
     await advance("47h");
     assert.equal((await handle.get()).waitsFor, "sleep");
     await advance("1h");
-    assert.deepEqual(trail, ["suspended", "suspended", "finally"]);
+    assert.deepEqual(trail, ["finally"]);
     assert.deepEqual(events, ["suspended", "suspended", "completed"]);
     assert.equal((await client.tasks.getLog(handle.id)).lines.length, 3);
   });

@@ -6,6 +6,7 @@ import {
   type HandlerContext,
   type NewTaskOptions,
   type TaskDefinition,
+  type WorkerSettings,
 } from "../../../../../src/clients/typescript/index.ts";
 import {
   type TestServerLink,
@@ -23,6 +24,12 @@ export interface SentItem {
 export interface Setup {
   readonly options?: NewTaskOptions;
   readonly others?: readonly TaskDefinition[];
+  /** Further members of the definition. */
+  readonly config?: Pick<Parameters<typeof defineTask>[0], "signals" | "onCancel" | "onFailure">;
+  /** By default, the handler starts from the top after every suspension. */
+  readonly worker?: WorkerSettings;
+  /** For a handler that waits for its time limit; see `TestServerOptions`. */
+  readonly idleSeconds?: number;
   /** Serves a request for steps. `forward` sends it to the server. */
   intercept?(items: readonly SentItem[], forward: () => Promise<Response>): Promise<Response>;
 }
@@ -38,9 +45,16 @@ export function itemError(items: readonly SentItem[], code: string): Response {
 export async function startTask<Result>(
   t: TestContext,
   handler: (context: HandlerContext) => Promise<Result>,
-  { options, others = [], intercept = (_, forward) => forward() }: Setup = {},
+  {
+    options,
+    others = [],
+    config,
+    worker: settings,
+    idleSeconds = 60,
+    intercept = (_, forward) => forward(),
+  }: Setup = {},
 ) {
-  const server = await createTestServer({ startAt: "2030-01-01T00:00:00Z", idleSeconds: 60 });
+  const server = await createTestServer({ startAt: "2030-01-01T00:00:00Z", idleSeconds });
   const effects = testServerEffects().get(server.url);
   const link = effects?.testServer;
   if (!link) throw new Error("the test server is not registered");
@@ -55,11 +69,12 @@ export async function startTask<Result>(
     effects: { ...effects, testServer: { ...link, send } },
   });
   const job = defineTask({
+    ...config,
     name: "job",
     options: { backoffPolicy: "fixed", backoffSeconds: 1, ...options },
     handler: (_: object, context) => handler(context),
   });
-  const worker = client.createWorker({ tasks: [job, ...others] });
+  const worker = client.createWorker({ tasks: [job, ...others], parkedExecutions: 0, ...settings });
   const events: string[] = [];
   for (const name of reported) worker.on(name, () => void events.push(name));
   t.after(async () => {

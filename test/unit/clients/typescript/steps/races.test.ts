@@ -122,17 +122,17 @@ describe("a loser inside an async function", () => {
     assert.equal(await runHandler(job, {}), 1);
   });
 
-  test("causes a warning if it suspends the task during other work", async (t) => {
-    const warning = new Promise((resolve) => {
-      t.mock.method(process, "emitWarning", resolve);
+  for (const parkedExecutions of [0, 100]) {
+    test(`ends a suspension during other work (parkedExecutions: ${parkedExecutions})`, async (t) => {
+      const handler = async ({ step }: HandlerContext) => {
+        await race(step);
+        await realWork();
+        return "done";
+      };
+      const { handle } = await startTask(t, handler, { worker: { parkedExecutions } });
+      assert.equal(await handle.result(), "done");
     });
-    const { drain } = await startTask(t, async ({ step, abortSignal: signal }) => {
-      await race(step);
-      await new Promise((resolve) => signal.addEventListener("abort", resolve));
-    });
-    await drain();
-    assert.match(String(await warning), /is suspended on "ok", although its handler has moved on/);
-  });
+  }
 });
 
 test("a pending wait does not make later steps load the earlier ones again", async (t) => {
@@ -167,7 +167,7 @@ test("a wait that loses to a finished step leaves its signal to a later one", as
 });
 
 for (const isDerived of [false, true]) {
-  test(`the error of a loser is not stored, and does not win a replay (derived: ${isDerived})`, async (t) => {
+  test(`a loser is retried, and does not win a replay (derived: ${isDerived})`, async (t) => {
     const { open, opened } = gate();
     let calls = 0;
     const flaky = async () => {
@@ -175,7 +175,7 @@ for (const isDerived of [false, true]) {
       if (++calls < 3) throw new Error("transient");
       return "late";
     };
-    const { advance, events, handle } = await startTask(t, async ({ step }) => {
+    const { advance, handle } = await startTask(t, async ({ step }) => {
       const loser = step.run("flaky", flaky);
       const winner = await Promise.race([isDerived ? loser.then(one) : loser, step.run("a", one)]);
       open();
@@ -183,7 +183,6 @@ for (const isDerived of [false, true]) {
       return [winner, await loser];
     });
     await advance(5);
-    assert.deepEqual(events, ["suspended", "suspended", "completed"]);
     assert.deepEqual(await handle.result(), [1, "late"]);
   });
 }

@@ -63,39 +63,43 @@ describe("a signal", () => {
     const { handle, drain } = await startTask(t, async ({ step }) => {
       const vote = (name: string) => step.waitFor<number>(name, { signal: "vote" });
       const pair = await Promise.all([vote("a"), vote("b")]);
-      const votes = await step.variable<number[]>("votes", []);
-      while (votes.value.length < 3) {
-        await votes.save([...votes.value, await vote(`vote ${votes.value.length}`)]);
-      }
-      return [...pair, ...votes.value];
+      const votes = await step.loop("votes", [] as number[], async (votes, { step, done }) =>
+        votes.length === 3 ? done(votes) : [...votes, await step.waitFor<number>("vote")],
+      );
+      return [...pair, ...votes];
     });
     for (let i = 1; i <= 5; i++) {
       await drain();
       await handle.signal("vote", i);
     }
-    assert.deepEqual(await handle.result(), [2, 1, 3, 4, 5]);
+    assert.deepEqual(await handle.result(), [1, 2, 3, 4, 5]);
   });
 
-  test("that is invalid can be discarded", async (t) => {
-    const { handle, client } = await startTask(t, async ({ step }) => [
-      await step.waitFor("first"),
-      await step.waitFor("ok", { schema: z.string() }),
-    ]);
-    await handle.signal("first", 1);
-    await handle.signal("ok", 5);
-    await assert.rejects(handle.result(), /"ok" with discardSignals/u);
-    await handle.signal("ok", "good");
-    await client.tasks.retry(handle.id, { fromStep: "ok", discardSignals: true });
-    assert.deepEqual(await handle.result(), [1, "good"]);
+  test("that is invalid is refused by a handle, and otherwise skipped", async (t) => {
+    const config = { signals: { ok: z.string() } };
+    const { handle, client, drain } = await startTask(t, ({ step }) => step.waitFor("ok"), {
+      config,
+    });
+    await assert.rejects(handle.signal("ok", 5), { field: "payload" });
+    await assert.rejects(handle.signal("okay", "yes"), /has no signal "okay"; it has ok/u);
+    await client.tasks.signal(handle.id, "ok", 5);
+    await drain();
+    for (const payload of ["good", "spare"]) await handle.signal("ok", payload);
+    assert.equal(await handle.result(), "good");
+    assert.equal((await handle.get()).unreadSignals, 1);
+    assert.match(
+      (await client.tasks.getLog(handle.id)).lines[0]?.text ?? "",
+      /has skipped a signal/u,
+    );
   });
 });
 
 describe("the error of a step", () => {
-  test("is stored if the handler catches it and is suspended", async (t) => {
+  test("reaches the handler after the last attempt, and in every later execution", async (t) => {
     const trail: string[] = [];
     const { advance } = await startTask(t, async ({ step }) => {
       try {
-        await step.run("card", () => trail.push("card") && decline());
+        await step.run("card", () => trail.push("card") && decline(), { maxAttempts: 2 });
       } catch (error) {
         trail.push(String(error));
         await step.run("invoice", () => trail.push("invoice"));
@@ -103,7 +107,8 @@ describe("the error of a step", () => {
       await step.sleep("later", "1s");
     });
     await advance(5);
-    assert.deepEqual(trail, ["card", "RangeError: declined", "invoice", "RangeError: declined"]);
+    const error = "RangeError: declined";
+    assert.deepEqual(trail, ["card", "card", error, "invoice", error]);
   });
 
   const retried: Record<string, (step: HandlerContext["step"], card: Promise<0>) => unknown> = {
@@ -115,7 +120,7 @@ describe("the error of a step", () => {
       Promise.all([card, step.sleep("later", "1s")]),
   };
   for (const [name, use] of Object.entries(retried)) {
-    test(`is not stored if ${name}`, async (t) => {
+    test(`is not seen after one failed attempt if ${name}`, async (t) => {
       let calls = 0;
       const { advance, handle } = await startTask(t, async ({ step }) => {
         await use(
@@ -130,7 +135,7 @@ describe("the error of a step", () => {
 
   test("that is stored and not caught uses no further attempt", async (t) => {
     const { advance, events } = await startTask(t, async ({ step }) => {
-      const error = await step.run("card", decline).catch((thrown) => thrown);
+      const error = await step.run("card", decline, { maxAttempts: 1 }).catch((thrown) => thrown);
       await step.sleep("later", "1s");
       throw error;
     });
@@ -143,8 +148,10 @@ describe("the error of a step", () => {
     const handler = ({ step }: HandlerContext) => step.invoke(child, {});
     const { advance, handle } = await startTask(t, handler, { others: [child] });
     await advance(5);
-    const { state, attempts } = await handle.get();
-    assert.deepEqual([state, attempts], ["failed", 1]);
+    const { state, attempts, step, exception } = await handle.get();
+    assert.deepEqual([state, attempts, step], ["failed", 1, "child"]);
+    assert.match(exception?.stack?.split("\n")[1] ?? "", /replay\.test\.ts/u);
+    assert.equal(exception?.causes?.[0]?.type, "RangeError");
   });
 });
 
@@ -159,11 +166,9 @@ test("names can be any text", async (t) => {
   const [key] = await handle.result();
   assert.match(String(key), /:M%C3%BCnchen [ -~]+$/u);
   assert.equal((await client.tasks.getStep(handle.id, name)).name, name);
-  const [received] = (await client.tasks.steps(handle.id)).signals;
-  assert.deepEqual([received?.consumedBy, received?.signalId], [signal, "é"]);
   await client.tasks.retry(handle.id, { fromStep: name });
   assert.deepEqual(await handle.result(), [key, 1]);
-  await assert.rejects(handle.signal("ü".repeat(65)), { code: "invalid_argument" });
+  await assert.rejects(handle.signal("ü".repeat(128)), { code: "invalid_argument" });
 });
 
 test("a step beyond the bound is not run", async () => {

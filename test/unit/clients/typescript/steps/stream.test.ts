@@ -44,7 +44,7 @@ test("a handler with steps starts again under a new lease, and loads them again"
   await running.opened;
   server.addTask("mail", "1", { id, lease_token: 6000, attempts: 2 });
   await server.until(() => server.settlesOf("result_batch").length > 0);
-  assert.deepEqual(sent, ["load 5000", "load 6000", "save 6000"]);
+  assert.deepEqual(sent, ["open 5000", "open 6000", "save 6000"]);
 });
 
 test("a suspension follows the log lines, and then ends the lease on the stream", async (t) => {
@@ -54,7 +54,7 @@ test("a suspension follows the log lines, and then ends the lease on the stream"
   });
   server.addTask("mail", "1", { lease_token: 5000 });
   await server.until(() => server.settlesOf("abandon").length > 0);
-  assert.deepEqual(sent, ["load 5000", "sleep 5000", "suspend 5000"]);
+  assert.deepEqual(sent, ["open 5000", "sleep 5000", "suspend 5000"]);
   assert.equal(server.settles[0]?.kind, "heartbeat");
 });
 

@@ -1,0 +1,347 @@
+/**
+ * Programs that users bring from other engines, with the outcome that the documentation of Temporal,
+ * Inngest or DBOS states for them.
+ */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { describe, test } from "node:test";
+import {
+  defineTask,
+  FailTask,
+  type HandlerContext,
+  RetryTask,
+  TaskFailedError,
+} from "../../../../../src/clients/typescript/index.ts";
+import { gate, realWork, startTask } from "./harness.ts";
+
+/** Records side effects. A call throws if its name is in `outages`, for as many calls as that says. */
+function services(outages: Record<string, number> = {}) {
+  const effects: string[] = [];
+  const call = (name: string) => () => {
+    const left = outages[name] ?? 0;
+    outages[name] = left - 1;
+    if (left > 0) throw new Error(`${name} is down`);
+    effects.push(name);
+  };
+  return { effects, call, outages };
+}
+
+const always = Number.POSITIVE_INFINITY;
+
+describe("sagas", () => {
+  /** Temporal's trip booking: each success adds its compensation, and they run in reverse. */
+  const book =
+    (call: (name: string) => () => void) =>
+    async ({ step }: HandlerContext) => {
+      const undo: string[] = [];
+      try {
+        for (const name of ["car", "hotel", "flight"]) {
+          await step.run(name, call(name));
+          undo.unshift(`cancel ${name}`);
+        }
+      } catch (error) {
+        for (const name of undo) await step.run(name, call(name));
+        throw error;
+      }
+    };
+
+  test("a passing error is not compensated", async (t) => {
+    const { effects, call } = services({ car: 4, hotel: 4, flight: 4 });
+    const { advance, handle } = await startTask(t, book(call));
+    await advance("1m");
+    assert.deepEqual(
+      [(await handle.get()).state, ...effects],
+      ["completed", "car", "hotel", "flight"],
+    );
+  });
+
+  test("a lasting error is compensated once, and a retry cannot undo that", async (t) => {
+    const { effects, call, outages } = services({ flight: always, "cancel hotel": 2 });
+    const { advance, handle, client } = await startTask(t, book(call));
+    await advance("1m");
+    const { state, failureReason, step, stepAttempts, error } = await handle.get();
+    const expected = ["failed", "out_of_attempts", "flight", 5, "flight is down"];
+    assert.deepEqual([state, failureReason, step, stepAttempts, error], expected);
+    outages["flight"] = 0;
+    await assert.rejects(client.tasks.retry(handle.id), { code: "precondition_failed" });
+    assert.deepEqual(effects, ["car", "hotel", "cancel hotel", "cancel car"]);
+  });
+
+  test("a retry continues a compensation that has failed", async (t) => {
+    const { effects, call, outages } = services({ flight: always, "cancel car": always });
+    const { advance, handle, client } = await startTask(t, book(call));
+    await advance("1m");
+    Object.assign(outages, { flight: 0, "cancel car": 0 });
+    await client.tasks.retry(handle.id);
+    await assert.rejects(handle.result(), /flight is down/u);
+    assert.deepEqual(effects, ["car", "hotel", "cancel hotel", "cancel car"]);
+  });
+
+  test("an attempt that would take another path than a compensated one is refused", async (t) => {
+    const { effects, call } = services({ lookup: 1 });
+    const { advance, handle } = await startTask(t, async ({ step }) => {
+      try {
+        call("lookup")();
+        await step.run("ship", call("ship"));
+      } catch (error) {
+        await step.run("refund", call("refund"));
+        throw error;
+      }
+    });
+    await advance("1m");
+    await assert.rejects(handle.result(), /does not reach the step "refund"/u);
+    assert.deepEqual(effects, ["refund", "lookup"]);
+  });
+});
+
+describe("retries", () => {
+  test("Inngest: a step that has used its attempts falls back to another", async (t) => {
+    const { effects, call } = services({ primary: always });
+    const { advance, handle } = await startTask(t, ({ step }) =>
+      step.run("primary", call("primary")).catch(() => step.run("backup", call("backup"))),
+    );
+    await advance("1m");
+    assert.deepEqual([(await handle.get()).state, ...effects], ["completed", "backup"]);
+  });
+
+  test("DBOS: a step has its own attempts and backoff, and is listed as a retry", async (t) => {
+    const { call } = services({ fetch: always });
+    const options = {
+      maxAttempts: 3,
+      backoffPolicy: "exponential",
+      backoffSeconds: "10s",
+    } as const;
+    const { advance, handle, client } = await startTask(t, ({ step }) =>
+      step.run("fetch", call("fetch"), options),
+    );
+    await advance(29);
+    const { state, step, stepAttempts } = await handle.get();
+    assert.deepEqual([state, step, stepAttempts], ["delayed", "fetch", 2]);
+    assert.equal((await client.tasks.listErrors({ state: "delayed" })).items.length, 1);
+    await advance(2);
+    assert.equal((await handle.get()).state, "failed");
+  });
+
+  test("an error can rule out a retry, or choose its time", async (t) => {
+    const attempts: string[] = [];
+    const { advance, handle } = await startTask(t, async ({ step }) => {
+      await step.run("limited", ({ attempt }) => {
+        attempts.push(`limited ${attempt}`);
+        if (attempt === 1) throw new RetryTask("429", { delaySeconds: "1h" });
+      });
+      await step.run(
+        "invalid",
+        () => attempts.push("invalid") && Promise.reject(new FailTask("400")),
+      );
+    });
+    await advance("59m");
+    assert.deepEqual(attempts, ["limited 1"]);
+    await advance("2m");
+    assert.deepEqual(attempts, ["limited 1", "limited 2", "invalid"]);
+    assert.equal((await handle.get()).failureReason, "permanent");
+  });
+
+  test("an operator's retry continues at the step that has failed", async (t) => {
+    const { effects, call } = services({ b: 7 });
+    const { advance, handle, client } = await startTask(t, ({ step }) =>
+      Promise.all([step.run("a", call("a")), step.run("b", call("b"))]),
+    );
+    await advance("1m");
+    await client.tasks.retry(handle.id);
+    await advance("1m");
+    assert.deepEqual([(await handle.get()).state, ...effects], ["completed", "a", "b"]);
+  });
+
+  test("Temporal: a time limit applies to each attempt of a step", async (t) => {
+    const handler = ({ step }: HandlerContext) =>
+      step.run("slow", ({ attempt, abortSignal }) =>
+        attempt > 1 ? attempt : once(abortSignal, "abort").then(() => abortSignal.throwIfAborted()),
+      );
+    const options = { timeLimitSeconds: 10 };
+    const { advance, handle } = await startTask(t, handler, { options, idleSeconds: 0.05 });
+    await advance(20);
+    assert.deepEqual([await handle.result(), (await handle.get()).attempts], [2, 1]);
+  });
+
+  test("an error keeps its class and properties, but not its credentials", async (t) => {
+    class HttpError extends RangeError {
+      readonly response = { status: 402, headers: { authorization: "secret", "retry-after": "5" } };
+      get isPayment() {
+        return true;
+      }
+    }
+    const seen = new Set<string>();
+    const fail = () => Promise.reject(new HttpError("declined", { cause: new TypeError("inner") }));
+    const { advance } = await startTask(t, async ({ step }) => {
+      const error = await step.run("pay", fail, { maxAttempts: 1 }).catch((thrown) => thrown);
+      seen.add(
+        JSON.stringify([error instanceof HttpError, error.cause instanceof TypeError, error]),
+      );
+      await step.sleep("later", "1s");
+    });
+    await advance(5);
+    const response = { status: 402, headers: { "retry-after": "5" } };
+    assert.deepEqual([...seen], [JSON.stringify([true, true, { response, isPayment: true }])]);
+  });
+});
+
+describe("a cancel", () => {
+  /** Temporal's cleanup in a scope that cannot be canceled. */
+  for (const during of ["sleep", "step", "backoff", "child"]) {
+    test(`during a ${during} runs the cleanup, and no other step`, async (t) => {
+      const { effects, call } = services({ build: during === "backoff" ? always : 0, return: 1 });
+      const running = gate();
+      const { advance, drain, handle, events, client } = await startTask(t, async ({ step }) => {
+        await step.run("rent", call("rent"));
+        try {
+          if (during === "sleep") await step.sleep("keep", "1d");
+          else if (during === "child") await step.invoke("elsewhere", {});
+          else if (during === "backoff") await step.run("build", call("build"));
+          else
+            await step.run("build", async ({ abortSignal }) => {
+              running.open();
+              await once(abortSignal, "abort");
+              abortSignal.throwIfAborted();
+            });
+        } catch {
+          await step.run("fallback", call("fallback"));
+        } finally {
+          await step.cleanup.run("return", call("return"));
+        }
+      });
+      await (during === "step" ? running.opened : drain());
+      assert.equal((await handle.cancel()).ending, "canceled");
+      await advance(20);
+      assert.deepEqual([(await handle.get()).state, ...effects], ["canceled", "rent", "return"]);
+      assert.equal(events.at(-1), "canceled");
+      await assert.rejects(client.tasks.retry(handle.id), { code: "precondition_failed" });
+    });
+  }
+
+  test("Inngest, DBOS: lets the running step finish, and a retry continues after it", async (t) => {
+    const { effects, call } = services();
+    const { drain, handle, client } = await startTask(t, async ({ step, client, task }) => {
+      await step.run("a", () => client.tasks.cancel(task.id).then(call("a")));
+      await step.run("b", call("b"));
+    });
+    await drain();
+    assert.deepEqual([(await handle.get()).state, ...effects], ["canceled", "a"]);
+    await client.tasks.retry(handle.id);
+    await handle.result();
+    assert.deepEqual(effects, ["a", "b"]);
+  });
+
+  test("during the last step lets the task complete", async (t) => {
+    const { handle } = await startTask(t, async ({ step, client, task }) => {
+      await step.run("ship", () => client.tasks.cancel(task.id).then(() => 1));
+      return "shipped";
+    });
+    assert.equal(await handle.result(), "shipped");
+  });
+
+  test("ends a loop that ignores errors", async (t) => {
+    const { advance, handle } = await startTask(t, ({ step }) =>
+      step.loop("poll", 0, (_, { step }) =>
+        step.sleep("pause", "1m").then(
+          () => 0,
+          () => 0,
+        ),
+      ),
+    );
+    await advance("10m");
+    await handle.cancel();
+    await assert.rejects(handle.result(), { state: "canceled" });
+  });
+
+  test("does not end the process through a branch that is not awaited yet", async (t) => {
+    const { drain, handle } = await startTask(t, async ({ step }) => {
+      const branches = ["a", "b"].map(async (name) => await step.waitFor(name));
+      for (const branch of branches) await branch;
+    });
+    await drain();
+    await handle.cancel();
+    await assert.rejects(handle.result(), { state: "canceled" });
+    await realWork();
+  });
+});
+
+describe("hooks", () => {
+  test("Inngest: onFailure runs once after the last attempt, also without steps", async (t) => {
+    const { effects, call } = services({ work: 6, alert: 1 });
+    const onFailure = (_: unknown, { step }: HandlerContext, error: TaskFailedError) =>
+      step.run("alert", call("alert")).then(() => effects.push(`${error.exception?.message}`));
+    const handler = async () => call("work")();
+    const { advance, handle, client } = await startTask(t, handler, { config: { onFailure } });
+    await advance("1m");
+    const { state, failureReason, error } = await handle.get();
+    assert.deepEqual([state, failureReason, error], ["failed", "out_of_attempts", "work is down"]);
+    await client.tasks.retry(handle.id);
+    await advance("1m");
+    assert.deepEqual(effects, ["alert", "work is down", "work"]);
+  });
+
+  test("onCancel runs for a task that has started, and for no other", async (t) => {
+    const { effects, call } = services({ work: always });
+    const config = { onCancel: call("undo") };
+    const { drain, handle, client, job } = await startTask(t, async () => call("work")(), {
+      config,
+    });
+    const later = await client.tasks.enqueue(job, {}, { delaySeconds: "1h" });
+    await drain();
+    assert.deepEqual(
+      [(await later.cancel()).state, (await handle.cancel()).state],
+      ["canceled", "ready"],
+    );
+    await assert.rejects(handle.result(), { state: "canceled" });
+    assert.deepEqual(effects, ["undo"]);
+  });
+
+  test("a cleanup runs after a failure that the handler has not seen", async (t) => {
+    const { effects, call } = services();
+    let runs = 0;
+    const handler = async ({ step }: HandlerContext) => {
+      try {
+        await step.run("rent", call("rent"));
+        if (++runs <= 2) await gate().opened;
+        await step.run("build", call("build"));
+      } finally {
+        await step.cleanup.run("return", call("return"));
+      }
+    };
+    const options = { maxAttempts: 2, timeLimitSeconds: 5 };
+    const { advance, handle } = await startTask(t, handler, { options, idleSeconds: 0.05 });
+    await advance("1m");
+    await assert.rejects(handle.result(), /exceeded its time limit/u);
+    assert.deepEqual(effects, ["rent", "return"]);
+  });
+});
+
+test("a parent of many children that finish one by one runs a few times", async (t) => {
+  let runs = 0;
+  const child = defineTask({ name: "child", handler: (n: number) => n });
+  const handler = async ({ step }: HandlerContext) => {
+    runs++;
+    const invoke = async (n: number) =>
+      await step.invoke(child, n, { name: `${n}`, delaySeconds: n });
+    return (await Promise.all(Array.from({ length: 200 }, (_, n) => invoke(n)))).length;
+  };
+  const { advance, handle } = await startTask(t, handler, { others: [child] });
+  await advance(199);
+  assert.equal((await handle.get()).state, "completed");
+  assert.ok(runs <= 15, `${runs} runs`);
+});
+
+test("a child's error names the step, and its handle can cancel it", async (t) => {
+  const { handle } = await startTask(t, async ({ step }) => {
+    const child = step.invoke("elsewhere", {}, { name: "quote" });
+    await child.cancel();
+    const error = await child.catch((thrown) => thrown);
+    return (
+      error instanceof TaskFailedError && [
+        error.taskId === (await child.id),
+        error.message.slice(0, 16),
+      ]
+    );
+  });
+  assert.deepEqual(await handle.result(), [true, 'the step "quote"']);
+});
