@@ -9,6 +9,8 @@ export const stepConstants = {
   cleanupSteps: 100,
   /** Names with unread signals per task. Each has an entry in the directory. */
   signalNames: 1_000,
+  /** Further names, for the signals that the task is waiting for. */
+  awaitedSignalNames: 100,
   /** Unread signals of one name, and the bytes of their payloads. */
   signalsPerName: 100_000,
   signalBytesPerName: 16 * MiB,

@@ -57,6 +57,15 @@ function onStep(kind: number, action: StepAction) {
 
 const isNew = ({ sequence }: StepEntry) => sequence === 0;
 
+/** Returns whether a change with a value stores nothing, because its step is past that point. */
+export function isRepeat({ op, number }: StepChange, { state, flags, count }: StepEntry): boolean {
+  if (op === "invoke") return true;
+  if (state === entryState.waiting) return op !== "save" && count >= number;
+  // An attempt that succeeds outweighs a cancel during it.
+  const isOverturned = state === entryState.canceled && (flags & entryFlags.isProvisional) !== 0;
+  return op !== "save" || !isOverturned;
+}
+
 /** Returns a change that begins a step, unless that exists. */
 function beginning(kind: number, action: StepAction) {
   return onStep(kind, (steps, change, step) => (isNew(step) ? action(steps, change, step) : step));
@@ -147,12 +156,9 @@ function recordProgress(steps: TaskSteps): void {
   state.touch(block);
 }
 
-/** The first outcome wins, except that an attempt which succeeds outweighs a cancel during it. */
-function save(steps: TaskSteps, { amount, number, value }: StepChange, step: StepEntry) {
-  const isOpen =
-    step.state === entryState.waiting ||
-    (step.state === entryState.canceled && step.flags & entryFlags.isProvisional);
-  if (!isOpen) {
+function save(steps: TaskSteps, change: StepChange, step: StepEntry) {
+  const { amount, number, value } = change;
+  if (isRepeat(change, step)) {
     const isSame = step.state === entryState.completed && step.valueBytes === value.length;
     return isSame && (steps.wholeValue(step)?.equals(value) ?? true) ? null : step;
   }
@@ -172,7 +178,7 @@ const errorTooLarge = encodeRow(failureCodec, plainFailure("ERROR_TOO_LARGE"));
 /** Records a failed attempt, and decides whether another follows. */
 function fail(steps: TaskSteps, change: StepChange, step: StepEntry): StepEntry {
   const { amount, number: attempt, value } = change;
-  if (step.state !== entryState.waiting || step.count >= attempt) return step;
+  if (isRepeat(change, step)) return step;
   const { state, block, offset } = steps;
   const { timeMs } = state.counters;
   const retry = change.retry as StepRetry;
@@ -220,14 +226,20 @@ function take(steps: TaskSteps, { number, flags }: StepChange, wait: StepEntry):
   return steps.step(taken.name);
 }
 
-/** Stores the state of a loop after a round, and drops the steps of that round. */
-function checkpoint(steps: TaskSteps, { name, number, flags, value }: StepChange, loop: StepEntry) {
-  if (loop.state !== entryState.waiting || loop.count >= number) return null;
-  const prefix = `${name}${stepScopeSeparator}${number - 1}${stepScopeSeparator}`;
+const roundPattern = new RegExp(`^\\d+(?=${stepScopeSeparator})`);
+
+/**
+ * Stores the state of a loop after a round, and drops the steps of all finished rounds. An earlier round
+ * can have steps again: from a repeated request, or from a branch that has lost a race.
+ */
+function checkpoint(steps: TaskSteps, change: StepChange, loop: StepEntry) {
+  const { name, number, flags, value } = change;
+  const prefix = name + stepScopeSeparator;
   steps.update(
     (row, at) => nameStartsWith(row, at, prefix) && isStepAt(row, at),
-    () => false,
+    (step) => Number(roundPattern.exec(step.name.slice(prefix.length))?.[0] ?? number) >= number,
   );
+  if (isRepeat(change, loop)) return null;
   if (!steps.hasCapacity(value.length - loop.valueBytes)) return tooManyValueBytes;
   store(steps, loop, value, (stored) => {
     stored.count = number;

@@ -50,7 +50,7 @@ import {
   stepBacklogPrefix,
 } from "./backlog.ts";
 import { changeCodec, type StepChange } from "./change.ts";
-import { stepChanges } from "./changes.ts";
+import { isRepeat, stepChanges } from "./changes.ts";
 import { cancelChild } from "./children.ts";
 import {
   endingFlags,
@@ -125,7 +125,7 @@ export function checkHolder(
 
 /** Returns whether a change needs admission. A small value is admitted like a settle's result. */
 export function needsAdmission({ op, value }: StepChange): boolean {
-  const hasValue = op === "save" || op === "checkpoint";
+  const hasValue = op === "save" || op === "fail" || op === "checkpoint";
   return op === "invoke" || (hasValue && value.length > constants.reserveResultBytes);
 }
 
@@ -156,9 +156,7 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
         const block = store.block(change.blockKey);
         if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;
         const existing = new TaskSteps(state, block, change.offset).step(change.name);
-        const isRepeat =
-          existing && (change.op === "invoke" || existing.state !== entryState.waiting);
-        return isRepeat ? noFootprint : footprintOfChanges(growing);
+        return existing && isRepeat(change, existing) ? noFootprint : footprintOfChanges(growing);
       },
     };
   },

@@ -88,7 +88,7 @@ export class StepDirectory {
 
   /** Returns whether the task's values may grow by `bytes`. */
   hasCapacity(bytes: number): boolean {
-    return this.header.valueBytes + bytes <= constants.stepValuesBytes;
+    return bytes <= 0 || this.header.valueBytes + bytes <= constants.stepValuesBytes;
   }
 
   /** Returns the step with this name, or null. */

@@ -21,6 +21,7 @@ import { moveTask, operations } from "../../../engine/queue/transition.ts";
 import { namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
 import { endingFlags, reasonUnit, stepFlags, stepFlagsOf, withoutEnding } from "./column.ts";
 import {
+  type EntryTest,
   entryFlags,
   entryKind,
   entryState,
@@ -28,12 +29,13 @@ import {
   isOpenFailureAt,
   isStepAt,
   type StepEntry,
+  stateOf,
 } from "./entry.ts";
 import { failureCodec, noBytes, plainFailure, recordFailure } from "./failure.ts";
 import { isEndingEntry, type TaskSteps } from "./state.ts";
 
-const hasFailed = ({ state }: StepEntry) =>
-  state === entryState.failed || state === entryState.canceled;
+const isFailure = (state: number) => state === entryState.failed || state === entryState.canceled;
+const isFailureAt: EntryTest = (row, at) => isFailure(stateOf(row, at));
 
 /**
  * Makes failures final, because the handler is about to act on them. In a cleanup, this includes the
@@ -41,12 +43,11 @@ const hasFailed = ({ state }: StepEntry) =>
  */
 export function confirm(steps: TaskSteps, change: StepChange): QueueError | null {
   const names = namesIn(change);
-  const isOvertaken = (name: string) => {
-    const step = steps.step(name);
-    return step === null || !hasFailed(step);
-  };
-  if ([...names].some(isOvertaken)) return stepsHaveChanged;
-  if (steps.flags & endingFlags) steps.flags |= stepFlags.isEndConfirmed;
+  const failures = steps.select(isFailureAt).filter(({ name }) => names.has(name));
+  if (failures.length < names.size) return stepsHaveChanged;
+  // A retry can now continue the cleanup, whatever the handler has decided before.
+  if (steps.flags & endingFlags)
+    steps.flags = (steps.flags | stepFlags.isEndConfirmed) & ~stepFlags.isDecided;
   steps.update(isOpenFailureAt, (step) => {
     if (names.has(step.name) || steps.refuses(step.flags)) step.flags &= ~entryFlags.isProvisional;
     return true;
@@ -65,7 +66,7 @@ export function finishHandler(steps: TaskSteps, { name, number }: StepChange): Q
   const outcome = finishOutcomes[number];
   if (outcome === "cleaned_up") return steps.flags & endingFlags ? endCleanup(steps) : notEnding;
   const step = name === "" ? null : steps.step(name);
-  if (outcome === "failed" && (step === null || !hasFailed(step))) return stepsHaveChanged;
+  if (outcome === "failed" && (step === null || !isFailure(step.state))) return stepsHaveChanged;
   const flag = outcome === "failed" ? entryFlags.isCause : entryFlags.isPinned;
   if (step !== null) {
     steps.clearFlag(flag);

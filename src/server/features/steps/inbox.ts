@@ -74,12 +74,15 @@ export function checkInbox(steps: StepDirectory, name: string, bytes: number): Q
     return full(
       `the unread signals of one name hold at most ${constants.signalBytesPerName} bytes`,
     );
-  // Other names must not keep out the one that the task waits for.
+  // Other names must not keep out the one that the task waits for. A loop can begin any number of
+  // waits without reading their signals, so that reserve has a bound too.
   const isWait = waitingOf(entryKind.wait);
-  if (!inbox && steps.some((row, at) => isWait(row, at) && hasSubject(row, at, name))) return null;
-  if (!inbox && steps.select(isInbox).length >= constants.signalNames)
+  const isAwaited = !inbox && steps.some((row, at) => isWait(row, at) && hasSubject(row, at, name));
+  const namesMax = constants.signalNames + (isAwaited ? constants.awaitedSignalNames : 0);
+  const bytesMax = constants.signalBytesPerTask + (isAwaited ? constants.signalBytesPerName : 0);
+  if (!inbox && steps.select(isInbox).length >= namesMax)
     return full(`the task has unread signals of ${constants.signalNames} names`);
-  return steps.header.signalBytes + bytes > constants.signalBytesPerTask
+  return steps.header.signalBytes + bytes > bytesMax
     ? full(`the unread signals of a task hold at most ${constants.signalBytesPerTask} bytes`)
     : null;
 }
@@ -106,16 +109,36 @@ export function signalAt(steps: StepDirectory, inbox: StepEntry, index: number):
   return row && signalCodec.read(new ByteReader(row));
 }
 
-/** Returns the oldest unread signal that a wait can take: one that arrived before its timeout. */
-export function signalFor(steps: StepDirectory, { subject, dueMs }: StepEntry): Signal | null {
-  const inbox = steps.find(inboxNamed(subject));
+function oldestSignal(steps: StepDirectory, inbox: StepEntry | null): Signal | null {
   for (let index = 0; inbox !== null && index < inbox.count; index++) {
     const signal = signalAt(steps, inbox, index);
-    if (signal === null) continue;
-    const isInTime = dueMs === 0 || signal.receivedMs <= steps.state.wall.queueTimeOfDue(dueMs);
-    return isInTime ? signal : null;
+    if (signal !== null) return signal;
   }
   return null;
+}
+
+function ifInTime({ state }: StepDirectory, { dueMs }: StepEntry, signal: Signal | null) {
+  const isLate = signal && dueMs > 0 && signal.receivedMs > state.wall.queueTimeOfDue(dueMs);
+  return isLate ? null : signal;
+}
+
+/** Returns the oldest unread signal that a wait can take: one that arrived before its timeout. */
+export function signalFor(steps: StepDirectory, wait: StepEntry): Signal | null {
+  return ifInTime(steps, wait, oldestSignal(steps, steps.find(inboxNamed(wait.subject))));
+}
+
+export type SignalFinder = (wait: StepEntry) => Signal | null;
+
+/** Returns a `signalFor` for many waits, which reads each signal once. The inboxes must not change meanwhile. */
+export function signalFinder(steps: StepDirectory): SignalFinder {
+  let inboxes: Map<string, { readonly inbox: StepEntry; oldest?: Signal | null }> | undefined;
+  return (wait) => {
+    inboxes ??= new Map(steps.select(isInbox).map((inbox) => [inbox.name, { inbox }]));
+    const found = inboxes.get(wait.subject);
+    if (found === undefined) return null;
+    found.oldest ??= oldestSignal(steps, found.inbox);
+    return ifInTime(steps, wait, found.oldest);
+  };
 }
 
 /** Removes the oldest unread signal of a name. Its id is remembered for a while. */
@@ -171,8 +194,10 @@ export function signalSuffixes(steps: StepDirectory): string[] {
   const suffixes: string[] = [];
   for (const inbox of steps.select(isInbox)) {
     for (let index = 0; index < inbox.count; index++) {
-      const id = signalAt(steps, inbox, index)?.id;
-      suffixes.push(signalSuffix(inbox, index), ...(id ? [`i${id}`] : []));
+      const signal = signalAt(steps, inbox, index);
+      // Readers skip a signal that `recover` has lost.
+      if (signal) suffixes.push(signalSuffix(inbox, index));
+      if (signal?.id) suffixes.push(`i${signal.id}`);
     }
   }
   for (let i = Math.min(steps.header.consumedIds, constants.signalIdsKept); i > 0; i--)

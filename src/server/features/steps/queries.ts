@@ -10,7 +10,7 @@ import type { Query } from "../../../engine/shard/queries/query.ts";
 import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
 import { checkHolder } from "./commands.ts";
 import { entryCodec, isStepAt, type StepEntry } from "./entry.ts";
-import { isInbox, signalAt } from "./inbox.ts";
+import { isInbox, signalAt, signalFinder } from "./inbox.ts";
 import { isEndingEntry, TaskSteps, viewOfEntry } from "./state.ts";
 
 /** The property names of the arguments are wire names. */
@@ -98,11 +98,12 @@ const orderOf = ({ finishOrder }: StepEntry) => finishOrder || Number.MAX_SAFE_I
 /** @param spareBytes - how much to include of the values that have rows of their own */
 function load(steps: TaskSteps, after: number, spareBytes: number): LoadedSteps {
   let left = spareBytes;
+  const findSignal = signalFinder(steps);
   const views = steps
     .select(isStepAt)
     .filter((entry) => orderOf(entry) > after)
     .map((entry) => {
-      const view = viewOfEntry(steps, entry);
+      const view = viewOfEntry(steps, entry, findSignal);
       const isLarge = view.valueBytes > constants.stepInlineBytes || view.value === null;
       if (!isLarge) return view;
       view.value = view.valueBytes <= left ? (view.value ?? steps.wholeValue(entry)) : null;
@@ -167,7 +168,8 @@ export const taskStepsQuery: Query<TaskStepsArgs, ListedSteps | null> = {
     if (allowed?.includes(block.queue.name) === false) return null;
     const steps = new TaskSteps(shard.state, block, offset);
     if (name === undefined) {
-      const views = steps.select(isStepAt).map((entry) => viewOfEntry(steps, entry));
+      const findSignal = signalFinder(steps);
+      const views = steps.select(isStepAt).map((entry) => viewOfEntry(steps, entry, findSignal));
       for (const view of views) if (view.valueBytes > constants.stepInlineBytes) view.value = null;
       return { steps: views, signals: listSignals(steps) };
     }

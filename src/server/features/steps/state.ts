@@ -41,7 +41,7 @@ import {
   waitingOf,
 } from "./entry.ts";
 import { failureCodec, failureOfTask } from "./failure.ts";
-import { signalFor } from "./inbox.ts";
+import { type SignalFinder, signalFinder, signalFor } from "./inbox.ts";
 
 export const isEndingEntry = ofKind(entryKind.ending);
 
@@ -69,7 +69,7 @@ export class TaskSteps extends StepDirectory {
     entry.startedMs ||= this.state.counters.timeMs;
     if (entry.state === entryState.waiting && entry.kind !== entryKind.loop) {
       if (this.refuses(entry.flags)) this.finish(entry, entryState.canceled);
-      else if (this.isOverdue(entry)) this.endByTime(entry);
+      else if (this.isOverdue(entry, (wait) => signalFor(this, wait))) this.endByTime(entry);
     }
     this.append(entry, value);
     return entry;
@@ -132,7 +132,7 @@ export class TaskSteps extends StepDirectory {
       }
       return false;
     });
-    if (waits.some((wait) => signalFor(this, wait) !== null)) return 0;
+    if (waits.some(signalFinder(this))) return 0;
     if (!ended.completed && !ended.failed) return dueMs;
     // The first failure may end a `Promise.all`. A handler that has ignored one is likely to ignore more.
     const isUrgent = !ended.waiting || (ended.failed && !ended.wasFailed);
@@ -144,11 +144,11 @@ export class TaskSteps extends StepDirectory {
     return wall.queueTimeOfDue(otherDue) < wall.queueTimeOfDue(oneDue) ? otherDue : oneDue;
   }
 
-  private isOverdue(entry: StepEntry): boolean {
+  private isOverdue(entry: StepEntry, findSignal: SignalFinder): boolean {
     if (entry.dueMs === 0 || this.state.isFuture(entry.dueMs)) return false;
     // A child's step ends with the child, which its timeout only cancels.
     if (entry.kind === entryKind.child) return false;
-    return entry.kind !== entryKind.wait || signalFor(this, entry) === null;
+    return entry.kind !== entryKind.wait || findSignal(entry) === null;
   }
 
   endOverdueSteps(): void {
@@ -157,7 +157,8 @@ export class TaskSteps extends StepDirectory {
       const dueMs = isWaitingAt(row, at) ? dueOfEntry(row, at) : 0;
       return dueMs > 0 && !state.isFuture(dueMs);
     };
-    const overdue = this.select(isDue).filter((entry) => this.isOverdue(entry));
+    const findSignal = signalFinder(this);
+    const overdue = this.select(isDue).filter((entry) => this.isOverdue(entry, findSignal));
     if (overdue.length === 0) return;
     const endOf = ({ dueMs }: StepEntry) => state.wall.queueTimeOfDue(dueMs);
     overdue.sort((a, b) => endOf(a) - endOf(b));
@@ -209,11 +210,14 @@ export class TaskSteps extends StepDirectory {
   private reopenFailures(): void {
     this.flags &= ~stepFlags.isRetried;
     this.nextGeneration();
+    const isCleaningUp = (this.flags & stepFlags.isEndConfirmed) !== 0;
     this.update(anyEntry, (entry) => {
       const { kind, flags } = entry;
-      if (kind === entryKind.ending) return (this.flags & stepFlags.isEndConfirmed) !== 0;
+      if (kind === entryKind.ending) return isCleaningUp;
       entry.flags &= entryFlags.isCleanup | entryFlags.isPinned;
-      const isOpen = (flags & entryFlags.isProvisional) !== 0;
+      // If the retry continues a cleanup, the other steps stay refused.
+      const isOpen =
+        (flags & entryFlags.isProvisional) !== 0 && !(isCleaningUp && this.refuses(flags));
       if (kind === entryKind.run) return !isOpen && entry.state !== entryState.waiting;
       if (!isOpen) return true;
       entry.state = entryState.waiting;
@@ -224,10 +228,14 @@ export class TaskSteps extends StepDirectory {
 }
 
 /** Returns an entry as clients see it: with wall times, and for a wait with the signal that it can take. */
-export function viewOfEntry(steps: TaskSteps, entry: StepEntry): StepEntry {
+export function viewOfEntry(
+  steps: TaskSteps,
+  entry: StepEntry,
+  findSignal: SignalFinder = (wait) => signalFor(steps, wait),
+): StepEntry {
   const { wall } = steps.state;
   const isOpenWait = entry.kind === entryKind.wait && entry.state === entryState.waiting;
-  const signal = isOpenWait ? signalFor(steps, entry) : null;
+  const signal = isOpenWait ? findSignal(entry) : null;
   const view = {
     ...entry,
     dueMs: entry.dueMs && wall.ofDue(entry.dueMs),
