@@ -1,6 +1,8 @@
 /** A node on virtual time, with shortcuts for the routes of steps. */
 import assert from "node:assert/strict";
+import type { TestContext } from "node:test";
 import { present } from "../../../../../src/common/base/assert.ts";
+import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { checkInvariants, exportRows } from "../../../../../src/engine/queue/invariants.ts";
 import { stepBacklogOf } from "../../../../../src/server/features/steps/backlog.ts";
 import { moduleRegistry } from "../../../../../src/server/node/features.ts";
@@ -35,6 +37,19 @@ export const itemOf = ({ id, leaseToken }: Lease, item: object) => ({
   leaseToken,
   ...item,
 });
+
+export const times = <T>(count: number, create: (i: number) => T): T[] =>
+  Array.from({ length: count }, (_, i) => create(i));
+
+/** Lowers constants for the duration of a test. */
+export function setConstants(
+  t: TestContext,
+  values: { [Name in keyof typeof constants]?: number },
+) {
+  const before = { ...constants };
+  t.after(() => Object.assign(constants, before));
+  Object.assign(constants, values);
+}
 
 export class StepNode {
   readonly product: Product;
@@ -95,6 +110,24 @@ export class StepNode {
 
   async op(lease: Lease, op: string, name?: string, fields: object = {}): Promise<Body> {
     return present((await this.items([itemOf(lease, { op, name, ...fields })]))[0], "a result");
+  }
+
+  /** Creates a task, claims it and opens its steps, as a worker with a handler does. */
+  async open(fields: Parameters<StepNode["lease"]>[0] = {}, item: object = {}): Promise<Body> {
+    const lease = await this.lease(fields);
+    assertHas(await this.op(lease, "open", undefined, item), { steps: [] });
+    return lease;
+  }
+
+  /** Sends an item that names no step. */
+  bare(lease: Lease, op: string, fields: object = {}): Promise<Body> {
+    return this.op(lease, op, undefined, fields);
+  }
+
+  /** Begins a wait, and takes the signal that it shows. Returns the step. */
+  async receive(lease: Lease, name: string, fields: object = {}): Promise<Step> {
+    const { signalNumber } = (await this.op(lease, "wait", name, fields)).step;
+    return (await this.op(lease, "take", name, { signalNumber })).step;
   }
 
   async suspend(lease: Lease, ...names: string[]): Promise<void> {

@@ -3,19 +3,21 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { ByteWriter } from "../../../../../src/common/base/bytes.ts";
 import { stepStates } from "../../../../../src/common/base/task/steps.ts";
-import { keyBytes, prefixes, u32String } from "../../../../../src/engine/queue/state/keys.ts";
+import { keyBytes, prefixes, u48String } from "../../../../../src/engine/queue/state/keys.ts";
 import type { State } from "../../../../../src/engine/queue/state/state.ts";
 import { encodeTaskRecord } from "../../../../../src/engine/queue/state/task-record.ts";
 import { rebuildBlocks } from "../../../../../src/engine/shard/rebuild/blocks.ts";
 import { rebuildOtherRows } from "../../../../../src/engine/shard/rebuild/rows.ts";
 import { stepBacklogOf } from "../../../../../src/server/features/steps/backlog.ts";
-import { changeOps, type StepChange } from "../../../../../src/server/features/steps/changes.ts";
+import { changeFlags, type StepChange } from "../../../../../src/server/features/steps/change.ts";
 import { stepDirectoryKey } from "../../../../../src/server/features/steps/column.ts";
-import { anyEntry } from "../../../../../src/server/features/steps/directory.ts";
+import { isStepAt } from "../../../../../src/server/features/steps/entry.ts";
+import { signalSuffixes } from "../../../../../src/server/features/steps/inbox.ts";
 import { parseAddress, TaskSteps } from "../../../../../src/server/features/steps/state.ts";
 import { moduleRegistry } from "../../../../../src/server/node/features.ts";
 import { Driver, tenant } from "../../../engine/queue/driver.ts";
 import type { Grant } from "../../../engine/queue/ops.ts";
+import { setConstants, times } from "./harness.ts";
 
 const out = new ByteWriter();
 encodeTaskRecord(
@@ -27,12 +29,16 @@ encodeTaskRecord(
 );
 const record = out.finish();
 
-const invoke = (name: string) => ({ op: changeOps.invoke, name, subject: "kids", value: record });
-const suspend = (name: string) => ({ op: changeOps.suspend, value: Buffer.from(name) });
+type Part = Pick<StepChange, "op"> & Partial<StepChange>;
 
-async function change(driver: Driver, lease: Grant, parts: readonly Partial<StepChange>[]) {
+const invoke = (name: string): Part => ({ op: "invoke", name, subject: "kids", value: record });
+const suspend = (name: string): Part => ({ op: "suspend", value: Buffer.from(name) });
+const wait = (name: string, amount = 0): Part => ({ op: "wait", name, subject: "s", amount });
+
+async function change(driver: Driver, lease: Grant, parts: readonly Part[]) {
   const { key: blockKey, offset, token } = lease;
-  const base = { blockKey, offset, token, op: 0, name: "", amount: 0, subject: "" };
+  const numbers = { flags: 0, leadMs: 0, amount: 0, number: 0 };
+  const base = { blockKey, offset, token, name: "", subject: "", retry: null, ...numbers };
   let changes = parts.map((part) => ({ ...base, value: Buffer.alloc(0), ...part }));
   while (changes.length > 0) {
     const [result] = await driver.engine.run(driver.now, [
@@ -60,9 +66,21 @@ function stepsOf({ engine }: Driver, lease: Grant): TaskSteps {
 
 const statesOf = (driver: Driver, lease: Grant) =>
   stepsOf(driver, lease)
-    .select(anyEntry)
+    .select(isStepAt)
     .map(({ name, state }) => `${name}:${stepStates[state]}`)
     .join(" ");
+
+async function signal(
+  driver: Driver,
+  { key: blockKey, offset }: Grant,
+  text: string,
+  signalId = "",
+) {
+  const fields = { name: "s", signalId, payload: Buffer.from(text) };
+  await driver.engine.run(driver.now, [
+    { kind: "signalTask", tenant, blockKey, offset, ...fields },
+  ]);
+}
 
 async function drain(driver: Driver): Promise<void> {
   while (stepBacklogOf(driver.engine.state).next > 0) await driver.run({ kind: "continueSteps" });
@@ -83,8 +101,8 @@ test("a cancel of a large tree is bounded per command, and continues after a res
 test("a step of the wall clock moves a sleep until a time, but not one for a duration", async () => {
   const { driver, lease } = await start();
   await change(driver, lease, [
-    { op: changeOps.sleep, name: "for", amount: 60_000 },
-    { op: changeOps.sleepUntil, name: "till", amount: driver.now + 50_000 },
+    { op: "sleep", name: "for", amount: 60_000 },
+    { op: "sleep", flags: changeFlags.isTime, name: "till", amount: driver.now + 50_000 },
     suspend("for\ntill"),
   ]);
   await driver.run({ kind: "setWallClock", offsetMs: 3_600_000 });
@@ -93,16 +111,57 @@ test("a step of the wall clock moves a sleep until a time, but not one for a dur
   assert.equal(statesOf(driver, lease), "for:waiting till:completed");
 });
 
+test("a large inbox is deleted by several commands, also across a restart", async (t) => {
+  const { driver, lease } = await start();
+  for (let i = 0; i < 60; i++) await signal(driver, lease, "1", `${i}`);
+  await change(driver, lease, [wait("w"), { op: "take", name: "w", number: 1 }]);
+  await driver.settle(lease, "complete");
+  setConstants(t, { stepWorkBytes: 16_000 });
+  await driver.advance(2 * 86_400_000);
+  assert.equal(driver.engine.find(lease), undefined);
+  assert.ok(stepBacklogOf(driver.engine.state).next > 0);
+  await driver.restart();
+  // The last command's check of the invariants finds no row that is left.
+  await drain(driver);
+});
+
+test("many waits for one signal read it once", async () => {
+  const { driver, lease } = await start();
+  await signal(driver, lease, "1".repeat(100_000));
+  await change(
+    driver,
+    lease,
+    times(50, (i) => wait(`${i}`, 1_000)),
+  );
+  await driver.advance(2_000);
+  assert.ok(stepsOf(driver, lease).work < 200_000);
+});
+
+test("a read catches up with time without changing the stored row", async () => {
+  const { driver, lease } = await start();
+  await change(driver, lease, [{ op: "sleep", name: "nap", amount: 1_000 }]);
+  const key = stepDirectoryKey(stepsOf(driver, lease).number);
+  const before = Buffer.from(driver.engine.state.requireRow(key));
+  await driver.advance(2_000);
+  assert.equal(statesOf(driver, lease), "nap:completed");
+  assert.deepEqual(driver.engine.state.requireRow(key), before);
+});
+
 describe("recover", () => {
   /** Suspends a parent with a large step and a child, loses a row, and rebuilds the store. */
   async function recoverWithout(rowOf: (steps: TaskSteps, state: State) => string) {
     const { driver, lease } = await start();
-    const { engine } = driver;
-    const large = { op: changeOps.save, name: "large", value: Buffer.alloc(5_000, 49) };
+    const large: Part = { op: "save", name: "large", value: Buffer.alloc(5_000, 49) };
     await change(driver, lease, [large, invoke("kid"), suspend("kid")]);
+    await recover(driver, rowOf(stepsOf(driver, lease), driver.engine.state));
+    return `${driver.stateOf(lease.key)} ${statesOf(driver, lease)}`;
+  }
+
+  async function recover(driver: Driver, lostKey: string): Promise<void> {
+    const { engine } = driver;
     engine.checkpoint();
     const { rows } = engine.kv;
-    rows.del(rowOf(stepsOf(driver, lease), engine.state));
+    rows.del(lostKey);
     const batch = engine.kv.batch();
     for (let i = 0; i < rows.size; i++) {
       if (!rows.keyAt(i).startsWith(prefixes.meta)) batch.del(keyBytes(rows.keyAt(i)));
@@ -115,7 +174,6 @@ describe("recover", () => {
     batch.land();
     await engine.crash(false);
     await drain(driver);
-    return `${driver.stateOf(lease.key)} ${statesOf(driver, lease)}`;
   }
 
   test("keeps intact steps", async () => {
@@ -123,7 +181,7 @@ describe("recover", () => {
   });
 
   test("drops a step whose value is lost", async () => {
-    const valueRow = ({ number }: TaskSteps) => stepDirectoryKey(number) + u32String(1);
+    const valueRow = ({ number }: TaskSteps) => stepDirectoryKey(number) + u48String(1);
     assert.equal(await recoverWithout(valueRow), "waiting kid:waiting");
   });
 
@@ -131,6 +189,16 @@ describe("recover", () => {
     const childRow = (steps: TaskSteps, { ids }: State) =>
       prefixes.block + ids.locate(parseAddress(steps.step("kid")?.subject ?? "")).blockKey;
     assert.equal(await recoverWithout(childRow), "ready large:completed kid:failed");
+  });
+
+  test("skips a signal that is lost", async () => {
+    const { driver, lease } = await start();
+    for (const payload of ["1", "2"]) await signal(driver, lease, payload);
+    const steps = stepsOf(driver, lease);
+    await recover(driver, stepDirectoryKey(steps.number) + signalSuffixes(steps)[0]);
+    await change(driver, lease, [wait("w"), { op: "take", name: "w", number: 3 }]);
+    assert.equal(stepsOf(driver, lease).step("w")?.value?.toString(), "2");
+    driver.engine.check();
   });
 
   test("resumes a task whose steps are lost", async () => {

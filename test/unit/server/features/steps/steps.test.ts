@@ -1,11 +1,9 @@
-/** Stored steps, waits and signals, through the HTTP API of a node on virtual time. */
+/** Stored steps and suspensions, through the HTTP API of a node on virtual time. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { timeText } from "../../../../spec/protocol.ts";
-import { assertHas, itemOf, StepNode } from "./harness.ts";
-
-const times = <T>(count: number, make: (i: number) => T) =>
-  Array.from({ length: count }, (_, i) => make(i));
+import { assertHas, itemOf, type Lease, StepNode, setConstants, times } from "./harness.ts";
 
 describe("a stored step", () => {
   test("keeps its first outcome, across a retry and a restart", async () => {
@@ -13,9 +11,9 @@ describe("a stored step", () => {
     const lease = await node.lease({ idempotencyKey: "k" });
     assert.deepEqual(await node.op(lease, "save", "a", { result: { n: 1 } }), {});
     assert.deepEqual(await node.op(lease, "save", "a", { result: { n: 1 } }), {});
-    assertHas((await node.op(lease, "save", "a", { error: "no" })).step, { result: { n: 1 } });
-    await node.op(lease, "variable", "page", { result: 1 });
-    await node.op(lease, "variable", "page", { result: 2 });
+    assertHas((await node.op(lease, "save", "a", { result: 2 })).step, { result: { n: 1 } });
+    assertHas((await node.op(lease, "fail", "a", { error: "no" })).step, { result: { n: 1 } });
+    await node.op(lease, "save", "b", { result: 2 });
     await node.must("POST /tasks/:id/nack", lease.id, { delaySeconds: 0 });
     await node.restart();
     const next = await node.claim();
@@ -34,13 +32,14 @@ describe("a stored step", () => {
     const node = await StepNode.start();
     const lease = await node.lease({ doneRetentionSeconds: 1 });
     const result = "x".repeat(5_000);
-    for (const value of [result, 1, result])
-      await node.op(lease, "variable", "c", { result: value });
+    for (const [i, value] of [result, 1, result].entries())
+      await node.op(lease, "checkpoint", "c", { rounds: i + 1, result: value });
     await node.signal(lease, "s", { payload: result });
-    assertHas((await node.op(lease, "wait", "s")).step, { state: "completed", omitted: true });
+    await node.signal(lease, "s", { payload: result });
+    assertHas(await node.receive(lease, "s"), { state: "completed", omitted: true });
     const listed = await node.must("GET /tasks/:id/steps", lease.id);
     assertHas(listed.steps[0], { omitted: true, result: undefined });
-    assertHas(listed.signals[0], { omitted: true, consumedBy: "s" });
+    assertHas(listed.signals[0], { omitted: true, payload: undefined });
     assertHas(await node.must("GET /tasks/:id/steps/:name", `${lease.id} s`), { result });
     for (const step of (await node.op(lease, "load")).steps) assertHas(step, { result });
     await node.check();
@@ -64,16 +63,19 @@ describe("a stored step", () => {
     assert.equal(steps.map(({ name }) => name).join(), "b,run,short,long,a,never");
   });
 
-  test("is not loaded again if it is skipped, unlike a waiting one", async () => {
+  test("is not loaded again after its order, unlike a wait that has taken no signal", async () => {
     const node = await StepNode.start();
     const lease = await node.lease();
     for (const name of ["never", "late"]) await node.op(lease, "wait", name);
     for (const name of ["a", "b"]) await node.op(lease, "save", name);
     await node.signal(lease, "late", { payload: 7 });
-    const load = async (skip: number) => (await node.op(lease, "load", undefined, { skip })).steps;
-    assert.equal((await load(1)).map(({ name }) => name).join(), "b,late,never");
-    assertHas((await load(2))[0], { name: "late", result: 7 });
-    assert.equal((await load(9)).map(({ name }) => name).join(), "never");
+    const load = async (after: unknown) => (await node.bare(lease, "load", { after })).steps;
+    const [a, b] = (await load(0)).map(({ order }) => order);
+    assert.equal((await load(a)).map(({ name }) => name).join(), "b,late,never");
+    assertHas((await load(b))[0], { name: "late", result: 7 });
+    assert.equal((await load(99)).map(({ name }) => name).join(), "late,never");
+    await node.receive(lease, "late");
+    assert.equal((await load(99)).map(({ name }) => name).join(), "never");
   });
 
   for (const [op, fields, state] of [
@@ -97,12 +99,23 @@ describe("a stored step", () => {
     assert.ok((await node.items(saves)).every((result) => result.code === undefined));
     assert.equal((await node.op(lease, "load")).steps.length, 1_000);
     assert.equal((await node.op(lease, "save", "more")).code, "invalid_argument");
+    const cleanups = times(101, (i) => itemOf(lease, { op: "save", name: `c${i}`, cleanup: true }));
+    assert.equal(
+      (await node.items(cleanups)).findIndex(({ code }) => code !== undefined),
+      100,
+    );
     const other = await node.lease();
     const result = "x".repeat(2 ** 20 - 2);
     for (let i = 0; i < 16; i++)
       assert.deepEqual(await node.op(other, "save", `${i}`, { result }), {});
     assert.equal((await node.op(other, "save", "x", { result: 1 })).code, "payload_too_large");
-    assert.equal((await node.signal(other, "x", { payload: 1 })).code, "payload_too_large");
+    await node.signal(other, "x", { payload: 1 });
+    const { signalNumber } = (await node.op(other, "wait", "x")).step;
+    assertHas(await node.op(other, "take", "x", { signalNumber }), { code: "payload_too_large" });
+    assertHas(await node.task(other.id), { unreadSignals: 1 });
+    const failed = await node.op(other, "fail", "e", { error: "no" });
+    assertHas(failed.step, { error: "ERROR_TOO_LARGE" });
+    assert.deepEqual(await node.op(other, "save", "empty"), {});
     const loads = await node.items(times(2, () => itemOf(other, { op: "load" })));
     assert.deepEqual(
       loads.map(({ code }) => code),
@@ -110,29 +123,164 @@ describe("a stored step", () => {
     );
   });
 
-  test("is rejected with the field that is wrong, without affecting other items", async () => {
+  test("is loaded without a lease token, but not changed", async () => {
     const node = await StepNode.start();
     const lease = await node.lease();
-    const cases = [
-      [{ op: "save", name: "a" }, undefined],
+    await node.sleep(lease, 20);
+    assertHas((await node.bare(lease, "load", { leaseToken: undefined })).steps[0], {
+      name: "nap",
+    });
+    for (const op of ["open", "stay", "resume"])
+      assertHas(await node.bare(lease, op, { leaseToken: undefined }), {
+        field: "items[0].leaseToken",
+      });
+  });
+
+  test("is rejected with the field that is wrong, and leaves no trace", async () => {
+    const node = await StepNode.start();
+    const lease = await node.lease();
+    await node.op(lease, "save", "a");
+    const before = await node.bare(lease, "load");
+    const named = (op: string, fields: object = {}) => ({ op, name: "b", ...fields });
+    const cases: [item: object, field: string, code?: string][] = [
+      [{ op: "variable", name: "b" }, "op"],
+      [{ op: "save" }, "name"],
+      [{ op: "save", name: ".." }, "name"],
+      [{ op: "save", name: "ü".repeat(128) }, "name"],
       [{ op: "sleep", name: "a", durationSeconds: "1s" }, "name"],
-      [{ op: "suspend", names: ["a"] }, "names"],
-      [{ op: "save" }, "items[3].name"],
-      [{ op: "save", name: ".." }, "items[4].name"],
-      [{ op: "save", name: "b", signal: "s" }, "items[5].signal"],
-      [{ op: "save", name: "b", result: 1, error: "e" }, "items[6].result"],
-      [{ op: "sleep", name: "b" }, "items[7].durationSeconds"],
-      [
-        { op: "invoke", name: "b", task: { queue: "k", payload: 1, runAt: "" } },
-        "items[8].task.runAt",
-      ],
-    ] as const;
-    const results = await node.items(cases.map(([item]) => itemOf(lease, item)));
+      [{ op: "open", failureHook: 1 }, "failureHook"],
+      [{ op: "load", after: -1 }, "after"],
+      [named("save", { signal: "s" }), "signal"],
+      [named("save", { error: "e" }), "error"],
+      [named("save", { attempt: 0 }), "attempt"],
+      [named("save", { durationMs: -1 }), "durationMs"],
+      [named("save", { leadMs: 1e15 }), "leadMs"],
+      [named("save", { cleanup: "yes" }), "cleanup"],
+      [named("fail", { result: 1 }), "result"],
+      [named("fail", { maxAttempts: 0 }), "maxAttempts"],
+      [named("fail", { backoffPolicy: "never" }), "backoffPolicy"],
+      [named("fail", { backoffSeconds: -1 }), "backoffSeconds"],
+      [named("fail", { backoffMaxSeconds: 1e12 }), "backoffMaxSeconds"],
+      [named("fail", { delaySeconds: -1 }), "delaySeconds"],
+      [named("fail", { postpone: 1 }), "postpone"],
+      [named("fail", { exception: 1 }), "exception"],
+      [named("fail", { error: "e".repeat(4_097) }), "error", "payload_too_large"],
+      [named("fail", { errorData: "e".repeat(32_767) }), "errorData", "payload_too_large"],
+      [named("sleep"), "durationSeconds"],
+      [named("wait", { timeoutSeconds: -1 }), "timeoutSeconds"],
+      [named("take"), "signalNumber"],
+      [named("take", { signalNumber: 0.5 }), "signalNumber"],
+      [named("take", { signalNumber: 1, discard: 1 }), "discard"],
+      [named("invoke"), "task"],
+      [named("invoke", { task: { queue: "k", payload: 1, runAt: "" } }), "task.runAt"],
+      [named("checkpoint"), "rounds"],
+      [named("checkpoint", { rounds: 0 }), "rounds"],
+      [named("checkpoint", { rounds: 1, done: 1 }), "done"],
+      [{ op: "confirm", names: ["a\nb"] }, "names[0]"],
+      [{ op: "suspend" }, "names"],
+      [{ op: "suspend", names: [] }, "names"],
+      [{ op: "suspend", names: ["a"], tentative: 1 }, "tentative"],
+      [{ op: "suspend", names: ["a"], coalesce: 1 }, "coalesce"],
+      [{ op: "stay", leadMs: 1 }, "leadMs"],
+      [{ op: "finish" }, "outcome"],
+      [{ op: "finish", outcome: "failed" }, "name"],
+      [{ op: "finish", outcome: "cleaned_up" }, "outcome"],
+      [named("take", { signalNumber: 1 }), "", "precondition_failed"],
+      [named("cancel"), "", "precondition_failed"],
+      [{ op: "confirm", names: ["a"] }, "", "precondition_failed"],
+      [{ op: "suspend", names: ["a", "b"] }, "", "precondition_failed"],
+      [{ op: "finish", outcome: "failed", name: "a" }, "", "precondition_failed"],
+    ];
+    const items = [...cases.map(([item]) => item), { op: "save", name: "a", signal: null }];
+    const results = await node.items(items.map((item) => itemOf(lease, item)));
     assert.deepEqual(
-      results.map(({ field }) => field),
-      cases.map(([, field]) => field),
+      results.map(({ code, field = "" }) => [code, String(field).replace(/^items\[\d+]\./, "")]),
+      [...cases.map(([, field, code = "invalid_argument"]) => [code, field]), [undefined, ""]],
     );
-    assertHas(await node.task(lease.id), { state: "leased" });
+    assert.deepEqual(await node.bare(lease, "load"), before);
+    assertHas(await node.task(lease.id), { state: "leased", attempts: 1 });
+  });
+
+  test("can have the largest value in every field", async () => {
+    const node = await StepNode.start();
+    const lease = await node.lease();
+    const [name, max] = [`${"ü".repeat(127)}x`, Number.MAX_SAFE_INTEGER];
+    const [error, errorData] = ["e".repeat(4_096), "d".repeat(32_766)];
+    const leadMs = constants.delaySecondsMax * 1000;
+    const attempts = { attempt: max - 1, maxAttempts: max, leadMs, durationMs: leadMs };
+    const backoff = { backoffPolicy: "linear", backoffSeconds: constants.delaySecondsMax };
+    await node.op(lease, "fail", name, { error, errorData, ...attempts, ...backoff });
+    await node.op(lease, "checkpoint", "loop", { rounds: max });
+    await node.bare(lease, "suspend", { names: [name], name });
+    await node.restart();
+    const { steps } = await node.bare(lease, "load", { leaseToken: undefined });
+    assertHas(steps[0], { name, error, errorData, attempts: max - 1, leadMs });
+    assertHas(steps[1], { rounds: max });
+    assertHas(await node.task(lease.id), { state: "delayed", step: name, error });
+    await node.check();
+  });
+
+  test("stays as it is if its item is repeated", async () => {
+    const node = await StepNode.start();
+    const lease = await node.open();
+    await node.signal(lease, "s", { payload: 1 });
+    await node.signal(lease, "s", { payload: 2 });
+    const { signalNumber } = (await node.op(lease, "wait", "s")).step;
+    const items = [
+      { op: "open" },
+      { op: "save", name: "a", result: 1 },
+      { op: "fail", name: "b", error: "no", delaySeconds: 20 },
+      { op: "fail", name: "c", error: "no", maxAttempts: 1 },
+      { op: "sleep", name: "d", durationSeconds: 20 },
+      { op: "wait", name: "e", timeoutSeconds: 20 },
+      { op: "take", name: "s", signalNumber },
+      { op: "invoke", name: "f", task: { queue: "kids", payload: 1 } },
+      { op: "cancel", name: "f" },
+      { op: "checkpoint", name: "g", rounds: 1, result: 1 },
+      { op: "confirm", names: ["c"] },
+      { op: "finish", outcome: "failed", name: "c" },
+    ];
+    for (const item of items) {
+      const send = async () => {
+        const [result] = await node.items([itemOf(lease, item)]);
+        return [result, await node.must("GET /tasks/:id/steps", lease.id)];
+      };
+      const first = await send();
+      assertHas(first[0], { code: undefined });
+      await node.wait(10);
+      assert.deepEqual(await send(), first, item.op);
+    }
+    assertHas(await node.must("GET /queues/:queue/stats", "kids"), { ready: 0 });
+    await node.check();
+  });
+
+  test("needs free space if its value is large, unless it is a repeat", async () => {
+    const node = await StepNode.start();
+    const lease = await node.open();
+    const large = "x".repeat(300);
+    const stores = [
+      { op: "save", result: large },
+      { op: "fail", errorData: large },
+      { op: "checkpoint", rounds: 1, result: large },
+    ];
+    const codes = async (items: readonly object[]) =>
+      (await node.items([...items, { op: "load" }].map((item) => itemOf(lease, item))))
+        .slice(0, -1)
+        .map(({ code }) => code);
+    const named = (suffix: string) => stores.map((item) => ({ ...item, name: item.op + suffix }));
+    await codes(named(""));
+    await node.signal(lease, "s", { payload: large });
+    node.product.services.router.admission.setSpaceLevel("no_creates");
+    assert.deepEqual(await codes(named("")), [undefined, undefined, undefined]);
+    assert.deepEqual(
+      await codes(named("2")),
+      times(3, () => "insufficient_storage"),
+    );
+    assertHas(await node.receive(lease, "s"), { result: large });
+    await node.must("POST /tasks/:id/cancel", lease.id);
+    assertHas((await node.op(lease, "fail", "late")).step, { state: "canceled" });
+    const overturn = { op: "save", name: "late", result: large };
+    assert.deepEqual(await codes([overturn]), ["insufficient_storage"]);
   });
 
   test("of another queue or tenant does not exist", async () => {
@@ -145,6 +293,9 @@ describe("a stored step", () => {
       node.identity = { ...node.identity, ...change };
       const responses = [
         await node.op(lease, "load"),
+        await node.bare(lease, "load", { leaseToken: undefined }),
+        await node.bare(lease, "open"),
+        await node.bare(lease, "resume"),
         await node.op(lease, "save", "b"),
         await node.send("GET /tasks/:id/steps", lease.id),
         await node.signal(lease, "s"),
@@ -237,6 +388,70 @@ describe("a suspended task", () => {
     await node.check();
   });
 
+  test("resumes after a minute if it is tentative, unless it stays", async () => {
+    const node = await StepNode.start();
+    const leases = [await node.lease(), await node.lease()] as const;
+    for (const lease of leases) {
+      await node.op(lease, "wait", "w");
+      await node.bare(lease, "suspend", { names: ["w"], tentative: true });
+    }
+    const [stays, resumes] = leases;
+    for (const _ of [1, 2]) assert.deepEqual(await node.bare(stays, "stay"), {});
+    await node.wait(59_000);
+    assertHas(await node.task(resumes.id), { state: "waiting" });
+    await node.wait(2_000);
+    assertHas(await node.task(resumes.id), { state: "ready" });
+    assertHas(await node.task(stays.id), { state: "waiting" });
+    assertHas(await node.bare(resumes, "stay"), { code: "lease_lost" });
+    await node.check();
+  });
+
+  test("is resumed by the lease that has suspended it, with a grace until its next step", async () => {
+    const node = await StepNode.start();
+    const first = await node.lease();
+    assertHas(await node.bare(first, "resume"), { code: "lease_lost" });
+    await node.sleep(first, 20);
+    assert.deepEqual(await node.bare(first, "resume", { leadMs: 70 }), {});
+    const second = await node.claim();
+    assertHas(await node.bare(second, "open"), { graceMs: 70 });
+    await node.op(second, "save", "late", { leadMs: 75 });
+    const loaded = await node.bare(second, "load");
+    assertHas(loaded, { graceMs: undefined });
+    assertHas(loaded.steps[0], { name: "late", leadMs: 75 });
+    await node.suspend(second, "nap");
+    assertHas(await node.bare(first, "resume"), { code: "lease_lost" });
+    await node.check();
+  });
+
+  test("that coalesces resumes for the first failure, the last child, or after as much time again", async () => {
+    const node = await StepNode.start();
+    const first = await node.lease();
+    const names = ["a", "b", "c", "d", "e"];
+    for (const name of names) await node.invoke(first, name);
+    const stateAfterChild = async (state: string) => {
+      await node.finish(await node.claim("kids"), {
+        state,
+        ...(state === "failed" && { error: "no" }),
+      });
+      names.shift();
+      return (await node.task(first.id)).state;
+    };
+    const coalesce = (lease: Lease) => node.bare(lease, "suspend", { names, coalesce: true });
+    await node.wait(4_000);
+    await coalesce(first);
+    assert.equal(await stateAfterChild("completed"), "waiting");
+    await node.wait(3_900);
+    assertHas(await node.task(first.id), { state: "waiting" });
+    await node.wait(200);
+    await coalesce(await node.claim());
+    assert.equal(await stateAfterChild("failed"), "ready");
+    await coalesce(await node.claim());
+    assert.equal(await stateAfterChild("failed"), "waiting");
+    assert.equal(await stateAfterChild("completed"), "waiting");
+    assert.equal(await stateAfterChild("completed"), "ready");
+    await node.check();
+  });
+
   test("counts its crashes anew", async () => {
     const node = await StepNode.start();
     const { id } = await node.lease({ maxCrashes: 2, backoffSeconds: 0.001 });
@@ -260,61 +475,63 @@ describe("a suspended task", () => {
   });
 });
 
-describe("a signal", () => {
-  test("is kept until a wait takes the oldest, and counts once per id", async () => {
-    const node = await StepNode.start(4);
-    const task = await node.create({ idempotencyKey: "k", fairnessKey: "a" });
-    const keyed = { idempotencyKey: "k", name: "s", payload: 1, signalId: "one" };
-    assert.deepEqual(await node.send("POST /signals", "", keyed), {
-      taskId: task.id,
-      duplicate: false,
-    });
-    await node.signal(task, "s", { payload: 2 });
-    const lease = await node.claim();
-    assertHas((await node.op(lease, "wait", "a", { signal: "s" })).step, { result: 1 });
-    assertHas((await node.op(lease, "wait", "b", { signal: "s" })).step, { result: 2 });
-    assertHas((await node.op(lease, "wait", "c", { signal: "s" })).step, { state: "waiting" });
-    await node.finish(lease);
-    assertHas(await node.send("POST /signals", "", keyed), { duplicate: true });
-    assert.equal((await node.signal(task, "s")).code, "already_settled");
-  });
-
-  test("passes to a wait that replaces its consumer, unless it is confirmed", async () => {
+describe("a loop", () => {
+  test("replaces the steps of a round by its state, also those of inner loops", async () => {
     const node = await StepNode.start();
     const lease = await node.lease();
-    const wait = async (name: string, fields: object = {}) =>
-      (await node.op(lease, "wait", name, { signal: "s", ...fields })).step;
-    await wait("a", { timeoutSeconds: 1 });
-    for (const payload of [1, 2]) await node.signal(lease, "s", { payload });
-    assertHas(await wait("b", { replaces: ["a"] }), { result: 1, provisional: true });
-    assertHas(await wait("b", { replaces: ["a"] }), { result: 1, provisional: true });
-    assertHas(await wait("b", { confirm: false }), { result: 1, provisional: true });
-    assertHas(await wait("b", { confirm: true }), { result: 1, provisional: undefined });
-    await node.wait(2000);
-    assertHas(await wait("c", { replaces: ["a", "b"] }), { result: 2 });
-    assertHas(await wait("d", { replaces: ["c"] }), { result: 2 });
-    assertHas(await wait("e"), { state: "waiting" });
-    assert.equal(
-      await node.states(lease.id),
-      "a:timed_out b:completed c:waiting d:completed e:waiting",
-    );
+    for (const name of ["l/0/a", "l/1/a", "l/10/a", "l/x/a", "l/0", "ll/0/a", "l/0/in/0/a"])
+      await node.op(lease, "save", name);
+    await node.op(lease, "checkpoint", "l/0/in", { rounds: 1 });
+    await node.op(lease, "wait", "l/0/in/1/w");
+    await node.op(lease, "checkpoint", "l", { rounds: 1, result: "one" });
+    const { steps } = await node.bare(lease, "load");
+    assert.equal(steps.map(({ name }) => name).join(), "l/1/a,l/10/a,l/x/a,l/0,ll/0/a,l");
+    assertHas(steps.at(-1), { state: "running", rounds: 1, result: "one" });
+    await node.op(lease, "checkpoint", "l", { rounds: 2, result: "two", done: true });
+    await node.op(lease, "checkpoint", "l", { rounds: 3, result: "three" });
+    const loop = await node.must("GET /tasks/:id/steps/:name", `${lease.id} l`);
+    assertHas(loop, { state: "completed", rounds: 2, result: "two" });
     await node.check();
   });
 
-  test("goes to the newest wait, and to none that has timed out", async () => {
+  test("keeps no step that was stored after its round", async () => {
     const node = await StepNode.start();
     const lease = await node.lease();
-    for (const name of ["old", "new"])
-      await node.op(lease, "wait", name, { signal: "s", timeoutSeconds: 5 });
-    await node.signal(lease, "s");
-    await node.wait(5_000);
-    await node.signal(lease, "s");
-    assert.equal(await node.states(lease.id), "old:timed_out new:completed");
-    const { signals } = await node.must("GET /tasks/:id/steps", lease.id);
-    assert.deepEqual(
-      signals.map(({ consumedBy }) => consumedBy),
-      ["new", undefined],
-    );
+    const round = [
+      { op: "save", name: "l/0/a" },
+      { op: "checkpoint", name: "l", rounds: 1 },
+    ];
+    for (const _ of [1, 2]) await node.items(round.map((item) => itemOf(lease, item)));
+    assert.equal(await node.states(lease.id), "l:running");
+    await node.op(lease, "save", "l/0/loser");
+    await node.op(lease, "checkpoint", "l", { rounds: 2 });
+    assert.equal(await node.states(lease.id), "l:running");
+  });
+
+  test("has the same rows after any number of rounds", async (t) => {
+    setConstants(t, { stepsPerTask: 3, stepValuesBytes: 16_000, signalIdsKept: 2 });
+    const node = await StepNode.start();
+    const lease = await node.lease();
+    const result = "x".repeat(5_000);
+    for (let round = 0; round < 12; round++) {
+      await node.signal(lease, "s", { payload: result, signalId: `${round}` });
+      await node.receive(lease, `l/${round}/w`, { signal: "s" });
+      assert.deepEqual(await node.op(lease, "save", `l/${round}/a`, { result }), {});
+      assert.deepEqual(await node.op(lease, "checkpoint", "l", { rounds: round + 1, result }), {});
+    }
+    // The invariants allow only the rows of these steps, and of the remembered ids.
+    assert.equal(await node.states(lease.id), "l:running");
+    await node.check();
+  });
+
+  test("keeps its round if the next state is too large", async (t) => {
+    setConstants(t, { stepValuesBytes: 10 });
+    const node = await StepNode.start();
+    const lease = await node.lease();
+    await node.op(lease, "save", "l/0/a", { result: 1 });
+    const refusal = await node.op(lease, "checkpoint", "l", { rounds: 1, result: "x".repeat(9) });
+    assert.equal(refusal.code, "payload_too_large");
+    assert.equal(await node.states(lease.id), "l/0/a:completed");
   });
 });
 
@@ -323,9 +540,9 @@ describe("a task that runs again", () => {
     const node = await StepNode.start();
     const lease = await node.lease();
     await node.op(lease, "save", "ok");
-    await node.op(lease, "save", "bad", { error: "e".repeat(5_000) });
+    await node.op(lease, "fail", "bad", { errorData: "e".repeat(5_000), maxAttempts: 1 });
     await node.signal(lease, "s", { payload: 7 });
-    await node.op(lease, "wait", "s");
+    await node.receive(lease, "s");
     await node.op(lease, "wait", "open");
     await node.finish(lease, { state: "failed", error: "no" });
     return { node, id: lease.id };
@@ -336,7 +553,7 @@ describe("a task that runs again", () => {
     await node.change("retry", id);
     assert.equal(await node.states(id), "ok:completed s:completed open:waiting");
     const lease = await node.claim();
-    await node.op(lease, "save", "bad", { error: "again" });
+    await node.op(lease, "fail", "bad", { error: "again", maxAttempts: 1 });
     assert.equal(await node.states(id), "ok:completed s:completed open:waiting bad:failed");
     await node.finish(lease);
     await node.check();
