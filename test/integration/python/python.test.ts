@@ -140,6 +140,7 @@ describe("the Python client", requires(program("python3")), () => {
       "test_worker.OutcomeTest",
       "test_steps.StepTest",
       "test_steps.AsyncStepTest",
+      "test_steps.RestoredErrorTest",
       "test_batches",
       "test_faults",
       "test_client",

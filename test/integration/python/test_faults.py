@@ -110,7 +110,7 @@ class FaultTest(Case):
         self.assertFalse(sender.tasks.signal(handle.id, "go", 7).duplicate)
         with self.through(proxy).create_worker(queues=[self.queue], handler=handler):
             self.assertEqual((handle.result(DEADLINE), calls), (7, ["a", "child"]))
-        self.assertEqual(len(self.client.tasks.steps(handle.id).signals), 1)
+        self.assertEqual(handle.get().unread_signals, 0)
 
     def test_errors_are_retried_as_the_table_says(self):
         internal = (500, "internal", {})

@@ -1,16 +1,22 @@
 import asyncio
+import json
+import subprocess
+import sys
 import threading
+import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from unittest import mock
 
+import httpx
 from support import DEADLINE, Case, new_queue, until
 
 from quorumq import (
     AsyncClient,
     FailTask,
+    PostponeTask,
     QuorumQError,
     RetryTask,
     TaskAborted,
@@ -19,18 +25,34 @@ from quorumq import (
     _engine,
     _lease,
     _step_batcher,
-    _step_log,
+    _step_execution,
+    task,
 )
+from quorumq._step_errors import error_data_of, restore_error
 
 # Every stop waits for the last claim.
 _engine._CLAIM_WAIT_SECONDS = 1
 # On a busy machine, a suspended handler must still end before its next execution starts.
 _lease.ABORT_SECONDS = DEADLINE / 2
+_step_execution._CANCEL_POLL_SECONDS = _step_execution._POLL_SECONDS = 0.1
+_step_execution._WORK_SECONDS = 0.05
+
+AT_ONCE = {"backoff_policy": "fixed", "backoff_seconds": "10ms"}
 
 
 @dataclass
 class Quote:
     day: date
+
+
+class Declined(Exception):
+    def __init__(self, status, *, api_key):
+        super().__init__(f"declined with {status}")
+        self.status, self.api_key = status, api_key
+
+
+def throw(error):
+    raise error
 
 
 class StepCase(Case):
@@ -50,18 +72,24 @@ class StepCase(Case):
 
 
 class StepTest(StepCase):
-    def work(self, handler, **options):
-        worker = self.client.create_worker(queues=[self.queue], handler=handler, **options)
+    def work(self, handler, concurrency=None, **definition):
+        self.definition = task(self.queue, **definition)(handler)
+        worker = self.client.create_worker(tasks=[self.definition], concurrency=concurrency)
         worker.start()
         self.addCleanup(worker.stop, 0)
+        return worker
 
-    def test_a_retry_skips_finished_steps_and_gets_the_same_values(self):
-        calls, seen, keys = [], [], []
+    def test_a_step_retries_by_itself_and_a_replay_gets_the_same_values(self):
+        calls, seen, attempts = [], [], []
+        errors = [
+            PostponeTask("busy", delay_seconds="10ms"),
+            RetryTask("later", delay_seconds="10ms"),
+        ]
 
         def flaky(call):
-            keys.append(call.idempotency_key)
-            if len(keys) == 1:
-                raise RetryTask("later", delay_seconds=0)
+            attempts.append((call.idempotency_key, call.attempt))
+            if errors:
+                raise errors.pop(0)
 
         def handler(payload, context):
             step = context.step
@@ -72,31 +100,113 @@ class StepTest(StepCase):
                 step.run("nothing", lambda: calls.append(3)),
             ]
             try:
-                step.run("declined", lambda: calls.append(4) or fail("declined"))
+                step.run(
+                    "declined", lambda: calls.append(4) or throw(FailTask("no")), max_attempts=5
+                )
             except FailTask as error:
                 seen.append([*values, str(error)])
-            step.run("flaky", flaky)
+            step.run("flaky", flaky, max_attempts=2)
+            step.wait_for("replay")
 
         self.work(handler)
-        handle = self.enqueue()
+        self.suspended(handle := self.enqueue(max_attempts=1))
+        seen[:] = seen[:1]
+        handle.signal("replay")
         handle.result(DEADLINE)
-        expected = [[1, {"2": 3}], Quote(date(2030, 1, 2)), "x" * 100_000, None, "declined"]
+        expected = [[1, {"2": 3}], Quote(date(2030, 1, 2)), "x" * 100_000, None, "no"]
         self.assertEqual((seen, calls), ([expected] * 2, [1, 2, 3, 4]))
-        self.assertEqual(keys, [f"{handle.id}:flaky"] * 2)
+        self.assertEqual(attempts, [(f"{handle.id}:flaky", number) for number in (1, 1, 2)])
         self.assertEqual(self.client.tasks.get_step(handle.id, "large/50% ?").result, "x" * 100_000)
 
         self.client.tasks.retry(handle.id, from_step="nothing")
         handle.result(DEADLINE)
         self.assertEqual(calls, [1, 2, 3, 4, 3, 4])
 
+    def test_a_saga_compensates_only_after_the_last_attempt_and_is_then_not_retried(self):
+        trail, seen = [], []
+
+        def handler(failures, context):
+            def ship(call):
+                if call.attempt <= failures:
+                    raise Declined(503, api_key="secret")
+                trail.append("ship")
+
+            context.step.run("charge", lambda: trail.append("charge"))
+            try:
+                context.step.run("ship", ship, max_attempts=2, **AT_ONCE)
+            except Declined as error:
+                seen.append((type(error), str(error), vars(error).get("api_key"), error.status))
+                context.step.cleanup.run("refund", lambda: trail.append("refund"))
+                context.step.wait_for("replay")
+                raise
+
+        self.work(handler)
+        self.enqueue(1).result(DEADLINE)
+        self.suspended(handle := self.enqueue(2))
+        handle.signal("replay")
+        failed = self.failure_of(handle)
+        self.assertEqual(trail, ["charge", "ship", "charge", "refund"])
+        self.assertEqual(seen, [(Declined, "declined with 503", None, 503)] * 2)
+        self.assertEqual((failed.task.step, failed.failure_reason), ("ship", "out_of_attempts"))
+        self.assertIn("in ship", failed.exception.stack)
+        with self.assertRaisesRegex(QuorumQError, "precondition_failed"):
+            self.client.tasks.retry(handle.id)
+
+    def test_a_retry_continues_at_the_step_that_has_failed(self):
+        calls = []
+
+        def handler(payload, context):
+            context.step.run("a", lambda: calls.append("a"))
+            return context.step.run("b", lambda: calls.append("b") or 1 / (len(calls) - 2))
+
+        self.work(handler)
+        self.failure_of(handle := self.enqueue(max_attempts=1))
+        self.client.tasks.retry(handle.id)
+        self.assertEqual((handle.result(DEADLINE), calls), (1, ["a", "b", "b"]))
+
+    def test_an_attempt_that_takes_another_path_after_a_compensation_is_refused(self):
+        trail = []
+
+        def handler(payload, context):
+            try:
+                if not trail:
+                    raise OSError("outside a step")
+            except OSError:
+                context.step.run("refund", lambda: trail.append("refund"))
+                raise
+            context.step.run("ship", lambda: trail.append("ship"))
+
+        self.work(handler)
+        self.assertIn(
+            "does not reach the step 'refund'", str(self.failure_of(self.enqueue(**AT_ONCE)))
+        )
+        self.assertEqual(trail, ["refund"])
+
+    @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
+    def test_the_time_limit_of_a_step_fails_its_attempt_even_if_it_hangs(self):
+        release = threading.Event()
+        self.addCleanup(release.set)
+
+        def handler(payload, context):
+            work = release.wait if payload == "hangs" else lambda: context.sleep(DEADLINE)
+            try:
+                context.step.run("slow", work, time_limit_seconds="50ms", max_attempts=1)
+            except TimeoutError as error:
+                return [str(error), context.abort_reason]
+
+        self.work(handler)
+        for handle in [self.enqueue("hangs"), self.enqueue("stops")]:
+            text = "the step 'slow' exceeded its time limit of 0.05 s"
+            self.assertEqual(handle.result(DEADLINE), [text, None])
+
     def test_waits_free_the_slot_and_cost_no_attempt(self):
         def handler(payload, context):
             step = context.step
             step.sleep_until("past", datetime(2000, 1, 1, tzinfo=timezone.utc))
-            step.sleep("day", "1d")
+            step.sleep("day", "1 day")
             early = step.wait_for("early")
-            late = step.wait_for("second", signal="quote", payload=Quote, timeout_seconds="1h")
-            never = step.wait_for("never", timeout_seconds=0.01)
+            late = step.wait_for("second", signal="quote", payload=Quote, timeout="1h")
+            never = step.wait_for("never", timeout=timedelta(milliseconds=10))
             return [early.payload, late.payload.day.year, never]
 
         self.work(handler, concurrency=1)
@@ -109,56 +219,90 @@ class StepTest(StepCase):
         self.suspended(first)
         self.client.tasks.signal(None, "quote", Quote(date(2030, 1, 2)), idempotency_key=self.queue)
         self.assertEqual((first.result(DEADLINE), first.get().attempts), ([None, 2030, None], 1))
-        signals = self.client.tasks.steps(first.id).signals
-        self.assertEqual([one.consumed_by for one in signals], ["early", "second"])
-        with self.assertRaises(QuorumQError) as raised:
+        with self.assertRaisesRegex(QuorumQError, "already_settled"):
             first.signal("early")
-        self.assertEqual(raised.exception.code, "already_settled")
 
-    def test_a_suspension_survives_a_handler_that_catches_everything(self):
-        events = []
+    def test_declared_signals_are_checked_by_the_sender_and_by_the_wait(self):
+        self.work(lambda _, c: c.step.wait_for("quote").payload.day.year, signals={"quote": Quote})
+        handle = self.client.tasks.enqueue(self.definition, 1)
+        self.assertRaisesRegex(
+            ValueError, "signals.quote.day", handle.signal, "quote", {"day": "x"}
+        )
+        self.assertRaisesRegex(ValueError, "do not include", handle.signal, "other")
+        self.client.tasks.signal(handle.id, "quote", "invalid")
+        handle.signal("quote", Quote(date(2030, 1, 2)))
+        self.assertEqual(handle.result(DEADLINE), 2030)
+        lines = self.client.request("GET", f"/tasks/{handle.id}/log")["lines"]
+        self.assertIn("has skipped a signal", lines[0]["text"])
+
+    def test_a_suspension_releases_locks_and_runs_no_step_in_finally_or_except(self):
+        trail, permit = [], threading.Semaphore(1)
 
         def handler(payload, context):
             try:
-                with suppress(Exception):
+                with permit, suppress(Exception):
                     return context.step.wait_for("go").payload
             except BaseException as error:
-                events.append((type(error), context.abort_reason))
+                trail.append((type(error), context.abort_reason))
                 with suppress(TaskSuspended):
-                    context.step.run("undo", lambda: events.append("undo"))
-                return fail("ignored") if payload == "raises" else "ignored"
+                    context.step.cleanup.run("undo", lambda: trail.append("undo"))
+                return "ignored"
             finally:
-                events.append("finally")
+                with suppress(TaskSuspended):
+                    context.step.run("finally", lambda: trail.append("finally"))
 
         self.work(handler)
-        for payload in ("returns", "raises"):
-            events.clear()
-            self.suspended(handle := self.enqueue(payload))
+        handles = [self.enqueue(), self.enqueue()]
+        for handle in handles:
+            self.suspended(handle)
+        for handle in handles:
             handle.signal("go", "done")
             self.assertEqual(handle.result(DEADLINE), "done")
-            self.assertEqual(events, [(TaskSuspended, "suspended"), "finally", "finally"])
+        self.assertEqual(trail, [(TaskSuspended, None)] * 2 + ["finally"] * 2)
 
     @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
-    def test_a_handler_that_does_not_end_is_suspended_anyway(self):
-        release = threading.Event()
+    def test_a_thread_that_works_outside_steps_gets_to_its_next_step(self):
+        asked, suspended = [], {"branch": threading.Event(), "root": threading.Event()}
 
         def handler(payload, context):
-            with suppress(BaseException):
+            def ask():
+                suspended[payload].wait(DEADLINE)
+                context.step.run("ask", lambda: asked.append(payload))
+
+            def wait():
                 context.step.wait_for("go")
-            release.wait(DEADLINE)
+
+            with ThreadPoolExecutor() as pool:
+                pool.submit(ask if payload == "branch" else wait)
+                wait() if payload == "branch" else ask()
 
         self.work(handler)
-        self.suspended(self.enqueue())
-        release.set()
+        for payload, event in suspended.items():
+            self.suspended(handle := self.enqueue(payload))
+            event.set()
+            until(lambda payload=payload: payload in asked)
+            handle.signal("go")
+            handle.result(DEADLINE)
+        self.assertEqual(asked, ["branch", "root"])
 
     def test_mistakes_fail_the_task_even_if_they_are_caught(self):
+        def forever(step):
+            while True:
+                with suppress(Exception):
+                    step.run("b", int)
+
         mistakes = {
-            "used twice": lambda step: [step.run("a", int), step.sleep("a", 0)],
-            "cannot nest": lambda step: step.run("a", lambda: step.run("b", int)),
-            "1 to 128": lambda step: step.run("é" * 65, int),
+            "'a' is used twice": lambda step: [step.run("a", int), step.sleep("a", "0s")],
+            "'b' is used twice": forever,
+            "cannot be nested": lambda step: step.run("a", lambda: step.run("b", int)),
+            "1 to 255": lambda step: step.run("é" * 128, int),
+            "needs a unit": lambda step: step.sleep("a", 5000),
+            "max_attempts": lambda step: step.run("a", int, max_attempts=0),
             "step.invoke": lambda step: step.invoke(self.queue, 1, unknown=1),
+            "cannot be stored: invalid": lambda step: step.run("a", object),
             "cannot be stored": lambda step: step.run("a", lambda: "x" * 5_000_000),
             "priority": lambda step: step.invoke(self.queue, 1, priority="high"),
+            "is async": lambda step: step.run("a", lambda: asyncio.sleep(0)),
         }
 
         def handler(payload, context):
@@ -171,173 +315,170 @@ class StepTest(StepCase):
         self.assertEqual(handles.pop("valid").result(DEADLINE), "returned")
         for text, handle in handles.items():
             error = self.failure_of(handle)
-            self.assertEqual(error.state, "failed")
             self.assertIn(text, error.task.error)
+            self.assertEqual(error.failure_reason, "permanent")
 
-    @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
-    def test_a_loop_that_repeats_a_name_forever_is_ended(self):
-        ended = threading.Event()
-
-        def handler(payload, context):
-            try:
-                while True:
-                    with suppress(Exception):
-                        context.step.run("a", lambda: 1 / 0)
-            finally:
-                ended.set()
-
-        self.work(handler)
-        self.assertIn("used twice", self.failure_of(self.enqueue()).task.error)
-        self.assertTrue(ended.wait(DEADLINE))
-
-    def test_a_caught_exception_is_stored_at_the_suspension(self):
-        trail = []
-
-        def card():
-            trail.append("card")
-            raise ConnectionResetError("declined")
-
-        def handler(payload, context):
-            try:
-                context.step.run("Zürich", card)
-            except ConnectionError as error:
-                trail.append(str(error))
-                context.step.wait_for("go")
-                raise
-
-        self.work(handler)
-        self.suspended(handle := self.enqueue())
-        handle.signal("go")
-        self.assertEqual((self.failure_of(handle).state, handle.get().attempts), ("failed", 1))
-        self.assertEqual(trail, ["card", "declined", "declined"])
-
-    def test_a_renamed_wait_gets_the_signal_and_an_invalid_one_can_be_discarded(self):
-        names = ["old"]
-        self.work(lambda _, c: c.step.wait_for(names[-1], signal="ok", payload=int).payload)
-        self.suspended(handle := self.enqueue())
-        names.append("new")
-        handle.signal("ok", "invalid")
-        self.assertIn("'new' with discard_signals", self.failure_of(handle).task.error)
-        handle.signal("ok", 7)
-        self.client.tasks.retry(handle.id, from_step="old", discard_signals=True)
-        self.assertEqual(handle.result(DEADLINE), 7)
-
-    @mock.patch.multiple(_step_log, _QUOTA_SECONDS=1, _UPGRADE_SECONDS=1)
-    def test_an_upgrade_and_a_quota_use_no_attempt_and_a_failed_child_only_one(self):
-        attempt = _step_batcher.StepBatcher._attempt
-        codes = {b'"load"': "upgrading", b'"invoke"': "rate_limited"}
+    @mock.patch.object(_step_execution, "_POSTPONE_SECONDS", 0.01)
+    def test_the_handler_sees_no_error_of_the_protocol(self):
+        attempt, seen = _step_batcher.StepBatcher._attempt, []
+        codes = {
+            b'"open"': "upgrading",
+            b'"invoke"': "rate_limited",
+            b'"save"': "precondition_failed",
+            b'"sleep"': "permission_denied",
+        }
 
         async def reject_once(batcher, batch):
             for operation in list(codes):
                 if operation in batch[0].body:
-                    return [QuorumQError(codes.pop(operation), "not yet")]
+                    return [QuorumQError(codes.pop(operation), "not now")] * len(batch)
             return await attempt(batcher, batch)
 
         def handler(payload, context):
-            return fail("no") if payload == "child" else context.step.invoke(self.queue, "child")
+            if payload == "parent":
+                try:
+                    context.step.invoke(self.queue, "child")
+                    context.step.run("a", int)
+                    context.step.sleep("b", "0s")
+                except Exception as error:
+                    seen.append(error)
 
         with mock.patch.object(_step_batcher.StepBatcher, "_attempt", reject_once):
             self.work(handler)
-            task = self.failure_of(self.enqueue()).task
-        self.assertEqual((task.state, task.attempts, codes), ("failed", 1, {}))
+            self.enqueue("parent", max_attempts=2, **AT_ONCE).result(DEADLINE)
+        self.assertEqual((seen, codes), ([], {}))
 
-    def test_a_variable_survives_a_retry(self):
-        pages = []
+    def test_a_loop_continues_with_its_round_and_keeps_no_steps(self):
+        calls = []
+
+        def body(total, round):
+            total += round.step.run("add", lambda: calls.append(round.number) or round.number)
+            round.step.sleep("pause", "10ms")
+            return round.done(total) if round.number == 3 else total
 
         def handler(payload, context):
-            variable = context.step.variable("page", 0)
-            while variable.value < 4:
-                if (variable.value, context.attempt) == (2, 1):
-                    raise RetryTask("later", delay_seconds=0)
-                pages.append(variable.value)
-                variable.save(variable.value + 1)
+            total = context.step.loop("sum", 0, body)
+            context.step.sleep("replay", "10ms")
+            return total
 
         self.work(handler)
-        self.enqueue().result(DEADLINE)
-        self.assertEqual(pages, [0, 1, 2, 3])
+        self.assertEqual(((handle := self.enqueue()).result(DEADLINE), calls), (6, [0, 1, 2, 3]))
+        self.assertEqual(self.names(handle), ["sum", "replay"])
 
-    def test_a_child_reports_its_failure_and_is_canceled_with_its_parent(self):
+    def test_a_child_fails_times_out_or_is_canceled(self):
         unworked = new_queue()
 
         def handler(payload, context):
             if payload == "child":
                 raise FailTask("declined")
-            try:
-                context.step.invoke(self.queue, "child")
-            except TaskFailedError as error:
-                context.step.invoke(unworked, [error.state, error.task.error])
+            step, outcomes = context.step, []
+            children = [
+                step.start_child(self.queue, "child"),
+                step.start_child(unworked, 1, name="late", timeout="10ms"),
+                step.start_child(unworked, 1, name="unwanted"),
+            ]
+            children[2].cancel()
+            for child in children:
+                try:
+                    child.result()
+                except TaskFailedError as error:
+                    outcomes.append([error.state, error.failure_reason, error.task.id == child.id])
+            return outcomes
 
         self.work(handler)
-        handle = self.enqueue()
-        until(lambda: unworked in self.names(handle))
-        child = self.client.tasks.get(self.client.tasks.get_step(handle.id, unworked).child_id)
-        self.assertEqual((child.payload, child.parent_id), (["failed", "declined"], handle.id))
-        handle.cancel()
-        until(lambda: self.client.tasks.get(child.id).state == "canceled")
+        expected = [["failed", "permanent", True]] + [["canceled", None, True]] * 2
+        self.assertEqual(self.enqueue().result(DEADLINE), expected)
 
-    def test_a_failed_child_keeps_its_reason_after_it_was_purged(self):
+    def test_a_cancel_is_sticky_and_runs_the_cleanup_and_then_the_hook(self):
+        trail = []
+
+        def on_cancel(payload, context):
+            context.step.wait_for("replay")
+            context.step.run("notify", lambda: trail.append(("hook", context.abort_reason)))
+
         def handler(payload, context):
-            if payload == "child":
-                raise FailTask("declined")
+            def work():
+                trail.append("work")
+                context.sleep(DEADLINE)
+
+            step = context.step
+            step.run("rent", int)
             try:
-                context.step.invoke(self.queue, "child")
-            except TaskFailedError as error:
-                reason = error.failure_reason
-            path = f"/queues/{self.queue}/purge"
-            if self.client.request("POST", path, {"states": ["failed"]})["purged"] > 0:
-                raise RetryTask("again", delay_seconds=0)
-            return reason
+                with suppress(Exception):
+                    if payload == "outside":
+                        work()
+                    step.sleep("keep", "1d") if payload == "waits" else step.run("work", work)
+                step.run("more", lambda: trail.append("more"))
+            except QuorumQError as error:
+                step.cleanup.run("return", lambda code=error.code: trail.append(code))
 
-        self.work(handler)
-        self.assertEqual(self.enqueue().result(DEADLINE), "permanent")
+        self.work(handler, on_cancel=on_cancel)
+        for payload in ("waits", "runs", "outside"):
+            handle = self.enqueue(payload)
+            self.suspended(handle, "sleep") if payload == "waits" else until(lambda: trail)
+            handle.cancel()
+            self.suspended(handle)
+            handle.signal("replay")
+            self.assertEqual(self.failure_of(handle).state, "canceled")
+            self.assertEqual([one for one in trail if one != "work"], ["canceled", ("hook", None)])
+            trail.clear()
 
-    def test_a_running_step_on_another_thread_delays_the_suspension(self):
-        started, calls = threading.Event(), []
-
-        def slow():
-            started.set()
-            until(lambda: "go" in self.names(handles[0]))
-            calls.append(1)
-
-        def handler(payload, context):
-            until(lambda: handles)
-            with ThreadPoolExecutor() as pool:
-                pool.submit(context.step.run, "slow", slow)
-                started.wait(DEADLINE)
-                context.step.wait_for("go")
-
-        handles = []
-        self.work(handler)
-        handles.append(self.enqueue())
-        self.suspended(handles[0])
-        handles[0].signal("go")
-        handles[0].result(DEADLINE)
-        self.assertEqual(calls, [1])
-
-    def test_a_canceled_task_stores_no_step(self):
-        reasons = []
+    def test_hooks_run_for_a_handler_without_steps(self):
+        trail = []
 
         def handler(payload, context):
+            trail.append(payload)
             try:
-                context.step.run("a", lambda: self.client.tasks.cancel(context.task.id).state)
+                context.sleep(DEADLINE) if payload == "waits" else throw(OSError("broken"))
             except TaskAborted as error:
-                reasons.append(error.reason)
+                trail.append(error.reason)
 
-        self.work(handler)
+        self.work(
+            handler,
+            on_cancel=lambda payload, context: trail.append("on_cancel"),
+            on_failure=lambda payload, context, error: trail.append(error.task.error),
+        )
+        failed = self.failure_of(self.enqueue("fails", max_attempts=2, **AT_ONCE))
+        self.assertEqual((failed.state, trail), ("failed", ["fails", "fails", "OSError: broken"]))
+        handle = self.enqueue("waits")
+        until(lambda: "waits" in trail)
+        handle.cancel()
+        self.assertEqual(self.failure_of(handle).state, "canceled")
+        self.assertEqual(trail[3:], ["waits", "canceled", "on_cancel"])
+
+    def test_a_stopping_worker_hands_back_between_steps(self):
+        calls = []
+
+        def stop(context):
+            worker._engine.stop()
+            until(lambda: all(lease.is_stopping for lease in worker._engine._leases))
+
+        def handler(payload, context):
+            context.step.run("a", lambda: stop(context))
+            context.step.run("b", lambda: calls.append("b"))
+
+        worker = self.work(handler)
         handle = self.enqueue()
-        self.assertEqual((until(lambda: reasons), self.names(handle)), (["canceled"], []))
+        worker._engine.stopped.result(DEADLINE)
+        stored = handle.get()
+        self.assertEqual((stored.state, stored.attempts, calls), ("ready", 0, []))
+        self.assertEqual(self.names(handle), ["a"])
 
 
 class AsyncStepTest(StepCase):
-    def run_with(self, handler, script):
+    def run_with(self, handler, script, **definition):
         """Calls the blocking `script` while an asyncio worker runs."""
 
         async def main():
+            asyncio.get_running_loop().set_exception_handler(lambda _, one: errors.append(one))
             async with AsyncClient(timeout_seconds=DEADLINE) as client:
-                await client.create_worker(queues=[self.queue], handler=handler).start()
+                tasks = [task(self.queue, **definition)(handler)]
+                await client.create_worker(tasks=tasks, grace_seconds=0).start()
                 await asyncio.to_thread(script)
 
+        errors = []
         asyncio.run(main())
+        self.assertEqual(errors, [])
 
     def test_steps_and_children_run_in_parallel(self):
         calls = []
@@ -355,11 +496,13 @@ class AsyncStepTest(StepCase):
             async def chain():
                 return [await step.run(name, lambda name=name: note(name)) for name in "abc"]
 
+            async def add(total, round):
+                total += await round.step.run("add", lambda: doubled[round.number])
+                return round.done(total) if round.number == 19 else total
+
             children = (step.invoke(self.queue, i, name=f"child {i}") for i in range(20))
             go, names, *doubled = await asyncio.gather(step.wait_for("go"), chain(), *children)
-            variable = await step.variable("sum", 0)
-            await variable.save(sum(doubled))
-            return [go.payload, names, variable.value]
+            return [go.payload, names, await step.loop("sum", 0, add)]
 
         def script():
             handle = self.enqueue("parent")
@@ -373,17 +516,17 @@ class AsyncStepTest(StepCase):
         self.run_with(lambda payload, context: handler(payload, context), script)
 
     def test_a_race_has_the_same_winner_in_every_execution(self):
-        winners = []
+        winners, starts = [], []
 
         async def handler(payload, context):
             step = context.step
             calls = {name: step.wait_for(name) for name in ("a", "b")}
-            calls["run"] = step.run("run", asyncio.Event().wait) if payload == "busy" else None
-            tasks = [asyncio.create_task(call, name=name) for name, call in calls.items() if call]
+            if payload == "busy":
+                calls["run"] = step.run("run", lambda: starts.append(1) or asyncio.Event().wait())
+            tasks = [asyncio.create_task(call, name=name) for name, call in calls.items()]
             done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for one in pending:
                 one.cancel()
-            await asyncio.gather(*done)
             winners.append([one.get_name() for one in done])
             await step.wait_for("end")
 
@@ -397,82 +540,179 @@ class AsyncStepTest(StepCase):
                 handle = self.enqueue(payload)
                 until(lambda handle=handle: {"a", "b"} <= set(self.names(handle)))
                 handle.signal(first)
-                until(lambda handle=handle: "end" in self.names(handle))
-                self.suspended(handle)
+                until(lambda handle=handle: handle.get().step == "end")
                 handle.signal(second)
                 handle.signal("end")
                 handle.result(DEADLINE)
-                self.assertEqual(winners, [[first]] * max(len(winners), 2))
+                self.assertEqual((winners, handle.get().unread_signals), ([[first]] * 2, 1))
+            self.assertEqual(starts, [1])
 
         self.run_with(handler, script)
 
-    def test_a_run_does_not_overtake_a_wait_that_is_being_confirmed(self):
-        confirming, saved = threading.Event(), threading.Event()
-        send = _step_log.StepLog.send
+    def test_a_suspension_is_neither_an_outcome_nor_a_cancel_and_releases_locks(self):
+        trail, permit = [], asyncio.Semaphore(1)
 
-        async def confirm_slowly(log, operation, fields):
-            if fields.get("confirm"):
-                confirming.set()
-                await asyncio.to_thread(saved.wait, DEADLINE)
-                await asyncio.sleep(0.05)
-            response = await send(log, operation, fields)
-            if operation == "save":
-                saved.set()
-            return response
+        async def in_group(*calls):
+            async with asyncio.TaskGroup() as group:
+                for call in calls:
+                    group.create_task(call)
+
+        combinators = {
+            "gather": lambda *calls: asyncio.gather(*calls, return_exceptions=True),
+            "wait": lambda *calls: asyncio.wait(map(asyncio.create_task, calls)),
+        }
+        if sys.version_info >= (3, 11):
+            combinators["group"] = in_group
 
         async def handler(payload, context):
-            await asyncio.to_thread(until, lambda: signaled)
-            work = context.step.run("run", lambda: asyncio.to_thread(confirming.wait, DEADLINE))
-            tasks = [asyncio.create_task(call) for call in (context.step.wait_for("go"), work)]
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            has_won = tasks[0].done()
-            await asyncio.gather(*tasks)
-            return has_won
+            async def wait(name):
+                try:
+                    await context.step.wait_for(name)
+                except (Exception, asyncio.CancelledError) as error:
+                    trail.append(error)
+                finally:
+                    await context.step.cleanup.run(f"after {name}", lambda: trail.append(name))
+
+            async with permit:
+                await combinators[payload](wait("a"), wait("b"))
+            trail.append("end")
 
         def script():
-            signaled.append((handle := self.enqueue()).signal("go"))
-            self.assertTrue(handle.result(DEADLINE))
+            handles = [self.enqueue(one, max_attempts=1) for one in combinators]
+            for handle in handles:
+                self.suspended(handle)
+            for handle in handles:
+                handle.signal("a")
+                until(lambda handle=handle: handle.get().step == "b")
+                handle.signal("b")
+                handle.result(DEADLINE)
+            self.assertEqual(trail, ["a", "b", "end"] * len(handles))
 
-        signaled = []
-        with mock.patch.object(_step_log.StepLog, "send", confirm_slowly):
+        with mock.patch.object(_lease.Lease, "park", side_effect=AssertionError):
             self.run_with(handler, script)
 
-    def test_the_exception_of_an_asyncio_task_is_stored_only_if_it_was_retrieved(self):
-        calls = []
-
-        def flaky(name):
-            calls.append(name)
-            return 1 / (calls.count(name) - 1)
+    def test_a_branch_that_works_outside_steps_gets_to_its_next_step(self):
+        asked, suspended = [], threading.Event()
 
         async def handler(payload, context):
-            step = context.step
-            with suppress(ZeroDivisionError):
-                await asyncio.gather(step.run("caught", lambda: flaky("caught")))
-            later = asyncio.create_task(step.run("later", lambda: flaky("later")))
-            await asyncio.wait([later])
-            await step.wait_for("go")
-            return await later
+            async def ask():
+                await asyncio.to_thread(suspended.wait, DEADLINE)
+                await context.step.run("ask", lambda: asked.append(1))
+
+            await asyncio.gather(context.step.wait_for("approved"), ask())
+
+        def script():
+            self.suspended(handle := self.enqueue(max_attempts=1))
+            suspended.set()
+            until(lambda: asked)
+            handle.signal("approved")
+            handle.result(DEADLINE)
+            self.assertEqual(asked, [1])
+
+        self.run_with(handler, script)
+
+    def test_a_branch_that_never_ends_does_not_hold_the_slot(self):
+        ended = []
+
+        async def handler(payload, context):
+            ticker = asyncio.create_task(asyncio.sleep(DEADLINE))
+            try:
+                await context.step.wait_for("go")
+            finally:
+                ended.append(ticker.cancel())
 
         def script():
             self.suspended(handle := self.enqueue())
             handle.signal("go")
-            self.assertEqual((handle.result(DEADLINE), calls), (1, ["caught", "later", "later"]))
+            handle.result(DEADLINE)
+            until(lambda: len(ended) == 2)
 
         self.run_with(handler, script)
 
-    def test_gather_cannot_swallow_a_suspension(self):
+    @mock.patch.object(_step_execution, "_STEPS_MAX", 2)
+    def test_a_step_beyond_the_limit_fails_the_task_before_its_work(self):
+        calls = []
+
         async def handler(payload, context):
-            calls = (context.step.wait_for(name) for name in "ab")
-            return [one.payload for one in await asyncio.gather(*calls, return_exceptions=True)]
+            await asyncio.gather(*(context.step.run(n, lambda n=n: calls.append(n)) for n in "abc"))
 
         def script():
-            handle = self.enqueue(max_attempts=1)
-            for name in "ab":
-                self.suspended(handle)
-                handle.signal(name, name)
-            self.assertEqual(handle.result(DEADLINE), ["a", "b"])
+            self.assertIn("at most 2 steps", self.failure_of(self.enqueue()).task.error)
+            self.assertEqual(calls, ["a", "b"])
 
         self.run_with(handler, script)
+
+    def test_a_timeout_of_asyncio_around_a_step_is_refused(self):
+        async def in_timeout(call):
+            async with asyncio.timeout(DEADLINE):
+                await asyncio.gather(call)
+
+        async def in_wait(call):
+            await asyncio.wait([waiting := asyncio.create_task(call)], timeout=DEADLINE)
+            waiting.result()
+
+        forms = {
+            "wait_for": lambda call: asyncio.wait_for(call, DEADLINE),
+            "wait": in_wait,
+        }
+        if sys.version_info >= (3, 11):
+            forms["timeout"] = in_timeout
+
+        async def handler(payload, context):
+            if payload == "inside":
+                return await context.step.run("a", lambda: asyncio.wait_for(asyncio.sleep(0), 60))
+            await forms[payload](context.step.wait_for("go"))
+
+        def script():
+            self.enqueue("inside").result(DEADLINE)
+            for form in forms:
+                self.assertIn("pass `timeout`", self.failure_of(self.enqueue(form)).task.error)
+
+        self.run_with(handler, script)
+
+    def test_a_time_limit_and_a_cancel_end_the_function_and_every_branch_cleans_up(self):
+        trail = []
+
+        async def on_cancel(payload, context):
+            await context.step.run("hook", lambda: trail.append("hook"))
+
+        async def hang():
+            try:
+                trail.append("started")
+                await asyncio.sleep(DEADLINE)
+            finally:
+                trail.append("ended")
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def branch():
+                try:
+                    await step.run("work", hang)
+                finally:
+                    await step.cleanup.sleep("pause", "10ms")
+                    await step.cleanup.run("undo", lambda: trail.append("undo"))
+
+            if payload == "no steps":
+                await hang()
+            with suppress(TimeoutError):
+                await step.run("slow", hang, time_limit_seconds="10ms", max_attempts=1)
+            await asyncio.gather(step.sleep("day", "1d"), branch())
+
+        def script():
+            for payload, before, after in [
+                ("steps", ["started", "ended", "started"], ["ended", "undo", "hook"]),
+                ("no steps", ["started"], ["ended", "hook"]),
+            ]:
+                trail.clear()
+                handle = self.enqueue(payload)
+                until(lambda before=before: trail == before)
+                handle.cancel()
+                self.assertEqual(
+                    (self.failure_of(handle).state, trail), ("canceled", before + after)
+                )
+
+        self.run_with(handler, script, on_cancel=on_cancel)
 
     @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
     def test_a_loop_that_catches_everything_does_not_block_other_tasks(self):
@@ -512,5 +752,44 @@ class AsyncStepTest(StepCase):
         asyncio.run(main())
 
 
-def fail(text):
-    raise FailTask(text)
+class RestoredErrorTest(unittest.TestCase):
+    def restored(self, error):
+        stored = json.dumps(error_data_of(error), allow_nan=False, ensure_ascii=False).encode()
+        self.assertLess(len(stored), 32 * 1024)
+        return restore_error(json.loads(stored))
+
+    def test_an_exception_keeps_its_class_message_and_attributes(self):
+        class Local(KeyError):
+            pass
+
+        for error, attribute in [
+            (FileNotFoundError(2, "No such file", "a.txt"), "errno"),
+            (subprocess.CalledProcessError(3, ["ls"]), "returncode"),
+            (json.JSONDecodeError("bad", "{", 1), "pos"),
+            (QuorumQError("not_found", "gone"), "code"),
+            (Local("key"), "args"),
+        ]:
+            error.__cause__ = ValueError("cause")
+            copy = self.restored(error)
+            self.assertEqual((type(copy), str(copy)), (type(error), str(error)))
+            self.assertEqual(getattr(copy, attribute), getattr(error, attribute))
+            self.assertEqual(repr(copy.__cause__), "ValueError('cause')")
+
+    def test_an_http_error_keeps_its_status_but_no_credentials(self):
+        request = httpx.Request("GET", "http://a", headers={"Authorization": "hunter2"})
+        error = httpx.HTTPStatusError("no", request=request, response=httpx.Response(404))
+        error.details = {"password": "hunter2", "body": "\x00" * 100_000, "ratio": float("nan")}
+        self.assertNotIn("hunter2", json.dumps(error_data_of(error)))
+        copy = self.restored(error)
+        self.assertEqual((type(copy), copy.response.status_code), (httpx.HTTPStatusError, 404))
+
+    def test_only_loaded_subclasses_of_exception_are_restored(self):
+        classes = ["this:Error", "subprocess:Popen", "builtins:SystemExit", "builtins:LookupError"]
+        copy = restore_error({"classes": classes, "message": "a", "args": ["a"]})
+        self.assertEqual(repr(copy), "LookupError('a')")
+        self.assertNotIn("this", sys.modules)
+
+    def test_an_exception_whose_text_needs_more_than_was_stored_keeps_it(self):
+        error = UnicodeDecodeError("utf-8", b"\xff", 0, 1, "invalid start byte")
+        self.assertIsInstance(copy := self.restored(error), UnicodeDecodeError)
+        self.assertEqual(str(copy), str(error))

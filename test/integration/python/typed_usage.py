@@ -7,8 +7,11 @@ from typing_extensions import assert_type
 from quorumq import (
     AsyncClient,
     AsyncContext,
+    AsyncRound,
     Client,
     Context,
+    LoopResult,
+    Round,
     Signal,
     TaskDefinition,
     define_task,
@@ -47,11 +50,24 @@ def steps(text: str, context: Context) -> None:
     assert_type(step.run("b", lambda call: call.idempotency_key, result=str), str)
     assert_type(step.wait_for("c", payload=int), Signal[int] | None)
     assert_type(step.invoke(words, text), list[str])
-    assert_type(step.variable("d", 0).value, int)
+    assert_type(step.cleanup.start_child(words, text, timeout="1h").result(), list[str])
+    step.run("d", lambda: 1, max_attempts=2, time_limit_seconds="1m")
+    step.sleep("e", 5)  # type: ignore[arg-type]
+
+    def count(total: int, round: Round) -> int | LoopResult[str]:
+        return total + 1 if round.number < 3 else round.done("done")
+
+    assert_type(step.loop("f", 0, count), str)
     step.invoke(length, 7)  # type: ignore[misc]
 
 
 @task("async-steps")
 async def async_steps(text: str, context: AsyncContext) -> None:
     assert_type(await context.step.invoke(length, text), int)
-    await (await context.step.variable("a", 0)).save(1)
+    assert_type(await (await context.step.start_child(length, text)).result(), int)
+
+    async def count(total: int, round: AsyncRound) -> int | LoopResult[str]:
+        await round.step.sleep("pause", "1s")
+        return total + 1 if round.number < 3 else round.done("done")
+
+    assert_type(await context.step.loop("a", 0, count), str)

@@ -17,7 +17,7 @@ from ._errors import (
 )
 from ._handles import AsyncTaskHandle, TaskHandle
 from ._io import Tls
-from ._options import Duration, EnqueueOptions, WorkerOptions
+from ._options import Duration, EnqueueOptions, RunOptions, StepDuration, WorkerOptions
 from ._records import (
     Attempt,
     Batch,
@@ -33,15 +33,17 @@ from ._records import (
     TaskState,
     TaskSteps,
 )
-from ._steps import AsyncSteps, AsyncStepVariable, Signal, StepContext, Steps, StepVariable
+from ._step_calls import LoopResult, Signal, StepContext
+from ._steps import AsyncChildTask, AsyncRound, AsyncSteps, ChildTask, Round, Steps
 from ._worker import AsyncWorker, Worker
 
 __all__ = [
     "AsyncBatchHandle",
     "AsyncBatches",
+    "AsyncChildTask",
     "AsyncClient",
     "AsyncContext",
-    "AsyncStepVariable",
+    "AsyncRound",
     "AsyncSteps",
     "AsyncTaskHandle",
     "AsyncTasks",
@@ -53,6 +55,7 @@ __all__ = [
     "BatchState",
     "Batches",
     "BulkError",
+    "ChildTask",
     "Client",
     "Context",
     "Duration",
@@ -60,17 +63,20 @@ __all__ = [
     "ExceptionInfo",
     "FailTask",
     "FailureReason",
+    "LoopResult",
     "NewTask",
     "Outcome",
     "PostponeTask",
     "QuorumQError",
     "RemoteError",
     "RetryTask",
+    "Round",
+    "RunOptions",
     "SentSignal",
     "Signal",
     "Step",
     "StepContext",
-    "StepVariable",
+    "StepDuration",
     "Steps",
     "StoredSignal",
     "Task",

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 from urllib.parse import quote, urlencode
 
-from ._definition import NewTask, Schema, TaskDefinition
+from ._definition import NewTask, Schema, Signals, TaskDefinition
 from ._errors import QuorumQError, TaskFailedError
 from ._options import Duration, encode_json, encode_options, to_seconds
 from ._records import (
@@ -42,6 +42,12 @@ class Created:
     result_schema: Schema
     duplicate: bool = False
     outcome: str | None = None
+    signals: Signals | None = None
+
+
+def known_task(task: "str | TaskDefinition[Any, Any]", task_id: str) -> Created:
+    definition = definition_of(task)
+    return Created(task_id, definition.schemas[1], signals=definition.signals)
 
 
 def definition_of(task: "str | TaskDefinition[Any, Any]") -> TaskDefinition[Any, Any]:
@@ -77,11 +83,11 @@ class _Create:
         if self._has_generated_key:
             fields["idempotencyKey"] = str(uuid.uuid4())
         self.body = encode_json(fields)
-        self._schema = task.result_schema
+        self._schema, self._signals = task.result_schema, task.signals
 
     def created(self, record: Json) -> Created:
         duplicate = record.get("duplicate", False) and not self._has_generated_key
-        return Created(record["id"], self._schema, duplicate, record.get("outcome"))
+        return Created(record["id"], self._schema, duplicate, record.get("outcome"), self._signals)
 
 
 async def enqueue(transport: Transport, task: NewTask[Any]) -> Created:
@@ -185,8 +191,9 @@ async def update(
     return parse_task(await transport.request(request))
 
 
-async def cancel(transport: Transport, task_id: str) -> Task:
-    request = Request("POST", task_path(task_id, "/cancel"))
+async def cancel(transport: Transport, task_id: str, force: bool) -> Task:
+    body = encode_json({"force": True}) if force else None
+    request = Request("POST", task_path(task_id, "/cancel"), body)
     try:
         return parse_task(await transport.request(request))
     except QuorumQError as error:
@@ -207,12 +214,15 @@ async def signal(
     name: str,
     payload: object,
     signal_id: str | None,
+    signals: Signals | None = None,
 ) -> SentSignal:
     """A generated id makes the request safe to repeat."""
     if (task_id is None) == (idempotency_key is None):
         raise TypeError("specify either a task id or idempotency_key")
     fields: dict[str, Any] = {"name": name}
     fields["signalId"] = str(uuid.uuid4()) if signal_id is None else signal_id
+    if signals is not None:
+        payload = signals.schema(name).encode(payload)
     if payload is not None:
         fields["payload"] = Schema("payload", _type_of(payload)).encode(payload)
     if task_id is None:
@@ -223,7 +233,7 @@ async def signal(
 
 
 def _type_of(payload: object) -> Any:
-    """A signal has no definition, so a dataclass or a model is its own schema."""
+    """Without a definition, a dataclass or a model is its own schema."""
     return Any if isinstance(payload, dict | list | tuple | str | int | float) else type(payload)
 
 
@@ -236,10 +246,14 @@ async def step(transport: Transport, task_id: str, name: str) -> Step:
 
 
 async def retry(
-    transport: Transport, task_id: str, from_step: str | None, discard_signals: bool
+    transport: Transport, task_id: str, from_step: str | None, discard_signals: bool, force: bool
 ) -> Task:
-    step = {} if from_step is None else {"fromStep": from_step}
-    body = encode_json({**step, "discardSignals": discard_signals})
+    fields: dict[str, Any] = {"discardSignals": discard_signals}
+    if from_step is not None:
+        fields["fromStep"] = from_step
+    if force:
+        fields["force"] = True
+    body = encode_json(fields)
     request = Request("POST", task_path(task_id, "/retry"), body, is_repeatable=False)
     return parse_task(await transport.request(request))
 

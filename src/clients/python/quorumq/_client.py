@@ -9,7 +9,7 @@ from typing_extensions import Self, Unpack
 
 from . import _calls
 from ._batches import AsyncBatches, Batches
-from ._calls import Created, definition_of
+from ._calls import definition_of, known_task
 from ._cluster import Cluster, Token
 from ._definition import NewTask, P, R, TaskDefinition
 from ._engine import Engine
@@ -52,7 +52,7 @@ class Tasks:
 
     def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> TaskHandle[R]:
         """Returns the handle of a known task, without a request."""
-        return TaskHandle(self._transport, Created(task_id, definition_of(task).schemas[1]))
+        return TaskHandle(self._transport, known_task(task, task_id))
 
     def get(self, task_id: str) -> Task:
         """Reads a task with its progress and attempt history."""
@@ -64,9 +64,12 @@ class Tasks:
         """Replaces a task's payload, or merges into its attributes, where None removes a member."""
         return run_blocking(_calls.update(self._transport, task_id, payload, attributes))
 
-    def cancel(self, task_id: str) -> Task:
-        """Cancels a task. Fails with `already_settled` if it has finished."""
-        return run_blocking(_calls.cancel(self._transport, task_id))
+    def cancel(self, task_id: str, *, force: bool = False) -> Task:
+        """Cancels a task; with `force`, without its cleanup.
+
+        Fails with `already_settled` if it has finished.
+        """
+        return run_blocking(_calls.cancel(self._transport, task_id, force))
 
     def signal(
         self,
@@ -94,14 +97,22 @@ class Tasks:
         return run_blocking(_calls.step(self._transport, task_id, name))
 
     def retry(
-        self, task_id: str, *, from_step: str | None = None, discard_signals: bool = False
+        self,
+        task_id: str,
+        *,
+        from_step: str | None = None,
+        discard_signals: bool = False,
+        force: bool = False,
     ) -> Task:
         """Runs a finished task again, with its attempts reset.
 
         `from_step` drops this step and all later ones; the task then only must not be running.
-        `discard_signals` also deletes the signals that these steps have consumed.
+        `discard_signals` also deletes the signals that these steps have consumed. `force` retries a
+        task although its handler has already acted on its failure.
         """
-        return run_blocking(_calls.retry(self._transport, task_id, from_step, discard_signals))
+        return run_blocking(
+            _calls.retry(self._transport, task_id, from_step, discard_signals, force)
+        )
 
 
 class AsyncTasks:
@@ -134,7 +145,7 @@ class AsyncTasks:
         return handles_of(AsyncTaskHandle, self._transport, results)
 
     def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> AsyncTaskHandle[R]:
-        return AsyncTaskHandle(self._transport, Created(task_id, definition_of(task).schemas[1]))
+        return AsyncTaskHandle(self._transport, known_task(task, task_id))
 
     async def get(self, task_id: str) -> Task:
         return await _calls.get(self._transport, task_id)
@@ -144,8 +155,8 @@ class AsyncTasks:
     ) -> Task:
         return await _calls.update(self._transport, task_id, payload, attributes)
 
-    async def cancel(self, task_id: str) -> Task:
-        return await _calls.cancel(self._transport, task_id)
+    async def cancel(self, task_id: str, *, force: bool = False) -> Task:
+        return await _calls.cancel(self._transport, task_id, force)
 
     async def signal(
         self,
@@ -166,9 +177,14 @@ class AsyncTasks:
         return await _calls.step(self._transport, task_id, name)
 
     async def retry(
-        self, task_id: str, *, from_step: str | None = None, discard_signals: bool = False
+        self,
+        task_id: str,
+        *,
+        from_step: str | None = None,
+        discard_signals: bool = False,
+        force: bool = False,
     ) -> Task:
-        return await _calls.retry(self._transport, task_id, from_step, discard_signals)
+        return await _calls.retry(self._transport, task_id, from_step, discard_signals, force)
 
 
 class Client:

@@ -4,13 +4,15 @@ import logging
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
-from ._errors import AbortReason, error_of_abort
+from ._errors import AbortReason, TaskAborted
 from ._options import Duration, to_seconds
 from ._records import Outcome, Task, parse_outcome
 
 if TYPE_CHECKING:
+    from ._step_execution import StepAttempt
     from ._steps import AsyncSteps, Steps
 
 # The server's limits for one heartbeat.
@@ -25,16 +27,60 @@ def printable(text: str) -> str:
     return text.encode(errors="backslashreplace").decode()
 
 
+class AbortSignal:
+    """Tells a handler, or the function of a step, to stop."""
+
+    def __init__(self) -> None:
+        self.reason: AbortReason | None = None
+        self.event = threading.Event()
+        self.was_noticed = False
+        self.on_abort: Callable[[], object] | None = None
+        """Cancels a coroutine. It is not called for an abort that has its own error."""
+        self._error: Callable[[], BaseException] | None = None
+
+    def abort(self, reason: AbortReason, error: Callable[[], BaseException] | None = None) -> None:
+        if self.reason is not None and self._error is None:
+            return
+        self._error, self.reason = error, reason
+        self.event.set()
+        if error is None and self.on_abort is not None:
+            self.was_noticed = True
+            self.on_abort()
+
+    def notice(self) -> AbortReason | None:
+        self.was_noticed |= self.reason is not None
+        return self.reason
+
+    def raise_if_aborted(self) -> None:
+        if (reason := self.notice()) is not None:
+            raise TaskAborted(reason) if self._error is None else self._error()
+
+
+current_attempt: ContextVar["AttemptState"] = ContextVar("quorumq_attempt")
+"""Marks the asyncio tasks of a handler."""
+current_step: ContextVar["StepAttempt | None"] = ContextVar("quorumq_step", default=None)
+
+
 class AttemptState:
     """What the thread of a handler and the thread of its worker share."""
 
     def __init__(self) -> None:
-        self.aborted = threading.Event()
         self.abort_reason: AbortReason | None = None
+        """Why the attempt is over. The signal is also aborted for a cleanup, which continues it."""
+        self.signal = AbortSignal()
         self.cost: int | None = None
         self.steps: Callable[[], Any] | None = None
         self.progress: deque[tuple[float, str]] = deque(maxlen=1)
         self.lines: deque[str] = deque(maxlen=_LOG_LINES)
+
+    def renew_signal(self) -> None:
+        """Gives a cleanup hook a signal that the cancel has not aborted."""
+        self.signal = AbortSignal()
+        if self.abort_reason is not None:
+            self.signal.abort(self.abort_reason)
+
+    def log(self, line: str) -> None:
+        self.lines.append(printable(line)[:_LOG_LINE_CHARS])
 
     def take_report(self) -> dict[str, Any]:
         """Removes the unsent progress and log lines, and returns them as fields of a heartbeat."""
@@ -73,18 +119,23 @@ class Context:
         return steps
 
     @property
+    def _signal(self) -> AbortSignal:
+        step = current_step.get()
+        is_in_step = step is not None and step.state is self._state
+        return step.signal if step and is_in_step else self._state.signal
+
+    @property
     def abort_reason(self) -> AbortReason | None:
-        """Why the handler should stop, or None while it may continue."""
-        return self._state.abort_reason
+        """Why the handler, or the step in which this is read, should stop. Otherwise None."""
+        return self._signal.notice()
 
     def raise_if_aborted(self) -> None:
-        """Raises TaskAborted, or TaskSuspended, if the handler should stop."""
-        if self.abort_reason is not None:
-            raise error_of_abort(self.abort_reason)
+        """Raises TaskAborted if it should stop. Between steps, a cancel raises like a step."""
+        self._signal.raise_if_aborted()
 
     def sleep(self, seconds: Duration) -> None:
-        """Blocks like `time.sleep`, but raises TaskAborted as soon as the handler should stop."""
-        self._state.aborted.wait(to_seconds("seconds", seconds))
+        """Blocks like `time.sleep`, but ends like `raise_if_aborted` as soon as it should stop."""
+        self._signal.event.wait(to_seconds("seconds", seconds))
         self.raise_if_aborted()
 
     def progress(self, fraction: float, text: str = "") -> None:
@@ -95,7 +146,7 @@ class Context:
 
     def log(self, line: object) -> None:
         """Appends up to 1,000 characters to the task's log on the server."""
-        self._state.lines.append(printable(str(line))[:_LOG_LINE_CHARS])
+        self._state.log(str(line))
 
     def set_cost(self, cost: int) -> None:
         """Sets the actual cost, 1..1,000,000,000, that rate limits charge for the finished task."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, get_type_hints, overlo
 from typing_extensions import TypeVar, Unpack
 
 from ._context import AsyncContext, Context
+from ._errors import TaskFailedError
 from ._options import EnqueueOptions, encode_json, encode_options
 
 if TYPE_CHECKING:
@@ -67,12 +68,49 @@ class Schema:
         return ValueError("; ".join(f"{path}: {rule}" for path, rule in faults))
 
 
+class Signals:
+    """The signals that a definition declares, with the types of their payloads."""
+
+    def __init__(self, types: Mapping[str, Any]) -> None:
+        self._types = dict(types)
+        self._schemas: dict[str, Schema] = {}
+
+    def schema(self, name: str) -> Schema:
+        """Raises ValueError for a signal that is not declared."""
+        if name not in self._types:
+            raise ValueError(f"the definition's signals do not include {name!r}")
+        if name not in self._schemas:
+            self._schemas[name] = Schema(f"signals.{name}", self._types[name])
+        return self._schemas[name]
+
+
+@dataclass(frozen=True)
+class Hooks:
+    """The functions of a definition that clean up."""
+
+    on_cancel: Callable[[Any, Any], object] | None = None
+    on_failure: Callable[[Any, Any, TaskFailedError], object] | None = None
+
+    def check(self, handler: Callable[..., Any]) -> None:
+        for name, count in (("on_cancel", 2), ("on_failure", 3)):
+            if (hook := getattr(self, name)) is None:
+                continue
+            arguments = ("payload", "context", "error")[:count]
+            try:
+                inspect.signature(hook).bind(*arguments)
+            except TypeError:
+                raise TypeError(f"{name}: must take ({', '.join(arguments)})") from None
+            if inspect.iscoroutinefunction(hook) != inspect.iscoroutinefunction(handler):
+                raise TypeError(f"{name}: must be async if the handler is, and only then")
+
+
 @dataclass(frozen=True)
 class NewTask(Generic[R]):
     """A validated task for `enqueue_many`, from `TaskDefinition.with_`."""
 
     fields: Mapping[str, Any]
     result_schema: Schema
+    signals: Signals | None = None
 
 
 class TaskDefinition(Generic[P, R]):
@@ -85,12 +123,16 @@ class TaskDefinition(Generic[P, R]):
         options: Mapping[str, object] | None = None,
         options_of: Callable[[P], EnqueueOptions] | None = None,
         handler: Callable[..., Any] | None = None,
+        signals: Mapping[str, Any] | None = None,
+        hooks: Hooks | None = None,
     ) -> None:
         check_queue_name(name)
         self.name = name
         """The name of its queue."""
         self.handler = handler
         """The undecorated function, or None if only producers use the definition."""
+        self.signals = None if signals is None else Signals(signals)
+        self.hooks = hooks
         self._types = types
         self._fields = encode_options(options or {})
         self._options_of = options_of
@@ -111,7 +153,7 @@ class TaskDefinition(Generic[P, R]):
         fields = {"queue": self.name, "payload": value, **self._fields}
         if self._options_of is not None:
             fields |= encode_options(self._options_of(payload_schema.decode(value)))
-        return NewTask(fields | encode_options(options), result_schema)
+        return NewTask(fields | encode_options(options), result_schema, self.signals)
 
 
 def check_queue_name(name: object) -> None:
@@ -163,18 +205,29 @@ def task(
     name: str,
     *,
     options: Callable[[Any], EnqueueOptions] | None = None,
+    signals: Mapping[str, Any] | None = None,
+    on_cancel: Callable[[Any, Any], object] | None = None,
+    on_failure: Callable[[Any, Any, TaskFailedError], object] | None = None,
     **defaults: Unpack[EnqueueOptions],
 ) -> _Decorator:
     """Defines the tasks of the queue `name` by their handler.
 
     The handler's annotations are the types of the payload and the result. `options` computes
     options from a payload. They override `defaults`, and the options of a call override both.
+
+    `signals` has the type of each signal's payload, by name. `on_cancel(payload, context)` and
+    `on_failure(payload, context, error)` run durably before a task that has started ends that way.
     """
     check_queue_name(name)
 
     def define(handler: Callable[..., Any], /) -> TaskDefinition[Any, Any]:
         takes_context(handler)
-        return TaskDefinition(name, lambda: _annotated_types(handler), defaults, options, handler)
+        hooks = Hooks(on_cancel, on_failure) if on_cancel or on_failure else None
+        if hooks is not None:
+            hooks.check(handler)
+        return TaskDefinition(
+            name, lambda: _annotated_types(handler), defaults, options, handler, signals, hooks
+        )
 
     return define
 
@@ -185,7 +238,10 @@ def define_task(
     payload: type[P] | None = None,
     result: type[R] | None = None,
     options: Callable[[P], EnqueueOptions] | None = None,
+    signals: Mapping[str, Any] | None = None,
     **defaults: Unpack[EnqueueOptions],
 ) -> TaskDefinition[P, R]:
     """Like `task`, for a producer that does not have the handler."""
-    return TaskDefinition(name, lambda: (payload or Any, result or Any), defaults, options)
+    return TaskDefinition(
+        name, lambda: (payload or Any, result or Any), defaults, options, signals=signals
+    )

@@ -57,6 +57,7 @@ class Engine:
         self._batcher = StepBatcher(self._transport)
         self._threads = ThreadPool()
         self._leases: set[Lease] = set()
+        self._parked: dict[str, Lease] = {}
         self._jobs: set[asyncio.Task[None]] = set()
         # Handlers that still run although their tasks are settled. A thread cannot be killed.
         self._overrunning: list[Execution] = []
@@ -94,7 +95,7 @@ class Engine:
         self._is_stopping = True
         self._grace_ends_at = min(self._grace_ends_at, asyncio.get_running_loop().time() + grace)
         for lease in self._leases:
-            lease.is_stopping = True
+            lease.stop()
         self._changed.set()
 
     def _run_thread(self) -> None:
@@ -129,6 +130,7 @@ class Engine:
             deadline = loop.time() + ABORT_SECONDS + _STOP_SECONDS
             while self._jobs and loop.time() < deadline:
                 await self._wait(deadline - loop.time())
+            await self._resume_parked(deadline - loop.time())
             if self._leases:
                 logger.warning("%d tasks stay leased until their leases expire", len(self._leases))
             if claims.done():
@@ -139,6 +141,14 @@ class Engine:
                 job.cancel()
             await asyncio.gather(*self._jobs, return_exceptions=True)
             await self._transport.close()
+
+    async def _resume_parked(self, seconds: float) -> None:
+        """Their branches end with this worker, so another must run them again."""
+        for lease in list(self._parked.values()):
+            lease.resume(0)
+            lease.drop()
+        if self._batcher.asides:
+            await asyncio.wait(self._batcher.asides, timeout=max(seconds, 0))
 
     async def _wait(self, seconds: float | None = None) -> None:
         """Waits until a job ends or a stop is requested. Callers check their condition again."""
@@ -200,8 +210,10 @@ class Engine:
                 continue
             task = parse_task(record)
             execution = Execution(task, self._handlers[task.queue], self._application_loop)
-            lease = Lease(self._batcher, execution, self._time_limit)
-            execution.start(self._threads, self._variables.copy())
+            if task.id in self._parked:
+                self._parked[task.id].drop()
+            lease = Lease(self._batcher, self._parked, execution, self._time_limit)
+            execution.start(lease, self._threads, self._variables.copy())
             self._leases.add(lease)
             self._spawn(self._supervise(lease, execution))
 
@@ -212,7 +224,7 @@ class Engine:
             logger.exception("could not settle task %s", execution.context.task.id)
         finally:
             self._leases.discard(lease)
-            if not execution.done.done():
+            if not execution.done.done() and not lease.was_parked:
                 self._overrunning.append(execution)
 
 

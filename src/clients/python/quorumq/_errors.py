@@ -4,13 +4,10 @@ import math
 from collections.abc import Sequence
 from typing import Any, Literal, TypeAlias
 
-from ._options import Duration, to_seconds
+from ._options import DELAY_SECONDS_MAX, Duration, to_seconds
 from ._records import ExceptionInfo, Task
 
-AbortReason: TypeAlias = Literal["canceled", "lease_lost", "timeout", "closed", "suspended"]
-
-# The server's limit.
-_DELAY_SECONDS_MAX = 10 * 365 * 86_400
+AbortReason: TypeAlias = Literal["canceled", "lease_lost", "timeout", "closed"]
 
 
 class QuorumQError(Exception):
@@ -18,6 +15,7 @@ class QuorumQError(Exception):
 
     The code is one of the server's, or `unavailable` (no node could be reached, and nothing was
     changed), `tls` (no TLS connection could be established) or `closed` (the client was closed).
+    The steps of a task that is ending raise it with the code `canceled`.
     """
 
     def __init__(self, code: str, message: str) -> None:
@@ -115,21 +113,17 @@ class TaskAborted(BaseException):
 
 
 class TaskSuspended(BaseException):
-    """Ends a handler whose task waits for a sleep, a signal or a child. Do not catch it.
+    """Unwinds a handler whose task is given up, as when it waits for a step. Do not catch it.
 
-    The handler runs again from its start when the wait has ended.
+    No step runs after it. The handler starts again when the task continues.
     """
-
-
-def error_of_abort(reason: AbortReason) -> BaseException:
-    return TaskSuspended() if reason == "suspended" else TaskAborted(reason)
 
 
 def _clamp_delay(delay: Duration) -> float:
     """An error about a computed delay would hide the failure that the handler reports."""
     if not (isinstance(delay, float) and math.isinf(delay)):
         delay = to_seconds("delay_seconds", delay, -math.inf)
-    return min(max(delay, 0), _DELAY_SECONDS_MAX)
+    return min(max(delay, 0), DELAY_SECONDS_MAX)
 
 
 # Tracebacks and stored exceptions show the public names.

@@ -28,6 +28,12 @@ class _Handle:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id}>"
 
+    async def _signal(self, name: str, payload: object, signal_id: str | None) -> SentSignal:
+        signals = self._created.signals
+        return await _calls.signal(
+            self._transport, self.id, None, name, payload, signal_id, signals
+        )
+
 
 class TaskHandle(_Handle, Generic[R]):
     """Refers to a task whose result has the type R."""
@@ -43,14 +49,14 @@ class TaskHandle(_Handle, Generic[R]):
     def get(self) -> Task:
         return run_blocking(_calls.get(self._transport, self.id))
 
-    def cancel(self) -> Task:
-        return run_blocking(_calls.cancel(self._transport, self.id))
+    def cancel(self, *, force: bool = False) -> Task:
+        return run_blocking(_calls.cancel(self._transport, self.id, force))
 
     def signal(
         self, name: str, payload: object = None, *, signal_id: str | None = None
     ) -> SentSignal:
-        """See `Tasks.signal`."""
-        return run_blocking(_calls.signal(self._transport, self.id, None, name, payload, signal_id))
+        """See `Tasks.signal`. Raises ValueError unless the definition's `signals` allow it."""
+        return run_blocking(self._signal(name, payload, signal_id))
 
 
 class AsyncTaskHandle(_Handle, Generic[R]):
@@ -63,13 +69,13 @@ class AsyncTaskHandle(_Handle, Generic[R]):
     async def get(self) -> Task:
         return await _calls.get(self._transport, self.id)
 
-    async def cancel(self) -> Task:
-        return await _calls.cancel(self._transport, self.id)
+    async def cancel(self, *, force: bool = False) -> Task:
+        return await _calls.cancel(self._transport, self.id, force)
 
     async def signal(
         self, name: str, payload: object = None, *, signal_id: str | None = None
     ) -> SentSignal:
-        return await _calls.signal(self._transport, self.id, None, name, payload, signal_id)
+        return await self._signal(name, payload, signal_id)
 
 
 def handles_of(

@@ -2,21 +2,19 @@
 
 import asyncio
 import logging
-import signal
-import subprocess
 import time
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
-from ._calls import task_path
-from ._errors import AbortReason, FailTask, QuorumQError, error_of_abort
+from ._calls import step_path, task_path
+from ._errors import AbortReason, FailTask, QuorumQError
 from ._options import encode_json
 from ._records import Json, parse_time
 from ._runner import Execution
-from ._settlement import ABANDON, Settlement, failure, plain_failure
+from ._settlement import ABANDON, Settlement, failure, is_shutdown, plain_failure
 from ._step_batcher import StepBatcher
-from ._step_log import StepLog
-from ._steps import AsyncSteps, StepCalls, Steps
+from ._step_execution import StepExecution, warn_of_parked
 from ._transport import Request, Transport
 
 logger = logging.getLogger("quorumq.worker")
@@ -27,8 +25,10 @@ ABORT_SECONDS = 2
 _HEARTBEAT_SECONDS_MAX = 5
 _REPORT_SECONDS = 1
 _REQUEST_SECONDS_MIN = 5
-
-_SHUTDOWN_CODES = {code for one in (signal.SIGTERM, signal.SIGINT) for code in (-one, 128 + one)}
+# Half of the time after which the server ends a tentative suspension.
+_STAY_SECONDS = 30
+# Each parked handler may occupy threads.
+_PARKED_MAX = 200
 
 
 async def release(transport: Transport, record: Json) -> None:
@@ -46,86 +46,157 @@ def _request_of(record: Json, route: str, fields: Json) -> Request:
 
 
 class Lease:
+    """Runs on the worker's event loop. It is also the StepLink of its handler."""
+
     def __init__(
-        self, batcher: StepBatcher, execution: Execution, time_limit: float | None
+        self,
+        batcher: StepBatcher,
+        parked: dict[str, "Lease"],
+        execution: Execution,
+        time_limit: float | None,
     ) -> None:
+        self._batcher = batcher
         self._transport = batcher.transport
+        # The worker's parked handlers by task id, from the oldest.
+        self._parked = parked
         self._execution = execution
-        self._task = task = execution.context.task
+        self.task = task = execution.context.task
+        self._holder = {"taskId": task.id, "leaseToken": task.raw["leaseToken"]}
         self._extra = execution.context.logger.extra
         self._name = f"task {task.id} of the queue {task.queue}"
-        self._time_limit = task.raw.get("timeLimitSeconds", time_limit)
+        self.time_limit: float | None = task.raw.get("timeLimitSeconds", time_limit)
         # Both times are from the server's clock.
         self._seconds = (parse_time(task.raw["leaseUntil"]) - task.updated_at).total_seconds()
-        self._renewed_at = time.monotonic()
+        self.started_at = self._renewed_at = time.monotonic()
         self._is_lost = False
-        self._loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
         # Resolved when the handler has ended, or is no longer waited for.
         self._over = asyncio.Event()
-        self._timers: list[asyncio.TimerHandle] = []
-        self._log = StepLog(task, batcher, self)
-        self._awaited: list[str] = []
+        self._time_limit_timer: asyncio.TimerHandle | None = None
+        # How the steps have given up the task. The handler's outcome is then ignored.
+        self._departure: Settlement | None = None
+        self._is_suspended = False
+        self._resumption: Json | None = None
         self.is_stopping = False
-        execution.state.steps = self._steps
+        self.was_parked = False
 
-    def _steps(self) -> Steps | AsyncSteps:
-        execution = self._execution
-        calls = StepCalls(execution.context, self._log, is_async=execution.is_async)
-        return AsyncSteps(calls) if execution.is_async else Steps(calls)
-
-    def seconds_left(self) -> float:
-        """The work is worth retrying for as long as the lease lasts."""
-        return max(self._renewed_at + self._seconds - time.monotonic(), _REQUEST_SECONDS_MIN)
-
-    async def lost(self) -> None:
-        self._lose(await self._reason_of_loss())
-
-    def suspend(self, names: list[str]) -> None:
-        """The lease lasts until the handler has ended, so that its `finally` blocks run alone."""
-        self._awaited = names
-        self.abort("suspended")
-
-    async def yield_to_handler(self) -> None:
-        await self._execution.yield_to_handler()
+    def stop(self) -> None:
+        self.is_stopping = True
+        self._execution.notify(StepExecution.stop)
 
     def abort(self, reason: AbortReason) -> None:
         """Signals the handler, and gives it ABORT_SECONDS to end."""
+        if not self._execution.done.done() and self._departure is None:
+            self._execution.abort(reason)
+            self.loop.call_later(ABORT_SECONDS, self._over.set)
+
+    def drop(self) -> None:
+        """Unwinds a parked handler."""
+        if self._parked.get(self.task.id) is self:
+            del self._parked[self.task.id]
+            self._execution.notify(StepExecution.unpark)
+            self.loop.call_later(ABORT_SECONDS, self._end_handler)
+
+    async def send(self, operation: str, fields: Json) -> Json:
+        async def send() -> Json:
+            try:
+                return await self._send_item(operation, fields)
+            except QuorumQError as error:
+                if error.code in ("lease_lost", "not_found") and not self._over.is_set():
+                    await self._lost()
+                raise
+
+        return await self._on_loop(send)
+
+    async def read(self, name: str) -> Json:
+        request = Request("GET", step_path(self.task.id, name))
+        return await self._on_loop(lambda: self._transport.request(request, self._seconds_left()))
+
+    def restart_time_limit(self, seconds: float | None = None) -> None:
+        if self.time_limit is not None:
+            self._post(self._limit_time, seconds or self.time_limit)
+
+    def leave(self, settlement: Settlement) -> None:
+        """The lease lasts until the handler has ended, so that its `finally` blocks run alone."""
+        self._departure = settlement
+        self._post(self.loop.call_later, ABORT_SECONDS, self._over.set)
+
+    def park(self, settlement: Settlement) -> None:
+        def park() -> None:
+            self._parked[self.task.id] = self
+            if len(self._parked) > _PARKED_MAX:
+                oldest = next(iter(self._parked.values()))
+                warn_of_parked(oldest.task.queue)
+                oldest.drop()
+            self._over.set()
+
+        self._departure, self.was_parked = settlement, True
+        self._post(park)
+
+    def unpark(self) -> None:
+        self._post(self.drop)
+
+    def resume(self, grace_seconds: float) -> None:
+        self._resumption = {**self._holder, "op": "resume", "leadMs": round(grace_seconds * 1000)}
+        self._post(self._send_resumption)
+
+    def _send_resumption(self) -> None:
+        if self._is_suspended and self._resumption is not None:
+            self._batcher.send_aside(self._resumption)
+
+    def _post(self, function: Callable[..., object], *arguments: object) -> None:
+        if asyncio.get_running_loop() is self.loop:
+            function(*arguments)
+            return
+        with suppress(RuntimeError):  # The worker has stopped.
+            self.loop.call_soon_threadsafe(function, *arguments)
+
+    async def _on_loop(self, request: Callable[[], Coroutine[Any, Any, Json]]) -> Json:
+        if self.loop.is_closed():
+            raise QuorumQError("closed", "the worker has stopped")
+        if asyncio.get_running_loop() is self.loop:
+            return await request()
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(request(), self.loop))
+
+    def _limit_time(self, seconds: float | None) -> None:
+        if self._time_limit_timer is not None:
+            self._time_limit_timer.cancel()
+        if seconds is not None and not self._over.is_set():
+            self._time_limit_timer = self.loop.call_later(seconds, self.abort, "timeout")
+
+    def _seconds_left(self) -> float:
+        """The work is worth retrying for as long as the lease lasts."""
+        return max(self._renewed_at + self._seconds - time.monotonic(), _REQUEST_SECONDS_MIN)
+
+    async def _lost(self) -> None:
+        self._lose(await self._reason_of_loss())
+
+    def _end_handler(self) -> None:
         if not self._execution.done.done():
-            self._signal(reason)
-            self.limit_handler()
-
-    def limit_handler(self) -> None:
-        self._timers.append(self._loop.call_later(ABORT_SECONDS, self._over.set))
-
-    def _signal(self, reason: AbortReason) -> None:
-        self._execution.abort(reason)
-        self._log.close(lambda: error_of_abort(reason))
+            self._execution.abort("lease_lost")
 
     async def run(self) -> None:
         """Returns when the lease is settled, even if the handler still runs."""
         self._execution.done.add_done_callback(self._on_done)
-        if self._time_limit is not None:
-            self._timers.append(self._loop.call_later(self._time_limit, self.abort, "timeout"))
+        self._limit_time(self.time_limit)
         renewal = asyncio.create_task(self._renew())
         try:
             await self._over.wait()
-            self._log.close(lambda: error_of_abort("closed"))
             settlement = self._settlement()
             await renewal
         finally:
             renewal.cancel()
-            for timer in self._timers:
-                timer.cancel()
+            self._limit_time(None)
         if not self._is_lost and (report := self._execution.state.take_report()):
             await self._heartbeat(report)
-        if settlement is None:
-            await self._suspend()
+        if settlement.route in ("suspend", "finish"):
+            await self._end_with_item(settlement)
         else:
             await self._settle(settlement)
 
     def _on_done(self, _: object) -> None:
         with suppress(RuntimeError):  # The worker has stopped.
-            self._loop.call_soon_threadsafe(self._over.set)
+            self.loop.call_soon_threadsafe(self._over.set)
 
     async def _renew(self) -> None:
         interval = min(self._seconds / 3, _HEARTBEAT_SECONDS_MAX)
@@ -144,7 +215,7 @@ class Lease:
             await self._send("heartbeat", report, self._renewed_at + self._seconds - sent_at)
         except QuorumQError as error:
             if error.code in ("lease_lost", "not_found"):
-                await self.lost()
+                await self._lost()
             elif time.monotonic() - self._renewed_at >= self._seconds:
                 self._lose("lease_lost")
             else:
@@ -154,7 +225,7 @@ class Lease:
 
     async def _reason_of_loss(self) -> AbortReason:
         try:
-            request = Request("GET", task_path(self._task.id))
+            request = Request("GET", task_path(self.task.id))
             task = await self._transport.request(request, _REQUEST_SECONDS_MIN)
         except QuorumQError as error:
             return "canceled" if error.code == "not_found" else "lease_lost"
@@ -168,42 +239,49 @@ class Lease:
         level = logging.INFO if reason == "canceled" else logging.WARNING
         logger.log(level, "%s is aborted: %s", self._name, reason, extra=self._extra)
         if not self._execution.done.done():
-            self._signal(reason)
+            self._execution.abort(reason)
 
-    def _settlement(self) -> Settlement | None:
-        """Returns None to suspend. An aborted handler may have returned early, and is ignored."""
+    def _settlement(self) -> Settlement:
+        """An aborted handler may have returned early, and is ignored."""
         done, reason = self._execution.done, self._execution.state.abort_reason
-        if self._log.violation is not None and not self._is_lost:
-            if not done.done():
-                self._execution.abort("lease_lost")
-            return failure(self._log.violation)
+        if self._departure is not None:
+            # After a tentative suspension, a branch may still be on its way to a step.
+            if not self._departure.fields.get("tentative"):
+                self._end_handler()
+            return self._departure
         if not done.done():
             text = "the handler of %s still runs after it was aborted: %s"
             logger.warning(text, self._name, reason, extra=self._extra)
-        if reason == "suspended":
-            if not done.done():
-                self._execution.cancel()
-            return None if self._log.postponement is None else failure(self._log.postponement)
         if reason == "timeout":
-            error = TimeoutError(f"exceeded its time limit of {self._time_limit} s")
+            error = TimeoutError(f"exceeded its time limit of {self.time_limit} s")
             # The cause shows where the handler was.
             error.__cause__ = done.result().error if done.done() else None
             return failure(error)
-        if reason is not None or (self.is_stopping and _is_shutdown(done.result().error)):
+        if reason is not None or (self.is_stopping and is_shutdown(done.result().error)):
             return ABANDON
         return done.result()
 
-    async def _suspend(self) -> None:
+    async def _end_with_item(self, settlement: Settlement) -> None:
         try:
-            await self._log.send("suspend", {"names": self._awaited})
+            await self._send_item(settlement.route, settlement.fields)
         except QuorumQError as error:
             # A repeated request finds that the first has ended the lease.
             if error.code not in ("lease_lost", "not_found"):
-                logger.warning("could not suspend %s: %s", self._name, error, extra=self._extra)
+                is_changed = error.code == "precondition_failed"
+                return await self._settle(ABANDON if is_changed else failure(error))
+        if settlement.fields.get("tentative"):
+            self._is_suspended = True
+            self._send_resumption()
+            stay = {**self._holder, "op": "stay"}
+            self.loop.call_later(_STAY_SECONDS, self._batcher.send_aside, stay)
+
+    async def _send_item(self, operation: str, fields: Json) -> Json:
+        item = {"op": operation, **self._holder, **fields}
+        return await self._batcher.send(item, self._seconds_left)
 
     async def _settle(self, settlement: Settlement) -> None:
         if (error := settlement.error) is not None:
-            task = self._task
+            task = self.task
             is_final = settlement.route == "result" or task.attempts >= task.max_attempts
             logger.log(
                 logging.ERROR if is_final else logging.WARNING,
@@ -216,7 +294,7 @@ class Lease:
         if settlement.route == "result" and self._execution.state.cost is not None:
             fields["cost"] = self._execution.state.cost
         try:
-            await self._send(settlement.route, fields, self.seconds_left())
+            await self._send(settlement.route, fields, self._seconds_left())
         except QuorumQError as rejection:
             is_content = rejection.code in ("payload_too_large", "invalid_argument")
             if is_content and "result" in fields:
@@ -227,10 +305,5 @@ class Lease:
                 logger.warning("could not settle %s: %s", self._name, rejection, extra=self._extra)
 
     async def _send(self, route: str, fields: Json, seconds: float) -> Any:
-        request = _request_of(self._task.raw, route, fields)
+        request = _request_of(self.task.raw, route, fields)
         return await self._transport.request(request, max(seconds, 1))
-
-
-def _is_shutdown(error: BaseException | None) -> bool:
-    """systemd and a terminal send their signal to the children of a handler too."""
-    return isinstance(error, subprocess.CalledProcessError) and error.returncode in _SHUTDOWN_CODES

@@ -11,6 +11,16 @@ from typing import Any, Literal, TypeAlias, TypedDict
 Duration: TypeAlias = float | str | timedelta
 """A number of seconds, a timedelta, or a string such as "500ms", "5m" or "1h30m"."""
 
+StepDuration: TypeAlias = str | timedelta
+"""A timedelta, or a string such as "500ms" or "1 day". A number would lack its unit."""
+
+BackoffPolicy: TypeAlias = Literal[
+    "exp_full_jitter", "exp_equal_jitter", "exponential", "linear", "fixed"
+]
+
+# The server's limit.
+DELAY_SECONDS_MAX = 10 * 365 * 86_400
+
 
 class EnqueueOptions(TypedDict, total=False):
     """The fields of POST /v1/tasks in snake case. None means that an option is not set."""
@@ -31,9 +41,7 @@ class EnqueueOptions(TypedDict, total=False):
     time_limit_seconds: Duration | None
     lease_seconds: Duration | None
     start_within_seconds: Duration | None
-    backoff_policy: (
-        Literal["exp_full_jitter", "exp_equal_jitter", "exponential", "linear", "fixed"] | None
-    )
+    backoff_policy: BackoffPolicy | None
     backoff_seconds: Duration | None
     backoff_max_seconds: Duration | None
     max_crashes: int | None
@@ -45,6 +53,17 @@ class EnqueueOptions(TypedDict, total=False):
     on_duplicate: Literal["keep", "replace", "postpone", "reject"] | None
     max_delay_seconds: Duration | None
     batch_id: str | None
+
+
+class RunOptions(TypedDict, total=False):
+    """How a step is retried. Each option defaults to the task's."""
+
+    max_attempts: int | None
+    backoff_policy: BackoffPolicy | None
+    backoff_seconds: Duration | None
+    backoff_max_seconds: Duration | None
+    time_limit_seconds: Duration | None
+    """Of each attempt, 0.001..86,400."""
 
 
 class WorkerOptions(TypedDict, total=False):
@@ -62,8 +81,17 @@ class WorkerOptions(TypedDict, total=False):
     """The name shown with the worker's tasks. Defaults to the host name and process id."""
 
 
-_UNITS = {"w": 604_800, "d": 86_400, "h": 3600, "m": 60, "s": 1, "ms": 0.001}
-_DURATION = re.compile("".join(rf"(?:([0-9]+(?:\.[0-9]+)?){unit})?" for unit in _UNITS))
+_UNITS = {
+    "w|weeks?": 604_800,
+    "d|days?": 86_400,
+    "h|hours?": 3600,
+    "m|minutes?|mins?": 60,
+    "s|seconds?|secs?": 1,
+    "ms|milliseconds?": 0.001,
+}
+_DURATION = re.compile(
+    "".join(rf"(?:([0-9]+(?:\.[0-9]+)?) ?(?:{unit})(?: (?=[0-9]))?)?" for unit in _UNITS)
+)
 
 
 def to_seconds(name: str, value: object, low: float = 0, high: float = math.inf) -> float:
@@ -83,6 +111,16 @@ def to_seconds(name: str, value: object, low: float = 0, high: float = math.inf)
         rule = f"at least {low}" if high == math.inf else f"{low} to {high}"
         raise ValueError(f"{name}: must be {rule} seconds, not {value!r}")
     return int(seconds) if seconds == int(seconds) else seconds
+
+
+def to_step_seconds(name: str, value: object) -> float:
+    """Converts a StepDuration. A computed one may be negative, which means no wait."""
+    if isinstance(value, timedelta):
+        return max(value.total_seconds(), 0)
+    if not (isinstance(value, str) and value.strip("-") and _DURATION.fullmatch(value.lstrip("-"))):
+        rule = 'a timedelta, or a text such as "5s", "500ms" or "1 day"'
+        raise ValueError(f"{name}: needs a unit: pass {rule}, not {value!r}")
+    return 0 if value.startswith("-") else to_seconds(name, value)
 
 
 def check_names(given: Iterable[str], known: Collection[str]) -> None:

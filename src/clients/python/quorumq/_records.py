@@ -113,13 +113,16 @@ class Step:
     """A stored step of a task."""
 
     name: str
-    kind: Literal["run", "variable", "sleep", "signal", "child"]
-    state: Literal["waiting", "completed", "failed", "timed_out"]
-    attempt: int
+    kind: Literal["run", "sleep", "signal", "child", "loop"]
+    state: Literal["waiting", "retrying", "running", "completed", "failed", "timed_out", "canceled"]
+    attempts: int
+    """For a `run`: its attempts so far."""
+    rounds: int
+    """For a loop: its finished rounds."""
     started_at: datetime
     finished_at: datetime | None
     until: datetime | None
-    """The end of a sleep, or the timeout of a wait for a signal."""
+    """When a sleep ends, a wait or child times out, or the next attempt is due."""
     signal: str | None
     child_id: str | None
     result: Any
@@ -130,15 +133,13 @@ class Step:
 
 @dataclass(frozen=True)
 class StoredSignal:
-    """A signal that was sent to a task."""
+    """A signal that no step has consumed yet."""
 
     name: str
     signal_id: str | None
     payload: Any
     omitted: bool
     received_at: datetime
-    consumed_by: str | None
-    """The name of the step that received it."""
 
 
 @dataclass(frozen=True)
@@ -152,7 +153,7 @@ class SentSignal:
 
 @dataclass(frozen=True)
 class TaskSteps:
-    """The steps and signals of a task, in order of creation."""
+    """The steps and unread signals of a task, in order of creation."""
 
     steps: tuple[Step, ...]
     signals: tuple[StoredSignal, ...]
@@ -278,7 +279,8 @@ def parse_step(record: Json) -> Step:
         name=record["name"],
         kind=record["kind"],
         state=record["state"],
-        attempt=record["attempt"],
+        attempts=record.get("attempts", 0),
+        rounds=record.get("rounds", 0),
         started_at=parse_time(record["startedAt"]),
         finished_at=_time_of(record, "finishedAt"),
         until=_time_of(record, "until"),
@@ -297,7 +299,6 @@ def _parse_signal(record: Json) -> StoredSignal:
         payload=record.get("payload"),
         omitted=record.get("omitted", False),
         received_at=parse_time(record["receivedAt"]),
-        consumed_by=record.get("consumedBy"),
     )
 
 

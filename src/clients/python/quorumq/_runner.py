@@ -6,36 +6,46 @@ import inspect
 import queue
 import signal
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from ._context import AsyncContext, AttemptState, Context
-from ._definition import Schema, takes_context
-from ._errors import AbortReason, FailTask
+from ._branches import Branches, Tasks, Threads
+from ._conclusion import HandlerOutcome, conclude, needs_handler
+from ._context import AbortSignal, AsyncContext, AttemptState, Context, current_attempt
+from ._definition import TaskDefinition, takes_context
+from ._errors import AbortReason, FailTask, TaskAborted, TaskFailedError
+from ._io import run_blocking
 from ._records import Task
-from ._settlement import Settlement, completion, failure
+from ._settlement import ABANDON, Settlement, completion, failure
+from ._step_calls import StepCalls
+from ._step_execution import StepExecution, StepLink
+from ._steps import AsyncSteps, Steps
 
-# Iterations of an event loop in which a result passes through nested tasks, `gather` and `wait`.
-_TURNS = 16
+# Stands for the result of a handler that is not run, because only its hook is left.
+_SKIPPED = object()
+_ENDED = "the handler has ended"
 
 
 class Handler:
     """A handler with the validation of its payload and result."""
 
-    def __init__(self, function: Callable[..., Any], schemas: tuple[Schema, Schema]) -> None:
+    def __init__(self, function: Callable[..., Any], definition: TaskDefinition[Any, Any]) -> None:
         self.is_async = inspect.iscoroutinefunction(function)
+        self.signals, self.hooks = definition.signals, definition.hooks
         self._function = function
         self._takes_context = takes_context(function)
-        self._payload, self._result = schemas
+        self._payload, self._result = definition.schemas
 
-    def call(self, context: Context) -> Any:
-        context.raise_if_aborted()
+    def payload_of(self, task: Task) -> Any:
         try:
-            payload = self._payload.decode(context.task.payload)
+            return self._payload.decode(task.payload)
         except ValueError as error:
             raise FailTask(f"invalid {error}") from None
+
+    def call(self, payload: Any, context: Context) -> Any:
         return self._function(payload, context) if self._takes_context else self._function(payload)
 
     def complete(self, value: Any) -> Settlement:
@@ -53,77 +63,140 @@ class Execution:
         self, task: Task, handler: Handler, loop: asyncio.AbstractEventLoop | None
     ) -> None:
         self.state = AttemptState()
+        self.state.steps = self._steps
         self.context = (AsyncContext if handler.is_async else Context)(task, self.state)
-        self.is_async = False
-        """Whether the handler has turned out to be a coroutine."""
         self.done: Future[Settlement] = Future()
         self._handler = handler
         self._loop = loop
+        self._thread = 0
         self._task: asyncio.Task[None] | None = None
+        self._calls: StepCalls | None = None
+        self._creating = threading.Lock()
+        self._payload: Any = None
 
-    def start(self, threads: "ThreadPool", variables: contextvars.Context) -> None:
+    def start(self, link: StepLink, threads: "ThreadPool", variables: contextvars.Context) -> None:
+        self._link = link
         if self._handler.is_async:
-            variables.run(self._start_async, lambda: self._handler.call(self.context))
+            variables.run(self._start_async, None)
         else:
             threads.submit(lambda: variables.run(self._run))
 
     def abort(self, reason: AbortReason) -> None:
-        if self.state.abort_reason is not None:
-            return
-        self.state.abort_reason = reason
-        self.state.aborted.set()
-        # A suspended handler gets TaskSuspended from its step calls instead.
-        if reason != "suspended":
-            self.cancel()
+        if self.state.abort_reason is None:
+            self.state.abort_reason = reason
+            self.notify(lambda steps: steps.interrupt(reason))
+            self.state.signal.abort(reason)
 
-    def cancel(self) -> None:
-        # A coroutine that has not started yet will find the reason.
-        if self._task is not None:
+    def notify(self, tell: Callable[[StepExecution], None]) -> None:
+        """Calls a function with the execution of the steps, if there is one, on its event loop."""
+        if self._calls is not None:
             with suppress(RuntimeError):  # The loop is closed.
-                reason = self.state.abort_reason
-                self._task.get_loop().call_soon_threadsafe(self._task.cancel, reason)
+                self._calls.execution.loop.call_soon_threadsafe(tell, self._calls.execution)
 
-    async def yield_to_handler(self) -> None:
-        """Lets a step's outcome reach a coroutine, and that coroutine reach its next step call."""
-        if self._task is not None:
-            await _pass_turns()
-            passed = asyncio.run_coroutine_threadsafe(_pass_turns(), self._task.get_loop())
-            await asyncio.wrap_future(passed)
-            await _pass_turns()
+    def _steps(self) -> Steps | AsyncSteps:
+        calls = self._step_calls()
+        return AsyncSteps(calls) if calls.execution.branches.is_async else Steps(calls)
+
+    def _step_calls(self) -> StepCalls:
+        with self._creating:
+            if self._calls is None:
+                task, hooks = self._task, self._handler.hooks
+                branches: Branches = Tasks(task, self.state) if task else Threads(self._thread)
+                loop = task.get_loop() if task else self._link.loop
+                has_hook = hooks is not None and hooks.on_failure is not None
+                steps = StepExecution(
+                    self._link, self.state, branches, loop, has_failure_hook=has_hook
+                )
+                self._calls = StepCalls(steps, self._handler.signals)
+                if self.state.abort_reason is not None or self.done.done():
+                    steps.close(partial(TaskAborted, self.state.abort_reason or "closed"))
+            return self._calls
 
     def _run(self) -> None:
+        self._thread = threading.get_ident()
         try:
-            value = self._handler.call(self.context)
-            if inspect.isawaitable(value):
+            value = run_blocking(self._call())
+            if inspect.isawaitable(value) and self._calls is None:
                 # A lambda or a decorator hid that the handler is a coroutine function.
-                self._start_async(lambda: value)
-            else:
-                self.done.set_result(self._handler.complete(value))
+                return self._start_async(value)
+            outcome = self._outcome_of(value)
         except BaseException as error:
-            self.done.set_result(failure(error))
+            outcome = error
+        run_blocking(self._conclude(outcome))
 
-    def _start_async(self, call: Callable[[], Awaitable[Any]]) -> None:
+    def _start_async(self, awaitable: Any) -> None:
         if self._loop is None:
             raise TypeError(
                 "a handler that returns an awaitable needs the worker of an AsyncClient"
             )
-        self.is_async = True
-        asyncio.run_coroutine_threadsafe(self._run_async(call), self._loop)
+        asyncio.run_coroutine_threadsafe(self._run_async(awaitable), self._loop)
 
-    async def _run_async(self, call: Callable[[], Awaitable[Any]]) -> None:
+    async def _run_async(self, awaitable: Any) -> None:
         self._task = asyncio.current_task()
+        current_attempt.set(self.state)
+        self.state.signal.on_abort = self._cancel
         try:
             self.context.raise_if_aborted()
-            self.done.set_result(self._handler.complete(await call()))
+            value = awaitable or await self._call()
+            outcome = self._outcome_of(value if value is _SKIPPED else await value)
         except BaseException as error:
-            self.done.set_result(failure(error))
             if isinstance(error, KeyboardInterrupt) and _is_interruptible():
+                self.done.set_result(failure(error))
                 raise
+            outcome = error
+        # From now on, the execution of the steps ends what is awaited here.
+        self.state.signal.on_abort = None
+        await self._conclude(outcome)
 
+    def _cancel(self) -> None:
+        def cancel(task: asyncio.Task[None], aborted: AbortSignal) -> None:
+            if aborted.on_abort is not None:
+                task.cancel(aborted.reason)
 
-async def _pass_turns() -> None:
-    for _ in range(_TURNS):
-        await asyncio.sleep(0)
+        if self._task is not None:
+            with suppress(RuntimeError):  # The loop is closed.
+                self._task.get_loop().call_soon_threadsafe(cancel, self._task, self.state.signal)
+
+    async def _call(self) -> Any:
+        """Returns what the handler returns, without awaiting it."""
+        self.context.raise_if_aborted()
+        self._payload = self._handler.payload_of(self.context.task)
+        if self._handler.hooks is not None and not await needs_handler(self._step_calls()):
+            return _SKIPPED
+        return self._handler.call(self._payload, self.context)
+
+    def _outcome_of(self, value: Any) -> HandlerOutcome:
+        if inspect.iscoroutine(value):
+            value.close()
+            raise FailTask("the handler returns a coroutine: define it with `async def`")
+        return None if value is _SKIPPED else self._handler.complete(value)
+
+    async def _conclude(self, outcome: HandlerOutcome) -> None:
+        if self._calls is not None and self.state.abort_reason is None:
+            try:
+                outcome = await conclude(self._calls, outcome, self._hook_of)
+            except BaseException as error:
+                outcome = error
+        # The steps that other branches still await will never have an outcome.
+        self.notify(lambda steps: steps.close(partial(asyncio.CancelledError, _ENDED)))
+        self.done.set_result(
+            failure(outcome) if isinstance(outcome, BaseException) else outcome or ABANDON
+        )
+
+    def _hook_of(self, error: TaskFailedError) -> Callable[[], Any] | None:
+        hooks = self._handler.hooks
+        hook: Any = hooks and (hooks.on_cancel if error.state == "canceled" else hooks.on_failure)
+        errors = () if error.state == "canceled" else (error,)
+
+        def call() -> Any:
+            self._calls = self._step_calls().cleanup
+            if self._task is not None:
+                self.state.signal.on_abort = self._cancel
+                if hasattr(self._task, "uncancel"):  # Python 3.11
+                    self._task.uncancel()
+            return hook(self._payload, self.context, *errors)
+
+        return call if hook else None
 
 
 def _is_interruptible() -> bool:

@@ -1,5 +1,7 @@
 """Turns the return value or the exception of a handler into the request that ends its lease."""
 
+import signal
+import subprocess
 import traceback
 from contextlib import suppress
 from dataclasses import dataclass
@@ -10,6 +12,7 @@ from ._context import printable
 from ._errors import FailTask, PostponeTask, RetryTask
 from ._options import encode_json
 from ._records import Json
+from ._step_errors import error_data_of, own_origin
 
 # Within what the server stores, in bytes of UTF-8.
 _TEXT_BYTES = 1024
@@ -17,14 +20,15 @@ _STACK_BYTES = 8 * 1024
 _CAUSE_STACK_BYTES = 3 * 1024
 _CAUSES = 5
 _PLAIN_CHARS = 200
-_STORED = "_quorumq_is_stored"
+_SHUTDOWN_CODES = {code for one in (signal.SIGTERM, signal.SIGINT) for code in (-one, 128 + one)}
 
 _PACKAGE = Path(__file__).parent
 
 
 @dataclass(frozen=True)
 class Settlement:
-    route: Literal["result", "nack", "abandon"]
+    route: Literal["result", "nack", "abandon", "suspend", "finish"]
+    """A route of the task, or else an operation on its steps."""
     fields: Json
     error: BaseException | None = None
     """The failure to log."""
@@ -37,7 +41,7 @@ def completion(result: Any) -> Settlement:
     return Settlement("result", {"state": "completed", "result": result})
 
 
-def failure(error: BaseException) -> Settlement:
+def failure(error: BaseException, *, is_final: bool = False) -> Settlement:
     exception = _describe(error, _STACK_BYTES)
     exception["causes"] = [_describe(one, _CAUSE_STACK_BYTES) for one in _causes(error)]
     name, message = type(error).__name__, " ".join(exception["message"].split())
@@ -51,46 +55,35 @@ def failure(error: BaseException) -> Settlement:
     if isinstance(error, FailTask):
         # The failure matters more than a result that is not JSON.
         with suppress(TypeError, ValueError, RecursionError):
-            if error.result is not None and encode_json(error.result):
-                fields["result"] = error.result
+            if (result := getattr(error, "result", None)) is not None and encode_json(result):
+                fields["result"] = result
         return Settlement("result", fields | {"state": "failed"}, error)
-    if getattr(error, _STORED, False):
+    if is_final:
         return Settlement("result", fields | {"state": "failed"}, error)
     if isinstance(error, RetryTask):
-        fields["delaySeconds"] = error.delay_seconds
+        fields["delaySeconds"] = getattr(error, "delay_seconds", None)
     return Settlement("nack", fields, error)
 
 
-def mark_stored(error: Exception) -> Exception:
-    """Marks the error of a stored step. Every attempt would get it, so it rules out a retry."""
-    setattr(error, _STORED, True)
-    return error
+def fields_of_failed_step(error: BaseException) -> Json:
+    """Returns the fields of the operation `fail`. An exception means for a step what it does for
+    a task."""
+    given = failure(error).fields
+    names = ("error", "exception", "delaySeconds", "postpone")
+    fields = {name: given[name] for name in names if given.get(name) is not None}
+    with suppress(Exception):  # The message then stands for the exception.
+        fields["errorData"] = error_data_of(error)
+    if isinstance(error, FailTask):
+        fields["maxAttempts"] = 1
+    if isinstance(error, PostponeTask):
+        fields["delaySeconds"] = error.delay_seconds or 1
+    return fields
 
 
-def fields_of_caught(error: Exception) -> Json:
-    """Returns the fields with which a step stores an exception."""
-    name = _stored_name(type(error))
-    return {"error": _describe(error, _TEXT_BYTES)["message"] or name, "errorName": name}
-
-
-def restore_caught(name: str, message: str) -> Exception:
-    """Returns an exception with this message, which the same `except` clauses catch.
-
-    It has no other attributes. Its class is looked up among those that are already loaded.
-    """
-    kinds: list[type[Exception]] = [Exception]
-    for kind in kinds:
-        if _stored_name(kind) == name:
-            members = {"__init__": lambda *_: None, "__str__": lambda _: message}
-            with suppress(Exception):
-                return mark_stored(type(kind.__name__, (kind,), members)(message))
-        kinds.extend(kind.__subclasses__())
-    return mark_stored(RuntimeError(message))
-
-
-def _stored_name(kind: type) -> str:
-    module = "" if kind.__module__ == "builtins" else f"{kind.__module__}."
-    return (module + kind.__qualname__).encode()[-128:].decode(errors="ignore")
+def is_shutdown(error: BaseException | None) -> bool:
+    """systemd and a terminal send their signal to the children of a handler too."""
+    is_exit = isinstance(error, subprocess.CalledProcessError) and own_origin(error) is None
+    return is_exit and getattr(error, "returncode", 0) in _SHUTDOWN_CODES
 
 
 def plain_failure(rejected: Settlement) -> Settlement:
@@ -123,6 +116,8 @@ def _describe(error: BaseException, stack_bytes: int) -> dict[str, Any]:
     # Each part is cut first, so that a long message cannot displace the frames.
     parts = traceback.format_exception(kind, error, frames, chain=False)
     stack = "".join(_shorten(part, 2 * _TEXT_BYTES) for part in parts).rstrip()
+    if (origin := own_origin(error)) is not None:
+        stack = origin.stack or stack
     module = "" if kind.__module__ == "builtins" else f"{kind.__module__}."
     return {
         "type": _shorten(module + kind.__qualname__, _TEXT_BYTES),

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 
 from ._errors import QuorumQError
@@ -14,6 +15,8 @@ from ._transport import Request, Retries, Transport, error_of_body
 _REQUESTS = 4
 _REQUEST_ITEMS = 1000
 _REQUEST_BYTES = 1024 * 1024
+# As long as a tentative suspension lasts.
+_ASIDE_SECONDS = 60
 
 
 @dataclass(frozen=True)
@@ -30,6 +33,18 @@ class StepBatcher:
         self.transport = transport
         self._queue: deque[_Item] = deque()
         self._senders: set[asyncio.Task[None]] = set()
+        self.asides: set[asyncio.Task[None]] = set()
+
+    def send_aside(self, fields: Json) -> None:
+        """Sends an item that follows a tentative suspension, without waiting for its outcome."""
+
+        async def send() -> None:
+            with suppress(QuorumQError):
+                await self.send(fields, lambda: deadline - time.monotonic())
+
+        deadline = time.monotonic() + _ASIDE_SECONDS
+        self.asides.add(job := asyncio.create_task(send()))
+        job.add_done_callback(self.asides.discard)
 
     async def send(self, fields: Json, seconds_left: Callable[[], float]) -> Json:
         """Returns the response to one item. Every operation is safe to repeat."""

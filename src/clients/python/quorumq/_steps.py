@@ -1,284 +1,96 @@
 """`context.step`. The blocking and the asyncio interface are layers over the same coroutines."""
 
-import asyncio
-import inspect
-import json
-import re
-import string
-import time
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, overload
-from urllib.parse import quote
+from typing import Any, Generic, overload
 
 from typing_extensions import TypeVar, Unpack
 
-from ._calls import definition_of
-from ._definition import P, R, Schema, TaskDefinition
-from ._errors import FailTask, TaskFailedError
+from ._definition import P, R, TaskDefinition
 from ._io import run_blocking
-from ._options import Duration, EnqueueOptions, encode_json, encode_time, to_seconds
-from ._records import Json, parse_task, value_of
-from ._settlement import failure, fields_of_caught, mark_stored, restore_caught
-from ._step_log import StepLog
+from ._options import EnqueueOptions, RunOptions, StepDuration
+from ._step_calls import Child, LoopResult, Signal, StepCalls, StepContext, T
 
-if TYPE_CHECKING:
-    from ._context import Context
-
-T = TypeVar("T", default=Any)
-
-_NAME = re.compile(r"(?!\.\.?$)[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
-_NAME_BYTES = 128
-_ABORTED_PAUSE_SECONDS = 0.01
-
-# The `run` step whose function is executing, with the log of its task.
-_running: ContextVar[tuple[StepLog, str] | None] = ContextVar("quorumq_step", default=None)
+S = TypeVar("S")
 
 
 @dataclass(frozen=True)
-class StepContext:
-    """The optional argument of a step's function."""
+class _Round:
+    number: int
+    """Starts at 0."""
 
-    idempotency_key: str
-    """The same in every execution of this step. Pass it to the services that the step calls."""
+    @overload
+    def done(self) -> LoopResult[None]: ...
+    @overload
+    def done(self, result: T) -> LoopResult[T]: ...
+    def done(self, result: Any = None) -> LoopResult[Any]:
+        """Return its value to end the loop with this result."""
+        return LoopResult(result)
 
 
 @dataclass(frozen=True)
-class Signal(Generic[T]):
-    """A signal that a task has received."""
+class Round(_Round):
+    """The second argument of a loop's body."""
 
-    payload: T
-    """None if the signal was sent without one."""
-
-
-class StepCalls:
-    """The handler's side of the steps. It hands each operation to the worker's event loop."""
-
-    def __init__(self, context: "Context", log: StepLog, *, is_async: bool) -> None:
-        self._context = context
-        self._log = log
-        self._is_async = is_async
-
-    async def run(self, name: str, function: Callable[..., Any], result: Any) -> Any:
-        schema = _schema_of(f"result of the step {name!r}", result)
-        await self._check(name)
-        with self._active(name):
-            step = await self._call(lambda: self._log.replay(name, "run"))
-            if step is None:
-                started_at, error = time.monotonic(), None
-                try:
-                    outcome = {"result": _encode(schema, await self._execute(name, function))}
-                except FailTask as raised:
-                    error, outcome = raised, {"error": failure(raised).fields["error"]}
-                except Exception as raised:
-                    caller = asyncio.current_task() if self._is_async else None
-                    if self._log.is_delivering:
-                        await self._call(lambda: self._log.await_turn(name))
-                    self._log.caught[name] = fields_of_caught(raised), caller
-                    raise
-                duration = {"durationMs": round((time.monotonic() - started_at) * 1000)}
-                step = await self._call(lambda: self._log.save(name, outcome | duration))
-                if step is None and error is not None:
-                    raise error
-                step = step or outcome
-        if "errorName" in step:
-            raise restore_caught(step["errorName"], step["error"])
-        if "error" in step:
-            raise FailTask(step["error"])
-        return _decode(schema, step)
-
-    async def _execute(self, name: str, function: Callable[..., Any]) -> Any:
-        # Keys are often sent in HTTP headers.
-        key = f"{self._context.task.id}:{quote(name, safe=string.punctuation + ' ')}"
-        token = _running.set((self._log, name))
-        try:
-            value = function(StepContext(key)) if _needs_argument(function) else function()
-            if not inspect.isawaitable(value):
-                return value
-            if not self._is_async:
-                raise TypeError(f"the function of the step {name!r} needs an async handler")
-            return await value
-        finally:
-            _running.reset(token)
-
-    async def sleep(self, name: str, seconds: Duration) -> None:
-        duration = max(to_seconds("seconds", seconds, -float("inf")), 0)
-        await self._wait(name, "sleep", "sleep", {"durationSeconds": duration})
-
-    async def sleep_until(self, name: str, until: datetime) -> None:
-        await self._wait(name, "sleep", "sleep", {"until": encode_time("until", until)})
-
-    async def wait_for(
-        self, name: str, timeout_seconds: Duration | None, payload: Any, signal: str | None
-    ) -> Signal[Any] | None:
-        fields: dict[str, Any] = {"signal": name if signal is None else signal}
-        if timeout_seconds is not None:
-            fields["timeoutSeconds"] = to_seconds("timeout_seconds", timeout_seconds)
-        schema = _schema_of(f"payload of the signal {fields['signal']!r}", payload)
-        step = await self._wait(name, "signal", "wait", fields)
-        try:
-            return None if step["state"] == "timed_out" else Signal(_decode(schema, step))
-        except FailTask as error:
-            advice = f"to drop the signal, retry from the step {name!r} with discard_signals"
-            raise FailTask(f"{error}; {advice}") from None
-
-    async def invoke(
-        self,
-        task: str | TaskDefinition[Any, Any],
-        payload: Any,
-        name: str | None,
-        options: EnqueueOptions,
-    ) -> Any:
-        try:
-            definition = definition_of(task)
-            new = definition.with_(payload, **options)
-        except (TypeError, ValueError) as error:
-            await self._violate(f"step.invoke: {error}")
-
-        async def with_child(step: Json) -> Json:
-            if step["state"] == "completed":
-                return step
-            summary = {
-                "id": step["childId"],
-                "queue": definition.name,
-                "state": step["childState"],
-                "failureReason": step.get("childFailureReason"),
-                "payload": new.fields["payload"],
-                "error": step.get("error"),
-                "createdAt": step["startedAt"],
-                "updatedAt": step["finishedAt"],
-            } | dict.fromkeys(("priority", "attempts", "maxAttempts"), 0)
-            return {**step, "child": await self._log.child(parse_task(summary))}
-
-        name = definition.name if name is None else name
-        self._log.completers[name] = with_child
-        step = await self._wait(name, "child", "invoke", {"task": new.fields})
-        if step["state"] == "completed":
-            return _decode(new.result_schema, step)
-        raise mark_stored(TaskFailedError(step["child"]))
-
-    async def load_variable(self, name: str, initial: Any) -> Any:
-        await self._check(name)
-        with self._active(name):
-            step = await self._call(lambda: self._log.replay(name, "variable"))
-        return initial if step is None else step.get("result")
-
-    async def save_variable(self, name: str, value: Any) -> Any:
-        schema = Schema(f"value of the variable {name!r}")
-        fields = {"name": name, "result": _encode(schema, value)}
-        with self._active(name):
-            await self._call(lambda: self._log.send("variable", fields))
-        return fields["result"]
-
-    async def _wait(self, name: str, kind: str, operation: str, fields: Json) -> Json:
-        await self._check(name)
-        with self._active(name):
-            step: Json = await self._call(lambda: self._log.wait(name, kind, operation, fields))
-            return step
-
-    async def _check(self, name: object) -> None:
-        if not (
-            isinstance(name, str) and _NAME.fullmatch(name) and len(name.encode()) <= _NAME_BYTES
-        ):
-            rule = f"1 to {_NAME_BYTES} bytes of text without control characters"
-            await self._violate(f"a step name must have {rule}, not {name!r}")
-        if (outer := _running.get()) is not None and outer[0] is self._log:
-            text = f"the step {name!r} is called inside the step {outer[1]!r}; steps cannot nest"
-            await self._violate(text)
-
-    async def _violate(self, text: str) -> NoReturn:
-        async def violate() -> NoReturn:
-            self._log.violate(text)
-
-        await self._call(violate)
-        raise AssertionError("unreachable")
-
-    @contextmanager
-    def _active(self, name: str) -> Iterator[None]:
-        self._log.active.add(name)
-        try:
-            yield
-        finally:
-            self._log.active.discard(name)
-
-    async def _call(self, operation: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
-        if self._context.abort_reason is not None:
-            # A loop that catches everything must not block the other handlers.
-            if self._is_async:
-                await asyncio.sleep(_ABORTED_PAUSE_SECONDS)
-            else:
-                time.sleep(_ABORTED_PAUSE_SECONDS)  # noqa: ASYNC251
-            self._context.raise_if_aborted()
-        future = asyncio.run_coroutine_threadsafe(self._log.call(operation), self._log.loop)
-        return await asyncio.wrap_future(future) if self._is_async else future.result()
+    step: "Steps"
+    """The steps of this round. Their names need to be unique only within it."""
 
 
-def _schema_of(name: str, annotation: Any) -> Schema:
-    return Schema(name, Any if annotation is None else annotation)
+@dataclass(frozen=True)
+class AsyncRound(_Round):
+    """Like Round, for an async handler."""
+
+    step: "AsyncSteps"
 
 
-def _encode(schema: Schema, value: Any) -> Any:
-    """Returns the value as it will be read from the server, and shares nothing with it."""
-    try:
-        return json.loads(encode_json(schema.encode(value)))
-    except ValueError as error:
-        # Another attempt would repeat the work and fail in the same way.
-        raise FailTask(f"invalid {error}") from None
+class _ChildHandle:
+    def __init__(self, calls: StepCalls, child: Child, task_id: str) -> None:
+        self._calls, self._child = calls, child
+        self.id = task_id
 
 
-def _decode(schema: Schema, step: Json) -> Any:
-    try:
-        return schema.decode(value_of(step, "result"))
-    except ValueError as error:
-        raise FailTask(f"invalid {error}") from None
+class ChildTask(_ChildHandle, Generic[R]):
+    """The handle of a child whose result has the type R."""
+
+    def result(self) -> R:
+        """Waits for the child. Raises TaskFailedError unless it completed."""
+        value: R = run_blocking(self._calls.join_child(self._child))
+        return value
+
+    def cancel(self) -> None:
+        """Cancels the child. `result` then raises, unless the child completes first."""
+        run_blocking(self._calls.cancel_child(self._child))
 
 
-def _needs_argument(function: Callable[..., Any]) -> bool:
-    """A parameter with a default, as in `lambda page=page: ...`, is left to it."""
-    try:
-        inspect.signature(function).bind()
-    except TypeError:
-        return True
-    except ValueError:  # Some built-in functions have no signature.
-        pass
-    return False
+class AsyncChildTask(_ChildHandle, Generic[R]):
+    """Like ChildTask, for an async handler."""
 
+    async def result(self) -> R:
+        value: R = await self._calls.join_child(self._child)
+        return value
 
-class StepVariable(Generic[T]):
-    """The position of a loop, which survives a retry."""
-
-    def __init__(self, calls: StepCalls, name: str, value: T) -> None:
-        self._calls, self._name = calls, name
-        self.value = value
-        """The value that was saved last, or else the initial one."""
-
-    def save(self, value: T) -> None:
-        """Stores a JSON value. It is durable on return."""
-        self.value = run_blocking(self._calls.save_variable(self._name, value))
-
-
-class AsyncStepVariable(Generic[T]):
-    """Like StepVariable, for asyncio."""
-
-    def __init__(self, calls: StepCalls, name: str, value: T) -> None:
-        self._calls, self._name = calls, name
-        self.value = value
-
-    async def save(self, value: T) -> None:
-        self.value = await self._calls.save_variable(self._name, value)
+    async def cancel(self) -> None:
+        await self._calls.cancel_child(self._child)
 
 
 class Steps:
-    """`context.step` of a plain handler. Each name can be used once per execution.
+    """`context.step` of a blocking handler.
 
-    A call that must wait raises TaskSuspended, and the handler runs again when the wait has ended.
+    The handler behaves like the same function run once in a process that never crashes, in which
+    each step retries by itself. Using a name twice, calling a step inside `run` or passing an
+    invalid argument fails the task permanently, even if the handler catches the error. Once the
+    task is canceled, calls raise a QuorumQError with the code `canceled`, except those of
+    `cleanup`.
     """
 
     def __init__(self, calls: StepCalls) -> None:
         self._calls = calls
+
+    @property
+    def cleanup(self) -> "Steps":
+        """The same calls for compensation. They also run after the task was canceled."""
+        return Steps(self._calls.cleanup)
 
     def run(
         self,
@@ -286,18 +98,19 @@ class Steps:
         function: Callable[[], object] | Callable[[StepContext], object],
         *,
         result: type[T] | None = None,
+        **options: Unpack[RunOptions],
     ) -> T:
-        """Calls the function unless its outcome is stored. It runs at least once.
+        """Calls the function until it succeeds or has no attempt left. It runs at least once.
 
-        Returns its result as JSON, or converted to the type `result`. A FailTask is stored, and
-        raised again by later executions. So is any exception, if the task is then suspended.
+        Returns its result as JSON, or converted to the type `result`. Raises a copy of the last
+        attempt's exception. FailTask, RetryTask and PostponeTask apply to the step.
         """
-        value: T = run_blocking(self._calls.run(name, function, result))
+        value: T = run_blocking(self._calls.run(name, function, result, options))
         return value
 
-    def sleep(self, name: str, seconds: Duration) -> None:
+    def sleep(self, name: str, duration: StepDuration) -> None:
         """Waits for this long from the first call, without a worker slot or an attempt."""
-        run_blocking(self._calls.sleep(name, seconds))
+        run_blocking(self._calls.sleep(name, duration))
 
     def sleep_until(self, name: str, until: datetime) -> None:
         """Like `sleep`, until a time, which must have a time zone."""
@@ -307,15 +120,15 @@ class Steps:
         self,
         name: str,
         *,
-        timeout_seconds: Duration | None = None,
+        timeout: StepDuration | None = None,
         payload: type[T] | None = None,
         signal: str | None = None,
     ) -> Signal[T] | None:
         """Waits for a signal named `signal`, by default `name`. Returns None after the timeout.
 
-        Raises FailTask if its payload is not of the type `payload`.
+        Skips signals that are not of the type `payload`, by default that of the definition.
         """
-        return run_blocking(self._calls.wait_for(name, timeout_seconds, payload, signal))
+        return run_blocking(self._calls.wait_for(name, timeout, payload, signal))
 
     @overload
     def invoke(
@@ -324,6 +137,7 @@ class Steps:
         payload: P,
         *,
         name: str | None = None,
+        timeout: StepDuration | None = None,
         **options: Unpack[EnqueueOptions],
     ) -> R: ...
     @overload
@@ -333,6 +147,7 @@ class Steps:
         payload: object,
         *,
         name: str | None = None,
+        timeout: StepDuration | None = None,
         **options: Unpack[EnqueueOptions],
     ) -> Any: ...
     def invoke(
@@ -341,19 +156,61 @@ class Steps:
         payload: Any,
         *,
         name: str | None = None,
+        timeout: StepDuration | None = None,
         **options: Unpack[EnqueueOptions],
     ) -> Any:
         """Creates a child task once, and returns its result. `name` defaults to its queue.
 
-        Raises TaskFailedError unless the child completed.
+        The child is canceled after `timeout`. Raises TaskFailedError unless it completed.
         """
-        return run_blocking(self._calls.invoke(task, payload, name, options))
+        child = run_blocking(self._calls.child(task, payload, name, timeout, options))
+        return run_blocking(self._calls.invoke(child))
 
-    def variable(self, name: str, initial: T) -> StepVariable[T]:
-        """Returns a JSON value that the handler can save any number of times."""
-        return StepVariable(
-            self._calls, name, run_blocking(self._calls.load_variable(name, initial))
-        )
+    @overload
+    def start_child(
+        self,
+        task: TaskDefinition[P, R],
+        payload: P,
+        *,
+        name: str | None = None,
+        timeout: StepDuration | None = None,
+        **options: Unpack[EnqueueOptions],
+    ) -> ChildTask[R]: ...
+    @overload
+    def start_child(
+        self,
+        task: str,
+        payload: object,
+        *,
+        name: str | None = None,
+        timeout: StepDuration | None = None,
+        **options: Unpack[EnqueueOptions],
+    ) -> ChildTask[Any]: ...
+    def start_child(
+        self,
+        task: str | TaskDefinition[Any, Any],
+        payload: Any,
+        *,
+        name: str | None = None,
+        timeout: StepDuration | None = None,
+        **options: Unpack[EnqueueOptions],
+    ) -> ChildTask[Any]:
+        """Like `invoke`, but returns the child's handle as soon as it exists."""
+        child = run_blocking(self._calls.child(task, payload, name, timeout, options))
+        return ChildTask(self._calls, child, run_blocking(self._calls.start_child(child)))
+
+    def loop(self, name: str, state: S, body: Callable[[S, Round], S | LoopResult[T]]) -> T:
+        """Calls `body(state, round)` until it returns `round.done(result)`.
+
+        Any other JSON value is stored as the next state, in place of the round's steps. A handler
+        that starts again continues with the round in progress.
+        """
+
+        def call(state: S, calls: StepCalls, number: int) -> object:
+            return body(state, Round(number, Steps(calls)))
+
+        value: T = run_blocking(self._calls.loop(name, state, call))
+        return value
 
 
 class AsyncSteps:
@@ -362,18 +219,23 @@ class AsyncSteps:
     def __init__(self, calls: StepCalls) -> None:
         self._calls = calls
 
+    @property
+    def cleanup(self) -> "AsyncSteps":
+        return AsyncSteps(self._calls.cleanup)
+
     async def run(
         self,
         name: str,
         function: Callable[[], object] | Callable[[StepContext], object],
         *,
         result: type[T] | None = None,
+        **options: Unpack[RunOptions],
     ) -> T:
-        value: T = await self._calls.run(name, function, result)
+        value: T = await self._calls.run(name, function, result, options)
         return value
 
-    async def sleep(self, name: str, seconds: Duration) -> None:
-        await self._calls.sleep(name, seconds)
+    async def sleep(self, name: str, duration: StepDuration) -> None:
+        await self._calls.sleep(name, duration)
 
     async def sleep_until(self, name: str, until: datetime) -> None:
         await self._calls.sleep_until(name, until)
@@ -382,11 +244,11 @@ class AsyncSteps:
         self,
         name: str,
         *,
-        timeout_seconds: Duration | None = None,
+        timeout: StepDuration | None = None,
         payload: type[T] | None = None,
         signal: str | None = None,
     ) -> Signal[T] | None:
-        return await self._calls.wait_for(name, timeout_seconds, payload, signal)
+        return await self._calls.wait_for(name, timeout, payload, signal)
 
     @overload
     async def invoke(
@@ -395,6 +257,7 @@ class AsyncSteps:
         payload: P,
         *,
         name: str | None = None,
+        timeout: StepDuration | None = None,
         **options: Unpack[EnqueueOptions],
     ) -> R: ...
     @overload
@@ -404,6 +267,7 @@ class AsyncSteps:
         payload: object,
         *,
         name: str | None = None,
+        timeout: StepDuration | None = None,
         **options: Unpack[EnqueueOptions],
     ) -> Any: ...
     async def invoke(
@@ -412,9 +276,49 @@ class AsyncSteps:
         payload: Any,
         *,
         name: str | None = None,
+        timeout: StepDuration | None = None,
         **options: Unpack[EnqueueOptions],
     ) -> Any:
-        return await self._calls.invoke(task, payload, name, options)
+        child = await self._calls.child(task, payload, name, timeout, options)
+        return await self._calls.invoke(child)
 
-    async def variable(self, name: str, initial: T) -> AsyncStepVariable[T]:
-        return AsyncStepVariable(self._calls, name, await self._calls.load_variable(name, initial))
+    @overload
+    async def start_child(
+        self,
+        task: TaskDefinition[P, R],
+        payload: P,
+        *,
+        name: str | None = None,
+        timeout: StepDuration | None = None,
+        **options: Unpack[EnqueueOptions],
+    ) -> AsyncChildTask[R]: ...
+    @overload
+    async def start_child(
+        self,
+        task: str,
+        payload: object,
+        *,
+        name: str | None = None,
+        timeout: StepDuration | None = None,
+        **options: Unpack[EnqueueOptions],
+    ) -> AsyncChildTask[Any]: ...
+    async def start_child(
+        self,
+        task: str | TaskDefinition[Any, Any],
+        payload: Any,
+        *,
+        name: str | None = None,
+        timeout: StepDuration | None = None,
+        **options: Unpack[EnqueueOptions],
+    ) -> AsyncChildTask[Any]:
+        child = await self._calls.child(task, payload, name, timeout, options)
+        return AsyncChildTask(self._calls, child, await self._calls.start_child(child))
+
+    async def loop(
+        self, name: str, state: S, body: Callable[[S, AsyncRound], Awaitable[S | LoopResult[T]]]
+    ) -> T:
+        def call(state: S, calls: StepCalls, number: int) -> object:
+            return body(state, AsyncRound(number, AsyncSteps(calls)))
+
+        value: T = await self._calls.loop(name, state, call)
+        return value

@@ -42,7 +42,7 @@ def handlers_of(
             raise TypeError(f"tasks: must be functions with the decorator @task, not {one!r}")
         if one.name in handlers:
             raise ValueError(f"the queue {one.name} has more than one handler")
-        handlers[one.name] = Handler(one.handler, one.schemas)
+        handlers[one.name] = Handler(one.handler, one)
     if not handlers:
         raise TypeError("a worker needs tasks, or queues and a handler")
     return handlers

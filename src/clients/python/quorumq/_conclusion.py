@@ -1,0 +1,95 @@
+"""What an execution does when its handler has ended: report that, and clean up."""
+
+from collections.abc import Callable
+from typing import Any, TypeAlias
+
+from ._errors import FailTask, PostponeTask, TaskFailedError
+from ._records import Json, parse_task
+from ._settlement import Settlement, failure
+from ._step_calls import StepCalls
+from ._step_errors import origin_of
+from ._step_execution import StepExecution
+
+HandlerOutcome: TypeAlias = Settlement | BaseException | None
+"""The completion, or what the handler has raised. None if only its hook is left to run."""
+
+_CLEANED_UP = Settlement("finish", {"outcome": "cleaned_up"})
+
+
+async def needs_handler(calls: StepCalls) -> bool:
+    """Arms the hooks. A cleanup runs the handler only to let it undo its steps."""
+    await calls.on_loop(calls.execution.opened)
+    log = calls.execution.log
+    if log.ending is None:
+        return True
+    return not log.ending.get("unwound") and any(not s.get("cleanup") for s in log.steps.values())
+
+
+async def conclude(
+    calls: StepCalls,
+    given: HandlerOutcome,
+    hook_of: Callable[[TaskFailedError], Callable[[], Any] | None],
+) -> Settlement:
+    """Raises TaskSuspended or TaskAborted if the task is given up instead."""
+    execution, log = calls.execution, calls.execution.log
+    outcome = await _drain(calls, given)
+    if log.ending is None and isinstance(outcome, BaseException):
+        settlement = await _report(calls, outcome)
+        if log.ending is None:
+            return settlement
+    if isinstance(outcome, Settlement) and (log.ending is None or _is_undisturbed(execution)):
+        return outcome
+    if isinstance(outcome, BaseException) and not _has_unwound(execution, outcome):
+        return await _report(calls, outcome)
+    hook = hook_of(_error_of_ending(execution, log.ending or {}))
+    if hook is None:
+        return _CLEANED_UP
+    await calls.on_loop(execution.begin_hook)
+    try:
+        await calls.awaited(hook(), "the hook")
+        outcome = None
+    except BaseException as error:
+        outcome = error
+    outcome = await _drain(calls, outcome)
+    return await _report(calls, outcome) if isinstance(outcome, BaseException) else _CLEANED_UP
+
+
+async def _drain(calls: StepCalls, outcome: HandlerOutcome) -> HandlerOutcome:
+    has_raised = isinstance(outcome, BaseException)
+    await calls.on_loop(lambda: calls.execution.drain(has_raised=has_raised))
+    return calls.execution.violation or outcome
+
+
+async def _report(calls: StepCalls, error: BaseException) -> Settlement:
+    """Tells the server how the handler has failed, and learns if the task was canceled."""
+    execution, log = calls.execution, calls.execution.log
+    if isinstance(error, PostponeTask) or log.generation is None:
+        return failure(error)
+    origin, is_final = origin_of(error), False
+    fields: dict[str, Any] = {"outcome": "threw"}
+    if origin is not None and origin.name in log.steps:
+        fields, is_final = {"outcome": "failed", "name": origin.name}, not origin.is_out_of_attempts
+    elif execution.last_delivered is not None and not log.is_pin_unreached:
+        # An attempt that fails earlier than the last one must not hide how far that one got.
+        fields["name"] = execution.last_delivered
+    if (await calls.on_loop(lambda: execution.request("finish", fields))).get("isEnding"):
+        await calls.on_loop(execution.opened)
+    return failure(error, is_final=is_final)
+
+
+def _is_undisturbed(execution: StepExecution) -> bool:
+    """Whether a handler that has returned has done all its work, although its task was canceled."""
+    # A handler without steps may have returned early, because it was aborted.
+    may_have_stopped = not execution.log.used and execution.state.signal.was_noticed
+    return not execution.was_refused and not may_have_stopped
+
+
+def _has_unwound(execution: StepExecution, error: BaseException) -> bool:
+    """Whether the handler has run its cleanup. Otherwise that has failed, or its replay has."""
+    if (origin := origin_of(error)) is not None:
+        return not origin.is_cleanup
+    return execution.has_seen_ending or execution.log.is_replayed or isinstance(error, FailTask)
+
+
+def _error_of_ending(execution: StepExecution, ending: Json) -> TaskFailedError:
+    return TaskFailedError(parse_task({**execution.link.task.raw, **ending}))

@@ -1,0 +1,879 @@
+"""One execution of a handler with steps (src/docs/reference/step-protocol.md).
+
+It runs on the event loop of an async handler, and otherwise on the worker's. `_advance` decides
+what happens next, each time after the handler has reacted to the last event:
+
+1. Outcomes are delivered in the order in which the server saw them, so a race has the same winner
+   in every execution.
+2. Calls that are not stored, or are due for an attempt, begin.
+3. If the handler only waits for steps, the task is suspended, and the handler is unwound with
+   TaskSuspended. No step runs after that.
+4. If a branch may still be working, the suspension is tentative, and the handler is *parked*: its
+   calls stay pending, because unwinding could end that branch. If it then calls a step, the task
+   is resumed, and the next execution waits longer.
+"""
+
+import asyncio
+import contextvars
+import logging
+import math
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import cache
+from typing import Any, Literal, Protocol
+
+from ._branches import Branches, Waiter
+from ._context import AbortSignal, AttemptState
+from ._errors import AbortReason, FailTask, PostponeTask, QuorumQError, TaskAborted, TaskSuspended
+from ._records import Json, Task
+from ._settlement import ABANDON, Settlement, failure, fields_of_failed_step
+from ._step_errors import Origin, with_origin
+from ._step_log import Call, Item, StepLog, has_finished, is_untaken, round_prefix
+
+logger = logging.getLogger("quorumq.worker")
+
+# How often the steps are loaded: to notice a cancel, and the end of a wait.
+_CANCEL_POLL_SECONDS = 5
+_POLL_SECONDS = 1
+_POLL_SECONDS_MIN = 0.02
+# A replay waits this long, plus four times the lead, for the handler to call a stored step.
+_LEAD_SECONDS = 1
+# How long a branch may work outside steps before the suspension, and then while it is parked.
+_WORK_SECONDS = 1
+_PARKED_SECONDS = 300
+# The end of such work is no event, so the branches are inspected at this interval, or longer.
+_INSPECTION_SECONDS = 0.1
+# Added to the time that the next execution waits for a late branch.
+_GRACE_SECONDS = 0.1
+# How long a function may take to end after its time limit, before the task is given up.
+_OVERRUN_SECONDS = 1
+# How long the steps in progress may delay the report of the handler's error.
+_DRAIN_SECONDS = 5
+_COALESCED_CHILDREN = 8
+_POSTPONE_SECONDS = 5
+# The errors after which the server may accept the same item later.
+_PASSING = ("rate_limited", "insufficient_storage", "overloaded", "upgrading")
+# The server's limits.
+_STEPS_MAX = 1000
+_CLEANUP_STEPS_MAX = 100
+
+
+class StepLink(Protocol):
+    """What steps need from the lease of their task. Its methods work on any thread."""
+
+    task: Task
+    time_limit: float | None
+    is_stopping: bool
+    started_at: float
+    loop: asyncio.AbstractEventLoop
+    """The worker's."""
+
+    async def send(self, operation: str, fields: Json) -> Json: ...
+
+    async def read(self, name: str) -> Json:
+        """Returns a step with its whole value."""
+
+    def restart_time_limit(self, seconds: float | None = None) -> None: ...
+
+    def leave(self, settlement: Settlement) -> None:
+        """Gives up the task once the handler has unwound."""
+
+    def park(self, settlement: Settlement) -> None:
+        """Gives up the task at once."""
+
+    def unpark(self) -> None:
+        """Called when a parked handler is being unwound."""
+
+    def resume(self, grace_seconds: float) -> None: ...
+
+
+class StepAttempt:
+    """The function of a step while it runs."""
+
+    def __init__(self, call: Call, state: AttemptState, time_limit: float | None) -> None:
+        self.call = call
+        self.state = state
+        self.number: int = (call.step or {}).get("attempts", 0) + 1
+        self.signal = AbortSignal()
+        self.time_limit = time_limit
+        self.started_at = time.monotonic()
+        self.ends_at = self.started_at + (time_limit or math.inf)
+        self.is_running = True
+
+    def item(self, error: BaseException | None, result: Any = None) -> Item:
+        """Returns the item that stores its outcome."""
+        duration = round((time.monotonic() - self.started_at) * 1000)
+        fields = {"attempt": self.number, "durationMs": duration}
+        if error is not None:
+            return Item("fail", {**fields, **self.call.options, **fields_of_failed_step(error)})
+        step = {"name": self.call.name, "kind": "run", "state": "completed", "result": result}
+        return Item("save", fields if result is None else fields | {"result": result}, step)
+
+    def timeout_error(self) -> TimeoutError:
+        name = self.call.name
+        return TimeoutError(f"the step {name!r} exceeded its time limit of {self.time_limit} s")
+
+
+class _Unsent(Exception):
+    """An item has failed, and the execution has dealt with its error."""
+
+
+class StepExecution:
+    def __init__(
+        self,
+        link: StepLink,
+        state: AttemptState,
+        branches: Branches,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        has_failure_hook: bool,
+    ) -> None:
+        self.link, self.state, self.branches, self.loop = link, state, branches, loop
+        self.log = StepLog()
+        self.violation: FailTask | None = None
+        """The error with which the task fails, whatever its handler does."""
+        self.has_seen_ending = False
+        self.was_refused = False
+        """Whether a step has raised the reason for the ending."""
+        self.last_delivered: str | None = None
+        self.closed_with: Callable[[], BaseException] | None = None
+        """Creates what every call raises once the execution is over."""
+        self.rounds: dict[str, int] = {}
+        """The rounds that are in progress, by the names of their loops."""
+        self._open_fields = {"failureHook": True} if has_failure_hook else {}
+        # `starting`: the handler has returned, and its last calls still begin. `ended`: none does.
+        self._phase: Literal["open", "starting", "ended"] = "open"
+        self._calls: dict[Call, None] = {}
+        self._attempts: dict[Call, StepAttempt] = {}
+        self._conditions: dict[Waiter, Callable[[], bool]] = {}
+        # The failures that the handler has received, to be confirmed before any new step.
+        self._unconfirmed: list[str] = []
+        self._is_ending_confirmed = False
+        # Why the task is given up once no step is running.
+        self._departure: Settlement | None = None
+        # The last attempt that has failed under this lease.
+        self._failed: Call | None = None
+        # The futures that a parked handler awaited at its suspension.
+        self._parked: set[Waiter] | None = None
+        self._expects_late_calls = False
+        # Nothing proceeds while the steps are stale. A load never overlaps a change.
+        self._is_stale = True
+        self._changes = 0
+        self._loading = asyncio.Lock()
+        self._loaded_at = self._delivered_at = link.started_at
+        # Whether the handler has received a child's outcome since it last called a step.
+        self._is_collecting = False
+        self._rejections = 0
+        self._changed = asyncio.Event()
+        self._wake_at = math.inf
+        self._jobs: set[asyncio.Task[None]] = set()
+        self._is_started = False
+
+    # The handler's side.
+
+    async def perform(self, call: Call) -> Json | StepAttempt:
+        """Returns the step when it is its outcome's turn, or an attempt for the caller to make."""
+        self._enter(call)
+        return await self.outcome(call)
+
+    async def outcome(self, call: Call) -> Json | StepAttempt:
+        self._check_open()
+        if call.error is not None:
+            raise call.error
+        if call not in self._calls and call.step is not None:
+            return call.step
+        self.branches.note(call)
+        waiter: Waiter = self.loop.create_future()
+        call.waiters.append(waiter)
+        self.changed()
+        try:
+            result: Json | StepAttempt = await waiter
+            return result
+        except asyncio.CancelledError:
+            self.forget(call)
+            raise
+        finally:
+            call.waiters.remove(waiter)
+
+    async def start(self, call: Call) -> Json:
+        """Returns the step as soon as it is stored."""
+        self._enter(call)
+        await self.until(lambda: call.step is not None or call.error is not None)
+        if call.step is None:
+            raise call.error or AssertionError
+        return call.step
+
+    async def attempted(self, attempt: StepAttempt, item: Item | None) -> Json | StepAttempt:
+        """Stores the outcome of an attempt, or None if it does not count. Then like `perform`."""
+        if self.closed_with is None:
+            self.end_attempt(attempt, item)
+        elif item is not None and item.operation == "save" and attempt.is_running:
+            # The lease may last long enough to spare the next execution this step.
+            with suppress(QuorumQError):
+                await self.link.send("save", _fields_of(attempt.call, item))
+        return await self.outcome(attempt.call)
+
+    def end_attempt(self, attempt: StepAttempt, item: Item | None) -> None:
+        if not attempt.is_running:
+            return
+        attempt.is_running = False
+        del self._attempts[attempt.call]
+        self._limit_time()
+        if item is None:
+            attempt.call.is_busy = False
+        else:
+            self._store(attempt.call, item)
+        self.changed()
+
+    def forget(self, call: Call) -> None:
+        """The caller was canceled. A wait then leaves its signal to the next one."""
+        if not call.has_handle:
+            self._calls.pop(call, None)
+        if call in self._attempts:
+            self.end_attempt(self._attempts[call], None)
+        self.changed()
+
+    async def enter_loop(self, name: str) -> Json | None:
+        """Registers a loop, and returns its stored step."""
+        self._reserve(name)
+        await self.opened()
+        step = self.log.steps.get(name)
+        self.rounds[name] = (step or {}).get("rounds", 0)
+        return step
+
+    async def opened(self) -> None:
+        await self.until(lambda: not self._is_stale)
+
+    async def until(self, condition: Callable[[], bool]) -> None:
+        """Returns when a condition holds. It is tested after every change."""
+        self._check_open()
+        waiter: Waiter = self.loop.create_future()
+        self._conditions[waiter] = condition
+        self.changed()
+        try:
+            await waiter
+        finally:
+            del self._conditions[waiter]
+
+    async def request(self, operation: str, fields: Json) -> Json:
+        """Sends an item. If that fails, the task is given up, and the handler sees no error."""
+        await self.opened()
+        self._changes += 1
+        try:
+            async with self._loading:
+                return await self._send(operation, fields)
+        except _Unsent:
+            pass
+        finally:
+            self._changes -= 1
+            self.changed()
+        await self.until(lambda: self._departure is None and self.violation is not None)
+        raise self.fail("")
+
+    def fail(self, reason: str) -> FailTask:
+        """Makes the task fail permanently when its handler ends. Returns the error to raise."""
+        self.violation = self.violation or with_origin(FailTask(reason), Origin())
+        self.changed()
+        return with_origin(FailTask(str(self.violation)), Origin())
+
+    def refusal(self) -> QuorumQError:
+        """Returns the error that the steps of an ending task raise."""
+        self.was_refused = True
+        self._announce_ending()
+        return self._reason_of_ending()
+
+    async def drain(self, *, has_raised: bool) -> None:
+        """Called when the handler has ended.
+
+        If it has returned, its last calls begin. Otherwise this waits briefly for the steps in
+        progress, which the next attempt would repeat.
+        """
+        if not self._is_started:
+            await self.branches.react()
+        if not self._is_started:
+            return
+        self.link.restart_time_limit()
+        deadline = time.monotonic() + _DRAIN_SECONDS
+
+        def is_overdue() -> bool:
+            self._wake_in(_INSPECTION_SECONDS)
+            return time.monotonic() >= deadline
+
+        def has_cleaned_up() -> bool:
+            if any(call.is_awaited or call.is_busy for call in self._calls):
+                return False
+            return self._are_idle() or is_overdue()
+
+        def is_drained() -> bool:
+            if has_raised:
+                return self._changes == 0 and (not self._attempts or is_overdue())
+            return self._changes == 0 and not any(c.step is None and c.is_due for c in self._calls)
+
+        if self.log.ending is not None:
+            # `gather` raises the error of its first branch while the others still clean up.
+            await self.until(has_cleaned_up)
+        self._phase = "ended" if has_raised else "starting"
+        await self.until(is_drained)
+        self._phase = "ended"
+
+    async def begin_hook(self) -> None:
+        """Lets a cleanup hook use the execution."""
+        await self.until(lambda: not self._attempts and self._changes == 0)
+        await self.request("confirm", self._confirmation())
+        self._unconfirmed, self._is_ending_confirmed = [], True
+        for call in list(self._calls):
+            self._reject(call, asyncio.CancelledError("the handler has ended"))
+        self.violation, self.has_seen_ending, self._phase = None, True, "open"
+        self.state.renew_signal()
+        self._limit_time()
+
+    # The worker's side.
+
+    def changed(self) -> None:
+        self._changed.set()
+        if not self._is_started and self.closed_with is None:
+            self._is_started = True
+            self._spawn(self._run())
+
+    def stop(self) -> None:
+        """The link has begun to stop."""
+        self._changed.set()
+
+    def interrupt(self, reason: AbortReason) -> None:
+        """The attempt is over: its lease is lost, its time is up, or it was canceled by force."""
+        for attempt in self._attempts.values():
+            attempt.signal.abort(reason)
+        self.close(lambda: TaskAborted(reason))
+
+    def unpark(self) -> None:
+        if self._parked is not None and self.closed_with is None:
+            self._unwind()
+            self.link.unpark()
+
+    def note_late_call(self) -> None:
+        """A thread that was not known at the suspension has called a step."""
+        if self._expects_late_calls:
+            self._expects_late_calls = False
+            self._resume()
+
+    def close(self, error: Callable[[], BaseException]) -> None:
+        """Makes the calls in progress, and all later ones, raise `error()`."""
+        if self.closed_with is None:
+            self.closed_with = error
+            for waiter in self._waiters():
+                waiter.set_exception(error())
+            self._changed.set()
+
+    # Calls.
+
+    def _check_open(self) -> None:
+        if self.closed_with is not None:
+            raise self.closed_with()
+
+    def _enter(self, call: Call) -> None:
+        self._check_open()
+        if call.rounds is None:
+            self._reserve(call.name)
+        call.lead_ms = max(round((time.monotonic() - self._delivered_at) * 1000), 1)
+        if not self._is_started:
+            self._delivered_at = time.monotonic()
+        self._calls[call] = None
+        self._is_collecting = False
+        self._learn(call)
+
+    def _reserve(self, name: str) -> None:
+        if name in self.log.used:
+            advice = "add an index to the name, or use step.loop and the `step` of its round"
+            self.fail(f"the step name {name!r} is used twice; {advice}")
+        self.log.used.add(name)
+
+    def _learn(self, call: Call) -> None:
+        step = self.log.steps.get(call.name)
+        if step is None or step["kind"] == call.kind:
+            call.learn(step)
+        else:
+            kinds = f"{step['kind']}, not {call.kind}"
+            self._reject(call, self.fail(f"the step {call.name!r} is stored with the kind {kinds}"))
+
+    def _waiters(self) -> set[Waiter]:
+        waiters = [*self._conditions, *(one for call in self._calls for one in call.waiters)]
+        return {one for one in waiters if not one.done()}
+
+    def _are_idle(self) -> bool:
+        return self.branches.are_idle(self._calls, self._waiters())
+
+    def _resolve(self, call: Call, value: Json | StepAttempt) -> None:
+        for waiter in call.waiters:
+            if not waiter.done():
+                waiter.set_result(value)
+
+    def _reject(self, call: Call, error: BaseException) -> None:
+        self._calls.pop(call, None)
+        call.error = error
+        for waiter in call.waiters:
+            if not waiter.done():
+                waiter.set_exception(error)
+        self.changed()
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        # In the handler's context, the job would count as one of its branches.
+        job = contextvars.Context().run(self.loop.create_task, coroutine)
+        self._jobs.add(job)
+        job.add_done_callback(self._jobs.discard)
+
+    def _wake_in(self, seconds: float) -> None:
+        self._wake_at = min(self._wake_at, time.monotonic() + seconds)
+
+    async def _run(self) -> None:
+        while True:
+            await self.branches.react()
+            if self.closed_with is not None:
+                return
+            self._changed.clear()
+            self._wake_at = math.inf
+            try:
+                await self._advance()
+            except _Unsent:
+                # Nothing can continue without that request.
+                if self.violation is not None:
+                    self._depart(failure(self.violation))
+            except Exception as error:
+                self._depart(failure(error))
+            delay = min(self._wake_at - time.monotonic(), _PARKED_SECONDS)
+            timer = self.loop.call_later(delay, self._changed.set)
+            await self._changed.wait()
+            timer.cancel()
+
+    async def _advance(self) -> None:
+        if self._parked is not None:
+            return self._advance_parked()
+        self._watch_attempts()
+        if self.log.ending is not None and not self.has_seen_ending and self._has_replayed_work():
+            self.state.signal.abort("canceled", self.refusal)
+        if self._resolve_conditions() or self._reject_calls():
+            return self.changed()
+        if self._departure is not None:
+            # A handler outside its steps keeps the task until it ends or calls one.
+            is_in_step = bool(self._calls or self._conditions)
+            if is_in_step and not self._attempts and self._changes == 0:
+                self._leave(self._departure)
+            return None
+        self._watch_steps()
+        if not self._is_stale:
+            await self._advance_calls()
+        elif self._changes == 0:
+            await self._load()
+
+    def _resolve_conditions(self) -> bool:
+        met = [one for one, holds in self._conditions.items() if not one.done() and holds()]
+        for waiter in met:
+            waiter.set_result(None)
+        return bool(met)
+
+    def _reject_calls(self) -> bool:
+        """After a violation, only cleanup steps run."""
+        if self.violation is None or self._phase == "ended":
+            return False
+        may_clean_up = len(self.log.steps) < _STEPS_MAX + _CLEANUP_STEPS_MAX
+        calls = [c for c in self._calls if not c.is_busy and not (c.is_cleanup and may_clean_up)]
+        self._rejections += len(calls)
+        if calls and self._rejections > 2 * _STEPS_MAX:
+            # A loop that ignores every error would never end.
+            self._leave(failure(self.violation))
+        for call in calls:
+            self._reject(call, self.fail(""))
+        return bool(calls)
+
+    async def _advance_calls(self) -> None:
+        outcomes = (call for call in self._calls if call.is_deliverable)
+        first = min(outcomes, key=lambda call: call.order, default=None)
+        if self._phase != "open":
+            first = None
+        due = [call for call in self._calls if call.is_due and self._may_begin(call)]
+        if first is not None and not first.is_new:
+            # That outcome may have made an earlier execution cancel the function.
+            due = [call for call in due if call.kind != "run"]
+        if due:
+            await self._begin(due)
+        elif first is None:
+            self._rest()
+        elif not self._waits_for_call_before(first.order):
+            await self._deliver(first)
+
+    def _is_refused(self, call: Call) -> bool:
+        return self.log.ending is not None and not call.is_cleanup and call.kind != "loop"
+
+    def _may_begin(self, call: Call) -> bool:
+        """Whether nothing but the server's confirmation keeps a due call from beginning."""
+        if self._phase == "ended" or (call.kind == "run" and not call.is_awaited):
+            return False
+        if self.link.is_stopping and call.kind in ("run", "loop") and not self._is_refused(call):
+            return False
+        if call.step is None and self.log.is_pin_unreached and self.log.ending is None:
+            return False
+        if call.rounds is None:
+            return True
+        # The round's last calls must begin before its steps are dropped.
+        prefix = round_prefix(call.name, call.rounds - 1)
+        inner = (one for one in self._calls if one.name.startswith(prefix))
+        return self._changes == 0 and all(o.step is not None or o.is_busy for o in inner)
+
+    def _needs_confirmation(self, call: Call) -> bool:
+        """A retry of the task must not reopen a failure on which this step may be acting."""
+        if self._is_refused(call) or (call.step is not None and call.step["state"] == "retrying"):
+            return False
+        begins_cleanup = self.log.ending is not None and call.is_cleanup
+        return bool(self._unconfirmed) or (begins_cleanup and not self._is_ending_confirmed)
+
+    def _confirmation(self) -> Json:
+        names = [name for name in self._unconfirmed if name in self.log.steps]
+        return {"names": names} if names else {}
+
+    async def _begin(self, calls: list[Call]) -> None:
+        if self._refuses_timeout(calls):
+            return
+        if any(map(self._needs_confirmation, calls)):
+            is_ending = self.log.ending is not None
+            await self._send("confirm", self._confirmation())
+            self._unconfirmed, self._is_ending_confirmed = [], is_ending
+            return self.changed()
+        count = len(self.log.steps) + sum(c.is_busy and c.step is None for c in self._calls)
+        for call in calls:
+            count += call.step is None
+            if call.step is None and count > _STEPS_MAX + call.is_cleanup * _CLEANUP_STEPS_MAX:
+                # The server would reject the step only after its work.
+                rule = f"a task has at most {_STEPS_MAX} steps; use step.loop or child tasks"
+                self._reject(call, self.fail(f"the step {call.name!r} cannot be stored: {rule}"))
+                continue
+            call.is_busy = True
+            if self._is_refused(call) and self.was_refused:
+                _warn_of_refusal(self.link.task.queue)
+            if call.item is not None or self._is_refused(call):
+                self._store(call, call.item or _refusal_of(call))
+            else:
+                attempt = StepAttempt(call, self.state, call.time_limit or self.link.time_limit)
+                self._attempts[call] = attempt
+                self._limit_time()
+                self._resolve(call, attempt)
+        self.changed()
+
+    def _refuses_timeout(self, calls: list[Call]) -> bool:
+        """Its timer would not survive a suspension, and a replay would not know that it fired."""
+        waiters = {one for call in calls for one in call.waiters}
+        if self.violation is not None or not self.branches.have_timeout(waiters):
+            return False
+        call = next(one for one in calls if self.branches.have_timeout(one.waiters))
+        self.fail(
+            f"the step {call.name!r} is awaited with a timeout of asyncio, which is not durable; "
+            "pass `timeout` to step.wait_for or step.invoke, or `time_limit_seconds` to step.run"
+        )
+        return True
+
+    def _store(self, call: Call, item: Item) -> None:
+        async def store() -> None:
+            try:
+                async with self._loading:
+                    pass
+                if call.error is None:
+                    response = await self._send(item.operation, _fields_of(call, item))
+                    self._on_stored(call, response.get("step") or item.step or {})
+            except _Unsent:
+                if self._departure is None and self.violation is not None:
+                    self._reject(call, self.fail(""))
+            finally:
+                call.is_busy = False
+                self._changes -= 1
+                self.changed()
+
+        self._changes += 1
+        self._spawn(store())
+
+    def _on_stored(self, call: Call, step: Json) -> None:
+        if call.rounds is not None:
+            self._end_round(call.name, call.rounds)
+        self.log.merge(step)
+        self._learn(call)
+        call.is_new = True
+        if step["state"] == "retrying":
+            self._failed = call
+        # Another call may have finished first, unknown to this execution.
+        if has_finished(step) and (self._changes > 1 or any(c.is_waiting for c in self._calls)):
+            self._is_stale = True
+
+    def _end_round(self, loop: str, rounds: int) -> None:
+        prefix = round_prefix(loop, rounds - 1)
+        for call in [one for one in self._calls if one.name.startswith(prefix)]:
+            self._reject(call, ended_round(call.name))
+        kept = {name: one for name, one in self.rounds.items() if not name.startswith(prefix)}
+        self.rounds = kept | {loop: rounds}
+        self.log.drop(prefix)
+
+    async def _deliver(self, call: Call) -> None:
+        step = call.step or {}
+        if step.get("omitted"):
+            try:
+                self.log.merge({**await self.link.read(call.name), "omitted": False})
+            except QuorumQError as error:
+                self._on_error(error, {})
+            self._learn(call)
+        elif is_untaken(step):
+            await self._take_signal(call, step)
+        else:
+            del self._calls[call]
+            if step.get("provisional"):
+                self._unconfirmed.append(call.name)
+            if step["state"] != "running":
+                self.last_delivered = call.name
+            self._is_collecting = call.kind == "child"
+            self._delivered_at = time.monotonic()
+            self._resolve(call, step)
+        self.changed()
+
+    async def _take_signal(self, call: Call, step: Json) -> None:
+        """Consumes a wait's signal, or discards an invalid one. Another wait may be first."""
+        flaw, number = None, step["signalNumber"]
+        try:
+            if call.check is not None:
+                call.check(step)
+        except ValueError as error:
+            flaw = f"the step {call.name!r} has skipped a signal: invalid {error}"
+        fields = {"name": call.name, "signalNumber": number, "discard": flaw is not None}
+        taken = (await self._send("take", fields))["step"]
+        if flaw is not None:
+            self.state.log(flaw)
+            logger.warning("task %s: %s", self.link.task.id, flaw)
+        is_same = flaw is None and taken.get("signalNumber") == number
+        if is_same and taken.get("omitted"):
+            taken = {**taken, "result": step.get("result"), "omitted": False}
+        self.log.merge(taken)
+        self._learn(call)
+        # The views of other waits for this signal have changed.
+        if not is_same or any(one is not call and one.kind == "signal" for one in self._calls):
+            self._is_stale = True
+
+    def _waits_for_call_before(self, order: float) -> bool:
+        """Whether the handler may be about to call a stored step that finished before this order.
+
+        Code that no longer has that step costs a bounded wait.
+        """
+        while (step := self.log.first_uncalled()) and step.get("order", math.inf) <= order:
+            is_idle = self.branches.is_async and self._are_idle()
+            if not is_idle and self._holds_for(_LEAD_SECONDS + 4 * step["leadMs"] / 1000):
+                return True
+            self.log.skip_uncalled()
+        return False
+
+    def _holds_for(self, seconds: float) -> bool:
+        """Whether less than this has passed since the last delivery."""
+        left = self._delivered_at + seconds - time.monotonic()
+        if left > 0:
+            self._wake_in(min(left, _INSPECTION_SECONDS))
+        return left > 0
+
+    # Giving up the task.
+
+    def _rest(self) -> None:
+        """Nothing can begin or be delivered. Gives up the task, unless the handler is working."""
+        if self._phase == "ended" or self._changes > 0 or self._attempts:
+            return
+        waiting = [call for call in self._calls if call.is_waiting and call.is_awaited]
+        if any(call.is_due and (call.is_awaited or call.has_handle) for call in self._calls):
+            self._rest_blocked()
+        elif waiting and self._phase == "open" and not self._refuses_timeout(waiting):
+            self._suspend(waiting)
+
+    def _rest_blocked(self) -> None:
+        if self.link.is_stopping:
+            self._leave(ABANDON)
+        elif not (self._waits_for_call_before(math.inf) or self._holds_for(self.log.grace_seconds)):
+            self.fail(
+                f"the handler does not reach the step {self.log.pinned!r} of its last attempt. "
+                "An error outside a step has changed its path: move the code that can fail into "
+                "step.run. If the code has changed, retry the task from a step"
+            )
+            # The cleanup steps of this attempt are not held back.
+            self.log.pinned = None
+
+    def _suspend(self, calls: list[Call]) -> None:
+        is_idle = self._are_idle()
+        is_certain = is_idle and self.branches.is_async
+        if not is_idle and self.link.is_stopping:
+            return self._leave(ABANDON)
+        quiet = self.branches.quiet_seconds if is_idle else _WORK_SECONDS
+        if not is_certain and (
+            self._waits_for_call_before(math.inf)
+            or self._holds_for(max(quiet, self.log.grace_seconds))
+        ):
+            return None
+        children = sum(call.kind == "child" for call in calls)
+        fields: dict[str, Any] = {
+            "names": [call.name for call in calls],
+            "tentative": not is_certain,
+            "coalesce": self._is_collecting and children >= _COALESCED_CHILDREN,
+        }
+        if self._failed is not None and self._failed in calls:
+            fields["name"] = self._failed.name
+        if is_idle:
+            self._expects_late_calls = not is_certain
+            self._leave(Settlement("suspend", fields))
+        else:
+            self._parked = self._waiters()
+            self.link.park(Settlement("suspend", fields))
+            self.changed()
+
+    def _advance_parked(self) -> None:
+        waiters, seconds = self._waiters(), time.monotonic() - self._delivered_at
+        has_continued = waiters != self._parked or self.violation is not None
+        if has_continued or self.branches.have_timeout(waiters):
+            self._resume()
+        elif self._are_idle():
+            pass
+        elif seconds < self.log.grace_seconds + _PARKED_SECONDS:
+            return self._wake_in(max(_INSPECTION_SECONDS, seconds / 10))
+        else:
+            warn_of_parked(self.link.task.queue)
+        self.unpark()
+
+    def _resume(self) -> None:
+        self.link.resume(2 * (time.monotonic() - self._delivered_at) + _GRACE_SECONDS)
+
+    def _depart(self, settlement: Settlement) -> None:
+        self._departure = self._departure or settlement
+        self.changed()
+
+    def _leave(self, settlement: Settlement) -> None:
+        self.link.leave(settlement)
+        self._unwind()
+
+    def _unwind(self) -> None:
+        self.branches.unwind(self._waiters())
+        self.close(TaskSuspended)
+
+    # Requests, time and the ending.
+
+    async def _send(self, operation: str, fields: Json) -> Json:
+        try:
+            response = await self.link.send(operation, fields)
+        except QuorumQError as error:
+            self._on_error(error, fields)
+            raise _Unsent from error
+        if response.get("isEnding") and self.log.ending is None:
+            self._is_stale = True
+        return response
+
+    def _on_error(self, error: QuorumQError, fields: Json) -> None:
+        if error.code in ("invalid_argument", "payload_too_large"):
+            # Another attempt would repeat the work, and be rejected in the same way.
+            subject = f"the step {fields['name']!r}" if "name" in fields else "a step"
+            self.fail(f"{subject} cannot be stored: {error.message}")
+        elif error.code in ("precondition_failed", "lease_lost"):
+            self._depart(ABANDON)
+        elif error.code in _PASSING:
+            reason = f"postponed until the server accepts a step: {error.message}"
+            logger.warning("task %s is %s", self.link.task.id, reason)
+            self._depart(failure(PostponeTask(reason, delay_seconds=_POSTPONE_SECONDS)))
+        else:
+            self._depart(failure(error))
+
+    async def _load(self) -> None:
+        log = self.log
+        is_first, was_ending = log.generation is None, log.ending is not None
+        async with self._loading:
+            item = ("open", self._open_fields) if is_first else ("load", {"after": log.cursor})
+            response = await self._send(*item)
+        if not is_first and response["generation"] != log.generation:
+            return self._depart(ABANDON)
+        log.load(response)
+        self._is_stale, self._loaded_at = False, time.monotonic()
+        for call in [one for one in self._calls if not one.is_busy]:
+            self._learn(call)
+        if log.ending is not None and not was_ending:
+            for call, attempt in self._attempts.items():
+                if not call.is_cleanup:
+                    attempt.signal.abort("canceled")
+            # An earlier abort could keep a replay from reaching the steps that it must undo.
+            if log.is_replayed and not is_first and self._phase == "open":
+                self._announce_ending()
+        self.changed()
+
+    def _watch_steps(self) -> None:
+        """Notices a cancel, and the end of a wait while the task is not suspended."""
+        times = (call.poll_at(_POLL_SECONDS) for call in self._calls if call.is_waiting)
+        due_at = min(self._loaded_at + _CANCEL_POLL_SECONDS, min(times, default=math.inf))
+        left = max(due_at, self._loaded_at + _POLL_SECONDS_MIN) - time.monotonic()
+        if left > 0:
+            self._wake_in(left)
+        else:
+            self._is_stale = True
+
+    def _watch_attempts(self) -> None:
+        for call, attempt in list(self._attempts.items()):
+            left = attempt.ends_at - time.monotonic()
+            if left <= 0:
+                attempt.signal.abort("timeout")
+            if left > -_OVERRUN_SECONDS:
+                self._wake_in(left if left > 0 else left + _OVERRUN_SECONDS)
+                continue
+            # The function cannot be ended, so another execution must continue the task.
+            self.end_attempt(attempt, attempt.item(attempt.timeout_error()))
+            fields = {"names": [call.name], "name": call.name}
+            self._depart(Settlement("suspend", fields))
+
+    def _limit_time(self) -> None:
+        """The handler's limit applies between steps, and ends a step that blocks the event loop."""
+        if self.link.time_limit is not None and self._phase != "ended":
+            ends_at = max((one.ends_at for one in self._attempts.values()), default=None)
+            grace = 2 * _OVERRUN_SECONDS
+            self.link.restart_time_limit(ends_at and ends_at - time.monotonic() + grace)
+
+    def _has_replayed_work(self) -> bool:
+        """Whether the handler has reached the point at which the ending has interrupted it."""
+        steps = self.log.steps.values()
+        work = {
+            one["name"] for one in steps if not one.get("cleanup") and one["state"] != "canceled"
+        }
+        is_received = all(call.name not in work for call in self._calls)
+        return bool(work) and work <= self.log.used and is_received
+
+    def _reason_of_ending(self) -> QuorumQError:
+        ending = self.log.ending or {"state": "canceled"}
+        is_canceled = ending["state"] == "canceled"
+        text = "was canceled" if is_canceled else f"has failed: {ending.get('error', '')}"
+        return with_origin(QuorumQError("canceled", f"the task {text}"), Origin())
+
+    def _announce_ending(self) -> None:
+        """A handler with steps gets an Exception, for its compensation. Any other is aborted."""
+        if not self.has_seen_ending:
+            self.has_seen_ending = True
+            self.state.signal.abort("canceled", self.refusal if self.log.used else None)
+
+
+def _fields_of(call: Call, item: Item) -> Json:
+    lead = {} if call.kind == "loop" else {"leadMs": call.lead_ms}
+    return {"name": call.name, "cleanup": call.is_cleanup, **lead, **item.fields}
+
+
+def _refusal_of(call: Call) -> Item:
+    return Item("fail", {"attempt": (call.step or {}).get("attempts", 0) + 1})
+
+
+def ended_round(name: str) -> BaseException:
+    """What a branch gets that has outlasted its round. Its steps never run."""
+    return asyncio.CancelledError(f"the step {name!r} belongs to a round that has ended")
+
+
+@cache
+def _warn_of_refusal(queue: str) -> None:
+    advice = "compensation belongs in step.cleanup, such as step.cleanup.run"
+    logger.warning("a step in %s does not run, because its task is ending; %s", queue, advice)
+
+
+@cache
+def warn_of_parked(queue: str) -> None:
+    logger.warning(
+        "the handler of a suspended task in %s is unwound, although a branch may still be working "
+        "outside steps. Its later steps run only when the task resumes: "
+        "move the work into step.run",
+        queue,
+    )
