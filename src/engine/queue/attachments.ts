@@ -3,7 +3,8 @@
  * them as `QueueModule.createAttachments`. A task whose ATTACHMENT is 0 reaches none of them.
  */
 import type { taskEndings } from "../../common/base/task/state.ts";
-import { col, type TaskBlock } from "./state/block.ts";
+import { col, isFinished, type TaskBlock, taskState } from "./state/block.ts";
+import type { FailedStep } from "./state/task-history.ts";
 
 export interface Attachments {
   /**
@@ -22,8 +23,17 @@ export interface Attachments {
    * or is doing so.
    */
   cleanupOf(block: TaskBlock, offset: number, to: number): "none" | "due" | "running";
-  /** Records how the task ends after its cleanup. It must move no task. */
-  beginCleanup(block: TaskBlock, offset: number, to: number, failureReason: number): void;
+  /**
+   * Records how the task ends after its cleanup. It must move no task.
+   * @param reason - the FAILURE_REASON that it then gets, or the RESULT if it is canceled
+   */
+  beginCleanup(block: TaskBlock, offset: number, to: number, reason: number): void;
+  /** Makes a task in its cleanup end as if a client had canceled it, unless it is about to fail. */
+  dropCancelReason(block: TaskBlock, offset: number): void;
+  /** Returns whether a finished task has acted on its end, so that a retry could only repeat that. */
+  isDecided(block: TaskBlock, offset: number): boolean;
+  /** Returns the step with whose error a leased task's attempt ends; null if there is none. */
+  causeOf(block: TaskBlock, offset: number): FailedStep | null;
   /** Returns what clients see of the task's rows; null if it has none. It may read the store. */
   describe(block: TaskBlock, offset: number): AttachmentView | null;
   /** Ends a waiting task's wait for a time. Returns false if it waits for none. */
@@ -55,4 +65,15 @@ export interface AttachedRows {
 
 export function hasAttachment(block: TaskBlock, offset: number): boolean {
   return block.getOptional(col.ATTACHMENT, offset) > 0;
+}
+
+/** The part of the state that leads to the hooks. */
+export interface AttachmentSource {
+  attachmentsOf(block: TaskBlock, offset: number): Attachments | null;
+}
+
+/** Returns whether a task was canceled or has failed, but is unfinished until its cleanup has run. */
+export function isInCleanup(state: AttachmentSource, block: TaskBlock, offset: number): boolean {
+  const cleanup = state.attachmentsOf(block, offset)?.cleanupOf(block, offset, taskState.canceled);
+  return cleanup === "running" && !isFinished(block.get(col.STATE, offset));
 }

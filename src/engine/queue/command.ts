@@ -250,12 +250,21 @@ export interface SettleResult {
   readonly exhausted: Uint8Array;
 }
 
+/**
+ * Why a worker that is notified keeps its lease.
+ * - `update`: the task was only updated. It is to be released unless it has started.
+ * - `cleanup`: the task was canceled, and the worker runs its cleanup.
+ */
+export type KeptLease = "update" | "cleanup";
+
 export interface CancelResult {
   readonly kind: "canceled";
   readonly code: number;
   /** The token of the lease that the cancellation ended; 0 = none. */
   readonly leaseToken: number;
   readonly workerId: string;
+  /** Set if the task is still unfinished: this command has begun its cleanup, or an earlier one has. */
+  readonly cleanup?: "begun" | "continued" | undefined;
 }
 
 export interface ExpireResult {

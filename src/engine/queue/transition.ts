@@ -16,6 +16,7 @@ import type { Prefetch } from "./prefetch.ts";
 import { effectiveRule, secondsToMs } from "./rules.ts";
 import type { QueueEvent } from "./state/activity.ts";
 import {
+  cancelReasonOf,
   col,
   columnCount,
   creationOrderOf,
@@ -187,7 +188,7 @@ export const operations = withLogNames({
     skipsCleanup: true,
   }),
   /** Takes the place of an operation that would cancel or fail a task which needs a cleanup. */
-  beginCleanup: operation([delayed, waiting, leased], [ready], { ...reported, resumption: "set" }),
+  beginCleanup: operation(unfinished, [ready], { ...reported, resumption: "set" }),
   purge: operation([...unfinished, ...finished], [removed], {
     revokesLease: true,
     countsAsFinish: true,
@@ -311,24 +312,24 @@ export class Transition {
     const { block, state } = this;
     const cleanup = attachments.cleanupOf(block, offset, to);
     if (cleanup !== "due") return cleanup === "running" && to === canceled;
-    attachments.beginCleanup(block, offset, to, operation.failureReason);
-    const from = block.get(col.STATE, offset);
-    const keepsLease = from === leased && operation.revokesLease;
-    block.set(col.ATTEMPTS, offset, keepsLease ? 1 : 0);
-    state.setOptional(block, col.STARTED, offset, keepsLease ? 0 : 1);
-    if (keepsLease)
-      state.events.leaseCanceled(
-        block,
-        offset,
-        block.get(col.TOKEN, offset),
-        block.workerOf(offset),
-      );
-    if (keepsLease || from === ready) this.isChanged = true;
-    else {
+    const result = block.get(col.RESULT, offset);
+    const cancelReason = cancelReasonOf(result) === null ? 0 : result;
+    const reason = to === failed ? operation.failureReason : cancelReason;
+    attachments.beginCleanup(block, offset, to, reason);
+    const keepsLease = block.get(col.STATE, offset) === leased && operation.revokesLease;
+    if (keepsLease) {
+      // A start deadline would apply again if the task is released.
+      state.setOptional(block, col.START_BY, offset, 0);
+      const token = block.get(col.TOKEN, offset);
+      state.events.leaseCanceled(block, offset, token, block.workerOf(offset), "cleanup");
+      this.isChanged = true;
+    } else {
       const { outcome, event } = operation;
       const effects = { outcome, event: event === "failed" ? "nacked" : event };
       this.move({ ...operations.beginCleanup, ...effects }, offset, ready);
     }
+    block.set(col.ATTEMPTS, offset, keepsLease ? 1 : 0);
+    state.setOptional(block, col.STARTED, offset, 1);
     return true;
   }
 

@@ -3,6 +3,7 @@
  * thus never run inside the state machine, and each queue or block is reported once per slice.
  */
 
+import type { KeptLease } from "../queue/command.ts";
 import { col, isPending, type TaskBlock, taskState } from "../queue/state/block.ts";
 import type { Queue } from "../queue/state/queue.ts";
 import type { ReadyList } from "../queue/state/ready-list.ts";
@@ -40,7 +41,7 @@ export class EventBuffer implements ApplyEvents {
     offset: number,
     token: number,
     workerId: string,
-    ifUnstarted?: true,
+    keptFor?: KeptLease,
   ): void {
     const { shard } = this;
     this.canceled.push(() => {
@@ -50,7 +51,7 @@ export class EventBuffer implements ApplyEvents {
         block.queue,
         token,
         workerId,
-        ifUnstarted,
+        keptFor,
       );
     });
   }

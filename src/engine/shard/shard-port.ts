@@ -11,7 +11,7 @@ import type { Effects, GarbageCollector } from "../../common/base/effects.ts";
 import type { QueueError } from "../../common/base/errors.ts";
 import type { TimeShares } from "../../common/base/fair-scheduler.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
-import type { ClaimedTasks, Settings } from "../queue/command.ts";
+import type { ClaimedTasks, KeptLease, Settings } from "../queue/command.ts";
 import type { StoreReader } from "../queue/footprint.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { Activities } from "../queue/state/activity.ts";
@@ -250,7 +250,7 @@ export interface ShardListener extends Partial<Pick<ShardData, "inSlices">> {
     queue: QueueState,
     leaseToken: number,
     workerId: string,
-    ifUnstarted?: true,
+    keptFor?: KeptLease,
   ): void;
   /** Reports the `TaskAddress.blockKey` of tasks that may have finished. Valid only during the call. */
   finished(blockKeys: Iterable<string>): void;

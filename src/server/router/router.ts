@@ -18,6 +18,7 @@ import type { ProgressReport } from "../../common/base/task/progress.ts";
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { TaskState } from "../../common/base/task/state.ts";
 import type { UniqueOutcome, UniqueRule } from "../../common/base/task/unique.ts";
+import type { KeptLease } from "../../engine/queue/command.ts";
 import type { RecordHeader } from "../../engine/queue/state/task-record.ts";
 import type { ResultView, TaskRead } from "../../engine/shard/queries/task-reads.ts";
 import type { ForwardPolicy } from "./shard-routes.ts";
@@ -239,8 +240,8 @@ export interface LeaseCancellation {
   readonly taskId: string;
   readonly leaseToken: number;
   readonly workerId: string;
-  /** Set if the task was only updated. Its lease is then to be released unless it has started. */
-  readonly ifUnstarted?: true;
+  /** Set if the lease continues. */
+  readonly keptFor?: KeptLease;
 }
 
 export interface Router {
@@ -279,8 +280,11 @@ export interface Router {
     forwardPolicy?: ForwardPolicy,
     queues?: ReadonlySet<string> | null,
   ): SettleBatch;
-  /** @throws QueueError not_found, already_settled */
-  cancel(tenant: string, id: Uint8Array): Promise<TaskView>;
+  /**
+   * @param force - whether to skip or end the task's cleanup
+   * @throws QueueError not_found, already_settled
+   */
+  cancel(tenant: string, id: Uint8Array, force?: boolean): Promise<TaskView>;
   /** Changes a task's payload or attributes. @throws QueueError not_found, payload_too_large */
   update(
     tenant: string,

@@ -14,6 +14,7 @@ import { RequestBudget } from "../../common/base/request-budget.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
 import { formatTaskId } from "../../common/base/task/id.ts";
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
+import type { KeptLease } from "../../engine/queue/command.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
 import type { Query } from "../../engine/shard/queries/query.ts";
 import type { QueueState } from "../../engine/shard/queries/queue-counts.ts";
@@ -396,19 +397,20 @@ export class ShardRouter implements Router, ShardListener {
 
   // Single tasks
 
-  async cancel(tenant: string, id: Uint8Array): Promise<TaskView> {
+  async cancel(tenant: string, id: Uint8Array, force?: boolean): Promise<TaskView> {
     const { shard, blockKey, offset } = locateTask(id, this.shardCount);
-    const command = { kind: "cancel", tenant, blockKey, offset } as const;
+    const command = { kind: "cancel", tenant, blockKey, offset, force } as const;
     const options = { forward: "ifConcerned", errors: cancelErrors } as const;
     // With `maxFailed: 0` the cancel removes the task, so that it can be read only beforehand.
     const mayRemove = this.routes.any()?.tenant(tenant)?.hasMaxFailed === true;
     const before =
       mayRemove && (await this.reads.task(tenant, id, "linearizable").catch(() => null));
-    await new ShardClient(this).submit(shard, command, options);
-    if (before && this.queueSettings(tenant, before.queue)?.maxFailed !== undefined) {
-      return asCanceled(before, this.deps.clock.wallMs());
-    }
-    return this.task(tenant, id, "linearizable");
+    const { cleanup } = await new ShardClient(this).submit(shard, command, options);
+    if (!before || this.queueSettings(tenant, before.queue)?.maxFailed === undefined)
+      return this.task(tenant, id, "linearizable");
+    // A worker can finish the cleanup before the task is read.
+    const ending = cleanup && (await this.reads.task(tenant, id, "linearizable").catch(() => null));
+    return ending || asCanceled(before, this.deps.clock.wallMs());
   }
 
   async update(...[tenant, id, update]: Parameters<Router["update"]>): Promise<TaskView> {
@@ -524,10 +526,10 @@ export class ShardRouter implements Router, ShardListener {
     queue: QueueState,
     leaseToken: number,
     workerId: string,
-    ifUnstarted?: true,
+    keptFor?: KeptLease,
   ): void {
     const lease = { tenant: queue.tenant.name, taskId: formatTaskId(id), leaseToken, workerId };
-    const event = ifUnstarted ? { ...lease, ifUnstarted } : lease;
+    const event = keptFor ? { ...lease, keptFor } : lease;
     this.notifyCancel(event);
     if (shard.leads) this.exchange?.leaseCanceled(shard, event);
   }
@@ -630,7 +632,8 @@ export class ShardRouter implements Router, ShardListener {
 }
 
 /** Returns what a cancel makes of a task. */
-function asCanceled({ waitsFor, step, stepAttempts, ...task }: TaskView, nowMs: number): TaskView {
+function asCanceled(before: TaskView, nowMs: number): TaskView {
+  const { waitsFor, step, stepAttempts, ending, ...task } = before;
   if (task.state === "canceled") return task;
   const ended = { leaseToken: 0, leaseUntilMs: 0, runAtMs: 0, updatedAtMs: nowMs };
   return { ...task, ...ended, state: "canceled", error: "CANCELED" };

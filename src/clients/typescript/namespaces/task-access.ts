@@ -55,10 +55,11 @@ export interface TaskAccess {
    */
   getWorker(id: string, options?: CallOptions): Promise<types.WorkerConnectionRecord | null>;
   /**
-   * Cancels an unfinished task and notifies the worker that holds it, if any.
+   * Cancels an unfinished task and notifies the worker that holds it, if any. A task that has begun
+   * its steps first runs its cleanup, and is returned with an `ending`. `force` skips or ends that.
    * @throws QuorumQError, such as already_settled or unknown_outcome
    */
-  cancel(id: string, options?: CallOptions): Promise<types.TaskRecord>;
+  cancel(id: string, options?: types.CancelTaskRequest & CallOptions): Promise<types.TaskRecord>;
   /**
    * Changes a task in any state, and returns it. A worker that holds the task keeps what it received.
    * @throws QuorumQError payload_too_large if the attributes would exceed 256 KiB

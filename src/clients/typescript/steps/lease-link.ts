@@ -114,12 +114,9 @@ export class LeaseLink implements StepLink, ItemQueue {
     return this.sendAside("load", `{"taskId":${JSON.stringify(this.taskId)},"op":"load"}`);
   }
 
-  /** Resolves to whether the lease has outlasted a cancel, because the task needs a cleanup. */
-  async survivesCancel(): Promise<boolean> {
-    const load = `${this.prefix}"op":"load","after":${Number.MAX_SAFE_INTEGER}}`;
-    const { ending } = await this.sendAside("load", load).catch((): StepResponse => ({}));
-    if (ending !== undefined) this.listener?.refresh();
-    return ending !== undefined;
+  /** Called when the task has begun its cleanup under this lease. */
+  refresh(): void {
+    this.listener?.refresh();
   }
 
   /** After `lease_lost`, a heartbeat lets the worker drop the task, and learn if it was canceled. */

@@ -1,6 +1,7 @@
 /** The handle through which a producer follows one task. */
 
 import type {
+  CancelTaskRequest,
   SignalSentRecord,
   TaskDetailsRecord,
   TaskRecord,
@@ -50,8 +51,8 @@ export interface TaskHandle<
   result(options?: CallOptions): Promise<Result>;
   /** Returns the task's current state. @throws QuorumQError, such as not_found */
   get(options?: CallOptions): Promise<TaskRecordOf<Payload> & TaskDetailsRecord>;
-  /** Cancels the task. @throws QuorumQError, such as already_settled */
-  cancel(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
+  /** Cancels the task. See `client.tasks.cancel`. @throws QuorumQError, such as already_settled */
+  cancel(options?: CancelTaskRequest & CallOptions): Promise<TaskRecordOf<Payload>>;
   /**
    * Sends a signal, which ends a `step.waitFor` of the task. See `client.tasks.signal`.
    * @throws QuorumQError invalid_argument if the definition declares signals and does not allow this
@@ -125,7 +126,7 @@ export class ClientTaskHandle implements TaskHandle {
     return this.#owner.tasks.get(this.id, options) as ReturnType<TaskHandle["get"]>;
   }
 
-  cancel(options?: CallOptions) {
+  cancel(options?: CancelTaskRequest & CallOptions) {
     return this.#owner.tasks.cancel(this.id, options) as ReturnType<TaskHandle["cancel"]>;
   }
 

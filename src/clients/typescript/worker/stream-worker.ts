@@ -232,7 +232,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       resultAcks: (acks) => this.settler.acked(acks.decode()),
       ack: (ack) => this.acked(ack),
       startConfirmed: (count) => this.startBuffered(count),
-      canceled: (taskId, leaseToken) => this.canceled(taskId, leaseToken),
+      canceled: (...notice) => this.canceled(...notice),
       lost: (error) => this.lost(error),
       paused: (queues) => this.paused(queues),
       outage: (error) => this.reportOutage(error),
@@ -864,25 +864,18 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     else this.settler.acked(acks);
   }
 
-  private canceled(taskId: string, leaseToken: number): void {
+  /** A task that keeps its lease and has not opened its steps yet learns of the cancel when it does. */
+  private canceled(taskId: string, leaseToken: number, keepsLease = false): void {
     // The others are claimed again. The rejected release of this one confirms the cancellation.
-    if (this.buffer.has({ id: taskId, leaseToken })) this.buffer.release();
+    if (!keepsLease && this.buffer.has({ id: taskId, leaseToken })) this.buffer.release();
     const held = this.live.get(taskId);
     if (held === undefined || held.claim.leaseToken !== leaseToken) return;
-    const revoke = () => {
-      held.isRevoked = true;
-      this.lose(held, new QuorumQError("canceled", "the task was canceled"));
-    };
-    if (held.steps === null) {
-      revoke();
+    if (keepsLease) {
+      held.steps?.refresh();
       return;
     }
-    void held.steps.survivesCancel().then((survives) => {
-      if (this.live.get(taskId) !== held) return;
-      // The heartbeat returns the lease to the stream.
-      if (survives) this.leases.extend(held, undefined);
-      else revoke();
-    });
+    held.isRevoked = true;
+    this.lose(held, new QuorumQError("canceled", "the task was canceled"));
   }
 
   /** Drops a task whose lease was lost or canceled. */

@@ -47,8 +47,8 @@ export interface TransportEvents {
   ack(ack: SettleAcks): void;
   /** Called with the count of a `reportStart`, or with 0 if the node has released the tasks. */
   startConfirmed?(count: number): void;
-  /** Called when a task is canceled, which ends its lease. */
-  canceled(taskId: string, leaseToken: number): void;
+  /** Called when a task is canceled, which ends its lease unless the task needs a cleanup. */
+  canceled(taskId: string, leaseToken: number, keepsLease?: boolean): void;
   /** Called when the stream is lost. It reconnects automatically. */
   lost(error: QuorumQError): void;
   /** Called when no task has arrived for several seconds and these queues are paused. */

@@ -105,6 +105,7 @@ const cluster = event<Events.ClusterEvent>("cluster", controlArms.cluster, {
 const cancel = event<Events.CancelEvent>("cancel", controlArms.cancel, {
   taskId: [1, "string"],
   leaseToken: [2, "uint"],
+  keepsLease: [3, "bool"],
 });
 
 const paused = event<Events.PausedEvent>("paused", controlArms.paused, {
@@ -124,8 +125,8 @@ export const encodeWorkerHello = workerHello.encode;
 export const encodeProducerHelloAck = producerHelloAck.encode;
 export const encodeWorkerHelloAck = workerHelloAck.encode;
 export const encodeCluster = (nodes: readonly Events.WireNode[]) => cluster.encode({ nodes });
-export const encodeCancel = (taskId: string, leaseToken: number) =>
-  cancel.encode({ taskId, leaseToken });
+export const encodeCancel = (taskId: string, leaseToken: number, keepsLease = false) =>
+  cancel.encode({ taskId, leaseToken, keepsLease });
 export const encodePaused = (queues: readonly string[]) => paused.encode({ queues });
 export const encodeStartAck = (count: number) => startAck.encode({ count });
 

@@ -121,6 +121,8 @@ export interface CancelEvent {
   readonly kind: "cancel";
   readonly taskId: string;
   readonly leaseToken: number;
+  /** Whether the lease continues, because the task needs a cleanup. */
+  readonly keepsLease: boolean;
 }
 
 /** Reports that queues a worker is waiting on are paused. */

@@ -350,6 +350,9 @@ export const changeTasksBody = strictObject({
   priority: Optional(
     apiField.integer("The new priority, for the action priority", { minimum: 0, maximum: 9 }),
   ),
+  force: Optional(
+    apiField.boolean("For the action cancel: whether tasks with steps skip or end their cleanup"),
+  ),
   ids,
   ...taskFilterBody.properties,
   limit: Optional(

@@ -120,6 +120,10 @@ export const createTasksBody = strictObject({
   tasks: apiField.items(constants.batchItems, "The tasks to create"),
 });
 
+export const cancelTaskBody = strictObject({
+  force: Optional(apiField.boolean("Skip or end the cleanup of a task with steps")),
+});
+
 export const updateTaskBody = strictObject({
   payload: Optional(apiField.raw("The new payload, other than null")),
   attributes: Optional(
@@ -205,6 +209,8 @@ export const attemptSchema = namedObject("Attempt", {
     ["completed", "failed", "nacked", "lease_expired", "canceled"],
     "How the attempt finished",
   ),
+  step: Optional(apiField.string("The step with whose error the attempt finished")),
+  stepAttempt: Optional(apiField.count("Number of that step's own attempt")),
   error: Optional(apiField.string("The first 512 bytes of the attempt's error")),
   exception: Optional(exceptionSchema),
 });

@@ -26,3 +26,10 @@ export function stateSummary(task: TaskStanding): string {
   const detail = stateDetail(task);
   return detail === "" ? task.state : `${task.state} · ${detail}`;
 }
+
+/** Returns the step with which an attempt has failed, such as `"ship", attempt 2`; "" if there is none. */
+export function stepOfAttempt(attempt: { readonly step?: string; readonly stepAttempt?: number }) {
+  const { step, stepAttempt } = attempt;
+  if (step === undefined) return "";
+  return stepAttempt ? `"${step}", attempt ${stepAttempt}` : `"${step}"`;
+}

@@ -3,7 +3,7 @@
  * needed.
  */
 
-import { field, structCodec } from "../../../common/base/codec.ts";
+import { enumOf, field, optional, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import type {
@@ -37,45 +37,49 @@ import { setQueuePaused } from "./timed-pause.ts";
 export function cancel(state: State, command: Omit<CancelCommand, "kind">): CancelResult {
   const task = prefetchedTask(state, command);
   return task
-    ? cancelTask(state, task.block, task.offset, command.force)
+    ? cancelTask(state, task.block, task.offset, { force: command.force })
     : canceled(errorCodes.not_found.number);
 }
 
-/**
- * Cancels a task of a block that is in memory. One that needs a cleanup stays unfinished until that is done.
- * @param force - whether to skip or end the cleanup
- */
+interface CancelOptions {
+  /** Whether to skip or end the cleanup. */
+  readonly force?: boolean | undefined;
+  /** The RESULT with which the task's owner cancels it (`cancelReasonOf`); 0 = none. */
+  readonly reason?: number;
+}
+
+/** Cancels a task of a block that is in memory. One that needs a cleanup stays unfinished until that is done. */
 export function cancelTask(
   state: State,
   block: TaskBlock,
   offset: number,
-  force = false,
+  { force = false, reason = 0 }: CancelOptions = {},
 ): CancelResult {
   const was = block.get(col.STATE, offset);
   if (was === taskState.removed) return canceled(errorCodes.not_found.number);
-  if (was === taskState.canceled) {
-    makeCancelFinal(state, block, offset);
-    return canceled(0);
-  }
-  if (isFinished(was)) return canceled(errorCodes.already_settled.number);
+  if (isFinished(was) && was !== taskState.canceled)
+    return canceled(errorCodes.already_settled.number);
+  if (reason === 0) makeCancelFinal(state, block, offset);
+  if (was === taskState.canceled) return canceled(0);
   const cleanup = state.attachmentsOf(block, offset)?.cleanupOf(block, offset, taskState.canceled);
-  const isAtOnce = force || (cleanup ?? "none") === "none";
-  const token = isAtOnce && was === taskState.leased ? block.get(col.TOKEN, offset) : 0;
+  if (cleanup === "running" && !force) return { ...canceled(0), cleanup: "continued" };
+  if (reason !== 0) state.setResult(block, offset, reason);
+  if (cleanup === "due" && !force) {
+    moveTask(state, operations.cancel, block, offset, taskState.canceled);
+    return { ...canceled(0), cleanup: "begun" };
+  }
+  const token = was === taskState.leased ? block.get(col.TOKEN, offset) : 0;
   const workerId = block.workerOf(offset);
   if (token !== 0) recordAttempt(state, block, offset, "canceled", new Uint8Array(0));
-  moveTask(
-    state,
-    force ? operations.forceCancel : operations.cancel,
-    block,
-    offset,
-    taskState.canceled,
-  );
+  const operation = force ? operations.forceCancel : operations.cancel;
+  moveTask(state, operation, block, offset, taskState.canceled);
   return { kind: "canceled", code: 0, leaseToken: token, workerId };
 }
 
 /** An owner may revive the tasks that it canceled itself, unless a client has canceled them too. */
 function makeCancelFinal(state: State, block: TaskBlock, offset: number): void {
   if (!state.ownersOf(block)?.revivesCanceled) return;
+  state.attachmentsOf(block, offset)?.dropCancelReason(block, offset);
   if (cancelReasonOf(block.get(col.RESULT, offset)) === null) return;
   state.setResult(block, offset, 0);
   state.touch(block);
@@ -121,6 +125,7 @@ const cancelCommand: CommandType<CancelCommand, CancelResult> = {
     code: field.u8,
     leaseToken: field.u64,
     workerId: field.utf8,
+    cleanup: optional(enumOf(["begun", "continued"] as const)),
   }),
 };
 

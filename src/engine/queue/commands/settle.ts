@@ -269,7 +269,9 @@ class GroupSettler {
       }
     } else if (op === settleOps.fail || op === settleOps.nack) {
       const outcome = op === settleOps.fail ? "failed" : "nacked";
-      recordAttempt(state, block, offset, outcome, bytes.subarray(errorFrom, errorTo), exception);
+      const step = state.attachmentsOf(block, offset)?.causeOf(block, offset);
+      const error = bytes.subarray(errorFrom, errorTo);
+      recordAttempt(state, block, offset, outcome, error, { exception, step });
     }
   }
 

@@ -53,7 +53,7 @@ export function updateTask(
   replaceRecords(state, block, records);
   if (block.get(col.STATE, offset) === taskState.leased) {
     const token = block.get(col.TOKEN, offset);
-    state.events.leaseCanceled(block, offset, token, block.workerOf(offset), true);
+    state.events.leaseCanceled(block, offset, token, block.workerOf(offset), "update");
   }
   return 0;
 }

@@ -21,7 +21,7 @@ import type { OwnerKind, TaskOwner } from "../../../common/base/task/owner.ts";
 import { needsTaskIndex } from "../../../common/base/task/queue-settings.ts";
 import type { ActiveState } from "../active-state.ts";
 import { type Attachments, hasAttachment } from "../attachments.ts";
-import type { Settings } from "../command.ts";
+import type { KeptLease, Settings } from "../command.ts";
 import type { RetryGuard } from "../guard.ts";
 import { noHolds, type TaskHolds } from "../holds.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
@@ -78,13 +78,13 @@ export interface ApplyEvents {
   claimedFrom(list: ReadyList): void;
   /** Tasks of this block finished. */
   finished(block: TaskBlock): void;
-  /** A leased task was canceled. With `ifUnstarted`, it was updated, and its lease is still valid. */
+  /** A leased task was canceled or updated. Its lease has ended unless `keptFor` is given. */
   leaseCanceled(
     block: TaskBlock,
     offset: number,
     leaseToken: number,
     workerId: string,
-    ifUnstarted?: true,
+    keptFor?: KeptLease,
   ): void;
   /** A module changed something that callers may be waiting for. */
   changed(topic: string): void;

@@ -8,14 +8,14 @@
  * | 0               | progress: lease token u64, fraction f64, time u48, text                   |
  * | 1               | log: dropped lines varint, lines varint, then each line with its time u48 |
  * | 2..21           | attempt: number varint, outcome u8, start u48, end u48, worker, error     |
- * |                 | and, if it has one, the number of its exception varint                    |
+ * |                 | and, each optional, the number of its exception and the step that failed  |
  * | 22              | exceptions (task-exceptions.ts)                                           |
  *
  * The attempt slots are a ring buffer: the 21st attempt replaces the first.
  */
 
 import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
-import { field, optional } from "../../../common/base/codec.ts";
+import { field, optional, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { DecodedProgress, LogLines } from "../../../common/base/task/progress.ts";
 import { col, type TaskBlock } from "./block.ts";
@@ -33,6 +33,13 @@ export const attemptOutcomes = [
 ] as const;
 export type AttemptOutcome = (typeof attemptOutcomes)[number];
 
+/** The step with whose error an attempt has ended. */
+export interface FailedStep {
+  readonly name: string;
+  /** The number of the step's own attempt; 0 if it has none, like a child. */
+  readonly attempt: number;
+}
+
 export interface StoredAttempt {
   readonly number: number;
   readonly outcome: AttemptOutcome;
@@ -42,6 +49,7 @@ export interface StoredAttempt {
   readonly error: string;
   /** The number of its exception in the task's row of exceptions. */
   readonly exceptionNumber?: number;
+  readonly step?: FailedStep;
 }
 
 export interface StoredProgress {
@@ -120,18 +128,22 @@ export function hasAttempts(block: TaskBlock, offset: number): boolean {
 }
 
 const exceptionNumberCodec = optional(field.varint);
+const stepCodec = optional(recordOf<FailedStep>({ name: field.utf8, attempt: field.varint }));
 
-/**
- * Records the outcome of a leased task's current attempt.
- * @param exception - as `encodeException` returns it
- */
+interface AttemptDetails {
+  /** As `encodeException` returns it. */
+  readonly exception?: Buffer | undefined;
+  readonly step?: FailedStep | null | undefined;
+}
+
+/** Records the outcome of a leased task's current attempt. */
 export function recordAttempt(
   state: State,
   block: TaskBlock,
   offset: number,
   outcome: AttemptOutcome,
   error: Uint8Array,
-  exception?: Buffer,
+  { exception, step }: AttemptDetails = {},
 ): void {
   const written = recordedAttempts(block, offset);
   const out = new ByteWriter(64 + Math.min(error.length, constants.attemptErrorBytes));
@@ -142,6 +154,7 @@ export function recordAttempt(
   out.utf8(block.workerOf(offset));
   out.sized(error.subarray(0, truncatedLength(error, constants.attemptErrorBytes)));
   exceptionNumberCodec.write(out, exception && recordException(state, block, offset, exception));
+  stepCodec.write(out, step ?? undefined);
   const key = rowKey(block, offset, attemptSlot + (written % constants.attemptsKept));
   if (written < constants.attemptsKept) state.overlay.put(key, out.finish());
   else state.overlay.replace(key, out.finish());
@@ -270,7 +283,12 @@ export function readAttempt(row: Uint8Array): StoredAttempt {
     error: input.utf8(),
   };
   const exceptionNumber = exceptionNumberCodec.read(input);
-  return exceptionNumber === undefined ? attempt : { ...attempt, exceptionNumber };
+  const step = stepCodec.read(input);
+  return {
+    ...attempt,
+    ...(exceptionNumber !== undefined && { exceptionNumber }),
+    ...(step && { step }),
+  };
 }
 
 /** @throws DecodeError */

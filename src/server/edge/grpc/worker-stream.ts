@@ -150,13 +150,14 @@ export class WorkerHandler {
   notifyCancel(notice: LeaseCancellation): void {
     if (!parseTaskId(notice.taskId, this.scratch)) return;
     if (this.held.token(this.scratch, 0) !== notice.leaseToken) return;
-    if (notice.ifUnstarted) {
+    if (notice.keptFor === "update") {
       this.initialLeases.onUpdate(this.scratch);
       return;
     }
-    this.isolation.revoke(this.scratch);
+    const keepsLease = notice.keptFor === "cleanup";
+    if (!keepsLease) this.isolation.revoke(this.scratch);
     if (this.core.isOpen && this.core.followsLeader) {
-      this.core.write(encodeCancel(notice.taskId, notice.leaseToken));
+      this.core.write(encodeCancel(notice.taskId, notice.leaseToken, keepsLease));
     }
     this.endIfDrained();
   }

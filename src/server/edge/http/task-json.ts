@@ -166,9 +166,11 @@ function exceptionMember(task: TaskView, { attempts }: TaskHistoryView): string 
   if (task.state === "waiting") return "";
   const last = attempts.findLast(({ outcome }) => outcome !== "canceled");
   const pastAttempts = task.attempts - (task.state === "leased" ? 1 : 0);
-  return last && pastAttempts > 0 && last.number <= pastAttempts
-    ? membersOf({ exception: last.exception })
-    : "";
+  if (last === undefined) return "";
+  // The retry of a step and a cleanup keep the error, but not the count of attempts.
+  const isStepError = task.hasSteps && last.error !== "" && task.error.startsWith(last.error);
+  const isCurrent = isStepError || (pastAttempts > 0 && last.number <= pastAttempts);
+  return isCurrent ? membersOf({ exception: last.exception }) : "";
 }
 
 function historyMembers({ progress, attempts }: TaskHistoryView): string {
@@ -178,12 +180,14 @@ function historyMembers({ progress, attempts }: TaskHistoryView): string {
     progressAt: formatTime(progress.atMs),
   };
   const attemptHistory = attempts.map(
-    ({ number, outcome, startedMs, finishedMs, worker, error, exception }) => ({
+    ({ number, outcome, startedMs, finishedMs, worker, error, exception, step }) => ({
       number,
       workerId: worker,
       startedAt: formatTime(startedMs),
       finishedAt: formatTime(finishedMs),
       outcome,
+      step: step?.name,
+      stepAttempt: step?.attempt || undefined,
       ...(error !== "" && { error }),
       exception,
     }),

@@ -35,6 +35,7 @@ import { continueSlowPlans, planScheduleMoves } from "./plan.ts";
 import { cover, schedulePositions } from "./rewind.ts";
 import {
   cancelRun,
+  isEnding,
   isForeign,
   isTracked,
   isUnfinished,
@@ -337,8 +338,7 @@ function resolveOverlap(state: State, schedule: Schedule, batch: ScheduledTaskBa
 
 function isStillHeld(state: State, schedule: Schedule): boolean {
   const { definition, runs, nextMs } = schedule;
-  if (definition.overlap === "cancel")
-    return runs.some((run) => state.revoked.has(run.blockKey, run.offset));
+  if (definition.overlap === "cancel") return runs.some((run) => isEnding(state, run));
   if (definition.overlap !== "wait") return false;
   return hasOlderWaitingRun(schedule, nextMs) || runs.some((run) => isUnfinished(state, run));
 }

@@ -7,6 +7,7 @@ import { taskFields } from "../../../common/base/task/fields.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { emptyMetadata, rulesIn } from "../../../common/base/task/metadata.ts";
 import type { WithAllowedQueues } from "../../../engine/queue/allowed-queues.ts";
+import { isInCleanup } from "../../../engine/queue/attachments.ts";
 import { cancel } from "../../../engine/queue/commands/admin.ts";
 import { create, newBlockKey } from "../../../engine/queue/commands/create.ts";
 import { prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
@@ -169,6 +170,14 @@ export function isUnfinished(state: State, run: ScheduleRun): boolean {
   if (run.isDone) return false;
   const { current } = taskOfRun(state, run);
   return current !== taskState.removed && !isFinished(current);
+}
+
+/** Returns whether a run's task is known to be in its cleanup, or its canceled handler may still be running. */
+export function isEnding(state: State, run: ScheduleRun): boolean {
+  if (state.revoked.has(run.blockKey, run.offset)) return true;
+  const { blockKey, offset } = state.ids.locate(run);
+  const block = run.isDone ? undefined : state.block(blockKey);
+  return !!block && isInCleanup(state, block, offset);
 }
 
 /** Returns the runs that a new one would overlap. Call `prefetchRuns` first. */

@@ -83,8 +83,7 @@ export function cancelChild(steps: StepDirectory, step: StepEntry): void {
   const child = loadTask(state, parseAddress(step.subject));
   steps.work += cancelWork;
   if (!child || isFinished(child.block.get(col.STATE, child.offset))) return;
-  state.setResult(child.block, child.offset, parentCanceledResult);
-  cancelTask(state, child.block, child.offset);
+  cancelTask(state, child.block, child.offset, { reason: parentCanceledResult });
 }
 
 /** Cancels the children whose time is up. Their steps end with their true outcomes. */

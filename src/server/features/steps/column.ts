@@ -40,7 +40,7 @@ export const stepFlags = {
   isCleaningUp: 1 << 16,
 } as const;
 
-/** With `endsFailed`, the flags also hold the FAILURE_REASON times this. */
+/** The flags also hold, times this, the FAILURE_REASON with `endsFailed`, and the RESULT with `endsCanceled`. */
 export const reasonUnit = 1 << 24;
 
 export const suspendedFlags =

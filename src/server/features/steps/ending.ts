@@ -9,12 +9,7 @@ import { decodeWith } from "../../../common/base/codec.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { finishOutcomes } from "../../../common/base/task/steps.ts";
 import type { RetryGuard } from "../../../engine/queue/guard.ts";
-import {
-  cancelReasonOf,
-  col,
-  type TaskBlock,
-  taskState,
-} from "../../../engine/queue/state/block.ts";
+import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { recordAttempt } from "../../../engine/queue/state/task-history.ts";
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
@@ -89,9 +84,10 @@ function endCleanup(steps: TaskSteps): null {
   const { state, block, offset, flags } = steps;
   const ending = steps.find(isEndingEntry) as StepEntry;
   const isCanceled = (flags & stepFlags.endsCanceled) !== 0;
+  const reason = Math.floor(flags / reasonUnit);
   if (isCanceled) {
     recordAttempt(state, block, offset, "canceled", noBytes);
-    state.setResult(block, offset, cancelReasonOf(ending.link) === null ? 0 : ending.link);
+    state.setResult(block, offset, reason);
   } else if (block.get(col.RESULT, offset) !== ending.link) {
     // An attempt of the cleanup has replaced the error.
     const value = steps.wholeValue(ending);
@@ -110,7 +106,7 @@ function endCleanup(steps: TaskSteps): null {
     steps.flags = withoutEnding(flags);
   } else if (flags & stepFlags.isEndConfirmed) steps.flags |= stepFlags.isDecided;
   steps.commit();
-  const operation = { ...operations.endCleanup, failureReason: Math.floor(flags / reasonUnit) };
+  const operation = { ...operations.endCleanup, failureReason: reason };
   moveTask(state, operation, block, offset, isCanceled ? taskState.canceled : taskState.failed);
   return null;
 }

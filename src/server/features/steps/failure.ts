@@ -16,9 +16,12 @@ import {
   type AttemptOutcome,
   attemptKeys,
   exceptionsKey,
+  type FailedStep,
   readAttempt,
   recordAttempt,
 } from "../../../engine/queue/state/task-history.ts";
+import { entryKind, type StepEntry } from "./entry.ts";
+import { decodeStepName } from "./names.ts";
 
 /** Each part is empty if it is absent. */
 export interface StepFailure {
@@ -64,14 +67,20 @@ export function failureOfTask(state: State, task: TaskPlace): StepFailure {
   return { error, exception: exception ?? noBytes, data: noBytes };
 }
 
+export function failedStepOf({ name, kind, count }: StepEntry): FailedStep {
+  return { name: decodeStepName(name), attempt: kind === entryKind.run ? count : 0 };
+}
+
 /** Records the failure of a leased task's attempt, and makes it the task's error. */
 export function recordFailure(
   state: State,
   { block, offset }: TaskPlace,
   outcome: AttemptOutcome,
   { error, exception }: StepFailure,
+  step: FailedStep | null = null,
 ): void {
-  recordAttempt(state, block, offset, outcome, error, exception.length > 0 ? exception : undefined);
+  const details = { exception: exception.length > 0 ? exception : undefined, step };
+  recordAttempt(state, block, offset, outcome, error, details);
   const group = new SettleGroupWriter();
   group.fail(block.idOf(offset, state.home), 0, 0, error, null);
   storeOutcome(state, block, offset, group.finish());

@@ -1,4 +1,5 @@
 /** How the moves of a task affect its steps, and what clients see of them. */
+
 import type { Attachments, AttachmentView } from "../../../engine/queue/attachments.ts";
 import {
   col,
@@ -22,6 +23,7 @@ import {
   withoutEnding,
 } from "./column.ts";
 import { entryFlags, entryKind, entryState, type StepEntry, withFlag } from "./entry.ts";
+import { failedStepOf } from "./failure.ts";
 import { isInbox } from "./inbox.ts";
 import { decodeStepName } from "./names.ts";
 import { TaskSteps } from "./state.ts";
@@ -62,16 +64,25 @@ export function createStepHooks(state: State): Attachments {
       const needsCleanup = flags & (hasSeenEnd ? stepFlags.hasFailureHook : stepFlags.isOpened);
       return needsCleanup ? "due" : "none";
     },
-    beginCleanup(block, offset, to, failureReason) {
+    beginCleanup(block, offset, to, reason) {
       const flags = stepFlagsOf(block, offset);
       if (flags & endingFlags)
         return setStepColumns(state, block, offset, flags | stepFlags.isCleaningUp);
-      const ending =
-        to === taskState.canceled
-          ? stepFlags.endsCanceled
-          : stepFlags.endsFailed + failureReason * reasonUnit;
-      setStepColumns(state, block, offset, flags | ending);
+      const ending = to === taskState.canceled ? stepFlags.endsCanceled : stepFlags.endsFailed;
+      setStepColumns(state, block, offset, (flags | ending) + reason * reasonUnit);
       addToBacklog(state, "cancel", block, offset);
+    },
+    dropCancelReason(block, offset) {
+      const flags = stepFlagsOf(block, offset);
+      if (flags & stepFlags.endsCanceled) setStepColumns(state, block, offset, flags % reasonUnit);
+    },
+    isDecided: (block, offset) => (stepFlagsOf(block, offset) & stepFlags.isDecided) !== 0,
+    causeOf(block, offset) {
+      if (block.get(col.ATTEMPTS, offset) < block.get(col.MAX_ATTEMPTS, offset)) return null;
+      const steps = new TaskSteps(state, block, offset);
+      const cause = steps.find(withFlag(entryFlags.isCause));
+      // The step that has led to a cleanup is not why that cleanup fails.
+      return cause === null || steps.refuses(cause.flags) ? null : failedStepOf(cause);
     },
     describe: (block, offset) => describeSteps(state, block, offset),
     wake(block, offset) {

@@ -8,7 +8,7 @@ import { changeFlags, namesIn, type StepChange, stepsHaveChanged } from "./chang
 import { cancelOverdueChildren } from "./children.ts";
 import { setStepColumns, stepFlags, stepFlagsOf } from "./column.ts";
 import { entryFlags, entryKind, entryState, isStepAt } from "./entry.ts";
-import { failureCodec, recordFailure } from "./failure.ts";
+import { failedStepOf, failureCodec, recordFailure } from "./failure.ts";
 import type { TaskSteps } from "./state.ts";
 
 const awaitedFlags: Readonly<Record<number, number>> = {
@@ -64,9 +64,15 @@ function operationOf(steps: TaskSteps, { name }: StepChange, flags: number) {
   const failed = name === "" ? null : steps.step(name);
   const isRetrying = failed?.kind === entryKind.run && failed.state === entryState.waiting;
   const value = isRetrying ? steps.wholeValue(failed) : null;
-  if (value === null)
+  if (failed === null || value === null)
     return flags & stepFlags.awaitsRetry ? operations.handBack : operations.suspend;
-  recordFailure(steps.state, steps, "nacked", decodeWith(failureCodec, value));
+  recordFailure(
+    steps.state,
+    steps,
+    "nacked",
+    decodeWith(failureCodec, value),
+    failedStepOf(failed),
+  );
   return operations.retryStep;
 }
 

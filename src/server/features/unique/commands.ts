@@ -25,6 +25,7 @@ import {
   uniqueOutcomes,
   uniqueScopes,
 } from "../../../common/base/task/unique.ts";
+import { isInCleanup } from "../../../engine/queue/attachments.ts";
 import type { CreateGroup, CreateOutcomes, OwnerDecisions } from "../../../engine/queue/command.ts";
 import { addOwnedTask } from "../../../engine/queue/commands/create.ts";
 import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
@@ -316,6 +317,7 @@ function isUnstarted(task: TaskPlace): boolean {
 function holds(state: State, scope: UniqueRule["scope"], holder: Holder): boolean {
   const current = stateOf(holder);
   // Work that was not done must not keep anyone from requesting it again.
+  if (isInCleanup(state, holder.block, holder.offset)) return false;
   const isUnsuccessful = current > taskState.completed;
   if (state.counters.timeMs < holder.untilMs && !isUnsuccessful) return true;
   return scope === "unfinished" ? !isFinished(current) : isUnstarted(holder);

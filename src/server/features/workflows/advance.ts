@@ -4,6 +4,7 @@
  */
 
 import { asBuffer } from "../../../common/base/bytes.ts";
+import { isInCleanup } from "../../../engine/queue/attachments.ts";
 import { cancelTask } from "../../../engine/queue/commands/admin.ts";
 import { readResultRow } from "../../../engine/queue/commands/settle-groups.ts";
 import {
@@ -18,7 +19,7 @@ import {
 import { resultKey, type State } from "../../../engine/queue/state/state.ts";
 import { enqueueTasks, operations, Transition } from "../../../engine/queue/transition.ts";
 import { workflowConstants } from "./constants.ts";
-import { findBlocked, isRevivable } from "./guard.ts";
+import { findBlocked, isDecided, isRevivable } from "./guard.ts";
 import {
   deadlinePrefix,
   definitionPrefix,
@@ -26,8 +27,8 @@ import {
   isFailure,
   progressPrefix,
   type Workflow,
+  type WorkflowEnding,
   type WorkflowMember,
-  type WorkflowState,
   workflowsOf,
 } from "./state.ts";
 
@@ -40,8 +41,6 @@ export class WorkflowAdvancer {
   private readonly pending: number[] = [];
   /** The members that may be ready for release. */
   private readonly touched = new Set<number>();
-  /** The workflow's final state if it is forced rather than derived from its tasks. */
-  private forcedState: WorkflowState | null = null;
   private hasChanged = false;
   /** The members that were retried in this step, with their previous outcomes. */
   private readonly retried = new Map<WorkflowMember, number>();
@@ -62,22 +61,25 @@ export class WorkflowAdvancer {
       for (const i of flow.members.keys()) this.pending.push(i);
     }
     for (let i = this.pending.pop(); i !== undefined; i = this.pending.pop()) this.evaluate(i);
-    if (this.forcedState === null) this.releaseAll();
+    if (flow.ending === null) this.releaseAll();
     else this.cancelAll();
     this.finish();
   }
 
-  /** Finishes the workflow and cancels its unfinished tasks. */
-  end(as: WorkflowState): void {
-    this.forcedState = as;
+  /** Cancels the workflow's unfinished tasks. It finishes when their cleanups have run. */
+  end(as: WorkflowEnding): void {
+    this.flow.ending = as;
+    this.hasChanged = true;
     this.advance();
   }
 
-  /** Retries every finished task that did not complete, unless a purged task blocks it. */
+  /** Retries every finished task that did not complete, unless it is decided or such a task blocks it. */
   retry(): void {
     const { flow, state } = this;
     const isSelected = (member: WorkflowMember) =>
-      isFailure(member.outcome) && isFinished(this.stateOf(member));
+      isFailure(member.outcome) &&
+      isFinished(this.stateOf(member)) &&
+      !isDecided(state, flow, member);
     const blocked = findBlocked(state, flow, isSelected);
     const members = flow.members.filter((member) => isSelected(member) && !blocked.has(member));
     if (members.length === 0) return;
@@ -102,7 +104,7 @@ export class WorkflowAdvancer {
         this.updateOutcome(i);
       }
       // A task that was just added can make an earlier failure fatal.
-      if (isFailure(member.outcome) && flow.failsWith(i)) this.forcedState ??= "failed";
+      if (isFailure(member.outcome) && flow.failsWith(i)) flow.ending ??= "failed";
     }
   }
 
@@ -125,11 +127,23 @@ export class WorkflowAdvancer {
       for (let offset = 0; offset < seen.length; offset++) {
         const now = block === undefined ? taskState.removed : (block.columns[offset] as number);
         const i = members[offset] as number;
-        if (outcomeOf(now, seen[offset] as number) !== seen[offset]) this.updateOutcome(i);
+        const isNew = outcomeOf(now, seen[offset] as number) !== seen[offset];
+        if (isNew && !this.reviveAfterCleanup(i)) this.updateOutcome(i);
         const isUpdated = now < taskState.leased && block?.get(col.UPDATED, offset) === timeMs;
         if (isUpdated && !waitsForOwner(block, offset)) this.pending.push(i);
       }
     }
+  }
+
+  /** Revives a task that has just been canceled, if the cause was retried during its cleanup. */
+  private reviveAfterCleanup(i: number): boolean {
+    const { flow, state } = this;
+    const member = flow.members[i] as WorkflowMember;
+    if (flow.ending !== null || !isRevivable(state, flow, member)) return false;
+    if (flow.actionFor(member) === "cancel") return false;
+    this.rerun(member);
+    this.pending.push(i);
+    return true;
   }
 
   /** Records that a task has finished or was retried, and queues the tasks that this affects. */
@@ -141,9 +155,9 @@ export class WorkflowAdvancer {
     if (outcome === 0) this.retried.set(member, member.outcome);
     this.flow.setOutcome(i, outcome, block ? this.resultBytes(block, member.offset) : 0);
     this.hasChanged = true;
-    if (isFailure(outcome) && this.flow.failsWith(i)) this.forcedState ??= "failed";
+    if (isFailure(outcome) && this.flow.failsWith(i)) this.flow.ending ??= "failed";
     // Once the end is forced, no task is evaluated.
-    if (this.forcedState === null) this.pending.push(...(this.flow.next[i] ?? []));
+    if (this.flow.ending === null) this.pending.push(...(this.flow.next[i] ?? []));
   }
 
   /**
@@ -161,14 +175,15 @@ export class WorkflowAdvancer {
     return (result?.length ?? 0) + (error?.length ?? 0);
   }
 
-  /** Cancels the task or makes it wait, as its dependencies require. A running task continues. */
+  /** Cancels the task or makes it wait, as its dependencies require. A running task or cleanup continues. */
   private evaluate(i: number): void {
     const { flow, state } = this;
     const member = flow.members[i] as WorkflowMember;
     const { offset } = member;
     const block = this.blockOf(member);
-    if (!block || this.forcedState !== null) return;
+    if (!block || flow.ending !== null) return;
     this.touched.add(i);
+    if (isInCleanup(state, block, offset)) return;
     const action = flow.actionFor(member);
     const isInQueue = member.outcome === 0 && this.stateOf(member) !== taskState.leased;
     if (isInQueue && action === "cancel") this.cancel(i, predecessorFailedResult);
@@ -182,11 +197,7 @@ export class WorkflowAdvancer {
     const { flow, state } = this;
     const member = flow.members[i] as WorkflowMember;
     const block = this.blockOf(member);
-    if (member.outcome === 0 && block) {
-      const { offset } = member;
-      cancelTask(state, block, offset);
-      if (reason !== 0) state.setResult(block, offset, reason);
-    }
+    if (member.outcome === 0 && block) cancelTask(state, block, member.offset, { reason });
     this.updateOutcome(i);
   }
 
@@ -198,7 +209,9 @@ export class WorkflowAdvancer {
       const member = flow.members[i] as WorkflowMember;
       const block = this.blockOf(member);
       const { offset } = member;
-      if (!block || !waitsForOwner(block, offset) || flow.actionFor(member) !== "release") continue;
+      if (!block || !waitsForOwner(block, offset)) continue;
+      // A retry that continues a cleanup needs no predecessor.
+      if (flow.actionFor(member) !== "release" && !isInCleanup(state, block, offset)) continue;
       block.set(col.SIZE, offset, this.recordBytes(member, block) + this.predecessorBytes(member));
       const delayMs = this.hasServedDelay(member, block) ? 0 : member.delayMs;
       const delays = groups.get(block) ?? new Map<number, number[]>();
@@ -238,8 +251,9 @@ export class WorkflowAdvancer {
   }
 
   private cancelAll(): void {
-    const reason = this.forcedState === "failed" ? predecessorFailedResult : 0;
+    const reason = this.flow.ending === "failed" ? predecessorFailedResult : 0;
     for (const i of this.flow.members.keys()) this.cancel(i, reason);
+    setDeadline(this.state, this.flow, 0);
   }
 
   private finish(): void {
@@ -247,6 +261,7 @@ export class WorkflowAdvancer {
     const isOpen = flow.open > 0;
     if (!isOpen && flow.state === "active") this.close();
     else if (isOpen && flow.state !== "active") this.reopen();
+    if (!isOpen) flow.ending = null;
     const key = flow.id;
     const isDeleted = !isOpen && flow.blocks.every((block) => !state.block(block.key));
     if (isDeleted) {
@@ -268,7 +283,7 @@ export class WorkflowAdvancer {
     const isCompleted = flow.members.every((member, i) =>
       member.outcome === taskState.completed ? flow.actionFor(member) !== "cancel" : !isLast(i),
     );
-    flow.state = this.forcedState ?? (isCompleted ? "completed" : "failed");
+    flow.state = flow.ending ?? (isCompleted ? "completed" : "failed");
     flow.finishedMs = state.counters.timeMs;
     state.tally(`workflow ${flow.state}`);
     const keepMs = flow.options.keepMs || (isCompleted ? doneRetentionMs : failedRetentionMs);

@@ -101,6 +101,16 @@ function rejected(code: keyof typeof errorCodes | number, message: string): Work
 
 const notFound = rejected("not_found", "no such workflow");
 
+function alreadyOver({ state, ending }: Workflow): WorkflowResult {
+  const text = ending === null ? `has finished: ${state}` : `is ending: ${ending}`;
+  return rejected("already_settled", `the workflow ${text}`);
+}
+
+const stillEnding = rejected(
+  "precondition_failed",
+  "the workflow's tasks are running their cleanups: retry it when it has finished",
+);
+
 function saveDefinition(state: State, flow: Workflow): void {
   state.overlay.replace(definitionPrefix + flow.id, encodeWorkflow(flow));
   workflowsOf(state).keep(flow, state.slotsMax);
@@ -190,9 +200,7 @@ function checkAccess(
 function extend(state: State, flow: Workflow, { tasks }: ExtendWorkflowCommand): WorkflowResult {
   const added = tasks.filter(({ name }) => !flow.byName.has(name));
   if (added.length === 0) return done();
-  if (flow.state !== "active") {
-    return rejected("already_settled", `the workflow has finished: ${flow.state}`);
-  }
+  if (flow.state !== "active" || flow.ending !== null) return alreadyOver(flow);
   const edgeCount = flow.members.reduce((count, { after }) => count + after.length, 0);
   const edges = resolveGraph({ names: flow.byName, edges: edgeCount }, added);
   if (typeof edges === "string") return rejected("invalid_argument", edges);
@@ -217,15 +225,16 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
     const flow = loadWorkflow(state, workflowId(tenant, key));
     if (!flow) return notFound;
     const isActive = flow.state === "active";
+    if (action === "retry" && flow.ending !== null) return stillEnding;
     if (action === "retry") new WorkflowAdvancer(state, flow).retry();
     else if (action === "cancel" && flow.state === "failed") {
       // Its tasks have all finished. From now on, the guard refuses to retry them.
       flow.state = "canceled";
       state.overlay.replace(progressPrefix + flow.id, encodeProgress(flow));
-    } else if (action === "cancel" && isActive) new WorkflowAdvancer(state, flow).end("canceled");
-    else if (action === "cancel" && flow.state !== "canceled") {
-      return rejected("already_settled", `the workflow has finished: ${flow.state}`);
-    } else if (action === "expire" && isActive && isPastDeadline(state, flow)) {
+    } else if (action === "cancel" && isActive && flow.ending !== "expired") {
+      new WorkflowAdvancer(state, flow).end("canceled");
+    } else if (action === "cancel" && flow.state !== "canceled") return alreadyOver(flow);
+    else if (action === "expire" && isActive && isPastDeadline(state, flow)) {
       new WorkflowAdvancer(state, flow).end("expired");
     }
     return done();

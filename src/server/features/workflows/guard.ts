@@ -1,10 +1,16 @@
 /**
- * Decides which tasks of a workflow may run again. A task is rejected if its workflow was canceled or
- * has expired, or if it would be canceled again at once. Any other retried task waits, and the
+ * Decides which tasks of a workflow may run again. A task is rejected if its workflow was canceled,
+ * has expired or is ending, or if it would be canceled again at once. Any other retried task waits, and the
  * workflow's follow-up (advance.ts) releases it when its dependencies are met.
  */
+import type { AttachmentSource } from "../../../engine/queue/attachments.ts";
 import type { RetryGuard, TaskGroup, Veto } from "../../../engine/queue/guard.ts";
-import { cancelReasonOf, col, type TaskBlock } from "../../../engine/queue/state/block.ts";
+import {
+  cancelReasonOf,
+  col,
+  type TaskBlock,
+  taskState,
+} from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { isFailure, type Workflow, type WorkflowMember, workflowIdOf } from "./state.ts";
 import { loadWorkflow, missingWorkflowRows, prefetchWorkflow, readWorkflow } from "./store.ts";
@@ -17,12 +23,18 @@ export const workflowGuard: RetryGuard<State> = {
     return rows.length > 0 ? rows : ids.flatMap((id) => prefetchWorkflow(state, id) ?? []);
   },
   veto: (state, groups) => vetoOf(state, groups, (id) => loadWorkflow(state, id)),
-  predict: (_state, store, groups) => vetoOf(store, groups, (id) => readWorkflow(store, id)),
+  predict(state, store, groups) {
+    const blocks: Blocks = {
+      block: (key) => store.block(key),
+      attachmentsOf: (block, offset) => state.attachmentsOf(block, offset),
+    };
+    return vetoOf(blocks, groups, (id) => readWorkflow(store, id));
+  },
   defers: (block) => workflowIdOf(block) !== null,
 };
 
 /** The state, or the store. */
-interface Blocks {
+interface Blocks extends AttachmentSource {
   block(key: string): TaskBlock | null | undefined;
 }
 
@@ -54,7 +66,8 @@ function findRefused(
   selected: ReadonlySet<string>,
 ): string[] {
   // `recover` may have dropped the workflow. Nothing would release its tasks.
-  if (!flow || flow.state === "canceled" || flow.state === "expired") return [...selected];
+  if (!flow || flow.ending !== null) return [...selected];
+  if (flow.state === "canceled" || flow.state === "expired") return [...selected];
   const nameOf = ({ blockIndex, offset }: WorkflowMember) =>
     taskName(flow.blocks[blockIndex]?.key ?? "", offset);
   const blocked = findBlocked(blocks, flow, (member) => selected.has(nameOf(member)));
@@ -64,7 +77,16 @@ function findRefused(
 /** Returns whether the workflow itself canceled the task, and so may revive it. */
 export function isRevivable(blocks: Blocks, flow: Workflow, member: WorkflowMember): boolean {
   const block = blocks.block(flow.blocks[member.blockIndex]?.key ?? "");
-  return !!block && cancelReasonOf(block.get(col.RESULT, member.offset)) !== null;
+  if (block?.get(col.STATE, member.offset) !== taskState.canceled) return false;
+  const isByWorkflow = cancelReasonOf(block.get(col.RESULT, member.offset)) !== null;
+  return isByWorkflow && !isDecided(blocks, flow, member);
+}
+
+/** Returns whether a finished task has compensated for its work, which therefore cannot continue. */
+export function isDecided(blocks: Blocks, flow: Workflow, member: WorkflowMember): boolean {
+  const block = blocks.block(flow.blocks[member.blockIndex]?.key ?? "");
+  if (!block) return false;
+  return blocks.attachmentsOf(block, member.offset)?.isDecided(block, member.offset) === true;
 }
 
 /**

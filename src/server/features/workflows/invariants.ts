@@ -57,6 +57,7 @@ function checkWorkflow(state: State, rows: Rows, key: string, value: Uint8Array)
   }
   const isOpen = flow.open > 0;
   must(isOpen === (flow.state === "active"), id, "active while a task is unfinished", flow.state);
+  must(isOpen || flow.ending === null, id, "ending only while active", flow.ending);
   must(isOpen || blocks.some((block) => block), id, "deleted with its last task");
   const hasRow = rows.has(deadlinePrefix + id);
   must(hasRow === flow.deadlineMs > 0, id, "row of its deadline", hasRow);

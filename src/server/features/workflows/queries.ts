@@ -39,6 +39,7 @@ import {
   decodeProgress,
   progressPrefix,
   type Workflow,
+  type WorkflowEnding,
   type WorkflowMember,
   type WorkflowState,
   workflowId,
@@ -59,6 +60,7 @@ export interface WorkflowsArgs {
 export interface WorkflowView {
   readonly key: string;
   readonly state: WorkflowState;
+  readonly ending: WorkflowEnding | null;
   /** Times are in ms since the epoch, or 0 if absent. */
   readonly createdMs: number;
   readonly finishedMs: number;
@@ -281,7 +283,7 @@ function findWorkflow({ state }: ShardData, id: string): Workflow | null {
 
 function viewOf(shard: ShardData, workflow: Workflow): WorkflowView {
   const { wall } = shard.state;
-  const { key, state, createdMs, finishedMs, deadlineMs, members, blocks } = workflow;
+  const { key, state, ending, createdMs, finishedMs, deadlineMs, members, blocks } = workflow;
   const queues = [...new Set(blocks.map(({ queue }) => queue))];
   const completed = members.filter(({ outcome }) => outcome === taskState.completed).length;
   const open = members.filter(({ outcome }) => outcome === 0).length;
@@ -289,6 +291,7 @@ function viewOf(shard: ShardData, workflow: Workflow): WorkflowView {
   return {
     key,
     state,
+    ending,
     createdMs: wall.of(createdMs),
     finishedMs: wall.of(finishedMs),
     deadlineMs: wall.of(deadlineMs),

@@ -277,10 +277,11 @@ function parseDependency(text: string): NewEdge {
 }
 
 function summaryOf(view: WorkflowView) {
-  const { key, state, createdMs, finishedMs, deadlineMs, tasks, completed, failed } = view;
+  const { key, state, ending, createdMs, finishedMs, deadlineMs, tasks, completed, failed } = view;
   return {
     id: key,
     state,
+    ...(ending !== null && { ending }),
     createdAt: formatTime(createdMs),
     ...(finishedMs > 0 && { finishedAt: formatTime(finishedMs) }),
     ...(deadlineMs > 0 && { deadline: formatTime(deadlineMs) }),

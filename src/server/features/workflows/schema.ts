@@ -12,6 +12,7 @@ import { newTaskFields, taskOptionFields } from "../../../common/api/schemas/tas
 import { constants } from "../../../common/base/constants/index.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
 import { workflowConstants } from "./constants.ts";
+import { workflowEndings } from "./state.ts";
 
 const { boolean, count, list, oneOf, string, time } = apiField;
 
@@ -60,6 +61,12 @@ export const workflowSummarySchema = namedObject("WorkflowSummary", {
   state: oneOf(
     ["active", "completed", "failed", "canceled", "expired"],
     "State of the workflow; completed: its final tasks completed; expired: it missed its deadline",
+  ),
+  ending: Optional(
+    oneOf(
+      workflowEndings,
+      "The state that an active workflow gets once its tasks' cleanups have run",
+    ),
   ),
   createdAt: time("When the workflow was created"),
   finishedAt: Optional(time("When its last task finished")),

@@ -30,6 +30,10 @@ const ruleIndexes: Readonly<Record<FailureRule, number>> = { cancel: 0, run: 1, 
 export const workflowStates = ["active", "completed", "failed", "canceled", "expired"] as const;
 export type WorkflowState = (typeof workflowStates)[number];
 
+/** The states that a workflow can be forced into, whatever its unfinished tasks would do. */
+export const workflowEndings = ["failed", "canceled", "expired"] as const;
+export type WorkflowEnding = (typeof workflowEndings)[number];
+
 export interface Edge {
   /** The predecessor's index in `members`. */
   readonly before: number;
@@ -96,6 +100,8 @@ export class Workflow {
   /** In row format: one outcome byte per member, then a 24-bit result size per member. */
   ends = Buffer.alloc(0);
   state: WorkflowState = "active";
+  /** The state that an active workflow gets once its canceled tasks have run their cleanups. */
+  ending: WorkflowEnding | null = null;
   createdMs = 0;
   /** 0 while it is active. */
   finishedMs = 0;
@@ -282,6 +288,7 @@ function countOf(input: ByteReader): number {
 export function encodeProgress(flow: Workflow): Buffer {
   const out = new ByteWriter(32 + flow.ends.length);
   out.u8(workflowStates.indexOf(flow.state));
+  out.u8(flow.ending === null ? 0 : 1 + workflowEndings.indexOf(flow.ending));
   for (const time of [flow.createdMs, flow.finishedMs, flow.deadlineMs]) out.u48(time);
   out.varint(flow.members.length);
   out.bytes(flow.ends);
@@ -291,6 +298,7 @@ export function encodeProgress(flow: Workflow): Buffer {
 /** The part of a progress row that can be decoded without the definition. */
 export interface WorkflowProgress {
   readonly state: WorkflowState;
+  readonly ending: WorkflowEnding | null;
   readonly createdMs: number;
   readonly finishedMs: number;
   readonly deadlineMs: number;
@@ -302,9 +310,10 @@ export interface WorkflowProgress {
 export function decodeProgress(input: ByteReader): WorkflowProgress {
   const state = workflowStates[input.u8()];
   if (!state) throw new DecodeError("unknown workflow state");
+  const ending = workflowEndings[input.u8() - 1] ?? null;
   const [createdMs, finishedMs, deadlineMs] = [input.u48(), input.u48(), input.u48()];
   const outcomes = [...input.bytes(input.varint())];
-  return { state, createdMs, finishedMs, deadlineMs, outcomes };
+  return { state, ending, createdMs, finishedMs, deadlineMs, outcomes };
 }
 
 /** @throws DecodeError */

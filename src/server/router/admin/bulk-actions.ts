@@ -45,7 +45,9 @@ export interface BulkFilter {
 }
 
 export type BulkAction =
-  | { readonly kind: "retry" | "cancel" | "delete" }
+  | { readonly kind: "retry" | "delete" }
+  /** With `force`, tasks skip or end their cleanup. */
+  | { readonly kind: "cancel"; readonly force?: boolean }
   /** A time in the past makes the tasks ready immediately. */
   | { readonly kind: "move"; readonly atMs: number }
   /** The priority is from 0 to 9. */
@@ -270,13 +272,15 @@ export class BulkRouter {
       case "priority":
         return run({ kind: "setPriority", ...tasks, priority: action.priority });
       case "cancel": {
+        const { force } = action;
         const results = await Promise.all(
           refs.map(({ blockKey, offset }) =>
-            submitSlice(shards, shard, { kind: "cancel", tenant, blockKey, offset }),
+            submitSlice(shards, shard, { kind: "cancel", tenant, blockKey, offset, force }),
           ),
         );
         const canceled = results.filter(
-          (result) => result.kind === "canceled" && result.code === 0,
+          (result) =>
+            result.kind === "canceled" && result.code === 0 && result.cleanup !== "continued",
         );
         return { changed: canceled.length, rejected: 0 };
       }

@@ -218,13 +218,15 @@ function changeTasks(call: HttpCall<unknown, ChangeBody>) {
 
 /** @throws QueueError invalid_argument */
 function actionOf({ deps, body }: HttpCall<unknown, ChangeBody>): BulkAction {
-  const { action, runAt, priority } = body;
+  const { action, runAt, priority, force } = body;
   if ((action === "run-at") !== (runAt !== undefined)) {
     throw fieldError("runAt", "is required with the action run-at, and not allowed otherwise");
   }
   if ((action === "priority") !== (priority !== undefined)) {
     throw fieldError("priority", "is required with the action priority, and not allowed otherwise");
   }
+  if (action === "cancel") return { kind: action, ...(force && { force }) };
+  if (force !== undefined) throw fieldError("force", "is only allowed with the action cancel");
   if (action === "priority") return { kind: action, priority: priority ?? 0 };
   if (action === "run-now") return { kind: "move", atMs: 0 };
   if (action !== "run-at") return { kind: action };

@@ -2,9 +2,10 @@
 
 import type Type from "typebox";
 import { isRawNull } from "../../../../common/api/json/reader.ts";
-import { apiField, emptyBody, naming, plain } from "../../../../common/api/schemas/common.ts";
+import { apiField, naming, plain } from "../../../../common/api/schemas/common.ts";
 import { taskFilterBody } from "../../../../common/api/schemas/queues.ts";
 import {
+  cancelTaskBody,
   errorGroupsSchema,
   taskDetailsSchema,
   taskLogSchema,
@@ -197,13 +198,13 @@ export const readRoutes = [
   route({
     id: "cancelTask",
     endpoint: "POST /tasks/:id/cancel",
-    summary: "Cancel a task; a worker that holds it loses its lease",
+    summary: "Cancel a task; one that has begun its steps first runs its cleanup",
     role: "producer",
-    body: emptyBody,
-    response: [200, taskSchema, "The canceled task"],
+    body: cancelTaskBody,
+    response: [200, taskSchema, "The task: canceled, or unfinished with an `ending`"],
     async handle(call) {
       const id = requestedId(call);
-      const task = await call.deps.router.cancel(call.tenant, id);
+      const task = await call.deps.router.cancel(call.tenant, id, call.body.force);
       return heldJson(call, contentBytesOf(task), () => call.json.task(task));
     },
   }),

@@ -181,7 +181,8 @@ test("the infrequent events are decoded as they were encoded", () => {
     ...error,
   });
   assert.deepEqual(read(wire.encodeCluster(nodes), worker), { kind: "cluster", nodes });
-  assert.deepEqual(read(wire.encodeCancel("id", 2 ** 52), worker), {
+  assert.deepEqual(read(wire.encodeCancel("id", 2 ** 52, true), worker), {
+    keepsLease: true,
     kind: "cancel",
     taskId: "id",
     leaseToken: 2 ** 52,

@@ -84,8 +84,34 @@ test("a lease belongs to the stream of its last heartbeat", async () => {
   assert.ok(ack.kind === "heartbeat_ack");
   assert.deepEqual(ack.leaseTokens, [leaseToken]);
   on.router.cancelTask({ tenant: "acme", taskId: id, leaseToken, workerId: "w1" });
-  assert.deepEqual(await next.next(), { kind: "cancel", taskId: id, leaseToken });
+  assert.deepEqual(await next.next(), {
+    kind: "cancel",
+    taskId: id,
+    leaseToken,
+    keepsLease: false,
+  });
   next.cancel();
+});
+
+test("a lease that continues for a cleanup stays with its stream", async () => {
+  const stream = await worker(on, { followLeader: true });
+  make(1);
+  const { id, leaseToken } = await takeOne(stream);
+  const notice = { tenant: "acme", taskId: id, leaseToken, workerId: "w1" };
+  on.router.cancelTask({ ...notice, keptFor: "cleanup" });
+  assert.deepEqual(await stream.next(), {
+    kind: "cancel",
+    taskId: id,
+    leaseToken,
+    keepsLease: true,
+  });
+  stream.send(encodeStop());
+  await stream.ended;
+  const released = on.router.settled.filter((one) => one.kind === "release");
+  assert.deepEqual(
+    released.map((one) => one.id),
+    [id],
+  );
 });
 
 test("the stream that holds the lease is notified of a cancel, if it follows the leader", async () => {
@@ -107,6 +133,7 @@ test("the stream that holds the lease is notified of a cancel, if it follows the
   });
   assert.deepEqual(await follower.next(), {
     kind: "cancel",
+    keepsLease: false,
     taskId: mine.id,
     leaseToken: mine.leaseToken,
   });

@@ -12,7 +12,7 @@ function view(key: string): WorkflowView {
   const counts = { queues: ["mail"], tasks: 1, completed: 0, failed: 0 };
   const taskId = "01890a5d-ac96-774b-bcce-b30209900000";
   const list = [{ name: "a", taskId, queue: "mail", state: "ready", after: [] }] as const;
-  return { key, state: "active", ...times, ...counts, list };
+  return { key, state: "active", ending: null, ...times, ...counts, list };
 }
 
 export class FakeWorkflows implements Pick<WorkflowService, keyof WorkflowService> {
