@@ -1,9 +1,11 @@
 /** Bulk actions on all tasks that match a filter, including those that the page does not show. */
+
 import { send } from "./api.ts";
 import { openDialog, run } from "./parts/dialog.tsx";
 import { plural } from "./pure/format.ts";
 import type { TaskStateJson } from "./pure/types.ts";
 import { refreshSummary } from "./summary.ts";
+import { cancelText } from "./task-actions.tsx";
 
 /** A filter as in `GET /tasks`. Actions always require a state. */
 export type Match = Readonly<Record<string, string | undefined>> & {
@@ -36,7 +38,7 @@ export const changes: Readonly<Record<Change, Labels>> = {
   cancel: {
     button: "Cancel all",
     title: ["Cancel", "?"],
-    text: "Running tasks are canceled too, and their workers are notified.",
+    text: cancelText,
     done: "canceled",
   },
   delete: {

@@ -90,9 +90,12 @@ export interface TaskName {
 
 export type Bulk = "retry" | "cancel" | "purge";
 
+export const cancelText =
+  "Running tasks are canceled too, and their workers are notified. Tasks with steps first run their cleanup.";
+
 const words = {
   retry: ["Retry", "They become ready, and their attempts are reset."],
-  cancel: ["Cancel", "Running tasks are canceled too, and their workers are notified."],
+  cancel: ["Cancel", cancelText],
   purge: ["Delete", "The tasks and their results are deleted permanently."],
 } as const;
 const doneWords = { retry: "ready again", cancel: "canceled", purge: "deleted" } as const;
@@ -113,6 +116,26 @@ export function actOnTasks(kind: Bulk, tasks: readonly TaskName[], onDone: () =>
       const why = kind === "retry" ? " or cannot run in their workflow" : "";
       const others = left === 0 ? "" : `; ${plural(left, "task")} had another state${why}`;
       return `${plural(done, "task")} ${doneWords[kind]}${others}`;
+    },
+  });
+}
+
+/** Asks for confirmation, then cancels a task. One that is in its cleanup ends without the rest of that. */
+export function confirmCancel(task: TaskJson, onDone: () => void): void {
+  const force = task.ending !== undefined;
+  const action = force ? "Skip the cleanup" : "Cancel task";
+  const forced =
+    "The task is canceled at once. What its cleanup has not undone yet stays as it is.";
+  openDialog({
+    title: force ? "Skip the cleanup?" : "Cancel the task?",
+    text: force ? forced : undefined,
+    action,
+    isDangerous: true,
+    run: async () => {
+      const { ending } = await send<TaskJson>(`tasks/${pathOf(task.id)}/cancel`, { force });
+      refreshSummary();
+      onDone();
+      return ending ? "The task ends when a worker has run its cleanup" : "The task is canceled";
     },
   });
 }

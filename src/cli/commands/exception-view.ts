@@ -2,6 +2,7 @@
 
 import type { TaskDetailsRecord } from "../../common/api/generated/types.ts";
 import type { ExceptionCause, TaskException } from "../../common/base/task/exception.ts";
+import { stepOfAttempt } from "../../common/base/task/state-summary.ts";
 import { printable } from "../terminal.ts";
 
 /** Returns the class, message, stack and causes of each attempt. Repeated ones are printed once. */
@@ -9,22 +10,24 @@ export function exceptionLines({
   attemptHistory,
   exception,
 }: TaskDetailsRecord): readonly string[] {
-  const firstSeen = new Map<string, number>();
+  const firstSeen = new Map<string, string>();
   const lines: string[] = [];
-  for (const { number, exception: thrown } of attemptHistory) {
+  for (const attempt of attemptHistory) {
+    const { number, step, exception: thrown } = attempt;
     if (thrown === undefined) continue;
+    const label = step === undefined ? `attempt ${number}` : `step ${stepOfAttempt(attempt)}`;
     const text = JSON.stringify(thrown);
     const earlier = firstSeen.get(text);
     if (earlier === undefined) {
-      firstSeen.set(text, number);
-      lines.push("", ...chainLines(`attempt ${number}`, thrown));
-    } else lines.push("", `attempt ${number}: the same error as attempt ${earlier}`);
+      firstSeen.set(text, label);
+      lines.push("", ...chainLines(label, thrown));
+    } else lines.push("", printable(`${label}: the same error as ${earlier}`));
   }
   if (lines.length > 0 || exception === undefined) return lines;
   return ["", ...chainLines("last error", exception)];
 }
 
-function chainLines(label: string, exception: TaskException): readonly string[] {
+export function chainLines(label: string, exception: TaskException): readonly string[] {
   const causes = (exception.causes ?? []).flatMap((cause) => errorLines("caused by", cause));
   return [...errorLines(label, exception), ...causes];
 }

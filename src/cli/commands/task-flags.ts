@@ -8,5 +8,6 @@ export const taskFlags = {
   errors: requestFlags("listTaskErrors"),
   cleanup: requestFlags("cleanUp"),
   signal: requestFlags("signalTask", "name", "payload"),
+  cancel: requestFlags("cancelTask"),
   retry: requestFlags("retryTask"),
 };

@@ -11,6 +11,7 @@ import { readPayload } from "../inputs.ts";
 import { type Cell, type Output, valueCell } from "../output.ts";
 import type { Registry } from "../registry.ts";
 import type { CliSession } from "../session.ts";
+import { chainLines } from "./exception-view.ts";
 import { taskFlags } from "./task-flags.ts";
 import { byKey, findTaskId, resolveTaskId } from "./task-id.ts";
 
@@ -23,7 +24,7 @@ interface StepFlags {
 export function registerSteps(task: Registry["program"], { act }: Registry): void {
   task
     .command("steps [id]")
-    .description("print a task's steps and signals")
+    .description("print a task's steps and unread signals")
     .option(...byKey)
     .option("--step <name>", "print this step with its whole value")
     .action(act(runTaskSteps));
@@ -53,7 +54,8 @@ async function runTaskSteps(
   const id = await findTaskId(client, given, idempotencyKey);
   if (name !== undefined) {
     const step = await client.tasks.getStep(id, name);
-    output.print(step, () => output.fields(stepFields(step)));
+    const stack = step.exception ? ["", ...chainLines("exception", step.exception)] : [];
+    output.print(step, () => [...output.fields(stepFields(step)), ...stack]);
     return;
   }
   const found = await client.tasks.steps(id);
@@ -108,10 +110,12 @@ function stepRow(step: StepRecord): readonly Cell[] {
   const { name, kind, state, attempts = "-", startedAt, finishedAt = "-", signal, until } = step;
   const isWaiting = state === "waiting" || state === "retrying";
   const details = [
+    step.cleanup && "(cleanup)",
     step.rounds !== undefined && `after ${step.rounds} rounds`,
     step.childId && `task ${step.childId}`,
     isWaiting && signal && `for ${signal}`,
     isWaiting && until && `until ${until}`,
+    step.discardedSignals && `(invalid signals skipped: ${step.discardedSignals})`,
     step.error ?? valueCell(resultOf(step), step.omitted),
   ];
   return [name, kind, state, attempts, startedAt, finishedAt, details.filter(Boolean).join(" ")];
@@ -128,12 +132,14 @@ function stepFields(step: StepRecord): readonly (readonly [string, Cell | undefi
     ["step", step.name],
     ["kind", step.kind],
     ["state", step.state],
+    ["part of the cleanup", step.cleanup ? "yes" : undefined],
     ["attempts", step.attempts],
     ["rounds", step.rounds],
     ["started", step.startedAt],
     ["finished", step.finishedAt],
     ["until", step.until],
     ["signal", step.signal],
+    ["invalid signals skipped", step.discardedSignals],
     ["child", step.childId],
     ["child's state", step.childState],
     ["child's failure reason", step.childFailureReason],

@@ -8,7 +8,7 @@ import type {
 } from "../../common/api/generated/types.ts";
 import { pickTaskFields, taskFieldList } from "../../common/base/task/fields.ts";
 import { shortTaskId } from "../../common/base/task/id.ts";
-import { stateSummary } from "../../common/base/task/state-summary.ts";
+import { stateSummary, stepOfAttempt } from "../../common/base/task/state-summary.ts";
 import { usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseSeconds } from "../flags.ts";
 import { readPayload } from "../inputs.ts";
@@ -61,8 +61,8 @@ export function registerTask(registry: Registry): void {
     .description("replace a task's payload, or change its attributes")
     .option("-f, --file <path>", "read the payload from a file, - for standard input")
     .action(act(runTaskUpdate));
-  task
-    .command("cancel <id...>")
+  taskFlags.cancel
+    .addTo(task.command("cancel <id...>"))
     .description("cancel tasks that have not finished")
     .action(act(runTaskCancel));
   taskFlags.list
@@ -143,17 +143,19 @@ async function runTaskUpdate(
 }
 
 /** Cancels the tasks in order, prints each as it is canceled, and stops at the first failure. */
-async function runTaskCancel(session: CliSession, ids: Args): Promise<void> {
+async function runTaskCancel(session: CliSession, ids: Args, flags: TaskFlags): Promise<void> {
   const client = await session.client();
   const canceled: TaskRecord[] = [];
   // A short id that does not resolve must leave all tasks unchanged.
   const fullIds: string[] = [];
   for (const id of ids) fullIds.push(await resolveTaskId(client, id));
   for (const id of fullIds) {
-    const task = await client.tasks.cancel(id);
+    const task = await client.tasks.cancel(id, taskFlags.cancel.read(flags));
     canceled.push(task);
-    if (!session.output.isJson) session.terminal.out(`${task.id} ${task.state}`);
+    if (!session.output.isJson) session.terminal.out(`${task.id} ${stateSummary(task)}`);
   }
+  if (!session.output.isJson && canceled.some(({ ending }) => ending !== undefined))
+    session.terminal.note("a worker runs the cleanup of a task with steps; --force skips it");
   session.output.print(ids.length === 1 ? canceled[0] : { tasks: canceled }, () => []);
 }
 
@@ -264,6 +266,7 @@ function taskFields(
     ["step attempts", task.stepAttempts],
     ["unread signals", task.unreadSignals],
     ["ends after cleanup as", task.ending],
+    ["to skip the cleanup", task.ending && `quorumq task cancel ${task.id} --force`],
     [task.state === "waiting" ? "waits at most until" : "run at", task.runAt],
     ["progress", progressOf(task)],
     ["error", task.error],
@@ -286,12 +289,14 @@ function attemptLines(
   { attemptHistory }: TaskDetailsRecord,
 ): readonly string[] {
   if (attemptHistory.length === 0) return [];
-  const rows = attemptHistory.map(
-    ({ number, workerId = "", startedAt, finishedAt, outcome, error }) => {
-      return [number, startedAt, finishedAt, outcome, workerId, error ?? ""];
-    },
-  );
-  return ["", output.table(["ATTEMPT", "STARTED", "FINISHED", "OUTCOME", "WORKER", "ERROR"], rows)];
+  const hasSteps = attemptHistory.some(({ step }) => step !== undefined);
+  const rows = attemptHistory.map((attempt) => {
+    const { number, workerId = "", startedAt, finishedAt, outcome, error = "" } = attempt;
+    const step = hasSteps ? [stepOfAttempt(attempt)] : [];
+    return [number, startedAt, finishedAt, outcome, workerId, ...step, error];
+  });
+  const columns = ["ATTEMPT", "STARTED", "FINISHED", "OUTCOME", "WORKER"];
+  return ["", output.table([...columns, ...(hasSteps ? ["STEP"] : []), "ERROR"], rows)];
 }
 
 /** Converts `traceParent` to `trace parent`. */

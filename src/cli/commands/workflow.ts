@@ -119,7 +119,9 @@ const columns = [
 ];
 const taskColumns = ["TASK", "QUEUE", "STATE", "AFTER", "ID", "DURATION", "ERROR"];
 
-function row({ id, state, counts, createdAt, finishedAt }: WorkflowSummaryRecord): readonly Cell[] {
+function row(workflow: WorkflowSummaryRecord): readonly Cell[] {
+  const { id, ending, counts, createdAt, finishedAt } = workflow;
+  const state = ending ? `${workflow.state} · cleans up, then ${ending}` : workflow.state;
   const times = [createdAt, finishedAt ?? "-", durationText(createdAt, finishedAt)];
   return [id, state, counts.tasks, counts.completed, counts.failed, ...times];
 }

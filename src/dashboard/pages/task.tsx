@@ -39,7 +39,7 @@ import type {
   TaskWithResultJson,
 } from "../pure/types.ts";
 import { sendSignal } from "../step-actions.tsx";
-import { actOnTasks, createTask } from "../task-actions.tsx";
+import { actOnTasks, confirmCancel, createTask } from "../task-actions.tsx";
 import { TaskLogPanel } from "./task-log.tsx";
 
 /** The fields that a live event updates. */
@@ -164,6 +164,9 @@ function Summary({ task, steps }: TaskProps) {
         <span>{`${task.attempts} of ${task.maxAttempts} attempts`}</span>
       )}
       {stateDetail(task) && <span>{stateDetail(task)}</span>}
+      {task.ending && task.state === "ready" && (
+        <span class="mark reason">waits for a worker to run its cleanup</span>
+      )}
       {task.unreadSignals && <span>{plural(task.unreadSignals, "unread signal")}</span>}
       {task.waitsFor && (
         <span class="mark reason">
@@ -193,7 +196,9 @@ function Actions({ task, steps, reload }: TaskProps & { readonly reload: () => v
         <Button onClick={() => actOnTasks("purge", [task], reload)}>Delete</Button>
       )}
       {hasRole("producer") && !isFinished && (
-        <Button onClick={() => actOnTasks("cancel", [task], reload)}>Cancel task</Button>
+        <Button onClick={() => confirmCancel(task, reload)}>
+          {task.ending ? "Skip the cleanup" : "Cancel task"}
+        </Button>
       )}
       <Button onClick={() => share(task.id)}>Share</Button>
       {hasRole("producer") && task.payloadBase64 === undefined && (

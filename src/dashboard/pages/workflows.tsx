@@ -94,6 +94,7 @@ export function WorkflowDetailPage({ name }: { readonly name: string }) {
   const about = (
     <span class="with-marks">
       <StateBadge of={data.state} />
+      {data.ending && <span>{`its tasks clean up, then ${data.ending}`}</span>}
       <Completion {...data.counts} />
       <span>
         created <RelativeTime at={data.createdAt} />

@@ -8,6 +8,7 @@ import { plural } from "../pure/format.ts";
 import {
   acceptsSignals,
   awaitedSignals,
+  isOpenStep,
   recentEntries,
   stepExtent,
   stepOutcome,
@@ -18,14 +19,17 @@ import type { SignalJson, StepJson, TaskJson, TaskStepsJson } from "../pure/type
 import { retryFromStep, sendSignal } from "../step-actions.tsx";
 import { Button, Loading, PlannedTime, stateWord, TaskIdLink } from "./basic.tsx";
 import { now } from "./clock.ts";
-import { AttemptRow, TimelineList, TimelineRow } from "./timeline.tsx";
+import { AttemptRow, Failure, TimelineList, TimelineRow } from "./timeline.tsx";
 import { Tree } from "./tree.tsx";
 
 /** Entries that are rendered initially. A task can have 1,000 steps and 1,000 signals. */
 const firstEntries = 50;
 const previewChars = 160;
-/** Polling interval of an opened value that is not inline. Only a variable's can change. */
+/** Polling interval of an opened value that is not inline. Only a loop's can change. */
 const valueMs = 60_000;
+
+/** The task states whose colors the steps share. */
+const stepColors: Readonly<Record<string, string>> = { retrying: "delayed", running: "leased" };
 
 interface StepTimelineProps {
   readonly task: TaskJson;
@@ -61,6 +65,7 @@ function StepRow(props: StepTimelineProps & { readonly step: StepJson }) {
   const { name, kind, state, until, childId, childState } = step;
   const isTaskFinished = isFinishedState(task.state);
   const isWaiting = state === "waiting";
+  const hasResult = state === "completed" || state === "running";
   const { start, length } = stepExtent(task, step, now.value);
   const canSignal = isWaiting && kind === "signal" && acceptsSignals(task) && hasRole("producer");
   const side = (
@@ -82,15 +87,15 @@ function StepRow(props: StepTimelineProps & { readonly step: StepJson }) {
   );
   return (
     <TimelineRow
-      state={isWaiting && isTaskFinished ? "rest" : state}
+      state={isOpenStep(step) && isTaskFinished ? "rest" : (stepColors[state] ?? state)}
       at={step.startedAt}
       side={side}
     >
       <b>{name}</b>
       {` ${stepOutcome(step, isTaskFinished)}`}
-      {isWaiting && until && !isTaskFinished && (
+      {isOpenStep(step) && until && !isTaskFinished && (
         <>
-          {" until "}
+          {isWaiting ? " until " : " "}
           <PlannedTime at={until} />
         </>
       )}
@@ -101,14 +106,17 @@ function StepRow(props: StepTimelineProps & { readonly step: StepJson }) {
           {childState && `, ${stateWord(childState).toLowerCase()}`}
         </span>
       )}
-      {step.attempt > 1 && <span class="soft">{` in attempt ${step.attempt}`}</span>}
+      {step.cleanup && <span class="soft"> (cleanup)</span>}
+      {step.discardedSignals && (
+        <span class="soft">{`; skipped ${plural(step.discardedSignals, "invalid signal")}`}</span>
+      )}
       {step.omitted ? (
-        <Disclosure summary={state === "failed" ? "Show the error" : "Show the result"}>
+        <Disclosure summary={hasResult ? "Show the result" : "Show the error"}>
           <OmittedOutcome id={task.id} step={step} />
         </Disclosure>
       ) : (
         <>
-          {step.error && <pre class="error-text">{step.error}</pre>}
+          <Failure of={step} />
           <InlineValue value={resultOf(step)} />
         </>
       )}
@@ -121,19 +129,19 @@ function resultOf({ result, resultBase64 }: StepJson): unknown {
   return resultBase64 === undefined ? result : { resultBase64 };
 }
 
+/** A signal that a step has consumed is not listed: its payload is the result of that step. */
 function SignalRow({ signal }: { readonly signal: SignalJson }) {
-  const { name, receivedAt, consumedBy, payload, omitted } = signal;
+  const { name, receivedAt, payload, omitted } = signal;
   return (
     <TimelineRow state="ready" at={receivedAt}>
       {"Signal "}
       <b>{name}</b>
       {" arrived"}
       <span class="soft">
-        {consumedBy === undefined ? ", not consumed" : `, consumed by ${consumedBy}`}
+        {", and is unread"}
         {omitted && "; its payload is too large to list"}
       </span>
-      {/* The payload of a consumed signal is the result of its step. */}
-      {consumedBy === undefined && <InlineValue value={payload} />}
+      <InlineValue value={payload} />
     </TimelineRow>
   );
 }
@@ -170,5 +178,5 @@ function OmittedOutcome({ id, step }: { readonly id: string; readonly step: Step
   const path = `tasks/${pathOf(id, "steps", step.name)}`;
   const { data, error } = usePath<StepJson>(path, valueMs, step.finishedAt);
   if (data === null) return <Loading error={error} />;
-  return data.error ? <pre class="error-text">{data.error}</pre> : <Tree value={resultOf(data)} />;
+  return data.error ? <Failure of={data} /> : <Tree value={resultOf(data)} />;
 }

@@ -1,5 +1,7 @@
 /** A task's timeline drawn to scale, and the list of its attempts. */
+
 import type { ComponentChildren } from "preact";
+import { stepOfAttempt } from "../../common/base/task/state-summary.ts";
 import { span } from "../pure/format.ts";
 import { headline, shownException } from "../pure/stack.ts";
 import { attemptsOf, isFinishedState, phasesOf } from "../pure/timeline.ts";
@@ -114,27 +116,34 @@ export function TimelineRow(props: {
 export function AttemptRow(props: { readonly attempt: AttemptJson; readonly isAtEnd?: boolean }) {
   const { attempt, isAtEnd } = props;
   const { number, workerId, startedAt, finishedAt, outcome } = attempt;
-  const exception = shownException(attempt);
-  const hasDetails = Boolean(exception?.stack ?? exception?.causes);
+  const step = stepOfAttempt(attempt);
   const startedMs = startedAt === undefined || isAtEnd ? null : Date.parse(startedAt);
   const tookMs =
     startedMs === null ? 0 : (finishedAt ? Date.parse(finishedAt) : now.value) - startedMs;
   const verb = outcome === undefined ? "is running" : (outcomes[outcome] ?? outcome);
   return (
     <TimelineRow state={stateOf(attempt)} at={isAtEnd ? finishedAt : startedAt}>
-      <b>{`Attempt ${number}`}</b>
+      <b>{step === "" ? `Attempt ${number}` : `Step ${step}`}</b>
       {startedMs === null
         ? ` ${verb}`
         : ` ${verb} ${outcome === undefined ? "for" : "after"} ${span(tookMs)}`}
       {workerId && <span class="soft">{` on ${workerId}`}</span>}
-      {exception && !hasDetails && <pre class="error-text">{headline(exception)}</pre>}
-      {exception && hasDetails && (
-        <details>
-          <summary class="error-text">{headline(exception) || "Stack trace"}</summary>
-          <Exception of={exception} />
-        </details>
-      )}
+      <Failure of={attempt} />
     </TimelineRow>
+  );
+}
+
+/** Shows the error of an attempt or step, and its stack on demand. */
+export function Failure({ of }: { readonly of: Pick<AttemptJson, "error" | "exception"> }) {
+  const exception = shownException(of);
+  if (!exception) return null;
+  if (!(exception.stack ?? exception.causes))
+    return <pre class="error-text">{headline(exception)}</pre>;
+  return (
+    <details>
+      <summary class="error-text">{headline(exception) || "Stack trace"}</summary>
+      <Exception of={exception} />
+    </details>
   );
 }
 

@@ -1,5 +1,5 @@
 /** Orders and describes the steps and signals of a task. */
-import { span } from "./format.ts";
+import { plural, span } from "./format.ts";
 import { attemptsOf, isFinishedState } from "./timeline.ts";
 import type { AttemptJson, SignalJson, StepJson, TaskJson, TaskStepsJson } from "./types.ts";
 
@@ -29,10 +29,14 @@ export function timelineEntries(task: TaskJson, { steps, signals }: TaskStepsJso
   return entries.sort((a, b) => timeOf(a) - timeOf(b));
 }
 
-/** Returns the last `count` entries, and the earlier steps that wait or have failed. */
+export function isOpenStep({ state }: StepJson): boolean {
+  return state === "waiting" || state === "retrying" || state === "running";
+}
+
+/** Returns the last `count` entries, and the earlier steps that are unfinished or have failed. */
 export function recentEntries(entries: readonly TimelineEntry[], count: number) {
   const needsAttention = (entry: TimelineEntry) =>
-    entry.kind === "step" && (entry.step.state === "waiting" || entry.step.state === "failed");
+    entry.kind === "step" && (isOpenStep(entry.step) || entry.step.state === "failed");
   return entries.filter((entry, i) => i >= entries.length - count || needsAttention(entry));
 }
 
@@ -57,13 +61,20 @@ export function stepOutcome(step: StepJson, isTaskFinished: boolean): string {
     if (kind === "sleep") return isTaskFinished ? "was sleeping" : "sleeps";
     return `${isTaskFinished ? "was waiting" : "waits"} for ${awaited}`;
   }
+  const attempts = plural(step.attempts ?? 0, "attempt");
+  if (state === "retrying")
+    return `has failed ${attempts}${isTaskFinished ? "" : ", and is retried"}`;
+  const rounds = plural(step.rounds ?? 0, "round");
+  if (state === "running") return `has finished ${rounds}`;
   const took = span(Date.parse(finishedAt) - Date.parse(startedAt));
+  if (state === "canceled") return `was canceled after ${took}`;
   if (state === "timed_out") return `timed out after ${took} without ${awaited}`;
-  if (kind === "loop") return `has finished ${step.rounds} rounds`;
+  if (kind === "loop") return `completed ${rounds} in ${took}`;
   if (kind === "sleep") return `slept for ${took}`;
   if (kind === "signal") return `received ${awaited} after ${took}`;
   if (kind === "child") return `waited ${took} for ${awaited}`;
-  return state === "failed" ? `failed permanently after ${took}` : `completed in ${took}`;
+  if (state === "failed") return `failed permanently after ${attempts} in ${took}`;
+  return `completed in ${took}${(step.attempts ?? 0) > 1 ? `, after ${attempts}` : ""}`;
 }
 
 /** Returns the names of the signals that steps wait for, newest first. */

@@ -61,7 +61,8 @@ test("an operator sees what a task waits for, signals it, and retries it from a 
   assert.deepEqual(await handle.result(), { by: "ada" });
   assert.match(await run(signal), /had already received approved/u);
   await run(`task signal ${id} approved`, 5);
-  assert.match(await run(`task steps ${id}`), /^approved +a .* approved +\{"by":"ada"\}$/mu);
+  assert.match(await run(`task steps ${id}`), /^approved +signal +completed .* \{"by":"ada"\}$/mu);
+  assert.match(await run(`task steps ${id}`), /^UNREAD SIGNAL.*\nother .*\npiped .*\n$/mu);
   assert.match(await run(`task steps ${id} --json`), /"payload":12345678901234567890/u);
   assert.equal((await json(`task get ${id}`)).steps.length, 3);
 
@@ -69,8 +70,33 @@ test("an operator sees what a task waits for, signals it, and retries it from a 
   await run("task retry --idempotency-key order-7 --from-step charge");
   await handle.result();
   assert.deepEqual(calls, ["quote", "charge", "charge"]);
+  await worker.stop();
   await run(`task retry ${id} --from-step approved --discard-signals`);
   assert.doesNotMatch(await run(`task steps ${id}`), /ada/u);
+});
+
+test("an operator sees which step fails, and skips a cleanup that no worker runs", async () => {
+  const worker = client.createWorker({
+    queues: ["ship"],
+    handler: (_, { step }) =>
+      step.run("label", () => Promise.reject(new TypeError("no address")), { backoffSeconds: 600 }),
+  });
+  const handle = await client.tasks.enqueue("ship", 1);
+  const { id } = handle;
+  await worker.start();
+  for await (const { state } of handle.events()) if (state === "delayed") break;
+  await worker.stop();
+  const shown = await run(`task get ${id}`);
+  assert.match(shown, /^label +run +retrying +1 .*no address$/mu);
+  assert.match(shown, /^1 .* nacked .* "label", attempt 1 .*no address$/mu);
+  assert.match(await run(`task steps ${id} --step label`), /TypeError: no address\n +at /u);
+
+  assert.equal(await run(`task cancel ${id}`), `${id} ready · cleans up, then canceled\n`);
+  assert.match(
+    await run(`task get ${id}`),
+    /^to skip the cleanup +quorumq task cancel .* --force$/mu,
+  );
+  assert.equal(await run(`task cancel ${id} --force`), `${id} canceled\n`);
 });
 
 test("a batch is filled, fails, is retried and is deleted", async () => {

@@ -96,7 +96,7 @@ test("shows what a task waits for, and sends it the signal", needsBrowser, async
   await steps(
     { op: "save", name: "quote", result: { cents: 4200 } },
     { op: "save", name: "<b>pdf</b>?#", result: { end: "the last field", pdf: "x".repeat(5_000) } },
-    { op: "variable", name: "page", result: 12 },
+    { op: "checkpoint", name: "pages", rounds: 3, result: 12 },
     { op: "sleep", name: "cooling off", durationSeconds: 0 },
     { op: "wait", name: "approval", signal: "approved", timeoutSeconds: "7d" },
     { op: "suspend", names: ["approval"] },
@@ -104,7 +104,8 @@ test("shows what a task waits for, and sends it the signal", needsBrowser, async
   const page = await open(t, `#/tasks/${id}`);
   await page.locator(".page-head", { hasText: "waits for the signal approved" }).waitFor();
   await see(page, '{"cents":4200}');
-  await see(page, "Signal reminder arrived, not consumed");
+  await see(page, "Signal reminder arrived, and is unread");
+  await see(page, "pages has finished 3 rounds");
   const large = page.getByRole("listitem").filter({ hasText: "<b>pdf</b>?#" });
   await large.getByText("Show the result").click();
   await see(page, "the last field");
@@ -150,6 +151,35 @@ test("links a parent and its child, and retries from a step", needsBrowser, asyn
   assert.deepEqual(left, ["item 0", "item 1"]);
   assert.equal((await api(`tasks/${id}`)).state, "ready");
 });
+
+test(
+  "names the step that threw, and skips a cleanup that no worker runs",
+  needsBrowser,
+  async (t) => {
+    const { id, steps } = await start("shipping");
+    const exception = {
+      type: "HttpError",
+      message: "503",
+      stack: "HttpError: 503\n    at ship (a.js:1:1)",
+    };
+    await steps(
+      { op: "open" },
+      { op: "fail", name: "ship", error: "503", exception, delaySeconds: 600 },
+      { op: "suspend", names: ["ship"], name: "ship" },
+    );
+    const page = await open(t, `#/tasks/${id}`);
+    await see(page, "ship has failed 1 attempt, and is retried");
+    await see(page, 'Step "ship", attempt 1 failed');
+    await page.locator(".verdict", { hasText: "HttpError" }).waitFor();
+    await press(page, "Cancel task", "Cancel task");
+    await see(page, "waits for a worker to run its cleanup");
+    await see(page, "ship was canceled");
+    await checkLayout(page);
+    await press(page, "Skip the cleanup", "Skip the cleanup");
+    await see(page, "The task is canceled");
+    assert.equal((await api(`tasks/${id}`)).state, "canceled");
+  },
+);
 
 test("shows a batch's progress and results, and acts on it", needsBrowser, async (t) => {
   await api("batches", { id: "import-7", onFinish: { queue: "report", payload: 1 } });

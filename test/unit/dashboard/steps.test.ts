@@ -26,7 +26,7 @@ const task: TaskJson = {
 
 function step(name: string, from: number, fields: Partial<StepJson> = {}): StepJson {
   const times = fields.state === "waiting" ? {} : { finishedAt: at(from + 2) };
-  const base = { name, kind: "run", state: "completed", sequence: from, attempt: 1 } as const;
+  const base = { name, kind: "run", state: "completed", sequence: from, attempts: 1 } as const;
   return { ...base, startedAt: at(from), ...times, ...fields };
 }
 
@@ -47,10 +47,11 @@ describe("timeline with steps", () => {
     const steps = Array.from({ length: 1_000 }, (_, i) => step(`s${i}`, i));
     steps[3] = step("s3", 3, { kind: "signal", state: "waiting" });
     steps[7] = step("s7", 7, { state: "failed" });
+    steps[9] = step("s9", 9, { state: "retrying" });
     const shown = recentEntries(timelineEntries(task, { steps, signals: [] }), 2);
     assert.deepEqual(
       shown.map(({ key }) => key),
-      ["step s3", "step s7", "step s998", "step s999"],
+      ["step s3", "step s7", "step s9", "step s998", "step s999"],
     );
   });
 
@@ -67,6 +68,21 @@ describe("timeline with steps", () => {
     const wait = step("approval", 1, { kind: "signal", state: "waiting", signal: "approved" });
     assert.equal(stepOutcome(wait, false), "waits for the signal approved");
     assert.equal(stepOutcome(wait, true), "was waiting for the signal approved");
+  });
+
+  test("describes retries, loops and canceled steps", () => {
+    const cases: readonly [Partial<StepJson>, RegExp][] = [
+      [{ state: "retrying", attempts: 2 }, /^has failed 2 attempts, and is retried$/u],
+      [{ attempts: 3 }, /^completed in .*, after 3 attempts$/u],
+      [{ state: "failed", attempts: 5 }, /^failed permanently after 5 attempts/u],
+      [{ kind: "loop", state: "running", rounds: 1 }, /^has finished 1 round$/u],
+      [{ kind: "loop", rounds: 7 }, /^completed 7 rounds/u],
+      [{ kind: "sleep", state: "canceled" }, /^was canceled/u],
+      [{ kind: "child", state: "canceled" }, /^was canceled/u],
+    ];
+    for (const [fields, text] of cases)
+      assert.match(stepOutcome(step("a", 1, fields), false), text);
+    assert.equal(stepOutcome(step("a", 1, { state: "retrying" }), true), "has failed 1 attempt");
   });
 
   test("names the newest signal that a task still waits for", () => {
