@@ -357,6 +357,11 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   if (current === taskState.leased) {
     return new QueueError("precondition_failed", "the task is running: cancel it first, or wait");
   }
+  // Ending the cleanup here would revive the task without asking its workflow, batch or unique key.
+  if (!isFinished(current) && stepFlagsOf(block, offset) & endingFlags) {
+    const text = "the task is in its cleanup: cancel it with force first, or wait";
+    return new QueueError("precondition_failed", text);
+  }
   const first = new TaskSteps(state, block, offset).step(name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
   if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {

@@ -45,7 +45,8 @@ export function createStepHooks(state: State): Attachments {
         return;
       }
       if ((flags & endingFlags) === 0) flags &= ~stepFlags.isUnwound;
-      if (!isFinished(to) && (flags & endingFlags) === 0) flags &= ~stepFlags.isDecided;
+      if (to === taskState.completed || (!isFinished(to) && (flags & endingFlags) === 0))
+        flags &= ~stepFlags.isDecided;
       if (isFinished(from) && isQueued(to)) {
         if ((flags & stepFlags.isEndConfirmed) === 0) flags = withoutEnding(flags);
         flags |= stepFlags.isRetried;
@@ -116,7 +117,7 @@ function describeSteps(state: State, block: TaskBlock, offset: number): Attachme
     awaitedKinds.find(([one]) => candidates.some((step) => step.kind === one)) ?? [];
   let step: StepEntry | null = candidates.find((one) => one.kind === kind) ?? null;
   if (current === taskState.failed) step = steps.find(withFlag(entryFlags.isCause));
-  const ends = awaited.flatMap(({ dueMs }) => (dueMs > 0 ? state.wall.ofDue(dueMs) : []));
+  const ends = candidates.flatMap(({ dueMs }) => (dueMs > 0 ? state.wall.ofDue(dueMs) : []));
   return {
     waitsFor,
     step: step && decodeStepName(step.name),

@@ -36,7 +36,7 @@ export function suspend(steps: TaskSteps, change: StepChange): QueueError | null
     step.flags &= ~(entryFlags.isAwaited | entryFlags.isPinned);
     if (step.kind === entryKind.loop || !unknown.delete(step.name)) return true;
     step.flags |= entryFlags.isAwaited;
-    flags |= awaitedFlags[step.kind] as number;
+    if (step.state === entryState.waiting) flags |= awaitedFlags[step.kind] as number;
     return true;
   });
   if (unknown.size > 0) return stepsHaveChanged;

@@ -157,6 +157,7 @@ describe("a cleanup", () => {
     );
     await node.bare(lease, "suspend", { names: ["own"] });
     assertHas(await cancel(node, lease), { state: "waiting" });
+    assertHas(await retry(node, lease, { fromStep: "before" }), refused);
     await node.restart();
     await node.wait(1_100);
     const last = await node.claim();
