@@ -37,6 +37,7 @@ export interface ListedTask {
   readonly state: string;
   readonly priority: number;
   readonly failureReason: string | null;
+  readonly ending: string | undefined;
   readonly attempts: number;
   readonly maxAttempts: number;
   /** `runAt` or `leaseUntil`; null if the task has neither. */

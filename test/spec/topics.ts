@@ -1,8 +1,15 @@
 /** The steps, task fields and settings that the generator draws for each feature. */
 import type { Generator, Topic } from "./generator.ts";
 import { isRetriable } from "./model/admin.ts";
-import { isFinished, isQueued, isUnfinished, type Task, type TaskFields } from "./model/task.ts";
-import { stepsOf } from "./model/task-steps.ts";
+import {
+  isEnding,
+  isFinished,
+  isQueued,
+  isUnfinished,
+  type Task,
+  type TaskFields,
+} from "./model/task.ts";
+import { hasFailed, stepsOf, type TaskStep } from "./model/task-steps.ts";
 import { type ApiRequest, timeText } from "./protocol.ts";
 import { claimRoute, type Step } from "./steps.ts";
 
@@ -434,56 +441,130 @@ const schedules: Topic = {
 };
 
 const stepNames = {
-  save: ["p", "q"],
-  variable: ["c"],
+  save: ["p", "q", "c/0/p", "c/1/p"],
+  fail: ["p", "q", "f"],
+  checkpoint: ["c"],
   sleep: ["s", "z"],
-  wait: ["v", "w"],
-  invoke: ["i", "j"],
+  wait: ["v", "w", "c/0/v"],
+  invoke: ["i", "j", "k"],
 };
 
+type StepOp = keyof typeof stepNames;
+
 /** Draws an operation on one step. Now and then its name belongs to another kind of step. */
-function stepItem(g: Generator, op: keyof typeof stepNames) {
-  const name = g.maybe(0.03, "p", "s") ?? g.pick(...stepNames[op]);
+function stepItem(g: Generator, task: Task, op: StepOp) {
+  const cleanup = g.maybe(task.ending ? 0.6 : 0.05, true);
+  const own = g.maybe(0.03, "p", "s") ?? g.pick(...stepNames[op]);
+  const name = cleanup ? `undo-${own}` : own;
+  const { attempts = 0, rounds = 0 } = stepsOf(task).named(name) ?? {};
+  const attempt = g.maybe(0.9, attempts + 1);
   const fields = {
-    save: () =>
-      g.pick<object>(
-        { result: g.name("r") },
-        { result: "same" },
-        { error: g.name("e"), errorName: g.maybe(0.5, "TypeError") },
-      ),
-    variable: () => ({ result: g.name("r") }),
+    save: () => ({ attempt, result: g.pick(g.name("r"), "same") }),
+    fail: () => ({
+      attempt,
+      error: g.name("e"),
+      maxAttempts: g.maybe(0.6, 1, 1, 3),
+      backoffPolicy: g.maybe(0.3, "fixed", "exponential"),
+      backoffSeconds: g.maybe(0.5, 0.1, 0.4),
+      delaySeconds: g.maybe(0.2, 0, 0.3),
+      postpone: g.maybe(0.1, true),
+    }),
+    checkpoint: () => ({
+      rounds: g.maybe(0.85, rounds + 1) ?? 1,
+      result: g.name("r"),
+      done: g.maybe(0.2, true),
+    }),
     sleep: () =>
       g.maybe(0.3, { until: timeText(g.model.now + g.pick(-5, 300, 2000)) }) ?? {
         durationSeconds: g.pick(0, 0.1, 0.5, 2, 60),
       },
-    wait: () => ({
-      signal: g.maybe(0.4, "v"),
-      timeoutSeconds: g.maybe(0.5, 0.1, 0.5, 3),
-      replaces: g.maybe(0.6, stepNames.wait),
-      confirm: g.maybe(0.4, true, true, false),
-    }),
-    invoke: () => ({ task: g.taskFields() }),
+    wait: () => ({ signal: g.maybe(0.5, "v"), timeoutSeconds: g.maybe(0.5, 0.1, 0.5, 3) }),
+    invoke: () => ({ task: g.taskFields(), timeoutSeconds: g.maybe(0.2, 0.1, 0.5) }),
   };
-  return { op, name, ...fields[op]() };
+  return { op, name, cleanup, ...fields[op]() };
 }
 
+const itemsOf = (task: Task, items: readonly object[], leaseToken?: string) =>
+  request(
+    "POST /tasks/steps",
+    {},
+    { items: items.map((item) => ({ taskId: task.name, leaseToken, ...item })) },
+  );
+
 /** A worker's request with operations on the steps of a task whose lease now and then has ended. */
-function onSteps(g: Generator, draw: (task: Task) => object[]): Step | null {
+function onSteps(g: Generator, draw: (task: Task) => object[], fits = isLeased): Step | null {
   const isLate = g.random.chance(0.07);
-  const task = g.task(isLate ? ({ leases }) => leases.length > 0 : isLeased);
+  const task = g.task(isLate ? ({ leases }) => leases.length > 0 : fits);
   const leaseToken = isLate && task && isLeased(task) ? "previous" : "latest";
   if (!task || task.leases.length < (leaseToken === "latest" ? 1 : 2)) return null;
-  const items = draw(task).map((item) => ({ taskId: task.name, leaseToken, ...item }));
-  return request("POST /tasks/steps", {}, { items });
+  const items = draw(task);
+  return items.length > 0 ? itemsOf(task, items, leaseToken) : null;
 }
 
 /** Begins waits, and usually suspends the task until the first of them ends. */
-function waits(g: Generator): object[] {
-  const ops = g.several(1, 2, () => g.pick("sleep", "wait", g.hasRoom ? "invoke" : "wait"));
-  const items = ops.map((op) => stepItem(g, op as keyof typeof stepNames));
-  const names = [...new Set(items.map(({ name }) => name))];
-  return g.random.chance(0.75) ? [...items, { op: "suspend", names }] : items;
+function waits(g: Generator, task: Task): object[] {
+  const invoke = g.hasRoom ? "invoke" : "wait";
+  const ops = g.maybe<StepOp[]>(0.15, [invoke]) ?? ["sleep", "wait", "fail", invoke];
+  const items = g.several(1, ops.length > 1 ? 2 : 3, () => stepItem(g, task, g.pick(...ops)));
+  const suspend = {
+    op: "suspend",
+    names: [...new Set(items.map(({ name }) => name))],
+    name: g.maybe(0.8, items.find(({ op }) => op === "fail")?.name),
+    tentative: g.maybe(0.2, true),
+    coalesce: g.maybe(0.5, true),
+  };
+  return g.random.chance(0.75) ? [...items, suspend] : items;
 }
+
+/** Draws an item for a step that fits, or now and then for any step. */
+function onStep(
+  g: Generator,
+  fits: (step: TaskStep) => unknown,
+  draw: (step: TaskStep, task: Task) => object,
+) {
+  const stepsIn = (task: Task) => stepsOf(task).steps.filter(fits);
+  const items = (task: Task) => {
+    const step = g.pick(...(g.random.chance(0.9) ? stepsIn(task) : stepsOf(task).steps));
+    return step ? [draw(step, task)] : [];
+  };
+  return onSteps(g, items, (task) => isLeased(task) && stepsIn(task).length > 0);
+}
+
+/** Shows the signal of a wait to its worker, which then takes it. */
+function takeSignal(g: Generator): Step | null {
+  const isWait = ({ kind, state }: TaskStep) => kind === "signal" && state === "waiting";
+  return onStep(g, isWait, (step, task) => {
+    const { name, signal = "v" } = step;
+    const take = () => {
+      const signalNumber = g.maybe(0.9, stepsOf(task).signalOf(step)?.number) ?? 1;
+      const item = { op: "take", name, signalNumber, discard: g.maybe(0.2, true) };
+      return itemsOf(task, [item], "latest");
+    };
+    const sent = { ...signalFields(g), name: signal };
+    g.plan(
+      () => request("POST /tasks/:id/signals", { id: task.name }, sent),
+      () => itemsOf(task, [{ op: "load" }]),
+      take,
+    );
+    return { op: "wait", name };
+  });
+}
+
+/** Reports that the handler has thrown, and usually settles the task. */
+function finishHandler(g: Generator, outcome: string, { name }: TaskStep, task: Task): object {
+  const [action, body] = g.pick<[string, object]>(
+    ["nack", {}],
+    ["result", { state: "failed", error: "e" }],
+  );
+  const fields = { leaseToken: "latest", ...body };
+  if (g.random.chance(0.8))
+    g.plan(() => request(`POST /tasks/:id/${action}`, { id: task.name }, fields));
+  return { op: "finish", outcome, name };
+}
+
+const isSuspended = (task: Task) => stepsOf(task).suspension !== null;
+const isCleaningUp = (task: Task) => isLeased(task) && isEnding(task);
+const isOpened = (task: Task) => isUnfinished(task) && stepsOf(task).isOpened;
 
 const signalFields = (g: Generator) => ({
   name: g.pick("v", "v", "w"),
@@ -502,13 +583,50 @@ const steps: Topic = {
   share: 0.35,
   stream: "long-running",
   steps: [
+    [14, (g) => onSteps(g, () => [{ op: "open", failureHook: g.maybe(0.3, true) }])],
     [
-      8,
+      10,
       (g) =>
-        onSteps(g, () => g.several(1, 3, () => stepItem(g, g.pick("save", "save", "variable")))),
+        onSteps(g, (task) =>
+          g.several(1, 3, () => stepItem(g, task, g.pick("save", "fail", "checkpoint"))),
+        ),
     ],
-    [25, (g) => onSteps(g, () => waits(g))],
+    [22, (g) => onSteps(g, (task) => waits(g, task))],
     [4, (g) => onSteps(g, () => [{ op: "load" }])],
+    [5, takeSignal],
+    [
+      2,
+      (g) =>
+        onStep(
+          g,
+          ({ child }) => child,
+          ({ name }) => ({ op: "cancel", name }),
+        ),
+    ],
+    [4, (g) => onStep(g, hasFailed, ({ name }) => ({ op: "confirm", names: [name] }))],
+    [5, (g) => onStep(g, hasFailed, (step, task) => finishHandler(g, "failed", step, task))],
+    [
+      2,
+      (g) =>
+        onStep(
+          g,
+          () => true,
+          (step, task) => finishHandler(g, "threw", step, task),
+        ),
+    ],
+    [
+      2,
+      (g) =>
+        onSteps(
+          g,
+          () => [g.pick<object>({ op: "stay" }, { op: "resume", leadMs: 7 })],
+          isSuspended,
+        ),
+    ],
+    [4, (g) => onTask(g, "POST /tasks/:id/cancel", isOpened, { force: g.maybe(0.15, true) })],
+    [5, (g) => onSteps(g, () => [{ op: "confirm" }], isCleaningUp)],
+    [8, (g) => onSteps(g, () => [{ op: "finish", outcome: "cleaned_up" }], isCleaningUp)],
+    [4, (g) => onTask(g, "POST /tasks/:id/retry", (task) => isFinished(task) && hasSteps(task))],
     [3, (g) => onTask(g, "POST /tasks/:id/signals", hasSteps, signalFields(g))],
     [1, (g) => onTask(g, "POST /tasks/:id/signals", () => true, signalFields(g))],
     [

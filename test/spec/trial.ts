@@ -5,6 +5,7 @@
 import { Claim, type ClaimFields } from "./model/claims.ts";
 import { type Holder, leaseOf } from "./model/leases.ts";
 import { type Call, type Delivery, Difference, type Expected, Model } from "./model/model.ts";
+import { isEnding } from "./model/task.ts";
 import type { Exchange } from "./product/http-api.ts";
 import { Product } from "./product/product.ts";
 import { type ApiRequest, type ApiResponse, matches } from "./protocol.ts";
@@ -231,6 +232,8 @@ function compareTasks(model: Model): void {
       const detail = `${task.name} should have ${task[field]} at ${model.now} ms, not ${shown[field]}`;
       throw new Difference(field, detail);
     }
+    if (shown.ending !== (isEnding(task) ? task.ending?.state : undefined))
+      throw new Difference("ending", `${task.name} has ${shown.ending} at ${model.now} ms`);
     if (shown.key !== task.fields.fairnessKey)
       throw new Difference("key", `${task.name} has ${shown.key}`);
   }

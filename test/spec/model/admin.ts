@@ -3,6 +3,7 @@ import { timeOf } from "../protocol.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import {
   type FailureReason,
+  isEnding,
   isFinished,
   isQueued,
   isUnfinished,
@@ -31,10 +32,14 @@ interface Change {
   readonly state?: State;
   readonly runAt?: string;
   readonly priority?: number;
+  readonly force?: boolean;
 }
 
-export function cancel(model: Model, task: Task): void {
-  if (isUnfinished(task)) model.move(task, "cancel", "canceled");
+/** @param force - whether to skip or end the cleanup */
+export function cancel(model: Model, task: Task, force = false): void {
+  if (!isUnfinished(task)) return;
+  if (force) model.move(task, "cancel", "canceled");
+  else model.end(task, "cancel", "canceled");
 }
 
 function purge(model: Model, tasks: readonly Task[]): number {
@@ -106,9 +111,10 @@ export const admin: Feature = (model) => {
       .sort((a, b) => (a.id < b.id ? -1 : 1));
   }
 
-  function cancelForClient(task: Task): void {
-    if (task.state === "canceled") for (const rules of model.rules) rules.canceledAgain?.(task);
-    cancel(model, task);
+  function cancelForClient(task: Task, force?: boolean): void {
+    if (task.state === "canceled" || isEnding(task))
+      for (const rules of model.rules) rules.canceledAgain?.(task);
+    cancel(model, task, force);
   }
 
   function change(tasks: Task[], body: Change): Expected {
@@ -121,19 +127,24 @@ export const admin: Feature = (model) => {
     if (action === "priority") return count((task) => setPriority(model, task, priority));
     const wakes = action === "run-now" && (ids !== undefined || state === "waiting");
     if (action !== "cancel") return count((task) => reschedule(model, task, due, wakes));
-    for (const task of tasks) cancelForClient(task);
-    // A child that was canceled with its parent, and removed at once, is not counted.
-    const mayBeGone = ({ origin, queue }: Task) =>
-      origin === "child" && model.settings(queue).maxFailed === 0;
-    return tasks.some(mayBeGone) ? {} : count((task) => task.state === "canceled");
+    const wereEnding = tasks.filter(isEnding);
+    for (const task of tasks) cancelForClient(task, body.force);
+    // A child is not counted if its parent's cancel has removed it, or has begun its cleanup.
+    const mayBeGone = (task: Task) =>
+      task.origin === "child" && (model.settings(task.queue).maxFailed === 0 || isEnding(task));
+    if (tasks.length > 1 && tasks.some(mayBeGone)) return {};
+    return count(
+      (task) => task.state === "canceled" || (isEnding(task) && !wereEnding.includes(task)),
+    );
   }
 
   return {
     routes: {
-      "POST /tasks/:id/cancel"({ params }: Call) {
+      "POST /tasks/:id/cancel"({ params, body }: Call<Pick<Change, "force">>) {
         const task = model.task(params.id);
         if (task.state === "deleted") return { code: "not_found" };
-        cancelForClient(task);
+        cancelForClient(task, body.force);
+        if (isEnding(task)) return { ending: task.ending?.state };
         return task.state === "canceled" ? { state: "canceled" } : { code: "already_settled" };
       },
       "POST /queues/:queue/purge": ({ params, body }: Call<Selection>) => ({

@@ -9,6 +9,8 @@ const outcomes: Partial<Record<Cause, Outcome>> = {
   suspend: "success",
   fail: "failure",
   nack: "failure",
+  retryStep: "failure",
+  cleanupAfterFailure: "failure",
   leaseExpiry: "failure",
 };
 

@@ -61,7 +61,17 @@ export const eventLog: Feature = (model) => {
 
     moved(task, from, cause) {
       if (cause === "cancel" && canceledByMove.delete(task)) return;
-      if (from === "leased" && isQueued(task) && task.isSuperseded) canceledByMove.add(task);
+      if (cause === "cleanup" && canceledByMove.delete(task)) {
+        // The beginning of the cleanup has taken the place of that move.
+        const events = logs.get(task.queue) ?? [];
+        const last = events.findLast(({ taskId }) => taskId === task.id);
+        logs.set(
+          task.queue,
+          events.filter((event) => event !== last),
+        );
+      }
+      const isSuperseded = task.isSuperseded && !task.ending;
+      if (from === "leased" && isQueued(task) && isSuperseded) canceledByMove.add(task);
       append(task, cause);
     },
     updated: (task) => append(task, "update"),

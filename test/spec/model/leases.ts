@@ -1,7 +1,14 @@
 /** tasks.md: what a worker can do with its lease, and retries after a nack or a lease expiry. */
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
 import { fatalCrashes } from "./poison-tasks.ts";
-import { type Cause, type FailureReason, type Lease, type Task, toMs } from "./task.ts";
+import {
+  type Cause,
+  type FailureReason,
+  type Lease,
+  type Task,
+  type TaskFields,
+  toMs,
+} from "./task.ts";
 
 /** A sequence does not know the tokens, so it names a lease by its position. */
 export interface Holder {
@@ -28,7 +35,7 @@ export function holdsLease(task: Task, holder: Holder): boolean {
 }
 
 /** Returns the shortest and the longest delay before the next attempt, in ms. */
-function backoffRange(model: Model, { fields, attempts }: Task): [number, number] {
+export function backoffRange(model: Model, fields: TaskFields, attempts: number): [number, number] {
   const base = toMs(model.option(fields, "backoffSeconds"));
   const cap = toMs(model.option(fields, "backoffMaxSeconds"));
   const policy = model.option(fields, "backoffPolicy");
@@ -38,9 +45,15 @@ function backoffRange(model: Model, { fields, attempts }: Task): [number, number
   return [shortest ?? longest, longest];
 }
 
+/** @throws Difference */
+export function checkBackoff({ name }: Task, chosen: number, [min, max]: [number, number]): void {
+  if (chosen < min || chosen > max)
+    throw new Difference("backoff", `${name} waits ${chosen} ms, not ${min} to ${max} ms`);
+}
+
 function fail(model: Model, task: Task, cause: Cause, reason: FailureReason): void {
   task.failureReason = reason;
-  model.move(task, cause, "failed");
+  model.end(task, cause, "failed");
 }
 
 /** Ends a failed attempt. Within the range of its jitter, the backoff is the product's choice. */
@@ -51,14 +64,12 @@ function endAttempt(model: Model, task: Task, cause: Cause, delaySeconds?: numbe
   }
   const [min, max] =
     delaySeconds === undefined
-      ? backoffRange(model, task)
+      ? backoffRange(model, task.fields, task.attempts)
       : [toMs(delaySeconds), toMs(delaySeconds)];
   const shown = model.shown(task);
   // A task that goes back to waiting for its predecessors does not show the backoff that it drew.
   const chosen = shown?.state === "delayed" ? (shown.due ?? model.now + max) - model.now : min;
-  if (chosen < min || chosen > max) {
-    throw new Difference("backoff", `${task.name} waits ${chosen} ms, not ${min} to ${max} ms`);
-  }
+  checkBackoff(task, chosen, [min, max]);
   model.enqueue(task, cause, model.now + chosen);
 }
 
@@ -108,9 +119,11 @@ export const leases: Feature = (model) => {
       }),
       "POST /tasks/:id/nack": forHolder<Nack>(model, (task, { delaySeconds, postpone }) => {
         if (postpone) return handBack(task, toMs(delaySeconds));
+        const isLast = task.attempts >= task.maxAttempts;
         endAttempt(model, task, "nack", delaySeconds);
+        if (isLast) return { state: "failed" };
         // unique-tasks.md: the response names the retry that a superseded task does not get.
-        return task.isSuperseded && task.state !== "failed" ? {} : { state: task.state };
+        return task.isSuperseded ? {} : { state: task.state };
       }),
       "POST /tasks/:id/abandon": forHolder(model, (task) => {
         const count = (abandons.get(task) ?? 0) + 1;

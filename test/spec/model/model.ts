@@ -5,6 +5,7 @@
 import type { ListedTask } from "../protocol.ts";
 import type {
   Cause,
+  Ending,
   Lease,
   Origin,
   QueueSettings,
@@ -77,6 +78,8 @@ interface Rules {
   updated?(task: Task): void;
   /** Called after every change of a task's state. A new task comes from `deleted`. */
   moved?(task: Task, from: State, cause: Cause): void;
+  /** Returns whether a task that is about to be canceled or to fail stays unfinished for now. */
+  defersEnd?(task: Task, cause: Cause, state: Ending["state"]): boolean;
   /** Returns whether a retry leaves a task out, before it judges the others. */
   excludes?(task: Task): boolean;
   /** Returns how a retry treats a task, unless it simply makes the task ready. */
@@ -89,7 +92,7 @@ interface Rules {
   settledLate?(lease: Lease): void;
   /** Called when a worker reports the actual cost of its attempt. */
   costReported?(task: Task, cost: number): void;
-  /** Called when a client cancels a task that is canceled already. */
+  /** Called when a client cancels a task that is canceled already, or is in its cleanup. */
   canceledAgain?(task: Task): void;
   /** Returns whether a finished task is exempt from retention. That starts when it no longer is. */
   keeps?(task: Task): boolean;
@@ -263,6 +266,8 @@ export class Model {
       crashes: 0,
       hasStarted: false,
       isResumed: false,
+      ending: null,
+      isDecided: false,
       state: "deleted",
       cause: "create",
       since: this.now,
@@ -281,6 +286,12 @@ export class Model {
   enqueue(task: Task, cause: Cause, due: number | null = this.now): void {
     if (due !== null && due <= this.now) this.move(task, cause, "ready");
     else this.move(task, cause, cause === "suspend" ? "waiting" : "delayed", due);
+  }
+
+  /** Cancels or fails a task, unless it must run its cleanup first. */
+  end(task: Task, cause: Cause, state: Ending["state"]): void {
+    if (!this.rules.some((rules) => rules.defersEnd?.(task, cause, state)))
+      this.move(task, cause, state);
   }
 
   move(task: Task, cause: Cause, to: State, due: number | null = null): void {

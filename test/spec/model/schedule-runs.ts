@@ -2,7 +2,7 @@
 import { timeOf } from "../protocol.ts";
 import { cancel } from "./admin.ts";
 import type { Model, NewTask } from "./model.ts";
-import { isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
+import { isEnding, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
 
 export type Overlap = "allow" | "skip" | "wait" | "cancel";
 
@@ -115,8 +115,9 @@ export class Schedule {
     );
   }
 
-  /** Returns whether a task was canceled or purged, and its handler may still be running. */
+  /** Returns whether a task is in its cleanup, or its canceled handler may still be running. */
   private isEnding(task: Task): boolean {
+    if (isEnding(task) && !this.done.has(task)) return true;
     return task.leases.some(({ graceUntil = 0 }) => !this.model.isDue(graceUntil));
   }
 
@@ -176,7 +177,10 @@ export class Schedule {
       this.freeSince = null;
       return false;
     }
-    const isCanceled = (task: Task) => this.model.shown(task)?.state === "canceled";
+    const isCanceled = (task: Task) => {
+      const shown = this.model.shown(task);
+      return shown?.state === "canceled" || shown?.ending;
+    };
     return this.notices(at) || this.unfinished().some(isCanceled);
   }
 

@@ -1,96 +1,163 @@
 /** steps.md: the steps and signals of one task, and when its waits end. */
+import { timeText } from "../protocol.ts";
 import type { Model } from "./model.ts";
 import type { FailureReason, State, Task } from "./task.ts";
 
 export interface TaskStep {
   readonly name: string;
-  readonly kind: "run" | "variable" | "sleep" | "signal" | "child";
-  state: "waiting" | "completed" | "failed" | "timed_out";
-  /** When the sleep ends, or the wait for a signal times out. */
-  readonly until?: number | undefined;
-  readonly signal?: string;
-  readonly child?: Task;
-  childState?: State;
-  childFailureReason?: FailureReason | undefined;
+  readonly kind: "run" | "loop" | "sleep" | "signal" | "child";
+  state: "waiting" | "retrying" | "running" | "completed" | "failed" | "timed_out" | "canceled";
+  readonly cleanup: true | undefined;
   readonly startedAt: number;
   finishedAt?: number | undefined;
+  /** When the sleep or the backoff ends, or the wait or the child times out. */
+  until?: number | undefined;
+  /** When `until` was last found to have passed. */
+  overdueAt?: number;
+  /** Whether it has failed or was canceled, and the handler has not acted on that. */
+  provisional?: true | undefined;
+  pinned?: true | undefined;
+  attempts?: number;
+  rounds?: number;
   result?: string | undefined;
   error?: string | undefined;
-  readonly errorName?: string | undefined;
-  /** Whether no worker has confirmed the signal that it has consumed. */
-  provisional?: true | undefined;
+  /** The name of the signal that it waits for, and the one that it has taken. */
+  signal?: string;
+  taken?: Signal;
+  discardedSignals?: number;
+  child?: Task;
+  childState?: State | undefined;
+  childFailureReason?: FailureReason | undefined;
 }
 
-export interface Signal {
+export interface SignalFields {
   readonly name: string;
   readonly signalId?: string | undefined;
   readonly payload?: string | undefined;
-  consumedBy?: string | undefined;
 }
 
-export const isSuspended = ({ state }: Task): boolean => state === "waiting";
+interface Signal extends SignalFields {
+  readonly receivedAt: number;
+  /** The product's choice, once a response has shown it. */
+  number?: number | undefined;
+}
 
-export const isPending = ({ state }: TaskStep): boolean => state === "waiting";
+/** A step as a response shows it. */
+export interface ShownStep {
+  readonly name: string;
+  readonly state: string;
+  readonly until?: string;
+  readonly provisional?: true;
+  readonly signalNumber?: number;
+  readonly discardedSignals?: number;
+}
+
+interface Suspension {
+  /** In order of creation. */
+  readonly awaited: readonly TaskStep[];
+  /** Until when the outcomes of children are collected. */
+  readonly coalesceUntil: number;
+  /** The earliest time found so far at which the task resumes. */
+  resumeAt: number;
+}
+
+export const isPending = ({ state }: TaskStep): boolean =>
+  state === "waiting" || state === "retrying" || state === "running";
+
+export const hasFailed = ({ state }: TaskStep): boolean =>
+  state === "failed" || state === "canceled";
+
+/** Returns whether a task is in a cleanup of which the step is no part. */
+export const refuses = ({ ending }: Task, { cleanup }: TaskStep): boolean =>
+  ending !== null && !cleanup;
+
+export function finishStep({ now }: Model, step: TaskStep, state: TaskStep["state"]): void {
+  step.state = state;
+  step.finishedAt = now;
+  step.provisional = hasFailed(step) || undefined;
+}
 
 class TaskSteps {
   /** Both in order of creation. */
   steps: TaskStep[] = [];
-  signals: Signal[] = [];
-  /** The steps that the task named when it was last suspended. */
-  awaited: readonly TaskStep[] = [];
+  unread: Signal[] = [];
+  /** A sequence has fewer signals than a task remembers. */
+  readonly signalIds = new Set<string>();
+  suspension: Suspension | null = null;
   /** When a worker last changed a step. */
   changedAt = 0;
+  graceMs: number | undefined;
+  isOpened = false;
+  hasFailureHook = false;
+  /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
+  isUnwound = false;
 
-  named(name: string): TaskStep | undefined {
+  named(name: string | undefined): TaskStep | undefined {
     return this.steps.find((step) => step.name === name);
   }
 
-  add(model: Model, step: TaskStep, replaces: readonly string[] = []): TaskStep {
-    this.steps.push(step);
-    this.takeSignal(model, step, replaces);
-    return step;
-  }
-
-  /** A wait that loses its signal to a new one continues. */
-  private takeSignal(model: Model, step: TaskStep, replaces: readonly string[]): void {
-    const isFree = ({ consumedBy }: Signal) =>
-      !consumedBy || (replaces.includes(consumedBy) && this.named(consumedBy)?.provisional);
-    const signal = this.signals.find((one) => one.name === step.signal && isFree(one));
-    const previous = this.named(signal?.consumedBy ?? "");
-    if (signal) consume(model, step, signal);
-    if (!previous) return;
-    const unset = { finishedAt: undefined, result: undefined, provisional: undefined };
-    Object.assign(previous, { state: "waiting" }, unset);
-    const { until } = previous;
-    if (until !== undefined && model.isDue(until)) finishStep(model, previous, "timed_out");
-    else this.takeSignal(model, previous, []);
-  }
-
-  /** Of several waits for a signal, the newest gets it. */
-  receive(model: Model, signal: Signal): void {
-    this.signals.push(signal);
-    const step = this.steps.findLast((one) => isPending(one) && one.signal === signal.name);
-    if (step) consume(model, step, signal);
-  }
-
-  /** Removes steps. The signals that they consumed can be consumed again, or are discarded. */
-  drop(dropped: readonly TaskStep[], discardsSignals = false): void {
-    const isKept = ({ consumedBy }: Signal) => !dropped.some(({ name }) => name === consumedBy);
-    const isUnseen = ({ consumedBy = "" }: Signal) => this.named(consumedBy)?.provisional;
-    if (discardsSignals) this.signals = this.signals.filter((one) => isKept(one) || isUnseen(one));
+  drop(isDropped: (step: TaskStep) => boolean | undefined): TaskStep[] {
+    const dropped = this.steps.filter(isDropped);
     this.steps = this.steps.filter((step) => !dropped.includes(step));
-    for (const signal of this.signals) {
-      if (!isKept(signal)) signal.consumedBy = undefined;
-    }
+    return dropped;
   }
 
-  /** Ends the sleeps and timeouts whose time has come. */
+  unpin(): void {
+    for (const step of this.steps) step.pinned = undefined;
+  }
+
+  /** Returns the signal that a wait shows, and can take. */
+  signalOf({ state, signal: name, until = Number.POSITIVE_INFINITY }: TaskStep) {
+    const oldest = state === "waiting" ? this.unread.find((one) => one.name === name) : undefined;
+    return oldest && oldest.receivedAt <= until ? oldest : undefined;
+  }
+
+  /** Ends the sleeps, timeouts and backoffs whose time has come. */
   endOverdue(model: Model): void {
     for (const step of this.steps) {
       if (!isPending(step) || step.until === undefined || !model.isDue(step.until)) continue;
-      step.state = step.kind === "sleep" ? "completed" : "timed_out";
-      step.finishedAt = Math.max(step.until, step.startedAt);
+      if (step.kind === "child" || this.signalOf(step)) continue;
+      step.overdueAt = model.now;
+      if (step.kind === "run") step.until = undefined;
+      else finishStep(model, step, step.kind === "sleep" ? "completed" : "timed_out");
     }
+  }
+
+  /** Returns when a step has finished, as far as a client can tell. */
+  endOf(step: TaskStep): number {
+    const signal = step.taken ?? this.signalOf(step);
+    if (signal) return Math.max(signal.receivedAt, step.startedAt);
+    return step.finishedAt ?? Number.MAX_VALUE;
+  }
+
+  /** Returns when the awaited steps let a suspended task continue. */
+  continuesAt({ awaited, coalesceUntil }: Suspension): number {
+    const children = this.steps.filter(({ kind }) => kind === "child");
+    const isLast = !children.some((one) => awaited.includes(one) && isPending(one));
+    const hasSeenFailure = children.some((one) => !awaited.includes(one) && one.state === "failed");
+    const times = awaited.map((step) => {
+      if (isPending(step) && !this.signalOf(step))
+        return step.until ?? (step.kind === "run" ? 0 : Number.POSITIVE_INFINITY);
+      const isUrgent = step.kind !== "child" || isLast || (hasFailed(step) && !hasSeenFailure);
+      return isUrgent ? 0 : coalesceUntil;
+    });
+    return Math.min(...times);
+  }
+
+  /** Returns the fields that a response must have for a step. */
+  describe(step: TaskStep, shown?: ShownStep): object {
+    const { name, kind, state, until, child, childState, childFailureReason, error } = step;
+    const { result, provisional, cleanup, pinned, attempts, rounds, discardedSignals } = step;
+    const signal = step.taken ?? this.signalOf(step);
+    if (signal) signal.number ??= shown?.signalNumber;
+    return {
+      ...{ name, kind, state, result, provisional, cleanup, pinned, attempts, rounds },
+      ...{ childId: child?.id, childState, childFailureReason, discardedSignals },
+      ...(isPending(step) && { until: until === undefined ? undefined : timeText(until) }),
+      ...(kind === "run" && { error }),
+      ...(signal && { state: "completed", result: signal.payload, signalNumber: signal.number }),
+      ...(signal && !step.taken && { provisional: true }),
+    };
   }
 }
 
@@ -101,14 +168,6 @@ export function stepsOf(task: Task): TaskSteps {
   return byTask.get(task) as TaskSteps;
 }
 
-export function finishStep({ now }: Model, step: TaskStep, state: TaskStep["state"]): void {
-  step.state = state;
-  step.finishedAt = now;
-}
-
-function consume(model: Model, step: TaskStep, signal: Signal): void {
-  signal.consumedBy = step.name;
-  finishStep(model, step, "completed");
-  step.result = signal.payload;
-  step.provisional = true;
+export function replaceSteps(task: Task, steps = new TaskSteps()): void {
+  byTask.set(task, steps);
 }

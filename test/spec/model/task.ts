@@ -31,7 +31,25 @@ export type Cause =
   | "earlierTasksFinished"
   /** A running task begins to wait for its steps. */
   | "suspend"
-  | "resume";
+  | "resume"
+  /** A running task waits for the next attempt of a step that has just failed. */
+  | "retryStep"
+  /** The task is delivered for its cleanup, instead of being canceled or failing. */
+  | "cleanup"
+  | "cleanupAfterFailure"
+  | "endCleanup";
+
+/** What a task becomes after its cleanup (steps.md). */
+export interface Ending {
+  readonly state: "canceled" | "failed";
+  readonly failureReason: FailureReason | undefined;
+  /** Whether the cleanup has had a delivery of its own, so that the next failure is final. */
+  canFail?: boolean;
+  /** Whether the cleanup has had effects, so that a retry continues it. */
+  isConfirmed?: boolean;
+  /** Whether the task's workflow has canceled it, and so may revive it. */
+  isRevivable?: boolean;
+}
 
 /** The settings that a task can override (queues.md). */
 export interface TaskOptions {
@@ -124,6 +142,10 @@ export interface Task {
   isResumed: boolean;
   /** Whether a newer unique task keeps its payload from running again. */
   isSuperseded?: boolean;
+  /** Set from the beginning of its cleanup until a retry continues its work. */
+  ending: Ending | null;
+  /** Whether its handler has acted on its failure, so that only a retry from a step is allowed. */
+  isDecided: boolean;
   state: State;
   /** Null unless the task has failed. */
   failureReason: FailureReason | null;
@@ -149,6 +171,8 @@ export const isWaiting = ({ state, due, cause }: Task): boolean =>
   state === "delayed" && due === null && cause !== "hold";
 
 export const isUnfinished = (task: Task): boolean => isQueued(task) || task.state === "leased";
+
+export const isEnding = (task: Task): boolean => task.ending !== null && isUnfinished(task);
 
 export const isFinished = (task: Task): boolean => !isUnfinished(task) && task.state !== "deleted";
 

@@ -1,7 +1,7 @@
 /** unique-tasks.md: a task is created unless another one holds its unique key. */
 import { cancel } from "./admin.ts";
 import type { Call, Expected, Feature } from "./model.ts";
-import { isQueued, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
+import { isEnding, isQueued, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
 
 interface UniqueFields extends TaskFields {
   readonly uniqueKey: string;
@@ -33,6 +33,7 @@ export const uniqueTasks: Feature = (model) => {
   const keyOf = ({ queue, uniqueKey }: UniqueFields) => `${queue}/${uniqueKey}`;
 
   function holds({ task, until }: Holder, { uniqueFor }: Pick<UniqueFields, "uniqueFor">): boolean {
+    if (isEnding(task)) return false;
     if (model.now < until && (isUnfinished(task) || task.state === "completed")) return true;
     return uniqueFor === "waiting" ? isUnclaimed(task) : isUnfinished(task);
   }

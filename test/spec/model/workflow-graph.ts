@@ -3,6 +3,7 @@ import { cancel, startOver } from "./admin.ts";
 import type { Model } from "./model.ts";
 import { deleteAfter } from "./retention.ts";
 import {
+  isEnding,
   isFinished,
   isQueued,
   isUnfinished,
@@ -43,6 +44,8 @@ const isCutOff = ({ after }: Member, fails = hasFailed) =>
 export class Workflow {
   readonly members: Member[] = [];
   state: "active" | "completed" | "failed" | "canceled" | "expired" = "active";
+  /** The state that it gets once its canceled tasks have run their cleanups. */
+  ending: "failed" | "canceled" | "expired" | null = null;
   private readonly model: Model;
   private readonly times: WorkflowTimes;
   /** When the workflow last became active, or finished. */
@@ -81,16 +84,19 @@ export class Workflow {
     this.state = state;
   }
 
-  /** Finishes the workflow, and cancels its unfinished tasks. */
+  /** Cancels the unfinished tasks, and finishes the workflow unless they need a cleanup. */
   end(state: "failed" | "canceled" | "expired"): void {
     for (const member of this.members) this.cancel(member, state === "failed");
-    this.become(state);
+    this.ending = this.members.some(({ task }) => isUnfinished(task)) ? state : null;
+    if (this.ending === null) this.become(state);
   }
 
   private cancel(member: Member, isRevivable: boolean): void {
-    if (!isUnfinished(member.task)) return;
-    cancel(this.model, member.task);
-    member.isRevivable = isRevivable;
+    const { task } = member;
+    if (!isUnfinished(task) || isEnding(task)) return;
+    cancel(this.model, task);
+    if (task.ending) task.ending.isRevivable = isRevivable;
+    else member.isRevivable = isRevivable && !task.isDecided;
   }
 
   update(): void {
@@ -98,6 +104,10 @@ export class Workflow {
     if (this.state !== "active") {
       const end = this.since + toMs(times.retentionSeconds ?? 86_400);
       for (const { task } of members) if (isFinished(task)) deleteAfter(model, task, end);
+      return;
+    }
+    if (this.ending) {
+      this.end(this.ending);
       return;
     }
     const refused = members.some(({ isRevivable }) => isRevivable) ? this.refused([]) : null;
@@ -117,16 +127,17 @@ export class Workflow {
     }
   }
 
-  /** A running task continues if its predecessor fails. */
+  /** A running task, or a cleanup, continues if its predecessor fails. */
   private cancelIfCutOff(member: Member): boolean {
-    const isDue = member.outcome === null && isQueued(member.task) && isCutOff(member);
+    const { outcome, task } = member;
+    const isDue = outcome === null && isQueued(task) && !isEnding(task) && isCutOff(member);
     if (isDue) this.cancel(member, true);
     return isDue;
   }
 
   private holdOrRelease({ task, after, retriedIn }: Member): void {
     const { model } = this;
-    const isMet = after.every(({ from }) => from.outcome !== null);
+    const isMet = isEnding(task) || after.every(({ from }) => from.outcome !== null);
     if (!isMet && isQueued(task) && !isWaiting(task)) model.enqueue(task, "predecessorRerun", null);
     if (!isMet || !isWaiting(task)) return;
     const hasWaited = task.hasStarted || retriedIn === model.step;

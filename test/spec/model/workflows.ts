@@ -53,13 +53,16 @@ function addTasks(
 function extend(model: Model, workflow: Workflow, key: string, { tasks }: Extension): Expected {
   const added = tasks.filter(({ name }) => !memberNamed(workflow, name));
   if (tasks.some((fields) => model.needsHomeShard(fields))) return { code: "invalid_argument" };
-  if (added.length > 0 && workflow.state !== "active") return { code: "already_settled" };
+  if (added.length > 0 && (workflow.state !== "active" || workflow.ending))
+    return { code: "already_settled" };
   addTasks(model, workflow, key, added);
   return {};
 }
 
 function retry(model: Model, workflow: Workflow): void {
-  const selected = workflow.members.map(({ task }) => task).filter(isRetriable);
+  const selected = workflow.members
+    .map(({ task }) => task)
+    .filter((task) => isRetriable(task) && !task.isDecided);
   const refused = workflow.refused(selected);
   for (const member of workflow.members) {
     if (selected.includes(member.task) && !refused.has(member)) startOver(model, member.task, null);
@@ -98,7 +101,11 @@ export const workflows: Feature = (model) => {
   function show(key: string): Expected {
     const workflow = all.get(key);
     if (!workflow) return { code: "not_found" };
-    return { tasks: describe(model, workflow), state: workflow.state };
+    return {
+      tasks: describe(model, workflow),
+      state: workflow.state,
+      ending: workflow.ending ?? undefined,
+    };
   }
 
   return {
@@ -123,13 +130,15 @@ export const workflows: Feature = (model) => {
       },
       "POST /workflows/:id/cancel"({ params: { id: key } }: Call) {
         const workflow = all.get(key);
-        if (workflow?.state === "active") workflow.end("canceled");
+        if (workflow?.state === "active" && workflow.ending !== "expired") workflow.end("canceled");
         // It keeps its finish time.
         if (workflow?.state === "failed") workflow.state = "canceled";
-        return workflow && workflow.state !== "canceled" ? { code: "already_settled" } : show(key);
+        const isCanceled = (workflow?.ending ?? workflow?.state) === "canceled";
+        return workflow && !isCanceled ? { code: "already_settled" } : show(key);
       },
       "POST /workflows/:id/retry"({ params: { id: key } }: Call) {
         const workflow = all.get(key);
+        if (workflow?.ending) return { code: "precondition_failed" };
         if (workflow) retry(model, workflow);
         return show(key);
       },
@@ -138,7 +147,8 @@ export const workflows: Feature = (model) => {
     moved(task, from, cause) {
       const { workflow, member } = find(task) ?? {};
       if (!workflow || !member) return;
-      member.isRevivable = false;
+      const hasCleanedUp = cause === "endCleanup" && task.state === "canceled" && !task.isDecided;
+      member.isRevivable = hasCleanedUp && task.ending?.isRevivable === true;
       if (isUnfinished(task)) member.outcome = null;
       else member.outcome = isFinished(task) ? task.state : (member.outcome ?? "canceled");
       if (cause === "retry") workflow.become("active");
@@ -148,12 +158,14 @@ export const workflows: Feature = (model) => {
     canceledAgain(task) {
       const found = find(task);
       if (found) found.member.isRevivable = false;
+      if (task.ending) task.ending.isRevivable = false;
     },
 
     reruns(task, selected) {
       const { workflow, member } = find(task) ?? {};
       if (!workflow || !member) return undefined;
-      const isOver = workflow.state === "canceled" || workflow.state === "expired";
+      const isOver =
+        workflow.ending || workflow.state === "canceled" || workflow.state === "expired";
       return isOver || workflow.refused(selected).has(member) ? "never" : "afterOtherTasks";
     },
 

@@ -57,6 +57,7 @@ export class TaskLister {
         state,
         priority,
         failureReason,
+        ending: head.ending,
         attempts,
         maxAttempts,
         due,

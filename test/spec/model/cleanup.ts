@@ -1,0 +1,97 @@
+/** step-protocol.md, "Failures" and "Cleanup": how a task with steps ends. */
+import { cancel } from "./admin.ts";
+import type { Expected, Model } from "./model.ts";
+import type { Cause, Ending, Task } from "./task.ts";
+import { finishStep, hasFailed, isPending, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
+
+const stepsHaveChanged = { code: "precondition_failed" };
+
+export function cancelChildren(model: Model, steps: readonly TaskStep[]): void {
+  for (const step of steps) if (step.child && isPending(step)) cancel(model, step.child);
+}
+
+function needsCleanup(task: Task, state: Ending["state"]): boolean {
+  const { isOpened, isUnwound, hasFailureHook } = stepsOf(task);
+  return state === "failed" && isUnwound ? hasFailureHook : isOpened;
+}
+
+/** Returns whether a task that is about to end stays unfinished for its cleanup. */
+export function defersEnd(model: Model, task: Task, cause: Cause, state: Ending["state"]): boolean {
+  const { ending, failureReason, crashes } = task;
+  if (ending && state === "canceled") return true;
+  if (ending ? ending.canFail : !needsCleanup(task, state)) return false;
+  if (ending) ending.canFail = true;
+  else task.ending = { state, failureReason: failureReason ?? undefined };
+  const keepsLease = task.state === "leased" && cause === "cancel";
+  task.attempts = keepsLease ? 1 : 0;
+  task.hasStarted = true;
+  if (!keepsLease) {
+    model.move(task, state === "failed" ? "cleanupAfterFailure" : "cleanup", "ready");
+    task.isResumed = true;
+  }
+  if (cause === "leaseExpiry") task.crashes = crashes;
+  stepsOf(task).endOverdue(model);
+  const refused = stepsOf(task).steps.filter((step) => isPending(step) && refuses(task, step));
+  for (const step of refused) {
+    if (step.kind !== "child" && step.kind !== "loop") finishStep(model, step, "canceled");
+  }
+  cancelChildren(model, refused);
+  return true;
+}
+
+export function confirm(task: Task, names: readonly string[]): Expected {
+  const { steps } = stepsOf(task);
+  const named = steps.filter((step) => hasFailed(step) && names.includes(step.name));
+  if (named.length < new Set(names).size) return stepsHaveChanged;
+  for (const step of steps) {
+    if (named.includes(step) || refuses(task, step)) step.provisional = undefined;
+  }
+  if (task.ending) {
+    task.ending.isConfirmed = true;
+    task.isDecided = false;
+  }
+  return {};
+}
+
+export function finishHandler(model: Model, task: Task, outcome?: string, name?: string): Expected {
+  if (outcome === "cleaned_up") return endCleanup(model, task);
+  const own = stepsOf(task);
+  const step = own.named(name);
+  if (outcome === "failed") {
+    if (!step || !hasFailed(step)) return stepsHaveChanged;
+    task.attempts = task.maxAttempts;
+    task.isDecided ||= !own.steps.some(({ provisional }) => provisional);
+  } else if (step) {
+    own.unpin();
+    step.pinned = true;
+  }
+  if (!task.ending) own.isUnwound = true;
+  return {};
+}
+
+/** A task that has only had cleanup steps starts from the top when it is retried. */
+function endCleanup(model: Model, task: Task): Expected {
+  const { ending } = task;
+  if (!ending) return { code: "invalid_argument" };
+  const own = stepsOf(task);
+  const hasWorked = own.steps.some(({ cleanup }) => !cleanup);
+  if (hasWorked) task.isDecided ||= ending.isConfirmed === true;
+  else own.steps = [];
+  task.failureReason = ending.failureReason ?? null;
+  model.move(task, "endCleanup", ending.state);
+  if (!hasWorked) task.ending = null;
+  return {};
+}
+
+/** steps.md, "Retrying a task": the failures on which the handler has not acted are reopened. */
+export function reopenFailures(task: Task): void {
+  const own = stepsOf(task);
+  if (!task.ending?.isConfirmed) task.ending = null;
+  const isOpen = (step: TaskStep) => step.provisional && !refuses(task, step);
+  own.drop((step) => step.state === "retrying" || (step.kind === "run" && isOpen(step)));
+  own.drop((step) => step.kind === "child" && isOpen(step));
+  for (const step of own.steps) {
+    if (isOpen(step)) Object.assign(step, { state: "waiting", finishedAt: undefined });
+    step.provisional = undefined;
+  }
+}

@@ -1,0 +1,278 @@
+/** step-protocol.md: the items of `POST /tasks/steps`. */
+import { timeOf } from "../protocol.ts";
+import { cancel } from "./admin.ts";
+import { confirm, finishHandler } from "./cleanup.ts";
+import { backoffRange, checkBackoff, type Holder, holdsLease, leaseOf } from "./leases.ts";
+import type { Expected, Model } from "./model.ts";
+import { type Lease, type Task, type TaskFields, type TaskOptions, toMs } from "./task.ts";
+import {
+  finishStep,
+  isPending,
+  refuses,
+  type ShownStep,
+  stepsOf,
+  type TaskStep,
+} from "./task-steps.ts";
+
+export interface Item extends Partial<Holder>, TaskOptions {
+  readonly taskId: string;
+  readonly op: keyof typeof stepOps | keyof typeof taskOps;
+  readonly name?: string;
+  readonly names?: readonly string[];
+  readonly cleanup?: true;
+  readonly leadMs?: number;
+  readonly failureHook?: boolean;
+  readonly result?: string;
+  readonly attempt?: number;
+  readonly error?: string;
+  readonly delaySeconds?: number;
+  readonly postpone?: boolean;
+  readonly durationSeconds?: number;
+  readonly until?: string;
+  readonly signal?: string;
+  readonly timeoutSeconds?: number;
+  readonly signalNumber?: number;
+  readonly discard?: boolean;
+  readonly task?: TaskFields;
+  readonly rounds?: number;
+  readonly done?: boolean;
+  readonly tentative?: boolean;
+  readonly coalesce?: boolean;
+  readonly outcome?: "threw" | "failed" | "cleaned_up";
+}
+
+export interface ItemResult {
+  readonly step?: ShownStep;
+  readonly steps?: readonly ShownStep[];
+}
+
+interface ItemCall {
+  readonly model: Model;
+  readonly task: Task;
+  readonly item: Item;
+  readonly response: ItemResult;
+}
+
+const tentativeMs = 60_000;
+const coalesceMinMs = 250;
+const stepsHaveChanged = { code: "precondition_failed" };
+const noStep = { step: undefined };
+
+const exists = (task: Task, step: TaskStep) => stepsOf(task).steps.includes(step);
+
+function add(task: Task, step: TaskStep): void {
+  if (exists(task, step)) return;
+  stepsOf(task).steps.push(step);
+  stepsOf(task).graceMs = undefined;
+}
+
+function show({ model, task, response }: ItemCall, step: TaskStep): Expected {
+  stepsOf(task).endOverdue(model);
+  return { step: stepsOf(task).describe(step, response.step) };
+}
+
+function recordProgress(task: Task): Expected {
+  task.attempts = 1;
+  task.crashes = 0;
+  stepsOf(task).unpin();
+  return noStep;
+}
+
+/** Begins a sleep, a wait or a child, unless the step exists. */
+function begin(call: ItemCall, step: TaskStep): Expected {
+  const { model, task, item } = call;
+  if (exists(task, step)) return show(call, step);
+  const { op, until, task: fields, timeoutSeconds } = item;
+  const seconds = item.durationSeconds ?? timeoutSeconds;
+  if (until) step.until = timeOf(until);
+  else if (seconds !== undefined) step.until = model.now + toMs(seconds);
+  if (op === "wait") step.signal = item.signal ?? step.name;
+  if (refuses(task, step)) finishStep(model, step, "canceled");
+  else if (fields) {
+    const code = model.rejection(fields, true);
+    if (code) return { code };
+    const due = model.now + toMs(fields.delaySeconds);
+    step.child = model.create({ name: fields.payload, origin: "child", fields, due });
+  }
+  add(task, step);
+  return show(call, step);
+}
+
+/** An attempt that succeeds outweighs a cancel during it. */
+function save(call: ItemCall, step: TaskStep): Expected {
+  const { model, task, item } = call;
+  const { result, attempt: attempts = 1 } = item;
+  if (!isPending(step) && !(step.state === "canceled" && step.provisional))
+    return step.state === "completed" && step.result === result ? noStep : show(call, step);
+  add(task, step);
+  finishStep(model, step, "completed");
+  Object.assign(step, { result, attempts, error: undefined, until: undefined });
+  return recordProgress(task);
+}
+
+function fail(call: ItemCall, step: TaskStep): Expected {
+  const { model, task, item } = call;
+  const { error, attempt = 1, maxAttempts = task.maxAttempts } = item;
+  step.attempts ??= 0;
+  if (!isPending(step) || step.attempts >= attempt) return show(call, step);
+  add(task, step);
+  Object.assign(step, { state: "retrying", error, until: undefined });
+  if (!item.postpone && !refuses(task, step)) step.attempts = attempt;
+  if (refuses(task, step)) finishStep(model, step, "canceled");
+  else if (step.attempts >= maxAttempts) finishStep(model, step, "failed");
+  else step.until = model.now + backoffMs(call, attempt);
+  return show(call, step);
+}
+
+/** Within the range of its jitter, the backoff is the product's choice. */
+function backoffMs({ model, task, item, response }: ItemCall, attempt: number): number {
+  if (item.delaySeconds !== undefined) return toMs(item.delaySeconds);
+  const { backoffPolicy, backoffSeconds } = item;
+  const own = {
+    ...(backoffPolicy && { backoffPolicy }),
+    ...(backoffSeconds && { backoffSeconds }),
+  };
+  const until = response.step?.until;
+  const chosen = until === undefined ? 0 : timeOf(until) - model.now;
+  checkBackoff(task, chosen, backoffRange(model, { ...task.fields, ...own }, attempt));
+  return chosen;
+}
+
+function take(call: ItemCall, step: TaskStep): Expected {
+  const { model, task, item, response } = call;
+  if (!exists(task, step)) return stepsHaveChanged;
+  const own = stepsOf(task);
+  const signal = own.signalOf(step);
+  const { provisional, discardedSignals } = response.step ?? {};
+  const looksTaken = item.discard ? discardedSignals !== step.discardedSignals : !provisional;
+  if (signal && looksTaken) signal.number ??= item.signalNumber;
+  if (!signal || signal.number !== item.signalNumber) return show(call, step);
+  own.unread = own.unread.filter((other) => other !== signal);
+  if (item.discard) step.discardedSignals = (step.discardedSignals ?? 0) + 1;
+  else {
+    finishStep(model, step, "completed");
+    step.taken = signal;
+  }
+  return show(call, step);
+}
+
+function cancelChild({ model, task }: ItemCall, step: TaskStep): Expected {
+  if (!exists(task, step)) return stepsHaveChanged;
+  if (step.child && isPending(step)) cancel(model, step.child);
+  return noStep;
+}
+
+function checkpoint({ model, task, item }: ItemCall, loop: TaskStep): Expected {
+  const { rounds = 0, result } = item;
+  const prefixes = Array.from({ length: rounds }, (_, round) => `${loop.name}/${round}/`);
+  stepsOf(task).drop(({ name }) => prefixes.some((prefix) => name.startsWith(prefix)));
+  if (!isPending(loop) || (loop.rounds ?? 0) >= rounds) return noStep;
+  add(task, loop);
+  Object.assign(loop, { state: "running", rounds, result });
+  if (item.done) finishStep(model, loop, "completed");
+  return recordProgress(task);
+}
+
+/** The operations on one step, with its kind. If the step is new, they decide whether to add it. */
+const stepOps = {
+  save: ["run", save],
+  fail: ["run", fail],
+  sleep: ["sleep", begin],
+  wait: ["signal", begin],
+  take: ["signal", take],
+  invoke: ["child", begin],
+  cancel: ["child", cancelChild],
+  checkpoint: ["loop", checkpoint],
+} as const;
+
+/** Steps that finish at one instant can be listed in any order. */
+function load({ task, response: { steps: shown = [] } }: ItemCall): Expected {
+  const own = stepsOf(task);
+  const position = ({ name }: TaskStep) => shown.findIndex((step) => step.name === name);
+  const steps = own.steps
+    .toSorted((a, b) => own.endOf(a) - own.endOf(b) || position(a) - position(b))
+    .map((step) => own.describe(step, shown[position(step)]));
+  const { state, failureReason } = task.ending ?? {};
+  const ending = state && { state, failureReason, unwound: own.isUnwound || undefined };
+  return { steps, graceMs: own.graceMs, ending, isEnding: undefined };
+}
+
+function open(call: ItemCall): Expected {
+  const { task, item } = call;
+  Object.assign(stepsOf(task), { isOpened: true, hasFailureHook: item.failureHook === true });
+  if (task.ending) task.ending.canFail = true;
+  return load(call);
+}
+
+function suspend({ model, task, item }: ItemCall): Expected {
+  const { now } = model;
+  const own = stepsOf(task);
+  const awaited = own.steps.filter(
+    ({ name, kind }) => kind !== "loop" && item.names?.includes(name),
+  );
+  if (awaited.length < new Set(item.names).size) return stepsHaveChanged;
+  own.unpin();
+  for (const step of own.steps) {
+    if (!step.child || !isPending(step) || step.until === undefined || step.until > now) continue;
+    step.until = undefined;
+    cancel(model, step.child);
+  }
+  const idleMs = now - Math.max(...own.steps.map(({ startedAt }) => startedAt));
+  const coalesceUntil = item.coalesce ? now + Math.max(idleMs, coalesceMinMs) : 0;
+  const resumeAt = item.tentative ? now + tentativeMs : Number.POSITIVE_INFINITY;
+  const suspension = { awaited, coalesceUntil, resumeAt };
+  const isRetrying = (step: TaskStep | undefined) => step?.state === "retrying";
+  const asRetry = isRetrying(own.named(item.name)) ? "retryStep" : "handBack";
+  task.attempts--;
+  model.enqueue(task, awaited.some(isRetrying) ? asRetry : "suspend", own.continuesAt(suspension));
+  if (task.state !== "ready") own.suspension = suspension;
+  return {};
+}
+
+const taskOps = {
+  open,
+  load,
+  confirm: ({ task, item }: ItemCall) => confirm(task, item.names ?? []),
+  suspend,
+  stay({ task }: ItemCall) {
+    const { suspension } = stepsOf(task);
+    if (suspension) suspension.resumeAt = Number.POSITIVE_INFINITY;
+    return {};
+  },
+  resume({ model, task, item }: ItemCall) {
+    stepsOf(task).graceMs = item.leadMs || undefined;
+    model.enqueue(task, "resume");
+    return {};
+  },
+  finish: ({ model, task, item }: ItemCall) => finishHandler(model, task, item.outcome, item.name),
+};
+
+function isAllowed(task: Task, { op, leaseToken }: Item): boolean {
+  if (leaseToken === undefined) return task.state !== "deleted";
+  if (op !== "stay" && op !== "resume") return holdsLease(task, { leaseToken });
+  return stepsOf(task).suspension !== null && leaseToken === "latest";
+}
+
+function apply(call: ItemCall): Expected {
+  const { model, task, item } = call;
+  const { op, name = "", cleanup } = item;
+  if (op in taskOps) return taskOps[op as keyof typeof taskOps](call);
+  const [kind, act] = stepOps[op as keyof typeof stepOps];
+  const fresh: TaskStep = { name, kind, state: "waiting", cleanup, startedAt: model.now };
+  const step = stepsOf(task).named(name) ?? fresh;
+  return step.kind === kind ? act(call, step) : { code: "invalid_argument" };
+}
+
+export function executeItem(model: Model, item: Item, response: ItemResult = {}): Expected {
+  const task = model.task(item.taskId);
+  if (item.task && model.needsHomeShard(item.task)) return { code: "invalid_argument" };
+  if (!isAllowed(task, item)) {
+    const lease = item.op === "suspend" && (leaseOf(task, item as Holder) as Lease);
+    if (lease) for (const rules of model.rules) rules.settledLate?.(lease);
+    return { code: task.state === "deleted" ? "not_found" : "lease_lost" };
+  }
+  if (item.op !== "load") stepsOf(task).changedAt = model.now;
+  const expected = apply({ model, task, item, response });
+  if (expected["code"]) return expected;
+  return { code: undefined, isEnding: task.ending ? true : undefined, ...expected };
+}
