@@ -69,7 +69,7 @@ class ClientTest(Case):
             ("did you mean 'delay_seconds'", lambda: enqueue(self.queue, 1, delay=5)),
             ("did you mean 'max_attempts'", lambda: task(self.queue, maxAttempts=5)(lambda p: p)),
             ("did you mean 'queues'", lambda: create_worker(queue="a", handler=lambda p: p)),
-            ("delay_seconds: must be", lambda: enqueue(self.queue, 1, delay_seconds="5 min")),
+            ("delay_seconds: must be", lambda: enqueue(self.queue, 1, delay_seconds="5 moons")),
             ("run_at: .* time zone", lambda: enqueue(self.queue, 1, run_at=datetime(2030, 1, 1))),
             ("tags: must be a list", lambda: enqueue(self.queue, 1, tags="urgent")),
             ("payload: Out of range", lambda: enqueue(self.queue, float("nan"))),

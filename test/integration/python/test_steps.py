@@ -423,6 +423,11 @@ class StepTest(StepCase):
             self.assertEqual([one for one in trail if one != "work"], ["canceled", ("hook", None)])
             trail.clear()
 
+    def test_a_cancel_with_force_skips_the_cleanup(self):
+        self.work(lambda _, context: context.step.wait_for("go"), on_cancel=lambda *_: None)
+        self.suspended(handle := self.enqueue())
+        self.assertEqual(handle.cancel(force=True).state, "canceled")
+
     def test_hooks_run_for_a_handler_without_steps(self):
         trail = []
 
@@ -514,6 +519,27 @@ class AsyncStepTest(StepCase):
 
         # The lambda hides that the handler is a coroutine function.
         self.run_with(lambda payload, context: handler(payload, context), script)
+
+    def test_a_parent_that_only_collects_children_asks_for_coalescing(self):
+        send, suspensions, unworked = _lease.Lease._send_item, [], new_queue()
+
+        async def record(lease, operation, fields):
+            if operation == "suspend":
+                suspensions.append((len(fields["names"]), fields["coalesce"], fields["tentative"]))
+            return await send(lease, operation, fields)
+
+        async def handler(payload, context):
+            calls = (context.step.invoke(unworked, i, name=str(i)) for i in range(9))
+            await asyncio.gather(*calls, return_exceptions=True)
+
+        def script():
+            self.suspended(handle := self.enqueue(), "child")
+            self.client.tasks.cancel(self.client.tasks.get_step(handle.id, "0").child_id)
+            until(lambda: len(suspensions) == 2)
+            self.assertEqual(suspensions, [(9, False, False), (8, True, False)])
+
+        with mock.patch.object(_lease.Lease, "_send_item", record):
+            self.run_with(handler, script)
 
     def test_a_race_has_the_same_winner_in_every_execution(self):
         winners, starts = [], []
@@ -774,6 +800,15 @@ class RestoredErrorTest(unittest.TestCase):
             self.assertEqual((type(copy), str(copy)), (type(error), str(error)))
             self.assertEqual(getattr(copy, attribute), getattr(error, attribute))
             self.assertEqual(repr(copy.__cause__), "ValueError('cause')")
+
+    def test_a_class_that_each_execution_defines_is_that_of_the_caller(self):
+        def execution():
+            class Local(Exception):
+                pass
+
+            return lambda: type(self.restored(Local())) is Local
+
+        self.assertEqual([check() for check in [execution(), execution()]], [True, True])
 
     def test_an_http_error_keeps_its_status_but_no_credentials(self):
         request = httpx.Request("GET", "http://a", headers={"Authorization": "hunter2"})

@@ -108,12 +108,17 @@ class Tasks:
         """Also raises in `gather` and `wait`, which would return the suspension as an outcome."""
         needed = {one for one, _ in _walk([self._root])}
         for task in self._tasks():
-            task.add_done_callback(_retrieve_suspension)
+            task.add_done_callback(_retrieve)
             waiter = _waiter_of(task)
             if waiter is None:
                 continue
             module, function = _place_of(task)
-            if hasattr(waiter, "_children") or (module, function) == ("asyncio.tasks", "_wait"):
+            members = getattr(waiter, "_children", ())
+            if (module, function) == ("asyncio.tasks", "_wait"):
+                members = _locals_of(task).get("fs", ())
+            for member in members:
+                member.add_done_callback(_retrieve)
+            if members:
                 is_stuck = any(one in waiters for one, _ in _walk([task]))
             else:
                 is_stuck = task in needed and module in ("asyncio.locks", "asyncio.queues")
@@ -137,10 +142,10 @@ class Tasks:
         return context.get(current_attempt) is self._state and not is_in_step
 
 
-def _retrieve_suspension(task: "asyncio.Task[Any]") -> None:
-    """Keeps asyncio from logging it as an error."""
-    if not task.cancelled():
-        task.exception()
+def _retrieve(future: Waiter) -> None:
+    """Keeps asyncio from logging an exception that only the next execution will look at."""
+    if not future.cancelled():
+        future.exception()
 
 
 def _context_of(task: "asyncio.Task[Any]") -> contextvars.Context:

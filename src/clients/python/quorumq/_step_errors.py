@@ -8,6 +8,7 @@ no `__init__`.
 import math
 import re
 import sys
+import traceback
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -193,7 +194,8 @@ def restore_error(data: Any, text: str = "") -> Exception:
                 error = _instantiate(type(kind.__name__, (kind,), members), data)
             break
     if "cause" in data:
-        error.__cause__ = restore_error(data["cause"])
+        # A dataclass may be frozen.
+        object.__setattr__(error, "__cause__", restore_error(data["cause"]))
     return error
 
 
@@ -221,7 +223,12 @@ def _class_at(path: str) -> type[Exception] | None:
         found = getattr(found, "__dict__", {}).get(name)
     if isinstance(found, type) and issubclass(found, Exception):
         return found
-    # A class that is defined in a function has no path. Its latest definition is the likeliest.
+    # A class that is defined in a function has no path, and each call defines another. The caller
+    # means the one in its scope, or else probably the latest.
+    for frame, _ in traceback.walk_stack(None):
+        found = frame.f_locals.get(qualified_name.rpartition(".")[2])
+        if isinstance(found, type) and issubclass(found, Exception) and _path_of(found) == path:
+            return found
     kinds: list[type[Exception]] = [Exception]
     for kind in kinds:
         if _path_of(kind) == path and _STAND_IN not in vars(kind):
