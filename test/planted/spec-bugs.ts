@@ -16,8 +16,8 @@ const bugs: readonly Planted[] = [
     id: "X2",
     what: "retrying a queue revives a canceled workflow",
     file: "src/server/features/workflows/guard.ts",
-    find: 'if (!flow || flow.state === "canceled" || flow.state === "expired")',
-    put: 'if (!flow || flow.state === "expired")',
+    find: 'if (flow.state === "canceled" || flow.state === "expired")',
+    put: 'if (flow.state === "expired")',
   },
   {
     id: "X5",
@@ -86,8 +86,8 @@ const bugs: readonly Planted[] = [
     id: "X14",
     what: "the retry of a debounced task runs after the newer one",
     file: "src/engine/queue/transition.ts",
-    find: "from === leased && isQueued(to) && block.isSuperseded(offset)",
-    put: "from === delayed && isQueued(to) && block.isSuperseded(offset)",
+    find: "from === leased &&\n      isQueued(to) &&",
+    put: "from === delayed &&\n      isQueued(to) &&",
   },
   {
     id: "X15",
