@@ -59,7 +59,7 @@ export function finishHandler(model: Model, task: Task, outcome?: string, name?:
   const step = own.named(name);
   if (outcome === "failed") {
     if (!step || !hasFailed(step)) return stepsHaveChanged;
-    task.attempts = task.maxAttempts;
+    if (step.kind === "run") task.attempts = task.maxAttempts;
     task.isDecided ||= !own.steps.some(({ provisional }) => provisional);
   } else if (step) {
     own.unpin();
