@@ -133,6 +133,8 @@ const featureDependencies = {
   limits: ["breakers"],
   // One metric counts the rejected fencing tokens of both.
   ownership: ["elections"],
+  // A step can wait for a batch, and its child can be unique.
+  steps: ["batches", "unique"],
   // A topic's maximum number of consumers is a limit.
   topics: ["limits"],
 };

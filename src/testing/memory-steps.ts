@@ -30,6 +30,7 @@ interface Item extends Pick<StoredStep, "name" | "result" | "error" | "exception
   readonly durationSeconds?: number;
   readonly until?: string;
   readonly signal?: string;
+  readonly batchId?: string;
   readonly timeoutSeconds?: number;
   readonly task?: { readonly queue: string; readonly payload: unknown };
 }
@@ -132,6 +133,8 @@ export class MemorySteps implements StepLink {
       }
       case "wait":
         return this.receive(item);
+      case "wait_batch":
+        return this.awaitBatch(item);
       case "take": {
         const { provisional: _, ...step } = this.steps.get(name) as StoredStep;
         return item.discard
@@ -158,11 +161,13 @@ export class MemorySteps implements StepLink {
     const { names } = JSON.parse(`{${departure.fields.slice(1)}}`) as { names: string[] };
     const endOf = (name: string) => this.endsMs.get(name) ?? Number.POSITIVE_INFINITY;
     const name = names.reduce((first, other) => (endOf(other) < endOf(first) ? other : first));
-    if (endOf(name) === Number.POSITIVE_INFINITY)
-      this.execution.fail(`signals: the handler waits for "${name}"; pass its payload`);
-    else {
+    const { kind = "sleep" } = this.steps.get(name) as StoredStep;
+    if (endOf(name) === Number.POSITIVE_INFINITY) {
+      const [option, value] =
+        kind === "batch" ? ["batches", "the batch"] : ["signals", "its payload"];
+      this.execution.fail(`${option}: the handler waits for "${name}"; pass ${value}`);
+    } else {
       this.nowMs = Math.max(this.nowMs, endOf(name));
-      const { kind = "sleep" } = this.steps.get(name) as StoredStep;
       this.finish({ name, kind, state: kind === "sleep" ? "completed" : "timed_out" });
     }
     this.execution.continueWith(this, this.load());
@@ -199,6 +204,19 @@ export class MemorySteps implements StepLink {
     const order = ++this.lastOrder;
     const untaken = { state: "completed", provisional: true, order, signalNumber: order } as const;
     return this.store({ name, kind: "signal", ...untaken, result: afterJson(found.value) });
+  }
+
+  private awaitBatch({ name, batchId = name, timeoutSeconds }: Item): StepResponse {
+    const found = findByName(this.options.batches, [name, batchId]);
+    if (found !== null)
+      return this.finish({
+        name,
+        kind: "batch",
+        state: "completed",
+        result: afterJson(found.value),
+      });
+    this.endsMs.set(name, this.nowMs + (timeoutSeconds ?? Number.POSITIVE_INFINITY) * 1000);
+    return this.store({ name, kind: "batch", state: "waiting" });
   }
 
   private async invoke({ name, task }: Item): Promise<Omit<StoredStep, "name">> {

@@ -60,6 +60,7 @@ const optionNames = namesOf<RunHandlerOptions>()([
   "steps",
   "signals",
   "children",
+  "batches",
 ]);
 
 const taskNames = new Set(["id", "priority", ...Object.keys(taskFields)]);

@@ -18,12 +18,14 @@ export interface StepOptions {
    * is called with the child's payload. An Error, given or thrown, makes the child fail.
    */
   readonly children?: Readonly<Record<string, unknown>> | undefined;
+  /** The results for `step.waitForBatch`, by the name of the step or else the id of the batch. */
+  readonly batches?: Readonly<Record<string, unknown>> | undefined;
 }
 
 /** A step that has finished in `runHandler`. */
 export interface RecordedStep {
   readonly name: string;
-  readonly kind: "run" | "loop" | "sleep" | "signal" | "child";
+  readonly kind: "run" | "loop" | "sleep" | "signal" | "child" | "batch";
   readonly state: "completed" | "failed" | "timed_out";
   readonly result?: unknown;
   readonly error?: string | undefined;

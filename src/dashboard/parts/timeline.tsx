@@ -83,7 +83,7 @@ export function TimelineList(props: {
             <b>{stateWord(task.state)}</b>
             {task.runAt && (
               <>
-                {task.waitsFor === "signal" || task.waitsFor === "child"
+                {["signal", "child", "batch"].includes(task.waitsFor ?? "")
                   ? " at most until "
                   : " until "}
                 <PlannedTime at={task.runAt} />

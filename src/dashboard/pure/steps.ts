@@ -55,8 +55,8 @@ export function stepExtent(task: TaskJson, step: StepJson, nowMs: number) {
 export function stepOutcome(step: StepJson, isTaskFinished: boolean): string {
   const { kind, state, startedAt, finishedAt = startedAt } = step;
   const signal = step.signal === undefined || step.signal === step.name ? "" : ` ${step.signal}`;
-  const awaited =
-    kind === "signal" ? `${signal ? "the" : "its"} signal${signal}` : "the child task";
+  const otherwise = kind === "batch" ? "the batch" : "the child task";
+  const awaited = kind === "signal" ? `${signal ? "the" : "its"} signal${signal}` : otherwise;
   if (state === "waiting") {
     if (kind === "sleep") return isTaskFinished ? "was sleeping" : "sleeps";
     return `${isTaskFinished ? "was waiting" : "waits"} for ${awaited}`;
@@ -72,7 +72,7 @@ export function stepOutcome(step: StepJson, isTaskFinished: boolean): string {
   if (kind === "loop") return `completed ${rounds} in ${took}`;
   if (kind === "sleep") return `slept for ${took}`;
   if (kind === "signal") return `received ${awaited} after ${took}`;
-  if (kind === "child") return `waited ${took} for ${awaited}`;
+  if (kind === "child" || kind === "batch") return `waited ${took} for ${awaited}`;
   if (state === "failed") return `failed permanently after ${attempts} in ${took}`;
   return `completed in ${took}${(step.attempts ?? 0) > 1 ? `, after ${attempts}` : ""}`;
 }
@@ -87,6 +87,7 @@ export function awaitedSignals(steps: readonly StepJson[]): readonly string[] {
 export function delayReason(waitsFor: string, steps: readonly StepJson[]): string {
   if (waitsFor === "sleep") return "sleeps";
   if (waitsFor === "child") return "waits for a child task";
+  if (waitsFor === "batch") return "waits for a batch";
   if (waitsFor !== "signal") return "waits for an earlier task of its fairness key";
   const [name, ...others] = awaitedSignals(steps);
   if (name === undefined) return "waits for a signal";

@@ -34,6 +34,8 @@ export interface Attachments {
   isDecided(block: TaskBlock, offset: number): boolean;
   /** Returns the step with whose error a leased task's attempt ends; null if there is none. */
   causeOf(block: TaskBlock, offset: number): FailedStep | null;
+  /** Returns the queue time until which a finished task must be kept: `never`, a time, or 0. */
+  retainedUntil(block: TaskBlock, offset: number): number;
   /** Returns what clients see of the task's rows; null if it has none. It may read the store. */
   describe(block: TaskBlock, offset: number): AttachmentView | null;
   /** Ends a waiting task's wait for a time. Returns false if it waits for none. */
@@ -43,7 +45,7 @@ export interface Attachments {
 }
 
 export interface AttachmentView {
-  /** What a suspended task waits for: `sleep`, `signal` or `child`. */
+  /** What a suspended task waits for: `sleep`, `signal`, `child` or `batch`. */
   readonly waitsFor: string | null;
   /** The step that a waiting task waits for, that a delayed task retries, or with which a task failed. */
   readonly step: string | null;

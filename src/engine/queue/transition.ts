@@ -473,9 +473,9 @@ export class Transition {
   }
 
   /** A finished task that keeps its position blocks its key, and must not expire meanwhile. */
-  private retentionEnd(offset: number, to: number): number {
+  retentionEnd(offset: number, to: number, fromMs?: number): number {
     if (this.hasPosition(offset)) return never;
-    return this.state.retentionEnd(this.block, to, this.options?.retentionMs);
+    return this.state.retentionEnd(this.block, offset, to, this.options?.retentionMs, fromMs);
   }
 
   /** Changes when a task's lease or retention ends. Its state stays the same. */

@@ -365,6 +365,32 @@ class StepTest(StepCase):
         self.assertEqual(((handle := self.enqueue()).result(DEADLINE), calls), (6, [0, 1, 2, 3]))
         self.assertEqual(self.names(handle), ["sum", "replay"])
 
+    def test_a_step_waits_for_a_batch(self):
+        batch = self.client.batches.create()
+
+        def handler(payload, context):
+            early = context.step.wait_for_batch("early", batch.id, timeout="10ms")
+            context.step.run("close", lambda: batch.close().id)
+            return [early, context.step.wait_for_batch("all", batch.id).state]
+
+        self.work(handler)
+        self.assertEqual(self.enqueue().result(DEADLINE), [None, "completed"])
+
+    def test_a_child_is_not_retried_after_its_parent_has_returned_a_fallback(self):
+        def handler(payload, context):
+            if payload == "child":
+                raise FailTask("declined")
+            try:
+                return context.step.invoke(self.queue, "child", unique_key="only")
+            except TaskFailedError as error:
+                return error.task.id
+
+        self.work(handler)
+        parent = self.enqueue()
+        parent.result(DEADLINE)
+        (step,) = self.client.tasks.steps(parent.id).steps
+        self.assertEqual((step.state, step.raw.get("provisional")), ("failed", None))
+
     def test_a_child_fails_times_out_or_is_canceled(self):
         unworked = new_queue()
 

@@ -37,6 +37,7 @@ import { BatchCoordinator } from "../../../src/server/features/batches/jobs.ts";
 import { startBreakerCoordinator } from "../../../src/server/features/breakers/jobs.ts";
 import { startDemandJob } from "../../../src/server/features/limits/demand-job.ts";
 import { startAllocator } from "../../../src/server/features/limits/jobs.ts";
+import { StepCourier } from "../../../src/server/features/steps/jobs.ts";
 import {
   createHandler,
   createPlacementStore,
@@ -268,6 +269,7 @@ export class SimNode {
     startDemandJob({ ...jobDeps, router });
     startBreakerCoordinator({ ...jobDeps, router });
     new BatchCoordinator({ ...jobDeps, router });
+    new StepCourier({ ...jobDeps, router });
   }
 
   private listenerOf({ router, network }: Running): ShardListener {

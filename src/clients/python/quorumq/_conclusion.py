@@ -37,6 +37,8 @@ async def conclude(
         settlement = await _report(calls, outcome)
         if log.ending is None:
             return settlement
+    elif log.ending is None and log.steps:
+        await calls.on_loop(execution.confirm_children)
     if isinstance(outcome, Settlement) and (log.ending is None or _is_undisturbed(execution)):
         return outcome
     if isinstance(outcome, BaseException) and not _has_unwound(execution, outcome):

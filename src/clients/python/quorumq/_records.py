@@ -113,7 +113,7 @@ class Step:
     """A stored step of a task."""
 
     name: str
-    kind: Literal["run", "sleep", "signal", "child", "loop"]
+    kind: Literal["run", "sleep", "signal", "child", "batch", "loop"]
     state: Literal["waiting", "retrying", "running", "completed", "failed", "timed_out", "canceled"]
     attempts: int
     """For a `run`: its attempts so far."""

@@ -25,7 +25,14 @@ from ._branches import Threads
 from ._calls import definition_of
 from ._context import current_step
 from ._definition import Schema, Signals, TaskDefinition
-from ._errors import FailTask, PostponeTask, TaskAborted, TaskFailedError, TaskSuspended
+from ._errors import (
+    FailTask,
+    PostponeTask,
+    QuorumQError,
+    TaskAborted,
+    TaskFailedError,
+    TaskSuspended,
+)
 from ._options import (
     DELAY_SECONDS_MAX,
     BackoffPolicy,
@@ -38,7 +45,7 @@ from ._options import (
     to_seconds,
     to_step_seconds,
 )
-from ._records import Json, parse_task, value_of
+from ._records import Batch, Json, parse_batch, parse_task, value_of
 from ._settlement import is_shutdown
 from ._step_errors import Origin, restore_error, with_origin
 from ._step_execution import StepAttempt, StepExecution, ended_round
@@ -140,6 +147,18 @@ class StepCalls:
         step = await self._perform(call)
         return None if step["state"] == "timed_out" else Signal(_decode(schema, step))
 
+    async def wait_for_batch(
+        self, name: str, batch_id: str, limit: StepDuration | None
+    ) -> Batch | None:
+        async with self._arguments("wait_for_batch"):
+            item = Item("wait_batch", {"batchId": batch_id, **_limit(limit)})
+            call = self._call_of(name, "batch", item)
+        step = await self._perform(call)
+        if step["state"] == "failed":
+            error = QuorumQError("not_found", f"the step {call.name!r} has failed: {step['error']}")
+            raise with_origin(error, Origin(call.name, self.is_cleanup))
+        return None if step["state"] == "timed_out" else parse_batch(step["result"])
+
     async def child(
         self,
         task: str | TaskDefinition[Any, Any],
@@ -151,7 +170,11 @@ class StepCalls:
         async with self._arguments("invoke"):
             definition = definition_of(task)
             new = definition.with_(payload, **options)
-            item = Item("invoke", {"task": new.fields, **_limit(limit)})
+            fields = dict(new.fields)
+            if options.get("idempotency_key") is None:
+                # The step creates the child once, so the definition's key is not needed.
+                fields.pop("idempotencyKey", None)
+            item = Item("invoke", {"task": fields, **_limit(limit)})
             call = self._call_of(definition.name if name is None else name, "child", item)
         return Child(call, definition.name, new.fields["payload"], new.result_schema)
 

@@ -526,6 +526,12 @@ class StepExecution:
         begins_cleanup = self.log.ending is not None and call.is_cleanup
         return bool(self._unconfirmed) or (begins_cleanup and not self._is_ending_confirmed)
 
+    async def confirm_children(self) -> None:
+        """A result is an action on the failures of children that the handler has caught."""
+        steps = self.log.steps
+        if any(steps.get(name, {}).get("kind") == "child" for name in self._unconfirmed):
+            await self.request("confirm", self._confirmation())
+
     def _confirmation(self) -> Json:
         names = [name for name in self._unconfirmed if name in self.log.steps]
         return {"names": names} if names else {}

@@ -10,6 +10,7 @@ from typing_extensions import TypeVar, Unpack
 from ._definition import P, R, TaskDefinition
 from ._io import run_blocking
 from ._options import EnqueueOptions, RunOptions, StepDuration
+from ._records import Batch
 from ._step_calls import Child, LoopResult, Signal, StepCalls, StepContext, T
 
 S = TypeVar("S")
@@ -130,6 +131,12 @@ class Steps:
         """
         return run_blocking(self._calls.wait_for(name, timeout, payload, signal))
 
+    def wait_for_batch(
+        self, name: str, batch_id: str, *, timeout: StepDuration | None = None
+    ) -> Batch | None:
+        """Waits until a batch has finished in any way. Returns None after the timeout."""
+        return run_blocking(self._calls.wait_for_batch(name, batch_id, timeout))
+
     @overload
     def invoke(
         self,
@@ -249,6 +256,11 @@ class AsyncSteps:
         signal: str | None = None,
     ) -> Signal[T] | None:
         return await self._calls.wait_for(name, timeout, payload, signal)
+
+    async def wait_for_batch(
+        self, name: str, batch_id: str, *, timeout: StepDuration | None = None
+    ) -> Batch | None:
+        return await self._calls.wait_for_batch(name, batch_id, timeout)
 
     @overload
     async def invoke(

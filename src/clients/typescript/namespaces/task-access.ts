@@ -88,8 +88,8 @@ export interface TaskAccess {
   getStep(id: string, name: string, options?: CallOptions): Promise<types.StepRecord>;
   /**
    * Runs a finished task again, as `queues.retry` does. With `fromStep`, it discards that step and all
-   * that were created later, and the task need not have finished. Requires the rights for
-   * `queues.retry`.
+   * that were created later, and the task need not have finished. With `force`, its failed steps run
+   * again even if it or its parent has acted on the failure. Requires the rights for `queues.retry`.
    * @throws QuorumQError precondition_failed if the task is leased, is unfinished without `fromStep`,
    *   or may not run again; not_found; unknown_outcome
    */

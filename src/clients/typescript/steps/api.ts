@@ -1,6 +1,7 @@
 /** `context.step`, through which a handler stores its progress with the task. */
 
 import type { StandardSchemaV1 } from "@standard-schema/spec";
+import type { BatchRecord } from "../../../common/api/generated/types.ts";
 import type { BackoffPolicy } from "../../../common/base/task/backoff-policies.ts";
 import type { Duration, DurationText } from "../../../common/base/task/duration.ts";
 import type { TimeInput } from "../http/types/common.ts";
@@ -70,21 +71,19 @@ export interface WaitForOptions<Payload = unknown> {
   readonly signal?: string | undefined;
 }
 
-/** The options of a child task. It cannot have a run time, an idempotency key or a unique key. */
-export interface InvokeOptions
-  extends Omit<
-    NewTaskOptions,
-    | "runAt"
-    | "idempotencyKey"
-    | "uniqueKey"
-    | "uniqueFor"
-    | "uniqueSeconds"
-    | "onDuplicate"
-    | "maxDelaySeconds"
-  > {
+/**
+ * The options of a child task. It inherits its parent's priority and fairness key, unless its queue does not
+ * allow them. It needs no idempotency key, because its step creates it once.
+ */
+export interface InvokeOptions extends Omit<NewTaskOptions, "idempotencyKey"> {
   /** The name of the step. Defaults to the name of the child's queue. */
   readonly name?: string | undefined;
   /** After this time, such as `"1h"`, the child is canceled. By default there is no limit. */
+  readonly timeout?: DurationText | undefined;
+}
+
+export interface WaitForBatchOptions {
+  /** How long to wait, counted from the first call, such as `"1d"`. By default there is no limit. */
   readonly timeout?: DurationText | undefined;
 }
 
@@ -192,7 +191,8 @@ export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
     options: WaitForOptions<Payload>,
   ): Promise<Payload | undefined>;
   /**
-   * Creates a child task once, and waits for its result. Canceling this task cancels the child.
+   * Creates a child task once, and waits for its result. Canceling this task cancels the child, and retrying
+   * either continues both. With the `batchId` of this task, the child joins that batch even if it is closed.
    * @throws TaskFailedError if the child finishes without completing
    */
   invoke<Input, Result, After extends object>(
@@ -201,6 +201,21 @@ export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
     options?: InvokeOptions,
   ): ChildTask<Result>;
   invoke(queue: string, payload: unknown, options?: InvokeOptions): ChildTask<unknown>;
+  /**
+   * Waits until a batch has finished in any way.
+   * @returns the batch, or undefined after the timeout
+   * @throws QuorumQError not_found
+   */
+  waitForBatch(
+    name: string,
+    batchId: string,
+    options?: { readonly timeout?: undefined },
+  ): Promise<BatchRecord>;
+  waitForBatch(
+    name: string,
+    batchId: string,
+    options: WaitForBatchOptions,
+  ): Promise<BatchRecord | undefined>;
   /**
    * Calls `body` until it returns `done(result)`. Any other value is stored as the state for the next
    * round, in place of the round's steps, so a loop can run for ever. A handler that starts again continues

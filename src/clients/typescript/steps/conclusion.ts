@@ -27,6 +27,9 @@ export async function conclude(
     let outcome = await drain(execution, given);
     if (execution.log.generation === null) return outcome;
     if (execution.log.ending === null && outcome.hasThrown) await report(execution, outcome.value);
+    // A result is an action on the failures that the handler has caught.
+    else if (execution.log.ending === null && execution.hasUnconfirmedChild)
+      await execution.confirm();
     const { ending } = execution.log;
     if (ending === null || isUndisturbed(execution, outcome)) return outcome;
     if (!hasUnwound(execution, outcome)) return await reported(execution, outcome);

@@ -529,6 +529,11 @@ export class StepExecution implements StepListener {
     return this.unconfirmed.length > 0 || (beginsCleanup && !this.isEndingConfirmed);
   }
 
+  /** Whether the handler has received a child's failure that a retry of the child could still take back. */
+  get hasUnconfirmedChild(): boolean {
+    return this.unconfirmed.some((name) => this.log.get(name)?.kind === "child");
+  }
+
   /** Tells the server that the handler acts on the failures that it has received, and on an ending. */
   async confirm(send = (fields: string) => this.send("confirm", fields)): Promise<void> {
     const names = this.unconfirmed.filter((name) => this.log.get(name) !== undefined);

@@ -21,6 +21,7 @@ import type {
   RunOptions,
   StepCalls,
   StepContext,
+  WaitForBatchOptions,
   WaitForOptions,
 } from "./api.ts";
 import { type CallSpec, isStepName } from "./call.ts";
@@ -75,7 +76,18 @@ const runNames = namesOf<RunOptions>()([
   "timeLimitSeconds",
 ]);
 const waitNames = namesOf<WaitForOptions>()(["timeout", "schema", "signal"]);
-const childNames = new Set([...memberOptionNames, "delaySeconds"]);
+const batchNames = namesOf<WaitForBatchOptions>()(["timeout"]);
+const childNames = new Set([
+  ...memberOptionNames,
+  "delaySeconds",
+  "runAt",
+  "batchId",
+  "uniqueKey",
+  "uniqueFor",
+  "uniqueSeconds",
+  "onDuplicate",
+  "maxDelaySeconds",
+]);
 const invokeNames = new Set([...childNames, "name", "timeout"]);
 invokeNames.delete("queue");
 invokeNames.delete("payload");
@@ -124,6 +136,10 @@ export class HandlerSteps implements StepCalls {
     );
     const execution = this.#source.execution();
     return Object.assign(promise, { id: child.id, cancel: () => child.cancel(execution) }) as never;
+  }
+
+  waitForBatch(name: string, batchId: string, options?: WaitForBatchOptions): Promise<never> {
+    return this.#start("waitForBatch", (call) => waitForBatch(call, name, batchId, options));
   }
 
   loop(name: string, initial: unknown, body: (state: never, round: LoopRound) => unknown) {
@@ -268,6 +284,27 @@ async function waitFor({ execution, perform }: StepCall, name: string, given?: W
   return step.state === "timed_out" ? undefined : validated(execution, parse(step.result ?? null));
 }
 
+async function waitForBatch(
+  { execution, scope, perform }: StepCall,
+  name: string,
+  batchId: string,
+  given: WaitForBatchOptions | undefined,
+) {
+  const { timeout } = checkOptions(given, batchNames);
+  if (typeof batchId !== "string") throw invalidArgument("needs a name and the id of a batch");
+  const timeoutSeconds = timeout === undefined ? undefined : secondsOf("timeout", timeout);
+  const begin = () =>
+    ({ op: "wait_batch", fields: fieldsOf({ batchId, timeoutSeconds }) }) as const;
+  const step = unlessCanceled(execution, await perform(name, { kind: "batch", begin }));
+  if (step.state !== "failed") return step.result;
+  const error = new QuorumQError("not_found", `the step "${step.name}" has failed: ${step.error}`);
+  throw markStepError(error, {
+    name: step.name,
+    isCleanup: scope.isCleanup,
+    isOutOfAttempts: false,
+  });
+}
+
 /** Returns a schema's output. If that is a promise, no other step is delivered until it settles. */
 function validated(execution: StepExecution, value: unknown): unknown {
   if (isThenable(value)) execution.deferSuspension(value, true);
@@ -316,19 +353,23 @@ async function invoke(
     const bound = definition ? definition.with(payload, options) : { ...options, queue, payload };
     const prepared = await prepareMember(bound, childNames, "options");
     const trace = prepared.fields["traceParent"] === undefined ? execution.link.trace() : {};
-    const json = withValue({ ...prepared.fields, ...trace }, "payload", prepared.payload);
+    const time = prepared.fields["runAt"] as TimeInput | undefined;
+    const runAt = time === undefined ? undefined : formatTimeInput("runAt", time);
+    const json = withValue({ ...prepared.fields, ...trace, runAt }, "payload", prepared.payload);
     return { op: "invoke", fields: `${fieldsOf({ timeoutSeconds })},"task":${json}` } as const;
+  };
+  const errorOf = (step: StoredStep) => {
+    const origin = { name: step.name, isCleanup: scope.isCleanup, isOutOfAttempts: false };
+    return markStepError(childErrorOf(step, queue, child.stack), origin);
   };
   const onStored = (stored: StoredStep) => {
     child.name = stored.name;
     if (stored.childId !== undefined) child.resolve(stored.childId);
     else if (stored.state === "canceled") child.refuse(execution.refusal());
+    else if (stored.state === "failed") child.refuse(errorOf(stored));
   };
   const step = unlessCanceled(execution, await perform(name, { kind: "child", begin, onStored }));
-  if (step.state !== "completed") {
-    const origin = { name: step.name, isCleanup: scope.isCleanup, isOutOfAttempts: false };
-    throw markStepError(childErrorOf(step, queue, child.stack), origin);
-  }
+  if (step.state !== "completed") throw errorOf(step);
   const { resultBase64: base64 } = step;
   const result = base64 === undefined ? step.result : new Uint8Array(base64Bytes(base64));
   const schema: StandardSchemaV1 | undefined = definition?.result;
@@ -340,7 +381,7 @@ function childErrorOf(step: StoredStep, queue: string, callStack = ""): TaskFail
   const { childId: id = "", childState: state = "failed", error: text, exception } = step;
   const child = { id, queue, state, error: text, failureReason: step.childFailureReason };
   const error = new TaskFailedError({ ...child, ...(exception && { exception }) });
-  error.message = `the step "${step.name}" has failed: ${error.message}`;
+  error.message = `the step "${step.name}" has failed: ${id === "" ? text : error.message}`;
   error.stack = `${error.name}: ${error.message}${callStack.slice(callStack.indexOf("\n"))}`;
   if (exception === undefined) return error;
   const { type: name = "Error", message = "", stack } = exception;

@@ -40,4 +40,17 @@ export const stepConstants = {
   stepTentativeMs: 60_000,
   /** The shortest time for which a task collects the outcomes of its children, in ms. */
   stepCoalesceMs: 250,
+  /** The steps that can wait for one unique task. Each has an entry in that task's directory. */
+  stepParents: 1_000,
+  /** The ordered keys, unique keys and batches of its nearest ancestors that a child knows. */
+  stepAncestorKeys: 32,
+  /** The items that one command takes to another shard, and the bytes after which it takes no more. */
+  stepDeliveryItems: 256,
+  stepDeliveryBytes: 1 * MiB,
+  /** The pause after a delivery to another shard, or a read of a batch, has failed. */
+  stepDeliveryRetryMs: 250,
+  /** How long an `invoke` waits for another shard to create the child, before it must be repeated. */
+  stepCreationWaitMs: 2_000,
+  /** How often a node that lacks a replica of some shard reads a batch for which steps wait. */
+  stepBatchPollMs: 2_000,
 } as const;

@@ -28,7 +28,6 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
 
 /**
  * Numbers of items that clients cannot set or read as fields.
- * - parent: in a block's rules, the id of the task that invoked it (features/steps).
  * - replacement: in a block's rules, marks unique tasks that replaced others.
  * - unique: in a block's rules, empty; marks tasks whose owner ids are unique keys (features/unique).
  * - uniqueOptions: in the rules of unique tasks, their `UniqueRule` without its key.
@@ -37,7 +36,6 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
  */
 export const internalItems = {
   uniqueOptions: 246,
-  parent: 247,
   replacement: 248,
   unique: 249,
   workflow: 250,

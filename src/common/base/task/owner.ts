@@ -9,7 +9,6 @@ import { findItemOf, internalItems } from "./metadata.ts";
 export const ownerItems = {
   workflow: internalItems.workflow,
   unique: internalItems.unique,
-  parent: internalItems.parent,
   batch: taskFields.batchId.create,
 } as const;
 

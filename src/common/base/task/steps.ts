@@ -1,5 +1,5 @@
 /** The kinds and states of durable steps. The indexes of the kinds are stored, so that list is append-only. */
-export const stepKinds = ["run", "loop", "sleep", "signal", "child"] as const;
+export const stepKinds = ["run", "loop", "sleep", "signal", "child", "batch"] as const;
 
 /** The first five are stored by their index. The others are how a waiting `run` or `loop` is shown. */
 export const stepStates = [
@@ -32,6 +32,7 @@ export const stepOps = [
   "stay",
   "resume",
   "finish",
+  "wait_batch",
 ] as const;
 
 export type StepOp = (typeof stepOps)[number];

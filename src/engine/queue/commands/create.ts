@@ -184,6 +184,8 @@ export interface CreateMoveOptions extends MoveOptions {
   readonly rank?: number | undefined;
   /** Creates the tasks in this state, completed or failed, without a webhook, an event or copies. */
   readonly finishedAs?: number | undefined;
+  /** Whether the queue's `copyTo` does not apply. */
+  readonly isUncopied?: boolean | undefined;
 }
 
 /**
@@ -200,6 +202,16 @@ export function create(
 ): void {
   if (key.length === blockKeyBytes) addBlock(state, tasks, key, { options });
   else addKeyed(state, { ...tasks, key: latin1Bytes(key), isRepeatable: false }, 0, null, options);
+}
+
+/**
+ * Like `create`, for one task with `ownerIds`. Returns the id of the task that its owner has created or
+ * kept; null if the owner rejects it.
+ */
+export function createOwned(state: State, group: CreateGroup): Buffer | null {
+  const outcomes = { codes: new Uint8Array(1), runAt: null, decisions: noDecisions(1), first: 0 };
+  ownersOfGroup(state, group).createTasks(group, 0, outcomes);
+  return outcomes.codes[0] === 0 ? outcomes.decisions.ids : null;
 }
 
 /** Returns an unused key for a block that the state machine creates. */
@@ -456,7 +468,8 @@ class Appender {
     else state.overlay.append(block.payloadKey, records, state.requireRow);
     if (block.dirty) state.dirtyTasks += count;
     this.transition.commit();
-    if (block.queue.settings?.copyTo && !how.isCopy && !how.options?.finishedAs)
+    if (!block.queue.settings?.copyTo || how.isCopy) return;
+    if (!how.options?.finishedAs && !how.options?.isUncopied)
       createCopies(state, block, { ...tasks, count, records });
   }
 }

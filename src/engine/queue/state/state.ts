@@ -704,18 +704,28 @@ export class State {
   }
 
   /**
-   * Returns the end of retention for a task that finishes now in this state. It is rounded up, so
+   * Returns the end of retention for a task that finishes in this state. It is rounded up, so
    * that tasks share retention rows.
    * @param retentionMs - replaces the retention that the task's settings give it
+   * @param fromMs - the queue time from which the retention counts
    */
-  retentionEnd(block: TaskBlock, state: number, retentionMs?: number): number {
+  retentionEnd(
+    block: TaskBlock,
+    offset: number,
+    state: number,
+    retentionMs?: number,
+    fromMs = this.counters.timeMs,
+  ): number {
     assert(isFinished(state), "retention of a finished task", state);
     if (this.ownersOf(block)?.retains?.(block)) return never;
+    const attachments = block.hasOptionalColumns ? this.attachmentsOf(block, offset) : null;
+    const minMs = attachments?.retainedUntil(block, offset) ?? 0;
+    if (minMs === never) return never;
     const { failedRetentionMs, doneRetentionMs } = effectiveSettings(this.settings, block);
     const length =
       retentionMs ?? (state === taskState.failed ? failedRetentionMs : doneRetentionMs);
     const step = length >= 3_600_000 ? 60_000 : 1_000;
-    return Math.ceil((this.counters.timeMs + length) / step) * step;
+    return Math.ceil(Math.max(fromMs + length, minMs, this.counters.timeMs) / step) * step;
   }
 }
 

@@ -5,7 +5,8 @@
  * - A directive carries the home's revision at which it was read. A part ignores older ones, also after
  *   it was dropped (`droppedRevisions`), so a late command cannot reopen a batch or a reused id.
  * - An observation carries the record's version, and the record is always read before the parts.
- * - A batch finishes only if all parts are closed, so no create can join it afterwards.
+ * - A batch finishes only if all parts are closed, so no create can join it afterwards. Only a running task
+ *   can still add children to it, which count like reruns.
  * - The parts are not read at one instant. One that was idle may rerun a task before the last one is
  *   read. So a finish needs two reads with the same `reruns`: between them, all parts were idle.
  * - A home that has lost history is behind the fences of the parts. Raising its revision is always safe.

@@ -191,7 +191,7 @@ function followUpOf(
   return { queue: task.queue, priority: priorityOf(task), record: out.finish() };
 }
 
-function batchResponse(view: BatchView): ResponseOf<typeof batchSchema> {
+export function batchResponse(view: BatchView): ResponseOf<typeof batchSchema> {
   const { id, state, total, counts, closedMs, finishedMs, onSuccessTaskId, onFinishTaskId } = view;
   return {
     id,

@@ -158,7 +158,7 @@ export interface BatchPartRow {
   /** The tasks that have ever joined, and those that were removed after they had completed. */
   total: number;
   removedCompleted: number;
-  /** Rises whenever a finished task runs again. */
+  /** Rises whenever a finished task runs again, or a running one adds a task to the closed batch. */
   reruns: number;
   /** Whether `total` may omit tasks that were lost with the shard's history. */
   mayLackTasks: boolean;
@@ -352,7 +352,8 @@ export class ShardBatches implements Owners {
       return;
     }
     (counts.tasks[to] as number) += count;
-    if (isFinished(from)) row.reruns += count;
+    if (isFinished(from) || (from === taskState.removed && row.phase === "closed"))
+      row.reruns += count;
   }
 
   retains(block: TaskBlock): boolean {

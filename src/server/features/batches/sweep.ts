@@ -152,7 +152,7 @@ function removeGroup(state: State, { block, offsets }: TaskGroup): void {
 function detachGroup(state: State, { block, offsets }: TaskGroup): void {
   const transition = new Transition(state, block);
   for (const offset of offsets) {
-    const endMs = state.retentionEnd(block, block.get(col.STATE, offset));
+    const endMs = state.retentionEnd(block, offset, block.get(col.STATE, offset));
     transition.setDue(offset, Math.min(endMs, block.get(col.DUE, offset)));
   }
   transition.commit();

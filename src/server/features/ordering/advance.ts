@@ -50,7 +50,8 @@ export function releaseTask(
   keyOrderOf(state).clearPosition(ordered, block, offset);
   const transition = new Transition(state, block);
   if (isHeld(block, offset)) transition.move(operations.takeTurn, offset, taskState.ready);
-  else if (isFinished(current)) transition.setDue(offset, state.retentionEnd(block, current));
+  else if (isFinished(current))
+    transition.setDue(offset, state.retentionEnd(block, offset, current));
   transition.commit();
 }
 

@@ -1,9 +1,18 @@
 /** The format of what a worker asks to do to the steps of a task. */
-import { type Codec, enumOf, field, nullable, recordOf } from "../../../common/base/codec.ts";
+
+import {
+  type Codec,
+  enumOf,
+  field,
+  nullable,
+  optional,
+  recordOf,
+} from "../../../common/base/codec.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { type BackoffPolicy, backoffPolicies } from "../../../common/base/task/backoff-policies.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { type StepOp, stepOps } from "../../../common/base/task/steps.ts";
+import { duplicateRules, type UniqueRule, uniqueScopes } from "../../../common/base/task/unique.ts";
 
 export const changeFlags = {
   isCleanup: 1,
@@ -18,6 +27,8 @@ export const changeFlags = {
   coalesces: 32,
   /** open */
   hasFailureHook: 64,
+  /** invoke, wait_batch: the token may not read the batch. */
+  isBatchHidden: 128,
 } as const;
 
 /** What follows a failed attempt of a step. A null stands for the task's own setting. */
@@ -32,6 +43,15 @@ export interface StepRetry {
   readonly postpones: boolean;
 }
 
+/** What a child's task record does not say. */
+export interface ChildOptions {
+  /** Otherwise it inherits the priority. */
+  readonly hasPriority: boolean;
+  readonly unique: UniqueRule | null;
+  /** The home shard of its unique key. */
+  readonly uniqueShard: number;
+}
+
 /**
  * | op         | amount                      | number                   | subject    | value                  |
  * | ---------- | --------------------------- | ------------------------ | ---------- | ---------------------- |
@@ -41,6 +61,7 @@ export interface StepRetry {
  * | wait       | 1 + the timeout; 0 = none   |                          | the signal |                        |
  * | take       |                             | the signal's number      |            |                        |
  * | invoke     | 1 + the timeout; 0 = none   | the child's priority     | its queue  | its task record        |
+ * | wait_batch | 1 + the timeout; 0 = none   |                          | the batch  |                        |
  * | checkpoint |                             | the finished rounds      |            | the state or result    |
  * | confirm    |                             |                          |            | names, one per line    |
  * | suspend    |                             |                          |            | names, one per line    |
@@ -59,6 +80,8 @@ export interface StepChange extends TaskAddress {
   readonly value: Buffer;
   /** Null except for `fail`. */
   readonly retry: StepRetry | null;
+  /** Only for `invoke`. */
+  readonly child?: ChildOptions | undefined;
 }
 
 const opCodec = enumOf(stepOps) as Codec<StepChange["op"]>;
@@ -71,6 +94,22 @@ const retryCodec = nullable(
     backoffMaxMs: nullable(field.varint),
     delayMs: nullable(field.varint),
     postpones: field.bool,
+  }),
+);
+
+const childCodec = optional(
+  recordOf<ChildOptions>({
+    hasPriority: field.bool,
+    unique: nullable(
+      recordOf<UniqueRule>({
+        key: field.latin1,
+        scope: enumOf(uniqueScopes),
+        windowMs: field.varint,
+        onDuplicate: enumOf(duplicateRules),
+        maxDelayMs: field.varint,
+      }),
+    ),
+    uniqueShard: field.u8,
   }),
 );
 
@@ -89,6 +128,7 @@ export const changeCodec: Codec<StepChange> = {
     out.latin1(change.subject);
     out.sized(change.value);
     retryCodec.write(out, change.retry);
+    childCodec.write(out, change.child);
   },
   read: (input) => ({
     op: opCodec.read(input),
@@ -103,6 +143,7 @@ export const changeCodec: Codec<StepChange> = {
     subject: input.latin1(),
     value: input.sized(),
     retry: retryCodec.read(input),
+    child: childCodec.read(input),
   }),
 };
 

@@ -8,10 +8,11 @@ import { retryBackoffMs } from "../../../engine/queue/backoff.ts";
 import { effectiveSettings } from "../../../engine/queue/rules.ts";
 import { col } from "../../../engine/queue/state/block.ts";
 import { changeFlags, type StepChange, type StepRetry, stepsHaveChanged } from "./change.ts";
-import { cancelChild, invoke } from "./children.ts";
+import { cancelChild, releaseStep } from "./children.ts";
 import { endingFlags, stepFlags } from "./column.ts";
 import { confirm, finishHandler } from "./ending.ts";
 import {
+  cancelReasons,
   entryFlags,
   entryKind,
   entryState,
@@ -22,6 +23,7 @@ import {
 } from "./entry.ts";
 import { failureCodec, plainFailure } from "./failure.ts";
 import { consumeSignal, signalFor } from "./inbox.ts";
+import { beginBatchWait, invoke } from "./invoke.ts";
 import { decodeStepName } from "./names.ts";
 import type { TaskSteps } from "./state.ts";
 import { resume, stay, suspend } from "./suspension.ts";
@@ -91,9 +93,13 @@ export const stepChanges: Readonly<
   ),
   cancel: onStep(entryKind.child, (steps, _, step) => {
     if (isNew(step)) return stepsHaveChanged;
-    if (step.state === entryState.waiting) cancelChild(steps, step);
+    if (step.state === entryState.waiting)
+      steps.updateStep(step.name, (stored) => cancelChild(steps, stored, cancelReasons.handler));
     return null;
   }),
+  wait_batch: beginning(entryKind.batch, (steps, change, step) =>
+    beginBatchWait(steps, change, withTimeout(steps, change, step)),
+  ),
   checkpoint: onStep(entryKind.loop, checkpoint),
   confirm,
   suspend,
@@ -120,7 +126,8 @@ function withTimeout({ state }: TaskSteps, { amount }: StepChange, step: StepEnt
 
 /** From now on the task's handler may have effects that need a cleanup. */
 function open(steps: TaskSteps, { flags }: StepChange): null {
-  steps.flags = (steps.flags & ~stepFlags.hasFailureHook) | stepFlags.isOpened;
+  steps.flags =
+    (steps.flags & ~(stepFlags.hasFailureHook | stepFlags.isOutdated)) | stepFlags.isOpened;
   if (flags & changeFlags.hasFailureHook) steps.flags |= stepFlags.hasFailureHook;
   if (steps.flags & endingFlags) steps.flags |= stepFlags.isCleaningUp;
   steps.isChanged ||= steps.number === 0;
@@ -235,12 +242,19 @@ const roundPattern = new RegExp(`^\\d+(?=${stepScopeSeparator})`);
 function checkpoint(steps: TaskSteps, change: StepChange, loop: StepEntry) {
   const { name, number, flags, value } = change;
   const prefix = name + stepScopeSeparator;
+  const dropped: StepEntry[] = [];
   steps.update(
     (row, at) => nameStartsWith(row, at, prefix) && isStepAt(row, at),
-    (step) => Number(roundPattern.exec(step.name.slice(prefix.length))?.[0] ?? number) >= number,
+    (step) => {
+      const round = Number(roundPattern.exec(step.name.slice(prefix.length))?.[0] ?? number);
+      if (round < number) dropped.push(step);
+      return round >= number;
+    },
   );
-  if (isRepeat(change, loop)) return null;
-  if (!steps.hasCapacity(value.length - loop.valueBytes)) return tooManyValueBytes;
+  const isStored = isRepeat(change, loop);
+  if (!isStored && !steps.hasCapacity(value.length - loop.valueBytes)) return tooManyValueBytes;
+  for (const step of dropped) releaseStep(steps, step);
+  if (isStored) return null;
   store(steps, loop, value, (stored) => {
     stored.count = number;
     if (flags & changeFlags.isDone) steps.finish(stored, entryState.completed);

@@ -1,129 +1,201 @@
-/** What parents and their children do to each other. */
-import { encodeRow } from "../../../common/base/codec.ts";
-import { QueueError } from "../../../common/base/errors.ts";
-import { splitResult } from "../../../common/base/task/artifacts.ts";
-import { formatTaskAt } from "../../../common/base/task/id.ts";
-import { internalItems, rulesIn, withItem } from "../../../common/base/task/metadata.ts";
-import { cancelTask } from "../../../engine/queue/commands/admin.ts";
-import { createBlock } from "../../../engine/queue/commands/create.ts";
-import { checkQueuePriority } from "../../../engine/queue/commands/queue-checks.ts";
+/**
+ * The parent's side of its link to a child, which may be in any shard. The two only exchange items of the
+ * backlog (backlog.ts). watchers.ts has the child's side, and invoke.ts begins the link.
+ */
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
-import {
-  col,
-  isFinished,
-  parentCanceledResult,
-  type TaskPlace,
-  taskState,
-} from "../../../engine/queue/state/block.ts";
+import { col, isFinished, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
-import type { StepChange } from "./change.ts";
-import { stepFlags } from "./column.ts";
+import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
+import { unwatchBatch, watchBatch } from "./batch-waits.ts";
+import { stepFlags, stepFlagsOf, stepWorkPrefixes, suspendedFlags } from "./column.ts";
 import type { StepDirectory } from "./directory.ts";
 import {
+  type ChildLink,
+  cancelReasons,
   dueOfEntry,
   type EntryTest,
+  entryFlags,
   entryKind,
   entryState,
+  hasSubject,
+  kindOf,
   type StepEntry,
   waitingOf,
+  withFlag,
 } from "./entry.ts";
-import { failureCodec, failureOfTask, noBytes, plainFailure, storedResultOf } from "./failure.ts";
-import { parseAddress, type TaskSteps } from "./state.ts";
+import { parseAddress, TaskSteps } from "./state.ts";
+import { failedOutcome, sendToChild, updateRetention } from "./watchers.ts";
 
-export interface ChildReport {
-  /** The STATE in which the child finished. */
-  readonly childState: number;
-  /** Its FAILURE_REASON; 0 unless it has failed. */
-  readonly childReason: number;
-  /** Its result if it completed, otherwise its failure (failure.ts). */
-  readonly value: Buffer;
+/** Changes when a child that was pending has been created or refused. */
+export const createdChildrenTopic = "$children";
+
+const linkOf = ({ child }: StepEntry) => child as ChildLink;
+const isWaitingChild = waitingOf(entryKind.child);
+
+/** Ends what a step that is dropped has outside its task. */
+export function releaseStep(steps: TaskSteps, step: StepEntry): void {
+  if (step.kind === entryKind.batch) unwatchBatch(steps, step);
+  else sendToChild(steps, step, "release");
 }
 
-/** The work of canceling a task, in the unit of `constants.stepWorkBytes`. */
-const cancelWork = 2048;
-
-function failure(childState: number, error: string): ChildReport {
-  return { childState, childReason: 0, value: encodeRow(failureCodec, plainFailure(error)) };
+/** Cancels the child of a step that is being changed. It reports when it has ended, after its own cleanup. */
+export function cancelChild(steps: StepDirectory, step: StepEntry, reason: number): void {
+  const link = linkOf(step);
+  if (reason !== cancelReasons.parent || link.cancelReason === cancelReasons.none)
+    link.cancelReason = reason;
+  sendToChild(steps, step, "cancel");
 }
 
-export const purgedOutcome = failure(taskState.canceled, "PURGED");
-
-/** Returns the outcome of a child that has, or is about to get, the final STATE `childState`. */
-export function outcomeOfChild(state: State, child: TaskPlace, childState: number): ChildReport {
-  const { block, offset } = child;
-  if (childState === taskState.expired) return failure(childState, "EXPIRED");
-  if (childState === taskState.canceled) {
-    const isByParent = block.get(col.RESULT, offset) === parentCanceledResult;
-    return failure(childState, isByParent ? "PARENT_CANCELED" : "CANCELED");
-  }
-  const childReason = block.getOptional(col.FAILURE_REASON, offset);
-  if (childState === taskState.failed)
-    return { childState, childReason, value: encodeRow(failureCodec, failureOfTask(state, child)) };
-  const { result } = splitResult(storedResultOf(state, child).result);
-  return { childState, childReason, value: result ?? noBytes };
+/** Returns whether a step must not continue, because its task is canceled or in its cleanup. */
+function isEnded(steps: TaskSteps, { flags }: StepEntry): boolean {
+  return steps.refuses(flags) || steps.block.get(col.STATE, steps.offset) === taskState.canceled;
 }
 
-/** Finishes a child's step, which is being changed, with the child's outcome. */
-export function finishChildStep(steps: TaskSteps, step: StepEntry, report: ChildReport): void {
-  const { childState, childReason, value } = report;
-  const fits = steps.hasCapacity(value.length);
-  if (childState === taskState.canceled && steps.refuses(step.flags))
-    steps.finish(step, entryState.canceled);
-  else if (fits && childState === taskState.completed) steps.finish(step, entryState.completed);
-  else steps.finish(step, entryState.failed);
-  step.link = childState;
-  step.count = childReason;
-  steps.setValue(step, fits ? value : failure(childState, "RESULT_TOO_LARGE").value);
-}
-
-/** Cancels the child of a waiting step. The child reports when it has ended, after its own cleanup. */
-export function cancelChild(steps: StepDirectory, step: StepEntry): void {
-  const { state } = steps;
-  const child = loadTask(state, parseAddress(step.subject));
-  steps.work += cancelWork;
-  if (!child || isFinished(child.block.get(col.STATE, child.offset))) return;
-  cancelTask(state, child.block, child.offset, { reason: parentCanceledResult });
+/** Cancels the children that end with their parent. One that was retried in the meantime keeps them. */
+export function cancelChildren(steps: StepDirectory): void {
+  steps.update(isWaitingChild, (step) => {
+    const isWanted = steps instanceof TaskSteps && !isEnded(steps, step);
+    if (!isWanted) cancelChild(steps, step, cancelReasons.parent);
+    return true;
+  });
 }
 
 /** Cancels the children whose time is up. Their steps end with their true outcomes. */
 export function cancelOverdueChildren(steps: TaskSteps): void {
-  const isWaitingChild = waitingOf(entryKind.child);
   const isOverdue: EntryTest = (row, at) => {
     const dueMs = isWaitingChild(row, at) ? dueOfEntry(row, at) : 0;
     return dueMs > 0 && !steps.state.isFuture(dueMs);
   };
   steps.update(isOverdue, (step) => {
     step.dueMs = 0;
-    cancelChild(steps, step);
+    cancelChild(steps, step, cancelReasons.timeout);
     return true;
   });
 }
 
-/** The work of creating a task, in the unit of `constants.stepWorkBytes`. */
-const createWork = 2048;
+/** Repeats a cancel that may not have reached the child. */
+function cancelAgain(steps: TaskSteps, step: StepEntry): void {
+  const { cancelReason } = linkOf(step);
+  const isWanted = cancelReason !== cancelReasons.parent || isEnded(steps, step);
+  if (cancelReason !== cancelReasons.none && isWanted) sendToChild(steps, step, "cancel");
+}
 
-/** Begins a child's step, and creates the child unless the task is ending. */
-export function invoke(steps: TaskSteps, change: StepChange, step: StepEntry) {
-  const { state } = steps;
-  const { subject: queue, number: priority, value: records } = change;
-  step.subject = "";
-  if (steps.refuses(step.flags)) return steps.begin(step);
-  const tenant = steps.block.queue.tenant.name;
-  // A closed queue takes children, because their parents could not finish otherwise.
-  if (checkQueuePriority(state, { tenant, queue, priority }) !== 0) {
-    const message = `queue ${queue} takes no tasks of priority ${priority}`;
-    return new QueueError("invalid_argument", message, { field: "task.priority" });
+/** Makes sure that every step which waits for a child or a batch is going to learn of its outcome. */
+export function alignChildren(steps: TaskSteps): void {
+  for (const step of steps.select(isWaitingChild)) {
+    sendToChild(steps, step, "watch");
+    cancelAgain(steps, step);
   }
-  const cursor = new RecordCursor(records);
-  cursor.next();
-  const metadata = cursor.metadata();
-  const parentId = Buffer.from(formatTaskAt(change, state.home), "latin1");
-  const rules = withItem(metadata && rulesIn(metadata), internalItems.parent, parentId);
-  const blockKey = createBlock(state, { tenant, queue, priority, count: 1, records, rules });
-  step.subject = formatTaskAt({ blockKey, offset: 0 }, state.home);
-  steps.flags |= stepFlags.hasChildren;
-  steps.work += createWork;
-  state.tally("step invoked");
-  return steps.begin(step);
+  steps.update(waitingOf(entryKind.batch), (step) => void watchBatch(steps, step));
+}
+
+/** Finishes a child's step, which is being changed, with the child's outcome. */
+function finishChildStep(steps: TaskSteps, step: StepEntry, report: BacklogItem): void {
+  const { childState, childReason, retainMs } = report;
+  const link = linkOf(step);
+  const isCanceled = childState === taskState.canceled;
+  const hasTimedOut = isCanceled && link.cancelReason === cancelReasons.timeout;
+  const fits = steps.hasCapacity(report.value.length);
+  if (isCanceled && isEnded(steps, step)) steps.finish(step, entryState.canceled);
+  else if (fits && childState === taskState.completed) steps.finish(step, entryState.completed);
+  else steps.finish(step, entryState.failed);
+  if (childState === 0) step.subject = "";
+  step.link = childState;
+  step.count = childReason;
+  link.retainedUntilMs = retainMs && steps.state.counters.timeMs + retainMs;
+  const error = hasTimedOut ? "TIMED_OUT" : fits ? null : "RESULT_TOO_LARGE";
+  steps.setValue(step, error === null ? report.value : failedOutcome(childState, error).value);
+  if (steps.refuses(step.flags) && steps.flags & stepFlags.isEndConfirmed) {
+    step.flags &= ~entryFlags.isProvisional;
+    sendToChild(steps, step, "abandon");
+  } else if (steps.flags & stepFlags.isAbandoned) sendToChild(steps, step, "abandon");
+}
+
+function recordReport(steps: TaskSteps, step: StepEntry, item: BacklogItem): void {
+  const link = linkOf(step);
+  if (item.reports <= link.reports) return;
+  link.reports = item.reports;
+  if (step.state !== entryState.waiting) return;
+  const isByParent =
+    item.childState === taskState.canceled && link.cancelReason === cancelReasons.parent;
+  if (isByParent && !isEnded(steps, step)) {
+    // The parent was retried while the child was still ending.
+    link.cancelReason = cancelReasons.none;
+    sendToChild(steps, step, "watch");
+  } else finishChildStep(steps, step, item);
+}
+
+function recordCreation(steps: TaskSteps, step: StepEntry, { senderId }: BacklogItem): void {
+  const link = linkOf(step);
+  if (senderId === step.subject) return;
+  link.id = step.subject;
+  step.subject = senderId;
+  cancelAgain(steps, step);
+}
+
+/** Lets the failed step of a child that runs again wait again. Returns whether it does. */
+function recordRetry(steps: TaskSteps, step: StepEntry): boolean {
+  // After a final failure, the child runs only if an operator has forced it, or until `abandon` arrives.
+  if ((step.flags & entryFlags.isProvisional) === 0) return false;
+  if (steps.refuses(step.flags) && !isFinished(steps.block.get(col.STATE, steps.offset))) {
+    sendToChild(steps, step, "cancel");
+    return false;
+  }
+  steps.reopen(step);
+  return true;
+}
+
+/** Commits steps that no longer match what the task's handler has seen, and runs that again. */
+function restartHandler(steps: TaskSteps): void {
+  const { block, offset } = steps;
+  steps.nextGeneration();
+  if (block.get(col.STATE, offset) === taskState.leased) steps.flags |= stepFlags.isOutdated;
+  steps.commit();
+  if (stepFlagsOf(block, offset) & suspendedFlags) steps.resumeAt(0);
+}
+
+/** Retries a task that has failed through a child's step, unless that step is still failed. */
+export function healParent(steps: TaskSteps, reopened: StepEntry | null = null): void {
+  const { state, block, offset } = steps;
+  if (block.get(col.STATE, offset) !== taskState.failed) return;
+  // A handler that wraps the child's error names no cause.
+  const wasSeen = reopened && reopened.flags & (entryFlags.isAwaited | entryFlags.isPinned);
+  const cause = steps.find(withFlag(entryFlags.isCause)) ?? (wasSeen ? reopened : null);
+  const isHealed = cause?.state === entryState.waiting || cause?.state === entryState.completed;
+  // The guards of a retry need a prefetch, so it has a follow-up of its own.
+  if (cause?.kind === entryKind.child && isHealed)
+    state.pendingFollowUps.add(stepWorkPrefixes.all + taskIdAt(state, steps));
+}
+
+/** Processes an item from a child to its step. Returns the work that it took. */
+export function receiveFromChild(state: State, item: BacklogItem): number {
+  const { kind, senderId, linkId } = item;
+  const task = loadTask(state, parseAddress(item.taskId));
+  const steps = task && new TaskSteps(state, task.block, task.offset);
+  const isNamed: EntryTest = (row, at) =>
+    kindOf(row, at) === entryKind.child &&
+    (hasSubject(row, at, senderId) || (kind === "created" && hasSubject(row, at, linkId)));
+  const found = { step: null as StepEntry | null, isRestarted: false };
+  steps?.update(isNamed, (step) => {
+    const link = linkOf(step);
+    if ((link.id || step.subject) !== linkId) return true;
+    found.step = step;
+    if (link.isPending) state.events.changed(createdChildrenTopic);
+    link.isPending = false;
+    if (kind === "created") recordCreation(steps, step, item);
+    else if (kind === "report") recordReport(steps, step, item);
+    else if (kind === "retried") found.isRestarted = recordRetry(steps, step);
+    else found.isRestarted = step.state === entryState.waiting;
+    // The handler invokes a child that is missing anew.
+    return kind !== "missing" || !found.isRestarted;
+  });
+  if (!steps || !found.step) {
+    if (kind !== "missing") sendItem(state, { kind: "release", taskId: senderId, linkId });
+    return steps?.work ?? 0;
+  }
+  if (found.isRestarted) restartHandler(steps);
+  else steps.commit();
+  if (found.isRestarted && kind === "retried") healParent(steps, found.step);
+  if (item.retainMs > 0) updateRetention(steps);
+  return steps.work;
 }

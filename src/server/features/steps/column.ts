@@ -15,7 +15,7 @@ export const stepFlags = {
   awaitsSignal: 1 << 2,
   awaitsChild: 1 << 3,
   awaitsRetry: 1 << 4,
-  /** It has invoked a child. */
+  /** It has a step that waits or has waited for a child or a batch. */
   hasChildren: 1 << 5,
   /** It has stored a value or a signal in a row of its own. */
   hasParts: 1 << 6,
@@ -38,7 +38,18 @@ export const stepFlags = {
   skipsBackoff: 1 << 15,
   /** It has been delivered for its cleanup, which can therefore fail. */
   isCleaningUp: 1 << 16,
+  /** A step of a parent refers to it. */
+  isWatched: 1 << 19,
+  /** Its parent has acted on its failure, or no longer wants it. */
+  isAbandoned: 1 << 20,
+  /** It is in the index of audit.ts. */
+  hasRemoteLinks: 1 << 21,
+  /** A child has changed its steps under the current lease, so its handler must start again. */
+  isOutdated: 1 << 22,
 } as const;
+
+/** A task with one of these runs again only by `force` or from a step. */
+export const unretriableFlags = stepFlags.isDecided | stepFlags.isAbandoned;
 
 /** The flags also hold, times this, the FAILURE_REASON with `endsFailed`, and the RESULT with `endsCanceled`. */
 export const reasonUnit = 1 << 24;
@@ -60,6 +71,17 @@ export function endingOf(flags: number): "canceled" | "failed" | null {
 }
 
 export const stepRowsPrefix = "a";
+
+/** The rows of work in progress, which are counted at startup. `recover` drops them. */
+export const stepWorkPrefixes = {
+  /** Also the prefix of follow-ups. */
+  all: "i",
+  audit: "ia",
+  backlog: "ib",
+  outbox: "io",
+  received: "ir",
+  batchWaits: "iw",
+} as const;
 
 /** Returns the key of a task's directory. The keys of its other rows start with it. */
 export function stepDirectoryKey(number: number): string {

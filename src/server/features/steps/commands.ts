@@ -13,7 +13,6 @@ import {
   type WithAllowedQueues,
   withAllowedCodec,
 } from "../../../engine/queue/allowed-queues.ts";
-import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
 import { prefetchedTask, prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
 import { type Footprint, footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
 import {
@@ -28,54 +27,44 @@ import type { Prefetch } from "../../../engine/queue/prefetch.ts";
 import {
   col,
   hasTask,
-  isDeferred,
   isFinished,
   type TaskBlock,
   taskState,
-  waitsForOwner,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { prefetchGuards } from "../../../engine/queue/transition.ts";
+import { announceLostHistory, continueAudit, prefetchAudit, remoteLinksPrefix } from "./audit.ts";
+import { appendToBacklog, loadBacklogRow, stepBacklogOf } from "./backlog.ts";
 import {
-  enqueueTasks,
-  operations,
-  prefetchGuards,
-  retryTasks,
-} from "../../../engine/queue/transition.ts";
-import {
-  createParents,
-  createStepsRebuilder,
-  loadBacklogRow,
-  processStepBacklog,
-  stepBacklogOf,
-  stepBacklogPrefix,
-} from "./backlog.ts";
+  countBatchWait,
+  type EndBatchWaitsCommand,
+  endBatchWaits,
+  prefetchBatchWaits,
+} from "./batch-waits.ts";
 import { changeCodec, type StepChange } from "./change.ts";
 import { isRepeat, stepChanges } from "./changes.ts";
-import { cancelChild } from "./children.ts";
 import {
   endingFlags,
-  setStepColumns,
   stepFlags,
   stepFlagsOf,
-  stepNumberOf,
   stepRowsPrefix,
+  stepWorkPrefixes,
   suspendedFlags,
-  withoutEnding,
 } from "./column.ts";
+import { createStepsRebuilder, processStepBacklog, stepsFollowUp } from "./effects.ts";
 import { stepsGuard } from "./ending.ts";
-import {
-  anyEntry,
-  entryCodec,
-  entryFlags,
-  entryKind,
-  entryState,
-  isStep,
-  type StepEntry,
-} from "./entry.ts";
-import { noBytes } from "./failure.ts";
+import { entryCodec, type StepEntry } from "./entry.ts";
 import { createStepHooks } from "./hooks.ts";
 import { addSignal, checkInbox, hasSignalId } from "./inbox.ts";
 import { checkSteps } from "./invariants.ts";
+import {
+  loadOutboxRow,
+  type OutboxItem,
+  outboxItemCodec,
+  receiveItems,
+  trimOutbox,
+} from "./outbox.ts";
+import { type RetryOptions, retryOneTask } from "./retry.ts";
 import { TaskSteps, viewOfEntry } from "./state.ts";
 
 export interface ChangeStepsCommand extends WithAllowedQueues {
@@ -91,7 +80,7 @@ interface ChangeOutcome {
   readonly step: StepEntry | null;
   /** Whether the task is in its cleanup. */
   readonly isEnding: boolean;
-  /** The number of the directory that an `open` has created, which needs no load; otherwise 0. */
+  /** The number of the directory, if an `open` has found it blank and needs no load; otherwise 0. */
   readonly created: number;
 }
 
@@ -180,6 +169,11 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
   }),
 });
 
+/** Returns whether a load would return nothing. A child has a directory before it has steps. */
+function isBlank({ flags, header }: TaskSteps): boolean {
+  return (flags & stepFlags.isOpened) === 0 && header.stepCount === 0 && header.generation === 0;
+}
+
 function applyChanges(
   state: State,
   { tenant, changes, allowed: queues }: ChangeStepsCommand,
@@ -200,7 +194,7 @@ function applyChanges(
       continue;
     }
     const steps = new TaskSteps(state, block, task.offset);
-    const isFirst = change.op === "open" && steps.number === 0;
+    const isFirst = change.op === "open" && isBlank(steps);
     const outcome = stepChanges[change.op](steps, change);
     const isEnding = (steps.flags & endingFlags) !== 0;
     if (outcome instanceof QueueError) outcomes.push({ ...plain, error: outcome });
@@ -238,11 +232,8 @@ export interface SignalTaskCommand extends TaskCommand {
   readonly payload: Buffer;
 }
 
-export interface RetryFromStepCommand extends TaskCommand {
-  readonly kind: "retryFromStep";
-  readonly name: string;
-  /** Whether the signals of the dropped steps are dropped too, instead of being read again. */
-  readonly discardsSignals: boolean;
+export interface RetryTaskCommand extends TaskCommand, RetryOptions {
+  readonly kind: "retryTask";
 }
 
 export interface StepActionResult {
@@ -306,11 +297,12 @@ const noMoreSignals = new QueueError(
   "the task has finished, and takes no more signals",
 );
 
-const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
-  ...structCodec<RetryFromStepCommand>("retryFromStep", {
+const retryTask: CommandType<RetryTaskCommand, StepActionResult> = {
+  ...structCodec<RetryTaskCommand>("retryTask", {
     ...taskFieldCodecs,
     name: field.latin1,
     discardsSignals: field.bool,
+    isForced: field.bool,
   }),
   number: 72,
   admission: (state, command) => ({
@@ -335,72 +327,9 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
   },
   apply(state, command) {
     const task = prefetchedTask(state, command);
-    return actionResult(task ? retry(state, task.block, state.ids.locate(command)) : noSuchTask);
+    return actionResult(task ? retryOneTask(state, task, command) : noSuchTask);
   },
 };
-
-/** @param heldBy - the id of the task that holds the unique key, if that is the reason */
-export function retryRejection(heldBy: string | null): QueueError {
-  if (heldBy !== null) {
-    const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
-    return new QueueError("idempotency_conflict", text);
-  }
-  const text =
-    "the task's workflow, unique key or ordered key does not allow it to run again, or it has " +
-    "already acted on its failure and can only be retried from a step";
-  return new QueueError("precondition_failed", text);
-}
-
-function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
-  const { offset, name, discardsSignals } = command;
-  const current = block.get(col.STATE, offset);
-  if (current === taskState.leased) {
-    return new QueueError("precondition_failed", "the task is running: cancel it first, or wait");
-  }
-  // Ending the cleanup here would revive the task without asking its workflow, batch or unique key.
-  if (!isFinished(current) && stepFlagsOf(block, offset) & endingFlags) {
-    const text = "the task is in its cleanup: cancel it with force first, or wait";
-    return new QueueError("precondition_failed", text);
-  }
-  const first = new TaskSteps(state, block, offset).step(name);
-  if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
-  if (isFinished(current) && !retryKeepingSteps(state, block, offset)) {
-    return retryRejection(holderIdOf(state, { block, offset }));
-  }
-  if (isDeferred(current) && !waitsForOwner(block, offset)) {
-    enqueueTasks(state, operations.reschedule, block, [offset]);
-  }
-  const steps = new TaskSteps(state, block, offset);
-  steps.flags = withoutEnding(steps.flags) & ~stepFlags.isDecided;
-  steps.nextGeneration();
-  const returned: [StepEntry, Buffer][] = [];
-  steps.update(anyEntry, (entry) => {
-    if (!isStep(entry)) return entry.kind === entryKind.inbox;
-    // The handler is about to act on the failures that it has seen before this step.
-    entry.flags &= entryFlags.isCleanup;
-    if (entry.sequence < first.sequence && entry.state !== entryState.canceled) return true;
-    if (entry.kind === entryKind.child && entry.state === entryState.waiting)
-      cancelChild(steps, entry);
-    if (entry.kind === entryKind.wait && entry.link > 0 && !discardsSignals)
-      returned.push([{ ...entry }, steps.wholeValue(entry) ?? noBytes]);
-    return false;
-  });
-  for (const [wait, payload] of returned.sort(([a], [b]) => b.link - a.link)) {
-    const signal = { number: wait.link, receivedMs: wait.finishedMs, id: "", payload };
-    addSignal(steps, wait.subject, signal, true);
-  }
-  steps.commit();
-  return null;
-}
-
-/** Hides the steps from `retryTasks`, which would drop the failed ones, or all of a completed task. */
-function retryKeepingSteps(state: State, block: TaskBlock, offset: number): boolean {
-  const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
-  setStepColumns(state, block, offset, 0, 0);
-  const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
-  setStepColumns(state, block, offset, flags, number);
-  return refused === 0;
-}
 
 /** Continues the work that earlier commands have left (backlog.ts). */
 export interface ContinueStepsCommand {
@@ -412,29 +341,114 @@ const continueSteps: CommandType<ContinueStepsCommand, DoneResult> = {
   number: 73,
   admission: "leader",
   result: doneCodec,
+  prefetch: prefetchAudit,
   apply(state) {
+    continueAudit(state);
     processStepBacklog(state);
     return doneResult;
   },
 };
 
+/** The commands of jobs.ts. Their `tenant` is empty. */
+export interface DeliverStepItemsCommand {
+  readonly kind: "deliverStepItems";
+  readonly tenant: string;
+  readonly source: number;
+  readonly items: readonly OutboxItem[];
+}
+
+export interface TrimStepOutboxCommand {
+  readonly kind: "trimStepOutbox";
+  readonly tenant: string;
+  readonly target: number;
+  readonly revision: number;
+}
+
+const deliverStepItems: CommandType<DeliverStepItemsCommand, DoneResult> = {
+  ...structCodec<DeliverStepItemsCommand>("deliverStepItems", {
+    tenant: field.latin1,
+    source: field.u8,
+    items: listOf(outboxItemCodec),
+  }),
+  number: 85,
+  // A child has been admitted with its step.
+  admission: "settle",
+  result: doneCodec,
+  apply(state, { source, items }) {
+    for (const item of receiveItems(state, source, items)) appendToBacklog(state, item);
+    return doneResult;
+  },
+};
+
+const trimStepOutbox: CommandType<TrimStepOutboxCommand, DoneResult> = {
+  ...structCodec<TrimStepOutboxCommand>("trimStepOutbox", {
+    tenant: field.latin1,
+    target: field.u8,
+    revision: field.varint,
+  }),
+  number: 86,
+  admission: "settle",
+  result: doneCodec,
+  apply(state, { target, revision }) {
+    trimOutbox(state, target, revision);
+    return doneResult;
+  },
+};
+
+const endWaitsForBatch: CommandType<EndBatchWaitsCommand, DoneResult> = {
+  ...structCodec<EndBatchWaitsCommand>("endBatchWaits", {
+    tenant: field.latin1,
+    batchKey: field.latin1,
+    before: field.varint,
+    summary: field.sized,
+  }),
+  number: 87,
+  admission: "settle",
+  result: doneCodec,
+  prefetch: prefetchBatchWaits,
+  apply(state, command) {
+    endBatchWaits(state, command);
+    return doneResult;
+  },
+};
+
+function loadWorkRow(state: State, key: string, row: Buffer): void {
+  const { backlog, outbox, batchWaits, audit } = stepWorkPrefixes;
+  if (key.startsWith(backlog)) loadBacklogRow(state, key);
+  else if (key.startsWith(outbox)) loadOutboxRow(state, key);
+  else if (key.startsWith(batchWaits)) countBatchWait(state, key, 1);
+  else if (key === audit) stepBacklogOf(state).audited = row.toString("latin1");
+}
+
 export const stepsModule = {
-  commands: [changeSteps, confinedToTask(signalTask), confinedToTask(retryFromStep), continueSteps],
+  commands: [
+    changeSteps,
+    confinedToTask(signalTask),
+    confinedToTask(retryTask),
+    continueSteps,
+    deliverStepItems,
+    trimStepOutbox,
+    endWaitsForBatch,
+  ],
   // `recover` keeps the rows of the tasks that it keeps (engine/shard/rebuild/blocks.ts).
   rows: [
     { prefix: stepRowsPrefix },
-    { prefix: stepBacklogPrefix, memory: fixedSize, load: loadBacklogRow },
+    { prefix: remoteLinksPrefix },
+    { prefix: stepWorkPrefixes.all, memory: fixedSize, load: loadWorkRow },
   ],
   leaderJob: {
     admission: "settle",
     watches: stepBacklogOf,
-    wait: (state) => (stepBacklogOf(state).next > 0 ? 0 : Number.POSITIVE_INFINITY),
+    wait(state) {
+      const { next, audited } = stepBacklogOf(state);
+      return next > 0 || audited !== null ? 0 : Number.POSITIVE_INFINITY;
+    },
     command: () => ({ kind: "continueSteps" }),
   },
-  followUp: { prefix: stepBacklogPrefix, prefetch: () => null, apply: processStepBacklog },
+  followUp: stepsFollowUp,
+  historyLost: announceLostHistory,
   guard: stepsGuard,
   createAttachments: createStepHooks,
-  createOwners: createParents,
   createRebuilder: createStepsRebuilder,
   check: checkSteps,
 } as const satisfies QueueModule;

@@ -5,6 +5,7 @@
  * A step's failure is provisional until the handler acts on it. A retry of the task reopens only the
  * provisional ones, so it never continues work that has been compensated.
  */
+
 import { decodeWith } from "../../../common/base/codec.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { finishOutcomes } from "../../../common/base/task/steps.ts";
@@ -14,7 +15,15 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import { recordAttempt } from "../../../engine/queue/state/task-history.ts";
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
 import { namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
-import { endingFlags, reasonUnit, stepFlags, stepFlagsOf, withoutEnding } from "./column.ts";
+import { releaseStep } from "./children.ts";
+import {
+  endingFlags,
+  reasonUnit,
+  stepFlags,
+  stepFlagsOf,
+  unretriableFlags,
+  withoutEnding,
+} from "./column.ts";
 import {
   type EntryTest,
   entryFlags,
@@ -28,6 +37,7 @@ import {
 } from "./entry.ts";
 import { failureCodec, noBytes, plainFailure, recordFailure } from "./failure.ts";
 import { isEndingEntry, type TaskSteps } from "./state.ts";
+import { sendToChild } from "./watchers.ts";
 
 const isFailure = (state: number) => state === entryState.failed || state === entryState.canceled;
 const isFailureAt: EntryTest = (row, at) => isFailure(stateOf(row, at));
@@ -44,7 +54,9 @@ export function confirm(steps: TaskSteps, change: StepChange): QueueError | null
   if (steps.flags & endingFlags)
     steps.flags = (steps.flags | stepFlags.isEndConfirmed) & ~stepFlags.isDecided;
   steps.update(isOpenFailureAt, (step) => {
-    if (names.has(step.name) || steps.refuses(step.flags)) step.flags &= ~entryFlags.isProvisional;
+    if (!names.has(step.name) && !steps.refuses(step.flags)) return true;
+    step.flags &= ~entryFlags.isProvisional;
+    sendToChild(steps, step, "abandon");
     return true;
   });
   steps.commit();
@@ -100,7 +112,10 @@ function endCleanup(steps: TaskSteps): null {
     // A retry starts such a task from the top, and it may then need another cleanup.
     steps.update(
       (row, at) => isStepAt(row, at) || isEndingEntry(row, at),
-      () => false,
+      (entry) => {
+        releaseStep(steps, entry);
+        return false;
+      },
     );
     steps.nextGeneration();
     steps.flags = withoutEnding(flags);
@@ -112,9 +127,9 @@ function endCleanup(steps: TaskSteps): null {
 }
 
 const isDecided = (block: TaskBlock, offset: number) =>
-  (stepFlagsOf(block, offset) & stepFlags.isDecided) !== 0;
+  (stepFlagsOf(block, offset) & unretriableFlags) !== 0;
 
-/** Refuses the retry of a task that could only replay its failure. It needs a retry from a step. */
+/** Refuses the retry of a task that could only replay its failure. It needs `force` or a retry from a step. */
 export const stepsGuard: RetryGuard<State> = {
   prefetch: () => null,
   veto: () => isDecided,

@@ -1,10 +1,10 @@
 /**
- * An entry of a task's directory: a step, the inbox of a signal name, or the reason for the task's
- * cleanup. The fields that scans test come first, so that only the entries that match are decoded.
+ * An entry of a task's directory: a step, the link to a parent, the inbox of a signal name, or the reason for
+ * the task's cleanup. The fields that scans test come first, so that only the entries that match are decoded.
  *
  *   size u32, kind u8, state u8, flags u8, name length u8, subject length u8, name, subject
  *   varints: due, sequence, finish order, start, finish, count, link, amount, value bytes
- *   [value]
+ *   [a child's `ChildLink`], [value]
  *
  * | kind   | subject    | count              | link                   | amount                 |
  * | ------ | ---------- | ------------------ | ---------------------- | ---------------------- |
@@ -13,21 +13,26 @@
  * | sleep  |            |                    |                        | its lead               |
  * | wait   | the signal | discarded signals  | the signal's number    | its lead               |
  * | child  | its id     | its FAILURE_REASON | its final STATE        | its lead               |
+ * | batch  | its id     |                    | see batch-waits.ts     | its lead               |
+ * | watcher| the parent | its reports        |                        |                        |
  * | ending |            |                    | the task's RESULT then |                        |
  * | inbox  |            | unread signals     | position of the oldest | the bytes of all       |
  *
  * A step's lead is the time in ms for which its handler worked outside steps before it called the step.
  */
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
-import type { Codec } from "../../../common/base/codec.ts";
+import { type Codec, field, recordOf } from "../../../common/base/codec.ts";
 
-/** Indexes into `stepKinds` (common/base/task/steps.ts), except for the last two. */
+/** Indexes into `stepKinds` (common/base/task/steps.ts), except for the last three. */
 export const entryKind = {
   run: 0,
   loop: 1,
   sleep: 2,
   wait: 3,
   child: 4,
+  batch: 5,
+  /** Its name is `ChildLink.id`, and its value what the task's ancestors hold (watchers.ts). */
+  watcher: 125,
   ending: 126,
   inbox: 127,
 } as const;
@@ -54,6 +59,45 @@ export const entryFlags = {
   isPinned: 16,
 } as const;
 
+/** Why a step has canceled its child. */
+export const cancelReasons = { none: 0, handler: 1, timeout: 2, parent: 3 } as const;
+
+/** What a step knows of its child. */
+export interface ChildLink {
+  /**
+   * A link has the id that the step has chosen for its child. That is the step's subject, and this is "",
+   * unless another task held the child's unique key.
+   */
+  id: string;
+  /** Whether the child's shard has yet to confirm that it exists. */
+  isPending: boolean;
+  cancelReason: number;
+  /** The number of outcomes that the child has reported. */
+  reports: number;
+  /** 1 + the timeout; 0 = none. */
+  timeoutMs: number;
+  /** The queue time until which the failed child would be retained by itself; 0 = it has not failed. */
+  retainedUntilMs: number;
+}
+
+const linkCodec = recordOf<ChildLink>({
+  id: field.latin1,
+  isPending: field.bool,
+  cancelReason: field.u8,
+  reports: field.varint,
+  timeoutMs: field.varint,
+  retainedUntilMs: field.varint,
+});
+
+const newLink = (): ChildLink => ({
+  id: "",
+  isPending: false,
+  cancelReason: cancelReasons.none,
+  reports: 0,
+  timeoutMs: 0,
+  retainedUntilMs: 0,
+});
+
 export interface StepEntry {
   kind: number;
   state: number;
@@ -75,6 +119,8 @@ export interface StepEntry {
   amount: number;
   /** The size of the result or payload, or of the error (failure.ts); 0 = none. */
   valueBytes: number;
+  /** Null unless it is a child's step. */
+  child: ChildLink | null;
   /** Null if there is none, or if it has a row of its own. */
   value: Buffer | null;
 }
@@ -106,6 +152,7 @@ export const entryCodec: Codec<StepEntry> = {
     out.varint(entry.link);
     out.varint(entry.amount);
     out.varint(entry.valueBytes);
+    if (entry.child) linkCodec.write(out, entry.child);
     if (entry.value) out.bytes(entry.value);
     out.buffer.writeUInt32BE(out.length - from, from);
   },
@@ -128,6 +175,7 @@ export const entryCodec: Codec<StepEntry> = {
       link: input.varint(),
       amount: input.varint(),
       valueBytes: input.varint(),
+      child: kind === entryKind.child ? linkCodec.read(input) : null,
       value: null,
     };
     if (input.at < end) entry.value = input.bytes(entry.valueBytes);
@@ -153,12 +201,13 @@ export function newEntry(kind: number, name: string, subject = ""): StepEntry {
     link: 0,
     amount: 0,
     valueBytes: 0,
+    child: kind === entryKind.child ? newLink() : null,
     value: null,
   };
 }
 
 export function isStep({ kind }: Pick<StepEntry, "kind">): boolean {
-  return kind < entryKind.ending;
+  return kind < entryKind.watcher;
 }
 
 /** Tests the entry that starts at `at`. */
@@ -166,7 +215,7 @@ export type EntryTest = (row: Buffer, at: number) => boolean;
 
 export const anyEntry: EntryTest = () => true;
 
-export const isStepAt: EntryTest = (row, at) => kindOf(row, at) < entryKind.ending;
+export const isStepAt: EntryTest = (row, at) => kindOf(row, at) < entryKind.watcher;
 
 export const isWaitingAt: EntryTest = (row, at) =>
   stateOf(row, at) === entryState.waiting && isStepAt(row, at);

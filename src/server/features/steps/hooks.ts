@@ -5,11 +5,13 @@ import {
   col,
   isFinished,
   isQueued,
+  never,
   type TaskBlock,
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { addToBacklog, endsTask } from "./backlog.ts";
+import { remoteLinksKey } from "./audit.ts";
+import { addToBacklog } from "./backlog.ts";
 import {
   endingFlags,
   endingOf,
@@ -27,20 +29,22 @@ import { failedStepOf } from "./failure.ts";
 import { isInbox } from "./inbox.ts";
 import { decodeStepName } from "./names.ts";
 import { TaskSteps } from "./state.ts";
+import { isWatcher, neededUntil, notifyParents, reportEnd } from "./watchers.ts";
 
 export function createStepHooks(state: State): Attachments {
   return {
     beforeMove(block, offset, from, to, isRescheduled) {
       const before = stepFlagsOf(block, offset);
-      let flags = before & ~suspendedFlags;
-      const isCanceled =
-        endsTask(from, to) && (to === taskState.canceled || to === taskState.removed);
-      if (isCanceled && flags & stepFlags.hasChildren) addToBacklog(state, "cancel", block, offset);
+      let flags = before & ~(suspendedFlags | stepFlags.isOutdated);
+      if (flags & (stepFlags.isWatched | stepFlags.hasChildren))
+        informRelatives(state, block, offset, from, to);
       if (to === taskState.removed || from === taskState.completed) {
         // An earlier item may still need the directory of a parent.
         const isSimple = (flags & (stepFlags.hasChildren | stepFlags.hasParts)) === 0;
         if (isSimple) state.overlay.remove(stepDirectoryKey(stepNumberOf(block, offset)));
         else addToBacklog(state, "delete", block, offset);
+        if (flags & stepFlags.hasRemoteLinks)
+          state.overlay.remove(remoteLinksKey(stepNumberOf(block, offset)));
         setStepColumns(state, block, offset, 0, 0);
         return;
       }
@@ -71,7 +75,7 @@ export function createStepHooks(state: State): Attachments {
         return setStepColumns(state, block, offset, flags | stepFlags.isCleaningUp);
       const ending = to === taskState.canceled ? stepFlags.endsCanceled : stepFlags.endsFailed;
       setStepColumns(state, block, offset, (flags | ending) + reason * reasonUnit);
-      addToBacklog(state, "cancel", block, offset);
+      addToBacklog(state, "ended", block, offset);
     },
     dropCancelReason(block, offset) {
       const flags = stepFlagsOf(block, offset);
@@ -85,6 +89,10 @@ export function createStepHooks(state: State): Attachments {
       // The step that has led to a cleanup is not why that cleanup fails.
       return cause === null || steps.refuses(cause.flags) ? null : failedStepOf(cause);
     },
+    retainedUntil: (block, offset) =>
+      stepFlagsOf(block, offset) & stepFlags.isWatched
+        ? never
+        : neededUntil(state, { block, offset }),
     describe: (block, offset) => describeSteps(state, block, offset),
     wake(block, offset) {
       const isAsleep = (stepFlagsOf(block, offset) & stepFlags.awaitsSleep) !== 0;
@@ -98,16 +106,35 @@ export function createStepHooks(state: State): Attachments {
   };
 }
 
+/** Tells the parents and the children of a task about its move. */
+function informRelatives(state: State, block: TaskBlock, offset: number, from: number, to: number) {
+  const flags = stepFlagsOf(block, offset);
+  const isEnd = (to === taskState.removed || isFinished(to)) && !isFinished(from);
+  const isRetry = isFinished(from) && from !== taskState.completed && isQueued(to);
+  if (flags & stepFlags.isWatched) {
+    if (isEnd) reportEnd(state, { block, offset }, to);
+    else if (isRetry) notifyParents(state, { block, offset }, "retried");
+  }
+  if ((flags & stepFlags.hasChildren) === 0) return;
+  if (isRetry) addToBacklog(state, "align", block, offset);
+  else if (to === taskState.failed) addToBacklog(state, "failed", block, offset);
+  else if (isEnd && (to === taskState.canceled || to === taskState.removed))
+    addToBacklog(state, "ended", block, offset);
+}
+
 /** The kinds of steps that a suspended task can wait for, from the most telling. */
 const awaitedKinds = [
   [entryKind.run, null],
   [entryKind.child, "child"],
+  [entryKind.batch, "batch"],
   [entryKind.wait, "signal"],
   [entryKind.sleep, "sleep"],
 ] as const;
 
-function describeSteps(state: State, block: TaskBlock, offset: number): AttachmentView {
+function describeSteps(state: State, block: TaskBlock, offset: number): AttachmentView | null {
   const steps = new TaskSteps(state, block, offset);
+  const isOpened = (steps.flags & stepFlags.isOpened) !== 0;
+  if (!isOpened && !steps.some((row, at) => !isWatcher(row, at))) return null;
   const current = block.get(col.STATE, offset);
   const isSuspended = (steps.flags & suspendedFlags) !== 0;
   const awaited = isSuspended ? steps.select(withFlag(entryFlags.isAwaited)) : [];

@@ -1,4 +1,5 @@
 /** Validates the items of `POST /tasks/steps`, and converts them to changes and loads. */
+
 import type Type from "typebox";
 import type { RawJson } from "../../../common/api/json/reader.ts";
 import { ByteWriter } from "../../../common/base/bytes.ts";
@@ -7,7 +8,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { boundException } from "../../../common/base/task/exception.ts";
-import { pickTaskOptions } from "../../../common/base/task/fields.ts";
+import { pickTaskFields } from "../../../common/base/task/fields.ts";
 import {
   addressOfId,
   parseTaskId,
@@ -20,7 +21,6 @@ import { encodeException } from "../../../engine/queue/state/task-exceptions.ts"
 import { encodeTaskRecord } from "../../../engine/queue/state/task-record.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
 import {
-  checkAnyShardAllowed,
   delayMsOf,
   fieldTooLarge,
   leaseTokenOf,
@@ -31,7 +31,9 @@ import {
   validateNewTask,
 } from "../../edge/http/fields.ts";
 import type { HttpCall } from "../../edge/http/route.ts";
+import { runAtMsOf, uniqueOf } from "../../edge/http/routes/create.ts";
 import { fieldError, parseItem } from "../../edge/http/validation.ts";
+import { homeOfUniqueKey } from "../unique/creates.ts";
 import { changeFlags } from "./change.ts";
 import { noSuchTask } from "./commands.ts";
 import { failureCodec } from "./failure.ts";
@@ -65,6 +67,7 @@ const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   wait: new Set([...beginning, "signal", "timeoutSeconds"]),
   take: new Set([...common, "name", "signalNumber", "discard"]),
   invoke: new Set([...beginning, "task", "timeoutSeconds"]),
+  wait_batch: new Set([...beginning, "batchId", "timeoutSeconds"]),
   cancel: new Set([...common, "name"]),
   checkpoint: new Set([...common, "name", "cleanup", "rounds", "result", "done"]),
   confirm: new Set([...common, "names"]),
@@ -219,6 +222,10 @@ function completeChange(call: HttpCall, item: Item, change: Change, path: string
     case "invoke":
       addChild(call, item, change, `${path}.task`);
       return;
+    case "wait_batch":
+      change.subject = required(item.batchId, path, "batchId");
+      change.batchId = change.subject;
+      return;
     case "checkpoint":
       change.number = required(item.rounds, path, "rounds");
       change.value = rawBytesOf(call, item.result, path, "result");
@@ -283,12 +290,18 @@ function untilMsOf({ deps }: HttpCall, text: string, field: string): number {
 function addChild(call: HttpCall, { task, taskId }: Item, change: Change, path: string): void {
   if (task === undefined) throw fieldError(path, "is required");
   validateNewTask(call, task, path);
-  checkAnyShardAllowed(call, task, "child tasks", path);
+  const unique = uniqueOf(call, task, false, path);
+  if (unique && task.batchId !== undefined)
+    throw fieldError(`${path}.batchId`, "is not allowed for unique tasks");
+  const { shardCount } = call.deps.router;
+  const uniqueShard = unique ? homeOfUniqueKey(call.tenant, task.queue, unique.key, shardCount) : 0;
+  change.child = { hasPriority: task.priority !== undefined, unique, uniqueShard };
+  change.batchId = task.batchId;
   const header = {
     maxAttempts: maxAttemptsOf(call, task),
     delayMs: delayMsOf(task.delaySeconds ?? 0),
-    runAtMs: 0,
-    metadata: encodeMetadata({ ...pickTaskOptions(task), parentId: taskId.toLowerCase() }),
+    runAtMs: task.runAt === undefined ? 0 : runAtMsOf(call, task.runAt, `${path}.runAt`),
+    metadata: encodeMetadata({ ...pickTaskFields(task), parentId: taskId.toLowerCase() }),
   };
   const { bytes, from, to } = task.payload;
   const out = new ByteWriter(to - from + (header.metadata?.length ?? 0) + 48);

@@ -42,7 +42,7 @@ export function stepJson({ context }: HttpCall, step: StepEntry): string {
     : `${json},"resultBase64":"${value.toString("base64")}"}`;
 }
 
-function fieldsOfKind({ kind, subject, count, link }: StepEntry): string {
+function fieldsOfKind({ kind, subject, count, link, child }: StepEntry): string {
   switch (kind) {
     case entryKind.run:
       return `,"attempts":${count}`;
@@ -56,10 +56,12 @@ function fieldsOfKind({ kind, subject, count, link }: StepEntry): string {
       );
     case entryKind.child:
       return (
-        (subject === "" ? "" : `,"childId":"${subject}"`) +
+        (subject === "" || child?.isPending ? "" : `,"childId":"${subject}"`) +
         (link > 0 ? `,"childState":"${taskStates[link - 1]}"` : "") +
         (count > 0 ? `,"childFailureReason":"${failureReasons[count - 1]}"` : "")
       );
+    case entryKind.batch:
+      return subject === "" ? "" : `,"batchId":"${subject}"`;
     default:
       return "";
   }

@@ -4,10 +4,11 @@ import { field, listOf, nullable, recordOf } from "../../../common/base/codec.ts
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodec } from "../../../common/base/error-codec.ts";
 import type { QueueError } from "../../../common/base/errors.ts";
-import type { Slices } from "../../../common/base/fair-scheduler.ts";
+import { mapInSlices, type Slices } from "../../../common/base/fair-scheduler.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
-import type { Query } from "../../../engine/shard/queries/query.ts";
+import type { Query, WaitingQuery } from "../../../engine/shard/queries/query.ts";
 import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
+import { createdChildrenTopic } from "./children.ts";
 import { checkHolder } from "./commands.ts";
 import { entryCodec, isStepAt, type StepEntry } from "./entry.ts";
 import { isInbox, signalAt, signalFinder } from "./inbox.ts";
@@ -101,7 +102,8 @@ function load(steps: TaskSteps, after: number, spareBytes: number): LoadedSteps 
   const findSignal = signalFinder(steps);
   const views = steps
     .select(isStepAt)
-    .filter((entry) => orderOf(entry) > after)
+    // The worker repeats the `invoke` of a child that may not exist yet, which waits for it.
+    .filter((entry) => orderOf(entry) > after && !entry.child?.isPending)
     .map((entry) => {
       const view = viewOfEntry(steps, entry, findSignal);
       const isLarge = view.valueBytes > constants.stepInlineBytes || view.value === null;
@@ -121,6 +123,30 @@ function load(steps: TaskSteps, after: number, spareBytes: number): LoadedSteps 
     failure: ending && steps.wholeValue(ending),
   };
 }
+
+interface CreatedChildrenArgs {
+  readonly tenant: string;
+  readonly steps: readonly (TaskAddress & { readonly name: string })[];
+}
+
+/** Waits until none of these steps has a pending child, and returns them; null for one that is gone. */
+export const createdChildrenQuery: WaitingQuery<
+  CreatedChildrenArgs,
+  readonly (StepEntry | null)[]
+> = {
+  name: "createdChildren",
+  result: listOf(nullable(entryCodec)),
+  topicOf: () => createdChildrenTopic,
+  continueWith: (args, steps) => (steps.some((step) => step?.child?.isPending) ? args : null),
+  run: (shard, { tenant, steps: named }) =>
+    mapInSlices(named, (address) => {
+      const { block, offset } = findTask(shard, address);
+      if (block?.queue.tenant.name !== tenant) return null;
+      const steps = new TaskSteps(shard.state, block, offset);
+      const step = steps.step(address.name);
+      return step && viewOfEntry(steps, step);
+    }),
+};
 
 interface TaskStepsArgs extends TaskAddress {
   readonly tenant: string;

@@ -8,20 +8,12 @@ import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
-import { finalStates } from "../../../common/base/webhooks.ts";
-import {
-  fieldTooLarge,
-  pathParameter,
-  pathTaskId,
-  requestedId,
-  taskNotFound,
-} from "../../edge/http/fields.ts";
+import { fieldTooLarge, pathParameter, pathTaskId, requestedId } from "../../edge/http/fields.ts";
 import { audited, heldJson, inSlices } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { findByKeyedId, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { keyedTaskId } from "../../router/keyed-ids.ts";
-import { retryRejection } from "./commands.ts";
 import { checkStepName, parseStepItems, rawBytesOf } from "./items.ts";
 import { loadedJson, signalJson, stepJson } from "./json.ts";
 import { encodeStepName } from "./names.ts";
@@ -38,7 +30,7 @@ import {
   stepSchema,
   taskStepsSchema,
 } from "./schema.ts";
-import type { StepItemOutcome, StepService } from "./service.ts";
+import { childIsPending, type StepItemOutcome, type StepService } from "./service.ts";
 
 type StepCall<Body = unknown> = HttpCall<StepService, Body>;
 
@@ -131,41 +123,23 @@ export const stepRoutes = [
     response: [200, taskSchema, "The task"],
     async handle(call) {
       const id = requestedId(call);
-      const { fromStep, discardSignals = false } = call.body;
+      const { fromStep, discardSignals = false, force = false } = call.body;
       if (fromStep === undefined && discardSignals) {
         throw fieldError("discardSignals", "requires fromStep");
       }
-      const target = { taskId: pathTaskId(call), ...(fromStep && { fromStep, discardSignals }) };
-      await audited(call, "retry task", target, () =>
-        fromStep === undefined
-          ? retryFinished(call, id)
-          : call.service.retry(call.tenant, id, encodeStepName(fromStep), discardSignals),
-      );
+      const target = {
+        taskId: pathTaskId(call),
+        ...(fromStep && { fromStep, discardSignals }),
+        ...(force && { force }),
+      };
+      const name = encodeStepName(fromStep ?? "");
+      const options = { name, discardsSignals: discardSignals, isForced: force };
+      await audited(call, "retry task", target, () => call.service.retry(call.tenant, id, options));
       const task = await readVisibleTask(call, id);
       return heldJson(call, contentBytesOf(task), () => call.json.task(task));
     },
   }),
 ];
-
-/**
- * Runs the queue's retry for one task.
- * @throws QueueError not_found, precondition_failed, idempotency_conflict
- */
-async function retryFinished(call: StepCall, id: Buffer): Promise<void> {
-  const { tenant, queue } = await readVisibleTask(call, id);
-  const selection = {
-    ids: [id],
-    states: finalStates,
-    limit: 1,
-    signal: new AbortController().signal,
-  };
-  const [skipped] = (await call.deps.admin.retry(tenant, queue, selection)).others;
-  if (skipped === undefined) return;
-  if (skipped.state === null) throw taskNotFound();
-  if (skipped.rejected) throw retryRejection(skipped.heldBy ?? null);
-  const message = `the task is ${skipped.state}: only a finished task can be retried`;
-  throw new QueueError("precondition_failed", message);
-}
 
 async function readEntries(call: StepCall, name?: string): Promise<ListedSteps> {
   return call.service.read(call.identity, requestedId(call), name);
@@ -203,6 +177,7 @@ const sharedCodes = ["not_leader", "no_leader", "overloaded", "draining", "insuf
 function sharedError(outcomes: readonly StepItemOutcome[]): QueueError | null {
   const [first] = outcomes;
   if (!(first instanceof QueueError) || !sharedCodes.includes(first.code)) return null;
+  if (outcomes.includes(childIsPending)) return null;
   const isShared = outcomes.every((one) => one instanceof QueueError && one.code === first.code);
   return isShared ? first : null;
 }

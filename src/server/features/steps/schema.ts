@@ -10,11 +10,13 @@ import {
   strictObject,
 } from "../../../common/api/schemas/common.ts";
 import {
+  createTaskBody,
   exampleTask,
   exceptionBody,
   exceptionSchema,
   newTaskFields,
   taskOptionFields,
+  uniqueOptionFields,
 } from "../../../common/api/schemas/tasks.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { backoffPolicies } from "../../../common/base/task/backoff-policies.ts";
@@ -37,6 +39,8 @@ function integer(description: string, minimum: number, maximum = Number.MAX_SAFE
 }
 
 const milliseconds = { minimum: 0, maximum: constants.delaySecondsMax * 1000 };
+
+const { runAt, uniqueKey, batchId } = createTaskBody.properties;
 
 export const stepItemBody = strictObject(
   {
@@ -84,16 +88,20 @@ export const stepItemBody = strictObject(
     until: Optional(apiField.timeInput("For sleep: when it ends")),
     signal: Optional(stepNameField("For wait: name of the signal; default: the step's name")),
     timeoutSeconds: Optional(
-      apiField.number("For wait and invoke: seconds until it times out; default: never", seconds),
+      apiField.number(
+        "For wait, invoke and wait_batch: seconds until it times out; default: never",
+        seconds,
+      ),
     ),
     signalNumber: Optional(integer("For take: the signal that the wait was loaded with", 1)),
     discard: Optional(boolean("For take: whether to drop the signal and keep waiting")),
     task: Optional(
       Type.Object(
-        { ...newTaskFields, ...taskOptionFields },
+        { ...newTaskFields, ...taskOptionFields, runAt, uniqueKey, ...uniqueOptionFields, batchId },
         { additionalProperties: false, description: "For invoke: the child task" },
       ),
     ),
+    batchId: Optional(naming("batchMember", apiField.name("For wait_batch: ID of the batch"))),
     rounds: Optional(integer("For checkpoint: the number of finished rounds", 1)),
     done: Optional(boolean("For checkpoint: whether the loop has ended with this result")),
     tentative: Optional(
@@ -133,6 +141,11 @@ export const retryTaskBody = strictObject({
   ),
   discardSignals: Optional(
     boolean("Whether the signals of the dropped steps are deleted, not read again; default: false"),
+  ),
+  force: Optional(
+    boolean(
+      "Whether the failed steps run again although the task or its parent has acted on the failure",
+    ),
   ),
 });
 
@@ -175,10 +188,13 @@ export const stepSchema = namedObject(
     signalNumber: Optional(count("Identifies the signal that has ended the wait")),
     discardedSignals: Optional(count("The invalid signals that the wait has skipped")),
     childId: Optional(apiField.uuid("ID of the child task")),
+    batchId: Optional(string("ID of the batch that the step waits for")),
     childState: Optional(oneOf(finalStates, "The state in which the child finished")),
     childFailureReason: Optional(oneOf(failureReasons, "Why the child failed")),
     result: Optional(
-      json("The step's result, the loop's state, the signal's payload or the child's result"),
+      json(
+        "The step's result, the loop's state, the signal's payload, the child's result or the batch",
+      ),
     ),
     resultBase64: Optional(string("Replaces a child's result that is not JSON (sent over gRPC)")),
     error: Optional(string("Why the step, or its last attempt, failed")),

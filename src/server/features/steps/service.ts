@@ -1,12 +1,14 @@
 /** Steps and signals, which are stored in the shard of their task. */
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
-import type { CommandWith, ShardClient } from "../../router/shard-client.ts";
+import { OwnerAccess } from "../../router/owner-access.ts";
+import { type CommandWith, ignoreQueueError, type ShardClient } from "../../router/shard-client.ts";
 import { locateTask } from "../../router/task-reads.ts";
-import type { StepChange } from "./change.ts";
+import { changeFlags, type StepChange, stepsHaveChanged } from "./change.ts";
 import { needsAdmission, noSuchTask, type StepActionResult } from "./commands.ts";
 import { entryKind, entryState, type StepEntry } from "./entry.ts";
 import {
+  createdChildrenQuery,
   type ListedSteps,
   type LoadedSteps,
   loadStepsQuery,
@@ -14,6 +16,7 @@ import {
   type StepLoad,
   taskStepsQuery,
 } from "./queries.ts";
+import type { RetryOptions } from "./retry.ts";
 
 /** A tenant, and the queues to which its token is restricted. */
 export interface StepCaller {
@@ -27,7 +30,11 @@ export interface ShardItems {
   readonly loads: (StepLoad & { readonly index: number })[];
 }
 
-type IndexedChange = StepChange & { readonly index: number };
+interface IndexedChange extends StepChange {
+  readonly index: number;
+  /** The batch that the change names, if any. */
+  readonly batchId?: string | undefined;
+}
 
 /** The response to a change that was applied. */
 export interface AppliedChange {
@@ -45,6 +52,12 @@ export interface NewSignal {
 }
 
 const responseFull = new QueueError("overloaded", "the response is full: load these steps again");
+
+export const childIsPending = new QueueError(
+  "overloaded",
+  "the shard of the child has not created it yet: send the item again",
+  { retryAfterSeconds: 1 },
+);
 
 /** The errors with which admission rejects what a command would add. */
 const admissionCodes = ["rate_limited", "overloaded", "insufficient_storage", "draining"];
@@ -69,7 +82,10 @@ export class StepService {
   ): Promise<void> {
     const loading = [...byShard.values()].filter(({ loads }) => loads.length > 0).length;
     const runShard = async ([shard, { changes, loads: all }]: [number, ShardItems]) => {
-      await new ChangeSubmitter(this.shards, shard, caller.tenant, outcomes).submit(changes);
+      const checked = caller.queues ? await this.checkBatches(caller, changes, outcomes) : changes;
+      await new ChangeSubmitter(this.shards, shard, caller.tenant, outcomes).submit(checked);
+      const pending = checked.filter(({ index }) => hasPendingChild(outcomes[index]));
+      if (pending.length > 0) await this.awaitChildren(caller, shard, pending, outcomes);
       // An `open` is a change and a load, unless that change has failed or has found no steps.
       const loads = all.filter(({ index }) => {
         const outcome = outcomes[index];
@@ -97,6 +113,49 @@ export class StepService {
     await Promise.all([...byShard].map(runShard));
   }
 
+  /** Marks the changes whose batch a restricted token may not read. Leaves out those that are unknown. */
+  private async checkBatches(
+    { tenant, queues }: StepCaller,
+    changes: readonly IndexedChange[],
+    outcomes: StepItemOutcome[],
+  ): Promise<readonly IndexedChange[]> {
+    const ownerOf = ({ batchId: id }: IndexedChange) =>
+      id === undefined ? null : ({ kind: "batch", id, field: "batchId" } as const);
+    const owners = changes.flatMap((change) => ownerOf(change) ?? []);
+    if (owners.length === 0 || queues === null) return changes;
+    const access = new OwnerAccess(tenant, queues);
+    for (const owner of owners) access.add(owner);
+    await access.lookUp(this.shards.routes);
+    return changes.flatMap((change) => {
+      const error = access.errorOf(ownerOf(change));
+      if (error === null) return change;
+      if (error.code === "not_found")
+        return { ...change, flags: change.flags | changeFlags.isBatchHidden };
+      outcomes[change.index] = error;
+      return [];
+    });
+  }
+
+  /** A handler gets the id of its child only once that exists, in whichever shard. */
+  private async awaitChildren(
+    { tenant }: StepCaller,
+    shard: number,
+    changes: readonly IndexedChange[],
+    outcomes: StepItemOutcome[],
+  ): Promise<void> {
+    const steps = changes.map(({ blockKey, offset, name }) => ({ blockKey, offset, name }));
+    const wait = { waitMs: constants.stepCreationWaitMs };
+    const found = await this.shards
+      .queryWaiting(shard, createdChildrenQuery, { tenant, steps }, wait)
+      .catch(ignoreQueueError);
+    for (const [i, { index }] of changes.entries()) {
+      const step = found?.[i];
+      if (step === undefined || step?.child?.isPending) outcomes[index] = childIsPending;
+      else
+        outcomes[index] = step ? { ...(outcomes[index] as AppliedChange), step } : stepsHaveChanged;
+    }
+  }
+
   /**
    * Returns a task's steps and signals, or only the step `name` with its whole value.
    * @throws QueueError not_found if there is no such task
@@ -116,9 +175,9 @@ export class StepService {
     return (await this.submit(shard, command, signal.payload.length)).isDuplicate;
   }
 
-  async retry(tenant: string, id: Buffer, name: string, discardsSignals: boolean): Promise<void> {
+  async retry(tenant: string, id: Buffer, options: RetryOptions): Promise<void> {
     const { shard, ...address } = locateTask(id, this.shards.routes.shardCount);
-    const command = { kind: "retryFromStep", tenant, ...address, name, discardsSignals } as const;
+    const command = { kind: "retryTask", tenant, ...address, ...options } as const;
     await this.submit(shard, command, 0);
   }
 
@@ -129,6 +188,10 @@ export class StepService {
     if (result.error) throw result.error;
     return result;
   }
+}
+
+function hasPendingChild(outcome: StepItemOutcome): boolean {
+  return outcome !== undefined && "step" in outcome && outcome.step?.child?.isPending === true;
 }
 
 function hasOverdueWait(loaded: readonly LoadedSteps[], wallMs: number): boolean {

@@ -26,6 +26,7 @@ import {
 import { StepDirectory } from "./directory.ts";
 import {
   anyEntry,
+  cancelReasons,
   dueOfEntry,
   type EntryTest,
   entryFlags,
@@ -83,6 +84,27 @@ export class TaskSteps extends StepDirectory {
     if (isFailure) entry.flags |= entryFlags.isProvisional;
     entry.finishOrder = 0;
     entry.finishedMs = this.state.counters.timeMs;
+  }
+
+  /**
+   * Takes back the failure of a step that is being changed.
+   * @returns false if the step must be dropped instead, so that it begins again
+   */
+  reopen(entry: StepEntry): boolean {
+    const { kind, child } = entry;
+    entry.state = entryState.waiting;
+    entry.flags &= ~entryFlags.isProvisional;
+    entry.finishedMs = 0;
+    this.setValue(entry, null);
+    if (child) {
+      entry.dueMs = child.timeoutMs && this.state.counters.timeMs + child.timeoutMs - 1;
+      entry.link = 0;
+      entry.count = 0;
+      child.cancelReason = cancelReasons.none;
+      child.retainedUntilMs = 0;
+    }
+    if (kind === entryKind.child || kind === entryKind.batch) return entry.subject !== "";
+    return kind !== entryKind.run;
   }
 
   /** Tells the workers that keep an execution of the handler that it no longer matches the steps. */
@@ -219,10 +241,7 @@ export class TaskSteps extends StepDirectory {
       const isOpen =
         (flags & entryFlags.isProvisional) !== 0 && !(isCleaningUp && this.refuses(flags));
       if (kind === entryKind.run) return !isOpen && entry.state !== entryState.waiting;
-      if (!isOpen) return true;
-      entry.state = entryState.waiting;
-      entry.finishedMs = 0;
-      return kind !== entryKind.child;
+      return !isOpen || this.reopen(entry);
     });
   }
 }

@@ -16,6 +16,7 @@ const awaitedFlags: Readonly<Record<number, number>> = {
   [entryKind.sleep]: stepFlags.awaitsSleep,
   [entryKind.wait]: stepFlags.awaitsSignal,
   [entryKind.child]: stepFlags.awaitsChild,
+  [entryKind.batch]: stepFlags.awaitsChild,
 };
 
 const noNames = new QueueError("invalid_argument", "names must not be empty", { field: "names" });
@@ -29,6 +30,7 @@ export function suspend(steps: TaskSteps, change: StepChange): QueueError | null
   const { timeMs } = state.counters;
   const unknown = namesIn(change);
   if (unknown.size === 0) return noNames;
+  if (steps.flags & stepFlags.isOutdated) return stepsHaveChanged;
   let flags = 0;
   let lastStartMs = 0;
   steps.update(isStepAt, (step) => {

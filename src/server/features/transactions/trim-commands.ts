@@ -61,6 +61,8 @@ export function keepAtMost(state: State, block: TaskBlock, offset: number, count
 function isExempt(state: State, block: TaskBlock, offset: number): boolean {
   if (state.ownersOf(block)?.needsFinishedTasks) return true;
   if (block.get(col.DUE, offset) === never) return true;
+  const retainedUntil = state.attachmentsOf(block, offset)?.retainedUntil(block, offset) ?? 0;
+  if (retainedUntil > state.counters.timeMs) return true;
   const hasFailed = block.get(col.STATE, offset) === taskState.failed;
   return hasFailed && pendingOffsets(state, block.key)?.includes(offset) === true;
 }

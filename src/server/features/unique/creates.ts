@@ -46,7 +46,7 @@ export const uniqueCreateHandler: CreateHandler = {
     ) {
       return orderedKeyError;
     }
-    const shard = homeOf(tenant, queue, rule.key, deps.shardCount);
+    const shard = homeOfUniqueKey(tenant, queue, rule.key, deps.shardCount);
     return { id: rule.key, rules: rulesOf(rules, rule), shard };
   },
   report(results, item, code, number) {
@@ -62,7 +62,12 @@ export const uniqueCreateHandler: CreateHandler = {
   },
 };
 
-function homeOf(tenant: string, queue: string, key: string, shardCount: number): number {
+export function homeOfUniqueKey(
+  tenant: string,
+  queue: string,
+  key: string,
+  shardCount: number,
+): number {
   if (shardCount === 1) return 0;
   return shardOfTaskId(keyedTaskId(tenant, `$unique/${queue}/${key}`), 0, shardCount);
 }

@@ -48,13 +48,16 @@ import type {
   RequestRunsResult,
   StartWaitingRunsCommand,
 } from "../../../../src/server/features/schedules/manual-runs.ts";
+import type { EndBatchWaitsCommand } from "../../../../src/server/features/steps/batch-waits.ts";
 import type {
   ChangeStepsCommand,
   ContinueStepsCommand,
-  RetryFromStepCommand,
+  DeliverStepItemsCommand,
+  RetryTaskCommand,
   SignalTaskCommand,
   StepActionResult,
   StepsChangedResult,
+  TrimStepOutboxCommand,
 } from "../../../../src/server/features/steps/commands.ts";
 import type {
   ClaimInQueueCommand,
@@ -235,7 +238,10 @@ export type Op =
   | WorkflowOp
   | ChangeStepsCommand
   | SignalTaskCommand
-  | RetryFromStepCommand
+  | RetryTaskCommand
+  | DeliverStepItemsCommand
+  | TrimStepOutboxCommand
+  | EndBatchWaitsCommand
   | ContinueStepsCommand
   | TransactCommand
   | ClaimInQueueCommand

@@ -307,7 +307,8 @@ function toNewTask(
   };
 }
 
-function uniqueOf(
+/** Returns the unique options of a new task, if it has any. @throws QueueError invalid_argument */
+export function uniqueOf(
   call: HttpCall,
   body: CreateBody,
   hasIdempotencyKey: boolean,

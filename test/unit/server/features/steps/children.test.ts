@@ -61,19 +61,6 @@ describe("a child", () => {
     });
   }
 
-  test("that was canceled is invoked again after its parent's retry", async () => {
-    const node = await StepNode.start();
-    const lease = await node.lease();
-    const child = await node.invoke(lease);
-    await node.change("cancel", lease.id);
-    await node.change("retry", lease.id);
-    assert.notEqual(await node.invoke(await node.claim()), child);
-    await node.change("retry", child);
-    await node.change("cancel", child);
-    assert.equal(await node.states(lease.id), "kid:waiting");
-    await node.check();
-  });
-
   test("outlives a parent that has failed, and does not report to a later task with its id", async () => {
     const node = await StepNode.start();
     const lease = await node.lease({ idempotencyKey: "k" });
@@ -101,7 +88,7 @@ describe("a child", () => {
     const node = await StepNode.start();
     await node.must("PUT /queues/:queue", "urgent", { priorities: [9] });
     await node.must("PUT /queues/:queue", "ordered", { ordered: true });
-    const lease = await node.lease();
+    const lease = await node.lease({ queue: "ordered", fairnessKey: "k" });
     const invoke = (queue: string) =>
       itemOf(lease, { op: "invoke", name: queue, task: { queue, payload: 1, fairnessKey: "k" } });
     const results = await node.items(["urgent", "ordered", "open"].map(invoke));

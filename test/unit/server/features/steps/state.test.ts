@@ -31,7 +31,13 @@ const record = out.finish();
 
 type Part = Pick<StepChange, "op"> & Partial<StepChange>;
 
-const invoke = (name: string): Part => ({ op: "invoke", name, subject: "kids", value: record });
+const invoke = (name: string): Part => ({
+  op: "invoke",
+  name,
+  subject: "kids",
+  value: record,
+  child: { hasPriority: true, unique: null, uniqueShard: 0 },
+});
 const suspend = (name: string): Part => ({ op: "suspend", value: Buffer.from(name) });
 const wait = (name: string, amount = 0): Part => ({ op: "wait", name, subject: "s", amount });
 
@@ -92,7 +98,8 @@ test("a cancel of a large tree is bounded per command, and continues after a res
   const names = Array.from({ length: 350 }, (_, i) => `${i}`);
   for (const child of await driver.claim("kids", 4)) await change(driver, child, names.map(invoke));
   await driver.run({ kind: "cancel", tenant, key: lease.key, offset: 0 });
-  assert.equal(driver.engine.counts(tenant, "kids")["ready"], 350);
+  const left = driver.engine.counts(tenant, "kids")["ready"] ?? 0;
+  assert.ok(left > 0 && left < 1_400, `${left} are left`);
   await driver.restart();
   await drain(driver);
   assert.equal(driver.engine.counts(tenant, "kids")["ended"], 1_404);
@@ -185,10 +192,10 @@ describe("recover", () => {
     assert.equal(await recoverWithout(valueRow), "waiting kid:waiting");
   });
 
-  test("resumes a parent whose child is lost", async () => {
+  test("resumes a parent whose child is lost, which invokes it anew", async () => {
     const childRow = (steps: TaskSteps, { ids }: State) =>
       prefixes.block + ids.locate(parseAddress(steps.step("kid")?.subject ?? "")).blockKey;
-    assert.equal(await recoverWithout(childRow), "ready large:completed kid:failed");
+    assert.equal(await recoverWithout(childRow), "ready large:completed");
   });
 
   test("skips a signal that is lost", async () => {

@@ -1,0 +1,133 @@
+/**
+ * What the leader of a shard does for steps outside that shard: it delivers the outboxes (outbox.ts), and
+ * reads the batches for which steps wait (batch-waits.ts). Both follow from rows, so a new leader continues.
+ */
+import { constants } from "../../../common/base/constants/index.ts";
+import type { TimerHandle } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import { parseNamedKey } from "../../../engine/queue/named-objects.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
+import type { Job, JobDeps } from "../../router/periodic-job.ts";
+import { ignoreQueueError } from "../../router/shard-client.ts";
+import type { ShardRouter } from "../../router/shard-router.ts";
+import { batchResponse } from "../batches/routes.ts";
+import { BatchService } from "../batches/service.ts";
+import { batchTopicPrefix } from "../batches/state.ts";
+import { awaitedBatchesOf } from "./batch-waits.ts";
+import { outboxesOf, outboxTopic, readOutbox } from "./outbox.ts";
+
+interface StepCourierDeps extends JobDeps {
+  readonly router: Pick<ShardRouter, "onChanged" | "onLeadership" | "admission" | "watches">;
+}
+
+/** One round of the work for an outbox or a batch. Resolves with the ms until the next; null for none. */
+type Errand = (state: State) => Promise<number | null>;
+
+export class StepCourier implements Job {
+  readonly runsDuringDrain = true;
+  private readonly deps: StepCourierDeps;
+  private readonly batches: BatchService;
+  /** The errands that run or pause, by shard and subject. `isDue`: another round must follow at once. */
+  private readonly errands = new Map<string, { isDue: boolean; pause: TimerHandle | null }>();
+  private readonly stops: (() => unknown)[];
+  private isStopped = false;
+
+  constructor(deps: StepCourierDeps) {
+    const { router, shards } = deps;
+    this.deps = deps;
+    this.batches = new BatchService(shards, router);
+    this.stops = [
+      router.onLeadership(() => this.startAll()),
+      router.onChanged(({ id, state, leads }, topics) => {
+        for (const topic of topics) {
+          if (topic === outboxTopic && leads) this.startDeliveries(id, state);
+          if (topic.startsWith(batchTopicPrefix))
+            this.checkBatch(topic.slice(batchTopicPrefix.length));
+        }
+      }),
+    ];
+    this.startAll();
+  }
+
+  private startAll(): void {
+    for (const { id, state, leads } of this.deps.shards.routes.replicas()) {
+      if (!leads) continue;
+      this.startDeliveries(id, state);
+      for (const key of awaitedBatchesOf(state).keys()) this.checkBatch(key);
+    }
+  }
+
+  private startDeliveries(source: number, state: State): void {
+    for (const target of outboxesOf(state).keys())
+      this.start(source, `to ${target}`, (current) => this.deliver(current, source, target));
+  }
+
+  private checkBatch(key: string): void {
+    for (const { id, state, leads } of this.deps.shards.routes.replicas()) {
+      if (leads && awaitedBatchesOf(state).has(key))
+        this.start(id, `for ${key}`, (current) => this.readBatch(current, id, key));
+    }
+  }
+
+  /** Runs an errand for as long as this node leads the shard, one round at a time. */
+  private start(shard: number, subject: string, errand: Errand): void {
+    const { timers, shards } = this.deps;
+    const name = `${shard} ${subject}`;
+    const running = this.errands.get(name);
+    if (running?.pause === null) running.isDue = true;
+    if (running?.pause === null || this.isStopped) return;
+    running?.pause?.cancel();
+    const own = { isDue: true, pause: null as TimerHandle | null };
+    this.errands.set(name, own);
+    const run = async () => {
+      let pauseMs: number | null = null;
+      for (own.pause = null; own.isDue || pauseMs === 0; ) {
+        own.isDue = false;
+        const replica = this.isStopped ? null : shards.routes.replica(shard);
+        pauseMs = replica?.leads ? await errand(replica.state).catch(retryLater) : null;
+      }
+      if (pauseMs === null || this.isStopped) this.errands.delete(name);
+      else own.pause = timers.after(pauseMs, () => this.start(shard, subject, errand));
+    };
+    timers.soon(() => void run());
+  }
+
+  private async deliver(state: State, source: number, target: number): Promise<number | null> {
+    const { shards } = this.deps;
+    const items = readOutbox(state, target);
+    const revision = items.at(-1)?.revision;
+    if (revision === undefined) return null;
+    const bytes = items.reduce((sum, { item }) => sum + item.length, 0);
+    await shards.submit(target, { kind: "deliverStepItems", tenant: "", source, items }, { bytes });
+    const trim = { kind: "trimStepOutbox", tenant: "", target, revision } as const;
+    await shards.submit(source, trim, { isInternal: true });
+    return 0;
+  }
+
+  private async readBatch(state: State, shard: number, batchKey: string): Promise<number | null> {
+    const { shards } = this.deps;
+    if (!awaitedBatchesOf(state).has(batchKey)) return null;
+    const { tenant, name } = parseNamedKey(batchKey);
+    const before = state.counters.nextSeq;
+    const batch = await this.batches.get({ tenant }, name).catch((error: unknown) => {
+      if (error instanceof QueueError && error.code === "not_found") return null;
+      throw error;
+    });
+    // Only a replica of the batch's home learns that it has finished, and replicas move.
+    if (batch?.finishedMs === 0) return shards.routes.holdsAll ? null : constants.stepBatchPollMs;
+    const summary = Buffer.from(batch ? JSON.stringify(batchResponse(batch)) : "");
+    const command = { kind: "endBatchWaits", tenant: "", batchKey, before, summary } as const;
+    await shards.submit(shard, command, { bytes: summary.length });
+    return null;
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    for (const { pause } of this.errands.values()) pause?.cancel();
+    for (const stop of this.stops) stop();
+  }
+}
+
+function retryLater(error: unknown): number {
+  return ignoreQueueError(error) ?? constants.stepDeliveryRetryMs;
+}

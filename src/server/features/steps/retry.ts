@@ -1,0 +1,151 @@
+/** The retry of one task, which can also drop steps, or reopen those that it has acted on. */
+import { QueueError } from "../../../common/base/errors.ts";
+import { taskStates } from "../../../common/base/task/state.ts";
+import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
+import {
+  col,
+  isDeferred,
+  isFinished,
+  type TaskPlace,
+  taskState,
+  waitsForOwner,
+} from "../../../engine/queue/state/block.ts";
+import type { State } from "../../../engine/queue/state/state.ts";
+import { enqueueTasks, operations, retryTasks } from "../../../engine/queue/transition.ts";
+import { addToBacklog } from "./backlog.ts";
+import { releaseStep } from "./children.ts";
+import {
+  endingFlags,
+  setStepColumns,
+  stepFlags,
+  stepFlagsOf,
+  stepNumberOf,
+  unretriableFlags,
+  withoutEnding,
+} from "./column.ts";
+import { anyEntry, entryFlags, entryKind, entryState, isStep, type StepEntry } from "./entry.ts";
+import { noBytes } from "./failure.ts";
+import { addSignal } from "./inbox.ts";
+import { TaskSteps } from "./state.ts";
+import { notifyParents, sendToChild } from "./watchers.ts";
+
+export interface RetryOptions {
+  /** The first step to drop; "" = none. */
+  readonly name: string;
+  /** Whether the signals of the dropped steps are dropped too, instead of being read again. */
+  readonly discardsSignals: boolean;
+  /** Whether failures are reopened even if the task or its parent has acted on them. */
+  readonly isForced: boolean;
+}
+
+function rejectionOf(state: State, task: TaskPlace, flags: number): QueueError {
+  if (flags & unretriableFlags) {
+    const who = flags & stepFlags.isDecided ? "the task" : "the task's parent";
+    const text =
+      `${who} has already acted on the failure, for example by a compensation: ` +
+      "retry with force to continue at the failed steps anyway, or with fromStep to repeat earlier ones";
+    return new QueueError("precondition_failed", text);
+  }
+  const heldBy = holderIdOf(state, task);
+  if (heldBy !== null) {
+    const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
+    return new QueueError("idempotency_conflict", text);
+  }
+  const text = "the task's workflow, unique key or ordered key does not allow it to run again";
+  return new QueueError("precondition_failed", text);
+}
+
+/** Retries a task whose guards are prefetched. Returns why it does not run again, or null. */
+export function retryOneTask(state: State, task: TaskPlace, options: RetryOptions) {
+  const { block, offset } = task;
+  const current = block.get(col.STATE, offset);
+  if (options.name !== "") return retryFromStep(state, task, options);
+  if (!isFinished(current)) {
+    const message = `the task is ${taskStates[current - 1]}: only a finished task can be retried`;
+    return new QueueError("precondition_failed", message);
+  }
+  if (options.isForced && current !== taskState.completed && stepNumberOf(block, offset) > 0)
+    return retryKeepingSteps(state, task) ?? reopenAll(state, task);
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
+  return refused === 0 ? null : rejectionOf(state, task, stepFlagsOf(block, offset));
+}
+
+/** Hides the steps from `retryTasks`, which would refuse the task, or drop all of a completed one. */
+function retryKeepingSteps(state: State, task: TaskPlace): QueueError | null {
+  const { block, offset } = task;
+  const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
+  setStepColumns(state, block, offset, 0, 0);
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
+  setStepColumns(state, block, offset, flags, number);
+  if (refused !== 0) return rejectionOf(state, task, 0);
+  notifyParents(state, task, "retried");
+  return null;
+}
+
+/** Changes the steps of a task that leaves its ending behind. `change` returns false to drop one. */
+function restart(steps: TaskSteps, change: (step: StepEntry) => boolean): void {
+  steps.flags = withoutEnding(steps.flags) & ~unretriableFlags;
+  steps.nextGeneration();
+  steps.update(anyEntry, (entry) => {
+    if (!isStep(entry)) return entry.kind !== entryKind.ending;
+    const isKept = change(entry);
+    entry.flags &= entryFlags.isCleanup;
+    return isKept;
+  });
+  if (steps.flags & stepFlags.hasChildren)
+    addToBacklog(steps.state, "align", steps.block, steps.offset);
+}
+
+function reopenAll(state: State, { block, offset }: TaskPlace): null {
+  const steps = new TaskSteps(state, block, offset);
+  restart(steps, (step) => {
+    const hasFailed = step.state === entryState.failed || step.state === entryState.canceled;
+    const isRetrying = step.kind === entryKind.run && step.state === entryState.waiting;
+    return hasFailed || isRetrying ? steps.reopen(step) : true;
+  });
+  steps.commit();
+  return null;
+}
+
+function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): QueueError | null {
+  const { block, offset } = task;
+  const current = block.get(col.STATE, offset);
+  if (current === taskState.leased) {
+    return new QueueError("precondition_failed", "the task is running: cancel it first, or wait");
+  }
+  // Ending the cleanup here would revive the task without asking its workflow, batch or unique key.
+  if (!isFinished(current) && stepFlagsOf(block, offset) & endingFlags) {
+    const text = "the task is in its cleanup: cancel it with force first, or wait";
+    return new QueueError("precondition_failed", text);
+  }
+  const first = new TaskSteps(state, block, offset).step(options.name);
+  if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
+  const rejection = isFinished(current) ? retryKeepingSteps(state, task) : null;
+  if (rejection) return rejection;
+  if (isDeferred(current) && !waitsForOwner(block, offset)) {
+    enqueueTasks(state, operations.reschedule, block, [offset]);
+  }
+  const steps = new TaskSteps(state, block, offset);
+  const returned: [StepEntry, Buffer][] = [];
+  restart(steps, (step) => {
+    if (step.sequence < first.sequence) {
+      const hasFailed = step.state === entryState.failed;
+      if (step.state === entryState.canceled || (hasFailed && options.isForced))
+        return steps.reopen(step);
+      // The handler is about to act on the failures that it has seen before this step.
+      if (step.flags & entryFlags.isProvisional) sendToChild(steps, step, "abandon");
+      return true;
+    }
+    sendToChild(steps, step, "abandon");
+    releaseStep(steps, step);
+    if (step.kind === entryKind.wait && step.link > 0 && !options.discardsSignals)
+      returned.push([{ ...step }, steps.wholeValue(step) ?? noBytes]);
+    return false;
+  });
+  for (const [wait, payload] of returned.sort(([a], [b]) => b.link - a.link)) {
+    const signal = { number: wait.link, receivedMs: wait.finishedMs, id: "", payload };
+    addSignal(steps, wait.subject, signal, true);
+  }
+  steps.commit();
+  return null;
+}
