@@ -626,7 +626,16 @@ const steps: Topic = {
     [4, (g) => onTask(g, "POST /tasks/:id/cancel", isOpened, { force: g.maybe(0.15, true) })],
     [5, (g) => onSteps(g, () => [{ op: "confirm" }], isCleaningUp)],
     [8, (g) => onSteps(g, () => [{ op: "finish", outcome: "cleaned_up" }], isCleaningUp)],
-    [4, (g) => onTask(g, "POST /tasks/:id/retry", (task) => isFinished(task) && hasSteps(task))],
+    [
+      6,
+      (g) =>
+        onTask(
+          g,
+          "POST /tasks/:id/retry",
+          (task) => isFinished(task) && (hasSteps(task) || task.origin === "child"),
+          { force: g.maybe(0.2, true) },
+        ),
+    ],
     [3, (g) => onTask(g, "POST /tasks/:id/signals", hasSteps, signalFields(g))],
     [1, (g) => onTask(g, "POST /tasks/:id/signals", () => true, signalFields(g))],
     [
@@ -642,7 +651,7 @@ const steps: Topic = {
       (g) => {
         const task = g.task(hasSteps);
         const fromStep = (task && g.pick(...stepsOf(task).steps)?.name) ?? "p";
-        const body = { fromStep, discardSignals: g.maybe(0.4, true) };
+        const body = { fromStep, discardSignals: g.maybe(0.4, true), force: g.maybe(0.2, true) };
         return task ? request("POST /tasks/:id/retry", { id: task.name }, body) : null;
       },
     ],

@@ -1,5 +1,5 @@
 /** step-protocol.md, "Failures" and "Cleanup": how a task with steps ends. */
-import { cancel } from "./admin.ts";
+import { abandon, cancelChild, reopen } from "./children.ts";
 import type { Expected, Model } from "./model.ts";
 import type { Cause, Ending, Task } from "./task.ts";
 import { finishStep, hasFailed, isPending, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
@@ -7,7 +7,7 @@ import { finishStep, hasFailed, isPending, refuses, stepsOf, type TaskStep } fro
 const stepsHaveChanged = { code: "precondition_failed" };
 
 export function cancelChildren(model: Model, steps: readonly TaskStep[]): void {
-  for (const step of steps) if (step.child && isPending(step)) cancel(model, step.child);
+  for (const step of steps) cancelChild(model, step, "parent");
 }
 
 function needsCleanup(task: Task, state: Ending["state"]): boolean {
@@ -39,12 +39,14 @@ export function defersEnd(model: Model, task: Task, cause: Cause, state: Ending[
   return true;
 }
 
-export function confirm(task: Task, names: readonly string[]): Expected {
+export function confirm(model: Model, task: Task, names: readonly string[]): Expected {
   const { steps } = stepsOf(task);
   const named = steps.filter((step) => hasFailed(step) && names.includes(step.name));
   if (named.length < new Set(names).size) return stepsHaveChanged;
   for (const step of steps) {
-    if (named.includes(step) || refuses(task, step)) step.provisional = undefined;
+    if (!step.provisional || !(named.includes(step) || refuses(task, step))) continue;
+    step.provisional = undefined;
+    abandon(model, step);
   }
   if (task.ending) {
     task.ending.isConfirmed = true;
@@ -60,6 +62,7 @@ export function finishHandler(model: Model, task: Task, outcome?: string, name?:
   if (outcome === "failed") {
     if (!step || !hasFailed(step)) return stepsHaveChanged;
     if (step.kind === "run") task.attempts = task.maxAttempts;
+    for (const other of own.steps) other.isCause = other === step;
     task.isDecided ||= !own.steps.some(({ provisional }) => provisional);
   } else if (step) {
     own.unpin();
@@ -84,14 +87,10 @@ function endCleanup(model: Model, task: Task): Expected {
 }
 
 /** steps.md, "Retrying a task": the failures on which the handler has not acted are reopened. */
-export function reopenFailures(task: Task): void {
+export function reopenFailures(model: Model, task: Task): void {
   const own = stepsOf(task);
   if (!task.ending?.isConfirmed) task.ending = null;
   const isOpen = (step: TaskStep) => step.provisional && !refuses(task, step);
-  own.drop((step) => step.state === "retrying" || (step.kind === "run" && isOpen(step)));
-  own.drop((step) => step.kind === "child" && isOpen(step));
-  for (const step of own.steps) {
-    if (isOpen(step)) Object.assign(step, { state: "waiting", finishedAt: undefined });
-    step.provisional = undefined;
-  }
+  own.drop((step) => step.state === "retrying" || (isOpen(step) && !reopen(model, step)));
+  own.forgetHandler();
 }

@@ -98,6 +98,8 @@ export const ordering: Feature = (model) => {
 
     keeps: blocks,
 
+    hasPosition: (task) => positions.has(task),
+
     excludes: (task) =>
       isOrdered(task) &&
       !model.settings(task.queue).singleShard &&

@@ -1,4 +1,5 @@
 /** queues.md, `maxCompleted` and `maxFailed`: only the newest finished tasks are retained. */
+import { neededUntil } from "./children.ts";
 import type { Feature } from "./model.ts";
 import { deleteAfter } from "./retention.ts";
 import { isFinished, type Task } from "./task.ts";
@@ -9,6 +10,8 @@ const retryMs = 600_000;
 export const retentionByCount: Feature = (model) => {
   /** The finished tasks that newer ones have displaced. Each is deleted once no feature keeps it. */
   const displaced = new Set<Task>();
+  /** Those of them that a failed child has needed, and that only time removes. */
+  const parents = new Set<Task>();
   const retriedUntil = (task: Task) =>
     task.origin === "client" && task.fields.idempotencyKey !== undefined
       ? task.createdAt + retryMs
@@ -25,7 +28,10 @@ export const retentionByCount: Feature = (model) => {
   function displaceOldest(): void {
     const counted = model.tasks.filter((task) => isFinished(task) && !displaced.has(task));
     const isExempt = (task: Task) =>
-      isKept(task) || task.origin === "unique" || retriedUntil(task) !== null;
+      isKept(task) ||
+      task.origin === "unique" ||
+      retriedUntil(task) !== null ||
+      neededUntil(task) > 0;
     const rank = (task: Task) => (model.shown(task) ? 2 - Number(isExempt(task)) : 0);
     counted.sort((a, b) => a.step - b.step || rank(a) - rank(b));
     for (const [i, task] of counted.entries()) {
@@ -40,6 +46,7 @@ export const retentionByCount: Feature = (model) => {
 
   return {
     moved(task) {
+      parents.delete(task);
       if (isFinished(task) && maxFor(task) === 0) displaced.add(task);
       else displaced.delete(task);
     },
@@ -49,6 +56,8 @@ export const retentionByCount: Feature = (model) => {
       // A unique task holds its key only while it exists, so only time removes it.
       for (const task of displaced) {
         if (isKept(task) || task.origin === "unique") continue;
+        if (neededUntil(task) > model.now) parents.add(task);
+        if (parents.has(task)) continue;
         // The request that ends a task's exemption may also remove the setting.
         if (maxFor(task) === undefined && model.shown(task) && retriedUntil(task) === null)
           continue;

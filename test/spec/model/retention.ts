@@ -1,4 +1,5 @@
 /** tasks.md: finished tasks are deleted when their retention ends. */
+import { neededUntil, parentOf } from "./children.ts";
 import type { Feature, Model } from "./model.ts";
 import { isFinished, type Task, toMs } from "./task.ts";
 
@@ -15,15 +16,24 @@ export function deleteAfter(model: Model, task: Task, end: number): void {
 
 export const retention: Feature = (model) => {
   const ends = new Map<Task, number>();
+  /** The tasks whose parent was the last to keep them. Their retention counts from their finish. */
+  const children = new Set<Task>();
 
   return {
     moved: (task) => void ends.delete(task),
 
     update() {
       for (const task of model.tasks) {
-        if (!isFinished(task) || model.rules.some((rules) => rules.keeps?.(task))) continue;
+        if (!isFinished(task)) continue;
+        if (model.rules.some((rules) => rules.keeps?.(task))) {
+          if (parentOf(model, task)) children.add(task);
+          else children.delete(task);
+          continue;
+        }
         const option = task.state === "failed" ? "failedRetentionSeconds" : "doneRetentionSeconds";
-        const end = ends.get(task) ?? model.now + toMs(model.option(task.fields, option));
+        const from = children.has(task) ? task.since : model.now;
+        const own = Math.max(from + toMs(model.option(task.fields, option)), model.now);
+        const end = Math.max(ends.get(task) ?? own, neededUntil(task));
         ends.set(task, end);
         deleteAfter(model, task, end);
       }

@@ -44,7 +44,7 @@ export const singleShard: Feature = (model) => {
 
     moved(task, _from, cause) {
       // A schedule, workflow or batch may predate the setting.
-      const isRouted = task.origin === "client" || task.origin === "unique";
+      const isRouted = ["client", "unique", "child"].includes(task.origin);
       if (cause !== "create" || !isRouted || !isSingleShard(task.queue)) return;
       if (task.shard !== homeShardOfQueue(specTenant, task.queue, model.shards))
         throw new Difference("home shard", `${task.name} is in shard ${task.shard}`);

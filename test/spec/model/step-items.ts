@@ -1,6 +1,6 @@
 /** step-protocol.md: the items of `POST /tasks/steps`. */
 import { timeOf } from "../protocol.ts";
-import { cancel } from "./admin.ts";
+import { cancelChild, createChild } from "./children.ts";
 import { confirm, finishHandler } from "./cleanup.ts";
 import { backoffRange, checkBackoff, type Holder, holdsLease, leaseOf } from "./leases.ts";
 import type { Expected, Model } from "./model.ts";
@@ -89,10 +89,9 @@ function begin(call: ItemCall, step: TaskStep): Expected {
   if (op === "wait") step.signal = item.signal ?? step.name;
   if (refuses(task, step)) finishStep(model, step, "canceled");
   else if (fields) {
-    const code = model.rejection(fields, true);
+    if (timeoutSeconds !== undefined) step.timeoutMs = toMs(timeoutSeconds);
+    const code = createChild(model, task, step, fields);
     if (code) return { code };
-    const due = model.now + toMs(fields.delaySeconds);
-    step.child = model.create({ name: fields.payload, origin: "child", fields, due });
   }
   add(task, step);
   return show(call, step);
@@ -156,9 +155,9 @@ function take(call: ItemCall, step: TaskStep): Expected {
   return show(call, step);
 }
 
-function cancelChild({ model, task }: ItemCall, step: TaskStep): Expected {
+function cancel({ model, task }: ItemCall, step: TaskStep): Expected {
   if (!exists(task, step)) return stepsHaveChanged;
-  if (step.child && isPending(step)) cancel(model, step.child);
+  cancelChild(model, step, "handler");
   return noStep;
 }
 
@@ -181,7 +180,7 @@ const stepOps = {
   wait: ["signal", begin],
   take: ["signal", take],
   invoke: ["child", begin],
-  cancel: ["child", cancelChild],
+  cancel: ["child", cancel],
   checkpoint: ["loop", checkpoint],
 } as const;
 
@@ -200,6 +199,7 @@ function load({ task, response: { steps: shown = [] } }: ItemCall): Expected {
 function open(call: ItemCall): Expected {
   const { task, item } = call;
   Object.assign(stepsOf(task), { isOpened: true, hasFailureHook: item.failureHook === true });
+  stepsOf(task).isOutdated = false;
   if (task.ending) task.ending.canFail = true;
   return load(call);
 }
@@ -210,12 +210,13 @@ function suspend({ model, task, item }: ItemCall): Expected {
   const awaited = own.steps.filter(
     ({ name, kind }) => kind !== "loop" && item.names?.includes(name),
   );
-  if (awaited.length < new Set(item.names).size) return stepsHaveChanged;
+  if (awaited.length < new Set(item.names).size || own.isOutdated) return stepsHaveChanged;
   own.unpin();
+  for (const step of own.steps) step.wasAwaited = awaited.includes(step);
   for (const step of own.steps) {
     if (!step.child || !isPending(step) || step.until === undefined || step.until > now) continue;
     step.until = undefined;
-    cancel(model, step.child);
+    cancelChild(model, step, "timeout");
   }
   const idleMs = now - Math.max(...own.steps.map(({ startedAt }) => startedAt));
   const coalesceUntil = item.coalesce ? now + Math.max(idleMs, coalesceMinMs) : 0;
@@ -232,7 +233,7 @@ function suspend({ model, task, item }: ItemCall): Expected {
 const taskOps = {
   open,
   load,
-  confirm: ({ task, item }: ItemCall) => confirm(task, item.names ?? []),
+  confirm: ({ model, task, item }: ItemCall) => confirm(model, task, item.names ?? []),
   suspend,
   stay({ task }: ItemCall) {
     const { suspension } = stepsOf(task);
@@ -265,7 +266,6 @@ function apply(call: ItemCall): Expected {
 
 export function executeItem(model: Model, item: Item, response: ItemResult = {}): Expected {
   const task = model.task(item.taskId);
-  if (item.task && model.needsHomeShard(item.task)) return { code: "invalid_argument" };
   if (!isAllowed(task, item)) {
     const lease = item.op === "suspend" && (leaseOf(task, item as Holder) as Lease);
     if (lease) for (const rules of model.rules) rules.settledLate?.(lease);

@@ -1,5 +1,15 @@
 /** steps.md: signals, suspended tasks, children and retries. step-items.ts has the workers' side. */
 import { rerunOne } from "./admin.ts";
+import {
+  abandon,
+  applyEffects,
+  heal,
+  parentOf,
+  reopen,
+  reopenInParent,
+  reportToParent,
+  retryChildren,
+} from "./children.ts";
 import { cancelChildren, defersEnd, reopenFailures } from "./cleanup.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import { executeItem, type Item, type ItemResult } from "./step-items.ts";
@@ -14,8 +24,8 @@ import {
 } from "./task.ts";
 import {
   finishStep,
+  hasFailed,
   isPending,
-  refuses,
   replaceSteps,
   type ShownStep,
   type SignalFields,
@@ -45,28 +55,47 @@ function send(model: Model, task: Task | undefined, signal: SignalFields): Expec
 interface Retry {
   readonly fromStep?: string;
   readonly discardSignals?: boolean;
+  readonly force?: boolean;
 }
 
-function retryFinished(model: Model, task: Task): Expected {
+function retryFinished(model: Model, task: Task, force = false): Expected {
   if (task.state === "deleted") return { code: "not_found" };
   if (!isFinished(task)) return { code: "precondition_failed" };
-  return rerunOne(model, task) ?? { id: task.id };
+  if (!force || task.state === "completed") return rerunOne(model, task) ?? { id: task.id };
+  const refusal = rerunKeepingSteps(model, task);
+  if (refusal) return refusal;
+  stepsOf(task).drop(
+    (step) => step.state === "retrying" || (hasFailed(step) && !reopen(model, step)),
+  );
+  return restart(model, task);
+}
+
+function restart(model: Model, task: Task): Expected {
+  const own = stepsOf(task);
+  own.forgetHandler();
+  own.unpin();
+  own.isUnwound = false;
+  task.isAbandoned = false;
+  retryChildren(model, task);
+  return { id: task.id };
 }
 
 /** Unlike a plain retry, one from a step keeps all earlier steps, and ignores what they have decided. */
 function rerunKeepingSteps(model: Model, task: Task): Expected | undefined {
   const own = stepsOf(task);
-  const { ending, isDecided } = task;
+  const { ending, isDecided, isAbandoned } = task;
+  const [, step] = parentOf(model, task) ?? [];
   replaceSteps(task);
-  Object.assign(task, { ending: null, isDecided: false });
+  Object.assign(task, { ending: null, isDecided: false, isAbandoned: false });
   const refusal = rerunOne(model, task);
   replaceSteps(task, own);
-  if (refusal) Object.assign(task, { ending, isDecided });
+  if (step) step.isUnlinked = false;
+  if (refusal) Object.assign(task, { ending, isDecided, isAbandoned });
   return refusal;
 }
 
-function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): Expected {
-  if (fromStep === undefined) return retryFinished(model, task);
+function retry(model: Model, task: Task, { fromStep, discardSignals, force }: Retry): Expected {
+  if (fromStep === undefined) return retryFinished(model, task, force);
   const own = stepsOf(task);
   const first = own.named(fromStep);
   if (task.state === "leased" || isEnding(task)) return { code: "precondition_failed" };
@@ -75,28 +104,15 @@ function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): E
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");
   const later = own.steps.slice(own.steps.indexOf(first));
-  const dropped = own.drop((step) => later.includes(step) || step.state === "canceled");
-  for (const step of own.steps) step.provisional = undefined;
-  own.unpin();
-  own.isUnwound = false;
+  const dropped = own.drop((step) => later.includes(step));
+  const isReopened = ({ state }: TaskStep) => state === "canceled" || (force && state === "failed");
+  own.drop((step) => isReopened(step) && !reopen(model, step));
+  for (const step of [...own.steps.filter((one) => one.provisional), ...dropped])
+    abandon(model, step);
   const returned = discardSignals ? [] : dropped.flatMap(({ taken }) => taken ?? []);
   own.unread = [...returned.map((one) => ({ ...one, signalId: undefined })), ...own.unread];
   own.unread.sort((a, b) => a.receivedAt - b.receivedAt);
-  cancelChildren(model, dropped);
-  return { id: task.id };
-}
-
-function reportToParent(model: Model, child: Task): void {
-  const childState = child.state === "deleted" ? "canceled" : child.state;
-  for (const parent of model.tasks) {
-    const step = stepsOf(parent).steps.find((one) => one.child === child && isPending(one));
-    if (!step) continue;
-    const failure = childState === "canceled" && refuses(parent, step) ? "canceled" : "failed";
-    finishStep(model, step, childState === "completed" ? "completed" : failure);
-    step.childState = childState;
-    step.childFailureReason = child.failureReason ?? undefined;
-    step.result = child.result;
-  }
+  return restart(model, task);
 }
 
 /** A `waiting` task shows when its first sleep or timeout ends, and a `delayed` one when it resumes. */
@@ -144,7 +160,9 @@ export const steps: Feature = (model) => ({
 
   defersEnd: (task, cause, state) => defersEnd(model, task, cause, state),
 
-  excludes: ({ isDecided }) => isDecided,
+  excludes: ({ isDecided, isAbandoned }) => isDecided || isAbandoned === true,
+
+  keeps: (task) => parentOf(model, task) !== undefined,
 
   reschedules(task, wakes) {
     if (task.state !== "waiting") return undefined;
@@ -159,13 +177,22 @@ export const steps: Feature = (model) => ({
     if (from === "completed") {
       replaceSteps(task);
       task.ending = null;
+      task.isAbandoned = false;
+      const [, step] = parentOf(model, task) ?? [];
+      if (step && cause === "retry") step.isUnlinked = true;
     }
     const own = stepsOf(task);
     if (cause === "reschedule" && from === "delayed" && own.suspension) {
       for (const step of own.steps) if (step.state === "retrying") step.until = undefined;
     }
     own.suspension = null;
-    if (cause === "retry") reopenFailures(task);
+    own.isOutdated = false;
+    if (cause === "retry") {
+      reopenFailures(model, task);
+      reopenInParent(model, task);
+      retryChildren(model, task);
+    }
+    if (task.state === "failed") heal(model, task);
     if (!task.ending) own.isUnwound = false;
     if (task.state === "completed" || (!task.ending && isUnfinished(task))) task.isDecided = false;
     if (isUnfinished(task) || !unfinishedStates.some((state) => state === from)) return;
@@ -174,6 +201,7 @@ export const steps: Feature = (model) => ({
   },
 
   update() {
+    applyEffects(model);
     for (const task of model.tasks) {
       stepsOf(task).endOverdue(model);
       updateSuspension(model, task);

@@ -25,7 +25,18 @@ export interface TaskStep {
   signal?: string;
   taken?: Signal;
   discardedSignals?: number;
+  /** Whether the last suspension has named it, and whether the handler has ended with its error. */
+  wasAwaited?: boolean;
+  isCause?: boolean;
   child?: Task;
+  timeoutMs?: number;
+  cancelReason?: "handler" | "timeout" | "parent" | undefined;
+  /** The ordered keys that the child's ancestors held when it was created. */
+  held?: readonly string[];
+  /** Whether the child has started over after it had completed. */
+  isUnlinked?: boolean;
+  /** Until when the failed child needs its parent. */
+  retainedUntil?: number;
   childState?: State | undefined;
   childFailureReason?: FailureReason | undefined;
 }
@@ -88,6 +99,8 @@ class TaskSteps {
   changedAt = 0;
   graceMs: number | undefined;
   isOpened = false;
+  /** Whether a child has changed the steps under this lease. */
+  isOutdated = false;
   hasFailureHook = false;
   /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
   isUnwound = false;
@@ -104,6 +117,12 @@ class TaskSteps {
 
   unpin(): void {
     for (const step of this.steps) step.pinned = undefined;
+  }
+
+  /** Forgets how the handler has ended before a retry. */
+  forgetHandler(): void {
+    for (const step of this.steps)
+      Object.assign(step, { provisional: undefined, wasAwaited: false, isCause: false });
   }
 
   /** Returns the signal that a wait shows, and can take. */

@@ -146,6 +146,8 @@ export interface Task {
   ending: Ending | null;
   /** Whether its handler has acted on its failure, so that only a retry from a step is allowed. */
   isDecided: boolean;
+  /** Whether its parent has acted on its failure, or has dropped its step. */
+  isAbandoned?: boolean;
   state: State;
   /** Null unless the task has failed. */
   failureReason: FailureReason | null;

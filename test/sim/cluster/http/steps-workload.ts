@@ -53,6 +53,8 @@ class StepsRound {
   private readonly childQueue: string;
   /** The names of the steps, in order. */
   private readonly plan: readonly string[];
+  /** A unique child is usually in another shard than its parent. */
+  private readonly child: object;
   private id = "";
   /** By name: the steps that are known to have finished. */
   private readonly finished = new Map<string, Pick<ShownStep, "state" | "result">>();
@@ -71,6 +73,8 @@ class StepsRound {
     this.api = api;
     this.queue = `parents-${round}`;
     this.childQueue = `children-${round}`;
+    const uniqueKey = random.pick([undefined, "child"]);
+    this.child = { queue: this.childQueue, payload: 1, maxAttempts: 1000, uniqueKey };
     this.plan = ["first", "second", "flaky", "loop", "sleep", "signal", "child"]
       .map((name) => ({ name, rank: random.unit() }))
       .filter(({ rank }) => rank < 0.65)
@@ -193,7 +197,7 @@ class StepsRound {
         return send("take", { signalNumber: step.signalNumber });
       }
       case "child":
-        return send("invoke", { task: { queue: this.childQueue, payload: 1, maxAttempts: 1000 } });
+        return send("invoke", { task: this.child });
       case "loop": {
         const isDone = count === repeats;
         const work = { op: "save", name: `loop/${count - 1}/work`, result };

@@ -1,0 +1,150 @@
+/** steps.md, "Child tasks" and "Retrying a task": what parents and children do to each other. */
+import { cancel, rerun } from "./admin.ts";
+import type { Model } from "./model.ts";
+import { isFinished, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
+import { finishStep, isPending, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
+
+/** What follows from a request once it has moved all the tasks that it names. */
+const effects = new WeakMap<Model, (() => void)[]>();
+
+function later(model: Model, effect: () => void): void {
+  effects.set(model, [...(effects.get(model) ?? []), effect]);
+}
+
+export function applyEffects(model: Model): void {
+  for (let next = effects.get(model)?.shift(); next; next = effects.get(model)?.shift()) next();
+}
+
+/** Returns the step that refers to a child, and its task. */
+export function parentOf(model: Model, child: Task): [Task, TaskStep] | undefined {
+  for (const parent of model.tasks) {
+    const step = stepsOf(parent).steps.find((one) => one.child === child && !one.isUnlinked);
+    if (step) return [parent, step];
+  }
+  return undefined;
+}
+
+/** Returns until when the failed children of a task need it. */
+export function neededUntil(task: Task): number {
+  const failed = stepsOf(task).steps.filter(({ state }) => state === "failed");
+  return Math.max(0, ...failed.map(({ retainedUntil = 0 }) => retainedUntil));
+}
+
+/** Creates the child of a step. Returns the code of the error, if any. */
+export function createChild(model: Model, parent: Task, step: TaskStep, given: TaskFields) {
+  const own = model.rules.some((rules) => rules.hasPosition?.(parent))
+    ? [`${parent.queue} ${parent.fields.fairnessKey}`]
+    : [];
+  step.held = [...(parentOf(model, parent)?.[1].held ?? []), ...own];
+  const isHeld = (fairnessKey: string | undefined) =>
+    step.held?.includes(`${given.queue} ${fairnessKey}`) &&
+    model.needsHomeShard({ ...given, fairnessKey }, true);
+  const inherited = { ...given, priority: parent.priority };
+  const inherits = given.priority === undefined && !model.rejection(inherited, true);
+  const parentKey = isHeld(parent.fields.fairnessKey) ? undefined : parent.fields.fairnessKey;
+  const fields = { ...(inherits ? inherited : given), fairnessKey: given.fairnessKey ?? parentKey };
+  const code = isHeld(given.fairnessKey) ? "invalid_argument" : model.rejection(fields, true);
+  if (code) return code;
+  const due = model.now + toMs(fields.delaySeconds);
+  step.child = model.create({ name: fields.payload, origin: "child", fields, due });
+  return undefined;
+}
+
+export function cancelChild(model: Model, step: TaskStep, reason: TaskStep["cancelReason"]): void {
+  if (!step.child || !isPending(step)) return;
+  if (reason !== "parent" || !step.cancelReason) step.cancelReason = reason;
+  cancel(model, step.child);
+}
+
+/** Keeps the child of a step from running again, and the children through which it has failed. */
+export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
+  if (!child || isUnlinked || child.state === "completed" || child.state === "deleted") return;
+  child.isAbandoned = true;
+  for (const step of stepsOf(child).steps) if (step.provisional) abandon(model, step);
+  cancel(model, child);
+}
+
+const isEnded = (parent: Task, step: TaskStep) =>
+  refuses(parent, step) || parent.state === "canceled";
+
+function finishWithChild(model: Model, parent: Task, step: TaskStep, child: Task): void {
+  const childState = child.state === "deleted" ? "canceled" : child.state;
+  const failure = childState === "canceled" && isEnded(parent, step) ? "canceled" : "failed";
+  finishStep(model, step, childState === "completed" ? "completed" : failure);
+  step.childState = childState;
+  step.childFailureReason = child.failureReason ?? undefined;
+  step.result = child.result;
+  const seconds =
+    childState === "failed" ? model.option(child.fields, "failedRetentionSeconds") : 0;
+  step.retainedUntil = Math.max(seconds && model.now + toMs(seconds), neededUntil(child));
+  const isFinal = refuses(parent, step) && parent.ending?.isConfirmed;
+  if (isFinal) step.provisional = undefined;
+  if (isFinal || parent.isAbandoned) later(model, () => abandon(model, step));
+}
+
+export function reportToParent(model: Model, child: Task): void {
+  const [parent, step] = parentOf(model, child) ?? [];
+  if (!parent || !step || !isPending(step)) return;
+  const isCanceled = child.state === "canceled" || child.state === "deleted";
+  if (isCanceled && step.cancelReason === "parent" && !isEnded(parent, step)) {
+    step.cancelReason = undefined;
+    retryChildren(model, parent);
+  } else finishWithChild(model, parent, step, child);
+}
+
+/** Takes back the failure of a step. Returns false if the step begins again instead. */
+export function reopen({ now }: Model, step: TaskStep): boolean {
+  Object.assign(step, { state: "waiting", finishedAt: undefined, provisional: undefined });
+  if (step.kind !== "child") return step.kind !== "run";
+  Object.assign(step, { childState: undefined, childFailureReason: undefined });
+  step.cancelReason = undefined;
+  step.until = step.timeoutMs === undefined ? undefined : now + step.timeoutMs;
+  return step.child !== undefined;
+}
+
+function restartHandler(model: Model, task: Task): void {
+  const own = stepsOf(task);
+  own.isOutdated ||= task.state === "leased";
+  if (own.suspension) model.enqueue(task, "resume");
+}
+
+/** Retries the children of the steps that a task's retry has reopened. */
+export function retryChildren(model: Model, parent: Task): void {
+  later(model, () => {
+    for (const step of stepsOf(parent).steps.filter(isPending)) {
+      const { child } = step;
+      if (!child || isUnfinished(child) || parent.state === "deleted") continue;
+      if (child.state === "deleted") {
+        stepsOf(parent).drop((other) => other === step);
+        restartHandler(model, parent);
+        continue;
+      }
+      step.isUnlinked = false;
+      child.isAbandoned = false;
+      if (child.state === "completed" || rerun(model, [child]) === 0)
+        finishWithChild(model, parent, step, child);
+    }
+  });
+}
+
+/** Retries a task that has failed through the step of a child, unless that step is still failed. */
+export function heal(model: Model, task: Task, reopened?: TaskStep): void {
+  later(model, () => {
+    const seen = reopened?.wasAwaited || reopened?.pinned ? reopened : undefined;
+    const cause = stepsOf(task).steps.find(({ isCause }) => isCause) ?? seen;
+    const isHealed = cause?.state === "waiting" || cause?.state === "completed";
+    if (task.state === "failed" && cause?.kind === "child" && isHealed) rerun(model, [task]);
+  });
+}
+
+/** Lets the step of a child that was retried wait again, unless its parent has acted on the failure. */
+export function reopenInParent(model: Model, child: Task): void {
+  later(model, () => {
+    const [parent, step] = parentOf(model, child) ?? [];
+    if (!parent || !step?.provisional) return;
+    if (refuses(parent, step) && !isFinished(parent)) return cancel(model, child);
+    reopen(model, step);
+    restartHandler(model, parent);
+    heal(model, parent, step);
+  });
+}
