@@ -103,6 +103,7 @@ describe("code", () => {
       "common/base/task/owner.ts",
       "common/base/task/queue-settings.ts",
       "common/base/task/references.ts",
+      "common/base/task/steps.ts",
       "server/auth/rights.ts",
     ];
     const names = /workflow|single.?shard|batchId|"batch"|batch_closed|eventLog|maxCompleted/i;
