@@ -88,7 +88,7 @@ test("an operator sees which step fails, and skips a cleanup that no worker runs
   await worker.stop();
   const shown = await run(`task get ${id}`);
   assert.match(shown, /^label +run +retrying +1 .*no address$/mu);
-  assert.match(shown, /^1 .* nacked .* "label", attempt 1 .*no address$/mu);
+  assert.match(shown, /^ +1 .* nacked .* "label", attempt 1 .*no address$/mu);
   assert.match(await run(`task steps ${id} --step label`), /TypeError: no address\n +at /u);
 
   assert.equal(await run(`task cancel ${id}`), `${id} ready · cleans up, then canceled\n`);

@@ -1,6 +1,7 @@
 /** Steps in the workers of a real server: over both transports, in sandboxes, and on two clusters. */
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import {
@@ -65,6 +66,47 @@ for (const transport of ["grpc", "http"] as const) {
   });
 }
 
+test("a running and a prefetched task clean up under the lease that they have", slow, async (t) => {
+  const undone: string[] = [];
+  let hasRun = false;
+  const job = defineTask({
+    name: "rent",
+    async handler(name: string, { step }) {
+      try {
+        await step.waitFor("go");
+        await step.run("work", ({ abortSignal }) => {
+          hasRun = true;
+          return once(abortSignal, "abort").then(() => abortSignal.throwIfAborted());
+        });
+      } finally {
+        await step.cleanup.run("undo", () => void undone.push(name));
+      }
+    },
+  });
+  const worker = client.createWorker({ tasks: [job], concurrency: 1, prefetch: 4 });
+  t.after(() => worker.stop());
+  const events: string[] = [];
+  for (const name of ["canceled", "lost", "abandoned", "retried", "failed"] as const)
+    worker.on(name, () => void events.push(name));
+  await worker.start();
+  const running = await client.tasks.enqueue(job, "running");
+  const prefetched = await client.tasks.enqueue(job, "prefetched");
+  const reaches = (handle: typeof running, state: string) =>
+    until(state, async () => (await handle.get()).state === state);
+  await Promise.all([reaches(running, "waiting"), reaches(prefetched, "waiting")]);
+  await running.signal("go");
+  await until("the step runs", async () => hasRun);
+  await prefetched.signal("go");
+  await reaches(prefetched, "leased");
+  assert.equal((await prefetched.cancel()).ending, "canceled");
+  await running.cancel();
+  for (const handle of [running, prefetched])
+    await assert.rejects(handle.result(), { state: "canceled" });
+  await worker.stop();
+  assert.deepEqual(undone.sort(), ["prefetched", "running"]);
+  assert.deepEqual(events, ["canceled", "canceled"]);
+});
+
 for (const [name, job] of Object.entries(sandboxed)) {
   test(`a handler ${name} has steps, and frees its sandbox while it waits`, slow, async (t) => {
     const worker = client.createWorker({ tasks: [job], concurrency: 1 });
@@ -112,6 +154,9 @@ test("steps, signals and children stay in the cluster of their task", slow, asyn
     assert.equal(await handle.result(), idempotencyKey);
     assert.equal((await both.tasks.steps(handle.id)).steps.length, 2);
     assert.equal((await both.tasks.getStep(handle.id, "echo")).result, idempotencyKey);
+    const waiting = await one.tasks.enqueue(job, {});
+    await until("it waits", async () => (await waiting.get()).state === "waiting");
+    assert.equal((await both.tasks.cancel(waiting.id, { force: true })).state, "canceled");
   }
 });
 
