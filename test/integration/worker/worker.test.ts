@@ -193,7 +193,7 @@ test("invalid sets of tasks are rejected", () => {
     [{ tasks: [mail.with(1)] }, /must be a definition/u],
     [{ tasks: [mail], handler }, /cannot be combined/u],
     [{ queue: "mail", handler }, /queues/u],
-    [{ tasks: [mail], leaseSeconds: "5 minutes" }, /leaseSeconds: must be/u],
+    [{ tasks: [mail], leaseSeconds: "5 months" }, /leaseSeconds: must be/u],
   ];
   for (const [options, message] of cases) {
     const create = () => client.createWorker(options as ClientWorkerOptions);

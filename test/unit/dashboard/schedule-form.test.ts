@@ -76,7 +76,7 @@ describe("the schedule form", () => {
   test("names the field that it cannot read", () => {
     const invalid = {
       payload: '1,"queue":"x"',
-      leaseSeconds: "5 min",
+      leaseSeconds: "5 months",
       maxRuns: "x",
       endAt: "2030-02-30",
       queue: " ",

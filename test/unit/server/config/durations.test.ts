@@ -41,7 +41,7 @@ for (const [name, source] of Object.entries(sources)) {
     });
 
     test("a duration must be valid, whole and in range", () => {
-      for (const value of ["5 minutes", "1500ms", "2d"]) {
+      for (const value of ["5 months", "1500ms", "2d"]) {
         const [problem = ""] = problemsOf(source({ "defaults.leaseSeconds": value }));
         assert.match(problem, /^defaults\.leaseSeconds: must be whole seconds from .* such as 5m/u);
       }

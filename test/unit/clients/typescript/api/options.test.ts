@@ -109,7 +109,7 @@ test("tasks reject the options of BullMQ and of other calls, wherever they are g
   const cases: readonly (readonly [() => unknown, RegExp])[] = [
     [() => tasks.enqueue("mail", 1, loose({ key: "a" })), /use fairnessKey or idempotencyKey/u],
     [() => tasks.enqueue(derived), /^jobId: unknown option; use idempotencyKey/u],
-    [() => tasks.enqueue(mail, 1, { delaySeconds: loose("5 min") }), /^delaySeconds: must be/u],
+    [() => tasks.enqueue(mail, 1, { delaySeconds: loose("5 months") }), /^delaySeconds: must be/u],
     [() => tasks.enqueueMany([loose({ name: "mail", data: 1 })]), /^name: .*use queue/u],
     [() => tasks.enqueueMany([mail.with(1, { after: ["a"] })]), /^after: unknown/u],
     [() => tasks.enqueueMany([loose(mail)]), /must be definition\.with/u],

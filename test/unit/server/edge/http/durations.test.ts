@@ -21,7 +21,7 @@ test("a duration in a body becomes seconds, but not in a payload", async () => {
 });
 
 test("an invalid duration fails only its item of a batch, with the rule", async () => {
-  const tasks = ["2d", "5 minutes", "300"].map((backoffSeconds) => ({ ...task, backoffSeconds }));
+  const tasks = ["2d", "5 months", "300"].map((backoffSeconds) => ({ ...task, backoffSeconds }));
   const { results } = JSON.parse((await http.post("/v1/tasks/bulk", { tasks })).text);
   assert.equal(results[0].task.backoffSeconds, 172_800);
   assert.match(
