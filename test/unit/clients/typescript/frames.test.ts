@@ -190,6 +190,7 @@ test("the other events are decoded as the server's codecs decode them", () => {
     kind: "cancel",
     taskId: "t",
     leaseToken: 9,
+    keepsLease: false,
   });
 });
 

@@ -239,7 +239,7 @@ const workerBodies: readonly [
     { tasks: Array.from({ length: 1001 }, () => ({})) },
     "tasks",
   ],
-  ["5.1-10", "a field for cancel", `/tasks/${id}/cancel`, { force: true }, "force"],
+  ["5.1-10", "a field for cancel", `/tasks/${id}/cancel`, { hard: true }, "hard"],
 ];
 
 for (const [row, name, path, body, field] of workerBodies) {

@@ -274,6 +274,8 @@ test("a failure with a hook is reported once, after the cleanup, with its own er
   assert.deepEqual(await reports(), { copies: 1, hasCall: true });
   const failure = { state: "failed", failureReason: "out_of_attempts", error: "503", exception };
   assertHas(await node.task(lease.id), failure);
+  const [activity] = node.product.shards[0]?.state.activities.all() ?? [];
+  assert.deepEqual([activity?.count("nacked"), activity?.count("failed")], [2, 1]);
   const { groups } = await node.get("GET /tasks/errors", {});
   assertHas((groups as object[])[0], { type: "HttpError", count: 1 });
   const log = await node.get("GET /queues/:queue/events", { after: "0" }, "q");
