@@ -11,7 +11,7 @@ import {
   createOperationJson,
   type DeduplicationOptions,
   delayFieldsOf,
-  hasFinished,
+  isFinishedJob,
   type JobRecord,
   placementOf,
   putDeduplicationKey,
@@ -38,7 +38,7 @@ async function readHolder(connection: Connection, id: string): Promise<Holder> {
 /** Native workers and operators finish and remove jobs without deleting their keys. */
 function isHeld(holder: Holder): holder is Holder & { readonly key: QueueValueRecord } {
   const { key, task } = holder;
-  return key !== null && (key.ttlMs !== undefined || (task !== null && !hasFinished(task)));
+  return key !== null && (key.ttlMs !== undefined || (task !== null && !isFinishedJob(task)));
 }
 
 export async function readDeduplicationJobId(connection: Connection, id: string) {

@@ -293,7 +293,7 @@ export function jobStateOf({ state, rank }: Pick<QueueTaskRecord, "state" | "ran
   return state === "completed" ? state : "failed";
 }
 
-export function hasFinished({ state }: QueueTaskRecord): boolean {
+export function isFinishedJob({ state }: QueueTaskRecord): boolean {
   return !unfinishedStates.includes(state);
 }
 
@@ -335,11 +335,11 @@ export function jobOfTask(task: QueueTaskRecord, clockOffsetMs = 0): JobRecord {
     stacktrace: attributes.stacktrace && JSON.stringify(attributes.stacktrace),
     returnvalue: state === "completed" ? JSON.stringify(task.result ?? null) : undefined,
     processedOn: attributes.fakeTimes?.processedOn ?? started ?? attributes.processedOn,
-    finishedOn: hasFinished(task) ? finishedOnOf(task, clockOffsetMs) : undefined,
+    finishedOn: isFinishedJob(task) ? finishedOnOf(task, clockOffsetMs) : undefined,
     processedBy: processedByOf(task),
     repeatJobKey: attributes.repeatJobKey,
     deduplicationId: opts.deduplication?.id,
-    deferredFailure: hasFinished(task) ? undefined : attributes.deferredFailure,
+    deferredFailure: isFinishedJob(task) ? undefined : attributes.deferredFailure,
   };
 }
 

@@ -11,7 +11,7 @@ import { stateFilters } from "./getters.ts";
 import {
   attributesOf,
   finishedOnOf,
-  hasFinished,
+  isFinishedJob,
   jobIdOf,
   jobOfTask,
   valueKeys,
@@ -55,7 +55,7 @@ export async function removeJob(connection: Connection, jobId: string): Promise<
 /** Removes tasks without events, except for the current jobs of schedulers. @returns their ids */
 async function removeSilently(connection: Connection, tasks: readonly QueueTaskRecord[]) {
   const remove = async (task: QueueTaskRecord) => {
-    const conditions = hasFinished(task) ? [] : await removalConditionsOf(connection, task);
+    const conditions = isFinishedJob(task) ? [] : await removalConditionsOf(connection, task);
     return conditions !== null && removeTask(connection, task, silent, conditions);
   };
   const isRemoved = await Promise.all(tasks.map(remove));

@@ -59,7 +59,7 @@ export function tasksIn({ state }: Shard, tenant: string): number {
 }
 
 /** Returns the sets of queue names that the tenant uses in a shard. */
-export function namesIn({ state }: Shard, tenant: string) {
+export function queueNamesIn({ state }: Shard, tenant: string) {
   const parts = [state.tenants.get(tenant)?.names, ...state.heldQueues.map((of) => of.get(tenant))];
   return parts.filter((names) => names !== undefined);
 }
@@ -128,7 +128,7 @@ export class TenantUsage {
     const added = new Set(names.filter((name) => !reserved?.has(name))).size;
     if (added === 0) return false;
     const parts: ShardNames[] = [
-      ...this.shards.flatMap((shard) => (shard ? namesIn(shard, tenant) : [])),
+      ...this.shards.flatMap((shard) => (shard ? queueNamesIn(shard, tenant) : [])),
       ...this.remoteShards().flatMap(({ tenants }) => tenants.get(tenant)?.queues ?? []),
     ];
     const exceeds = (used: number) => used + (reserved?.size ?? 0) + added > max;

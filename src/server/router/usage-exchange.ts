@@ -16,7 +16,7 @@ import { type Job, startPeriodicJob } from "./periodic-job.ts";
 import type { PeerRequest } from "./remote/rpc-client.ts";
 import { rpcKinds } from "./remote/rpc-codec.ts";
 import { noLeader, type ShardRoutes } from "./shard-routes.ts";
-import { namesIn, type TenantUsage, tasksIn, tenantsIn } from "./tenant-usage.ts";
+import { queueNamesIn, type TenantUsage, tasksIn, tenantsIn } from "./tenant-usage.ts";
 
 export interface UsageExchangeDeps extends Pick<Effects, "clock" | "timers"> {
   readonly routes: Pick<ShardRoutes, "replicas" | "remote" | "observers" | "peerHolds">;
@@ -141,7 +141,7 @@ export class UsageExchange {
     for (const tenant of new Set(led.flatMap(tenantsIn))) {
       const tasks = led.map((shard) => tasksIn(shard, tenant)).join();
       const queues = led
-        .flatMap((shard) => namesIn(shard, tenant).map((one) => one.version))
+        .flatMap((shard) => queueNamesIn(shard, tenant).map((one) => one.version))
         .join();
       const last = before.get(tenant);
       before.delete(tenant);
@@ -202,7 +202,7 @@ export class UsageExchange {
         const reserved = shard === carrier ? this.deps.usage.reserved.get(tenant) : undefined;
         const tasks = tasksIn(shard, tenant) + (reserved?.tasks ?? 0);
         const queues = hasQueues && this.sharesQueues ? new Set(reserved?.queues.keys()) : null;
-        for (const part of queues ? namesIn(shard, tenant) : [])
+        for (const part of queues ? queueNamesIn(shard, tenant) : [])
           part.forEach((name) => void queues?.add(name));
         // A tenant may have more names than its quota, if that was lowered.
         const names = queues && [...queues].slice(0, constants.usageReportQueues);

@@ -35,7 +35,7 @@ import {
   prepareKey,
   type StoredStep,
 } from "./link.ts";
-import { type AttemptRules, attemptStep, jsonOf } from "./run-step.ts";
+import { type AttemptRules, attemptStep, stepValueJson } from "./run-step.ts";
 import { markStepError, restoreError } from "./step-errors.ts";
 import { roundPrefix } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
@@ -417,7 +417,7 @@ async function loop(
   const { isCleanup } = scope;
   /** Stores the state after some rounds, unless that has been done. The handler awaits only the end. */
   const checkpoint = async (rounds: number, value: unknown, isDone: boolean) => {
-    const json = jsonOf(execution, name, value);
+    const json = stepValueJson(execution, name, value);
     const result = json === undefined ? undefined : JSON.parse(json);
     const step = {
       name,
@@ -438,7 +438,7 @@ async function loop(
       : execution.perform({ ...spec, name, isCleanup, promise: null });
   };
   const stored = await execution.enterLoop(name);
-  const json = stored ? undefined : jsonOf(execution, name, initial);
+  const json = stored ? undefined : stepValueJson(execution, name, initial);
   let step: Pick<StoredStep, "state" | "rounds" | "result"> = stored
     ? await checkpoint(stored.rounds ?? 0, undefined, stored.state === "completed")
     : { state: "running", result: json && JSON.parse(json) };

@@ -110,7 +110,7 @@ export async function attemptStep(
     timer?.cancel();
     untrack();
   }
-  const json = jsonOf(execution, name, value);
+  const json = stepValueJson(execution, name, value);
   const result = json === undefined ? undefined : JSON.parse(json);
   const step = { name, kind: "run", state: "completed", result } as const;
   return {
@@ -137,7 +137,11 @@ function failureFieldsOf(name: string, thrown: unknown, rules: AttemptRules): st
 }
 
 /** Returns undefined for no value. @throws FailTask, and fails the task, if JSON cannot hold it */
-export function jsonOf(execution: StepExecution, name: string, value: unknown): string | undefined {
+export function stepValueJson(
+  execution: StepExecution,
+  name: string,
+  value: unknown,
+): string | undefined {
   try {
     return value === undefined ? undefined : toJson("its result", value, warnDataLoss);
   } catch (error) {

@@ -4,7 +4,7 @@ import { FailTask, QuorumQError } from "../errors.ts";
 import { type CleanupHooks, deferSuspension, prepareKey } from "../steps/link.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
 import { isThenable, parseWith } from "../tasks/validate.ts";
-import { storedResultOf } from "./worker-task.ts";
+import { resultAsStored } from "./worker-task.ts";
 
 /**
  * Validates the payload and the results of the dependencies, calls the handler, and validates its
@@ -64,7 +64,7 @@ function handle({ handler, result }: TaskDefinition, payload: unknown, context: 
 
 /** The schema gets what readers will get. A Date, for example, has become a string. */
 function checkResult(schema: StandardSchemaV1, context: object, value: unknown): unknown {
-  const parsed = parseOrFail(schema, "result", storedResultOf(value));
+  const parsed = parseOrFail(schema, "result", resultAsStored(value));
   return isThenable(parsed)
     ? deferSuspension(
         context,

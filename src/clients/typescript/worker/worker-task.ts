@@ -187,7 +187,7 @@ export function payloadValueOf(payload: Buffer): unknown {
 }
 
 /** Returns a handler's result as it is read back. @throws FailTask if it cannot be stored */
-export function storedResultOf(value: unknown): unknown {
+export function resultAsStored(value: unknown): unknown {
   try {
     return jsonOrBytes(encodeResultValue(value));
   } catch (error) {

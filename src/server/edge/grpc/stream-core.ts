@@ -26,7 +26,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Authenticator, Identity } from "../../auth/authenticator.ts";
-import { originOf, type WorkerOrigin } from "../../router/admin/lease-holders.ts";
+import { type WorkerOrigin, workerOriginOf } from "../../router/admin/lease-holders.ts";
 import type { Grant, Router } from "../../router/router.ts";
 import type { TenantShares } from "../../router/tenant-shares.ts";
 import type { CallAdapter } from "./call-adapter.ts";
@@ -163,7 +163,7 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
 
   get origin(): WorkerOrigin {
     const [userAgent] = this.context.call.metadata.get("user-agent");
-    return originOf(this.address, userAgent?.toString());
+    return workerOriginOf(this.address, userAgent?.toString());
   }
 
   private get address(): string {

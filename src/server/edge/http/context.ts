@@ -24,8 +24,8 @@ import type { BulkActions } from "../../router/admin/bulk-actions.ts";
 import type { ConnectedWorkers } from "../../router/admin/connected-workers.ts";
 import {
   type LeaseHolders,
-  originOf,
   type WorkerOrigin,
+  workerOriginOf,
 } from "../../router/admin/lease-holders.ts";
 import type { LiveEvents } from "../../router/admin/live-events.ts";
 import type { MembersAdmin } from "../../router/admin/members.ts";
@@ -308,5 +308,5 @@ export function isDisconnected(reply: FastifyReply): boolean {
 }
 
 export function originOfRequest(request: FastifyRequest): WorkerOrigin {
-  return originOf(request.ip, request.headers["user-agent"]);
+  return workerOriginOf(request.ip, request.headers["user-agent"]);
 }

@@ -42,7 +42,7 @@ export interface LeaseHoldersDeps extends BroadcastDeps {
 const leasesKept = 5_000;
 const clientChars = 128;
 
-export function originOf(remote: string, userAgent = ""): WorkerOrigin {
+export function workerOriginOf(remote: string, userAgent = ""): WorkerOrigin {
   const address = unmapAddress(remote);
   if (userAgent.length <= clientChars) return { address, client: userAgent };
   // Copied, because a slice would keep the whole header in memory.

@@ -195,7 +195,11 @@ test("the children of started tasks may exceed the quota, up to a bound", async 
     const changes = numbers(count).map((i) => ({
       ...child,
       name: `${i}`,
-      ...{ flags: 0, leadMs: 0, amount: 0, number: 0, retry: null },
+      flags: 0,
+      leadMs: 0,
+      amount: 0,
+      number: 0,
+      retry: null,
       subject: "q",
     }));
     return node.client.submit(0, { kind: "changeSteps", tenant: "t", changes }, { bytes: 0 });
