@@ -170,8 +170,19 @@ class TaskSteps {
     const signal = step.taken ?? this.signalOf(step);
     if (signal) signal.number ??= shown?.signalNumber;
     return {
-      ...{ name, kind, state, result, provisional, cleanup, pinned, attempts, rounds },
-      ...{ childId: child?.id, childState, childFailureReason, discardedSignals },
+      name,
+      kind,
+      state,
+      result,
+      provisional,
+      cleanup,
+      pinned,
+      attempts,
+      rounds,
+      childId: child?.id,
+      childState,
+      childFailureReason,
+      discardedSignals,
       ...(isPending(step) && { until: until === undefined ? undefined : timeText(until) }),
       ...(kind === "run" && { error }),
       ...(signal && { state: "completed", result: signal.payload, signalNumber: signal.number }),
