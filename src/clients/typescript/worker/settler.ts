@@ -115,7 +115,8 @@ export class Settler {
     const held = this.settling.get(claim.id);
     if (held === undefined) return false;
     const { kind } = held.settlement ?? { kind: "abandon" };
-    if (kind !== "complete" && kind !== "fail") {
+    // After a failure, a task with steps is delivered again for its cleanup.
+    if (kind !== "complete" && (kind !== "fail" || held.steps !== null)) {
       this.finish(held, { error: null, delayMs: 0, isFailed: false });
       return false;
     }
