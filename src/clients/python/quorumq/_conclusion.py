@@ -22,7 +22,7 @@ async def needs_handler(calls: StepCalls) -> bool:
     log = calls.execution.log
     if log.ending is None:
         return True
-    return not log.ending.get("unwound") and any(not s.get("cleanup") for s in log.steps.values())
+    return not log.ending.get("unwound") and ("hasSteps" in log.ending or log.has_work)
 
 
 async def conclude(

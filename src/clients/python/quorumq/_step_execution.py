@@ -150,6 +150,7 @@ class StepExecution:
         # The failures that the handler has received, to be confirmed before any new step.
         self._unconfirmed: list[str] = []
         self._is_ending_confirmed = False
+        self._is_first_step_unreported = False
         # Why the task is given up once no step is running.
         self._departure: Settlement | None = None
         # The last attempt that has failed under this lease.
@@ -386,6 +387,11 @@ class StepExecution:
         if name in self.log.used:
             advice = "add an index to the name, or use step.loop and the `step` of its round"
             self.fail(f"the step name {name!r} is used twice; {advice}")
+        # Only hooks open the steps before the first call. A cleanup must then replay the handler,
+        # even if this step is never stored.
+        is_open = self.log.generation is not None and self.log.ending is None
+        if is_open and not self.log.used and not self.log.has_work:
+            self._is_first_step_unreported = self._is_stale = True
         self.log.used.add(name)
 
     def _learn(self, call: Call) -> None:
@@ -787,11 +793,14 @@ class StepExecution:
         is_first, was_ending = log.generation is None, log.ending is not None
         async with self._loading:
             item = ("open", self._open_fields) if is_first else ("load", {"after": log.cursor})
+            if self._is_first_step_unreported:
+                item = ("open", {**self._open_fields, "hasSteps": True})
+                self._is_first_step_unreported = False
             response = await self._send(*item)
         if not is_first and response["generation"] != log.generation:
             return self._depart(ABANDON)
         log.load(response)
-        self._is_stale, self._loaded_at = False, time.monotonic()
+        self._is_stale, self._loaded_at = self._is_first_step_unreported, time.monotonic()
         for call in [one for one in self._calls if not one.is_busy]:
             self._learn(call)
         if log.ending is not None and not was_ending:

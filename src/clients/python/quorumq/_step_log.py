@@ -150,7 +150,12 @@ class StepLog:
 
     @property
     def is_replayed(self) -> bool:
-        return self.steps.keys() <= self.used
+        """The steps of a cleanup do not count, because they may be a hook's."""
+        return all(name in self.used or one.get("cleanup") for name, one in self.steps.items())
+
+    @property
+    def has_work(self) -> bool:
+        return any(not step.get("cleanup") for step in self.steps.values())
 
     @property
     def is_pin_unreached(self) -> bool:

@@ -33,11 +33,13 @@ export async function conclude(
     const { ending } = execution.log;
     if (ending === null || isUndisturbed(execution, outcome)) return outcome;
     if (!hasUnwound(execution, outcome)) return await reported(execution, outcome);
+    if (!ending.unwound) await execution.unwindBranches();
     await execution.until(() => !execution.hasOpenCalls(true));
     outcome = await runHook(execution, ending);
     if (outcome.hasThrown) return await reported(execution, outcome);
     await execution.leased();
     execution.leave({ kind: "cleanedUp", ending, error: errorOfEnding(execution, ending) });
+    execution.dispose();
     return await neverSettles();
   } catch (error) {
     // The task was canceled at once, or the server has rejected the report.

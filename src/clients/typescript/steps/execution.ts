@@ -37,6 +37,7 @@ import {
 import { isInsideStep } from "./nesting.ts";
 import { markStepError } from "./step-errors.ts";
 import { hasFinished, isUntaken, roundPrefix, StepLog } from "./step-log.ts";
+import { StepPromise } from "./step-promise.ts";
 
 /** The clock of a test server is paused while a handler runs. */
 export const { timers: realTimers, clock: realClock } = createClientEffects();
@@ -74,6 +75,8 @@ export class StepExecution implements StepListener {
   activeMs = realClock.monotonicMs();
   /** `starting`: the handler has returned, and its last calls still begin. `closed`: none does. */
   phase: "open" | "starting" | "closed" = "open";
+  /** Whether it can never continue. */
+  isDisposed = false;
   private readonly calls = new Set<Call>();
   private readonly work = new Set<Work>();
   /** The rounds that are in progress, by the names of their loops. */
@@ -96,8 +99,12 @@ export class StepExecution implements StepListener {
   private failed: { readonly call: Call; readonly error: unknown } | null = null;
   /** The events since the last load that may have changed steps. Nothing proceeds before the next. */
   private unloaded = 1;
+  /**
+   * Hooks open the steps before the handler starts. The server must then learn of the first step before it
+   * has effects, because a cleanup replays only a handler that has steps.
+   */
+  private isFirstStepUnreported = false;
   private isStopping = false;
-  private isDisposed = false;
   /** The promises of the SDK that prevent a suspension, and those that also delay the next delivery. */
   private deferrals = 0;
   private validating = 0;
@@ -110,6 +117,9 @@ export class StepExecution implements StepListener {
   private isInDeliveryTurn = false;
   /** Whether it has received a child's outcome since it last called a step. */
   private isCollecting = false;
+  /** Whether it may have several branches, and whether only those are left after an ending. */
+  private hasBranched = false;
+  private isUnwinding = false;
   private isAdvancing = false;
   private isAdvanceDue = false;
   private pollTimer: TimerHandle | null = null;
@@ -132,6 +142,7 @@ export class StepExecution implements StepListener {
     const isLate = isFirst ? leadMs >= 1 : !this.isInDeliveryTurn;
     const call = new Call(spec, isLate ? Math.max(1, Math.round(leadMs)) : 0);
     if (isFirst) this.noteDelivery();
+    this.hasBranched ||= this.calls.size > 0 || (isLate && this.lastDelivered !== "");
     this.calls.add(call);
     this.learn(call);
     this.isCollecting = false;
@@ -162,7 +173,8 @@ export class StepExecution implements StepListener {
 
   /** The members of the item `open`. */
   get openFields(): string {
-    return this.hooks?.onFailure ? ',"failureHook":true' : "";
+    const failureHook = this.hooks?.onFailure && true;
+    return fieldsOf({ failureHook, hasSteps: this.isFirstStepUnreported || undefined });
   }
 
   /** Resolves when the steps have been loaded. */
@@ -218,9 +230,29 @@ export class StepExecution implements StepListener {
     return busy > (isWorking ? 0 : this.work.size);
   }
 
+  /**
+   * The first branch that learns of an ending may end the handler, as in `Promise.all`. Resolves when the
+   * others have learned of it too, and have run their compensation.
+   */
+  async unwindBranches(): Promise<void> {
+    if (!this.hasBranched) return;
+    this.phase = "open";
+    this.isUnwinding = true;
+    const isOpen = (call: Call) => call.isBusy || call.isDeliverable || this.waitsFor(call);
+    // A branch that is between two steps gets some time to call the next.
+    await this.until(() => !this.some(isOpen) && !this.holdsFor(constants.clientStepGraceMs));
+    this.isUnwinding = false;
+    this.phase = "closed";
+  }
+
+  /** Whether the execution cannot end without a call. */
+  private waitsFor({ isAwaited, spec }: Call): boolean {
+    return isAwaited || (this.isUnwinding && spec.isCleanup && spec.kind === "run");
+  }
+
   /** Lets a cleanup hook use the execution. The handler's remaining calls never settle. */
   reopen(): void {
-    for (const call of this.calls) if (!call.isBusy) this.calls.delete(call);
+    this.forget((call) => !call.isBusy);
     this.phase = "open";
     this.limitTime();
   }
@@ -354,7 +386,12 @@ export class StepExecution implements StepListener {
 
   /** Lets a parked execution receive the outcomes that are stored, so that it frees what it holds. */
   follow(response: StepResponse): void {
-    if (this.parked === null || !this.matches(response)) return;
+    if (this.parked === null) return;
+    // Its handler has ended, or the task has gone on in a way that it cannot follow.
+    if ((this.isFollowing && this.phase !== "open") || !this.matches(response)) {
+      this.dispose();
+      return;
+    }
     this.isFollowing = true;
     this.take(response, true);
     this.changed();
@@ -376,6 +413,10 @@ export class StepExecution implements StepListener {
       this.fail(`the step name "${name}" is used twice; ${advice}`);
     } else if (this.work.size > 0 && isInsideStep()) {
       this.fail(`the step "${name}" is called inside another step; steps cannot be nested`);
+    }
+    if (this.hooks && used.size === 0 && this.log.ending === null && !this.log.hasWork) {
+      this.isFirstStepUnreported = true;
+      this.unloaded++;
     }
     used.add(name);
   }
@@ -485,9 +526,26 @@ export class StepExecution implements StepListener {
     throw this.fail(`the step "${spec.name}" cannot be stored: ${rule}`);
   }
 
+  /** Removes calls that will never end. */
+  private forget(test: (call: Call) => boolean): void {
+    for (const call of this.calls) {
+      if (!test(call)) continue;
+      this.calls.delete(call);
+      if (call.spec.promise !== null && call.isAwaited) this.strand(call.spec.promise);
+    }
+  }
+
+  /** See `StepLink.strand`. */
+  strand(promise: StepPromise): void {
+    this.link.strand?.(() => {
+      const reason = new QuorumQError("closed", "the handler has gone on without this step");
+      StepPromise.abort(promise, markStepError(reason, noStep));
+    });
+  }
+
   private endRound(loop: string, rounds: number): void {
     const prefix = roundPrefix(loop, rounds - 1);
-    for (const call of this.calls) if (call.spec.name.startsWith(prefix)) this.calls.delete(call);
+    this.forget((call) => call.spec.name.startsWith(prefix));
     for (const name of this.rounds.keys()) if (name.startsWith(prefix)) this.rounds.delete(name);
     this.rounds.set(loop, rounds);
     this.log.dropRound(loop, rounds - 1);
@@ -605,10 +663,12 @@ export class StepExecution implements StepListener {
     const { log, link } = this;
     const isFirst = log.generation === null;
     const events = this.unloaded;
-    const response = await (isFirst
+    const opens = isFirst || this.isFirstStepUnreported;
+    const response = await (opens
       ? link.send("open", this.openFields)
       : link.send("load", `,"after":${log.cursor}`));
     this.unloaded -= events;
+    if (opens) this.isFirstStepUnreported = false;
     if (!isFirst && response.generation !== log.generation) this.departure ??= { kind: "handBack" };
     else this.take(response, isFirst);
     this.changed();
@@ -683,7 +743,7 @@ export class StepExecution implements StepListener {
     if (this.deferrals > 0 || this.some((call) => call.isBusy)) return;
     const isBlocked = this.some((call) => call.isDue);
     const waiting = [...this.calls].filter((call) => call.isWaiting);
-    if (!isBlocked && !waiting.some((call) => call.isAwaited)) return;
+    if (!isBlocked && !waiting.some((call) => this.waitsFor(call))) return;
     if (isBlocked && this.isStopping) {
       this.leave({ kind: "handBack" });
       return;
@@ -801,8 +861,9 @@ export class StepExecution implements StepListener {
     this.cancelTimer = null;
   }
 
-  /** Stops the timers of an execution whose handler has ended. */
+  /** Ends an execution whose handler has ended, or that has been replaced by another. */
   dispose(): void {
+    this.forget(() => true);
     this.isDisposed = true;
     this.phase = "closed";
     this.stopTimers();

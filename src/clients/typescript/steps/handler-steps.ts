@@ -162,7 +162,7 @@ export class HandlerSteps implements StepCalls {
     execution.hooks = hooks;
     return execution.opened().then(() => {
       const { log } = execution;
-      const needsReplay = !log.ending?.unwound && log.some(({ cleanup }) => !cleanup);
+      const needsReplay = !log.ending?.unwound && (log.ending?.hasSteps || log.hasWork);
       return log.ending === null || needsReplay ? handle() : skippedHandler;
     });
   }
@@ -174,8 +174,11 @@ export class HandlerSteps implements StepCalls {
   #start(method: string, implement: (call: StepCall) => Promise<unknown>): Promise<never> {
     const execution = this.#source.execution();
     const scope = this.#scope;
-    if (execution.isDropped(scope.rounds)) return neverSettles();
     const promise = new StepPromise(execution.changed);
+    if (execution.isDisposed || execution.isDropped(scope.rounds)) {
+      execution.strand(promise);
+      return promise as Promise<unknown> as Promise<never>;
+    }
     const { prefix, isCleanup } = scope;
     const perform: StepCall["perform"] = (name, spec) => {
       const whole = typeof name === "string" && name !== "" ? prefix + name : name;

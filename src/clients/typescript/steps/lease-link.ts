@@ -19,6 +19,7 @@ export interface SteppingTask
   /** Whether progress or log lines may not have reached the server. */
   readonly hasUnconfirmedReports: boolean;
   heartbeat(extendSeconds: undefined): Promise<void>;
+  strand(release: () => void): void;
   /** Frees the handler's slot. @param request - ends the lease, if the departure needs a request */
   leave(departure: Departure, request: () => Promise<unknown>): void;
 }
@@ -98,6 +99,10 @@ export class LeaseLink implements StepLink, ItemQueue {
 
   abortHandler(reason: QuorumQError): void {
     this.held.abortHandler(reason);
+  }
+
+  strand(release: () => void): void {
+    this.held.strand(release);
   }
 
   warn(text: string): void {

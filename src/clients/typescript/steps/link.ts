@@ -39,6 +39,8 @@ export interface Ending {
   readonly state: "canceled" | "failed";
   /** Whether the handler has already seen the failure, and need not run again. */
   readonly unwound?: boolean;
+  /** Whether a handler with hooks has called a step, which may not be stored. */
+  readonly hasSteps?: boolean;
   readonly failureReason?: FailureReason;
   readonly error?: string;
   readonly exception?: TaskException;
@@ -93,6 +95,8 @@ export interface StepLink {
   leave(departure: Departure): void;
   /** Ends the suspension, because the handler has continued. @param graceMs - see `StepResponse` */
   resume(graceMs: number): void;
+  /** Reports a call that will never end. @param release - makes it throw, to free what its caller holds */
+  strand?(release: () => void): void;
   /** Restarts the handler's time limit. @param seconds - by default the task's */
   restartTimeLimit(seconds?: number): void;
   /** Aborts the handler's signal while the lease continues. */

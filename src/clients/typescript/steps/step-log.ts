@@ -41,6 +41,11 @@ export class StepLog {
     return [...this.steps.values()].some(test);
   }
 
+  /** Whether a step is stored that is not part of a cleanup. */
+  get hasWork(): boolean {
+    return this.some(({ cleanup }) => !cleanup);
+  }
+
   /**
    * Takes the step that an item has stored. A load in the same request may have seen a later state. An
    * outcome whose order the server has not told follows all that are known.
@@ -56,10 +61,9 @@ export class StepLog {
     this.steps.set(step.name, isUnordered ? { ...step, order: this.lastOrder } : step);
   }
 
-  /** Whether the handler has called all steps that are stored. */
+  /** Whether the handler has called all stored steps, apart from those of a cleanup, which may be a hook's. */
   get isReplayed(): boolean {
-    for (const name of this.steps.keys()) if (!this.used.has(name)) return false;
-    return true;
+    return !this.some(({ name, cleanup }) => !cleanup && !this.used.has(name));
   }
 
   /** Takes the response to an `open`, or to a `load` of all steps. */

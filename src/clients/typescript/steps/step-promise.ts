@@ -96,6 +96,11 @@ export class StepPromise extends Promise<unknown> {
     );
   }
 
+  /** Rejects a promise that follows a source which never settles. */
+  static abort(promise: StepPromise, error: unknown): void {
+    if (promise.#outcome === null) StepPromise.follow(promise, Promise.reject(error), true);
+  }
+
   #record(outcome: Outcome): void {
     this.#outcome = outcome;
     for (const subscription of this.#subscriptions) markSpent(subscription, outcome);

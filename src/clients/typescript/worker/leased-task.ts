@@ -72,6 +72,8 @@ export interface StepHost {
   isStopping: boolean;
   /** See `SteppingTask.leave`. */
   leave(held: LeasedTask, departure: Departure, request: () => Promise<unknown>): void;
+  /** See `StepLink.strand`. */
+  strand(queue: string, release: () => void): void;
 }
 
 export class LeasedTask implements ProgressReporter {
@@ -213,6 +215,10 @@ export class LeasedTask implements ProgressReporter {
 
   leave(departure: Departure, request: () => Promise<unknown>): void {
     this.stepHost?.leave(this, departure, request);
+  }
+
+  strand(release: () => void): void {
+    this.stepHost?.strand(this.task.queue, release);
   }
 
   warn(text: string): void {

@@ -5,6 +5,9 @@
  *
  * A handler that neither calls a step nor ends may be waiting for such a permit. It is *stalled*. The
  * parked executions then receive the outcomes that other workers have stored for them.
+ *
+ * Some calls never end, such as those that a handler leaves behind when it throws. They are *stranded*. If
+ * a stall lasts, they throw, which is the only way left to make their callers return a permit.
  */
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
@@ -28,6 +31,8 @@ export class ParkedExecutions {
   private readonly byQueue = new Map<string, Map<string, LeasedTask>>();
   /** When the handlers that have not called a step were first seen. */
   private readonly seenMs = new WeakMap<LeasedTask, number>();
+  /** From the oldest. */
+  private stranded: { readonly queue: string; release(): void }[] = [];
   private timer: TimerHandle | null = null;
   private isFollowing = false;
 
@@ -54,6 +59,12 @@ export class ParkedExecutions {
     this.watch();
   }
 
+  /** See `StepLink.strand`. */
+  strand(queue: string, release: () => void): void {
+    if (this.stranded.push({ queue, release }) > this.deps.capacity) this.stranded.shift();
+    this.watch();
+  }
+
   /** Removes and returns the earlier lease of a task. */
   take({ task }: LeasedTask): LeasedTask | undefined {
     const own = this.byQueue.get(task.queue);
@@ -67,6 +78,7 @@ export class ParkedExecutions {
   clear(): void {
     this.timer?.cancel();
     this.byQueue.clear();
+    this.stranded = [];
     this.size = 0;
   }
 
@@ -78,7 +90,7 @@ export class ParkedExecutions {
   }
 
   private watch(): void {
-    if (this.timer !== null || this.size === 0) return;
+    if (this.timer !== null || this.size + this.stranded.length === 0) return;
     this.timer = realTimers.after(constants.clientHandlerStallCheckMs, () => {
       this.timer = null;
       this.check();
@@ -89,16 +101,21 @@ export class ParkedExecutions {
 
   private check(): void {
     const nowMs = realClock.monotonicMs();
+    const queues = new Set([...this.byQueue.keys(), ...this.stranded.map(({ queue }) => queue)]);
     let stalled = 0;
+    let isLasting = false;
     for (const held of this.deps.live.values()) {
       const execution = held.currentExecution();
-      if (!held.hasSlot || !this.hasQueue(held.task.queue) || execution?.isElsewhere === false)
+      if (!held.hasSlot || !queues.has(held.task.queue) || execution?.isElsewhere === false)
         continue;
       if (!this.seenMs.has(held)) this.seenMs.set(held, nowMs);
       const idleMs = nowMs - (execution?.activeMs ?? (this.seenMs.get(held) as number));
       if (idleMs >= constants.clientHandlerStallMs) stalled++;
-      if (idleMs >= constants.clientHandlerStallWarningMs) warnOfStall(held.task);
+      if (idleMs < constants.clientHandlerStallWarningMs) continue;
+      warnOfStall(held.task);
+      isLasting = true;
     }
+    if (isLasting) for (const { release } of this.stranded.splice(0)) release();
     if (stalled > 0 && !this.isFollowing) void this.follow();
     this.deps.onStalled(stalled);
   }

@@ -169,7 +169,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const lose = (held: LeasedTask, reason: QuorumQError): void => this.lose(held, reason);
     this.leases = new LeaseRenewer({ effects, stream, settler, live, lose });
     const leave: StepHost["leave"] = (...args) => this.leave(...args);
-    this.stepHost = { batcher: new StepBatcher(connection.http), logger, isStopping: false, leave };
+    const strand: StepHost["strand"] = (...args) => this.parked.strand(...args);
+    const batcher = new StepBatcher(connection.http);
+    this.stepHost = { batcher, logger, isStopping: false, leave, strand };
     const kept = Math.max(
       constants.clientParkedPerSlot * this.concurrency,
       constants.clientParkedMin,
@@ -605,10 +607,13 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const earlier = this.parked.take(held) as LeasedTask;
     earlier.steps?.forgetSuspension();
     const execution = earlier.steps?.local;
-    if (!execution || !earlier.mayContinueAs(held)) return false;
-    const link = held.stepLink();
-    const opened = await link.send("open", execution.openFields).catch(() => null);
-    if (opened === null || !execution.continueWith(link, opened)) return false;
+    if (!execution) return false;
+    const link = earlier.mayContinueAs(held) ? held.stepLink() : null;
+    const opened = await link?.send("open", execution.openFields).catch(() => null);
+    if (!link || !opened || !execution.continueWith(link, opened)) {
+      execution.dispose();
+      return false;
+    }
     earlier.continueAs(held);
     link.attach(execution);
     return true;

@@ -128,6 +128,7 @@ function withTimeout({ state }: TaskSteps, { amount }: StepChange, step: StepEnt
 function open(steps: TaskSteps, { flags }: StepChange): null {
   steps.flags =
     (steps.flags & ~(stepFlags.hasFailureHook | stepFlags.isOutdated)) | stepFlags.isOpened;
+  if (flags & changeFlags.hasSteps) steps.flags |= stepFlags.hasSteps;
   if (flags & changeFlags.hasFailureHook) steps.flags |= stepFlags.hasFailureHook;
   if (steps.flags & endingFlags) steps.flags |= stepFlags.isCleaningUp;
   steps.isChanged ||= steps.number === 0;

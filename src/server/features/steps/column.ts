@@ -46,6 +46,8 @@ export const stepFlags = {
   hasRemoteLinks: 1 << 21,
   /** A child has changed its steps under the current lease, so its handler must start again. */
   isOutdated: 1 << 22,
+  /** Its handler has called a step, which may have had effects without being stored. */
+  hasSteps: 1 << 23,
 } as const;
 
 /** A task with one of these runs again only by `force` or from a step. */

@@ -51,7 +51,7 @@ const attempt = [...beginning, "attempt", "durationMs"];
 const backoff = ["maxAttempts", "backoffPolicy", "backoffSeconds", "backoffMaxSeconds"];
 
 const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
-  open: new Set([...common, "failureHook"]),
+  open: new Set([...common, "failureHook", "hasSteps"]),
   load: new Set([...common, "after"]),
   save: new Set([...attempt, "result"]),
   fail: new Set([
@@ -155,6 +155,7 @@ function flagsOf(item: Item): number {
     (item.discard ? changeFlags.discards : 0) |
     (item.tentative ? changeFlags.isTentative : 0) |
     (item.coalesce ? changeFlags.coalesces : 0) |
+    (item.hasSteps ? changeFlags.hasSteps : 0) |
     (item.failureHook ? changeFlags.hasFailureHook : 0)
   );
 }

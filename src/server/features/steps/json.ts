@@ -83,6 +83,7 @@ export function loadedJson(call: HttpCall, loaded: LoadedSteps): string {
   const state = endingOf(flags);
   if (state === null) return `${json}}`;
   json += `,"ending":{"state":"${state}"`;
+  if (flags & stepFlags.hasSteps) json += ',"hasSteps":true';
   if (flags & stepFlags.isUnwound) json += ',"unwound":true';
   if (state === "failed")
     json += `,"failureReason":"${failureReasons[Math.floor(flags / reasonUnit) - 1]}"`;

@@ -64,6 +64,7 @@ export const stepItemBody = strictObject(
         milliseconds,
       ),
     ),
+    hasSteps: Optional(boolean("For open: whether the handler has called a step")),
     failureHook: Optional(boolean("For open: whether every failure of the task needs a cleanup")),
     after: Optional(integer("For load: leaves out the steps with an order up to this one", 0)),
     result: Optional(apiField.raw("For save: the step's result. For checkpoint: the loop's state")),
@@ -228,6 +229,7 @@ export const taskStepsSchema = namedObject(
 const endingSchema = Type.Object(
   {
     state: oneOf(taskEndings, "The state in which the task ends"),
+    hasSteps: Optional(boolean("True if an open has said that the handler has called a step")),
     unwound: Optional(boolean("True if the handler has already seen the failure")),
     failureReason: Optional(oneOf(failureReasons, "Why the task fails")),
     error: Optional(string("The error with which it fails")),

@@ -12,7 +12,7 @@ import {
   RetryTask,
   TaskFailedError,
 } from "../../../../../src/clients/typescript/index.ts";
-import { gate, realWork, startTask } from "./harness.ts";
+import { gate, itemError, realWork, startTask } from "./harness.ts";
 
 /** Records side effects. A call throws if its name is in `outages`, for as many calls as that says. */
 function services(outages: Record<string, number> = {}) {
@@ -239,6 +239,24 @@ describe("a cancel", () => {
     assert.equal(await handle.result(), "shipped");
   });
 
+  test("lets every branch compensate, although the first ends the handler", async (t) => {
+    const { effects, call } = services({ b: 2 });
+    const { advance, drain, handle } = await startTask(t, ({ step }) => {
+      const branch = async (name: string) => {
+        try {
+          await step.waitFor(`use ${name}`);
+        } finally {
+          await step.cleanup.run(name, call(name));
+        }
+      };
+      return Promise.all(["a", "b"].map(branch));
+    });
+    await drain();
+    await handle.cancel();
+    await advance("1m");
+    assert.deepEqual([(await handle.get()).state, ...effects], ["canceled", "a", "b"]);
+  });
+
   test("ends a loop that ignores errors", async (t) => {
     const { advance, handle } = await startTask(t, ({ step }) =>
       step.loop("poll", 0, (_, { step }) =>
@@ -294,6 +312,42 @@ describe("hooks", () => {
     );
     await assert.rejects(handle.result(), { state: "canceled" });
     assert.deepEqual(effects, ["undo"]);
+  });
+
+  test("onCancel continues after a wait, although the handler throws an error of its own", async (t) => {
+    const { effects, call } = services({ undo: 1 });
+    const onCancel = (_: unknown, { step }: HandlerContext) => step.run("undo", call("undo"));
+    const handler = async ({ step }: HandlerContext) => {
+      await step.run("rent", call("rent"));
+      throw new Error("a bug");
+    };
+    const { advance, drain, handle } = await startTask(t, handler, { config: { onCancel } });
+    await drain();
+    await handle.cancel();
+    await advance("1m");
+    assert.deepEqual([(await handle.get()).state, ...effects], ["canceled", "rent", "undo"]);
+  });
+
+  test("a handler with a hook compensates for a first step that was never stored", async (t) => {
+    const { effects, call } = services();
+    const handler = async ({ step }: HandlerContext) => {
+      try {
+        await step.run("rent", call("rent"));
+      } finally {
+        await step.cleanup.run("return", call("return"));
+      }
+    };
+    const { advance, drain, handle } = await startTask(t, handler, {
+      config: { onCancel: call("hook") },
+      intercept: async (items, forward) =>
+        items[0]?.op === "save" && items[0].name === "rent"
+          ? itemError(items, "insufficient_storage")
+          : forward(),
+    });
+    await drain();
+    await handle.cancel();
+    await advance("1m");
+    assert.deepEqual(effects, ["rent", "return", "hook"]);
   });
 
   test("a cleanup runs after a failure that the handler has not seen", async (t) => {
