@@ -9,6 +9,7 @@ import { limitBugs } from "./limit-bugs.ts";
 import { longRunningBugs } from "./long-running-bugs.ts";
 import { placementBugs } from "./placement-bugs.ts";
 import type { Planted } from "./planted.ts";
+import { programBugs } from "./program-bugs.ts";
 import { queueBugs } from "./queue-bugs.ts";
 import { recoveryBugs } from "./recovery-bugs.ts";
 import { scheduleBugs } from "./schedule-bugs.ts";
@@ -418,5 +419,6 @@ export const planted: readonly Planted[] = [
   ...recoveryBugs,
   ...placementBugs,
   ...specBugs,
+  ...programBugs,
   ...longRunningBugs,
 ];

@@ -24,8 +24,8 @@ export interface Planted extends Change {
   readonly test?: string;
   /** A pattern that selects tests of that file by name. Default: all. */
   readonly testName?: string;
-  /** The simulated environment that detects the bug, or the specification. Default: `cluster`. */
-  readonly world?: WorldName | "spec";
+  /** The simulated environment that detects the bug, the specification or the programs. Default: `cluster`. */
+  readonly world?: WorldName | "spec" | "programs";
 }
 
 export function changesOf(bug: Planted): readonly Change[] {

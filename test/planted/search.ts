@@ -1,5 +1,5 @@
 /**
- * Runs seeds of the simulator or the specification until one fails: `search <world> <seed> ...`.
+ * Runs seeds of the simulator, the specification or the programs until one fails: `search <world> <seed> ...`.
  * main.ts bundles this file with a planted bug. Each seed is printed before it runs, so that a crash
  * can be attributed to it.
  */
@@ -13,6 +13,11 @@ Error.stackTraceLimit = 0;
 async function run(seed: number): Promise<string | null> {
   if (world === "spec") {
     const { runSeed } = await import("../spec/search.ts");
+    const failure = await runSeed(seed);
+    return failure && `Violation: ${failure.difference.message}`;
+  }
+  if (world === "programs") {
+    const { runSeed } = await import("../programs/search.ts");
     const failure = await runSeed(seed);
     return failure && `Violation: ${failure.difference.message}`;
   }

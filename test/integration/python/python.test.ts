@@ -12,6 +12,7 @@ import { fileURLToPath } from "node:url";
 import { createClient } from "../../../src/clients/typescript/index.ts";
 import { errorCodes } from "../../../src/common/base/errors.ts";
 import { program, requires } from "../../prerequisites.ts";
+import { checkInPython, pythonSeeds } from "../../programs/python.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
 import { type Env, makeDirectory, runQuorumq, type Server, startServer } from "../process.ts";
@@ -146,6 +147,14 @@ describe("the Python client", requires(program("python3")), () => {
       "test_client",
     ]) {
       test(name, async () => void (await run(`python -m unittest ${name}`)));
+    }
+
+    for (const style of ["async", "blocking"] as const) {
+      test(`random programs agree with a run without crashes, in ${style} handlers`, async () => {
+        const python = join(environment, "bin/python");
+        for (const seed of pythonSeeds)
+          await checkInPython({ url: server.url, python, style, seed });
+      });
     }
 
     test("TLS, client certificates and tokens", checkTls);

@@ -1,0 +1,308 @@
+/** Compares the history of a durable run with the reference, one task at a time. */
+import { setImmediate as nextIteration } from "node:timers/promises";
+import {
+  type Attempt,
+  canceled,
+  closed,
+  Difference,
+  type FinalTask,
+  type History,
+  isFinished,
+  type Retry,
+  type Saw,
+  type TaskEvent,
+} from "./history.ts";
+import { describeError, describeValue, Interpreter, type World } from "./interpreter.ts";
+import { describeOutcome, Reference, type ReferenceCall, ReferenceSteps } from "./reference.ts";
+
+const never = Number.POSITIVE_INFINITY;
+/** The time within which a cancel reaches a child. */
+const cancelSpreadMs = 20_000;
+
+interface Cancellation {
+  readonly mayBeCanceled: boolean;
+  readonly canceledMs: number;
+}
+
+/** @throws Difference */
+export async function checkHistory(history: History): Promise<void> {
+  const paths = new Set<string>();
+  for (const { job, state, error } of history.tasks) {
+    if (paths.has(job.path)) throw new Difference("a child was created twice", job.path);
+    paths.add(job.path);
+    if (!isFinished({ state }))
+      throw new Difference("a task hangs", `${job.path} is ${state} ${error ?? ""}`);
+  }
+  for (const task of history.tasks.filter(({ job }) => !job.path.includes(">")))
+    await new TaskCheck(history, task, { mayBeCanceled: false, canceledMs: never }).run();
+}
+
+const isFailure = ({ outcome }: Saw) => outcome.startsWith("!");
+
+/** Returns the steps that can have had an outcome. Most outcomes name their step. */
+function sourcesOf({ steps, outcome }: Saw): readonly string[] {
+  const words = outcome.split(" ");
+  const named = words[0] === "from" ? [] : steps.filter((name) => words.includes(name));
+  return named.length > 0 ? named : steps;
+}
+
+/**
+ * A retry gives the steps that it reopens further attempts, as if they had not failed yet. A task without
+ * steps starts again. Returns the events without what has been undone in that way.
+ */
+function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[] {
+  const at = events.indexOf(retry);
+  const isReopened = (step: string) =>
+    retry.provisional.some((name) => name === step || name.startsWith(`${step}/`));
+  const stands = (event: TaskEvent) => {
+    if (event.kind === "saw" && isFailure(event) && sourcesOf(event).some(isReopened)) return false;
+    return event.kind !== "cancel" && (retry.steps.length > 0 || event.kind === "signal");
+  };
+  return events.filter((event, i) => i >= at || stands(event));
+}
+
+class TaskCheck {
+  private readonly history: History;
+  private readonly task: FinalTask;
+  private readonly events: readonly TaskEvent[];
+  private readonly attempts: readonly Attempt[];
+  /** The retry of its tree, and the same if the task has run again after it. */
+  private readonly retry: Retry | undefined;
+  private readonly restart: Retry | undefined;
+  private readonly reference: Reference;
+  private readonly interpreter: Interpreter;
+  /** The input of each `run` of the reference. */
+  private readonly inputs = new Map<string, number>();
+  /** How the reference's handler has ended, and whether it had been told of a cancel by then. */
+  private end: { readonly outcome: string; readonly wasCanceled: boolean } | null = null;
+  private hook: "unused" | "running" | "done" = "unused";
+
+  constructor(history: History, task: FinalTask, inherited: Cancellation) {
+    this.history = history;
+    this.task = task;
+    const all = history.events.filter((event) => event.task === task.job.path);
+    this.retry = all.find((event) => event.kind === "retry");
+    const hasRunAgain =
+      all.findLast(({ kind }) => kind === "retry" || kind === "start") !== this.retry;
+    this.restart = hasRunAgain ? this.retry : undefined;
+    const events = this.restart ? withoutReopened(all, this.restart) : all;
+    this.events = events;
+    this.attempts = events.filter((event) => event.kind === "attempt");
+    const lastAttempt = (name: string) => this.attempts.findLast((one) => one.name === name);
+    const ownMs = events.find(({ kind }) => kind === "cancel")?.ms ?? never;
+    this.reference = new Reference({
+      signals: events.filter((event) => event.kind === "signal"),
+      mayBeCanceled: inherited.mayBeCanceled || all.some(({ kind }) => kind === "cancel"),
+      canceledMs: Math.min(ownMs, inherited.canceledMs),
+      lastAttemptMs: (name) => lastAttempt(name)?.ms,
+      childOf: ({ path }) => history.tasks.find(({ job }) => job.path === path),
+    });
+    const world: World = {
+      attempt: (name, input) => {
+        this.inputs.set(name, input);
+        return lastAttempt(name)?.isOutage ?? false;
+      },
+      signal: () => undefined,
+      io: async () => undefined,
+      limit: (work) => work(),
+      saw: () => undefined,
+    };
+    this.interpreter = new Interpreter(task.job, world);
+  }
+
+  private differ(rule: string, detail = ""): never {
+    throw new Difference(rule, `${this.task.job.path} ${detail}`);
+  }
+
+  async run(): Promise<void> {
+    await this.follow();
+    if (this.task.state === "canceled") await this.checkCompensation();
+    this.checkEnd();
+    for (const name of new Set(this.attempts.map((one) => one.name))) this.checkAttempts(name);
+    for (const call of this.reference.calls.values()) this.checkHasRun(call);
+    this.checkRetry();
+    await this.checkChildren();
+  }
+
+  /** Whether the task was canceled before any step of its handler began. Its hook may still have run. */
+  private get isUnstarted(): boolean {
+    const hook = JSON.stringify(this.task.job.program.hook ?? "");
+    const isOfHook = ({ name }: Attempt) => hook.includes(`"id":${name.slice(1)},`);
+    return !this.task.hasSteps && this.attempts.every(isOfHook);
+  }
+
+  private get children(): FinalTask[] {
+    const prefix = `${this.task.job.path}>`;
+    return this.history.tasks.filter(
+      ({ job }) => job.path.startsWith(prefix) && !job.path.includes(">", prefix.length),
+    );
+  }
+
+  /** Runs the reference, whose calls end in the order in which the durable run first saw them. */
+  private async follow(): Promise<void> {
+    const { reference } = this;
+    const onEnd = (outcome: string) => {
+      this.end = { outcome, wasCanceled: reference.hasThrownCancel };
+      reference.hasEnded = true;
+    };
+    reference.nowMs = this.events.find(({ kind }) => kind === "start")?.ms ?? 0;
+    if (this.isUnstarted) onEnd(canceled);
+    else {
+      const handled = this.interpreter.handle(new ReferenceSteps(reference));
+      void handled.then(describeValue, describeError).then(onEnd);
+    }
+    await this.proceed();
+    const seen = new Map<string, string>();
+    for (const event of this.events) {
+      if (event.kind !== "saw" || (this.isUnstarted && event.outcome === canceled)) continue;
+      const { name, outcome } = event;
+      if (outcome === closed) continue;
+      const earlier = seen.get(name);
+      if (earlier !== undefined && earlier !== outcome)
+        this.differ(
+          "two executions saw different outcomes",
+          `${name}: ${earlier}, then ${outcome}`,
+        );
+      if (earlier !== undefined) continue;
+      seen.set(name, outcome);
+      this.deliver(event);
+      await this.proceed();
+    }
+  }
+
+  /** Lets the reference's handler react, and starts its hook when that is due. */
+  private async proceed(): Promise<void> {
+    await nextIteration();
+    const { state } = this.task;
+    if (this.end === null || this.hook !== "unused" || state === "completed") return;
+    this.hook = "running";
+    void this.interpreter.hook(new ReferenceSteps(this.reference).cleanup, state).then(() => {
+      this.hook = "done";
+    });
+    await nextIteration();
+  }
+
+  private deliver(event: Saw): void {
+    const { reference } = this;
+    const { name, outcome, ms } = event;
+    reference.nowMs = ms;
+    const calls = event.steps.flatMap((step) => reference.calls.get(step) ?? []);
+    const [first] = calls;
+    if (!first) this.differ("a step was called that a single run does not call", name);
+    // The error of its body has ended it.
+    if (first.isLoop && first.received === outcome) return;
+    const lateMs = ms - Math.min(...calls.map((call) => call.dueMs()));
+    if (event.isPrompt && this.end === null && lateMs > (this.history.slackMs ?? never))
+      this.differ("an outcome came late", `${name}, by ${lateMs} ms`);
+    const open = calls.filter((call) => !call.received);
+    if (open.some((call) => reference.settle(call, outcome))) return;
+    const allowed = open.flatMap((call) => reference.outcomesOf(call)).map(describeOutcome);
+    this.differ("a step had a wrong outcome", `${name}: ${outcome}, instead of [${allowed}]`);
+  }
+
+  /** A cancel reaches every branch, also after the first has ended the handler. */
+  private async checkCompensation(): Promise<void> {
+    const { reference } = this;
+    if (this.isUnstarted) return;
+    for (;;) {
+      const pending = reference.pending.filter(({ isLoop }) => !isLoop);
+      const missed = pending.find(({ isCleanup, name }) => isCleanup && !this.hasFinished(name));
+      if (missed) this.differ("a compensation did not run", missed.name);
+      const next = pending.find(({ isCleanup }) => !isCleanup);
+      if (!next || !reference.settle(next, canceled)) return;
+      await this.proceed();
+    }
+  }
+
+  /** Whether a step has had all its attempts. */
+  private hasFinished(name: string): boolean {
+    const { attempts } = this.reference.calls.get(name) as ReferenceCall;
+    const isLast = (one: Attempt) => one.name === name && one.attempt === attempts;
+    return attempts === undefined || this.attempts.some(isLast);
+  }
+
+  private checkEnd(): void {
+    const { state, result, error } = this.task;
+    if (this.end === null) {
+      const names = this.reference.pending.map(({ name }) => name);
+      this.differ("the task ended before its handler", `is ${state} (${error}) at ${names}`);
+    }
+    const { outcome, wasCanceled } = this.end;
+    const own = outcome.startsWith("!") ? "failed" : "completed";
+    const isAllowed =
+      state === "canceled" ? this.reference.around.mayBeCanceled : state === own && !wasCanceled;
+    if (!isAllowed || (state === "completed" && describeValue(result) !== outcome))
+      this.differ("the task had a wrong outcome", `${state} ${result ?? error}, not ${outcome}`);
+    if (this.hook === "running" && !this.isUnstarted) this.differ("a hook did not run");
+  }
+
+  /** Each attempt runs once, unless its worker has failed. A retry counts them from 1 again. */
+  private checkAttempts(name: string): void {
+    const call = this.reference.calls.get(name);
+    if (!call) this.differ("a step ran that a single run does not call", name);
+    if (call.isRefused) this.differ("a step ran after a cancel", name);
+    let last: Attempt | undefined;
+    let isSeen = false;
+    for (const event of this.events) {
+      if (event === this.restart && this.isReopened(name, last, call)) last = undefined;
+      isSeen ||= event.kind === "saw" && event.name === name && event.outcome !== canceled;
+      if (event.kind !== "attempt" || event.name !== name) continue;
+      const { attempt, input, key, isOutage } = event;
+      if (input !== this.inputs.get(name)) this.differ("a step ran with another input", name);
+      if (key !== `${this.task.id}:${name}`) this.differ("a step had a wrong key", key);
+      const mayRepeat = last && this.history.failedWorkers.includes(last.worker);
+      const isNext =
+        attempt === (last?.attempt ?? 0) + 1 || (mayRepeat && attempt === last?.attempt);
+      const isBeyond = attempt > (call.attempts ?? 0) && !(isOutage && this.restart);
+      if (isSeen || !isNext || isBeyond) this.differ("a step ran too often", `${name} #${attempt}`);
+      last = event;
+    }
+  }
+
+  /** Whether a step had not succeeded before the retry. */
+  private isReopened(name: string, last: Attempt | undefined, call: ReferenceCall): boolean {
+    const { provisional, steps } = this.restart as Retry;
+    return provisional.includes(name) || !steps.includes(name) || last?.attempt !== call.attempts;
+  }
+
+  private checkHasRun({ name, received }: ReferenceCall): void {
+    if (received && received !== canceled && !this.hasFinished(name))
+      this.differ("a step had an outcome before its last attempt", name);
+  }
+
+  /** A retry must reopen a failure that has led to no further call. */
+  private checkRetry(): void {
+    const { retry } = this;
+    const { path, program } = this.task.job;
+    if (!retry || path.includes(">")) return;
+    const before = this.history.events.slice(0, this.history.events.indexOf(retry));
+    const tree = before.filter(({ task }) => task === path || task.startsWith(`${path}>`));
+    const isSimple = !/"kind":"(all|allSettled|race|inTurn|ask|try|throw)"|"hook"/u.test(
+      JSON.stringify(program),
+    );
+    const isUndisturbed = !tree.some(
+      (one) => one.kind === "saw" && one.outcome.includes("canceled"),
+    );
+    if (!isSimple || !isUndisturbed || !tree.some((one) => one.kind === "attempt")) return;
+    const isStale = (one: TaskEvent) => one.kind === "saw" && isFailure(one) && one.ms < retry.ms;
+    if (!retry.isAccepted || !this.restart || this.events.some(isStale))
+      this.differ("a retry did not continue the task");
+  }
+
+  private async checkChildren(): Promise<void> {
+    const { history, reference, task } = this;
+    const calls = [...reference.calls.values()];
+    for (const child of this.children) {
+      const call = calls.find((one) => one.child?.job.path === child.job.path);
+      if (!call?.child || call.isRefused || call.child.job.input !== child.job.input)
+        this.differ("a child ran that a single run does not invoke", child.job.path);
+      const { mayBeCanceled, canceledMs } = reference.around;
+      const hasFailed = task.state === "failed" || this.retry !== undefined;
+      const isReached = task.state === "canceled" && !call.isDropped;
+      await new TaskCheck(history, child, {
+        mayBeCanceled: mayBeCanceled || hasFailed || call.child.hasTimeout || !!call.isDropped,
+        canceledMs: isReached ? canceledMs + cancelSpreadMs : never,
+      }).run();
+    }
+  }
+}

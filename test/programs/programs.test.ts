@@ -1,0 +1,55 @@
+/** A short run of random programs with fixed seeds. `npm run test:programs` is the long one. */
+import { equal, ok } from "node:assert/strict";
+import { test } from "node:test";
+import { generateTrial, type Trial } from "./generator.ts";
+import type { Node } from "./program.ts";
+import { describeFailure, type Failure, runSeed, runTrial, shrink } from "./search.ts";
+
+async function assertAgrees(failure: Failure | null): Promise<void> {
+  ok(!failure, failure ? await describeFailure(await shrink(failure)) : "");
+}
+
+test("random programs behave like one run without crashes", async () => {
+  for (let seed = 1; seed <= 30; seed++) await assertAgrees(await runSeed(seed));
+});
+
+const calm: Trial = {
+  seed: 1,
+  shards: 1,
+  workers: 1,
+  parks: true,
+  latencyMs: 0,
+  faults: [],
+  programs: [],
+};
+const failing = (id: number): Node => ({ kind: "run", id, fails: 1, maxAttempts: 1 });
+
+test("the steps that a failed handler leaves behind return their permits", async () => {
+  const retried = (id: number): Node => ({
+    kind: "limit",
+    body: { kind: "run", id, fails: 2, backoffMs: 100 },
+  });
+  const nodes = [retried(2), retried(3), retried(4), failing(5)];
+  const later: Node = { kind: "seq", nodes: [{ kind: "sleep", id: 6, ms: 1000 }, retried(7)] };
+  const all: Node = { kind: "all", id: 1, nodes };
+  const round: Node = { kind: "try", body: all, catch: { kind: "seq", nodes: [] } };
+  for (const body of [all, { kind: "loop", id: 8, times: 2, body: round } as const])
+    await assertAgrees(await runTrial({ ...calm, programs: [{ body }, { body: later }] }));
+});
+
+test("a hook runs if its task is delivered before the response to the failure", async () => {
+  const body: Node = { kind: "run", id: 1, fails: 1, error: "FailTask" };
+  const programs = [{ body, hook: { kind: "run", id: 2 } as const }];
+  for (let seed = 1; seed <= 8; seed++)
+    await assertAgrees(await runTrial({ ...calm, seed, latencyMs: 10, programs }));
+});
+
+test("a difference is reduced to the nodes that cause it", async () => {
+  const endless: Node = { kind: "wait", id: 1000, signal: "never" };
+  const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };
+  const failure = await runTrial({ ...generateTrial(1), faults: [], programs: [{ body }] });
+  ok(failure);
+  const { trial, difference } = await shrink(failure);
+  equal(difference.rule, "a task hangs");
+  equal(JSON.stringify(trial.programs), JSON.stringify([{ body: endless }]));
+});
