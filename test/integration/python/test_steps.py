@@ -381,15 +381,14 @@ class StepTest(StepCase):
             if payload == "child":
                 raise FailTask("declined")
             try:
-                return context.step.invoke(self.queue, "child", unique_key="only")
+                return context.step.invoke(self.queue, "child")
             except TaskFailedError as error:
                 return error.task.id
 
         self.work(handler)
-        parent = self.enqueue()
-        parent.result(DEADLINE)
-        (step,) = self.client.tasks.steps(parent.id).steps
-        self.assertEqual((step.state, step.raw.get("provisional")), ("failed", None))
+        child_id = self.enqueue().result(DEADLINE)
+        with self.assertRaisesRegex(QuorumQError, "parent has already acted"):
+            self.client.tasks.retry(child_id)
 
     def test_a_child_fails_times_out_or_is_canceled(self):
         unworked = new_queue()
