@@ -44,6 +44,22 @@ test("a hook runs if its task is delivered before the response to the failure", 
     await assertAgrees(await runTrial({ ...calm, seed, latencyMs: 10, programs }));
 });
 
+test("a branch that has won a race after other work also wins when the loser has ended", async () => {
+  const work: Node = {
+    kind: "seq",
+    nodes: [
+      { kind: "run", id: 2 },
+      { kind: "io", ms: 3 },
+    ],
+  };
+  const race: Node = { kind: "race", id: 1, nodes: [work, { kind: "sleep", id: 3, ms: 4000 }] };
+  const sleep: Node = { kind: "sleep", id: 4, ms: 8000 };
+  for (const next of [sleep, { kind: "loop", id: 5, times: 2, body: sleep } as const]) {
+    const body: Node = { kind: "seq", nodes: [race, next, { ...sleep, id: 6 }] };
+    await assertAgrees(await runTrial({ ...calm, parks: false, programs: [{ body }] }));
+  }
+});
+
 test("a difference is reduced to the nodes that cause it", async () => {
   const endless: Node = { kind: "wait", id: 1000, signal: "never" };
   const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };

@@ -545,6 +545,38 @@ class AsyncStepTest(StepCase):
         # The lambda hides that the handler is a coroutine function.
         self.run_with(lambda payload, context: handler(payload, context), script)
 
+    def test_a_branch_that_has_won_after_other_work_also_wins_when_the_loser_has_ended(self):
+        winners = []
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def work():
+                await step.run("work", lambda: None)
+                await asyncio.sleep(0.02)
+
+            async def wait(_, round):
+                await round.step.wait_for("go")
+                return round.done()
+
+            first, second = asyncio.create_task(work()), asyncio.create_task(step.wait_for("late"))
+            done, _ = await asyncio.wait([first, second], return_when=asyncio.FIRST_COMPLETED)
+            winners.append(done == {first})
+            await (step.loop("next", 0, wait) if payload == "loop" else step.wait_for("go"))
+            await step.sleep("replay", "10ms")
+
+        def script():
+            for payload in ("step", "loop"):
+                handle = self.enqueue(payload)
+                until(lambda handle=handle: any(name.endswith("go") for name in self.names(handle)))
+                self.suspended(handle)
+                handle.signal("late")
+                handle.signal("go")
+                handle.result(DEADLINE)
+            self.assertEqual(set(winners), {True})
+
+        self.run_with(handler, script)
+
     def test_a_parent_that_only_collects_children_asks_for_coalescing(self):
         send, suspensions, unworked = _lease.Lease._send_item, [], new_queue()
 

@@ -220,6 +220,9 @@ class StepCalls:
 
         if found := await self.on_loop(lambda: self.execution.enter_loop(name)):
             step = await checkpoint(found.get("rounds", 0), None, found["state"] == "completed")
+        elif self.execution.is_beside_calls:
+            # The steps of a round are dropped, so the loop itself must make a replay wait for it.
+            step = await checkpoint(0, initial, False)
         while step["state"] == "running":
             number = step.get("rounds", 0)
             inner = replace(self, rounds=(*self.rounds, (name, number)))

@@ -243,6 +243,11 @@ class StepExecution:
         self.rounds[name] = (step or {}).get("rounds", 0)
         return step
 
+    @property
+    def is_beside_calls(self) -> bool:
+        """Whether a call that is made now follows an outcome, while another call may end."""
+        return self.last_delivered is not None and bool(self._calls)
+
     async def opened(self) -> None:
         await self.until(lambda: not self._is_stale)
 
@@ -665,11 +670,11 @@ class StepExecution:
             self._is_stale = True
 
     def _waits_for_call_before(self, order: float) -> bool:
-        """Whether the handler may be about to call a stored step that finished before this order.
+        """Whether the handler may be about to call a stored step that began before this order.
 
         Code that no longer has that step costs a bounded wait.
         """
-        while (step := self.log.first_uncalled()) and step.get("order", math.inf) <= order:
+        while (step := self.log.first_uncalled()) and step["sequence"] <= order:
             is_idle = self.branches.is_async and self._are_idle()
             if not is_idle and self._holds_for(_LEAD_SECONDS + 4 * step["leadMs"] / 1000):
                 return True
@@ -865,7 +870,7 @@ class StepExecution:
 
 
 def _fields_of(call: Call, item: Item) -> Json:
-    lead = {} if call.kind == "loop" else {"leadMs": call.lead_ms}
+    lead = {} if call.rounds else {"leadMs": call.lead_ms}
     return {"name": call.name, "cleanup": call.is_cleanup, **lead, **item.fields}
 
 

@@ -134,7 +134,8 @@ class StepLog:
             self.generation = response["generation"]
             self.grace_seconds = response.get("graceMs", 0) / 1000
             self.pinned = next((one["name"] for one in steps if one.get("pinned")), None)
-            self._earlier = [one for one in reversed(steps) if "leadMs" in one]
+            self._earlier = [one for one in steps if "leadMs" in one]
+            self._earlier.sort(key=lambda one: -one["sequence"])
         self.ending = response.get("ending", self.ending)
         for step in steps:
             self.merge(step)

@@ -36,7 +36,7 @@ import {
 } from "./link.ts";
 import { isInsideStep } from "./nesting.ts";
 import { markStepError } from "./step-errors.ts";
-import { hasFinished, isUntaken, roundPrefix, StepLog } from "./step-log.ts";
+import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
 
 /** The clock of a test server is paused while a handler runs. */
@@ -165,6 +165,11 @@ export class StepExecution implements StepListener {
     const step = this.log.get(name);
     this.rounds.set(name, step?.rounds ?? 0);
     return step;
+  }
+
+  /** Whether a call that is made now follows other work, during which another call may end. */
+  get isLateBesideCalls(): boolean {
+    return !this.isInDeliveryTurn && this.lastDelivered !== "" && this.calls.size > 0;
   }
 
   exitLoop(name: string): void {
@@ -496,7 +501,7 @@ export class StepExecution implements StepListener {
       const own = fieldsOf({
         name,
         cleanup: isCleanup || undefined,
-        leadMs: (kind !== "loop" && leadMs) || undefined,
+        leadMs: (!spec.rounds && leadMs) || undefined,
       });
       const { step = request.step } = await this.send(request.op, own + request.fields);
       if (!this.calls.has(call)) return;
@@ -718,12 +723,12 @@ export class StepExecution implements StepListener {
   }
 
   /**
-   * Returns whether the handler may be about to call a stored step that finished before this order. Code
+   * Returns whether the handler may be about to call a stored step that began before this order. Code
    * that no longer has that step costs a bounded wait.
    */
   private waitsForCallBefore(order: number): boolean {
     for (let step = this.log.firstUncalled(); step; step = this.log.firstUncalled()) {
-      if ((step.order ?? Number.MAX_SAFE_INTEGER) > order) return false;
+      if (startOf(step) > order) return false;
       if (this.holdsFor(constants.clientStepLeadMs + 4 * (step.leadMs ?? 0))) return true;
       this.log.skipUncalled();
     }

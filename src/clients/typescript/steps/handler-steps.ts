@@ -445,6 +445,8 @@ async function loop(
   let step: Pick<StoredStep, "state" | "rounds" | "result"> = stored
     ? await checkpoint(stored.rounds ?? 0, undefined, stored.state === "completed")
     : { state: "running", result: json && JSON.parse(json) };
+  // The steps of a round are dropped, so the loop itself must tell a replay to wait for it.
+  if (!stored && execution.isLateBesideCalls) step = await checkpoint(0, initial, false);
   while (step.state === "running") {
     const round = step.rounds ?? 0;
     const prefix = roundPrefix(name, round);

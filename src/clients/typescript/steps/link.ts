@@ -13,6 +13,8 @@ export interface StoredStep {
   /** Absent in a step that a test provides, which fits any call. */
   readonly kind?: StepKind;
   readonly state: StepState;
+  /** When it was first stored, on the scale of `order`. */
+  readonly sequence?: number;
   /** Absent while it waits. */
   readonly order?: number;
   readonly until?: string;

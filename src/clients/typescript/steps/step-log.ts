@@ -12,6 +12,11 @@ export function isUntaken({ state, provisional }: StoredStep): boolean {
   return state === "completed" && provisional === true;
 }
 
+/** Returns an order such that the handler called a step before it received any later outcome. */
+export function startOf({ sequence, order }: StoredStep): number {
+  return sequence ?? order ?? Number.MAX_SAFE_INTEGER;
+}
+
 export class StepLog {
   /** Null until the steps have been opened. */
   generation: string | null = null;
@@ -25,7 +30,7 @@ export class StepLog {
   /** The names that the handler has called. */
   readonly used = new Set<string>();
   private readonly steps = new Map<string, StoredStep>();
-  /** The steps that an earlier execution called after work outside steps, from the last to finish. */
+  /** The steps that an earlier execution called after work outside steps, from the last to begin. */
   private late: StoredStep[] = [];
   private lastOrder = 0;
 
@@ -74,7 +79,8 @@ export class StepLog {
     this.generation = response.generation ?? "";
     this.graceMs = response.graceMs ?? 0;
     this.pinned = steps.find(({ pinned }) => pinned)?.name ?? null;
-    this.late = steps.filter(({ leadMs }) => leadMs !== undefined).reverse();
+    this.late = steps.filter(({ leadMs }) => leadMs !== undefined);
+    this.late.sort((a, b) => startOf(b) - startOf(a));
     this.add(response);
   }
 

@@ -252,7 +252,7 @@ function checkpoint(steps: TaskSteps, change: StepChange, loop: StepEntry) {
       return round >= number;
     },
   );
-  const isStored = isRepeat(change, loop);
+  const isStored = !isNew(loop) && isRepeat(change, loop);
   if (!isStored && !steps.hasCapacity(value.length - loop.valueBytes)) return tooManyValueBytes;
   for (const step of dropped) releaseStep(steps, step);
   if (isStored) return null;

@@ -69,7 +69,7 @@ const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   invoke: new Set([...beginning, "task", "timeoutSeconds"]),
   wait_batch: new Set([...beginning, "batchId", "timeoutSeconds"]),
   cancel: new Set([...common, "name"]),
-  checkpoint: new Set([...common, "name", "cleanup", "rounds", "result", "done"]),
+  checkpoint: new Set([...beginning, "rounds", "result", "done"]),
   confirm: new Set([...common, "names"]),
   suspend: new Set([...common, "names", "name", "tentative", "coalesce"]),
   stay: new Set(common),

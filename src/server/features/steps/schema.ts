@@ -103,7 +103,7 @@ export const stepItemBody = strictObject(
       ),
     ),
     batchId: Optional(naming("batchMember", apiField.name("For wait_batch: ID of the batch"))),
-    rounds: Optional(integer("For checkpoint: the number of finished rounds", 1)),
+    rounds: Optional(integer("For checkpoint: the number of finished rounds", 0)),
     done: Optional(boolean("For checkpoint: whether the loop has ended with this result")),
     tentative: Optional(
       boolean("For suspend: whether the task resumes after a minute, unless a stay follows"),

@@ -174,7 +174,7 @@ describe("a stored step", () => {
       [named("invoke"), "task"],
       [named("invoke", { task: { queue: "k", payload: 1, runAt: "" } }), "task.runAt"],
       [named("checkpoint"), "rounds"],
-      [named("checkpoint", { rounds: 0 }), "rounds"],
+      [named("checkpoint", { rounds: -1 }), "rounds"],
       [named("checkpoint", { rounds: 1, done: 1 }), "done"],
       [{ op: "confirm", names: ["a\nb"] }, "names[0]"],
       [{ op: "suspend" }, "names"],
