@@ -37,6 +37,7 @@ export async function checkHistory(history: History): Promise<void> {
     await new TaskCheck(history, task, { mayBeCanceled: false, canceledMs: never }).run();
 }
 
+const isClosed = (event: TaskEvent) => event.kind === "saw" && event.outcome === closed;
 const isFailure = ({ outcome }: Saw) => outcome.startsWith("!");
 
 /** Returns the steps that can have had an outcome. Most outcomes name their step. */
@@ -80,7 +81,7 @@ class TaskCheck {
   constructor(history: History, task: FinalTask, inherited: Cancellation) {
     this.history = history;
     this.task = task;
-    const all = history.events.filter((event) => event.task === task.job.path);
+    const all = history.events.filter((event) => event.task === task.job.path && !isClosed(event));
     this.retry = all.find((event) => event.kind === "retry");
     const hasRunAgain =
       all.findLast(({ kind }) => kind === "retry" || kind === "start") !== this.retry;
@@ -156,7 +157,6 @@ class TaskCheck {
     for (const event of this.events) {
       if (event.kind !== "saw" || (this.isUnstarted && event.outcome === canceled)) continue;
       const { name, outcome } = event;
-      if (outcome === closed) continue;
       const earlier = seen.get(name);
       if (earlier !== undefined && earlier !== outcome)
         this.differ(

@@ -208,6 +208,7 @@ export class ProgramGenerator {
         const choice = random.unit();
         // The history would not show when such a wait has taken its signal.
         if (choice < 0.3) return this.call(part, kind === "race" || kind === "inTurn");
+        if (choice > 0.75) return this.attempt({ ...part, size: part.size + 1 });
         if (choice > 0.45) return { kind: "seq", nodes: [this.node(part)] };
         return {
           kind: "chain",
@@ -233,7 +234,7 @@ export function generateTrial(seed: number): Trial {
   const programs = Array.from({ length: random.between(1, 3) }, () => generator.program());
   const fault = (): Fault => {
     const at = random.between(1, 3 * generator.size);
-    if (random.chance(0.7)) return { kind: random.pick(faultKinds), at };
+    if (random.chance(0.65)) return { kind: random.pick(faultKinds), at };
     return { kind: "cancel", at, ms: random.pick([0, 2, 500, 10_000]) };
   };
   return {
