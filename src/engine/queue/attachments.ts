@@ -3,8 +3,8 @@
  * them as `QueueModule.createAttachments`. A task whose ATTACHMENT is 0 reaches none of them.
  */
 import type { taskEndings } from "../../common/base/task/state.ts";
+import type { FailedStep } from "../../common/base/task/steps.ts";
 import { col, isFinished, type TaskBlock, taskState } from "./state/block.ts";
-import type { FailedStep } from "./state/task-history.ts";
 
 export interface Attachments {
   /**

@@ -47,3 +47,10 @@ export const finishOutcomes = ["threw", "failed", "cleaned_up"] as const;
 
 /** Joins the name of a loop, the number of its round and the name of a step in that round. */
 export const stepScopeSeparator = "/";
+
+/** The step with whose error an attempt has ended. */
+export interface FailedStep {
+  readonly name: string;
+  /** The number of the step's own attempt; 0 if it has none, like a child. */
+  readonly attempt: number;
+}

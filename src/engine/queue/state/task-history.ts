@@ -18,6 +18,7 @@ import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts"
 import { field, optional, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { DecodedProgress, LogLines } from "../../../common/base/task/progress.ts";
+import type { FailedStep } from "../../../common/base/task/steps.ts";
 import { col, type TaskBlock } from "./block.ts";
 import { prefixes } from "./keys.ts";
 import type { State } from "./state.ts";
@@ -32,13 +33,6 @@ export const attemptOutcomes = [
   "canceled",
 ] as const;
 export type AttemptOutcome = (typeof attemptOutcomes)[number];
-
-/** The step with whose error an attempt has ended. */
-export interface FailedStep {
-  readonly name: string;
-  /** The number of the step's own attempt; 0 if it has none, like a child. */
-  readonly attempt: number;
-}
 
 export interface StoredAttempt {
   readonly number: number;

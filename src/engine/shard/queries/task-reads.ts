@@ -184,7 +184,7 @@ function attachedFields(view: AttachmentView, state: TaskState): Partial<Head> {
   const { waitsFor, step, stepAttempts, unreadSignals, ending, runAtMs } = view;
   return {
     hasSteps: true,
-    ...(state === "waiting" && { runAtMs: runAtMs ?? 0 }),
+    ...((state === "waiting" || runAtMs !== null) && { runAtMs: runAtMs ?? 0 }),
     ...(waitsFor !== null && { waitsFor }),
     ...(step !== null && { step }),
     ...(stepAttempts > 0 && { stepAttempts }),

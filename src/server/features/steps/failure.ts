@@ -2,6 +2,7 @@
 
 import { asBuffer } from "../../../common/base/bytes.ts";
 import { field, recordOf } from "../../../common/base/codec.ts";
+import type { FailedStep } from "../../../common/base/task/steps.ts";
 import { storeOutcome } from "../../../engine/queue/commands/settle.ts";
 import { readResultRow, SettleGroupWriter } from "../../../engine/queue/commands/settle-groups.ts";
 import {
@@ -16,7 +17,6 @@ import {
   type AttemptOutcome,
   attemptKeys,
   exceptionsKey,
-  type FailedStep,
   readAttempt,
   recordAttempt,
 } from "../../../engine/queue/state/task-history.ts";

@@ -21,3 +21,6 @@ export const workflowConstants = {
   /** Workflow tasks that a shard caches in memory, at about 200 bytes each. */
   workflowCachedTasks: 50_000,
 } as const;
+
+/** The states that a workflow can be forced into, whatever its unfinished tasks would do. */
+export const workflowEndings = ["failed", "canceled", "expired"] as const;

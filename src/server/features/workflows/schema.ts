@@ -11,8 +11,7 @@ import {
 import { newTaskFields, taskOptionFields } from "../../../common/api/schemas/tasks.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
-import { workflowConstants } from "./constants.ts";
-import { workflowEndings } from "./state.ts";
+import { workflowConstants, workflowEndings } from "./constants.ts";
 
 const { boolean, count, list, oneOf, string, time } = apiField;
 

@@ -14,7 +14,7 @@ import { type Pool, type PoolLedger, stringBytes } from "../../../engine/queue/p
 import { never, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../../engine/queue/state/due-heap.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { workflowConstants } from "./constants.ts";
+import { workflowConstants, workflowEndings } from "./constants.ts";
 
 /**
  * What happens to a task when a predecessor fails. Stored by index.
@@ -30,8 +30,6 @@ const ruleIndexes: Readonly<Record<FailureRule, number>> = { cancel: 0, run: 1, 
 export const workflowStates = ["active", "completed", "failed", "canceled", "expired"] as const;
 export type WorkflowState = (typeof workflowStates)[number];
 
-/** The states that a workflow can be forced into, whatever its unfinished tasks would do. */
-export const workflowEndings = ["failed", "canceled", "expired"] as const;
 export type WorkflowEnding = (typeof workflowEndings)[number];
 
 export interface Edge {

@@ -1,5 +1,6 @@
 /** Runs handlers with steps on a test server, through a worker whose step requests can be disturbed. */
 import type { TestContext } from "node:test";
+import type { TaskConfig } from "../../../../../src/clients/typescript/define-task.ts";
 import {
   createClient,
   defineTask,
@@ -25,7 +26,10 @@ export interface Setup {
   readonly options?: NewTaskOptions;
   readonly others?: readonly TaskDefinition[];
   /** Further members of the definition. */
-  readonly config?: Pick<Parameters<typeof defineTask>[0], "signals" | "onCancel" | "onFailure">;
+  readonly config?: Pick<
+    TaskConfig<unknown, unknown, undefined, unknown, Record<never, never>>,
+    "signals" | "onCancel" | "onFailure"
+  >;
   /** By default, the handler starts from the top after every suspension. */
   readonly worker?: WorkerSettings;
   /** For a handler that waits for its time limit; see `TestServerOptions`. */

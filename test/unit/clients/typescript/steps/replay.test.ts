@@ -163,7 +163,7 @@ test("names can be any text", async (t) => {
   ]);
   await drain();
   await handle.signal(signal, 1, { signalId: "é" });
-  const [key] = await handle.result();
+  const [key] = (await handle.result()) as unknown[];
   assert.match(String(key), /:M%C3%BCnchen [ -~]+$/u);
   assert.equal((await client.tasks.getStep(handle.id, name)).name, name);
   await client.tasks.retry(handle.id, { fromStep: name });
