@@ -87,8 +87,10 @@ function begin(call: ItemCall, step: TaskStep): Expected {
   if (until) step.until = timeOf(until);
   else if (seconds !== undefined) step.until = model.now + toMs(seconds);
   if (op === "wait") step.signal = item.signal ?? step.name;
-  if (refuses(task, step)) finishStep(model, step, "canceled");
-  else if (fields) {
+  if (refuses(task, step)) {
+    step.until = undefined;
+    finishStep(model, step, "canceled");
+  } else if (fields) {
     if (timeoutSeconds !== undefined) step.timeoutMs = toMs(timeoutSeconds);
     const code = createChild(model, task, step, fields);
     if (code) return { code };

@@ -69,8 +69,11 @@ export class TaskSteps extends StepDirectory {
   begin(entry: StepEntry, value: Buffer | null = null): StepEntry {
     entry.startedMs ||= this.state.counters.timeMs;
     if (entry.state === entryState.waiting && entry.kind !== entryKind.loop) {
-      if (this.refuses(entry.flags)) this.finish(entry, entryState.canceled);
-      else if (this.isOverdue(entry, (wait) => signalFor(this, wait))) this.endByTime(entry);
+      if (this.refuses(entry.flags)) {
+        // It has not begun, so its time must not run until a retry.
+        if (entry.kind !== entryKind.batch) entry.dueMs = 0;
+        this.finish(entry, entryState.canceled);
+      } else if (this.isOverdue(entry, (wait) => signalFor(this, wait))) this.endByTime(entry);
     }
     this.append(entry, value);
     return entry;
@@ -104,7 +107,8 @@ export class TaskSteps extends StepDirectory {
       child.retainedUntilMs = 0;
     }
     if (kind === entryKind.child || kind === entryKind.batch) return entry.subject !== "";
-    return kind !== entryKind.run;
+    // A wait without a time loses nothing by beginning again.
+    return kind !== entryKind.run && entry.dueMs !== 0;
   }
 
   /** Tells the workers that keep an execution of the handler that it no longer matches the steps. */

@@ -231,6 +231,19 @@ describe("a cancel", () => {
     assert.deepEqual(effects, ["a", "b"]);
   });
 
+  test("does not start the time of a sleep that it has refused", async (t) => {
+    const { advance, handle, client } = await startTask(t, async ({ step, client, task }) => {
+      await step.run("a", () => client.tasks.cancel(task.id).then(() => 1));
+      await step.sleep("grace", "1h");
+    });
+    await advance("2h");
+    await client.tasks.retry(handle.id);
+    await advance("59m");
+    assert.equal((await handle.get()).state, "waiting");
+    await advance("1m");
+    assert.equal((await handle.get()).state, "completed");
+  });
+
   test("during the last step lets the task complete", async (t) => {
     const { handle } = await startTask(t, async ({ step, client, task }) => {
       await step.run("ship", () => client.tasks.cancel(task.id).then(() => 1));
