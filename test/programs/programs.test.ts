@@ -60,6 +60,15 @@ test("a branch that has won a race after other work also wins when the loser has
   }
 });
 
+test("a step that outlasts its round of a loop does not run again", async () => {
+  const nodes: Node[] = [
+    { kind: "run", id: 3, ms: 5 },
+    { kind: "run", id: 4, ms: 3 },
+  ];
+  const body: Node = { kind: "loop", id: 1, times: 3, body: { kind: "race", id: 2, nodes } };
+  await assertAgrees(await runTrial({ ...calm, programs: [{ body }] }));
+});
+
 test("a difference is reduced to the nodes that cause it", async () => {
   const endless: Node = { kind: "wait", id: 1000, signal: "never" };
   const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };

@@ -29,6 +29,7 @@ import {
   type CleanupHooks,
   type Departure,
   fieldsOf,
+  neverSettles,
   type StepLink,
   type StepListener,
   type StepResponse,
@@ -155,6 +156,8 @@ export class StepExecution implements StepListener {
       });
       if (step !== null) return step;
       await this.begin(call);
+      // Its round or its handler has ended meanwhile, so its outcome was not stored.
+      if (!this.calls.has(call)) return neverSettles();
     }
   }
 
