@@ -77,7 +77,8 @@ function finishWithChild(model: Model, parent: Task, step: TaskStep, child: Task
   const seconds =
     childState === "failed" ? model.option(child.fields, "failedRetentionSeconds") : 0;
   step.retainedUntil = Math.max(seconds && model.now + toMs(seconds), neededUntil(child));
-  const isFinal = refuses(parent, step) && parent.ending?.isConfirmed;
+  const isFinal =
+    step.cancelReason === "handler" || (refuses(parent, step) && parent.ending?.isConfirmed);
   if (isFinal) step.provisional = undefined;
   if (isFinal || parent.isAbandoned) later(model, () => abandon(model, step));
 }

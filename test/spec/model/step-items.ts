@@ -203,6 +203,7 @@ function open(call: ItemCall): Expected {
   Object.assign(stepsOf(task), { isOpened: true, hasFailureHook: item.failureHook === true });
   stepsOf(task).isOutdated = false;
   if (task.ending) task.ending.canFail = true;
+  else for (const step of stepsOf(task).steps) step.isCause = false;
   return load(call);
 }
 

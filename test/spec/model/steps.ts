@@ -100,6 +100,7 @@ function retry(model: Model, task: Task, { fromStep, discardSignals, force }: Re
   const first = own.named(fromStep);
   if (task.state === "leased" || isEnding(task)) return { code: "precondition_failed" };
   if (task.state === "deleted" || !first) return { code: "not_found" };
+  if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
   const refusal = isFinished(task) ? rerunKeepingSteps(model, task) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");
@@ -194,6 +195,7 @@ export const steps: Feature = (model) => ({
     }
     if (task.state === "failed") heal(model, task);
     if (!task.ending) own.isUnwound = false;
+    if (task.state === "completed") task.isAbandoned = false;
     if (task.state === "completed" || (!task.ending && isUnfinished(task))) task.isDecided = false;
     if (isUnfinished(task) || !unfinishedStates.some((state) => state === from)) return;
     if (task.state === "canceled" || task.state === "deleted") cancelChildren(model, own.steps);

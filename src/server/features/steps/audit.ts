@@ -70,7 +70,7 @@ export function continueAudit(state: State): void {
   const keys = all.slice(0, constants.stepDeliveryItems);
   for (const key of keys) {
     const taskId = asBuffer(state.requireRow(key)).toString("latin1");
-    sendItem(state, { kind: "align", taskId, number: readU48(key, remoteLinksPrefix.length) });
+    sendItem(state, { kind: "realign", taskId, number: readU48(key, remoteLinksPrefix.length) });
   }
   setAudited(state, keys.at(-1)?.slice(remoteLinksPrefix.length) ?? null);
 }

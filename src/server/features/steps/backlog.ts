@@ -31,8 +31,10 @@ const itemKinds = [
   "ended",
   /** It has failed, perhaps through a child that has been retried since. */
   "failed",
-  /** It was retried, or a shard has lost history: its children and parents must agree with it. */
+  /** It was retried: its children and parents must agree with it. */
   "align",
+  /** The same after a shard has lost history, and with that perhaps what the task has told them. */
+  "realign",
   /** The rows no longer belong to a task. */
   "delete",
   /** An operator has ended its sleep. */

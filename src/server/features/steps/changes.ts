@@ -131,6 +131,7 @@ function open(steps: TaskSteps, { flags }: StepChange): null {
   if (flags & changeFlags.hasSteps) steps.flags |= stepFlags.hasSteps;
   if (flags & changeFlags.hasFailureHook) steps.flags |= stepFlags.hasFailureHook;
   if (steps.flags & endingFlags) steps.flags |= stepFlags.isCleaningUp;
+  else steps.clearFlag(entryFlags.isCause);
   steps.isChanged ||= steps.number === 0;
   steps.commit();
   return null;

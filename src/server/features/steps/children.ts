@@ -19,6 +19,7 @@ import {
   entryState,
   hasSubject,
   kindOf,
+  ofKind,
   type StepEntry,
   waitingOf,
   withFlag,
@@ -89,6 +90,15 @@ export function alignChildren(steps: TaskSteps): void {
   steps.update(waitingOf(entryKind.batch), (step) => void watchBatch(steps, step));
 }
 
+/** After a restore, a child may not know that its parent has acted on its failure. */
+export function repeatAbandons(steps: TaskSteps): void {
+  for (const step of steps.select(ofKind(entryKind.child))) {
+    const hasFailed = step.state === entryState.failed || step.state === entryState.canceled;
+    if (hasFailed && (step.flags & entryFlags.isProvisional) === 0)
+      sendToChild(steps, step, "abandon");
+  }
+}
+
 /** Finishes a child's step, which is being changed, with the child's outcome. */
 function finishChildStep(steps: TaskSteps, step: StepEntry, report: BacklogItem): void {
   const { childState, childReason, retainMs } = report;
@@ -105,7 +115,9 @@ function finishChildStep(steps: TaskSteps, step: StepEntry, report: BacklogItem)
   link.retainedUntilMs = retainMs && steps.state.counters.timeMs + retainMs;
   const error = hasTimedOut ? "TIMED_OUT" : fits ? null : "RESULT_TOO_LARGE";
   steps.setValue(step, error === null ? report.value : failedOutcome(childState, error).value);
-  if (steps.refuses(step.flags) && steps.flags & stepFlags.isEndConfirmed) {
+  // A retry must not revive a child that the handler has canceled itself.
+  const isUnwanted = link.cancelReason === cancelReasons.handler;
+  if (isUnwanted || (steps.refuses(step.flags) && steps.flags & stepFlags.isEndConfirmed)) {
     step.flags &= ~entryFlags.isProvisional;
     sendToChild(steps, step, "abandon");
   } else if (steps.flags & stepFlags.isAbandoned) sendToChild(steps, step, "abandon");

@@ -140,7 +140,8 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
       ...footprintOfChanges(growing),
       // A repeated change adds nothing. Only single changes are checked: the service splits others.
       refine(store) {
-        if (growing.length > 1) return footprintOfChanges(growing);
+        // An earlier change could drop the step, and so make the repeat a new one.
+        if (changes.length > 1) return footprintOfChanges(growing);
         const change = state.ids.locate(growing[0] as StepChange);
         const block = store.block(change.blockKey);
         if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;

@@ -19,7 +19,13 @@ import {
   stepBacklogOf,
 } from "./backlog.ts";
 import { recordBatchOutcome } from "./batch-waits.ts";
-import { alignChildren, cancelChildren, healParent, receiveFromChild } from "./children.ts";
+import {
+  alignChildren,
+  cancelChildren,
+  healParent,
+  receiveFromChild,
+  repeatAbandons,
+} from "./children.ts";
 import {
   stepDirectoryKey,
   stepFlags,
@@ -116,7 +122,8 @@ function continueMove(state: State, item: BacklogItem): number {
   else if (kind === "repair") repair(steps);
   else {
     if (kind === "wake") endFirstSleep(state, steps, item);
-    else if (kind === "align") {
+    else if (kind === "align" || kind === "realign") {
+      if (kind === "realign") repeatAbandons(steps);
       alignChildren(steps);
       // A parent that no longer has the step responds with a release.
       notifyParents(state, steps, "created");
@@ -184,7 +191,7 @@ function repair(steps: TaskSteps): void {
   steps.commit();
   if (resumes) steps.resumeAt(0);
   updateRetention(steps);
-  addToBacklog(state, "align", block, offset);
+  addToBacklog(state, "realign", block, offset);
 }
 
 /** `recover` drops the FIFO, and starts a new one that repairs every task with steps. */

@@ -22,6 +22,7 @@ import {
   stepFlagsOf,
   stepNumberOf,
   suspendedFlags,
+  unretriableFlags,
   withoutEnding,
 } from "./column.ts";
 import { entryFlags, entryKind, entryState, type StepEntry, withFlag } from "./entry.ts";
@@ -49,8 +50,8 @@ export function createStepHooks(state: State): Attachments {
         return;
       }
       if ((flags & endingFlags) === 0) flags &= ~stepFlags.isUnwound;
-      if (to === taskState.completed || (!isFinished(to) && (flags & endingFlags) === 0))
-        flags &= ~stepFlags.isDecided;
+      if (to === taskState.completed) flags &= ~unretriableFlags;
+      if (!isFinished(to) && (flags & endingFlags) === 0) flags &= ~stepFlags.isDecided;
       if (isFinished(from) && isQueued(to)) {
         if ((flags & stepFlags.isEndConfirmed) === 0) flags = withoutEnding(flags);
         flags |= stepFlags.isRetried;

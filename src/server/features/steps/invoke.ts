@@ -146,8 +146,8 @@ export function invoke(steps: TaskSteps, change: StepChange, step: StepEntry) {
 
 export function beginBatchWait(steps: TaskSteps, { flags }: StepChange, step: StepEntry) {
   if (steps.refuses(step.flags)) {
-    // A retry of the task reopens the step, which must then be aligned.
-    steps.flags |= stepFlags.hasChildren;
+    // A retry of the task drops the step, so that the checks below apply to it.
+    step.subject = "";
     return steps.begin(step);
   }
   if (heldBy(steps).includes(heldNames.batch(step.subject)))

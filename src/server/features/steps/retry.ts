@@ -120,6 +120,16 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   }
   const first = new TaskSteps(state, block, offset).step(options.name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
+  if (
+    first.flags & entryFlags.isCleanup &&
+    stepFlagsOf(block, offset) & endingFlags &&
+    !options.isForced
+  ) {
+    const text =
+      "the step belongs to the cleanup, and the work would continue after its compensation: " +
+      "retry without fromStep to continue the cleanup, or from an earlier step";
+    return new QueueError("precondition_failed", text, { field: "fromStep" });
+  }
   const rejection = isFinished(current) ? retryKeepingSteps(state, task) : null;
   if (rejection) return rejection;
   if (isDeferred(current) && !waitsForOwner(block, offset)) {

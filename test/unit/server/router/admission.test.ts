@@ -18,6 +18,7 @@ import type { QueueModule } from "../../../../src/engine/queue/module.ts";
 import { ModuleRegistry } from "../../../../src/engine/queue/registry.ts";
 import { ScheduleService } from "../../../../src/server/features/schedules/service.ts";
 import type { Overlap } from "../../../../src/server/features/schedules/state.ts";
+import type { StepChange } from "../../../../src/server/features/steps/change.ts";
 import { WorkflowService } from "../../../../src/server/features/workflows/service.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { RemoteShard } from "../../../../src/server/router/remote/remote-shard.ts";
@@ -183,6 +184,8 @@ for (const shards of [1, 4]) {
   });
 }
 
+const PLAIN_CHILD = { hasPriority: false, unique: null, uniqueShard: 0 };
+
 test("the children of started tasks may exceed the quota, up to a bound", async (t) => {
   const node = await Node.start(t, 1, { tasks: 1 });
   await node.batch([{ queue: "q" }]);
@@ -201,6 +204,7 @@ test("the children of started tasks may exceed the quota, up to a bound", async 
       number: 0,
       retry: null,
       subject: "q",
+      child: PLAIN_CHILD,
     }));
     return node.client.submit(0, { kind: "changeSteps", tenant: "t", changes }, { bytes: 0 });
   };
@@ -211,6 +215,44 @@ test("the children of started tasks may exceed the quota, up to a bound", async 
   assert.equal(node.used, 4);
   assert.deepEqual(await node.batch([{ queue: "q" }]), [false]);
   await assert.rejects(invoke(startedWorkQuota(1) - 3), tooManyTasks);
+});
+
+test("a repeated child needs admission if an earlier change could drop its step", async (t) => {
+  const node = await Node.start(t, 1, { queues: 2 });
+  await node.batch([{ queue: "q" }]);
+  const [grant] = await node.claim("t", "q", 1);
+  assert.ok(grant);
+  const value = recordsOf([{ payload: "1", max: 1, delayMs: 0, runAtMs: 0 }]);
+  const { blockKey, offset } = locateTask(grant.ids, 1);
+  const rest = {
+    blockKey,
+    offset,
+    token: grant.leaseToken,
+    flags: 0,
+    leadMs: 0,
+    amount: 0,
+    retry: null,
+  };
+  const invoke = {
+    ...rest,
+    op: "invoke",
+    name: "l/0/x",
+    number: 0,
+    subject: "a",
+    value,
+    child: PLAIN_CHILD,
+  } as const;
+  const drop = {
+    ...invoke,
+    op: "checkpoint",
+    name: "l",
+    number: 1,
+    value: Buffer.alloc(0),
+  } as const;
+  const submit = (...changes: StepChange[]) =>
+    node.client.submit(0, { kind: "changeSteps", tenant: "t", changes }, { bytes: 0 });
+  await submit(invoke);
+  await assert.rejects(submit(drop, { ...invoke, subject: "b" }), { code: "overloaded" });
 });
 
 test("a request that adds no task is accepted at the quota", async (t) => {

@@ -567,6 +567,18 @@ describe("a child in another shard", () => {
     assertHas(await tree.step(parent), { state: "failed", error: "no" });
   });
 
+  test("learns again that its parent has compensated, if a restore has lost that", async () => {
+    const tree = await TreeNode.start(4);
+    const [, child] = await tree.family();
+    await tree.node.finish(await tree.node.claim("kids"), failure);
+    await tree.settle();
+    tree.deliveries = "lose";
+    await tree.node.bare(await tree.node.claim("roots"), "confirm", { names: ["kid"] });
+    await tree.settle();
+    await tree.announceRestore(child);
+    assert.equal((await tree.retry(child)).code, "precondition_failed");
+  });
+
   test("is released if a restore has lost its parent", async () => {
     const tree = await TreeNode.start(4);
     const [parent, child] = await tree.failedFamily({ failedRetentionSeconds: 1 });
@@ -578,4 +590,26 @@ describe("a child in another shard", () => {
     await tree.node.wait(2000);
     assert.equal(await tree.states(child), "gone");
   });
+});
+
+test("a retry does not revive a child that the handler has canceled", async () => {
+  const tree = await TreeNode.start(1);
+  const lease = await tree.node.lease(roots);
+  const child = await tree.node.invoke(lease);
+  await tree.node.op(lease, "cancel", "kid");
+  await tree.node.finish(lease, failure);
+  await tree.retry(lease.id);
+  assert.equal(await tree.states(lease.id, child), "ready canceled");
+});
+
+test("a retry from a cleanup step does not continue the work that was compensated", async () => {
+  const { node } = await TreeNode.start(1);
+  const lease = await node.open(roots);
+  await node.op(lease, "save", "charge");
+  await node.send("POST /tasks/:id/cancel", lease.id);
+  await node.bare(lease, "confirm");
+  await node.op(lease, "save", "refund", { cleanup: true });
+  await node.bare(lease, "finish", { outcome: "cleaned_up" });
+  const retried = await node.send("POST /tasks/:id/retry", lease.id, { fromStep: "refund" });
+  assertHas(retried, { code: "precondition_failed", field: "fromStep" });
 });
