@@ -11,6 +11,8 @@ async function assertAgrees(failure: Failure | null): Promise<void> {
 
 test("random programs behave like one run without crashes", async () => {
   for (let seed = 1; seed <= 30; seed++) await assertAgrees(await runSeed(seed));
+  // A parked handler holds permits, and its task finishes on another worker.
+  await assertAgrees(await runSeed(5164));
 });
 
 const calm: Trial = {

@@ -2,6 +2,7 @@
 
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
+import { unfinishedStates } from "../../../common/base/task/state.ts";
 import type { StepOp } from "../../../common/base/task/steps.ts";
 import { QuorumQError } from "../errors.ts";
 import type { Claim } from "../worker/transport.ts";
@@ -129,6 +130,16 @@ export class LeaseLink implements StepLink, ItemQueue {
     const isGone = error.code === "lease_lost" || error.code === "not_found";
     if (!isGone || this.left !== null) reject(error);
     else this.held.heartbeat(undefined).then(() => reject(error), reject);
+  }
+
+  /** Resolves to whether the task has finished or is gone, whoever has held it. */
+  async hasTaskEnded(): Promise<boolean> {
+    try {
+      const { state } = await this.batcher.http.call("getTask", [this.taskId]);
+      return !unfinishedStates.includes(state);
+    } catch (error) {
+      return error instanceof QuorumQError && error.code === "not_found";
+    }
   }
 
   async read(name: string): Promise<StoredStep> {

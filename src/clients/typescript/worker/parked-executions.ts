@@ -35,6 +35,8 @@ export class ParkedExecutions {
   private stranded: { readonly queue: string; release(): void }[] = [];
   private timer: TimerHandle | null = null;
   private isFollowing = false;
+  /** The earliest time of the next `sweep`. */
+  private sweepMs = 0;
 
   constructor(deps: ParkingDeps) {
     this.deps = deps;
@@ -116,8 +118,20 @@ export class ParkedExecutions {
       isLasting = true;
     }
     if (isLasting) for (const { release } of this.stranded.splice(0)) release();
+    if (isLasting && nowMs >= this.sweepMs) void this.sweep();
     if (stalled > 0 && !this.isFollowing) void this.follow();
     this.deps.onStalled(stalled);
+  }
+
+  /** Ends the executions whose tasks have finished elsewhere, without steps that they still wait for. */
+  private async sweep(): Promise<void> {
+    this.sweepMs = Number.POSITIVE_INFINITY;
+    for (const held of [...this.byQueue.values()].flatMap((own) => [...own.values()])) {
+      const hasEnded = await held.steps?.hasTaskEnded();
+      if (hasEnded && this.byQueue.get(held.task.queue)?.get(held.task.id) === held)
+        this.take(held)?.currentExecution()?.dispose();
+    }
+    this.sweepMs = realClock.monotonicMs() + constants.clientHandlerStallWarningMs;
   }
 
   private async follow(): Promise<void> {
