@@ -39,8 +39,7 @@ const headerFields = {
 
 export type DirectoryHeader = Record<keyof typeof headerFields, number>;
 
-const headerNames = Object.keys(headerFields) as (keyof DirectoryHeader)[];
-const headerBytes = 6 * headerNames.length;
+const headerBytes = 6 * Object.keys(headerFields).length;
 const emptyRow = Buffer.alloc(headerBytes);
 /** An upper bound of an entry's size without its texts and value. */
 const entryOverheadBytes = 72;
@@ -48,6 +47,31 @@ const entryOverheadBytes = 72;
 /** The work of decoding an entry, and of reading, writing or deleting a row, in bytes copied. */
 const decodeWork = 256;
 const rowWork = 512;
+
+/** This and `writeHeader` are written out, because saves are hot. */
+function readHeader(row: Buffer): DirectoryHeader {
+  return {
+    lastSequence: row.readUIntBE(headerFields.lastSequence, 6),
+    stepCount: row.readUIntBE(headerFields.stepCount, 6),
+    valueBytes: row.readUIntBE(headerFields.valueBytes, 6),
+    signalBytes: row.readUIntBE(headerFields.signalBytes, 6),
+    consumedIds: row.readUIntBE(headerFields.consumedIds, 6),
+    generation: row.readUIntBE(headerFields.generation, 6),
+    coalesceUntil: row.readUIntBE(headerFields.coalesceUntil, 6),
+    graceMs: row.readUIntBE(headerFields.graceMs, 6),
+  };
+}
+
+function writeHeader(row: Buffer, header: DirectoryHeader): void {
+  row.writeUIntBE(header.lastSequence, headerFields.lastSequence, 6);
+  row.writeUIntBE(header.stepCount, headerFields.stepCount, 6);
+  row.writeUIntBE(header.valueBytes, headerFields.valueBytes, 6);
+  row.writeUIntBE(header.signalBytes, headerFields.signalBytes, 6);
+  row.writeUIntBE(header.consumedIds, headerFields.consumedIds, 6);
+  row.writeUIntBE(header.generation, headerFields.generation, 6);
+  row.writeUIntBE(header.coalesceUntil, headerFields.coalesceUntil, 6);
+  row.writeUIntBE(header.graceMs, headerFields.graceMs, 6);
+}
 
 /** Changes an entry in place. Returns false to drop it. */
 type EntryChange = (entry: StepEntry) => boolean | undefined;
@@ -62,7 +86,7 @@ export class StepDirectory {
   /** Whether `save` has anything to write. Set it after changing only the header. */
   isChanged = false;
   readonly state: State;
-  readonly header = {} as DirectoryHeader;
+  readonly header: DirectoryHeader;
   private row: Buffer;
   /** Whether `row` is a copy that only this object has. */
   private ownsRow = false;
@@ -78,7 +102,7 @@ export class StepDirectory {
     this.flags = flags;
     this.row = row;
     this.work = row.length;
-    for (const name of headerNames) this.header[name] = row.readUIntBE(headerFields[name], 6);
+    this.header = readHeader(row);
   }
 
   nextSequence(): number {
@@ -219,13 +243,14 @@ export class StepDirectory {
     if (!this.ownsRow) this.row = Buffer.from(this.row);
     this.ownsRow = false;
     const { row } = this;
-    for (const name of headerNames) row.writeUIntBE(header[name], headerFields[name], 6);
+    writeHeader(row, header);
     this.flags |= stepFlags.hasDirectory;
     if (this.number === 0) {
       this.number = state.nextSeq();
       state.overlay.put(stepDirectoryKey(this.number), row);
     } else state.overlay.replace(stepDirectoryKey(this.number), row);
-    for (const [suffix, value] of this.parts ?? []) {
+    if (this.parts === null) return;
+    for (const [suffix, value] of this.parts) {
       const key = stepDirectoryKey(this.number) + suffix;
       if (value) state.overlay.replace(key, value);
       else state.overlay.remove(key);

@@ -107,8 +107,9 @@ export function* parseStepItems(
 function addItem(call: HttpCall, value: unknown, index: number, byShard: Map<number, ShardItems>) {
   const path = `items[${index}]`;
   const item = parseItem<Item>(callFor(call, value, path), value, path);
+  const allowed = fieldsOfOp[item.op];
   for (const name in item) {
-    if (fieldsOfOp[item.op].has(name) || isNull(item[name as keyof Item])) continue;
+    if (allowed.has(name) || isNull(item[name as keyof Item])) continue;
     throw fieldError(`${path}.${name}`, `is not allowed with the op ${item.op}`);
   }
   const shard = parseTaskId(item.taskId, id) ? shardOfTask(id, 0, call.deps.router.shardCount) : -1;
