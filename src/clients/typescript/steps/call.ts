@@ -29,12 +29,14 @@ export interface CallSpec {
    */
   begin(call: Call): StepRequest | Promise<StepRequest | null>;
   /** For a wait: resolves to why a signal's payload is invalid, or to null. */
-  check?(payload: unknown): Promise<string | null>;
+  readonly check?: ((payload: unknown) => Promise<string | null>) | undefined;
   /** Called whenever the call learns of its stored step. */
-  onStored?(step: StoredStep): void;
+  readonly onStored?: ((step: StoredStep) => void) | undefined;
   /** For a checkpoint: the number of rounds that it stores. */
-  readonly rounds?: number;
+  readonly rounds?: number | undefined;
 }
+
+const ignore = () => undefined;
 
 export class Call {
   readonly spec: CallSpec;
@@ -46,8 +48,8 @@ export class Call {
   /** Whether this execution has stored it. */
   isNew = false;
   /** Ends the wait of `perform`: with the step that the handler gets, or with null to begin it. */
-  proceed: (step: StoredStep | null) => void = () => undefined;
-  reject: (error: unknown) => void = () => undefined;
+  proceed: (step: StoredStep | null) => void = ignore;
+  reject: (error: unknown) => void = ignore;
 
   constructor(spec: CallSpec, leadMs: number) {
     this.spec = spec;
@@ -57,6 +59,14 @@ export class Call {
   learn(step: StoredStep | undefined): void {
     this.step = step;
     if (step !== undefined) this.spec.onStored?.(step);
+  }
+
+  /** The members that all of its items have, as JSON with a leading comma. */
+  get fields(): string {
+    const { name, isCleanup, rounds } = this.spec;
+    let json = `,"name":${JSON.stringify(name)}`;
+    if (isCleanup) json += ',"cleanup":true';
+    return this.leadMs > 0 && !rounds ? `${json},"leadMs":${this.leadMs}` : json;
   }
 
   /** Whether it must begin: it is not stored, or its next attempt is due. */

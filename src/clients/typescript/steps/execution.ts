@@ -20,7 +20,6 @@ import type { TimerHandle } from "../../../common/base/effects.ts";
 import { parseTime } from "../../../common/base/rfc3339.ts";
 import type { StepOp } from "../../../common/base/task/steps.ts";
 import { FailTask, PostponeTask, QuorumQError } from "../errors.ts";
-import { hasImmediates } from "../host.ts";
 import { warnOnce } from "../logger.ts";
 import { createClientEffects } from "../system.ts";
 import type { SignalSchemas } from "../tasks/definition.ts";
@@ -36,6 +35,7 @@ import {
   type StoredStep,
 } from "./link.ts";
 import { isInsideStep } from "./nesting.ts";
+import { inNextTurn } from "./next-turn.ts";
 import { markStepError } from "./step-errors.ts";
 import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
@@ -45,8 +45,13 @@ export const { timers: realTimers, clock: realClock } = createClientEffects();
 
 const noStep = { name: "", isCleanup: false, isOutOfAttempts: false };
 
+const refusedRun: StepRequest = { op: "fail", fields: "" };
+
 /** The errors after which the server may accept the same item later. */
 const passingCodes = new Set(["rate_limited", "insufficient_storage", "overloaded", "upgrading"]);
+
+const isIdle = (call: Call) => !call.isBusy;
+const isWaiting = (call: Call) => call.isWaiting;
 
 /** The function of a step that is running. */
 export interface Work {
@@ -79,7 +84,7 @@ export class StepExecution implements StepListener {
   /** Whether it can never continue. */
   isDisposed = false;
   private readonly calls = new Set<Call>();
-  private readonly work = new Set<Work>();
+  private readonly work: Work[] = [];
   /** The rounds that are in progress, by the names of their loops. */
   private readonly rounds = new Map<string, number>();
   /** The failures that the handler has received, and that the server must confirm before any new step. */
@@ -127,6 +132,8 @@ export class StepExecution implements StepListener {
   private pollDueMs = 0;
   private cancelTimer: TimerHandle | null = null;
   private cancelPollMs: number = constants.clientStepPollMs;
+  /** When the response to a step last showed whether the task is ending, in real monotonic ms. */
+  private storedMs = Number.NEGATIVE_INFINITY;
   private holdTimer: TimerHandle | null = null;
   private waiters: (() => void)[] = [];
 
@@ -138,27 +145,34 @@ export class StepExecution implements StepListener {
   /** Returns a step once it has an outcome, and it is that outcome's turn. */
   async perform(spec: CallSpec): Promise<StoredStep> {
     if (spec.rounds === undefined) this.reserve(spec.name);
-    const leadMs = this.link.effects.clock.monotonicMs() - this.deliveredMs;
     const isFirst = this.log.generation === null && this.calls.size === 0;
-    const isLate = isFirst ? leadMs >= 1 : !this.isInDeliveryTurn;
+    const isPrompt = this.isInDeliveryTurn && !isFirst;
+    const leadMs = isPrompt ? 0 : this.link.effects.clock.monotonicMs() - this.deliveredMs;
+    const isLate = isFirst ? leadMs >= 1 : !isPrompt;
     const call = new Call(spec, isLate ? Math.max(1, Math.round(leadMs)) : 0);
     if (isFirst) this.noteDelivery();
     this.hasBranched ||= this.calls.size > 0 || (isLate && this.lastDelivered !== "");
     this.calls.add(call);
     this.learn(call);
     this.isCollecting = false;
-    this.activeMs = realClock.monotonicMs();
+    if (!isPrompt) this.activeMs = realClock.monotonicMs();
     for (;;) {
-      const step = await new Promise<StoredStep | null>((resolve, reject) => {
-        call.proceed = resolve;
-        call.reject = reject;
-        if (!this.proceedAtOnce(call)) this.changed();
-      });
+      const step = await (this.startAtOnce(call) ? null : this.turnOf(call));
       if (step !== null) return step;
       await this.begin(call);
       // Its round or its handler has ended meanwhile, so its outcome was not stored.
       if (!this.calls.has(call)) return neverSettles();
+      if (this.deliverAtOnce(call)) return call.step as StoredStep;
     }
+  }
+
+  /** Resolves when `advance` lets a call proceed. */
+  private turnOf(call: Call): Promise<StoredStep | null> {
+    return new Promise((resolve, reject) => {
+      call.proceed = resolve;
+      call.reject = reject;
+      this.changed();
+    });
   }
 
   /** Registers a loop, and returns its stored step, if any, once the steps are open. */
@@ -202,16 +216,18 @@ export class StepExecution implements StepListener {
     return scope.some(([loop, round]) => this.rounds.get(loop) !== round);
   }
 
-  /** Registers the function of a step while it runs. @returns the function to call when it has ended */
-  track(work: Work): () => void {
-    this.work.add(work);
+  /** Registers the function of a step while it runs. */
+  track(work: Work): void {
+    this.work.push(work);
     this.limitTime();
     this.watch();
-    return () => {
-      if (!this.work.delete(work)) return;
-      this.limitTime();
-      this.changed();
-    };
+  }
+
+  untrack(work: Work): void {
+    const last = this.work.pop() as Work;
+    if (last !== work) this.work[this.work.indexOf(work)] = last;
+    this.limitTime();
+    this.changed();
   }
 
   /** Whether an attempt that fails now was interrupted, and does not count. */
@@ -221,7 +237,7 @@ export class StepExecution implements StepListener {
 
   /** Whether the handler is blocked by something other than its steps. */
   get isElsewhere(): boolean {
-    return this.work.size === 0 && !this.some((call) => call.isBusy || call.isAwaited);
+    return this.work.length === 0 && !this.some((call) => call.isBusy || call.isAwaited);
   }
 
   get isParked(): boolean {
@@ -235,7 +251,7 @@ export class StepExecution implements StepListener {
       if (this.phase === "starting" && call.step === undefined && !call.isBusy) return true;
       if (call.isBusy) busy++;
     }
-    return busy > (isWorking ? 0 : this.work.size);
+    return busy > (isWorking ? 0 : this.work.length);
   }
 
   /**
@@ -282,18 +298,35 @@ export class StepExecution implements StepListener {
     this.isAdvanceDue = true;
     if (this.isAdvancing) return;
     this.isAdvancing = true;
-    const { timers } = this.link.effects;
-    const run = async () => {
-      this.isInDeliveryTurn = false;
-      this.isAdvanceDue = false;
-      await this.advance();
+    inNextTurn(this.link.effects.timers, this.onTurn);
+  };
+
+  private readonly onTurn = (): void => {
+    this.isInDeliveryTurn = false;
+    this.isAdvanceDue = false;
+    if (this.isOnlyBusy) {
+      this.isAdvancing = false;
+      this.watch();
+      return;
+    }
+    void this.advance().then(() => {
       this.isAdvancing = false;
       for (const waiter of this.waiters.splice(0)) waiter();
       if (this.isAdvanceDue) this.changed();
-    };
-    if (hasImmediates) timers.soon(run);
-    else timers.after(0, run);
+    });
   };
+
+  /** Whether the execution has a lease and current steps, and nothing rejects its calls. */
+  private get isUsual(): boolean {
+    const isRejecting = this.revocation !== null || this.violation !== null;
+    return this.parked === null && !isRejecting && this.unloaded === 0;
+  }
+
+  /** Whether there is nothing to decide before the function or the request of a call has ended. */
+  private get isOnlyBusy(): boolean {
+    if (!this.isUsual || this.departure !== null || this.waiters.length > 0) return false;
+    return this.calls.size > 0 && !this.some(isIdle);
+  }
 
   /** Makes the task fail permanently when its handler ends. @returns the error to throw */
   fail(reason: string): FailTask {
@@ -334,7 +367,7 @@ export class StepExecution implements StepListener {
    */
   async send(op: StepOp, fields: string): Promise<StepResponse> {
     for (;;) {
-      await this.leased();
+      if (this.parked !== null || this.revocation !== null) await this.leased();
       const { link } = this;
       try {
         const response = await link.send(op, fields);
@@ -419,7 +452,7 @@ export class StepExecution implements StepListener {
     } else if (used.has(name)) {
       const advice = "add an index to the name, or use step.loop and the `step` that it passes";
       this.fail(`the step name "${name}" is used twice; ${advice}`);
-    } else if (this.work.size > 0 && isInsideStep()) {
+    } else if (this.work.length > 0 && isInsideStep()) {
       this.fail(`the step "${name}" is called inside another step; steps cannot be nested`);
     }
     if (this.hooks && used.size === 0 && this.log.ending === null && !this.log.hasWork) {
@@ -489,7 +522,7 @@ export class StepExecution implements StepListener {
   /** Runs or begins a step, and stores that. */
   private async begin(call: Call): Promise<void> {
     const { spec } = call;
-    const { name, kind, isCleanup } = spec;
+    const { name, kind } = spec;
     const isRefused = this.isRefused(call);
     if (isRefused && this.wasRefused && kind !== "loop") {
       const advice = "compensation belongs in step.cleanup, such as step.cleanup.run";
@@ -497,16 +530,9 @@ export class StepExecution implements StepListener {
     }
     try {
       if (call.step === undefined) this.checkCapacity(call);
-      const refusal: StepRequest = { op: "fail", fields: "" };
-      const request = isRefused && kind === "run" ? refusal : await spec.begin(call);
+      const request = isRefused && kind === "run" ? refusedRun : await spec.begin(call);
       if (request === null || !this.calls.has(call)) return;
-      const { leadMs } = call;
-      const own = fieldsOf({
-        name,
-        cleanup: isCleanup || undefined,
-        leadMs: (!spec.rounds && leadMs) || undefined,
-      });
-      const { step = request.step } = await this.send(request.op, own + request.fields);
+      const { step = request.step } = await this.send(request.op, call.fields + request.fields);
       if (!this.calls.has(call)) return;
       if (spec.rounds !== undefined) this.endRound(name, spec.rounds);
       this.log.merge(step as StoredStep);
@@ -514,7 +540,7 @@ export class StepExecution implements StepListener {
       call.isNew = true;
       if (step?.state === "retrying") this.failed = { call, error: request.error };
       // Another call may have finished first, unknown to this execution.
-      if (hasFinished(step as StoredStep) && this.some((other) => other.isWaiting)) this.unloaded++;
+      if (hasFinished(step as StoredStep) && this.some(isWaiting)) this.unloaded++;
     } catch (error) {
       this.calls.delete(call);
       throw error;
@@ -610,13 +636,19 @@ export class StepExecution implements StepListener {
     this.isEndingConfirmed ||= isEnding;
   }
 
-  /** Spares a handler that does one thing at a time the turns of `advance`. */
-  private proceedAtOnce(call: Call): boolean {
-    const isUsual = this.parked === null && this.revocation === null && this.violation === null;
-    if (!isUsual || this.unloaded > 0) return false;
-    if (call.isDue && this.mayBegin(call) && !this.needsConfirmation(call)) this.start(call);
-    else if (call.isNew && this.calls.size === 1 && this.isPlainOutcome(call)) this.deliver(call);
-    else return false;
+  /** This and `deliverAtOnce` spare a handler that does one thing at a time the turns of `advance`. */
+  private startAtOnce(call: Call): boolean {
+    if (!this.isUsual || !call.isDue || !this.mayBegin(call) || this.needsConfirmation(call))
+      return false;
+    this.start(call);
+    return true;
+  }
+
+  private deliverAtOnce(call: Call): boolean {
+    if (!this.isUsual || !call.isNew || this.calls.size > 1 || !this.isPlainOutcome(call))
+      return false;
+    this.deliver(call);
+    this.storedMs = this.activeMs;
     return true;
   }
 
@@ -791,7 +823,7 @@ export class StepExecution implements StepListener {
 
   private departIfIdle(departure: Departure): void {
     const busy = [...this.calls].filter((call) => call.isBusy).length;
-    if (this.work.size > 0 || busy > this.blocked) return;
+    if (this.work.length > 0 || busy > this.blocked) return;
     // Otherwise the handler is outside its steps, and keeps its slot until it ends or calls one.
     if (this.blocked > 0 || this.waiters.length > 0 || this.some((call) => call.isAwaited))
       this.leave(departure);
@@ -837,12 +869,7 @@ export class StepExecution implements StepListener {
   /** Loads the steps from time to time, to notice the end of a wait without a suspension, and a cancel. */
   private watch(): void {
     if (this.parked !== null || this.isDisposed) return;
-    this.cancelTimer ??= realTimers.after(this.cancelPollMs, () => {
-      this.cancelTimer = null;
-      this.cancelPollMs = Math.min(2 * this.cancelPollMs, constants.clientStepCancelPollMs);
-      this.refresh();
-    });
-    this.cancelTimer.unref?.();
+    if (this.cancelTimer === null) this.pollForCancel(this.cancelPollMs);
     let delayMs = Number.POSITIVE_INFINITY;
     for (const call of this.calls) {
       if (!call.isWaiting) continue;
@@ -852,9 +879,28 @@ export class StepExecution implements StepListener {
         : Math.max(leftMs + 1, constants.clientStepPollMsMin);
       delayMs = Math.min(delayMs, constants.clientStepPollMs, ownMs);
     }
+    if (delayMs !== Number.POSITIVE_INFINITY) this.pollWithin(delayMs);
+  }
+
+  /** A handler that keeps storing steps learns of a cancel from their responses, and needs no load. */
+  private pollForCancel(delayMs: number): void {
+    const { storedMs } = this;
+    this.cancelTimer = realTimers.after(delayMs, () => {
+      if (this.storedMs !== storedMs) {
+        this.pollForCancel(this.storedMs + this.cancelPollMs - realClock.monotonicMs());
+        return;
+      }
+      this.cancelTimer = null;
+      this.cancelPollMs = Math.min(2 * this.cancelPollMs, constants.clientStepCancelPollMs);
+      this.refresh();
+    });
+    this.cancelTimer.unref?.();
+  }
+
+  private pollWithin(delayMs: number): void {
     const { timers, clock } = this.link.effects;
     const dueMs = clock.monotonicMs() + delayMs;
-    if (dueMs >= (this.pollTimer === null ? Number.POSITIVE_INFINITY : this.pollDueMs)) return;
+    if (this.pollTimer !== null && dueMs >= this.pollDueMs) return;
     this.pollTimer?.cancel();
     this.pollDueMs = dueMs;
     this.pollTimer = timers.after(delayMs, () => {
@@ -882,8 +928,8 @@ export class StepExecution implements StepListener {
     const { link } = this;
     if (link.timeLimitSeconds === undefined || this.parked !== null || this.phase === "closed")
       return;
-    const endsMs = Math.max(...[...this.work].map((work) => work.endsMs));
+    const endsMs = Math.max(...this.work.map((work) => work.endsMs));
     const leftMs = endsMs - link.effects.clock.monotonicMs() + constants.clientAbortGraceMs;
-    link.restartTimeLimit(this.work.size === 0 ? undefined : leftMs / 1000);
+    link.restartTimeLimit(this.work.length === 0 ? undefined : leftMs / 1000);
   }
 }

@@ -180,13 +180,13 @@ export class HandlerSteps implements StepCalls {
       return promise as Promise<unknown> as Promise<never>;
     }
     const { prefix, isCleanup } = scope;
-    const perform: StepCall["perform"] = (name, spec) => {
-      const whole = typeof name === "string" && name !== "" ? prefix + name : name;
-      return execution.perform({ name: whole, isCleanup, promise, ...spec });
+    const perform: StepCall["perform"] = (own, { kind, begin, check, onStored, rounds }) => {
+      const name = typeof own === "string" && own !== "" ? prefix + own : own;
+      return execution.perform({ name, kind, isCleanup, promise, begin, check, onStored, rounds });
     };
-    const onError = (error: unknown): never => {
+    const errorOf = (error: unknown) => {
       const isInvalid = error instanceof QuorumQError && error.code === "invalid_argument";
-      throw isInvalid && !ownErrors.has(error)
+      return isInvalid && !ownErrors.has(error)
         ? execution.fail(`step.${method}: ${error.message}`)
         : error;
     };
@@ -196,7 +196,7 @@ export class HandlerSteps implements StepCalls {
     } catch (error) {
       outcome = Promise.reject(error);
     }
-    StepPromise.follow(promise, outcome.catch(onError), true);
+    StepPromise.follow(promise, outcome, errorOf);
     return promise as Promise<unknown> as Promise<never>;
   }
 }

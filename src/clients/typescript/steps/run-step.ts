@@ -34,7 +34,8 @@ class Attempt implements Work {
     this.isCleanup = spec.isCleanup;
     this.endsMs = endsMs;
     // Keys are often sent in HTTP headers.
-    const key = `${taskId}:${spec.name.replace(/[^ -~]+/gu, encodeURIComponent)}`;
+    const { name } = spec;
+    const key = `${taskId}:${/[^ -~]/u.test(name) ? name.replace(/[^ -~]+/gu, encodeURIComponent) : name}`;
     this.context = new RunContext(key, (step?.attempts ?? 0) + 1, this);
   }
 
@@ -72,21 +73,24 @@ export async function attemptStep(
   execution: StepExecution,
   call: Call,
   work: (context: StepContext) => unknown,
-  { timeLimitSeconds: ownLimit, ...rules }: AttemptRules,
+  rules: AttemptRules,
 ): Promise<StepRequest | null> {
   const { link } = execution;
   const { clock, timers } = link.effects;
   const { name } = call.spec;
   const startMs = clock.monotonicMs();
-  const seconds = ownLimit ?? link.timeLimitSeconds;
+  const seconds = rules.timeLimitSeconds ?? link.timeLimitSeconds;
   const attempt = new Attempt(link.taskId, call, startMs + 1000 * (seconds ?? 0));
-  const untrack = execution.track(attempt);
+  execution.track(attempt);
   let timer: TimerHandle | undefined;
   let timeout: QuorumQError | undefined;
   const fields = () => {
-    const durationMs = Math.round(clock.monotonicMs() - startMs) || undefined;
+    const durationMs = Math.round(clock.monotonicMs() - startMs);
     const number = attempt.context.attempt;
-    return fieldsOf({ attempt: number > 1 ? number : undefined, durationMs });
+    return (
+      (number > 1 ? `,"attempt":${number}` : "") +
+      (durationMs > 0 ? `,"durationMs":${durationMs}` : "")
+    );
   };
   let value: unknown;
   try {
@@ -108,7 +112,7 @@ export async function attemptStep(
     return { op: "fail", fields: fields() + failureFieldsOf(name, error, rules), error };
   } finally {
     timer?.cancel();
-    untrack();
+    execution.untrack(attempt);
   }
   const json = stepValueJson(execution, name, value);
   const result = json === undefined ? undefined : JSON.parse(json);
@@ -127,6 +131,7 @@ function failureFieldsOf(name: string, thrown: unknown, rules: AttemptRules): st
   const delaySeconds = given && Math.min(Math.max(given, 0), constants.delaySecondsMax);
   return fieldsOf({
     ...rules,
+    timeLimitSeconds: undefined,
     ...(thrown instanceof FailTask && { maxAttempts: 1 }),
     error: failureTextOf(thrown) || `the step "${name}" has failed`,
     exception: boundException(exceptionOf(thrown)) ?? undefined,

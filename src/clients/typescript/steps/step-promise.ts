@@ -50,7 +50,8 @@ export class StepPromise extends Promise<unknown> {
 
   /** @param onSubscribe - called when `isAwaited` may have become true */
   constructor(onSubscribe: () => void) {
-    let [resolve, reject]: [(value: unknown) => void, (error: unknown) => void] = [ignore, ignore];
+    let resolve: (value: unknown) => void = ignore;
+    let reject: (error: unknown) => void = ignore;
     super((onValue, onError) => {
       resolve = onValue;
       reject = onError;
@@ -80,9 +81,13 @@ export class StepPromise extends Promise<unknown> {
 
   /**
    * Settles a promise like `source`.
-   * @param isHandled - whether an error is not reported as an unhandled rejection
+   * @param errorOf - converts an error, which is then not reported as an unhandled rejection
    */
-  static follow(promise: StepPromise, source: Promise<unknown>, isHandled: boolean): void {
+  static follow(
+    promise: StepPromise,
+    source: Promise<unknown>,
+    errorOf?: (error: unknown) => unknown,
+  ): void {
     source.then(
       (value) => {
         promise.#record("onFulfilled");
@@ -90,15 +95,15 @@ export class StepPromise extends Promise<unknown> {
       },
       (error: unknown) => {
         promise.#record("onRejected");
-        if (isHandled) promise.catch(ignore);
-        promise.#reject(error);
+        if (errorOf) promise.catch(ignore);
+        promise.#reject(errorOf ? errorOf(error) : error);
       },
     );
   }
 
   /** Rejects a promise that follows a source which never settles. */
   static abort(promise: StepPromise, error: unknown): void {
-    if (promise.#outcome === null) StepPromise.follow(promise, Promise.reject(error), true);
+    if (promise.#outcome === null) StepPromise.follow(promise, Promise.reject(error), () => error);
   }
 
   #record(outcome: Outcome): void {
@@ -111,7 +116,7 @@ export class StepPromise extends Promise<unknown> {
     // The reads of `constructor` by a combinator and by `super.then` are not awaits.
     const awaits = this.#awaits > 0 && isBuiltIn(onFulfilled) ? this.#awaits - 1 : this.#awaits;
     const derived = new StepPromise(this.#onSubscribe);
-    StepPromise.follow(derived, super.then(onFulfilled as never, onRejected as never), false);
+    StepPromise.follow(derived, super.then(onFulfilled as never, onRejected as never));
     this.#awaits = awaits;
     const subscription = { onFulfilled, onRejected, derived };
     this.#subscriptions.push(subscription);
