@@ -13,6 +13,7 @@ import type {
   StoredStep,
 } from "../clients/typescript/steps/link.ts";
 import { createClientEffects } from "../clients/typescript/system.ts";
+import { decodeValue, encodeValue } from "../clients/typescript/values/encoding.ts";
 import { exceptionOf } from "../clients/typescript/worker/exception.ts";
 import type { WorkerTask } from "../clients/typescript/worker/worker-task.ts";
 import type { StepOp } from "../common/base/task/steps.ts";
@@ -78,7 +79,8 @@ export class MemorySteps implements StepLink {
     this.recorded = recorded;
     for (const [name, value] of Object.entries(options.steps ?? {})) {
       const order = ++this.lastOrder;
-      this.steps.set(name, { name, state: "completed", order, result: afterJson(value) });
+      const result = afterJson(encodeValue(value, `steps.${name}`));
+      this.steps.set(name, { name, state: "completed", order, result });
     }
   }
 
@@ -251,7 +253,9 @@ export class MemorySteps implements StepLink {
     const { name, kind, state, result, error, attempts, childFailureReason } = step;
     // A copy, since the handler may change the result.
     const copy = afterJson({ name, kind, state, result, error, attempts, childFailureReason });
-    this.recorded.push(copy as RecordedStep);
+    this.recorded.push(
+      (kind === "run" || kind === "loop" ? decodeValue(copy) : copy) as RecordedStep,
+    );
     return this.store({ order: ++this.lastOrder, ...step });
   }
 }

@@ -18,19 +18,17 @@ class SharedError extends Error {
   static override readonly [Symbol.hasInstance] = isOneOf;
 }
 
-const unknownClasses = new WeakMap<object, readonly string[]>();
+/** For each restored error, decides whether it takes a class as its own. */
+const classTests = new WeakMap<object, (prototype: object, isInstance: boolean) => boolean>();
 
-/** The errors that were restored from a step without their classes (steps/step-errors.ts). */
+/** The errors that were restored from a step (steps/error-classes.ts). */
 export const restoredClasses = {
-  add: (error: object, names: readonly string[]) => void unknownClasses.set(error, names),
-  /** Implements `value instanceof type`. A restored error gets the first class that has one of its names. */
+  add: classTests.set.bind(classTests),
+  /** Implements `value instanceof type`. */
   isInstance(type: object, value: unknown): boolean {
-    if (Function.prototype[Symbol.hasInstance].call(type, value)) return true;
-    const names = unknownClasses.get(value as object);
-    const { name, prototype } = type as { readonly name: string; readonly prototype: object };
-    if (!names?.includes(name)) return false;
-    unknownClasses.set(value as object, names.slice(0, names.indexOf(name)));
-    return Reflect.setPrototypeOf(value as object, prototype);
+    const isInstance = Function.prototype[Symbol.hasInstance].call(type, value);
+    const { prototype } = type as { readonly prototype?: object };
+    return (prototype && classTests.get(value as object)?.(prototype, isInstance)) ?? isInstance;
   },
 };
 

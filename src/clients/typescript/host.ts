@@ -31,6 +31,10 @@ export function base64Bytes(text: string): Uint8Array {
   return Buffer.from(text, "base64");
 }
 
+export function base64Text(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
+}
+
 /** Returns the SHA-256 of a text in hexadecimal. Web Crypto has only an asynchronous digest. */
 export function sha256Hex(text: string): string | Promise<string> {
   return createHash("sha256").update(text).digest("hex");

@@ -142,6 +142,7 @@ describe("the Python client", requires(program("python3")), () => {
       "test_steps.StepTest",
       "test_steps.AsyncStepTest",
       "test_steps.RestoredErrorTest",
+      "test_values",
       "test_batches",
       "test_faults",
       "test_client",

@@ -11,6 +11,7 @@ from datetime import date, datetime, timedelta, timezone
 from unittest import mock
 
 import httpx
+from pydantic import SecretStr
 from support import DEADLINE, Case, new_queue, until
 
 from quorumq import (
@@ -113,7 +114,7 @@ class StepTest(StepCase):
         seen[:] = seen[:1]
         handle.signal("replay")
         handle.result(DEADLINE)
-        expected = [[1, {"2": 3}], Quote(date(2030, 1, 2)), "x" * 100_000, None, "no"]
+        expected = [(1, {2: 3}), Quote(date(2030, 1, 2)), "x" * 100_000, None, "no"]
         self.assertEqual((seen, calls), ([expected] * 2, [1, 2, 3, 4]))
         self.assertEqual(attempts, [(f"{handle.id}:flaky", number) for number in (1, 1, 2)])
         self.assertEqual(self.client.tasks.get_step(handle.id, "large/50% ?").result, "x" * 100_000)
@@ -299,8 +300,6 @@ class StepTest(StepCase):
             "needs a unit": lambda step: step.sleep("a", 5000),
             "max_attempts": lambda step: step.run("a", int, max_attempts=0),
             "step.invoke": lambda step: step.invoke(self.queue, 1, unknown=1),
-            "cannot be stored: invalid": lambda step: step.run("a", object),
-            "cannot be stored": lambda step: step.run("a", lambda: "x" * 5_000_000),
             "priority": lambda step: step.invoke(self.queue, 1, priority="high"),
             "is async": lambda step: step.run("a", lambda: asyncio.sleep(0)),
         }
@@ -317,6 +316,32 @@ class StepTest(StepCase):
             error = self.failure_of(handle)
             self.assertIn(text, error.task.error)
             self.assertEqual(error.failure_reason, "permanent")
+
+    def test_a_value_that_cannot_be_stored_fails_only_its_step(self):
+        calls, large = [], "x" * 5_000_000
+
+        def handler(payload, context):
+            step, texts = context.step, []
+            for call in (
+                lambda: step.run("a", lambda: calls.append("a") or {"rows": [object()]}),
+                lambda: step.run("b", lambda: calls.append("b") or large),
+                lambda: step.run("c", lambda: SecretStr("s"), result=SecretStr),
+                lambda: step.loop("d", 0, lambda state, round: large),
+            ):
+                try:
+                    call()
+                except FailTask as error:
+                    texts.append(str(error))
+            step.sleep("replay", "1ms")
+            state = step.loop("e", (Quote(date.min),), lambda state, round: round.done(state))
+            return step.run("refund", lambda: texts) if state == (Quote(date.min),) else None
+
+        self.work(handler)
+        texts = self.enqueue().result(DEADLINE)
+        parts = [r"'a'.*: result.rows\[0\]: ", "'b'.*: result", "'c'.*: result", "'d'.*: state"]
+        for text, part in zip(texts, parts, strict=True):
+            self.assertRegex(text, part)
+        self.assertEqual(calls, ["a", "b"])
 
     @mock.patch.object(_step_execution, "_POSTPONE_SECONDS", 0.01)
     def test_the_handler_sees_no_error_of_the_protocol(self):
@@ -882,6 +907,6 @@ class RestoredErrorTest(unittest.TestCase):
         self.assertNotIn("this", sys.modules)
 
     def test_an_exception_whose_text_needs_more_than_was_stored_keeps_it(self):
-        error = UnicodeDecodeError("utf-8", b"\xff", 0, 1, "invalid start byte")
+        error = UnicodeDecodeError("utf-8", b"\xff" * 100_000, 0, 1, "invalid start byte")
         self.assertIsInstance(copy := self.restored(error), UnicodeDecodeError)
         self.assertEqual(str(copy), str(error))

@@ -46,7 +46,7 @@ async def with_asyncio(client: AsyncClient) -> None:
 @task("steps")
 def steps(text: str, context: Context) -> None:
     step = context.step
-    assert_type(step.run("a", lambda: 1), Any)
+    assert_type(step.run("a", lambda: 1), int)
     assert_type(step.run("b", lambda call: call.idempotency_key, result=str), str)
     assert_type(step.wait_for("c", payload=int), Signal[int] | None)
     assert_type(step.invoke(words, text), list[str])

@@ -61,6 +61,13 @@ class Schema:
             raise self._invalid(error) from error
         return value
 
+    def encode_exactly(self, value: Any) -> Any:
+        """Like `encode`, but refuses a value that would not come back equal, such as a secret."""
+        encoded = self.encode(value)
+        if self._adapter and self.decode(encoded) != self._adapter.validate_python(value):
+            raise ValueError(f"{self._name}: its type does not read back what it writes as JSON")
+        return encoded
+
     def _invalid(self, error: Exception) -> ValueError:
         if not hasattr(error, "errors"):
             return ValueError(f"{self._name}: {error}")

@@ -13,7 +13,7 @@ import string
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, Generic, NoReturn, get_args
@@ -48,8 +48,9 @@ from ._options import (
 from ._records import Batch, Json, parse_batch, parse_task, value_of
 from ._settlement import is_shutdown
 from ._step_errors import Origin, restore_error, with_origin
-from ._step_execution import StepAttempt, StepExecution, ended_round
+from ._step_execution import StepAttempt, StepExecution, ended_round, unstorable
 from ._step_log import Call, Item, round_prefix
+from ._values import decode_value, encode_value
 
 T = TypeVar("T", default=Any)
 
@@ -111,7 +112,7 @@ class StepCalls:
         async with self._arguments("run"):
             if not callable(function):
                 raise TypeError("needs a name and a function")
-            schema = _schema_of(f"result of the step {name!r}", result)
+            schema = None if result is None or result is Any else Schema("result", result)
             call = self._call_of(name, "run")
             call.options, call.time_limit = _rules_of(options)
         step = await self._perform(call, function, schema)
@@ -204,13 +205,13 @@ class StepCalls:
     ) -> Any:
         async with self._arguments("loop"):
             name = self._call_of(own, "loop").name
-            schema = Schema(f"state of the loop {name!r}")
-            step: Json = {"state": "running", "result": _encode(schema, initial)}
+        step: Json = {"name": name, "state": "running", "result": _encode(name, "state", initial)}
 
         async def checkpoint(rounds: int, value: Any, is_done: bool) -> Json:
             """Stores the state after some rounds, unless that has been done."""
+            result = _encode(name, "result" if is_done else "state", value)
             async with self._arguments("loop"):
-                fields = {"rounds": rounds, "result": _encode(schema, value)}
+                fields = {"rounds": rounds, "result": result}
                 state = "completed" if is_done else "running"
                 stored = {"name": name, "kind": "loop", "state": state, **fields}
                 item = Item("checkpoint", fields | {"done": is_done}, stored)
@@ -226,14 +227,14 @@ class StepCalls:
         while step["state"] == "running":
             number = step.get("rounds", 0)
             inner = replace(self, rounds=(*self.rounds, (name, number)))
-            value = await self.awaited(body(_decode(schema, step), inner, number), name)
+            value = await self.awaited(body(_decode(None, step), inner, number), name)
             is_done = isinstance(value, LoopResult)
             if not is_done and self.execution.log.ending is not None and not self.is_cleanup:
                 # A body that ignores errors must not keep its task from ending.
                 await inner.run("(next round)", lambda: None, None, {})
             step = await checkpoint(number + 1, value.result if is_done else value, is_done)
         self.execution.rounds.pop(name, None)
-        return _decode(schema, step)
+        return _decode(None, step)
 
     async def awaited(self, value: Any, name: str) -> Any:
         """Returns the result of a function that may be a coroutine function."""
@@ -316,7 +317,7 @@ class StepCalls:
         return step
 
     async def _attempt(
-        self, attempt: StepAttempt, function: Callable[..., Any], schema: Schema
+        self, attempt: StepAttempt, function: Callable[..., Any], schema: Schema | None
     ) -> Json | StepAttempt:
         execution = self.execution
         token = current_step.set(attempt)
@@ -330,7 +331,7 @@ class StepCalls:
         return await self.on_loop(lambda: execution.attempted(attempt, item))
 
     async def _attempt_in_task(
-        self, attempt: StepAttempt, function: Callable[..., Any], schema: Schema
+        self, attempt: StepAttempt, function: Callable[..., Any], schema: Schema | None
     ) -> Item | None:
         """In a task of its own, an aborted function is canceled without its caller."""
         job = asyncio.create_task(self._item_of(attempt, function, schema))
@@ -350,7 +351,7 @@ class StepCalls:
         return None if job.cancelled() else job.result()
 
     async def _item_of(
-        self, attempt: StepAttempt, function: Callable[..., Any], schema: Schema
+        self, attempt: StepAttempt, function: Callable[..., Any], schema: Schema | None
     ) -> Item | None:
         """Calls the function. Returns None if the attempt was interrupted, and does not count."""
         link, name = self.execution.link, attempt.call.name
@@ -376,13 +377,9 @@ class StepCalls:
                 logger.warning(text, *subjects, exc_info=error)
             return attempt.item(error)
         try:
-            return attempt.item(None, _encode(schema, value))
-        except ValueError as invalid:
-            # Another attempt would repeat the work, and fail in the same way.
-            reason_of_failure = f"the step {name!r} cannot be stored: invalid {invalid}"
-            with suppress(FailTask, TaskAborted, TaskSuspended):
-                await self._violate(reason_of_failure)
-            return attempt.item(FailTask(reason_of_failure))
+            return attempt.item(None, _encode(name, "result", value, schema))
+        except FailTask as error:
+            return attempt.item(error)
 
 
 def _checked_name(name: object) -> str:
@@ -432,20 +429,22 @@ def _result_of(child: Child, step: Json) -> Any:
     raise with_origin(TaskFailedError(parse_task(record)), origin)
 
 
-def _schema_of(name: str, annotation: Any) -> Schema:
-    return Schema(name, Any if annotation is None else annotation)
-
-
-def _encode(schema: Schema, value: Any) -> Any:
+def _encode(name: str, path: str, value: Any, schema: Schema | None = None) -> Any:
     """Returns the value as it will be read from the server, and shares nothing with it."""
-    return json.loads(encode_json(schema.encode(value)))
-
-
-def _decode(schema: Schema, step: Json) -> Any:
     try:
-        return schema.decode(value_of(step, "result"))
+        data = encode_value(value, path) if schema is None else schema.encode_exactly(value)
+        return json.loads(encode_json(data))
+    except Exception as error:
+        raise unstorable(name, str(error)) from None
+
+
+def _decode(schema: Schema | None, step: Json) -> Any:
+    data = value_of(step, "result")
+    try:
+        return decode_value(data) if schema is None else schema.decode(data)
     except ValueError as error:
-        raise FailTask(f"invalid {error}") from None
+        reason = f"the step {step['name']!r} cannot be read:" if schema is None else "invalid"
+        raise FailTask(f"{reason} {error}") from None
 
 
 def _needs_argument(function: Callable[..., Any]) -> bool:

@@ -5,10 +5,9 @@ that the handler takes the same branch in every execution. Restoring imports no 
 no `__init__`.
 """
 
-import math
+import json
 import re
 import sys
-import traceback
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ from typing import Any, TypeVar
 
 from ._context import printable
 from ._records import Json
+from ._values import STAND_IN, class_at, decode_value, encode_value, path_of
 
 E = TypeVar("E", bound=BaseException)
 
@@ -24,13 +24,15 @@ E = TypeVar("E", bound=BaseException)
 _SECRET = re.compile(
     r"^_*(config|request|auth|(proxy-)?authorization)$|passw|secret|cookie|api[-_]?key|token$", re.I
 )
-_DEPTH = 5
+_CAUSES = 5
+_DEPTH = 8
 _CLASSES = 8
-# The server stores 32 KiB, and a character takes at most six bytes as JSON.
-_CHARS = 4096
+# The server stores 32 KiB. The rest is left for what the budget only estimates.
+_BYTES_MAX = 32 * 1024
+_BYTES = 24 * 1024
 _CHAIN = 100
 _ORIGIN = "__quorumq_origin__"
-_STAND_IN = "__quorumq_stand_in__"
+_PYDANTIC_ERROR = "pydantic_core._pydantic_core:ValidationError"
 _ABSENT: Any = object()
 
 
@@ -82,39 +84,45 @@ def _text_of(error: BaseException) -> str | None:
         return None
 
 
-def _path_of(kind: type) -> str:
-    return f"{kind.__module__}:{kind.__qualname__}"
+def _bytes_of(data: Any) -> int:
+    return len(json.dumps(data, ensure_ascii=False, separators=(",", ":")).encode())
 
 
 def error_data_of(error: BaseException) -> Json:
     """Returns the `errorData` of a step. It has the members that the TypeScript client writes."""
-    return _Copier().error(error, 0)
+    data = _Copier().error(error, 0)
+    if _bytes_of(data) <= _BYTES_MAX:
+        return data
+    return {name: data[name] for name in ("classes", "name", "message")}
 
 
 class _Copier:
-    """Copies what fits into a budget."""
+    """Copies what fits into a budget and can be encoded."""
 
     def __init__(self) -> None:
-        self._left = _CHARS
+        self._left = _BYTES
 
     def error(self, error: BaseException, depth: int) -> Json:
         kinds = [one for one in type(error).__mro__ if issubclass(one, Exception)]
-        classes = [printable(_path_of(one))[:200] for one in kinds[:_CLASSES]]
-        message = (_text_of(error) or "")[: max(self._left // 2, 0)]
-        self._left -= len(message) + len("".join(classes)) + 64
+        classes = [printable(path_of(one))[:200] for one in kinds[:_CLASSES]]
+        # A character takes at most six bytes as JSON.
+        message = (_text_of(error) or "")[: max(self._left // 8, 0)]
         data = {"classes": classes, "name": type(error).__name__[:100], "message": message}
+        self._left -= _bytes_of(data) + 64
         attributes = dict(_attributes_of(error))
         properties = self._members(attributes.items(), 0)
-        args = [self._value(one, 1) for one in error.args[:_CHAIN]]
+        args = self._items(error.args[:_CHAIN], 0)
         # Such as the response of an HTTP client, for its status.
         objects = {
-            name: self._members(_public(vars(value)), _DEPTH - 1)
+            name: _encoded(self._members(_public(vars(value)), _DEPTH - 1))
             for name, value in attributes.items()
             if name not in properties and hasattr(value, "__dict__") and self._admits(name)
         }
-        more: dict[str, Any] = {"properties": properties, "objects": objects}
-        more["args"] = [None if one is _ABSENT else one for one in args]
-        if depth < _DEPTH:
+        more: dict[str, Any] = {"properties": _encoded(properties), "objects": objects}
+        more["args"] = [encode_value(one, "") for one in args]
+        if _PYDANTIC_ERROR in classes:
+            more["validation"] = encode_value(self._validation(error), "")
+        if depth < _CAUSES:
             if error.__cause__ is not None and self._left > 0:
                 more["cause"] = self.error(error.__cause__, depth + 1)
             members = enumerate(_members_of(error))
@@ -123,11 +131,28 @@ class _Copier:
             ]
         return data | {name: value for name, value in more.items() if value}
 
+    def _validation(self, error: Any) -> Json:
+        """Pydantic keeps the details of its error outside Python. Inputs get the space left."""
+        faults = error.errors(include_url=False)
+        lines = [{name: one[name] for name in ("type", "loc", "msg")} for one in faults]
+        lines = [line for line in lines if self._whole(line) is not _ABSENT]
+        for line, fault in zip(lines, faults, strict=False):
+            context = fault.get("ctx", {}).items()
+            texts = {name: str(one) if name == "error" else one for name, one in context}
+            is_secret = any(_SECRET.search(str(part)) for part in fault["loc"])
+            given = {"ctx": texts or _ABSENT, "input": None if is_secret else fault["input"]}
+            line.update(self._members(given.items(), 0))
+        return {"title": error.title, "lines": lines}
+
+    def _spend(self, size: int) -> bool:
+        fits = size <= self._left
+        self._left -= size if fits else 0
+        return fits
+
     def _admits(self, name: object) -> bool:
-        if not isinstance(name, str) or len(name) >= self._left or _SECRET.search(name):
-            return False
-        self._left -= len(name) + 1
-        return printable(name) == name
+        if not isinstance(name, str):
+            return self._whole(name) is not _ABSENT
+        return not _SECRET.search(name) and printable(name) == name and self._spend(len(name) + 4)
 
     def _members(self, items: Iterable[tuple[Any, Any]], depth: int) -> Json:
         """Small members come first, so that a large body does not displace a status code."""
@@ -135,7 +160,7 @@ class _Copier:
         def size(item: tuple[Any, Any]) -> int:
             value = item[1]
             is_nested = isinstance(value, Mapping | list | tuple)
-            return 1000 if is_nested else len(value) if isinstance(value, str) else 0
+            return 1000 if is_nested else len(value) if isinstance(value, str | bytes) else 0
 
         given = list(items)
         copies = {
@@ -145,24 +170,59 @@ class _Copier:
         }
         return {name: copies[name] for name, _ in given if copies.get(name, _ABSENT) is not _ABSENT}
 
+    def _items(self, items: Iterable[Any], depth: int) -> list[Any]:
+        copies = [self._value(one, depth + 1) for one in items if self._spend(5)]
+        return [None if one is _ABSENT else one for one in copies]
+
+    def _whole(self, value: Any) -> Any:
+        try:
+            data = encode_value(value, "")
+            return value if not _has_secret(data) and self._spend(_bytes_of(data)) else _ABSENT
+        except ValueError:
+            return _ABSENT
+
     def _value(self, value: Any, depth: int) -> Any:
+        """Returns the value itself if it can, and otherwise the part of it that can be stored."""
+        if self._whole(value) is not _ABSENT:
+            return value
         if isinstance(value, str):
-            text = printable(value)
-            if len(text) > self._left:
-                return _ABSENT
-            self._left -= len(text) + 1
-            return text
-        self._left -= 4
-        if value is None or (isinstance(value, int | float) and abs(value) < 2**64):
-            return value if value is None or math.isfinite(value) else _ABSENT
-        if depth >= _DEPTH or self._left <= 0:
+            return self._whole(str.__str__(printable(value)))
+        if depth >= _DEPTH or not self._spend(32):
             return _ABSENT
         if isinstance(value, dict):
             return self._members(value.items(), depth)
         if isinstance(value, list | tuple):
-            items = [self._value(one, depth + 1) for one in value if self._left > 0]
-            return [None if one is _ABSENT else one for one in items]
+            return (list if isinstance(value, list) else tuple)(self._items(value, depth))
         return _ABSENT
+
+
+def _has_secret(data: Any) -> bool:
+    """Whether encoded data has a member, or a key of a map, that is named like a credential."""
+    if isinstance(data, list):
+        return any(map(_has_secret, data))
+    if not isinstance(data, dict):
+        return False
+    names = [key for key, _ in data["value"]] if data.get("$type") == "map" else data
+    if any(isinstance(name, str) and _SECRET.search(name) for name in names):
+        return True
+    # The members of an escaped object are no tag.
+    members = data["value"] if data.get("$type") == "object" else {}
+    if any(map(_SECRET.search, members)):
+        return True
+    return any(map(_has_secret, (members or data).values()))
+
+
+def _encoded(members: Json) -> Json:
+    return {name: encode_value(value, name) for name, value in members.items()}
+
+
+def _decoded(members: Json) -> Json:
+    """Leaves out a value whose class is not loaded."""
+    values = {}
+    for name, data in members.items():
+        with suppress(ValueError):
+            values[name] = decode_value(data)
+    return values
 
 
 def _public(attributes: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
@@ -184,13 +244,16 @@ def restore_error(data: Any, text: str = "") -> Exception:
     data = data if isinstance(data, dict) and "classes" in data else {"message": text}
     message = data.get("message", "")
     error = Exception(message)
-    for kind in filter(None, map(_class_at, data.get("classes", ()))):
+    for kind in filter(None, (class_at(path, Exception) for path in data.get("classes", ()))):
         with suppress(Exception):
+            if path_of(kind) == _PYDANTIC_ERROR:
+                error = _validation_error(kind, **decode_value(data["validation"]))
+                break
             error = _instantiate(kind, data)
             if not (_text_of(error) or "").startswith(message):
                 # Its `__str__` needs something that was not stored.
                 names = {"__module__": kind.__module__, "__qualname__": kind.__qualname__}
-                members = names | {"__str__": lambda _: message, _STAND_IN: True}
+                members = names | {"__str__": lambda _: message, STAND_IN: True}
                 error = _instantiate(type(kind.__name__, (kind,), members), data)
             break
     if "cause" in data:
@@ -200,38 +263,32 @@ def restore_error(data: Any, text: str = "") -> Exception:
 
 
 def _instantiate(kind: type[Exception], data: Json) -> Exception:
-    properties, args = data.get("properties", {}), data.get("args", ())
+    properties, args = _decoded(data.get("properties", {})), data.get("args", [])
+    with suppress(ValueError):
+        args = decode_value(args)
     if _is_group(kind):
         args = properties.get("message", ""), [restore_error(one) for one in data["errors"]]
     error = kind.__new__(kind, *args) if _is_group(kind) else kind.__new__(kind)
     object.__setattr__(error, "args", tuple(args))
-    objects = {name: SimpleNamespace(**one) for name, one in data.get("objects", {}).items()}
-    for name, value in (properties | objects).items():
+    stored = data.get("objects", {}).items()
+    objects = {name: SimpleNamespace(**_decoded(one)) for name, one in stored}
+    for name, value in {**properties, **objects}.items():
         if not name.startswith("__"):
             with suppress(AttributeError, TypeError):  # It is read-only.
                 object.__setattr__(error, name, value)
     return error
 
 
-def _class_at(path: str) -> type[Exception] | None:
-    module, _, qualified_name = path.partition(":")
-    found: Any = sys.modules.get(module)
-    if found is None:
-        return None
-    for name in qualified_name.split("."):
-        # Unlike `getattr`, this triggers no lazy import.
-        found = getattr(found, "__dict__", {}).get(name)
-    if isinstance(found, type) and issubclass(found, Exception):
-        return found
-    # A class that is defined in a function has no path, and each call defines another. The caller
-    # means the one in its scope, or else probably the latest.
-    for frame, _ in traceback.walk_stack(None):
-        found = frame.f_locals.get(qualified_name.rpartition(".")[2])
-        if isinstance(found, type) and issubclass(found, Exception) and _path_of(found) == path:
-            return found
-    kinds: list[type[Exception]] = [Exception]
-    for kind in kinds:
-        if _path_of(kind) == path and _STAND_IN not in vars(kind):
-            return kind
-        kinds.extend(reversed(kind.__subclasses__()))
-    return None
+def _validation_error(kind: Any, title: str, lines: list[Json]) -> Exception:
+    def details_of(line: Json) -> Json:
+        details = {"input": None, **line}
+        if line["type"] == "value_error" and "error" in line.get("ctx", ()):
+            details["ctx"] = {"error": ValueError(line["ctx"]["error"])}
+        with suppress(KeyError, TypeError):  # Pydantic does not know the type, or needs more.
+            if kind.from_exception_data(title, [details]).errors()[0]["msg"] == line["msg"]:
+                return details
+        custom = sys.modules["pydantic_core"].PydanticCustomError
+        return details | {"type": custom(line["type"], line["msg"], line.get("ctx"))}
+
+    error: Exception = kind.from_exception_data(title, [details_of(line) for line in lines])
+    return error

@@ -17,6 +17,7 @@ import asyncio
 import contextvars
 import logging
 import math
+import re
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -54,6 +55,8 @@ _COALESCED_CHILDREN = 8
 _POSTPONE_SECONDS = 5
 # The errors after which the server may accept the same item later.
 _PASSING = ("rate_limited", "insufficient_storage", "overloaded", "upgrading")
+# The errors after which it never will.
+_REJECTING = ("invalid_argument", "payload_too_large")
 # The server's limits.
 _STEPS_MAX = 1000
 _CLEANUP_STEPS_MAX = 100
@@ -598,6 +601,8 @@ class StepExecution:
             except _Unsent:
                 if self._departure is None and self.violation is not None:
                     self._reject(call, self.fail(""))
+            except FailTask as error:
+                self._reject(call, error)
             finally:
                 call.is_busy = False
                 self._changes -= 1
@@ -773,6 +778,8 @@ class StepExecution:
         try:
             response = await self.link.send(operation, fields)
         except QuorumQError as error:
+            if error.code in _REJECTING and "result" in fields:
+                return await self._send("fail", _failure_of_rejected(operation, fields, error))
             self._on_error(error, fields)
             raise _Unsent from error
         if response.get("isEnding") and self.log.ending is None:
@@ -780,7 +787,7 @@ class StepExecution:
         return response
 
     def _on_error(self, error: QuorumQError, fields: Json) -> None:
-        if error.code in ("invalid_argument", "payload_too_large"):
+        if error.code in _REJECTING:
             # Another attempt would repeat the work, and be rejected in the same way.
             subject = f"the step {fields['name']!r}" if "name" in fields else "a step"
             self.fail(f"{subject} cannot be stored: {error.message}")
@@ -872,6 +879,21 @@ class StepExecution:
 def _fields_of(call: Call, item: Item) -> Json:
     lead = {} if call.rounds else {"leadMs": call.lead_ms}
     return {"name": call.name, "cleanup": call.is_cleanup, **lead, **item.fields}
+
+
+def unstorable(name: str, reason: str) -> FailTask:
+    """It is final, because another attempt would repeat the work and end in the same way."""
+    return FailTask(f"the step {name!r} has run, but its value cannot be stored: {reason}")
+
+
+def _failure_of_rejected(operation: str, fields: Json, rejection: QuorumQError) -> Json:
+    """Returns the `fail` that replaces a `save`. A loop instead ends as if its body had raised."""
+    path = "result" if operation == "save" else "state"
+    error = unstorable(fields["name"], re.sub(r"items\[\d+\]\.result", path, rejection.message))
+    if operation != "save":
+        raise error
+    kept = {name: value for name, value in fields.items() if name != "result"}
+    return {**kept, **fields_of_failed_step(error)}
 
 
 def _refusal_of(call: Call) -> Item:

@@ -93,6 +93,21 @@ class Steps:
         """The same calls for compensation. They also run after the task was canceled."""
         return Steps(self._calls.cleanup)
 
+    @overload
+    def run(self, name: str, function: Callable[[], T], **options: Unpack[RunOptions]) -> T: ...
+    @overload
+    def run(
+        self, name: str, function: Callable[[StepContext], T], **options: Unpack[RunOptions]
+    ) -> T: ...
+    @overload
+    def run(
+        self,
+        name: str,
+        function: Callable[[], object] | Callable[[StepContext], object],
+        *,
+        result: type[T],
+        **options: Unpack[RunOptions],
+    ) -> T: ...
     def run(
         self,
         name: str,
@@ -103,8 +118,9 @@ class Steps:
     ) -> T:
         """Calls the function until it succeeds or has no attempt left. It runs at least once.
 
-        Returns its result as JSON, or converted to the type `result`. Raises a copy of the last
-        attempt's exception. FailTask, RetryTask and PostponeTask apply to the step.
+        Returns a copy of its result, which Pydantic converts if a type `result` is given. A result
+        that cannot be stored fails the step with a FailTask. Raises a copy of the last attempt's
+        exception. FailTask, RetryTask and PostponeTask apply to the step.
         """
         value: T = run_blocking(self._calls.run(name, function, result, options))
         return value
@@ -209,7 +225,7 @@ class Steps:
     def loop(self, name: str, state: S, body: Callable[[S, Round], S | LoopResult[T]]) -> T:
         """Calls `body(state, round)` until it returns `round.done(result)`.
 
-        Any other JSON value is stored as the next state, in place of the round's steps. A handler
+        Any other value is stored as the next state, in place of the round's steps. A handler
         that starts again continues with the round in progress.
         """
 
@@ -230,6 +246,34 @@ class AsyncSteps:
     def cleanup(self) -> "AsyncSteps":
         return AsyncSteps(self._calls.cleanup)
 
+    @overload
+    async def run(
+        self, name: str, function: Callable[[], Awaitable[T]], **options: Unpack[RunOptions]
+    ) -> T: ...
+    @overload
+    async def run(
+        self,
+        name: str,
+        function: Callable[[StepContext], Awaitable[T]],
+        **options: Unpack[RunOptions],
+    ) -> T: ...
+    @overload
+    async def run(
+        self, name: str, function: Callable[[], T], **options: Unpack[RunOptions]
+    ) -> T: ...
+    @overload
+    async def run(
+        self, name: str, function: Callable[[StepContext], T], **options: Unpack[RunOptions]
+    ) -> T: ...
+    @overload
+    async def run(
+        self,
+        name: str,
+        function: Callable[[], object] | Callable[[StepContext], object],
+        *,
+        result: type[T],
+        **options: Unpack[RunOptions],
+    ) -> T: ...
     async def run(
         self,
         name: str,

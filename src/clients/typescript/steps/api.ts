@@ -13,29 +13,6 @@ import type {
   Uninferred,
 } from "../tasks/definition.ts";
 
-/** What JSON omits from an object, and turns into null in an array. */
-type NotJson = undefined | symbol | ((...args: never[]) => unknown);
-
-/** The type of a value after `JSON.stringify` and `JSON.parse`. A `Date`, for example, is a string. */
-export type AfterJson<Value> = unknown extends Value
-  ? Value
-  : Value extends string | number | boolean | null
-    ? Value
-    : Value extends { toJSON(): infer Json }
-      ? Json
-      : Value extends NotJson
-        ? undefined
-        : Value extends readonly unknown[]
-          ? { [Index in keyof Value]: ItemAfterJson<Value[Index]> }
-          : Value extends object
-            ? { [Key in keyof Value as KeyAfterJson<Key, Value[Key]>]: AfterJson<Value[Key]> }
-            : Value extends bigint
-              ? never
-              : Value;
-
-type ItemAfterJson<Item> = Item extends NotJson ? null : AfterJson<Item>;
-type KeyAfterJson<Key, Value> = 0 extends 1 & Value ? Key : [Value] extends [NotJson] ? never : Key;
-
 /** The argument of a step's function. */
 export interface StepContext {
   /**
@@ -144,14 +121,15 @@ export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
    * `FailTask`, `RetryTask` or `PostponeTask`, which then apply to the step.
    *
    * @example const id = await step.run("charge", ({ idempotencyKey }) => charge(idempotencyKey));
-   * @returns the result after a round trip through JSON, also the first time
-   * @throws a copy of the last attempt's error, with its class, message, cause and plain properties
+   * @returns a copy of the result, also the first time. It can hold plain data, Date, Map, Set, bigint,
+   * bytes, URL and RegExp. Any other class, or too large a result, fails the step with a `FailTask`.
+   * @throws a copy of the last attempt's error, with its class, message, cause and properties
    */
   run<Result>(
     name: string,
     work: (context: StepContext) => Result,
     options?: RunOptions,
-  ): Promise<AfterJson<Awaited<Result>>>;
+  ): Promise<Awaited<Result>>;
   /**
    * Waits for a duration, counted from the first call.
    * @param duration - a text with a unit, such as `"500ms"`, `"1d"` or `"2 hours"`
@@ -228,11 +206,11 @@ export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
    *   await step.sleep("pause", "1m");
    *   return polls + 1;
    * });
-   * @param initial - the state of the first round; any JSON value
+   * @param initial - the state of the first round; any value that `run` can return
    */
   loop<State, Returned extends Uninferred<State> | LoopResult<unknown>>(
     name: string,
     initial: State,
-    body: (state: AfterJson<State>, round: LoopRound<Signals>) => Returned | PromiseLike<Returned>,
-  ): Promise<AfterJson<ResultOfLoop<Returned>>>;
+    body: (state: State, round: LoopRound<Signals>) => Returned | PromiseLike<Returned>,
+  ): Promise<ResultOfLoop<Returned>>;
 }

@@ -36,6 +36,7 @@ import {
 } from "./link.ts";
 import { isInsideStep } from "./nesting.ts";
 import { inNextTurn } from "./next-turn.ts";
+import { failureOfRejected } from "./outcome-fields.ts";
 import { markStepError } from "./step-errors.ts";
 import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
@@ -52,6 +53,9 @@ const passingCodes = new Set(["rate_limited", "insufficient_storage", "overloade
 
 const isIdle = (call: Call) => !call.isBusy;
 const isWaiting = (call: Call) => call.isWaiting;
+
+/** The errors after which it never will. */
+const rejectingCodes = new Set(["invalid_argument", "payload_too_large"]);
 
 /** The function of a step that is running. */
 export interface Work {
@@ -374,6 +378,10 @@ export class StepExecution implements StepListener {
         if (response.isEnding && this.log.ending === null) this.refresh();
         return response;
       } catch (error) {
+        const { code, message } = error as QuorumQError;
+        const hasValue = (op === "save" || op === "checkpoint") && fields.includes(',"result":');
+        if (hasValue && rejectingCodes.has(code))
+          return this.send("fail", failureOfRejected(link.taskId, op, fields, message));
         if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
         this.blocked++;
         await this.until(() => this.link !== link || this.revocation !== null);
@@ -503,7 +511,7 @@ export class StepExecution implements StepListener {
     const { code, message } = error as QuorumQError;
     if (link !== this.link || this.parked !== null) return false;
     if (code === "canceled") this.interrupt(error as QuorumQError);
-    else if (code === "invalid_argument" || code === "payload_too_large") {
+    else if (rejectingCodes.has(code)) {
       // Another attempt would repeat the work, and be rejected in the same way.
       const name = /^,"name":("(?:[^"\\]|\\.)*")/u.exec(fields)?.[1];
       this.fail(`${name ? `the step ${name}` : "a step"} cannot be stored: ${message}`);

@@ -13,6 +13,7 @@ import { checkQueueName, memberOptionNames } from "../producer/create-input.ts";
 import { isTaskDefinition, type SignalSchemas, type TaskDefinition } from "../tasks/definition.ts";
 import { checkIndependent, prepareMember } from "../tasks/prepare.ts";
 import { isThenable } from "../tasks/validate.ts";
+import { decodeValue } from "../values/encoding.ts";
 import { parseOrFail } from "../worker/definition-handler.ts";
 import { checkTimeLimit } from "../worker/options.ts";
 import type {
@@ -35,7 +36,8 @@ import {
   prepareKey,
   type StoredStep,
 } from "./link.ts";
-import { type AttemptRules, attemptStep, stepValueJson } from "./run-step.ts";
+import { type AttemptRules, stepValueJson } from "./outcome-fields.ts";
+import { attemptStep } from "./run-step.ts";
 import { markStepError, restoreError } from "./step-errors.ts";
 import { roundPrefix } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
@@ -225,8 +227,9 @@ async function run(
   const rules = options === undefined ? noRules : rulesOf(options);
   const begin: CallSpec["begin"] = (call) => attemptStep(execution, call, work, rules);
   const step = unlessCanceled(execution, await perform(name, { kind: "run", begin }));
-  if (step.state === "completed") return step.result;
-  const error = restoreError(step.errorData, step.error ?? "", step.exception?.stack);
+  if (step.state === "completed") return decodeValue(step.result);
+  const key = `${execution.link.taskId}:${step.name}`;
+  const error = restoreError(step.errorData, step.error ?? "", step.exception?.stack, key);
   const isOutOfAttempts = !(error instanceof FailTask);
   throw asOwn(
     markStepError(error, { name: step.name, isCleanup: scope.isCleanup, isOutOfAttempts }),
@@ -420,7 +423,7 @@ async function loop(
   const { isCleanup } = scope;
   /** Stores the state after some rounds, unless that has been done. The handler awaits only the end. */
   const checkpoint = async (rounds: number, value: unknown, isDone: boolean) => {
-    const json = stepValueJson(execution, name, value);
+    const json = stepValueJson(name, isDone ? "result" : "state", value);
     const result = json === undefined ? undefined : JSON.parse(json);
     const step = {
       name,
@@ -441,7 +444,7 @@ async function loop(
       : execution.perform({ ...spec, name, isCleanup, promise: null });
   };
   const stored = await execution.enterLoop(name);
-  const json = stored ? undefined : stepValueJson(execution, name, initial);
+  const json = stored ? undefined : stepValueJson(name, "state", initial);
   let step: Pick<StoredStep, "state" | "rounds" | "result"> = stored
     ? await checkpoint(stored.rounds ?? 0, undefined, stored.state === "completed")
     : { state: "running", result: json && JSON.parse(json) };
@@ -457,7 +460,7 @@ async function loop(
     });
     let next: unknown;
     try {
-      next = await body(step.result as never, { step: inner, round, done });
+      next = await body(decodeValue(step.result) as never, { step: inner, round, done });
       // A body that ignores errors must not keep its task from ending.
       if (!(next instanceof LoopEnd) && execution.log.ending !== null && !isCleanup)
         await inner.run("(next round)", () => undefined);
@@ -469,5 +472,5 @@ async function loop(
     step = await checkpoint(round + 1, isDone ? (next as LoopEnd).result : next, isDone);
   }
   execution.exitLoop(name);
-  return step.result;
+  return decodeValue(step.result);
 }

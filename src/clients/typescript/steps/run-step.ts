@@ -1,27 +1,13 @@
 /** One attempt of `step.run`. */
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
-import { boundException } from "../../../common/base/task/exception.ts";
-import { describeThrown } from "../error-text.ts";
-import { FailTask, PostponeTask, type QuorumQError, RetryTask } from "../errors.ts";
-import { toJson, warnDataLoss } from "../json-loss.ts";
-import { exceptionOf } from "../worker/exception.ts";
-import { failureTextOf, timeLimitError } from "../worker/worker-task.ts";
+import type { QuorumQError } from "../errors.ts";
+import { timeLimitError } from "../worker/worker-task.ts";
 import type { StepContext } from "./api.ts";
 import type { Call, StepRequest } from "./call.ts";
 import type { StepExecution, Work } from "./execution.ts";
-import { fieldsOf } from "./link.ts";
 import { callAsStep } from "./nesting.ts";
-import { errorDataOf } from "./step-errors.ts";
-
-/** The options of a step, with durations in seconds. */
-export interface AttemptRules {
-  readonly maxAttempts?: number | undefined;
-  readonly backoffPolicy?: string | undefined;
-  readonly backoffSeconds?: number | undefined;
-  readonly backoffMaxSeconds?: number | undefined;
-  readonly timeLimitSeconds?: number | undefined;
-}
+import { type AttemptRules, failureFieldsOf, stepValueJson } from "./outcome-fields.ts";
 
 class Attempt implements Work {
   readonly isCleanup: boolean;
@@ -109,12 +95,21 @@ export async function attemptStep(
   } catch (thrown) {
     if (attempt.reason !== null && timeout === undefined && execution.isInterrupted) return null;
     const error = timeout ?? thrown;
-    return { op: "fail", fields: fields() + failureFieldsOf(name, error, rules), error };
+    return {
+      op: "fail",
+      fields: fields() + failureFieldsOf(link.taskId, name, error, rules),
+      error,
+    };
   } finally {
     timer?.cancel();
     execution.untrack(attempt);
   }
-  const json = stepValueJson(execution, name, value);
+  let json: string | undefined;
+  try {
+    json = stepValueJson(name, "result", value);
+  } catch (error) {
+    return { op: "fail", fields: fields() + failureFieldsOf(link.taskId, name, error, {}), error };
+  }
   const result = json === undefined ? undefined : JSON.parse(json);
   const step = { name, kind: "run", state: "completed", result } as const;
   return {
@@ -122,34 +117,4 @@ export async function attemptStep(
     fields: json === undefined ? fields() : `${fields()},"result":${json}`,
     step,
   };
-}
-
-function failureFieldsOf(name: string, thrown: unknown, rules: AttemptRules): string {
-  const hasDelay = thrown instanceof RetryTask || thrown instanceof PostponeTask;
-  const postpone = thrown instanceof PostponeTask || undefined;
-  const given = hasDelay ? thrown.delaySeconds : undefined;
-  const delaySeconds = given && Math.min(Math.max(given, 0), constants.delaySecondsMax);
-  return fieldsOf({
-    ...rules,
-    timeLimitSeconds: undefined,
-    ...(thrown instanceof FailTask && { maxAttempts: 1 }),
-    error: failureTextOf(thrown) || `the step "${name}" has failed`,
-    exception: boundException(exceptionOf(thrown)) ?? undefined,
-    errorData: errorDataOf(thrown),
-    delaySeconds: postpone ? delaySeconds || 1 : delaySeconds,
-    postpone,
-  });
-}
-
-/** Returns undefined for no value. @throws FailTask, and fails the task, if JSON cannot hold it */
-export function stepValueJson(
-  execution: StepExecution,
-  name: string,
-  value: unknown,
-): string | undefined {
-  try {
-    return value === undefined ? undefined : toJson("its result", value, warnDataLoss);
-  } catch (error) {
-    throw execution.fail(`the step "${name}" cannot be stored: ${describeThrown(error, 0)}`);
-  }
 }

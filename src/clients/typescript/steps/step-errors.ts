@@ -1,21 +1,12 @@
 /**
  * The errors that steps throw. A failed step throws an error that is restored from what was stored, also
  * the first time, so that the handler takes the same branch in every execution.
- *
- * A process that has never seen the error's class knows it only by name. `instanceof` then recognizes it
- * through `Error[Symbol.hasInstance]`, which is defined only when that first happens.
  */
 import { constants } from "../../../common/base/constants/index.ts";
 import { describeThrown } from "../error-text.ts";
-import {
-  FailTask,
-  PostponeTask,
-  QuorumQError,
-  RetryTask,
-  restoredClasses,
-  TaskFailedError,
-} from "../errors.ts";
-import { ignoreRejections, isNativeError } from "../host.ts";
+import { ignoreRejections, isNativeError, utf8Bytes } from "../host.ts";
+import { decodeValue, encodeValue, isPlainObject } from "../values/encoding.ts";
+import { chainOf, ThrownClasses } from "./error-classes.ts";
 
 /** The stored form of a thrown value. Clients in other languages write the same members. */
 interface ErrorData {
@@ -24,6 +15,10 @@ interface ErrorData {
   readonly message?: string;
   readonly name?: string;
   readonly properties?: Readonly<Record<string, unknown>>;
+  /** The properties that are errors. */
+  readonly nested?: Readonly<Record<string, ErrorData>>;
+  /** The properties that are not enumerable. */
+  readonly hidden?: readonly string[];
   readonly cause?: ErrorData;
   readonly errors?: readonly ErrorData[];
   readonly value?: unknown;
@@ -32,157 +27,202 @@ interface ErrorData {
 /** Errors of HTTP clients carry their whole request, and steps are visible to whoever reads the task. */
 const secretName =
   /^(config|request|auth|(proxy-)?authorization)$|passw|secret|cookie|api[-_]?key|token$/iu;
-const ownNames = new Set(["name", "message", "stack", "cause", "errors", "constructor"]);
-const depthMax = 5;
-/** A character takes at most six bytes as JSON. */
-const charsMax = constants.stepErrorDataBytes / 8;
+const ownNames = new Set(["name", "message", "stack", "cause", "constructor"]);
+const causesMax = 5;
+const depthMax = 10;
+/** The rest is left for what the budget only estimates. */
+const bytesMax = constants.stepErrorDataBytes * 0.75;
 
-/** The prototypes that steps have thrown, by their `classes`; null if two share them. */
-const prototypes = new Map<string, object | null>();
-const prototypesMax = 1000;
+const bytesOf = (data: unknown) => utf8Bytes(JSON.stringify(data)).length;
 
-function prototypesOf(error: object): object[] {
-  const chain: object[] = [];
-  for (let at = Object.getPrototypeOf(error); at && Object.getPrototypeOf(at); ) {
-    chain.push(at);
-    at = Object.getPrototypeOf(at);
-  }
-  return chain;
+/** Some classes of errors, such as zod's, do not extend `Error`. */
+function isError(value: unknown): value is Error {
+  if (value instanceof Error || isNativeError(value)) return true;
+  if (typeof value !== "object" || value === null || isPlainObject(value)) return false;
+  return "name" in value && "message" in value;
 }
 
-function classesOf(error: object): string[] {
-  const chain = prototypesOf(error);
-  const names = chain.map(({ constructor: type }) => String(type?.name).slice(0, 100));
-  for (const [i, prototype] of chain.entries()) {
-    const key = names.slice(i).join();
-    const known = prototypes.get(key);
-    if (known !== undefined || prototypes.size < prototypesMax)
-      prototypes.set(key, known === undefined || known === prototype ? prototype : null);
-  }
-  return names;
+function gettersOf(object: object): string[] {
+  return chainOf(Object.getPrototypeOf(object)).flatMap((prototype) =>
+    Object.entries(Object.getOwnPropertyDescriptors(prototype)).flatMap(([key, { get }]) =>
+      get ? key : [],
+    ),
+  );
 }
 
-const builtIn = [TypeError, RangeError, SyntaxError, ReferenceError, URIError, AggregateError];
-for (const type of [...builtIn, FailTask, RetryTask, PostponeTask, QuorumQError, TaskFailedError])
-  classesOf(Object.create(type.prototype));
+type Entry = readonly [string, unknown];
 
-const isError = (value: unknown): value is Error => value instanceof Error || isNativeError(value);
+/** Leaves out credentials, and getters that throw. */
+function entriesOf(object: object, keys: readonly string[]): Entry[] {
+  return [...new Set(keys)].flatMap((key) => {
+    try {
+      return secretName.test(key) ? [] : [[key, Reflect.get(object, key)] as const];
+    } catch {
+      return [];
+    }
+  });
+}
 
-/** Copies what fits into a budget, and never throws. */
+/** Copies what fits into a budget and can be encoded. The rest becomes undefined. */
 class ErrorCopier {
-  private left = charsMax;
+  private readonly classes: ThrownClasses;
+  private readonly ancestors = new Set<object>();
+  private left = bytesMax;
+
+  constructor(classes: ThrownClasses) {
+    this.classes = classes;
+  }
 
   error(thrown: unknown, depth: number): ErrorData {
     if (!isError(thrown)) return { value: this.value(thrown, 0) };
-    const message = String(thrown.message).slice(0, Math.max(this.left >> 1, 0));
-    const [classes, name] = [classesOf(thrown).slice(0, 8), String(thrown.name).slice(0, 100)];
-    this.left -= message.length + classes.join().length + name.length + 16;
-    const names = prototypesOf(thrown).flatMap((prototype) =>
-      Object.entries(Object.getOwnPropertyDescriptors(prototype)).flatMap(([key, { get }]) =>
-        get ? key : [],
+    // A character takes at most six bytes as JSON.
+    const message = String(thrown.message).slice(0, Math.max(this.left >> 3, 0));
+    const head = { classes: this.classes.add(thrown), name: String(thrown.name).slice(0, 100) };
+    this.left -= bytesOf(message) + bytesOf(head) + 64;
+    const { cause, errors } = thrown as { cause?: unknown; errors?: unknown };
+    const keys = [...Object.getOwnPropertyNames(thrown), ...gettersOf(thrown)].filter(
+      (key) => !ownNames.has(key) && !(key === "errors" && Array.isArray(errors)),
+    );
+    const entries = entriesOf(thrown, keys);
+    const properties = this.members(
+      entries.filter(([, value]) => !isError(value)),
+      0,
+    );
+    const inner = (one: unknown) =>
+      this.left > 0 && depth < causesMax ? [this.error(one, depth + 1)] : [];
+    const [copy] = cause === undefined ? [] : inner(cause);
+    const list = Array.isArray(errors) && Array.from(errors).flatMap(inner);
+    const nested = Object.fromEntries(
+      entries.flatMap(([key, value]) =>
+        isError(value) && value !== thrown ? inner(value).map((one) => [key, one] as const) : [],
       ),
     );
-    const own = [...Object.keys(thrown), ...names].filter((key) => !ownNames.has(key));
-    const data = { classes, name, message, properties: this.members(thrown, own, 0) };
-    const { cause, errors } = thrown as { cause?: unknown; errors?: unknown };
-    const inner = (one: unknown) => (this.left > 0 ? [this.error(one, depth + 1)] : []);
-    if (depth >= depthMax) return data;
-    const [copy] = cause === undefined ? [] : inner(cause);
-    return {
-      ...data,
-      ...(copy && { cause: copy }),
-      ...(Array.isArray(errors) && { errors: errors.flatMap(inner) }),
-    };
+    const hidden = [
+      ...Object.keys({ ...properties, ...nested }),
+      ...(list ? ["errors"] : []),
+    ].filter((key) => !Object.prototype.propertyIsEnumerable.call(thrown, key));
+    const more = { ...(copy && { cause: copy }), ...(list && { errors: list }) };
+    return { ...head, message, properties, nested, hidden, ...more };
   }
 
   /** Small members come first, so that a large response body does not displace a status code. */
-  private members(object: object, keys: readonly string[], depth: number) {
-    const entries = keys.flatMap((key) => {
-      try {
-        return secretName.test(key) ? [] : [[key, Reflect.get(object, key)] as const];
-      } catch {
-        return [];
-      }
-    });
-    const sizeOf = ([, value]: readonly [string, unknown]) =>
-      typeof value === "object" ? 1000 : typeof value === "string" ? value.length : 0;
+  private members(entries: readonly Entry[], depth: number) {
+    const sizeOf = ([, value]: Entry) => {
+      if (typeof value === "string") return value.length;
+      if (typeof value !== "object" || value === null) return 0;
+      return isPlainObject(value) || Array.isArray(value) ? 1000 : 100;
+    };
     const copies = new Map<string, unknown>();
     for (const [key, value] of [...entries].sort((a, b) => sizeOf(a) - sizeOf(b))) {
-      if (this.left <= key.length) continue;
-      this.left -= key.length;
-      copies.set(key, this.value(value, depth + 1));
+      const copy = this.spend(key.length + 4) ? this.value(value, depth + 1) : undefined;
+      if (copy !== undefined) copies.set(key, copy);
     }
-    return Object.fromEntries(entries.map(([key]) => [key, copies.get(key)]));
+    return Object.fromEntries(
+      entries.flatMap(([key]) => (copies.has(key) ? [[key, copies.get(key)]] : [])),
+    );
+  }
+
+  private spend(bytes: number): boolean {
+    if (bytes > this.left) return false;
+    this.left -= bytes;
+    return true;
   }
 
   private value(value: unknown, depth: number): unknown {
-    if (typeof value === "string" && value.length > this.left) return undefined;
-    this.left -= typeof value === "string" ? value.length + 1 : 4;
-    if (typeof value === "bigint") return String(value).slice(0, 40);
-    if (typeof value !== "object" || value === null) return value;
+    if (typeof value !== "object" || value === null) return this.whole(value);
+    if (depth >= depthMax || this.ancestors.has(value) || !this.spend(32)) return undefined;
+    this.ancestors.add(value);
     try {
-      if (depth >= depthMax || this.left <= 0) return undefined;
-      const { toJSON } = value as { toJSON?: () => unknown };
-      if (typeof toJSON === "function") return this.value(toJSON.call(value), depth + 1);
-      if (Array.isArray(value))
-        return value.flatMap((item) => (this.left > 0 ? [this.value(item, depth + 1)] : []));
-      const isPlain = prototypesOf(value).length === 0;
-      return isPlain ? this.members(value, Object.keys(value), depth) : undefined;
+      return this.object(value, depth);
+    } catch {
+      return undefined;
+    } finally {
+      this.ancestors.delete(value);
+    }
+  }
+
+  private whole(value: unknown): unknown {
+    try {
+      return this.spend(bytesOf(encodeValue(value, "")) + 1) ? value : undefined;
     } catch {
       return undefined;
     }
   }
-}
 
-/** Returns what `restoreError` needs, as a value that JSON can hold. */
-export function errorDataOf(thrown: unknown): ErrorData {
-  try {
-    return new ErrorCopier().error(thrown, 0);
-  } catch {
-    return { classes: ["Error"], name: "Error", message: describeThrown(thrown, 0).slice(0, 1000) };
+  private object(value: object, depth: number): unknown {
+    const items = (list: Iterable<unknown>) => {
+      const copies: unknown[] = [];
+      for (const item of list) {
+        const copy = this.value(item, depth + 1);
+        // A list ends early rather than with items that have lost their members.
+        if (this.left < 64) break;
+        if (copy !== undefined || this.spend(36)) copies.push(copy);
+      }
+      return copies;
+    };
+    if (value instanceof Set) return new Set(items(value));
+    if (value instanceof Map) {
+      const pairs = [...value].filter(([key]) => typeof key !== "string" || !secretName.test(key));
+      return new Map(items(pairs).filter(Array.isArray) as [unknown, unknown][]);
+    }
+    if (ArrayBuffer.isView(value)) return this.whole(value);
+    const { toJSON } = value as { toJSON?: () => unknown };
+    const isContainer = isPlainObject(value) || Array.isArray(value);
+    if (!isContainer && this.whole(value) !== undefined) return value;
+    if (typeof toJSON === "function") return this.value(toJSON.call(value), depth + 1);
+    if (Array.isArray(value)) return items(value);
+    if (isContainer) return this.members(entriesOf(value, Object.keys(value)), depth);
+    // An instance, such as a response, keeps what describes it and cannot hold a credential: its status
+    // and flags, and the set of traits by which zod recognizes its errors.
+    const keys = [...Object.keys(value), ...gettersOf(value)].filter((key) => !key.startsWith("_"));
+    const isTrait = ([, one]: Entry) =>
+      typeof one === "number" || typeof one === "boolean" || one instanceof Set;
+    return depth > 1 ? undefined : this.members(entriesOf(value, keys).filter(isTrait), depth);
   }
 }
 
-/** Returns the value that a step has thrown. @param stack - that of the original */
-export function restoreError(data: unknown, text: string, stack?: string): unknown {
-  const given = (data ?? { classes: ["Error"], message: text }) as ErrorData;
-  const { classes, message = "", name = classes?.[0], cause, errors } = given;
-  if (!Array.isArray(classes)) return given.value;
-  const error = new Error(message, cause && { cause: restoreError(cause, "") });
-  const known = classes.findIndex((_, i) => prototypes.get(classes.slice(i).join()));
-  const prototype = prototypes.get(classes.slice(known).join()) ?? Error.prototype;
-  Object.setPrototypeOf(error, known === 0 ? prototype : standIn(classes[0], prototype));
-  if (known !== 0) recognizeByName(error, known < 0 ? classes : classes.slice(0, known));
-  const define = (key: string, value: unknown, enumerable: boolean) =>
+/**
+ * Returns what `restoreError` needs, as a value that JSON can hold.
+ * @param key - identifies the task and the step
+ */
+export function errorDataOf(thrown: unknown, key: string): unknown {
+  try {
+    const data = encodeValue(new ErrorCopier(ThrownClasses.record(key)).error(thrown, 0), "error");
+    if (bytesOf(data) <= constants.stepErrorDataBytes) return data;
+  } catch {
+    // A getter has thrown.
+  }
+  return { classes: ["Error"], name: "Error", message: describeThrown(thrown, 0).slice(0, 1000) };
+}
+
+/**
+ * Returns the value that a step has thrown.
+ * @param stack - that of the original
+ * @param key - as for `errorDataOf`
+ */
+export function restoreError(data: unknown, text: string, stack?: string, key = ""): unknown {
+  const given = decodeValue(data ?? { classes: ["Error"], message: text }) as ErrorData;
+  return restore(given, ThrownClasses.restorer(key), stack);
+}
+
+function restore(
+  data: ErrorData,
+  setClass: ReturnType<typeof ThrownClasses.restorer>,
+  stack?: string,
+): unknown {
+  const { classes, message = "", name = classes?.[0], cause, errors, hidden = [] } = data;
+  if (!Array.isArray(classes)) return data.value;
+  const inner = (one: ErrorData) => restore(one, setClass);
+  const error = new Error(message, cause && { cause: inner(cause) });
+  const define = (key: string, value: unknown, enumerable = !hidden.includes(key)) =>
     Object.defineProperty(error, key, { value, enumerable, writable: true, configurable: true });
-  for (const [key, value] of Object.entries(given.properties ?? {})) define(key, value, true);
-  if (errors)
-    define(
-      "errors",
-      errors.map((one) => restoreError(one, "")),
-      false,
-    );
-  define("name", name, false);
   define("stack", stack || `${name}: ${message}`, false);
+  setClass(error, classes);
+  for (const [key, value] of Object.entries(data.properties ?? {})) define(key, value);
+  for (const [key, one] of Object.entries(data.nested ?? {})) define(key, inner(one));
+  if (errors) define("errors", errors.map(inner));
+  define("name", name, false);
   return error;
-}
-
-/** Returns a prototype whose `constructor.name` is that of an unknown class. */
-function standIn(name: string, base: object): object {
-  const type = Object.defineProperty(() => undefined, "name", { value: name });
-  return Object.create(base, { constructor: { value: type, writable: true, configurable: true } });
-}
-
-function recognizeByName(error: Error, classes: readonly string[]): void {
-  restoredClasses.add(error, classes);
-  if (Object.hasOwn(Error, Symbol.hasInstance)) return;
-  Reflect.defineProperty(Error, Symbol.hasInstance, {
-    configurable: true,
-    writable: true,
-    value(this: abstract new () => object, value: unknown) {
-      return restoredClasses.isInstance(this, value);
-    },
-  });
 }
 
 /** The step whose stored outcome an error is. */
@@ -202,11 +242,12 @@ const origins = new WeakMap<object, ErrorOrigin>();
  */
 export function markStepError<Thrown>(error: Thrown, origin: ErrorOrigin): Thrown {
   if (typeof error === "object" && error !== null) origins.set(error, origin);
-  else if (primitives.size < prototypesMax) primitives.add(error);
+  else if (primitives.size < primitivesMax) primitives.add(error);
   ignoreRejections(isFromStep);
   return error;
 }
 
+const primitivesMax = 1000;
 const primitives = new Set<unknown>();
 const isFromStep = (reason: unknown) => originOf(reason) !== null || primitives.has(reason);
 

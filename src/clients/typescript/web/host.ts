@@ -15,6 +15,8 @@ export const utf8Bytes: typeof Host.utf8Bytes = (text) => encoder.encode(text);
 export const utf8Text: typeof Host.utf8Text = (bytes) => new TextDecoder().decode(bytes);
 export const base64Bytes: typeof Host.base64Bytes = (text) =>
   Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
+export const base64Text: typeof Host.base64Text = (bytes) =>
+  btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 export const environmentValue: typeof Host.environmentValue = () => undefined;
 export const writeErrorLine: typeof Host.writeErrorLine = (text) => console.warn(text);
 export const emitWarning: typeof Host.emitWarning = (text) => writeErrorLine(`quorumq: ${text}`);

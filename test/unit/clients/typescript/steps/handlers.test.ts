@@ -18,7 +18,7 @@ describe("step.run", () => {
     const keys: string[] = [];
     const seen: unknown[] = [];
     const { handle, advance } = await startTask(t, async ({ step }) => {
-      const first: { at: string; payload: number } = await step.run("first", (context) => {
+      const first: { at: Date; payload: number } = await step.run("first", (context) => {
         keys.push(context.idempotencyKey);
         return { at: new Date(0), payload: 1, lost: undefined };
       });
@@ -29,7 +29,7 @@ describe("step.run", () => {
       });
     });
     await advance("1m");
-    const expected = [{ at: "1970-01-01T00:00:00.000Z", payload: 1 }, null, undefined];
+    const expected = [{ at: new Date(0), payload: 1 }, null, undefined];
     assert.deepEqual(seen, [expected, expected]);
     const names = ["first", "second", "second"];
     assert.deepEqual(
@@ -124,11 +124,6 @@ const violations: Record<string, [RegExp, (step: StepCalls) => Promise<unknown>]
   "a duration without a unit": [/needs a unit/, (step) => step.sleep("a", 5000 as never)],
   "an invalid option": [/maxAttempts: must be/, (step) => step.run("a", one, { maxAttempts: 0 })],
   "an outer step in a loop": [/used twice/, (step) => step.loop("l", 0, () => step.run("a", one))],
-  "a result that is not JSON": [/"a" cannot be stored/, (step) => step.run("a", () => 1n)],
-  "a result that is too large": [
-    /"a" cannot be stored/,
-    (step) => step.run("a", () => "x".repeat(2e6)),
-  ],
 };
 
 for (const [name, [message, violate]] of Object.entries(violations)) {

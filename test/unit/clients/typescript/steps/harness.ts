@@ -95,7 +95,7 @@ export const realWork = () => new Promise((resolve) => setTimeout(resolve, 2));
 export function gate() {
   let open = (): void => undefined;
   const opened = new Promise<void>((resolve) => {
-    open = resolve;
+    open = () => resolve();
   });
   return { open, opened };
 }

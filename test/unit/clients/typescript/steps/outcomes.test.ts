@@ -175,13 +175,18 @@ describe("retries", () => {
     const { advance } = await startTask(t, async ({ step }) => {
       const error = await step.run("pay", fail, { maxAttempts: 1 }).catch((thrown) => thrown);
       seen.add(
-        JSON.stringify([error instanceof HttpError, error.cause instanceof TypeError, error]),
+        JSON.stringify([
+          error instanceof HttpError,
+          error.cause instanceof TypeError,
+          error.isPayment,
+          error,
+        ]),
       );
       await step.sleep("later", "1s");
     });
     await advance(5);
     const response = { status: 402, headers: { "retry-after": "5" } };
-    assert.deepEqual([...seen], [JSON.stringify([true, true, { response, isPayment: true }])]);
+    assert.deepEqual([...seen], [JSON.stringify([true, true, true, { response }])]);
   });
 });
 
