@@ -14,8 +14,11 @@ import {
   type EntryTest,
   entryCodec,
   entryState,
+  hasFlag,
   isStep,
+  isWaitingAt,
   type StepEntry,
+  sizeOf,
   stepNamed,
   withFlag,
 } from "./entry.ts";
@@ -48,29 +51,40 @@ const entryOverheadBytes = 72;
 const decodeWork = 256;
 const rowWork = 512;
 
+function readField(row: Buffer, at: number): number {
+  let value = 0;
+  for (let i = at; i < at + 6; i++) value = value * 256 + (row[i] as number);
+  return value;
+}
+
+/** A change leaves most fields as they are. */
+function writeField(row: Buffer, at: number, value: number): void {
+  if (value !== readField(row, at)) row.writeUIntBE(value, at, 6);
+}
+
 /** This and `writeHeader` are written out, because saves are hot. */
 function readHeader(row: Buffer): DirectoryHeader {
   return {
-    lastSequence: row.readUIntBE(headerFields.lastSequence, 6),
-    stepCount: row.readUIntBE(headerFields.stepCount, 6),
-    valueBytes: row.readUIntBE(headerFields.valueBytes, 6),
-    signalBytes: row.readUIntBE(headerFields.signalBytes, 6),
-    consumedIds: row.readUIntBE(headerFields.consumedIds, 6),
-    generation: row.readUIntBE(headerFields.generation, 6),
-    coalesceUntil: row.readUIntBE(headerFields.coalesceUntil, 6),
-    graceMs: row.readUIntBE(headerFields.graceMs, 6),
+    lastSequence: readField(row, headerFields.lastSequence),
+    stepCount: readField(row, headerFields.stepCount),
+    valueBytes: readField(row, headerFields.valueBytes),
+    signalBytes: readField(row, headerFields.signalBytes),
+    consumedIds: readField(row, headerFields.consumedIds),
+    generation: readField(row, headerFields.generation),
+    coalesceUntil: readField(row, headerFields.coalesceUntil),
+    graceMs: readField(row, headerFields.graceMs),
   };
 }
 
 function writeHeader(row: Buffer, header: DirectoryHeader): void {
-  row.writeUIntBE(header.lastSequence, headerFields.lastSequence, 6);
-  row.writeUIntBE(header.stepCount, headerFields.stepCount, 6);
-  row.writeUIntBE(header.valueBytes, headerFields.valueBytes, 6);
-  row.writeUIntBE(header.signalBytes, headerFields.signalBytes, 6);
-  row.writeUIntBE(header.consumedIds, headerFields.consumedIds, 6);
-  row.writeUIntBE(header.generation, headerFields.generation, 6);
-  row.writeUIntBE(header.coalesceUntil, headerFields.coalesceUntil, 6);
-  row.writeUIntBE(header.graceMs, headerFields.graceMs, 6);
+  writeField(row, headerFields.lastSequence, header.lastSequence);
+  writeField(row, headerFields.stepCount, header.stepCount);
+  writeField(row, headerFields.valueBytes, header.valueBytes);
+  writeField(row, headerFields.signalBytes, header.signalBytes);
+  writeField(row, headerFields.consumedIds, header.consumedIds);
+  writeField(row, headerFields.generation, header.generation);
+  writeField(row, headerFields.coalesceUntil, header.coalesceUntil);
+  writeField(row, headerFields.graceMs, header.graceMs);
 }
 
 /** Changes an entry in place. Returns false to drop it. */
@@ -130,11 +144,26 @@ export class StepDirectory {
     return this.positionOf(test) >= 0;
   }
 
+  /** Every change asks this and `hasFlagged`, so they scan without the call of a test. */
+  get hasWaiting(): boolean {
+    const { row } = this;
+    let at = headerBytes;
+    while (at < row.length && !isWaitingAt(row, at)) at += sizeOf(row, at);
+    return at < row.length;
+  }
+
+  private hasFlagged(flag: number): boolean {
+    const { row } = this;
+    let at = headerBytes;
+    while (at < row.length && !hasFlag(row, at, flag)) at += sizeOf(row, at);
+    return at < row.length;
+  }
+
   /** Returns the entries that pass a test, oldest first. */
   select(test: EntryTest): StepEntry[] {
     const { row } = this;
     const found: StepEntry[] = [];
-    for (let at = headerBytes; at < row.length; at += row.readUInt32BE(at)) {
+    for (let at = headerBytes; at < row.length; at += sizeOf(row, at)) {
       if (test(row, at)) found.push(this.decode(at));
     }
     return found;
@@ -181,11 +210,11 @@ export class StepDirectory {
     const { row } = this;
     let out: ByteWriter | null = null;
     let copiedTo = 0;
-    for (let at = headerBytes; at < row.length; at += row.readUInt32BE(at)) {
+    for (let at = headerBytes; at < row.length; at += sizeOf(row, at)) {
       if (!test(row, at)) continue;
       out ??= new ByteWriter(row.length + entryOverheadBytes);
       out.range(row, copiedTo, at);
-      copiedTo = at + row.readUInt32BE(at);
+      copiedTo = at + sizeOf(row, at);
       const entry = this.decode(at);
       if (change(entry) === false) {
         if (isStep(entry)) this.header.stepCount--;
@@ -203,6 +232,7 @@ export class StepDirectory {
 
   /** Removes one of the `entryFlags` from all entries. */
   clearFlag(flag: number): void {
+    if (!this.hasFlagged(flag)) return;
     this.update(withFlag(flag), (entry) => {
       entry.flags &= ~flag;
       return true;
@@ -260,7 +290,7 @@ export class StepDirectory {
 
   private positionOf(test: EntryTest): number {
     const { row } = this;
-    for (let at = headerBytes; at < row.length; at += row.readUInt32BE(at)) {
+    for (let at = headerBytes; at < row.length; at += sizeOf(row, at)) {
       if (test(row, at)) return at;
     }
     return -1;

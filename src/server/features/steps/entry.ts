@@ -223,6 +223,11 @@ export const isWaitingAt: EntryTest = (row, at) =>
 /** Whether the step has failed or was canceled, and a retry of its task would reopen it. */
 export const isOpenFailureAt: EntryTest = (row, at) => hasFlag(row, at, entryFlags.isProvisional);
 
+export function sizeOf(row: Buffer, at: number): number {
+  const high = ((row[at] as number) << 8) | (row[at + 1] as number);
+  return high * 0x1_0000 + (((row[at + 2] as number) << 8) | (row[at + 3] as number));
+}
+
 export function kindOf(row: Buffer, at: number): number {
   return row[at + kindAt] as number;
 }

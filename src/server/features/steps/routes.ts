@@ -184,7 +184,8 @@ function sharedError(outcomes: readonly StepItemOutcome[]): QueueError | null {
 
 function* resultsJson(call: HttpCall, outcomes: readonly StepItemOutcome[]): Slices<JsonText> {
   const parts = new Array<string>(outcomes.length).fill("{}");
-  for (const [i, outcome] of outcomes.entries()) {
+  for (let i = 0; i < outcomes.length; i++) {
+    const outcome = outcomes[i];
     if (outcome === undefined) continue;
     if (outcome instanceof QueueError) parts[i] = itemErrorJson(outcome, {});
     else if ("steps" in outcome) parts[i] = loadedJson(call, outcome);

@@ -178,7 +178,7 @@ export class TaskSteps extends StepDirectory {
   }
 
   endOverdueSteps(): void {
-    if (!this.some(isWaitingAt)) return;
+    if (!this.hasWaiting) return;
     const { state } = this;
     const isDue: EntryTest = (row, at) => {
       const dueMs = isWaitingAt(row, at) ? dueOfEntry(row, at) : 0;
