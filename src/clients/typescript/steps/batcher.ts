@@ -87,13 +87,13 @@ export class StepBatcher {
       count === 0 ||
       (count < constants.clientStepItems && chars + json.length <= constants.clientStepChars);
     for (const queue of this.ready) {
-      const items: StepItem[] = [];
+      const from = count;
       for (const item of queue.items) {
         if (!fits(item)) break;
-        items.push(item);
         count++;
         chars += item.json.length;
       }
+      const items = queue.items.slice(0, count - from);
       if (items.length === 0 && queue.items.length > 0) break;
       parts.push({ queue, items });
     }
@@ -150,7 +150,8 @@ export class StepBatcher {
    * @returns how often the item that must be repeated has failed, or 0
    */
   private receive({ queue, items }: Part, results: readonly ItemResult[], at: number): number {
-    for (const [i, item] of items.entries()) {
+    for (let i = 0; i < items.length; i++) {
+      const item = items[i] as StepItem;
       const result = results[at + i] as ItemResult;
       // After a retryable error, the later items are repeated too, so that they keep their order.
       if (queue.items[0] !== item) break;
@@ -165,12 +166,12 @@ export class StepBatcher {
 
   /** Sends a queue's remaining items. The first retry is immediate. */
   private resume(queue: ItemQueue, failures: number): void {
-    const resume = () => {
-      queue.isScheduled = false;
-      this.schedule(queue);
-    };
-    if (failures <= 1) resume();
-    else this.after(backoffMs(failures - 2, this.http.effects.random), resume);
+    if (failures > 1) {
+      this.after(backoffMs(failures - 2, this.http.effects.random), () => this.resume(queue, 0));
+      return;
+    }
+    queue.isScheduled = false;
+    this.schedule(queue);
   }
 
   private mayRetry({ failures, op }: StepItem, { code }: QuorumQError): boolean {

@@ -58,7 +58,7 @@ export class LeaseLink implements StepLink, ItemQueue {
     this.effects = batcher.http.effects;
     this.held = held;
     this.batcher = batcher;
-    this.prefix = `{"taskId":${JSON.stringify(id)},"leaseToken":"${leaseToken}",`;
+    this.prefix = JSON.stringify({ taskId: id, leaseToken: String(leaseToken) }).slice(0, -1);
   }
 
   get queue(): string {
@@ -112,7 +112,7 @@ export class LeaseLink implements StepLink, ItemQueue {
 
   send(op: StepOp, fields: string): Promise<StepResponse> {
     if (this.endReason !== null) return Promise.reject(this.endReason);
-    return this.enqueue(this, op, `${this.prefix}"op":"${op}"${fields}}`);
+    return this.enqueue(this, op, this.itemJson(op, fields));
   }
 
   /** Loads the task's steps, whoever holds it. */
@@ -203,8 +203,12 @@ export class LeaseLink implements StepLink, ItemQueue {
 
   /** If the item is lost, or the task has resumed meanwhile, the task only runs once more. */
   private afterSuspension(op: StepOp, fields: string): void {
-    const send = () => this.sendAside(op, `${this.prefix}"op":"${op}"${fields}}`);
+    const send = () => this.sendAside(op, this.itemJson(op, fields));
     this.left?.then(send).catch(ignore);
+  }
+
+  private itemJson(op: StepOp, fields: string): string {
+    return `${this.prefix},"op":"${op}"${fields}}`;
   }
 
   /** Sends an item that neither waits for the others nor ends with the lease. */

@@ -6,6 +6,7 @@ import { timeLimitError } from "../worker/worker-task.ts";
 import type { StepContext } from "./api.ts";
 import type { Call, StepRequest } from "./call.ts";
 import type { StepExecution, Work } from "./execution.ts";
+import type { StepLink } from "./link.ts";
 import { callAsStep } from "./nesting.ts";
 import { type AttemptRules, failureFieldsOf, stepValueJson } from "./outcome-fields.ts";
 
@@ -14,15 +15,44 @@ class Attempt implements Work {
   readonly endsMs: number;
   readonly context: StepContext;
   reason: QuorumQError | null = null;
+  /** The error of its time limit, once that has passed. */
+  timeout: QuorumQError | null = null;
+  timer: TimerHandle | null = null;
+  readonly #effects: StepLink["effects"];
+  readonly #startMs: number;
   #controller: AbortController | null = null;
 
-  constructor(taskId: string, { spec, step }: Call, endsMs: number) {
+  constructor({ taskId, effects }: StepLink, { spec, step }: Call, seconds = 0) {
+    this.#effects = effects;
+    this.#startMs = effects.clock.monotonicMs();
     this.isCleanup = spec.isCleanup;
-    this.endsMs = endsMs;
+    this.endsMs = this.#startMs + 1000 * seconds;
     // Keys are often sent in HTTP headers.
     const { name } = spec;
     const key = `${taskId}:${/[^ -~]/u.test(name) ? name.replace(/[^ -~]+/gu, encodeURIComponent) : name}`;
     this.context = new RunContext(key, (step?.attempts ?? 0) + 1, this);
+  }
+
+  /** Returns the members of the item that stores its outcome now. */
+  fields(): string {
+    const durationMs = Math.round(this.#effects.clock.monotonicMs() - this.#startMs);
+    const { attempt } = this.context;
+    const json = attempt > 1 ? `,"attempt":${attempt}` : "";
+    return durationMs > 0 ? `${json},"durationMs":${durationMs}` : json;
+  }
+
+  /** Returns a promise that settles like `result`, or is rejected after the time limit. */
+  limit(result: Promise<unknown>, seconds: number): Promise<unknown> {
+    const { timers } = this.#effects;
+    return new Promise((resolve, reject) => {
+      result.then(resolve, reject);
+      this.timer = timers.after(seconds * 1000, () => {
+        this.timeout = timeLimitError(seconds);
+        // A function that ends soon after its signal does not overlap its next attempt.
+        this.timer = timers.after(constants.clientAbortGraceMs / 2, () => reject(this.timeout));
+        this.abort(this.timeout);
+      });
+    });
   }
 
   abort(reason: QuorumQError): void {
@@ -62,59 +92,36 @@ export async function attemptStep(
   rules: AttemptRules,
 ): Promise<StepRequest | null> {
   const { link } = execution;
-  const { clock, timers } = link.effects;
   const { name } = call.spec;
-  const startMs = clock.monotonicMs();
   const seconds = rules.timeLimitSeconds ?? link.timeLimitSeconds;
-  const attempt = new Attempt(link.taskId, call, startMs + 1000 * (seconds ?? 0));
+  const attempt = new Attempt(link, call, seconds);
   execution.track(attempt);
-  let timer: TimerHandle | undefined;
-  let timeout: QuorumQError | undefined;
-  const fields = () => {
-    const durationMs = Math.round(clock.monotonicMs() - startMs);
-    const number = attempt.context.attempt;
-    return (
-      (number > 1 ? `,"attempt":${number}` : "") +
-      (durationMs > 0 ? `,"durationMs":${durationMs}` : "")
-    );
-  };
   let value: unknown;
   try {
     const result = callAsStep(work, attempt.context);
-    value = await (seconds === undefined
-      ? result
-      : new Promise((resolve, reject) => {
-          result.then(resolve, reject);
-          timer = timers.after(seconds * 1000, () => {
-            timeout = timeLimitError(seconds);
-            // A function that ends soon after its signal does not overlap its next attempt.
-            timer = timers.after(constants.clientAbortGraceMs / 2, () => reject(timeout));
-            attempt.abort(timeout);
-          });
-        }));
+    value = await (seconds === undefined ? result : attempt.limit(result, seconds));
   } catch (thrown) {
-    if (attempt.reason !== null && timeout === undefined && execution.isInterrupted) return null;
+    const { reason, timeout } = attempt;
+    if (reason !== null && timeout === null && execution.isInterrupted) return null;
     const error = timeout ?? thrown;
-    return {
-      op: "fail",
-      fields: fields() + failureFieldsOf(link.taskId, name, error, rules),
-      error,
-    };
+    const fields = attempt.fields() + failureFieldsOf(link.taskId, name, error, rules);
+    return { op: "fail", fields, error };
   } finally {
-    timer?.cancel();
+    attempt.timer?.cancel();
     execution.untrack(attempt);
   }
   let json: string | undefined;
   try {
     json = stepValueJson(name, "result", value);
   } catch (error) {
-    return { op: "fail", fields: fields() + failureFieldsOf(link.taskId, name, error, {}), error };
+    const fields = attempt.fields() + failureFieldsOf(link.taskId, name, error, {});
+    return { op: "fail", fields, error };
   }
   const result = json === undefined ? undefined : JSON.parse(json);
   const step = { name, kind: "run", state: "completed", result } as const;
   return {
     op: "save",
-    fields: json === undefined ? fields() : `${fields()},"result":${json}`,
+    fields: json === undefined ? attempt.fields() : `${attempt.fields()},"result":${json}`,
     step,
   };
 }
