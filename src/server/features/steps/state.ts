@@ -71,7 +71,7 @@ export class TaskSteps extends StepDirectory {
     if (entry.state === entryState.waiting && entry.kind !== entryKind.loop) {
       if (this.refuses(entry.flags)) {
         // It has not begun, so its time must not run until a retry.
-        if (entry.kind !== entryKind.batch) entry.dueMs = 0;
+        entry.dueMs = 0;
         this.finish(entry, entryState.canceled);
       } else if (this.isOverdue(entry, (wait) => signalFor(this, wait))) this.endByTime(entry);
     }

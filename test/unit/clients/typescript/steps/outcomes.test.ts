@@ -249,6 +249,21 @@ describe("a cancel", () => {
     assert.equal((await handle.get()).state, "completed");
   });
 
+  test("does not start the timeout of a wait for a batch that it has refused", async (t) => {
+    const { advance, handle, client } = await startTask(t, async ({ step, client, task }) => {
+      const id = await step.run("batch", async () => (await client.batches.create({})).id);
+      await step.run("a", () => client.tasks.cancel(task.id).then(() => 1));
+      await step.waitForBatch("all", id, { timeout: "1h" });
+    });
+    await advance("2h");
+    assert.equal((await client.tasks.steps(handle.id)).steps.at(-1)?.until, undefined);
+    await client.tasks.retry(handle.id);
+    await advance("59m");
+    assert.equal((await handle.get()).state, "waiting");
+    await advance("1m");
+    assert.equal((await handle.get()).state, "completed");
+  });
+
   test("during the last step lets the task complete", async (t) => {
     const { handle } = await startTask(t, async ({ step, client, task }) => {
       await step.run("ship", () => client.tasks.cancel(task.id).then(() => 1));
