@@ -73,7 +73,7 @@ export interface StepHost {
   /** See `SteppingTask.leave`. */
   leave(held: LeasedTask, departure: Departure, request: () => Promise<unknown>): void;
   /** See `StepLink.strand`. */
-  strand(queue: string, release: () => void): void;
+  strand(release: () => void): void;
 }
 
 export class LeasedTask implements ProgressReporter {
@@ -218,7 +218,7 @@ export class LeasedTask implements ProgressReporter {
   }
 
   strand(release: () => void): void {
-    this.stepHost?.strand(this.task.queue, release);
+    this.stepHost?.strand(release);
   }
 
   warn(text: string): void {

@@ -6,8 +6,12 @@
  * A handler that neither calls a step nor ends may be waiting for such a permit. It is *stalled*. The
  * parked executions then receive the outcomes that other workers have stored for them.
  *
- * Some calls never end, such as those that a handler leaves behind when it throws. They are *stranded*. If
- * a stall lasts, they throw, which is the only way left to make their callers return a permit.
+ * Some calls never end, such as those that a handler leaves behind when it throws, and those of an
+ * execution that is no longer kept. They are *stranded*. If a stall lasts, they throw, which is the only way
+ * left to make their callers return a permit.
+ *
+ * A limiter can be shared by any queues and workers of the process. In a queue without parked executions,
+ * only a stall that lasts counts, because most such handlers are simply working.
  */
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
@@ -20,9 +24,27 @@ export interface ParkingDeps {
   /** The number of executions to keep. */
   readonly capacity: number;
   readonly live: ReadonlyMap<string, LeasedTask>;
+  /** The link to a test server, whose workers stand for a process of their own. */
+  readonly host: object | undefined;
   /** Called after each check, with the number of stalled handlers. */
   onStalled(count: number): void;
 }
+
+/** What the workers of a process share. */
+class Process {
+  readonly workers = new Set<ParkedExecutions>();
+  /** Releases the stranded calls, from the oldest. */
+  readonly stranded: (() => void)[] = [];
+  /** Whether one has been discarded, so that only a warning is left. */
+  hasDiscarded = false;
+
+  get mayHoldPermits(): boolean {
+    if (this.hasDiscarded || this.stranded.length > 0) return true;
+    return [...this.workers].some(({ size }) => size > 0);
+  }
+}
+
+const processes = new WeakMap<object, Process>();
 
 export class ParkedExecutions {
   size = 0;
@@ -31,8 +53,9 @@ export class ParkedExecutions {
   private readonly byQueue = new Map<string, Map<string, LeasedTask>>();
   /** When the handlers that have not called a step were first seen. */
   private readonly seenMs = new WeakMap<LeasedTask, number>();
-  /** From the oldest. */
-  private stranded: { readonly queue: string; release(): void }[] = [];
+  private readonly process: Process;
+  /** The queues that had a stalled handler at the last check. */
+  private readonly stalledQueues = new Set<string>();
   private timer: TimerHandle | null = null;
   private isFollowing = false;
   /** The earliest time of the next `sweep`. */
@@ -40,14 +63,29 @@ export class ParkedExecutions {
 
   constructor(deps: ParkingDeps) {
     this.deps = deps;
+    const host = deps.host ?? globalThis;
+    this.process = processes.get(host) ?? new Process();
+    processes.set(host, this.process);
+  }
+
+  start(): void {
+    this.process.workers.add(this);
+    if (this.process.mayHoldPermits) this.watch();
+  }
+
+  stop(): void {
+    this.process.workers.delete(this);
+    this.timer?.cancel();
+    for (const held of this.all()) this.evict(held);
   }
 
   has({ task }: LeasedTask): boolean {
     return this.byQueue.get(task.queue)?.has(task.id) === true;
   }
 
-  hasQueue(queue: string): boolean {
-    return this.byQueue.has(queue);
+  /** Returns whether a new handler in a queue is likely to wait for what the stalled ones do. */
+  mayStall(queue: string): boolean {
+    return this.byQueue.has(queue) || this.stalledQueues.has(queue);
   }
 
   add(held: LeasedTask): void {
@@ -56,15 +94,18 @@ export class ParkedExecutions {
     const own = this.byQueue.get(queue) ?? new Map<string, LeasedTask>();
     this.byQueue.set(queue, own.set(id, held));
     this.size++;
-    const excess = isMemoryTight() ? 2 : this.size - this.deps.capacity;
-    for (let i = 0; i < excess; i++) this.evict();
-    this.watch();
+    const isTight = isMemoryTight();
+    const excess = isTight ? 2 : this.size - this.deps.capacity;
+    for (let i = 0; i < excess; i++) this.evict(this.leastNeeded());
+    if (isTight) this.discard(0);
+    for (const worker of this.process.workers) worker.watch();
   }
 
   /** See `StepLink.strand`. */
-  strand(queue: string, release: () => void): void {
-    if (this.stranded.push({ queue, release }) > this.deps.capacity) this.stranded.shift();
-    this.watch();
+  strand(release: () => void): void {
+    this.process.stranded.push(release);
+    this.discard(Math.max(this.deps.capacity, constants.clientParkedMin));
+    for (const worker of this.process.workers) worker.watch();
   }
 
   /** Removes and returns the earlier lease of a task. */
@@ -77,56 +118,74 @@ export class ParkedExecutions {
     return parked;
   }
 
-  clear(): void {
-    this.timer?.cancel();
-    this.byQueue.clear();
-    this.stranded = [];
-    this.size = 0;
+  private all(): LeasedTask[] {
+    return [...this.byQueue.values()].flatMap((own) => [...own.values()]);
   }
 
   /** A queue whose executions have exhausted a limiter parks no more, so the busy queues give way. */
-  private evict(): void {
+  private leastNeeded(): LeasedTask | undefined {
     const [largest] = [...this.byQueue.values()].sort((a, b) => b.size - a.size);
     const [oldest] = largest?.values() ?? [];
-    if (oldest) this.take(oldest);
+    return oldest;
+  }
+
+  /** Until it is released, the execution can still end its suspension. */
+  private evict(held: LeasedTask | undefined): void {
+    const execution = held && this.take(held)?.currentExecution();
+    if (execution) this.strand(() => execution.dispose());
+  }
+
+  private discard(kept: number): void {
+    const { process } = this;
+    if (process.stranded.length <= kept) return;
+    process.stranded.splice(0, process.stranded.length - kept);
+    process.hasDiscarded = true;
   }
 
   private watch(): void {
-    if (this.timer !== null || this.size + this.stranded.length === 0) return;
+    if (this.timer !== null) return;
     this.timer = realTimers.after(constants.clientHandlerStallCheckMs, () => {
       this.timer = null;
       this.check();
-      this.watch();
+      if (this.process.mayHoldPermits) this.watch();
+      else this.deps.onStalled(0);
     });
     this.timer.unref?.();
   }
 
   private check(): void {
     const nowMs = realClock.monotonicMs();
-    const queues = new Set([...this.byQueue.keys(), ...this.stranded.map(({ queue }) => queue)]);
-    let stalled = 0;
+    const { workers, stranded } = this.process;
+    const count = { beside: 0, elsewhere: 0 };
     let isLasting = false;
+    this.stalledQueues.clear();
     for (const held of this.deps.live.values()) {
       const execution = held.currentExecution();
-      if (!held.hasSlot || !queues.has(held.task.queue) || execution?.isElsewhere === false)
-        continue;
+      if (!held.hasSlot || execution?.isElsewhere === false) continue;
       if (!this.seenMs.has(held)) this.seenMs.set(held, nowMs);
       const idleMs = nowMs - (execution?.activeMs ?? (this.seenMs.get(held) as number));
-      if (idleMs >= constants.clientHandlerStallMs) stalled++;
+      const isBeside = this.byQueue.has(held.task.queue);
+      if (isBeside && idleMs >= constants.clientHandlerStallMs) count.beside++;
       if (idleMs < constants.clientHandlerStallWarningMs) continue;
+      if (!isBeside) count.elsewhere++;
+      this.stalledQueues.add(held.task.queue);
       warnOfStall(held.task);
       isLasting = true;
     }
-    if (isLasting) for (const { release } of this.stranded.splice(0)) release();
-    if (isLasting && nowMs >= this.sweepMs) void this.sweep();
-    if (stalled > 0 && !this.isFollowing) void this.follow();
-    this.deps.onStalled(stalled);
+    // The calls of an evicted execution are stranded by its release.
+    while (isLasting && stranded.length > 0) for (const release of stranded.splice(0)) release();
+    if (isLasting) for (const worker of workers) void worker.sweep();
+    if (count.beside > 0) void this.follow();
+    const needsSlot = () => this.all().some((held) => held.currentExecution()?.needsLease);
+    this.deps.onStalled(count.beside + (count.elsewhere > 0 && needsSlot() ? count.elsewhere : 0));
   }
 
   /** Ends the executions whose tasks have finished elsewhere, without steps that they still wait for. */
   private async sweep(): Promise<void> {
+    if (realClock.monotonicMs() < this.sweepMs) return;
     this.sweepMs = Number.POSITIVE_INFINITY;
-    for (const held of [...this.byQueue.values()].flatMap((own) => [...own.values()])) {
+    await this.follow();
+    for (const held of this.all()) {
       const hasEnded = await held.steps?.hasTaskEnded();
       if (hasEnded && this.byQueue.get(held.task.queue)?.get(held.task.id) === held)
         this.take(held)?.currentExecution()?.dispose();
@@ -135,10 +194,10 @@ export class ParkedExecutions {
   }
 
   private async follow(): Promise<void> {
+    if (this.isFollowing) return;
     this.isFollowing = true;
-    const all = [...this.byQueue.values()].flatMap((own) => [...own.values()]);
     const follow = async ({ steps }: LeasedTask) => steps?.local?.follow(await steps.peek());
-    await Promise.allSettled(all.map(follow));
+    await Promise.allSettled(this.all().map(follow));
     this.isFollowing = false;
   }
 }

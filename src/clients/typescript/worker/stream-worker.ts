@@ -182,7 +182,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       this.runWaiting();
       this.scheduleRequest();
     };
-    this.parked = new ParkedExecutions({ capacity, live, onStalled });
+    this.parked = new ParkedExecutions({ capacity, live, onStalled, host: effects.testServer });
   }
 
   start(): Promise<void> {
@@ -191,6 +191,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     }
     this.started ??= new Promise((resolve, reject) => {
       this.starting = { resolve, reject };
+      this.parked.start();
       this.stream.connect();
     });
     return this.started;
@@ -278,7 +279,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     }
     this.settler.stop();
     this.stepHost.batcher.close();
-    this.parked.clear();
+    this.parked.stop();
     await this.stream.close();
     this.emit("stopped", {});
   }
@@ -596,7 +597,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   /** Returns a task that has got the spare slot, but would only stall like the others. */
   private wouldStall(held: LeasedTask): boolean {
-    if (this.parked.has(held) || !this.parked.hasQueue(held.task.queue)) return false;
+    if (this.parked.has(held) || !this.parked.mayStall(held.task.queue)) return false;
     this.spareSlots = 0;
     this.releaseSlot(held, undefined, { kind: "abandon" });
     return true;

@@ -99,3 +99,13 @@ export function gate() {
   });
   return { open, opened };
 }
+
+/** Like `p-limit` with a concurrency of 1. */
+export function createLimiter() {
+  let tail: Promise<unknown> = Promise.resolve();
+  return <Result>(work: () => Promise<Result>) => {
+    const result = tail.then(work);
+    tail = result.catch(() => undefined);
+    return result;
+  };
+}

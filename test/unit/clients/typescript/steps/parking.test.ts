@@ -3,17 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { HandlerContext } from "../../../../../src/clients/typescript/index.ts";
 import { restoreError } from "../../../../../src/clients/typescript/steps/step-errors.ts";
-import { gate, itemError, realWork, type Setup, startTask } from "./harness.ts";
-
-/** Like `p-limit` with a concurrency of 1. */
-function createLimiter() {
-  let tail: Promise<unknown> = Promise.resolve();
-  return <Result>(work: () => Promise<Result>) => {
-    const result = tail.then(work);
-    tail = result.catch(() => undefined);
-    return result;
-  };
-}
+import { createLimiter, gate, itemError, realWork, type Setup, startTask } from "./harness.ts";
 
 /** Asks for the approval only after `work`, during which the task is suspended. */
 const approval =

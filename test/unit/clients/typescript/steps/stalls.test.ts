@@ -1,0 +1,86 @@
+/** A limiter whose permit a suspended handler holds. The workers run on a virtual clock. */
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import {
+  createClient,
+  defineTask,
+  type HandlerContext,
+  type WorkerSettings,
+} from "../../../../../src/clients/typescript/index.ts";
+import { realClock, realTimers } from "../../../../../src/clients/typescript/steps/execution.ts";
+import type { TestServerLink } from "../../../../../src/clients/typescript/system.ts";
+import { VirtualNode } from "../../../../programs/node.ts";
+import { Stream } from "../../../../sim/random.ts";
+import { createLimiter } from "./harness.ts";
+
+const ignore = () => undefined;
+
+/** Suspends a task of the queue `a` while it holds the only permit. */
+async function holdPermit(t: TestContext, settings: WorkerSettings, queues = ["a", "b"]) {
+  const node = new VirtualNode(1, 1);
+  const { loop } = node;
+  t.mock.method(realClock, "monotonicMs", () => loop.monotonicMs());
+  t.mock.method(realTimers, "after", loop.after.bind(loop));
+  await node.start();
+  const send: TestServerLink["send"] = (request) => node.send(request);
+  const testServer = { send, trackHandler: () => ignore, trackResultWait: () => ignore };
+  const effects = { clock: loop, timers: loop, random: new Stream(1, "client").source, testServer };
+  const client = createClient("http://127.0.0.1:1", { effects });
+  const limit = createLimiter();
+  const handler = (_: object, { step }: HandlerContext) =>
+    limit(async () => {
+      await step.run("a", () => 1);
+      await step.waitFor("go");
+    });
+  const work = async (names: readonly string[]) => {
+    const tasks = names.map((name) => defineTask({ name, handler }));
+    const worker = client.createWorker({ tasks, ...settings });
+    await loop.finish(worker.start());
+    return worker;
+  };
+  const enqueue = async (queue: string) => {
+    const { id } = await loop.finish(client.tasks.enqueue(queue, {}));
+    await node.advance(2000);
+    return id;
+  };
+  const assertCompletes = async (...ids: string[]) => {
+    for (const id of ids) await loop.finish(client.tasks.signal(id, "go"));
+    await node.advance(40_000);
+    for (const id of ids)
+      assert.equal((await loop.finish(client.tasks.get(id))).state, "completed");
+  };
+  const worker = await work(queues);
+  return { loop, client, worker, holder: await enqueue("a"), work, enqueue, assertCompletes };
+}
+
+for (const queue of ["a", "b"]) {
+  test(`a task that is canceled by force frees its permit for the queue ${queue}`, async (t) => {
+    const { loop, client, holder, enqueue, assertCompletes } = await holdPermit(t, {});
+    await loop.finish(client.tasks.cancel(holder, { force: true }));
+    await assertCompletes(await enqueue(queue));
+  });
+}
+
+test("a purged task frees its permit for another worker of the process", async (t) => {
+  const { loop, client, work, enqueue, assertCompletes } = await holdPermit(t, {}, ["a"]);
+  await loop.finish(client.queues.purge("a", { states: ["waiting"] }));
+  await work(["b"]);
+  await assertCompletes(await enqueue("b"));
+});
+
+test("the holder gets a slot although another queue's handler waits in the only one", async (t) => {
+  const { holder, enqueue, assertCompletes } = await holdPermit(t, { concurrency: 1 });
+  await assertCompletes(holder, await enqueue("b"));
+});
+
+test("an execution that is not kept frees its permit", async (t) => {
+  const { holder, assertCompletes } = await holdPermit(t, { parkedExecutions: 0 });
+  await assertCompletes(holder);
+});
+
+test("an execution of a stopped worker frees its permit", async (t) => {
+  const { loop, worker, holder, work, assertCompletes } = await holdPermit(t, {});
+  await loop.finish(worker.stop());
+  await work(["a"]);
+  await assertCompletes(holder);
+});
