@@ -8,6 +8,7 @@ import { StepExecution } from "../clients/typescript/steps/execution.ts";
 import { HandlerSteps } from "../clients/typescript/steps/handler-steps.ts";
 import type {
   Departure,
+  Ending,
   StepLink,
   StepResponse,
   StoredStep,
@@ -28,6 +29,8 @@ interface Item extends Pick<StoredStep, "name" | "result" | "error" | "exception
   readonly rounds?: number;
   readonly done?: boolean;
   readonly discard?: boolean;
+  readonly cleanup?: boolean;
+  readonly hasBranches?: boolean;
   readonly durationSeconds?: number;
   readonly until?: string;
   readonly signal?: string;
@@ -39,9 +42,14 @@ interface Item extends Pick<StoredStep, "name" | "result" | "error" | "exception
 /** A step that is postponed for ever would keep a test from ending. */
 const postponementsMax = 1000;
 
+const cleanedUp = Symbol("cleanedUp");
+const beginningOps = new Set<StepOp>(["fail", "sleep", "wait", "wait_batch", "invoke"]);
+
 export class MemorySteps implements StepLink {
   readonly taskId: string;
   readonly queue: string;
+  /** No further attempt follows. */
+  readonly task = { attempts: 1, maxAttempts: 1 };
   readonly effects = createClientEffects();
   readonly startedMs = this.effects.clock.monotonicMs();
   readonly timeLimitSeconds = undefined;
@@ -51,11 +59,12 @@ export class MemorySteps implements StepLink {
   readonly restartTimeLimit = () => undefined;
   readonly abortHandler = () => undefined;
   readonly warn: (text: string) => void;
-  private readonly task: WorkerTask;
+  private readonly maxAttempts: number;
   private readonly signal: AbortSignal;
   private readonly options: StepOptions;
   private readonly recorded: RecordedStep[];
-  private readonly execution = new StepExecution(this);
+  private execution = new StepExecution(this);
+  private ending: Ending | null = null;
   private readonly steps = new Map<string, StoredStep>();
   /** The simulated times at which the waits end, which may be infinite. */
   private readonly endsMs = new Map<string, number>();
@@ -73,7 +82,7 @@ export class MemorySteps implements StepLink {
     this.taskId = task.id;
     this.queue = task.queue;
     this.warn = task.log;
-    this.task = task;
+    this.maxAttempts = task.maxAttempts;
     this.signal = signal;
     this.options = options;
     this.recorded = recorded;
@@ -86,6 +95,19 @@ export class MemorySteps implements StepLink {
 
   /** Calls a handler, and returns or throws its outcome. */
   async run(handler: (step: StepCalls) => unknown): Promise<unknown> {
+    try {
+      return await this.execute(handler);
+    } catch (error) {
+      if (this.ending === null) throw error;
+      this.execution = new StepExecution(this);
+      await this.execute(handler).catch((failure: unknown) => {
+        if (failure !== cleanedUp) throw failure;
+      });
+      throw error;
+    }
+  }
+
+  private async execute(handler: (step: StepCalls) => unknown): Promise<unknown> {
     const { execution, signal } = this;
     const cause = () => ({ cause: signal.reason });
     const abort = () =>
@@ -114,6 +136,7 @@ export class MemorySteps implements StepLink {
     const item = JSON.parse(`{"op":"${op}"${fields}}`) as Item;
     const { name, result, attempt = 1, rounds = 0 } = item;
     const attempts = attempt > 1 ? { attempts: attempt } : {};
+    if (this.ending !== null && !item.cleanup && beginningOps.has(op)) return this.refuse(name);
     switch (op) {
       case "open":
       case "load":
@@ -145,6 +168,9 @@ export class MemorySteps implements StepLink {
       }
       case "invoke":
         return this.finish({ name, kind: "child", childId: name, ...(await this.invoke(item)) });
+      case "finish":
+        if (item.hasBranches) this.beginEnding();
+        return {};
       default:
         return {};
     }
@@ -157,7 +183,7 @@ export class MemorySteps implements StepLink {
   /** Instead of a suspension, ends the first of the waits. */
   leave(departure: Departure): void {
     if (departure.kind !== "suspend") {
-      this.giveUp("error" in departure && departure.error);
+      this.giveUp(departure.kind === "error" ? departure.error : cleanedUp);
       return;
     }
     const { names } = JSON.parse(`{${departure.fields.slice(1)}}`) as { names: string[] };
@@ -179,10 +205,21 @@ export class MemorySteps implements StepLink {
     const steps = [...this.steps.values()].filter(
       ({ order }) => order === undefined || order > after,
     );
-    return { steps, generation: "" };
+    return { steps, generation: "", ...(this.ending && { ending: this.ending }) };
   }
 
-  private fail({ name, attempt = 1, maxAttempts = this.task.maxAttempts, ...item }: Item) {
+  /** The next execution finds the unfinished steps missing, and those of the cleanup begin again. */
+  private beginEnding(): void {
+    this.ending = { state: "failed", hasSteps: true };
+    for (const { name, state, provisional } of this.steps.values())
+      if (state === "waiting" || state === "retrying" || provisional) this.steps.delete(name);
+  }
+
+  private refuse(name: string): StepResponse {
+    return this.store({ name, state: "canceled", order: ++this.lastOrder });
+  }
+
+  private fail({ name, attempt = 1, maxAttempts = this.maxAttempts, ...item }: Item) {
     const { error, exception, errorData } = item;
     const isPostponed = item.postpone && ++this.postponements <= postponementsMax;
     const attempts = isPostponed ? attempt - 1 : attempt;

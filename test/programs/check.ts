@@ -74,6 +74,7 @@ class TaskCheck {
   private readonly interpreter: Interpreter;
   /** The input of each `run` of the reference. */
   private readonly inputs = new Map<string, number>();
+  private readonly awaited = new Set<string>();
   /** How the reference's handler has ended, and whether it had been told of a cancel by then. */
   private end: { readonly outcome: string; readonly wasCanceled: boolean } | null = null;
   private hook: "unused" | "running" | "done" = "unused";
@@ -106,6 +107,7 @@ class TaskCheck {
       signal: () => undefined,
       io: async () => undefined,
       limit: (work) => work(),
+      awaits: (name) => this.awaited.add(name),
       saw: () => undefined,
     };
     this.interpreter = new Interpreter(task.job, world);
@@ -119,6 +121,8 @@ class TaskCheck {
     await this.follow();
     if (this.task.state === "canceled") await this.checkCompensation();
     this.checkEnd();
+    if (this.task.state === "failed") await this.checkCompensation();
+    if (this.task.state === "completed") this.checkLeftBehind();
     for (const name of new Set(this.attempts.map((one) => one.name))) this.checkAttempts(name);
     for (const call of this.reference.calls.values()) this.checkHasRun(call);
     this.checkRetry();
@@ -200,7 +204,15 @@ class TaskCheck {
     this.differ("a step had a wrong outcome", `${name}: ${outcome}, instead of [${allowed}]`);
   }
 
-  /** A cancel reaches every branch, also after the first has ended the handler. */
+  /** A handler that returns waits for the steps that its other branches have begun. */
+  private checkLeftBehind(): void {
+    for (const { name } of this.reference.pending) {
+      if (this.awaited.has(name) && this.attempts.some((one) => one.name === name))
+        this.differ("a task completed before its step", name);
+    }
+  }
+
+  /** A cancel or a failure reaches every branch, also after the first has ended the handler. */
   private async checkCompensation(): Promise<void> {
     const { reference } = this;
     if (this.isUnstarted) return;

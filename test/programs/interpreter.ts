@@ -55,6 +55,8 @@ export interface World {
   signal(signal: string, payload: string, afterMs: number): void;
   io(ms: number): Promise<void>;
   limit(work: () => Promise<number>): Promise<number>;
+  /** Called for a step that an async function awaits, and that therefore never loses a race. */
+  awaits?(name: string): void;
   saw(name: string, steps: readonly string[], outcome: string, isPrompt: boolean): void;
 }
 
@@ -118,6 +120,8 @@ const fullName = (scope: Scope, node: { readonly id: number }) =>
 export class Interpreter {
   private readonly job: Job;
   private readonly world: World;
+  /** Whether the SDK probes its branches for a compensation. What they then see is not stored. */
+  private isProbed = false;
 
   constructor(job: Job, world: World) {
     this.job = job;
@@ -203,16 +207,26 @@ export class Interpreter {
     return `${name} of ${input}`;
   }
 
+  private describe(error: unknown): string {
+    this.isProbed ||= String(error).includes("has failed in another branch");
+    return describeError(error);
+  }
+
+  private record(...event: Parameters<World["saw"]>): void {
+    if (!this.isProbed) this.world.saw(...event);
+  }
+
   private saw(name: string, outcome: string, isPrompt: boolean): string {
-    this.world.saw(name, [name], outcome, isPrompt);
+    this.record(name, [name], outcome, isPrompt);
     return outcome;
   }
 
   private async receive(name: string, call: Promise<unknown>, input: number, isPrompt: boolean) {
+    this.world.awaits?.(name);
     try {
       return digest(input, this.saw(name, describeValue(await call), isPrompt));
     } catch (error) {
-      this.saw(name, describeError(error), isPrompt);
+      this.saw(name, this.describe(error), isPrompt);
       throw error;
     }
   }
@@ -222,7 +236,7 @@ export class Interpreter {
     try {
       value = await this.evaluate(node.body, scope, input);
     } catch (error) {
-      value = digest(input, describeError(error));
+      value = digest(input, this.describe(error));
       if (!node.catch || (node.only && !(error instanceof errorClasses[node.only]))) throw error;
       value = await this.evaluate(node.catch, scope, value);
       if (node.rethrows) throw error;
@@ -250,7 +264,7 @@ export class Interpreter {
       return rest.length > 0 ? this.chain(rest, scope, output, onError) : new Output(output);
     };
     return this.call(first, scope, input).then(next, (error: unknown) => {
-      this.saw(name, describeError(error), false);
+      this.saw(name, this.describe(error), false);
       onError();
       throw error;
     });
@@ -278,7 +292,7 @@ export class Interpreter {
     if (node.kind === "inTurn") return this.awaitInTurn(started, names, input);
     const sawOne = (outcome: string) => {
       const bare = names.filter((name) => name !== null);
-      this.world.saw(fullName(scope, node), bare, outcome, node.kind === "race");
+      this.record(fullName(scope, node), bare, outcome, node.kind === "race");
       return outcome;
     };
     const textOf = (value: unknown) => describeValue(value instanceof Output ? value.value : value);
@@ -292,10 +306,10 @@ export class Interpreter {
         node.kind === "all"
           ? (await Promise.all(started)).map(textOf)
           : (await Promise.allSettled(started)).map((one) =>
-              one.status === "fulfilled" ? textOf(one.value) : describeError(one.reason),
+              one.status === "fulfilled" ? textOf(one.value) : this.describe(one.reason),
             );
     } catch (error) {
-      if (!hasBranchFailed) sawOne(describeError(error));
+      if (!hasBranchFailed) sawOne(this.describe(error));
       throw error;
     }
     for (const [i, name] of names.entries()) if (name) this.saw(name, outcomes[i] as string, false);

@@ -106,7 +106,7 @@ export class Operator {
         task: (tree[i] as FinalTask).job.path,
         steps: steps.map(({ name }) => name),
         provisional: steps
-          .filter((one) => one.provisional || one.state === "retrying")
+          .filter((one) => one.provisional || (one.kind === "run" && one.state === "unfinished"))
           .map(({ name }) => name),
       }));
       this.events.splice(at, 0, ...retries);

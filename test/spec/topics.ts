@@ -559,7 +559,7 @@ function finishHandler(g: Generator, outcome: string, { name }: TaskStep, task: 
   const fields = { leaseToken: "latest", ...body };
   if (g.random.chance(0.8))
     g.plan(() => request(`POST /tasks/:id/${action}`, { id: task.name }, fields));
-  return { op: "finish", outcome, name };
+  return { op: "finish", outcome, name, ...(g.random.chance(0.3) && { hasBranches: true }) };
 }
 
 const isSuspended = (task: Task) => stepsOf(task).suspension !== null;

@@ -108,7 +108,7 @@ const signalColumns = ["UNREAD SIGNAL", "ID", "RECEIVED", "PAYLOAD"];
 
 function stepRow(step: StepRecord): readonly Cell[] {
   const { name, kind, state, attempts = "-", startedAt, finishedAt = "-", signal, until } = step;
-  const isWaiting = state === "waiting" || state === "retrying";
+  const isWaiting = state === "waiting" || state === "retrying" || state === "unfinished";
   const details = [
     step.cleanup && "(cleanup)",
     step.rounds !== undefined && `after ${step.rounds} rounds`,

@@ -92,7 +92,7 @@ function StepRow(props: StepTimelineProps & { readonly step: StepJson }) {
       side={side}
     >
       <b>{name}</b>
-      {` ${stepOutcome(step, isTaskFinished)}`}
+      {` ${stepOutcome(step)}`}
       {isOpenStep(step) && until && !isTaskFinished && (
         <>
           {isWaiting ? " until " : " "}

@@ -30,7 +30,7 @@ export function timelineEntries(task: TaskJson, { steps, signals }: TaskStepsJso
 }
 
 export function isOpenStep({ state }: StepJson): boolean {
-  return state === "waiting" || state === "retrying" || state === "running";
+  return ["waiting", "retrying", "running", "unfinished"].includes(state);
 }
 
 /** Returns the last `count` entries, and the earlier steps that are unfinished or have failed. */
@@ -52,8 +52,11 @@ export function stepExtent(task: TaskJson, step: StepJson, nowMs: number) {
 }
 
 /** Describes what a step did or does, as the words that follow its name. */
-export function stepOutcome(step: StepJson, isTaskFinished: boolean): string {
-  const { kind, state, startedAt, finishedAt = startedAt } = step;
+export function stepOutcome(step: StepJson): string {
+  const { kind, startedAt, finishedAt = startedAt } = step;
+  const isTaskFinished = step.state === "unfinished";
+  const lastState = kind === "run" ? "retrying" : kind === "loop" ? "running" : "waiting";
+  const state = isTaskFinished ? lastState : step.state;
   const signal = step.signal === undefined || step.signal === step.name ? "" : ` ${step.signal}`;
   const otherwise = kind === "batch" ? "the batch" : "the child task";
   const awaited = kind === "signal" ? `${signal ? "the" : "its"} signal${signal}` : otherwise;

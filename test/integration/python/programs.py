@@ -115,6 +115,7 @@ class Scope:
 class Interpreter:
     def __init__(self, job, context):
         self.job, self.context, self.worker = job, context, next(executions)
+        self.is_probed = False
 
     def emit(self, kind, **fields):
         event = {"kind": kind, "task": self.job["path"], "ms": time.time_ns() // 10**6, **fields}
@@ -166,10 +167,14 @@ class Interpreter:
         try:
             result = await resolved(self.call(node, scope, value))
         except Exception as error:
-            self.emit("saw", outcome=describe_error(error), **seen)
+            # What the branches see while the client probes them is not stored.
+            self.is_probed = self.is_probed or "has failed in another branch" in str(error)
+            if not self.is_probed:
+                self.emit("saw", outcome=describe_error(error), **seen)
             raise
         text = "nothing" if result is None else str(getattr(result, "payload", result))
-        self.emit("saw", outcome=text, **seen)
+        if not self.is_probed:
+            self.emit("saw", outcome=text, **seen)
         return text
 
     def call(self, node, scope, value):

@@ -535,6 +535,67 @@ class AsyncStepTest(StepCase):
         asyncio.run(main())
         self.assertEqual(errors, [])
 
+    def test_a_failure_lets_the_other_branches_compensate(self):
+        effects = []
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def use():
+                await step.run("hold", lambda: effects.append("hold"))
+                try:
+                    await step.sleep("z", "1h")
+                finally:
+                    await step.cleanup.run("release", lambda: effects.append("release"))
+
+            await asyncio.gather(step.run("bad", lambda: throw(FailTask("no"))), use())
+
+        def script():
+            self.assertIn("no", str(self.failure_of(self.enqueue())))
+            self.assertEqual(effects, ["hold", "release"])
+
+        self.run_with(handler, script)
+
+    def test_a_failure_without_a_compensation_keeps_the_children(self):
+        async def handler(payload, context):
+            child = context.step.invoke(new_queue(), 1, name="child")
+            await asyncio.gather(child, context.step.run("bad", lambda: throw(FailTask("no"))))
+
+        def script():
+            handle = self.enqueue()
+            self.failure_of(handle)
+            child = self.client.tasks.get_step(handle.id, "child")
+            self.assertEqual(child.state, "unfinished")
+            self.assertEqual(self.client.tasks.get(child.child_id).state, "ready")
+
+        self.run_with(handler, script)
+
+    def test_a_handler_that_returns_completes_after_the_work_of_its_branches(self):
+        effects, branches = [], []
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def notify():
+                try:
+                    await step.run(
+                        "mail",
+                        lambda: effects.append("mail") or throw(OSError("down")),
+                        max_attempts=2,
+                        **AT_ONCE,
+                    )
+                except OSError:
+                    await step.run("alert", lambda: effects.append("alert"))
+
+            branches.extend(map(asyncio.create_task, [notify(), step.wait_for("never")]))
+            return "done"
+
+        def script():
+            self.assertEqual(self.enqueue().result(DEADLINE), "done")
+            self.assertEqual(effects, ["mail", "mail", "alert"])
+
+        self.run_with(handler, script)
+
     def test_steps_and_children_run_in_parallel(self):
         calls = []
 

@@ -55,7 +55,14 @@ export function confirm(model: Model, task: Task, names: readonly string[]): Exp
   return {};
 }
 
-export function finishHandler(model: Model, task: Task, outcome?: string, name?: string): Expected {
+export interface Finish {
+  readonly outcome?: "threw" | "failed" | "cleaned_up";
+  readonly name?: string;
+  readonly hasBranches?: boolean;
+}
+
+export function finishHandler(model: Model, task: Task, item: Finish): Expected {
+  const { outcome, name, hasBranches } = item;
   if (outcome === "cleaned_up") return endCleanup(model, task);
   const own = stepsOf(task);
   const step = own.named(name);
@@ -68,7 +75,7 @@ export function finishHandler(model: Model, task: Task, outcome?: string, name?:
     own.unpin();
     step.pinned = true;
   }
-  if (!task.ending) own.isUnwound = true;
+  if (!task.ending && !hasBranches) own.isUnwound = true;
   return {};
 }
 

@@ -1,7 +1,7 @@
 /** step-protocol.md: the items of `POST /tasks/steps`. */
 import { timeOf } from "../protocol.ts";
 import { cancelChild, createChild } from "./children.ts";
-import { confirm, finishHandler } from "./cleanup.ts";
+import { confirm, type Finish, finishHandler } from "./cleanup.ts";
 import { backoffRange, checkBackoff, type Holder, holdsLease, leaseOf } from "./leases.ts";
 import type { Expected, Model } from "./model.ts";
 import { type Lease, type Task, type TaskFields, type TaskOptions, toMs } from "./task.ts";
@@ -14,7 +14,7 @@ import {
   type TaskStep,
 } from "./task-steps.ts";
 
-export interface Item extends Partial<Holder>, TaskOptions {
+export interface Item extends Partial<Holder>, TaskOptions, Finish {
   readonly taskId: string;
   readonly op: keyof typeof stepOps | keyof typeof taskOps;
   readonly name?: string;
@@ -38,7 +38,6 @@ export interface Item extends Partial<Holder>, TaskOptions {
   readonly done?: boolean;
   readonly tentative?: boolean;
   readonly coalesce?: boolean;
-  readonly outcome?: "threw" | "failed" | "cleaned_up";
 }
 
 export interface ItemResult {
@@ -248,7 +247,7 @@ const taskOps = {
     model.enqueue(task, "resume");
     return {};
   },
-  finish: ({ model, task, item }: ItemCall) => finishHandler(model, task, item.outcome, item.name),
+  finish: ({ model, task, item }: ItemCall) => finishHandler(model, task, item),
 };
 
 function isAllowed(task: Task, { op, leaseToken }: Item): boolean {

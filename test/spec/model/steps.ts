@@ -38,7 +38,11 @@ function asRead(task: Task, step: TaskStep, shown: ShownStep | undefined): objec
   const own = stepsOf(task);
   const mayLag = Number(step.overdueAt) > Math.max(task.since, own.changedAt);
   const lags = mayLag && shown?.until && ["waiting", "retrying"].includes(shown.state);
-  return lags ? { name: step.name } : own.describe(step, shown);
+  const isLeft = isFinished(task) && shown?.state === "unfinished";
+  if (lags || (mayLag && isLeft)) return { name: step.name };
+  const isOpen = isFinished(task) && isPending(step) && !own.signalOf(step);
+  const described = own.describe(step, shown);
+  return isOpen ? { ...described, state: "unfinished", until: undefined } : described;
 }
 
 function send(model: Model, task: Task | undefined, signal: SignalFields): Expected {

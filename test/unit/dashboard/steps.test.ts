@@ -66,8 +66,11 @@ describe("timeline with steps", () => {
 
   test("does not describe a finished task as waiting", () => {
     const wait = step("approval", 1, { kind: "signal", state: "waiting", signal: "approved" });
-    assert.equal(stepOutcome(wait, false), "waits for the signal approved");
-    assert.equal(stepOutcome(wait, true), "was waiting for the signal approved");
+    assert.equal(stepOutcome(wait), "waits for the signal approved");
+    assert.equal(
+      stepOutcome({ ...wait, state: "unfinished" }),
+      "was waiting for the signal approved",
+    );
   });
 
   test("describes retries, loops and canceled steps", () => {
@@ -80,9 +83,8 @@ describe("timeline with steps", () => {
       [{ kind: "sleep", state: "canceled" }, /^was canceled/u],
       [{ kind: "child", state: "canceled" }, /^was canceled/u],
     ];
-    for (const [fields, text] of cases)
-      assert.match(stepOutcome(step("a", 1, fields), false), text);
-    assert.equal(stepOutcome(step("a", 1, { state: "retrying" }), true), "has failed 1 attempt");
+    for (const [fields, text] of cases) assert.match(stepOutcome(step("a", 1, fields)), text);
+    assert.equal(stepOutcome(step("a", 1, { state: "unfinished" })), "has failed 1 attempt");
   });
 
   test("names the newest signal that a task still waits for", () => {

@@ -35,7 +35,8 @@ async def conclude(
     outcome = await _drain(calls, given)
     if log.ending is None and isinstance(outcome, BaseException):
         settlement = await _report(calls, outcome)
-        if log.ending is None:
+        # After a probe, only another execution can clean up.
+        if log.ending is None or execution.is_probed:
             return settlement
     elif log.ending is None and log.steps:
         await calls.on_loop(execution.confirm_children)
@@ -58,7 +59,9 @@ async def conclude(
 
 async def _drain(calls: StepCalls, outcome: HandlerOutcome) -> HandlerOutcome:
     has_raised = isinstance(outcome, BaseException)
-    await calls.on_loop(lambda: calls.execution.drain(has_raised=has_raised))
+    origin = origin_of(outcome) if isinstance(outcome, BaseException) else None
+    cause = None if origin is None else origin.name
+    await calls.on_loop(lambda: calls.execution.drain(has_raised=has_raised, cause=cause))
     return calls.execution.violation or outcome
 
 
@@ -74,9 +77,19 @@ async def _report(calls: StepCalls, error: BaseException) -> Settlement:
     elif execution.last_delivered is not None and not log.is_pin_unreached:
         # An attempt that fails earlier than the last one must not hide how far that one got.
         fields["name"] = execution.last_delivered
+    if log.ending is None and await calls.on_loop(execution.has_branches):
+        is_last = fields["outcome"] == "failed" or _is_last_failure(execution, error)
+        fields["hasBranches"] = not is_last or await calls.on_loop(execution.probe_branches)
     if (await calls.on_loop(lambda: execution.request("finish", fields))).get("isEnding"):
         await calls.on_loop(execution.opened)
     return failure(error, is_final=is_final)
+
+
+def _is_last_failure(execution: StepExecution, error: BaseException) -> bool:
+    """Whether no attempt follows. If one is expected in vain, the task gets a cleanup."""
+    task = execution.link.task
+    attempts = 1 if execution.log.has_progressed else task.attempts
+    return isinstance(error, FailTask) or attempts >= task.max_attempts
 
 
 def _is_undisturbed(execution: StepExecution) -> bool:

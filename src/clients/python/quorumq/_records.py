@@ -114,7 +114,16 @@ class Step:
 
     name: str
     kind: Literal["run", "sleep", "signal", "child", "batch", "loop"]
-    state: Literal["waiting", "retrying", "running", "completed", "failed", "timed_out", "canceled"]
+    state: Literal[
+        "waiting",
+        "retrying",
+        "running",
+        "unfinished",
+        "completed",
+        "failed",
+        "timed_out",
+        "canceled",
+    ]
     attempts: int
     """For a `run`: its attempts so far."""
     rounds: int

@@ -229,7 +229,8 @@ class StepCalls:
             inner = replace(self, rounds=(*self.rounds, (name, number)))
             value = await self.awaited(body(_decode(None, step), inner, number), name)
             is_done = isinstance(value, LoopResult)
-            if not is_done and self.execution.log.ending is not None and not self.is_cleanup:
+            is_ending = self.execution.log.ending is not None or self.execution.is_probed
+            if not is_done and is_ending and not self.is_cleanup:
                 # A body that ignores errors must not keep its task from ending.
                 await inner.run("(next round)", lambda: None, None, {})
             step = await checkpoint(number + 1, value.result if is_done else value, is_done)

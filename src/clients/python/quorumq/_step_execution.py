@@ -145,8 +145,9 @@ class StepExecution:
         self.rounds: dict[str, int] = {}
         """The rounds that are in progress, by the names of their loops."""
         self._open_fields = {"failureHook": True} if has_failure_hook else {}
-        # `starting`: the handler has returned, and its last calls still begin. `ended`: none does.
-        self._phase: Literal["open", "starting", "ended"] = "open"
+        # `finishing`: the handler has returned. Its calls still begin, and its work goes on to its
+        # end. `probing`: see `probe_branches`. `ended`: no call begins.
+        self._phase: Literal["open", "finishing", "probing", "ended"] = "open"
         self._calls: dict[Call, None] = {}
         self._attempts: dict[Call, StepAttempt] = {}
         self._conditions: dict[Waiter, Callable[[], bool]] = {}
@@ -288,15 +289,19 @@ class StepExecution:
 
     def refusal(self) -> QuorumQError:
         """Returns the error that the steps of an ending task raise."""
+        if self.is_probed:
+            text = "the handler has failed in another branch"
+            return with_origin(QuorumQError("canceled", text), Origin())
         self.was_refused = True
         self._announce_ending()
         return self._reason_of_ending()
 
-    async def drain(self, *, has_raised: bool) -> None:
+    async def drain(self, *, has_raised: bool, cause: str | None) -> None:
         """Called when the handler has ended.
 
-        If it has returned, its last calls begin. Otherwise this waits briefly for the steps in
-        progress, which the next attempt would repeat.
+        If it has returned, its last calls begin, and its work finishes. Otherwise this waits
+        briefly for the steps in progress, which the next attempt would repeat. `cause` is the step
+        whose error it has raised.
         """
         if not self._is_started:
             await self.branches.react()
@@ -321,10 +326,70 @@ class StepExecution:
 
         if self.log.ending is not None:
             # `gather` raises the error of its first branch while the others still clean up.
+            self._unconfirmed = [name for name in self._unconfirmed if name != cause]
             await self.until(has_cleaned_up)
-        self._phase = "ended" if has_raised else "starting"
+        self._phase = "ended" if has_raised else "finishing"
         await self.until(is_drained)
+        if not has_raised and (self._has_open_calls() or self._has_late_steps()):
+            await self.until(self._are_branches_quiet)
+            await self.until(is_drained)
         self._phase = "ended"
+
+    async def has_branches(self) -> bool:
+        """Whether a handler that has raised may have left other branches behind."""
+        answers: list[bool] = []
+
+        def inspect() -> bool:
+            is_left = bool(self._calls) or self.branches.quiet_seconds > 0
+            answers.append(is_left or not self._are_idle())
+            return True
+
+        await self.until(inspect)
+        return answers[0]
+
+    async def probe_branches(self) -> bool:
+        """Whether the other branches of a handler that has failed for good have a compensation.
+
+        They receive the outcomes that are stored, and then refusals that are not. If none reacts
+        with a cleanup step, the task needs no cleanup, which would cancel its children.
+        """
+
+        def compensates() -> bool:
+            return any(call.is_cleanup and not call.has_outcome for call in self._calls)
+
+        self._phase = "probing"
+        for call, attempt in self._attempts.items():
+            if not call.is_cleanup:
+                attempt.signal.abort("canceled")
+        await self.until(
+            lambda: (compensates() and not self._attempts) or self._are_branches_quiet()
+        )
+        await self.until(lambda: self._changes == 0)
+        return compensates()
+
+    @property
+    def is_probed(self) -> bool:
+        return self._phase == "probing"
+
+    def _are_branches_quiet(self) -> bool:
+        """A branch that is between two steps gets some time to call the next."""
+        if self._has_open_calls():
+            return False
+        if self._has_late_steps() and self._waits_for_call_before(math.inf):
+            return False
+        seconds = self.branches.quiet_seconds if self._are_idle() else _WORK_SECONDS
+        return not self._holds_for(seconds)
+
+    def _has_open_calls(self) -> bool:
+        return any(call.is_busy or self._is_wanted(call) for call in self._calls)
+
+    def _has_late_steps(self) -> bool:
+        """Whether an earlier execution has called a step which this one has not reached."""
+        return self.log.first_uncalled() is not None and not self.log.is_replayed
+
+    def _is_wanted(self, call: Call) -> bool:
+        """The waits of a handler that has returned are dropped."""
+        return call.is_awaited and (self._phase != "finishing" or call.kind in ("run", "loop"))
 
     async def begin_hook(self) -> None:
         """Lets a cleanup hook use the execution."""
@@ -500,9 +565,11 @@ class StepExecution:
         return bool(calls)
 
     async def _advance_calls(self) -> None:
-        outcomes = (call for call in self._calls if call.is_deliverable)
+        if self.is_probed:
+            self._feign_refusals()
+        outcomes = (call for call in self._calls if call.has_outcome and self._is_wanted(call))
         first = min(outcomes, key=lambda call: call.order, default=None)
-        if self._phase != "open":
+        if self._phase == "ended":
             first = None
         due = [call for call in self._calls if call.is_due and self._may_begin(call)]
         if first is not None and not first.is_new:
@@ -515,12 +582,22 @@ class StepExecution:
         elif not self._waits_for_call_before(first.order):
             await self._deliver(first)
 
+    def _feign_refusals(self) -> None:
+        """Gives the calls the outcomes that a cleanup would, without storing them."""
+        for call in [one for one in self._calls if not (one.is_busy or one.is_cleanup)]:
+            if call.kind == "loop":
+                if call.is_due and call.item is not None:
+                    self._on_stored(call, call.item.step or {})
+            elif not call.has_outcome or is_untaken(call.step or {}):
+                call.learn({"name": call.name, "kind": call.kind, "state": "canceled"})
+                self.changed()
+
     def _is_refused(self, call: Call) -> bool:
         return self.log.ending is not None and not call.is_cleanup and call.kind != "loop"
 
     def _may_begin(self, call: Call) -> bool:
         """Whether nothing but the server's confirmation keeps a due call from beginning."""
-        if self._phase == "ended" or (call.kind == "run" and not call.is_awaited):
+        if self._phase in ("probing", "ended") or (call.kind == "run" and not call.is_awaited):
             return False
         if self.link.is_stopping and call.kind in ("run", "loop") and not self._is_refused(call):
             return False
@@ -697,12 +774,12 @@ class StepExecution:
 
     def _rest(self) -> None:
         """Nothing can begin or be delivered. Gives up the task, unless the handler is working."""
-        if self._phase == "ended" or self._changes > 0 or self._attempts:
+        if self._phase in ("probing", "ended") or self._changes > 0 or self._attempts:
             return
-        waiting = [call for call in self._calls if call.is_waiting and call.is_awaited]
+        waiting = [call for call in self._calls if call.is_waiting and self._is_wanted(call)]
         if any(call.is_due and (call.is_awaited or call.has_handle) for call in self._calls):
             self._rest_blocked()
-        elif waiting and self._phase == "open" and not self._refuses_timeout(waiting):
+        elif waiting and not self._refuses_timeout(waiting):
             self._suspend(waiting)
 
     def _rest_blocked(self) -> None:

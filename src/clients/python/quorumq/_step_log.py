@@ -99,8 +99,8 @@ class Call:
         )
 
     @property
-    def is_deliverable(self) -> bool:
-        return not (self.is_busy or self.is_waiting or self.is_due) and self.is_awaited
+    def has_outcome(self) -> bool:
+        return not (self.is_busy or self.is_waiting or self.is_due)
 
     @property
     def order(self) -> float:
@@ -126,6 +126,7 @@ class StepLog:
         # The steps of earlier executions, from the last to finish.
         self._earlier: list[Json] = []
         self._last_order = 0.0
+        self._opened_order = 0
 
     def load(self, response: Json) -> None:
         """Takes the response to the `open`, or to a `load` from the cursor."""
@@ -134,6 +135,7 @@ class StepLog:
             self.generation = response["generation"]
             self.grace_seconds = response.get("graceMs", 0) / 1000
             self.pinned = next((one["name"] for one in steps if one.get("pinned")), None)
+            self._opened_order = max((one.get("order", 0) for one in steps), default=0)
             self._earlier = [one for one in steps if "leadMs" in one]
             self._earlier.sort(key=lambda one: -one["sequence"])
         self.ending = response.get("ending", self.ending)
@@ -153,6 +155,12 @@ class StepLog:
     def is_replayed(self) -> bool:
         """The steps of a cleanup do not count, because they may be a hook's."""
         return all(name in self.used or one.get("cleanup") for name, one in self.steps.items())
+
+    @property
+    def has_progressed(self) -> bool:
+        """Whether a step that was stored under this lease has renewed the task's attempts."""
+        runs = (one for one in self.steps.values() if one["kind"] == "run")
+        return any(o["state"] == "completed" and o["order"] > self._opened_order for o in runs)
 
     @property
     def has_work(self) -> bool:

@@ -3,7 +3,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { StepKind, StepOp } from "../../../common/base/task/steps.ts";
 import { utf8Bytes } from "../host.ts";
 import type { StoredStep } from "./link.ts";
-import { hasFinished } from "./step-log.ts";
+import { hasFinished, isUntaken } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
 
 /** The item that begins a step, or stores the outcome of an attempt. */
@@ -69,6 +69,14 @@ export class Call {
     return this.leadMs > 0 && !rounds ? `${json},"leadMs":${this.leadMs}` : json;
   }
 
+  /** Gives it the outcome that a cleanup would, without storing that. */
+  feignRefusal(): void {
+    const { step, spec } = this;
+    if (this.isBusy || spec.isCleanup || spec.kind === "loop") return;
+    if (step !== undefined && hasFinished(step) && !isUntaken(step)) return;
+    this.learn({ name: spec.name, state: "canceled" });
+  }
+
   /** Whether it must begin: it is not stored, or its next attempt is due. */
   get isDue(): boolean {
     const { step, spec } = this;
@@ -89,6 +97,10 @@ export class Call {
     );
   }
 
+  get hasOutcome(): boolean {
+    return !this.isBusy && this.step !== undefined && !this.isDue && !this.isWaiting;
+  }
+
   get isAwaited(): boolean {
     const { promise } = this.spec;
     return promise === null || StepPromise.isAwaited(promise);
@@ -101,9 +113,9 @@ export class Call {
    */
   get isDeliverable(): boolean {
     const { step, spec } = this;
-    if (this.isBusy || step === undefined || this.isDue || this.isWaiting) return false;
+    if (!this.hasOutcome) return false;
     if (this.isAwaited) return true;
-    const takesSignal = spec.kind === "signal" && step.state === "completed";
+    const takesSignal = spec.kind === "signal" && step?.state === "completed";
     return !takesSignal && StepPromise.hasLost(spec.promise as StepPromise);
   }
 

@@ -1,7 +1,13 @@
 /** What an execution does when its handler has returned or thrown: report that, and clean up. */
 import { constants } from "../../../common/base/constants/index.ts";
 import type { finishOutcomes } from "../../../common/base/task/steps.ts";
-import { FailTask, markFinalFailure, PostponeTask, TaskFailedError } from "../errors.ts";
+import {
+  FailTask,
+  isFinalFailure,
+  markFinalFailure,
+  PostponeTask,
+  TaskFailedError,
+} from "../errors.ts";
 import { realTimers, type StepExecution } from "./execution.ts";
 import { type Ending, fieldsOf, neverSettles } from "./link.ts";
 import { originOf } from "./step-errors.ts";
@@ -31,9 +37,13 @@ export async function conclude(
     else if (execution.log.ending === null && execution.hasUnconfirmedChild)
       await execution.confirm();
     const { ending } = execution.log;
-    if (ending === null || isUndisturbed(execution, outcome)) return outcome;
-    if (!hasUnwound(execution, outcome)) return await reported(execution, outcome);
-    if (!ending.unwound) await execution.unwindBranches();
+    // After a probe, only another execution can clean up.
+    if (ending === null || execution.phase === "probing") return outcome;
+    if (isUndisturbed(execution, outcome)) return outcome;
+    const { hasSeenEnding } = execution;
+    const cause = outcome.hasThrown ? originOf(outcome.value)?.name : undefined;
+    if (!ending.unwound) await execution.unwindBranches(cause);
+    if (!hasUnwound(execution, outcome, hasSeenEnding)) return await reported(execution, outcome);
     await execution.until(() => !execution.hasOpenCalls(true));
     outcome = await runHook(execution, ending);
     if (outcome.hasThrown) return await reported(execution, outcome);
@@ -50,12 +60,16 @@ export async function conclude(
 }
 
 /**
- * Lets the last calls of a handler that has returned begin. After an error, waits briefly for the steps
- * in progress, which the next attempt would otherwise repeat.
+ * Lets the last calls of a handler that has returned begin, and its work finish. After an error, waits
+ * briefly for the steps in progress, which the next attempt would otherwise repeat.
  */
 async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise<HandlerOutcome> {
-  execution.phase = outcome.hasThrown ? "closed" : "starting";
+  execution.phase = outcome.hasThrown ? "closed" : "finishing";
   if (execution.isParked) await execution.leased();
+  if (!outcome.hasThrown && execution.owesSteps) {
+    await execution.finishBranches();
+    await execution.leased();
+  }
   let isOverdue = false;
   const isDone = () => !execution.hasOpenCalls(outcome.hasThrown && !isOverdue);
   if (!isDone()) {
@@ -83,8 +97,18 @@ async function report(execution: StepExecution, error: unknown): Promise<void> {
   const pin = log.pinned === null || log.used.has(log.pinned) ? lastDelivered : "";
   const name = (isStored ? origin.name : pin) || undefined;
   if (isStored && !origin.isOutOfAttempts) markFinalFailure(error);
-  const { isEnding } = await execution.send("finish", fieldsOf({ name, outcome }));
+  let hasBranches = log.ending === null && execution.mayHaveBranches;
+  if (hasBranches && (isStored || isLastFailure(execution, error)))
+    hasBranches = await execution.probeBranches();
+  const fields = fieldsOf({ name, outcome, hasBranches: hasBranches || undefined });
+  const { isEnding } = await execution.send("finish", fields);
   if (isEnding) await execution.opened();
+}
+
+/** Whether no attempt follows an error outside steps. If one is expected in vain, the task gets a cleanup. */
+function isLastFailure({ link, log }: StepExecution, error: unknown): boolean {
+  if (error instanceof FailTask || isFinalFailure(error)) return true;
+  return (log.hasProgressed ? 1 : link.task.attempts) >= link.task.maxAttempts;
 }
 
 async function reported(execution: StepExecution, outcome: HandlerOutcome) {
@@ -99,12 +123,16 @@ function isUndisturbed({ log, link, wasRefused }: StepExecution, outcome: Handle
   return log.used.size > 0 || !link.usesSignal;
 }
 
-/** Whether the handler has run its cleanup. Otherwise that has failed, or the replay before it. */
-function hasUnwound(execution: StepExecution, { hasThrown, value }: HandlerOutcome): boolean {
+/**
+ * Whether the handler has run its cleanup. Otherwise that has failed, or the replay before it.
+ * @param hadSeenEnding - when it ended
+ */
+function hasUnwound(execution: StepExecution, outcome: HandlerOutcome, hadSeenEnding: boolean) {
+  const { hasThrown, value } = outcome;
   if (!hasThrown) return true;
   const origin = originOf(value);
   if (origin !== null) return !origin.isCleanup;
-  return execution.hasSeenEnding || execution.log.isReplayed || value instanceof FailTask;
+  return hadSeenEnding || execution.log.isReplayed || value instanceof FailTask;
 }
 
 async function runHook(execution: StepExecution, ending: Ending) {

@@ -18,7 +18,7 @@
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { parseTime } from "../../../common/base/rfc3339.ts";
-import type { StepOp } from "../../../common/base/task/steps.ts";
+import { type StepOp, stepScopeSeparator } from "../../../common/base/task/steps.ts";
 import { FailTask, PostponeTask, QuorumQError } from "../errors.ts";
 import { warnOnce } from "../logger.ts";
 import { createClientEffects } from "../system.ts";
@@ -83,14 +83,19 @@ export class StepExecution implements StepListener {
   lastDelivered = "";
   /** When the handler last called or received a step, in real monotonic ms. */
   activeMs = realClock.monotonicMs();
-  /** `starting`: the handler has returned, and its last calls still begin. `closed`: none does. */
-  phase: "open" | "starting" | "closed" = "open";
+  /**
+   * - `finishing`: the handler has returned. Its calls still begin, and those that it owes go on to their end.
+   * - `probing`: see `probeBranches`.
+   * - `closed`: no call begins.
+   */
+  phase: "open" | "finishing" | "probing" | "closed" = "open";
   /** Whether it can never continue. */
   isDisposed = false;
   private readonly calls = new Set<Call>();
   private readonly work: Work[] = [];
   /** The rounds that are in progress, by the names of their loops. */
   private readonly rounds = new Map<string, number>();
+  private readonly loops = new Map<string, StepPromise>();
   /** The failures that the handler has received, and that the server must confirm before any new step. */
   private unconfirmed: string[] = [];
   private isEndingConfirmed = false;
@@ -180,11 +185,12 @@ export class StepExecution implements StepListener {
   }
 
   /** Registers a loop, and returns its stored step, if any, once the steps are open. */
-  async enterLoop(name: string): Promise<StoredStep | undefined> {
+  async enterLoop(name: string, promise: StepPromise): Promise<StoredStep | undefined> {
     this.reserve(name);
     await this.opened();
     const step = this.log.get(name);
     this.rounds.set(name, step?.rounds ?? 0);
+    this.loops.set(name, promise);
     return step;
   }
 
@@ -195,6 +201,7 @@ export class StepExecution implements StepListener {
 
   exitLoop(name: string): void {
     this.rounds.delete(name);
+    this.loops.delete(name);
   }
 
   /** The members of the item `open`. */
@@ -241,7 +248,17 @@ export class StepExecution implements StepListener {
 
   /** Whether the handler is blocked by something other than its steps. */
   get isElsewhere(): boolean {
-    return this.work.length === 0 && !this.some((call) => call.isBusy || call.isAwaited);
+    return this.work.length === 0 && !this.some((call) => call.isBusy || this.isWanted(call));
+  }
+
+  /** Whether only the calls of a cleanup may still begin. */
+  get refusesWork(): boolean {
+    return this.log.ending !== null || this.phase === "probing";
+  }
+
+  /** Whether it is parked, and has more to do than to wait. */
+  get needsLease(): boolean {
+    return this.parked !== null && this.suspendedOn === null && !this.isDisposed;
   }
 
   get isParked(): boolean {
@@ -252,30 +269,101 @@ export class StepExecution implements StepListener {
   hasOpenCalls(isWorking: boolean): boolean {
     let busy = 0;
     for (const call of this.calls) {
-      if (this.phase === "starting" && call.step === undefined && !call.isBusy) return true;
+      if (this.phase === "finishing" && call.step === undefined && !call.isBusy) return true;
       if (call.isBusy) busy++;
     }
     return busy > (isWorking ? 0 : this.work.length);
   }
 
+  /** Whether a handler that has returned must wait for `finishBranches`. */
+  get owesSteps(): boolean {
+    return this.some((call) => this.isOwed(call)) || this.hasLateSteps;
+  }
+
+  /** Resolves when the work that a handler has left behind at its return is done. */
+  async finishBranches(): Promise<void> {
+    this.hasBranched = true;
+    await this.untilQuiet((call) => this.isOwed(call));
+  }
+
+  /** Whether a handler that has ended may have left other branches behind. */
+  get mayHaveBranches(): boolean {
+    return this.hasBranched || this.hasLateSteps;
+  }
+
+  /**
+   * Resolves to whether the other branches of a handler that has failed for good have a compensation. They
+   * receive the outcomes that are stored, and then refusals that are not. If none reacts with a cleanup
+   * step, the task needs no cleanup, which would cancel its children. The execution cannot continue.
+   */
+  async probeBranches(): Promise<boolean> {
+    this.phase = "probing";
+    for (const work of this.work) if (!work.isCleanup) work.abort(this.probeReason());
+    const compensates = () => this.some((call) => call.spec.isCleanup && !call.hasOutcome);
+    const isRunning = (call: Call) => call.isBusy && (call.isAwaited || call.spec.isCleanup);
+    const isOpen = (call: Call) => isRunning(call) || call.isAwaited || call.isDeliverable;
+    await this.untilQuiet(isOpen, () => compensates() && !this.some(isRunning));
+    // A request that is under way must precede the report.
+    await this.until(() => !this.hasOpenCalls(false));
+    return compensates();
+  }
+
+  private probeReason(): QuorumQError {
+    const text = "the handler has failed in another branch";
+    return markStepError(new QuorumQError("canceled", text), noStep);
+  }
+
   /**
    * The first branch that learns of an ending may end the handler, as in `Promise.all`. Resolves when the
    * others have learned of it too, and have run their compensation.
+   * @param cause - the step with whose error the handler has ended. They do not act on it.
    */
-  async unwindBranches(): Promise<void> {
-    if (!this.hasBranched) return;
+  async unwindBranches(cause: string | undefined): Promise<void> {
+    if (!this.mayHaveBranches) return;
+    this.unconfirmed = this.unconfirmed.filter((name) => name !== cause);
     this.phase = "open";
     this.isUnwinding = true;
-    const isOpen = (call: Call) => call.isBusy || call.isDeliverable || this.waitsFor(call);
-    // A branch that is between two steps gets some time to call the next.
-    await this.until(() => !this.some(isOpen) && !this.holdsFor(constants.clientStepGraceMs));
+    await this.untilQuiet((call) => call.isBusy || call.isDeliverable || this.waitsFor(call));
     this.isUnwinding = false;
     this.phase = "closed";
   }
 
+  /** Resolves when no call is open. A branch that is between two steps gets some time to call the next. */
+  private untilQuiet(isOpen: (call: Call) => boolean, isDecided = () => false): Promise<void> {
+    const mayCall = () =>
+      (this.hasLateSteps && this.waitsForCallBefore(Number.POSITIVE_INFINITY)) ||
+      this.holdsFor(constants.clientStepGraceMs);
+    return this.until(() => isDecided() || !(this.some(isOpen) || mayCall()));
+  }
+
+  /** Whether an earlier execution has called a step after other work, which this one has not reached. */
+  private get hasLateSteps(): boolean {
+    return this.log.firstUncalled() !== undefined && !this.log.isReplayed;
+  }
+
+  /** Whether a call is work that has not lost a race, neither itself nor with its loop. */
+  private isOwed({ spec: { name, kind, promise } }: Call): boolean {
+    if (kind !== "run" && kind !== "loop") return false;
+    if (promise !== null && StepPromise.hasLostRace(promise)) return false;
+    return ![...this.loops].some(
+      ([loop, own]) =>
+        (name === loop || name.startsWith(loop + stepScopeSeparator)) &&
+        StepPromise.hasLostRace(own),
+    );
+  }
+
+  private isWanted(call: Call): boolean {
+    return this.phase === "finishing" ? this.isOwed(call) : call.isAwaited;
+  }
+
+  private isDeliverable(call: Call): boolean {
+    return this.phase === "finishing" ? call.hasOutcome && this.isOwed(call) : call.isDeliverable;
+  }
+
   /** Whether the execution cannot end without a call. */
-  private waitsFor({ isAwaited, spec }: Call): boolean {
-    return isAwaited || (this.isUnwinding && spec.isCleanup && spec.kind === "run");
+  private waitsFor(call: Call): boolean {
+    const { isCleanup, kind } = call.spec;
+    return this.isWanted(call) || (this.isUnwinding && isCleanup && kind === "run");
   }
 
   /** Lets a cleanup hook use the execution. The handler's remaining calls never settle. */
@@ -341,6 +429,7 @@ export class StepExecution implements StepListener {
 
   /** Returns the error that the steps of an ending task throw, and tells the handler of the ending. */
   refusal(): Error {
+    if (this.phase === "probing") return this.probeReason();
     this.wasRefused = true;
     return this.announceEnding();
   }
@@ -447,7 +536,8 @@ export class StepExecution implements StepListener {
   }
 
   private matches({ generation, steps = [] }: StepResponse): boolean {
-    if (this.isDisposed || generation !== this.log.generation) return false;
+    if (this.isDisposed || this.phase === "probing" || generation !== this.log.generation)
+      return false;
     const stored = new Map(steps.map((step) => [step.name, step]));
     return [...this.rounds].every(([name, round]) => (stored.get(name)?.rounds ?? 0) === round);
   }
@@ -540,7 +630,10 @@ export class StepExecution implements StepListener {
       if (call.step === undefined) this.checkCapacity(call);
       const request = isRefused && kind === "run" ? refusedRun : await spec.begin(call);
       if (request === null || !this.calls.has(call)) return;
-      const { step = request.step } = await this.send(request.op, call.fields + request.fields);
+      const { step = request.step }: StepResponse =
+        this.phase === "probing" && kind === "loop"
+          ? {}
+          : await this.send(request.op, call.fields + request.fields);
       if (!this.calls.has(call)) return;
       if (spec.rounds !== undefined) this.endRound(name, spec.rounds);
       this.log.merge(step as StoredStep);
@@ -588,7 +681,7 @@ export class StepExecution implements StepListener {
   private endRound(loop: string, rounds: number): void {
     const prefix = roundPrefix(loop, rounds - 1);
     this.forget((call) => call.spec.name.startsWith(prefix));
-    for (const name of this.rounds.keys()) if (name.startsWith(prefix)) this.rounds.delete(name);
+    for (const name of this.rounds.keys()) if (name.startsWith(prefix)) this.exitLoop(name);
     this.rounds.set(loop, rounds);
     this.log.dropRound(loop, rounds - 1);
   }
@@ -606,6 +699,7 @@ export class StepExecution implements StepListener {
   private mayBegin(call: Call): boolean {
     const { name, kind, rounds } = call.spec;
     if (this.phase === "closed" || this.departure !== null) return false;
+    if (this.phase === "probing") return kind === "loop" && !call.spec.isCleanup;
     if (this.isStopping && (kind === "run" || kind === "loop") && !this.isRefused(call))
       return false;
     if (call.step === undefined && this.isPinUnreached) return false;
@@ -625,6 +719,7 @@ export class StepExecution implements StepListener {
   /** A retry of the task must not reopen a failure on which this step may be acting. */
   private needsConfirmation(call: Call): boolean {
     if (this.isRefused(call) || call.step?.state === "retrying") return false;
+    if (this.phase === "probing") return false;
     const beginsCleanup = this.log.ending !== null && call.spec.isCleanup;
     return this.unconfirmed.length > 0 || (beginsCleanup && !this.isEndingConfirmed);
   }
@@ -723,6 +818,7 @@ export class StepExecution implements StepListener {
   }
 
   private async advanceCalls(): Promise<void> {
+    if (this.phase === "probing") for (const call of this.calls) call.feignRefusal();
     const due = [...this.calls].filter((call) => call.isDue && this.mayBegin(call));
     if (due.some((call) => this.needsConfirmation(call))) {
       await this.confirm((fields) => this.link.send("confirm", fields));
@@ -730,9 +826,7 @@ export class StepExecution implements StepListener {
     }
     for (const call of due) this.start(call);
     this.watch();
-    if (this.phase === "starting" && due.length === 0 && this.some((call) => call.isDue))
-      this.rest();
-    if (this.phase !== "open" || this.validating > 0) return;
+    if (this.phase === "closed" || this.validating > 0) return;
     const next = this.nextOutcome();
     if (next === undefined) return due.length === 0 ? this.rest() : undefined;
     if (this.waitsForCallBefore(next.order)) return;
@@ -747,7 +841,7 @@ export class StepExecution implements StepListener {
   private nextOutcome(): Call | undefined {
     let first: Call | undefined;
     for (const call of this.calls) {
-      if ((!first || call.order < first.order) && call.isDeliverable) first = call;
+      if ((!first || call.order < first.order) && this.isDeliverable(call)) first = call;
     }
     return first;
   }
@@ -788,7 +882,7 @@ export class StepExecution implements StepListener {
 
   /** Nothing can begin or be delivered. Gives up the task, unless the handler is working. */
   private rest(): void {
-    if (this.deferrals > 0 || this.some((call) => call.isBusy)) return;
+    if (this.phase === "probing" || this.deferrals > 0 || this.some((call) => call.isBusy)) return;
     const isBlocked = this.some((call) => call.isDue);
     const waiting = [...this.calls].filter((call) => call.isWaiting);
     if (!isBlocked && !waiting.some((call) => this.waitsFor(call))) return;
@@ -812,7 +906,7 @@ export class StepExecution implements StepListener {
 
   /** A step between two attempts resumes the task even if nothing awaits it yet. */
   private suspend(waiting: readonly Call[]): void {
-    const calls = waiting.filter((call) => call.isAwaited || call.spec.kind === "run");
+    const calls = waiting.filter((call) => this.isWanted(call) || call.spec.kind === "run");
     const names = calls.map(({ spec }) => spec.name);
     const failed = this.failed !== null && calls.includes(this.failed.call) ? this.failed : null;
     const children = calls.filter(({ spec }) => spec.kind === "child").length;
@@ -858,8 +952,8 @@ export class StepExecution implements StepListener {
   private advanceParked(): void {
     const isNew = (call: Call) =>
       call.isDue ||
-      call.isDeliverable ||
-      (call.isAwaited && !this.suspendedOn?.has(call.spec.name));
+      this.isDeliverable(call) ||
+      (this.isWanted(call) && !this.suspendedOn?.has(call.spec.name));
     if (this.some(isNew)) this.resume();
     const next = this.isFollowing && this.validating === 0 ? this.nextOutcome() : undefined;
     const step = next?.step;

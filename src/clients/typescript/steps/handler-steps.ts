@@ -63,6 +63,7 @@ const topScope: Scope = { rounds: [], prefix: "", isCleanup: false };
 interface StepCall {
   readonly execution: StepExecution;
   readonly scope: Scope;
+  readonly promise: StepPromise;
   /** Calls `StepExecution.perform` for the step with this name in the scope. */
   perform(
     name: string,
@@ -194,7 +195,7 @@ export class HandlerSteps implements StepCalls {
     };
     let outcome: Promise<unknown>;
     try {
-      outcome = implement({ execution, scope, perform });
+      outcome = implement({ execution, scope, promise, perform });
     } catch (error) {
       outcome = Promise.reject(error);
     }
@@ -411,7 +412,7 @@ class LoopEnd {
 const done = (result: unknown) => new LoopEnd(result) as never;
 
 async function loop(
-  { execution, scope, perform }: StepCall,
+  { execution, scope, promise, perform }: StepCall,
   source: ExecutionSource,
   own: string,
   initial: unknown,
@@ -443,7 +444,7 @@ async function loop(
       ? perform(own, spec)
       : execution.perform({ ...spec, name, isCleanup, promise: null });
   };
-  const stored = await execution.enterLoop(name);
+  const stored = await execution.enterLoop(name, promise);
   const json = stored ? undefined : stepValueJson(name, "state", initial);
   let step: Pick<StoredStep, "state" | "rounds" | "result"> = stored
     ? await checkpoint(stored.rounds ?? 0, undefined, stored.state === "completed")
@@ -462,7 +463,7 @@ async function loop(
     try {
       next = await body(decodeValue(step.result) as never, { step: inner, round, done });
       // A body that ignores errors must not keep its task from ending.
-      if (!(next instanceof LoopEnd) && execution.log.ending !== null && !isCleanup)
+      if (!(next instanceof LoopEnd) && execution.refusesWork && !isCleanup)
         await inner.run("(next round)", () => undefined);
     } catch (error) {
       throw asOwn(error);

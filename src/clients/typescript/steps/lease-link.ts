@@ -14,7 +14,7 @@ import type { Departure, StepLink, StepListener, StepResponse, StoredStep } from
 export interface SteppingTask
   extends Pick<StepLink, "trace" | "startedMs" | "usesSignal" | "abortHandler" | "warn"> {
   readonly claim: Claim;
-  readonly task: { readonly queue: string };
+  readonly task: StepLink["task"] & { readonly queue: string };
   readonly state: "waiting" | "running" | "settling" | "done";
   readonly timeLimit: { readonly seconds: number; restart(seconds?: number): void } | null;
   /** Whether progress or log lines may not have reached the server. */
@@ -63,6 +63,10 @@ export class LeaseLink implements StepLink, ItemQueue {
 
   get queue(): string {
     return this.held.task.queue;
+  }
+
+  get task(): StepLink["task"] {
+    return this.held.task;
   }
 
   get startedMs(): number {

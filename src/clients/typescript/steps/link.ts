@@ -78,6 +78,8 @@ export type Departure =
 export interface StepLink {
   readonly taskId: string;
   readonly queue: string;
+  /** The task's attempts when it was delivered. */
+  readonly task: { readonly attempts: number; readonly maxAttempts: number };
   readonly effects: Pick<ClientEffects, "clock" | "timers">;
   /** When the handler got this lease, in monotonic ms. */
   readonly startedMs: number;

@@ -33,6 +33,8 @@ export class StepLog {
   /** The steps that an earlier execution called after work outside steps, from the last to begin. */
   private late: StoredStep[] = [];
   private lastOrder = 0;
+  /** The cursor at the start of the lease. */
+  private openedCursor = 0;
 
   get size(): number {
     return this.steps.size;
@@ -49,6 +51,12 @@ export class StepLog {
   /** Whether a step is stored that is not part of a cleanup. */
   get hasWork(): boolean {
     return this.some(({ cleanup }) => !cleanup);
+  }
+
+  /** Whether a step that was stored under this lease has renewed the task's attempts. */
+  get hasProgressed(): boolean {
+    const isSaved = ({ kind, state }: StoredStep) => kind === "run" && state === "completed";
+    return this.some((step) => isSaved(step) && (step.order ?? 0) > this.openedCursor);
   }
 
   /**
@@ -82,6 +90,7 @@ export class StepLog {
     this.late = steps.filter(({ leadMs }) => leadMs !== undefined);
     this.late.sort((a, b) => startOf(b) - startOf(a));
     this.add(response);
+    this.openedCursor = this.cursor;
   }
 
   /** Takes the response to a `load` from the cursor. */

@@ -25,6 +25,9 @@ type Outcome = "onFulfilled" | "onRejected";
 /** The built-in callbacks that a step has called. A second call of one has no effect. */
 const spent = new WeakSet<object>();
 
+/** The `onFulfilled` of steps that have rejected a combinator. Only the elements of a race share it. */
+const forfeited = new WeakSet<object>();
+
 const ignore = () => undefined;
 
 export class StepPromise extends Promise<unknown> {
@@ -77,6 +80,15 @@ export class StepPromise extends Promise<unknown> {
   static hasLost(promise: StepPromise): boolean {
     if (StepPromise.isAwaited(promise)) return false;
     return promise.#subscriptions.some((one) => isSpent(one) || StepPromise.hasLost(one.derived));
+  }
+
+  /** Like `hasLost`, but false for the rest of a `Promise.all` that has rejected. */
+  static hasLostRace(promise: StepPromise): boolean {
+    if (StepPromise.isAwaited(promise)) return false;
+    return promise.#subscriptions.some(({ onFulfilled, derived }) => {
+      const resolve = onFulfilled ?? ignore;
+      return spent.has(resolve) || forfeited.has(resolve) || StepPromise.hasLostRace(derived);
+    });
   }
 
   /**
@@ -138,5 +150,7 @@ function isSpent({ onFulfilled, onRejected }: Subscription): boolean {
 
 function markSpent(subscription: Subscription, outcome: Outcome): void {
   const callback = subscription[outcome];
-  if (callback && isBuiltIn(callback)) spent.add(callback);
+  if (!callback || !isBuiltIn(callback)) return;
+  spent.add(callback);
+  if (outcome === "onRejected" && subscription.onFulfilled) forfeited.add(subscription.onFulfilled);
 }

@@ -1,7 +1,10 @@
 /** The kinds and states of durable steps. The indexes of the kinds are stored, so that list is append-only. */
 export const stepKinds = ["run", "loop", "sleep", "signal", "child", "batch"] as const;
 
-/** The first five are stored by their index. The others are how a waiting `run` or `loop` is shown. */
+/**
+ * The first five are stored by their index. The others are how a waiting step is shown if it is a `run`
+ * or a `loop`, or if its task has finished.
+ */
 export const stepStates = [
   "waiting",
   "completed",
@@ -10,6 +13,7 @@ export const stepStates = [
   "canceled",
   "retrying",
   "running",
+  "unfinished",
 ] as const;
 
 export type StepKind = (typeof stepKinds)[number];

@@ -29,6 +29,8 @@ export const changeFlags = {
   hasFailureHook: 64,
   /** The flags are one byte, so this one shares its bit with one of another op. */
   hasSteps: 32,
+  /** finish. It also shares its bit. */
+  hasBranches: 32,
   /** invoke, wait_batch: the token may not read the batch. */
   isBatchHidden: 128,
 } as const;

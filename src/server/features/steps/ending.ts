@@ -14,7 +14,7 @@ import { col, type TaskBlock, taskState } from "../../../engine/queue/state/bloc
 import type { State } from "../../../engine/queue/state/state.ts";
 import { recordAttempt } from "../../../engine/queue/state/task-history.ts";
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
-import { namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
+import { changeFlags, namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
 import { releaseStep } from "./children.ts";
 import {
   endingFlags,
@@ -68,7 +68,8 @@ const notEnding = new QueueError("invalid_argument", "the task is not in its cle
 });
 
 /** Records how the handler has ended. Unless that ends a cleanup, the worker then settles the task. */
-export function finishHandler(steps: TaskSteps, { name, number }: StepChange): QueueError | null {
+export function finishHandler(steps: TaskSteps, change: StepChange): QueueError | null {
+  const { name, number } = change;
   const { state, block, offset } = steps;
   const outcome = finishOutcomes[number];
   if (outcome === "cleaned_up") return steps.flags & endingFlags ? endCleanup(steps) : notEnding;
@@ -81,7 +82,8 @@ export function finishHandler(steps: TaskSteps, { name, number }: StepChange): Q
       stored.flags |= flag;
     });
   }
-  if ((steps.flags & endingFlags) === 0) steps.flags |= stepFlags.isUnwound;
+  const hasBranches = (change.flags & changeFlags.hasBranches) !== 0;
+  if ((steps.flags & endingFlags) === 0 && !hasBranches) steps.flags |= stepFlags.isUnwound;
   if (outcome === "failed") {
     if (step?.kind === entryKind.run)
       block.set(col.ATTEMPTS, offset, block.get(col.MAX_ATTEMPTS, offset));

@@ -74,7 +74,7 @@ const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   suspend: new Set([...common, "names", "name", "tentative", "coalesce"]),
   stay: new Set(common),
   resume: new Set([...common, "leadMs"]),
-  finish: new Set([...common, "outcome", "name"]),
+  finish: new Set([...common, "outcome", "name", "hasBranches"]),
 };
 
 /** The ops that need no `name`. */
@@ -157,6 +157,7 @@ function flagsOf(item: Item): number {
     (item.tentative ? changeFlags.isTentative : 0) |
     (item.coalesce ? changeFlags.coalesces : 0) |
     (item.hasSteps ? changeFlags.hasSteps : 0) |
+    (item.hasBranches ? changeFlags.hasBranches : 0) |
     (item.failureHook ? changeFlags.hasFailureHook : 0)
   );
 }

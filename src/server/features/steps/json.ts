@@ -34,7 +34,8 @@ export function stepJson({ context }: HttpCall, step: StepEntry): string {
   if (flags & entryFlags.isPinned) json += ',"pinned":true';
   json += fieldsOfKind(step);
   if (value === null) return `${json}${step.valueBytes > 0 ? omitted : ""}}`;
-  if (state !== "completed" && state !== "running") return `${json}${failureJson(value)}}`;
+  const hasResult = state === "completed" || (kind === entryKind.loop && state !== "canceled");
+  if (!hasResult) return `${json}${failureJson(value)}}`;
   // Only a child's result can have arrived over gRPC, which does not validate it.
   const isJson = kind !== entryKind.child || context.reader.isJson(value, 0, value.length);
   return isJson

@@ -6,11 +6,13 @@ import { errorCodec } from "../../../common/base/error-codec.ts";
 import type { QueueError } from "../../../common/base/errors.ts";
 import { mapInSlices, type Slices } from "../../../common/base/fair-scheduler.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
+import { stepStates } from "../../../common/base/task/steps.ts";
+import { col, isFinished } from "../../../engine/queue/state/block.ts";
 import type { Query, WaitingQuery } from "../../../engine/shard/queries/query.ts";
 import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
 import { createdChildrenTopic } from "./children.ts";
 import { checkHolder } from "./commands.ts";
-import { entryCodec, isStepAt, type StepEntry } from "./entry.ts";
+import { entryCodec, entryState, isStepAt, type StepEntry } from "./entry.ts";
 import { isInbox, signalAt, signalFinder } from "./inbox.ts";
 import { isEndingEntry, TaskSteps, viewOfEntry } from "./state.ts";
 
@@ -193,14 +195,20 @@ export const taskStepsQuery: Query<TaskStepsArgs, ListedSteps | null> = {
     if (block?.queue.tenant.name !== tenant) return null;
     if (allowed?.includes(block.queue.name) === false) return null;
     const steps = new TaskSteps(shard.state, block, offset);
+    const findSignal = signalFinder(steps);
+    const hasFinished = isFinished(block.get(col.STATE, offset));
+    const viewOf = (entry: StepEntry): StepEntry => {
+      const view = viewOfEntry(steps, entry, findSignal);
+      const isLeft = hasFinished && view.state === entryState.waiting;
+      return isLeft ? { ...view, state: stepStates.indexOf("unfinished"), dueMs: 0 } : view;
+    };
     if (name === undefined) {
-      const findSignal = signalFinder(steps);
-      const views = steps.select(isStepAt).map((entry) => viewOfEntry(steps, entry, findSignal));
+      const views = steps.select(isStepAt).map(viewOf);
       for (const view of views) if (view.valueBytes > constants.stepInlineBytes) view.value = null;
       return { steps: views, signals: listSignals(steps) };
     }
     const step = steps.step(name);
-    const view = step && viewOfEntry(steps, step);
+    const view = step && viewOf(step);
     if (view) view.value ??= steps.wholeValue(step);
     return { steps: view ? [view] : [], signals: [] };
   },

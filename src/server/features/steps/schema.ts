@@ -112,6 +112,9 @@ export const stepItemBody = strictObject(
       boolean("For suspend: whether to collect the outcomes of several children before resuming"),
     ),
     outcome: Optional(oneOf(finishOutcomes, "For finish: how the handler has ended")),
+    hasBranches: Optional(
+      boolean("For finish: whether other branches of the handler need a cleanup if the task fails"),
+    ),
   },
   "StepItem",
 );

@@ -39,7 +39,8 @@ const padding = "x".repeat(4200);
 /** The attempts of the step `flaky`, and the rounds of `loop`. */
 const repeats = 2;
 
-const isUnfinished = ({ state }: ShownStep) => ["waiting", "retrying", "running"].includes(state);
+const isUnfinished = ({ state }: ShownStep) =>
+  ["waiting", "retrying", "running", "unfinished"].includes(state);
 const showsSignal = ({ state, provisional }: ShownStep) => state === "completed" && provisional;
 
 export function runStepsScript(script: ScriptClient): Promise<void> {

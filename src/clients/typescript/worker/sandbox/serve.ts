@@ -134,6 +134,7 @@ class SandboxedRun {
     this.steps = new StepExecution({
       taskId: task.id,
       queue: task.queue,
+      task: { attempts: task.attempt, maxAttempts: task.maxAttempts },
       effects: this.effects,
       startedMs: this.startedMs,
       timeLimitSeconds,

@@ -1,0 +1,145 @@
+/** The branches that a handler leaves behind when it fails or returns. */
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import {
+  defineTask,
+  FailTask,
+  type HandlerContext,
+  PostponeTask,
+  type StepCalls,
+} from "../../../../../src/clients/typescript/index.ts";
+import { runHandler } from "../../../../../src/testing/index.ts";
+import { gate, realWork, startTask } from "./harness.ts";
+
+const decline = () => Promise.reject(new FailTask("no"));
+const down = () => Promise.reject(new Error("down"));
+
+async function rent(step: StepCalls, effects: string[]) {
+  await step.run("hold", () => effects.push("hold"));
+  try {
+    await step.sleep("z", "1h");
+    await step.run("use", () => effects.push("use"));
+  } finally {
+    await step.cleanup.run("release", () => effects.push("release"));
+  }
+}
+
+describe("a handler that fails for good", () => {
+  const failures: Record<string, (step: StepCalls) => Promise<unknown>> = {
+    "by a step": (step) => step.run("bad", decline),
+    "while the other waits": (step) => step.sleep("a", "1s").then(() => step.run("bad", decline)),
+    "by an error outside steps": (step) =>
+      step.sleep("a", "1s").then(() => Promise.reject(new Error("no"))),
+  };
+  for (const [name, fail] of Object.entries(failures)) {
+    test(`${name} lets another branch compensate`, async (t) => {
+      const effects: string[] = [];
+      const handler = ({ step }: HandlerContext) => Promise.all([fail(step), rent(step, effects)]);
+      const { advance, handle, client, job } = await startTask(t, handler, {
+        options: { maxAttempts: 2 },
+        worker: { parkedExecutions: 100 },
+      });
+      await advance("1m");
+      const { state, error } = await handle.get();
+      assert.deepEqual([state, error, ...effects.splice(0)], ["failed", "no", "hold", "release"]);
+      await assert.rejects(client.tasks.retry(handle.id), { code: "precondition_failed" });
+      await assert.rejects(runHandler(job, {}), { message: "no" });
+      assert.deepEqual(effects, ["hold", "release"]);
+    });
+  }
+
+  test("without a compensation keeps its children, and a retry heals it", async (t) => {
+    const runs: number[] = [];
+    const child = defineTask({
+      name: "child",
+      handler: (n: number) => (runs.push(n) === 1 ? decline() : n),
+    });
+    const handler = ({ step }: HandlerContext) => {
+      const invoke = async (n: number) =>
+        await step.invoke(child, n, { name: `${n}`, delaySeconds: 60 * n });
+      return Promise.all([0, 1].map(invoke));
+    };
+    const { advance, handle, client } = await startTask(t, handler, { others: [child] });
+    await advance("2m");
+    assert.deepEqual([(await handle.get()).state, runs], ["failed", [0, 1]]);
+    await client.tasks.retry(handle.id);
+    assert.deepEqual(await handle.result(), [0, 1]);
+  });
+
+  test("in a compensation runs the others, and a retry continues it", async (t) => {
+    const effects: string[] = [];
+    let isDown = true;
+    const { advance, drain, handle, client } = await startTask(t, ({ step }) => {
+      const undo = () => (isDown ? decline() : effects.push("undo"));
+      const first = step.waitFor("a").finally(() => step.cleanup.run("undo", undo));
+      const second = step.waitFor("b").finally(async () => {
+        await step.cleanup.sleep("grace", "1s");
+        await step.cleanup.run("release", () => effects.push("release"));
+      });
+      return Promise.all([first, second]);
+    });
+    await drain();
+    await handle.cancel();
+    await advance("1m");
+    assert.deepEqual([(await handle.get()).state, ...effects], ["failed", "release"]);
+    isDown = false;
+    await client.tasks.retry(handle.id);
+    await advance("1m");
+    assert.deepEqual([(await handle.get()).state, ...effects], ["canceled", "release", "undo"]);
+  });
+});
+
+describe("a handler that returns", () => {
+  for (const parkedExecutions of [0, 100]) {
+    test(`completes after its steps, but not its waits (${parkedExecutions} parked)`, async (t) => {
+      const handler = async ({ step }: HandlerContext) => {
+        void step.waitFor("never").then(() => step.run("unreached", () => 1));
+        void step
+          .run("mail", down, { maxAttempts: 2 })
+          .catch(() => realWork().then(() => step.run("alert", () => 1)));
+        return "done";
+      };
+      const { advance, handle, client } = await startTask(t, handler, {
+        worker: { parkedExecutions },
+      });
+      await advance("1m");
+      assert.equal(await handle.result(), "done");
+      const { steps } = await client.tasks.steps(handle.id);
+      assert.deepEqual(steps.map(({ name, state, attempts }) => [name, state, attempts]).sort(), [
+        ["alert", "completed", 1],
+        ["mail", "failed", 2],
+        ["never", "unfinished", undefined],
+      ]);
+    });
+  }
+
+  test("waits for the rest of a Promise.all, but not for the losers of a race", async (t) => {
+    const poll = () => Promise.reject(new PostponeTask("not yet", { delaySeconds: 5 }));
+    const { advance, handle, client } = await startTask(t, async ({ step }) => {
+      await Promise.race([
+        step.run("poll", poll),
+        step.loop("loop", 0, (_, { step }) => step.run("poll", poll)),
+        step.sleep("timeout", "1s"),
+      ]);
+      await Promise.race([step.run("a", decline), step.run("b", poll)]).catch(() => 1);
+      const flaky = step.run("d", ({ attempt }) => (attempt < 3 ? down() : 1));
+      await Promise.all([step.run("c", decline), flaky]).catch(() => 1);
+    });
+    await advance("1m");
+    assert.equal((await handle.get()).state, "completed");
+    const { steps } = await client.tasks.steps(handle.id);
+    const left = steps.filter(({ state }) => state === "unfinished").map(({ name }) => name);
+    assert.deepEqual(left.sort(), ["b", "loop/0/poll", "poll"]);
+  });
+
+  test("is canceled if that refuses one of its steps", async (t) => {
+    const started = gate();
+    const { drain, handle } = await startTask(t, async ({ step }) => {
+      void step.run("mail", () => down().finally(started.open));
+    });
+    await started.opened;
+    await drain();
+    await handle.cancel();
+    await assert.rejects(handle.result(), { state: "canceled" });
+  });
+});
