@@ -2,6 +2,7 @@
 import tab from "@bomb.sh/tab/commander";
 import { Command, CommanderError, Option, type OptionValues } from "commander";
 import { registerBatches } from "./commands/batch.ts";
+import { registerDefinitions } from "./commands/definition.ts";
 import { registerElections } from "./commands/elections.ts";
 import { registerGroups } from "./commands/groups.ts";
 import { registerLimits } from "./commands/limit.ts";
@@ -63,6 +64,7 @@ export async function runProgram(
   registerWorkflows(registry);
   registerBatches(registry);
   registerLimits(registry);
+  registerDefinitions(registry);
   registerWebhooks(registry);
   registerElections(registry);
   registerGroups(registry);

@@ -194,6 +194,7 @@ class InProcessServer {
     });
     for (const [name, settings] of Object.entries(this.options.queues ?? {}))
       await this.client.queues.set(name, settings);
+    if (this.worker) await this.client.definitions.publish(this.options.tasks ?? []);
   }
 
   private linkFor(send: TestServerLink["send"]): TestServerLink {

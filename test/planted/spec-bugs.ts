@@ -93,8 +93,8 @@ const bugs: readonly Planted[] = [
     id: "X15",
     what: "a copy ignores the maxAttempts of its queue",
     file: "src/engine/queue/commands/create.ts",
-    find: "isCopy ? inheritsAttempts : 0);",
-    put: "isCopy ? inheritsAttempts & 0 : 0);",
+    find: "isCopy ? inheritsAttempts : 0)",
+    put: "isCopy ? inheritsAttempts & 0 : 0)",
   },
   {
     id: "X16",

@@ -15,6 +15,7 @@ import { ClusterRouter } from "./multi-cluster/http.ts";
 import { MultiClusterProducer } from "./multi-cluster/producer.ts";
 import { createBatchCalls } from "./namespaces/batches.ts";
 import { createClusterCalls } from "./namespaces/cluster.ts";
+import { createDefinitionCalls, createOrderCheck } from "./namespaces/definitions.ts";
 import { createElectionAdmin } from "./namespaces/elections.ts";
 import { createGroupAdmin } from "./namespaces/groups.ts";
 import { createLimitCalls } from "./namespaces/limits.ts";
@@ -188,7 +189,7 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
     const { timeoutMs: _, ...http } = httpOptionsOf(runtime, connection.settings);
     return { log: connection.settings.logger, ...options, ...http };
   };
-  const enqueueDeps = { ...owner, producer };
+  const enqueueDeps = { ...owner, producer, ensureOrdered: createOrderCheck(connection.http) };
   const client: Client = {
     tasks: { ...createTaskCreation(enqueueDeps), ...owner.tasks, ...createTaskSearch(api) },
     queues: createQueueCalls(api),
@@ -196,6 +197,7 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
     workflows: createWorkflowCalls(api, owner),
     batches: createBatchCalls(api, enqueueDeps),
     limits: createLimitCalls(api),
+    definitions: createDefinitionCalls(api),
     webhooks: createWebhookCalls(api),
     elections: {
       ...createElectionAdmin(api),

@@ -7,6 +7,7 @@ import type { ConnectionEvents } from "./events.ts";
 import type { HttpClientOptions } from "./http/types/client.ts";
 import type { BatchCalls } from "./namespaces/batches.ts";
 import type { ClusterCalls } from "./namespaces/cluster.ts";
+import type { DefinitionCalls } from "./namespaces/definitions.ts";
 import type { ElectionAdmin } from "./namespaces/elections.ts";
 import type { GroupAdmin } from "./namespaces/groups.ts";
 import type { LimitCalls } from "./namespaces/limits.ts";
@@ -107,6 +108,8 @@ export interface Client extends ClientLifecycle {
   readonly workflows: WorkflowCalls;
   readonly batches: BatchCalls;
   readonly limits: LimitCalls;
+  /** The definitions that workers have published. */
+  readonly definitions: DefinitionCalls;
   readonly webhooks: WebhookCalls;
   readonly elections: ElectionCalls;
   readonly groups: GroupCalls;

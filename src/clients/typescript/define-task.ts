@@ -4,8 +4,17 @@ import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { checkOptions, namesOf } from "./check-options.ts";
 import type { HandlerContext } from "./client.ts";
 import { invalidArgument, type TaskFailedError } from "./errors.ts";
-import { checkQueueName, taskOptionNames } from "./producer/create-input.ts";
+import { checkQueueName } from "./producer/create-input.ts";
+import {
+  checkDeclaration,
+  checkDefinitionOptions,
+  producerOptionsOf,
+} from "./tasks/declaration.ts";
 import type {
+  DeclaredLimit,
+  DeclaredQueue,
+  DeclaredSchedule,
+  DefinitionOptions,
   Dependencies,
   NewTaskOptions,
   NoDependencies,
@@ -41,11 +50,21 @@ export interface TaskConfig<
    * Without a schema, the result has the handler's return type, and is not validated.
    */
   readonly result?: ResultSchema;
-  /** The default options of its tasks, or a function that derives them from the payload. */
+  /**
+   * The options of its tasks, unless a call sets others. Attempts, backoff, time limit, lease and retention are
+   * published, and hold for every producer. The others, such as keys, may be functions of the payload, or come
+   * from one function.
+   */
   readonly options?:
-    | NewTaskOptions
+    | DefinitionOptions<Payload>
     | ((payload: Payload) => NewTaskOptions | PromiseLike<NewTaskOptions>)
     | undefined;
+  /** The settings of its queue, such as `ordered` and `deadLetterQueue`. */
+  readonly queue?: DeclaredQueue | undefined;
+  /** Up to 8 concurrency and rate limits. */
+  readonly limit?: DeclaredLimit | readonly DeclaredLimit[] | undefined;
+  /** Up to 32 schedules. The server names each `<name>.<key>`, and deletes one that is no longer declared. */
+  readonly schedules?: Readonly<Record<string, DeclaredSchedule<Uninferred<Input>>>> | undefined;
   /**
    * The tasks of a workflow that must complete first, by their names in that workflow. The handler
    * receives their results in `context.results`.
@@ -110,11 +129,51 @@ export type HandlerFor<
   ? DefinitionHandler<Payload, Results, StandardSchemaV1.InferInput<Schema>, Signals>
   : DefinitionHandler<Payload, Results, Returned, Signals>;
 
+/** The parts of a definition that only workers need. */
+export type Implementation<
+  Payload,
+  ResultSchema,
+  Returned,
+  After extends Dependencies,
+  Signals extends SignalSchemas,
+> = Pick<
+  TaskConfig<Payload, unknown, ResultSchema, Returned, After, Signals>,
+  "handler" | "onCancel" | "onFailure" | "sandbox"
+>;
+
+/** What `defineTask` returns. */
+export interface DefinedTask<
+  Payload,
+  Input,
+  ResultSchema,
+  Returned,
+  After extends Dependencies,
+  Signals extends SignalSchemas,
+> extends TaskDefinition<
+    Input,
+    ResultSchema extends StandardSchemaV1 ? StandardSchemaV1.InferOutput<ResultSchema> : Returned,
+    After,
+    Signals
+  > {
+  /**
+   * Returns the same definition with a handler. A shared package can thus hold the contract, and producers
+   * need not import the worker's code.
+   * @example const worker = client.createWorker({ tasks: [sendMail.implement({ handler })] });
+   */
+  implement<Own extends Returned = Returned>(
+    parts: Implementation<Payload, ResultSchema, Own, After, Signals>,
+  ): DefinedTask<Payload, Input, ResultSchema, Own, After, Signals>;
+}
+
+const implementationNames = new Set(["handler", "onCancel", "onFailure", "sandbox"]);
 const configNames = namesOf<TaskConfig<unknown, unknown, unknown, unknown, Dependencies>>()([
   "name",
   "payload",
   "result",
   "options",
+  "queue",
+  "limit",
+  "schedules",
   "after",
   "sandbox",
   "handler",
@@ -145,31 +204,21 @@ export function defineTask<
   Signals extends SignalSchemas = SignalSchemas,
 >(
   config: TaskConfig<Payload, Input, ResultSchema, Returned, After, Signals>,
-): Uninferred<
-  TaskDefinition<
-    Input,
-    ResultSchema extends StandardSchemaV1 ? StandardSchemaV1.InferOutput<ResultSchema> : Returned,
-    After,
-    Signals
-  >
->;
+): Uninferred<DefinedTask<Payload, Input, ResultSchema, Returned, After, Signals>>;
 export function defineTask(given: object): TaskDefinition {
   const config = given as TaskConfig<never, unknown, StandardSchemaV1, unknown, Dependencies>;
   const {
     name,
-    options,
     after = {},
     sandbox,
     handler,
     signals,
     onCancel,
     onFailure,
-    ...schemas
+    ...parts
   } = checkOptions(config, configNames);
   checkQueueName(name, "name");
-  if (options !== undefined && typeof options !== "object" && typeof options !== "function") {
-    throw invalidArgument("options: must be an object or a function");
-  }
+  const options = checkDefinitionOptions(parts.options);
   for (const [field, value] of Object.entries({ handler, onCancel, onFailure })) {
     if (value !== undefined && typeof value !== "function")
       throw invalidArgument(`${field}: must be a function`);
@@ -183,21 +232,20 @@ export function defineTask(given: object): TaskDefinition {
   if (Array.isArray(after) || !Object.values(after).every(isTaskDefinition)) {
     throw invalidArgument("after: must be an object of task definitions, such as { video: cut }");
   }
-  const definition: TaskDefinition = {
+  const definition: TaskDefinition & { implement(own: object): unknown } = {
     name,
-    payload: checkSchema("payload", schemas.payload),
-    result: checkSchema("result", schemas.result),
-    // Clients cache the encoding of constant options.
-    options:
-      typeof options === "object"
-        ? Object.freeze(checkOptions(options, taskOptionNames, "options"))
-        : options,
+    payload: checkSchema("payload", parts.payload),
+    result: checkSchema("result", parts.result),
+    options,
+    "~options": producerOptionsOf(options),
+    ...checkDeclaration(parts),
     after,
     sandbox: sandbox === undefined ? undefined : checkSandbox(sandbox),
     handler,
     signals,
     onCancel,
     onFailure,
+    implement: (own) => defineTask({ ...config, ...checkOptions(own, implementationNames) }),
     with: (payload, own) => ({ definition, payload, options: own }),
   };
   if (sandbox) Object.defineProperty(definition, Symbol.for(serveKey), { value: serveSandbox });

@@ -60,6 +60,7 @@ export type {
   BatchHandle,
 } from "./namespaces/batches.ts";
 export type { ClusterCalls, NodeOptions } from "./namespaces/cluster.ts";
+export type { DefinitionCalls } from "./namespaces/definitions.ts";
 export type {
   ElectionAdmin,
   HandledNotification,

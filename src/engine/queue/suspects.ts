@@ -5,7 +5,7 @@
  * worker stream runs nothing beside it (server/edge/grpc/suspect-isolation.ts).
  */
 import { constants } from "../../common/base/constants/index.ts";
-import { effectiveRule } from "./rules.ts";
+import { effectiveRule, maxAttemptsAt } from "./rules.ts";
 import { col, leaseExpiredResult, type TaskBlock } from "./state/block.ts";
 
 /** Returns whether a ready task must run alone. */
@@ -30,7 +30,7 @@ export function isCrashExcused(block: TaskBlock, offset: number, leased: number)
 
 function isNextCrashFatal(block: TaskBlock, offset: number, crashes: number): boolean {
   const usesAttempt = block.queue.settings?.requeueExpiredLeases !== true;
-  const isLastAttempt = block.get(col.ATTEMPTS, offset) + 1 >= block.get(col.MAX_ATTEMPTS, offset);
+  const isLastAttempt = block.get(col.ATTEMPTS, offset) + 1 >= maxAttemptsAt(block, offset);
   const maxCrashes = effectiveRule(block, "maxCrashes");
   return (usesAttempt && isLastAttempt) || (maxCrashes > 0 && crashes + 1 >= maxCrashes);
 }

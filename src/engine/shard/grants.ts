@@ -1,7 +1,10 @@
 /** Builds grants: the claimed tasks as they leave the shard, as columns over one payload buffer. */
+import { taskFields } from "../../common/base/task/fields.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
+import { withNumber } from "../../common/base/task/metadata.ts";
 import type { ClaimedTasks } from "../queue/command.ts";
-import { col } from "../queue/state/block.ts";
+import { effectiveRule } from "../queue/rules.ts";
+import { col, type TaskBlock } from "../queue/state/block.ts";
 import { RecordCursor } from "../queue/state/task-record.ts";
 import type { ShardData } from "./queries/query.ts";
 import type { PendingGrant, ShardHooks } from "./shard-port.ts";
@@ -15,6 +18,7 @@ interface GrantDraft extends Grant {
 }
 
 const noRecords = Buffer.alloc(0);
+const workerRules = ["timeLimitSeconds", "leaseSeconds"] as const;
 
 /**
  * Returns the grant of a claim, synchronously if its records are in memory and it needs no
@@ -110,5 +114,19 @@ function withRecords(
     block.recordAt = cursor.at;
   }
   grant.payloads = records;
+  if (block.queue.settings !== null) addQueueRules(grant, block);
   return grant;
+}
+
+/** Gives the tasks those settings of their queue on which a worker acts. */
+function addQueueRules(grant: GrantDraft, block: TaskBlock): void {
+  for (const name of workerRules) {
+    const own = block.rules?.fields[name];
+    const value = effectiveRule(block, name);
+    // The edge tells the worker of a lease that the task does not mention.
+    if (value === (own ?? 0) || (own === undefined && name === "leaseSeconds")) continue;
+    const shared = withNumber(null, taskFields[name], value);
+    const all = grant.metadata ?? new Array<Buffer | null>(grant.count).fill(null);
+    grant.metadata = all.map((one) => (one ? withNumber(one, taskFields[name], value) : shared));
+  }
 }

@@ -1,7 +1,7 @@
 import { createTestServer, type TestServer } from "quorumq-server/testing";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { backend } from "./backend.ts";
-import { bookPayment, configure, getExport, sendWelcome, startExport, tasks } from "./tasks.ts";
+import { bookPayment, getExport, sendWelcome, startExport, tasks } from "./tasks.ts";
 
 vi.mock("./backend.ts");
 const { sendMail, bookPayment: book } = vi.mocked(backend);
@@ -10,7 +10,6 @@ let server: TestServer;
 beforeEach(async () => {
   vi.resetAllMocks();
   server = await createTestServer({ tasks, startAt: "2030-06-01T12:00:00Z" });
-  await configure(server.client);
 });
 
 afterEach(() => server.close());

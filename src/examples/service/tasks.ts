@@ -22,6 +22,13 @@ export const sendWelcome = defineTask({
 const sendReport = defineTask({
   name: "report",
   payload: customerSchema,
+  schedules: {
+    nightly: {
+      cron: "0 2 * * *",
+      timeZone: "Europe/Berlin",
+      payload: { email: "owner@shop.example" },
+    },
+  },
   handler: ({ email }, { task }) => backend.sendMail(email, `Sales until ${task.scheduledAt}`),
 });
 
@@ -29,6 +36,7 @@ export const bookPayment = defineTask({
   name: "payments",
   payload: paymentSchema,
   options: ({ id, customer }) => ({ idempotencyKey: `payment-${id}`, fairnessKey: customer }),
+  queue: { ordered: true },
   handler: ({ customer, cents }) => backend.bookPayment(customer, cents),
 });
 
@@ -36,6 +44,7 @@ const exportOrders = defineTask({
   name: "export-orders",
   payload: customerSchema,
   result: z.object({ url: z.url() }),
+  limit: { concurrency: 2 },
   async handler({ email }, { task, progress }) {
     for (let month = 1; month <= 12; month++) {
       await backend.exportOrders(email, month);
@@ -53,13 +62,6 @@ const sendExport = defineTask({
 });
 
 export const tasks = [sendWelcome, sendReport, bookPayment, exportOrders, sendExport];
-
-/** Creates the queue settings and the schedule. Every instance calls it when it starts. */
-export async function configure(client: Client): Promise<void> {
-  await client.queues.set(bookPayment.name, { ordered: true });
-  const report = sendReport.with({ email: "owner@shop.example" });
-  await client.schedules.set("nightly", report, { cron: "0 2 * * *", timeZone: "Europe/Berlin" });
-}
 
 /** Exports a customer's orders, and then mails the link. */
 export function startExport(client: Client, id: string, email: string) {

@@ -27,6 +27,8 @@ const queueRight: ValueRight = {
   denial: (value) => `the token does not allow ${value ? `queue ${nameIn(value)}` : "this queue"}`,
 };
 
+const webhookRoles = ["producer", "publisher", "admin"] as const;
+
 export const rights = {
   nothing: "none",
   queue: queueRight,
@@ -46,7 +48,7 @@ export const rights = {
     denial: () => `keys that start with ${backfillKeyPrefix} need a token for all queues`,
   },
   webhook: {
-    allows: (identity) => identity.hasRole("producer") || identity.hasRole("admin"),
+    allows: (identity) => webhookRoles.some((role) => identity.hasRole(role)),
     denial: () => "a webhook needs the role producer or admin",
   },
   callback: {

@@ -13,6 +13,7 @@ import { queuesOfClaims } from "./queue-claims.ts";
 
 /**
  * - producer, worker, admin: access to the tasks and queues of the token's tenant.
+ * - publisher: publishes definitions, which set the options, limits and schedules of queues.
  * - operator: changes the cluster, which affects all tenants, and reads the metrics.
  * - monitor: reads the metrics, which include the queue names of all tenants.
  */
@@ -40,7 +41,14 @@ export interface TokenRules {
 
 export const defaultTenant = "default";
 
-export const allRoles = ["producer", "worker", "admin", "operator", "monitor"] as const;
+export const allRoles = [
+  "producer",
+  "worker",
+  "admin",
+  "publisher",
+  "operator",
+  "monitor",
+] as const;
 const rolesRule = `one of ${allRoles.join(", ")}`;
 const fileFields = new Set([
   "token",

@@ -269,6 +269,11 @@ export const configKeys = {
     "whether to redirect requests for another node or forward them (behind a load balancer)",
   ),
   insecure: key(boolean(), false, "allow listeners beyond loopback without authentication"),
+  "definitions.rollbackSeconds": key(
+    integer(0, 3600),
+    30,
+    "how long a definition stays in force without a worker while an older one runs; 0: the last worker to start wins",
+  ),
   dev: key(boolean(), false, "allow a data directory on a volatile file system (tmpfs)"),
   "auth.tokensFile": key(
     boundedString(pathChars),

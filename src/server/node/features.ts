@@ -4,6 +4,7 @@ import { ModuleRegistry } from "../../engine/queue/registry.ts";
 import { batchesFeature } from "../features/batches/index.ts";
 import { breakersFeature } from "../features/breakers/index.ts";
 import { clockFeature } from "../features/clock/index.ts";
+import { definitionsFeature } from "../features/definitions/index.ts";
 import { electionsFeature } from "../features/elections/index.ts";
 import type { Feature } from "../features/feature.ts";
 import { limitsFeature } from "../features/limits/index.ts";
@@ -36,6 +37,7 @@ export const features: readonly Feature[] = [
   webhooksFeature,
   transactionsFeature,
   topicsFeature,
+  definitionsFeature,
   clockFeature,
   placementFeature,
 ];

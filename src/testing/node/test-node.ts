@@ -96,7 +96,9 @@ export class TestNode {
     const argv = [`--http.port=${port}`, "--storage.path=/data", "--metrics.addr=off"];
     if (settings !== undefined) argv.push("--config=settings");
     const parsed = parseConfig({ argv, env: {}, files: configFiles }).config;
-    const config: Config = { ...parsed, grpc: { ...parsed.grpc, addr: [] } };
+    // Workers renew their definitions in real time, which the test's clock would outrun.
+    const definitions = { rollbackSeconds: 0 };
+    const config: Config = { ...parsed, definitions, grpc: { ...parsed.grpc, addr: [] } };
     const files = new VolatileFiles();
     this.node = new QueueNode(
       config,

@@ -1,9 +1,11 @@
 /**
  * Compares the shard's state with the reference model, task by task, and with the shard's own rows.
  */
+
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../../src/common/base/task/id.ts";
 import { systemTenant } from "../../../src/common/base/webhooks.ts";
 import { checkInvariants, exportRows } from "../../../src/engine/queue/invariants.ts";
+import { maxAttemptsAt } from "../../../src/engine/queue/rules.ts";
 import { col, type TaskBlock, taskState } from "../../../src/engine/queue/state/block.ts";
 import { decodeBlock } from "../../../src/engine/queue/state/block-codec.ts";
 import { keyBytes, prefixes } from "../../../src/engine/queue/state/keys.ts";
@@ -107,7 +109,7 @@ function checkTask(task: ModelTask, block: TaskBlock, { wall, ids }: State): voi
   const got = [
     names[block.get(col.STATE, offset)],
     block.get(col.ATTEMPTS, offset),
-    block.get(col.MAX_ATTEMPTS, offset),
+    maxAttemptsAt(block, offset),
     wall.queueTimeOfDue(block.get(col.DUE, offset)),
     block.get(col.TOKEN, offset),
     block.workerOf(offset),

@@ -121,6 +121,7 @@ export class Claim {
       const { leaseToken: token } = delivery;
       task.leases.push({ token, startedAt: model.now, ms, worker: fields.workerId ?? "" });
       task.attempts++;
+      task.fixedMaxAttempts = task.maxAttempts;
       task.hasStarted = true;
       model.move(task, "claim", "leased", model.now + ms);
     }

@@ -250,7 +250,9 @@ export class Model {
     const shown = this.findNew(description);
     if (!shown) throw new Difference("missing task", `${name} should be in ${fields.queue}`);
     const isCopy = origin === "copy" || origin === "deadLetter";
-    const inherited = isCopy ? this.settings(fields.queue).maxAttempts : undefined;
+    const maxAttemptsNow = () =>
+      (isCopy ? this.settings(fields.queue).maxAttempts : undefined) ??
+      this.option(fields, "maxAttempts");
     const task: Task = {
       name: this.named.has(name) ? `${name}~${this.named.size}` : name,
       id: shown.id,
@@ -260,7 +262,9 @@ export class Model {
       fields,
       createdAt: this.now,
       scheduledAt,
-      maxAttempts: inherited ?? this.option(fields, "maxAttempts"),
+      get maxAttempts() {
+        return this.fixedMaxAttempts ?? maxAttemptsNow();
+      },
       contents: { payload: fields.payload, attributes: fields.attributes },
       priority: fields.priority ?? 0,
       attempts: 0,

@@ -129,7 +129,9 @@ export interface Task {
   readonly fields: TaskFields;
   readonly createdAt: number;
   readonly scheduledAt: number | undefined;
+  /** Follows the settings of its queue until its first delivery. */
   readonly maxAttempts: number;
+  fixedMaxAttempts?: number;
   /** Its payload and attributes now. `fields` has those with which it was created. */
   contents: Pick<TaskFields, "payload" | "attributes">;
   priority: number;

@@ -37,8 +37,8 @@ export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCall
   /** Returns a queue's settings and default task options; an absent one has the server's default. */
   getSettings(queue: string, options?: CallOptions): Promise<types.QueueSettingsRecord>;
   /**
-   * Replaces all settings of a queue. Omitted settings revert to the server's defaults. The new
-   * settings also apply to waiting tasks, except for `maxAttempts` and `startWithinSeconds`.
+   * Replaces all settings of a queue. Omitted settings follow the queue's definition, or else
+   * the server. The new settings also apply to waiting tasks, except for `startWithinSeconds`.
    */
   set(
     queue: string,

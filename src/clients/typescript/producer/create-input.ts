@@ -33,6 +33,8 @@ export interface TaskOptions extends TaskFieldsInput, UniqueFields {
   readonly priority?: number | undefined;
   /** The number of attempts before the task fails, 1..1000. */
   readonly maxAttempts?: number | undefined;
+  /** The number of attempts if neither the task nor its queue sets it. A definition provides it. */
+  readonly defaultMaxAttempts?: number | undefined;
   /**
    * The delay in seconds until the task is ready. Whole seconds are timed by the server's clock,
    * fractional values by this machine's.
@@ -72,6 +74,7 @@ export const taskOptionNames = namesOf<TaskOptions>()([
   ...fieldNames,
   "priority",
   "maxAttempts",
+  "defaultMaxAttempts",
   "delaySeconds",
   "runAt",
   "idempotencyKey",
@@ -100,6 +103,7 @@ export const memberOptionNames: readonly string[] = [
   "payload",
   "priority",
   "maxAttempts",
+  "defaultMaxAttempts",
 ];
 
 const queueName = /^[A-Za-z0-9._:-]{1,128}$/u;
@@ -223,10 +227,10 @@ function sharedInput(
   clock: Clock,
 ): SharedInput {
   checkQueueName(queue);
-  const { priority = 0, maxAttempts, idempotencyKey } = options;
+  const { priority = 0, maxAttempts, defaultMaxAttempts, idempotencyKey } = options;
   if (!isIntegerIn(priority, 0, constants.priorityMax))
     throw invalidArgument("priority: must be 0..9");
-  if (maxAttempts !== undefined && !isIntegerIn(maxAttempts, 1, constants.maxAttemptsMax)) {
+  if (!isIntegerIn(maxAttempts ?? defaultMaxAttempts ?? 1, 1, constants.maxAttemptsMax)) {
     throw invalidArgument(`maxAttempts: must be 1..${constants.maxAttemptsMax}`);
   }
   if (idempotencyKey !== undefined) {
@@ -246,7 +250,15 @@ function sharedInput(
   if (invalidField)
     throw invalidArgument(`${invalidField.name}: ${describeFieldRule(invalidField)}`);
   const { runAtMs, delaySeconds } = scheduleOf(options, clock);
-  return { queue, priority, maxAttempts, idempotencyKey, runAtMs, delaySeconds };
+  return {
+    queue,
+    priority,
+    maxAttempts,
+    defaultMaxAttempts,
+    idempotencyKey,
+    runAtMs,
+    delaySeconds,
+  };
 }
 
 /** Returns a time in ms since 1970; NaN for an invalid Date. @throws QuorumQError invalid_argument */

@@ -1,6 +1,7 @@
 /** The types of task definitions, which `defineTask` creates. */
 
 import type { StandardSchemaV1 } from "@standard-schema/spec";
+import type * as types from "../../../common/api/generated/types.ts";
 import type { Duration } from "../../../common/base/task/duration.ts";
 import type { TaskOptions } from "../producer/create-input.ts";
 
@@ -25,6 +26,34 @@ export type Uninferred<Type> = [Type][Type extends unknown ? 0 : never];
 
 /** The options of a new task. Omitted options take the queue's or the server's default. */
 export interface NewTaskOptions extends WithDurations<TaskOptions> {}
+
+/** The options that a definition publishes. They hold for the tasks of every producer. */
+type DeclaredOption = keyof NewTaskOptions & keyof types.SetQueueRequest & string;
+type QueueOnly = "webhook";
+
+/** The options of a definition. Those that its queue cannot provide may be functions of the payload. */
+export type DefinitionOptions<Payload> = {
+  readonly [Name in keyof NewTaskOptions]: Name extends Exclude<DeclaredOption, QueueOnly>
+    ? NewTaskOptions[Name]
+    : NewTaskOptions[Name] | ((payload: Payload) => NewTaskOptions[Name]);
+};
+
+/** The settings of a definition's queue that are no options of a task, such as `ordered`. */
+export interface DeclaredQueue
+  extends Omit<types.SetQueueRequest, Exclude<DeclaredOption, QueueOnly> | "limits" | "warnings"> {}
+
+/** A concurrency or rate limit of a definition's tasks, across all workers. */
+export interface DeclaredLimit extends types.SetLimitRequest {
+  /** Definitions that use the same name share the limit. Alone, it refers to an existing limit. */
+  readonly name?: string | undefined;
+}
+
+/** A schedule of a definition. Set exactly one of `cron`, `rrule`, `everySeconds` and `times`. */
+export interface DeclaredSchedule<Input = unknown>
+  extends Omit<types.SetScheduleRequest, keyof types.CreateTaskRequest> {
+  /** The payload of each run. Defaults to `{}`. */
+  readonly payload?: Input | undefined;
+}
 
 /** The definitions whose results a task needs, by their names in the workflow. */
 export type Dependencies = Readonly<Record<string, TaskDefinition>>;
@@ -75,9 +104,17 @@ export interface TaskDefinition<
   readonly payload: StandardSchemaV1 | undefined;
   readonly result: StandardSchemaV1 | undefined;
   readonly options:
+    | DefinitionOptions<never>
+    | ((payload: never) => NewTaskOptions | PromiseLike<NewTaskOptions>)
+    | undefined;
+  /** The options as producers send them. */
+  readonly "~options":
     | NewTaskOptions
     | ((payload: never) => NewTaskOptions | PromiseLike<NewTaskOptions>)
     | undefined;
+  readonly queue: DeclaredQueue;
+  readonly limit: readonly DeclaredLimit[];
+  readonly schedules: Readonly<Record<string, DeclaredSchedule>>;
   readonly after: Dependencies;
   readonly sandbox: SandboxOptions | undefined;
   readonly handler: ((payload: never, context: never) => unknown) | undefined;

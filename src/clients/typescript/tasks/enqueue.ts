@@ -100,6 +100,8 @@ type AnyTask = BoundTask | UntypedTask;
 export interface EnqueueDeps extends HandleOwner {
   /** Returns the producer for a call that starts now. @throws QuorumQError closed */
   producer(): TaskProducer;
+  /** Resolves when the queue of a definition is ordered, since only later tasks keep their order. */
+  ensureOrdered?(definition: TaskDefinition): Promise<void> | null;
 }
 
 export function createTaskCreation(deps: EnqueueDeps): TaskCreation {
@@ -123,7 +125,7 @@ export function enqueueManyInto(deps: EnqueueDeps, batchId: string): TaskCreatio
     throw invalidArgument(`batchId: must be "${batchId}" or unset, not "${item.batchId}"`);
   };
   const enqueuer = new Enqueuer(deps, (task) => {
-    const item = toEnqueueItem(task);
+    const item = toEnqueueItem(deps, task);
     return isThenable(item) ? item.then(join) : join(item);
   });
   return enqueuer.enqueueMany.bind(enqueuer) as TaskCreation["enqueueMany"];
@@ -136,13 +138,13 @@ function checkKind(kind: TaskKind): void {
 
 class Enqueuer {
   private readonly deps: EnqueueDeps;
-  private readonly toItem: typeof toEnqueueItem;
+  private readonly toItem: (task: AnyTask) => ReturnType<typeof toEnqueueItem>;
   /** The last call of each definition whose schema is still validating. Later calls wait for it. */
   private readonly validating = new Map<TaskDefinition, Promise<unknown>>();
   /** Consecutive calls for one kind of task share the function that creates their handles. */
   private last: { readonly kind: TaskKind; readonly toHandle: HandleFactory } | null = null;
 
-  constructor(deps: EnqueueDeps, toItem = toEnqueueItem) {
+  constructor(deps: EnqueueDeps, toItem = (task: AnyTask) => toEnqueueItem(deps, task)) {
     this.deps = deps;
     this.toItem = toItem;
   }
@@ -165,7 +167,7 @@ class Enqueuer {
     }
     checkKind(kind);
     checkIndependent(kind);
-    const prepared = prepareTask(kind, payload, options);
+    const prepared = prepareWith(this.deps, kind, payload, options);
     const isValidating = this.validating.size > 0 && this.validating.has(kind);
     if (!isValidating && !isThenable(prepared)) return this.send(producer, kind, prepared);
     return this.sendInOrder(producer, kind, prepared);
@@ -177,7 +179,7 @@ class Enqueuer {
   }
 
   private send(producer: TaskProducer, kind: TaskDefinition, { payload, options }: PreparedTask) {
-    const isConstant = options === kind.options;
+    const isConstant = options === kind["~options"];
     const own = options as EnqueueCallOptions;
     return producer.enqueueAs(this.toHandleOf(kind), kind.name, payload, own, isConstant);
   }
@@ -267,14 +269,28 @@ function handleFactory(owner: HandleOwner, kind: TaskKind): HandleFactory {
   return (task) => new ClientTaskHandle(owner, kind, task);
 }
 
-function toEnqueueItem(task: AnyTask): EnqueueItem | Promise<EnqueueItem> {
+function prepareWith(
+  deps: EnqueueDeps,
+  definition: TaskDefinition,
+  payload: unknown,
+  options: NewTaskOptions | undefined,
+): PreparedTask | Promise<PreparedTask> {
+  const prepared = prepareTask(definition, payload, options);
+  const ordering = definition.queue.ordered ? deps.ensureOrdered?.(definition) : null;
+  return ordering ? Promise.all([prepared, ordering]).then(([task]) => task) : prepared;
+}
+
+function toEnqueueItem(deps: EnqueueDeps, task: AnyTask): EnqueueItem | Promise<EnqueueItem> {
   if (!isBoundTask(task)) {
     // With another name for the payload, the error about that name is the more useful one.
     if (!("data" in task)) requirePayload(task.payload);
     return task as EnqueueItem;
   }
   checkIndependent(task.definition);
-  return itemOf(task.definition.name, prepareTask(task.definition, task.payload, task.options));
+  return itemOf(
+    task.definition.name,
+    prepareWith(deps, task.definition, task.payload, task.options),
+  );
 }
 
 function itemOf(

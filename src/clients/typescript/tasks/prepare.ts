@@ -35,7 +35,7 @@ export function prepareTask(
 }
 
 function withOptions(
-  { options: defaults }: TaskDefinition,
+  { "~options": defaults }: TaskDefinition,
   own: NewTaskOptions | undefined,
   payload: unknown,
   parsed: unknown,
@@ -56,6 +56,12 @@ function overriding(defaults: NewTaskOptions | undefined, own: NewTaskOptions | 
   if (!defaults || !own) return own ?? defaults;
   const options: Record<string, unknown> = { ...defaults };
   for (const name in own) options[name] = own[name as keyof NewTaskOptions] ?? options[name];
+  if (defaults.defaults) {
+    const rest = defaults.defaults.filter(
+      (name) => (own[name as keyof NewTaskOptions] ?? null) === null,
+    );
+    options["defaults"] = rest.length > 0 ? rest : undefined;
+  }
   // `runAt` would take precedence over the caller's delay.
   if (own.delaySeconds !== undefined && own.runAt === undefined) options["runAt"] = undefined;
   return options as NewTaskOptions;

@@ -1,4 +1,5 @@
 /** `client.createWorker`: checks the options, and connects the definitions to a worker. */
+
 import { checkList, checkOptions, namesOf } from "../check-options.ts";
 import type {
   Client,
@@ -22,6 +23,7 @@ import { extendContext, type OpenContext, readResults } from "./handler-context.
 import { HttpTransport } from "./http-transport.ts";
 import { type Worker, workerOptionNames } from "./options.ts";
 import { checkGrpcQueues } from "./permissions.ts";
+import { Publisher } from "./publisher.ts";
 import { sandboxMark } from "./sandbox/messages.ts";
 import { StreamWorker } from "./stream-worker.ts";
 import type {
@@ -74,8 +76,9 @@ export function createClientWorker(
     if (handler) return (task, context) => handler(task, extendContext(context, task, own));
     return (task, context) => dispatcher.run(extendContext(context, task, own));
   });
-  const connections = clusters.map((one) =>
-    connectionOf(platform, one, dispatcher, settings.prefetch),
+  const publishers = tasks ? clusters.map((one) => new Publisher(one, tasks)) : [];
+  const connections = clusters.map((one, i) =>
+    connectionOf(platform, one, dispatcher, publishers[i], settings.prefetch),
   );
   const options = {
     ...settings,
@@ -86,7 +89,11 @@ export function createClientWorker(
     "clusters" in client
       ? new MultiClusterWorker(connections, options, handlers)
       : new StreamWorker(connections[0] as WorkerConnection, options);
-  return checkedWorker(worker.once("stopped", () => dispatcher.close()));
+  worker.once("stopped", () => {
+    dispatcher.close();
+    for (const publisher of publishers) publisher.stop();
+  });
+  return checkedWorker(worker);
 }
 
 function checkTaskSource(options: Record<"tasks" | "queues" | "handler", unknown>): void {
@@ -119,6 +126,7 @@ function connectionOf(
   platform: WorkerPlatform,
   cluster: ClusterConnection,
   dispatcher: Dispatcher,
+  publisher: Publisher | undefined,
   prefetch = 0,
 ): WorkerConnection {
   const { effects, logger, tracing, http } = cluster;
@@ -131,10 +139,10 @@ function connectionOf(
       new DeferredTransport(new Connector(cluster, events), async () => {
         await dispatcher.prepare();
         const grpc = await cluster.findGrpc();
-        if (grpc !== null) {
-          await checkGrpcQueues(cluster, settings.queues);
+        if (grpc !== null) await checkGrpcQueues(cluster, settings.queues);
+        await publisher?.start();
+        if (grpc !== null)
           return platform.openGrpcTransport({ ...grpc, effects }, settings, events);
-        }
         if (cluster.settings.transport !== "http") warnOfFallback(cluster, prefetch);
         return new HttpTransport(cluster, settings, events);
       }),

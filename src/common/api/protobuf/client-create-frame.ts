@@ -28,6 +28,7 @@ export interface CreateInput extends TaskFields {
   readonly payload: Uint8Array;
   readonly priority?: number | undefined;
   readonly maxAttempts?: number | undefined;
+  readonly defaultMaxAttempts?: number | undefined;
   /** Unix time in ms. Takes precedence over `delaySeconds`. */
   readonly runAtMs?: number | undefined;
   readonly delaySeconds?: number | undefined;
@@ -56,6 +57,7 @@ export function encodeTaskFields(
   putTextField(writer, 7, task.idempotencyKey ?? "");
   if (task.runAtMs !== undefined) putTimestampField(writer, 8, task.runAtMs);
   putNumberField(writer, 9, task.delaySeconds ?? 0);
+  putNumberField(writer, 12, task.defaultMaxAttempts ?? 0);
   if (fields) putTaskFields(writer, "create", fields);
   return writer.finish();
 }

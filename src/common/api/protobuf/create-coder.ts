@@ -30,6 +30,7 @@ const queueTag = sizedTag(2);
 const payloadTag = sizedTag(3);
 const priorityTag = varintTag(4);
 const maxAttemptsTag = varintTag(6);
+const defaultMaxAttemptsTag = varintTag(12);
 const idempotencyKeyTag = sizedTag(7);
 const runAtTag = sizedTag(8);
 const delaySecondsTag = varintTag(9);
@@ -64,6 +65,7 @@ export class CreateFrame {
   queue = "";
   priority = 0;
   maxAttempts = 0;
+  defaultMaxAttempts = 0;
   delaySeconds = 0;
   delayMs = 0;
   /** Unix time in ms, or -1 if absent. */
@@ -145,6 +147,7 @@ export class CreateFrame {
     this.queue = "";
     this.priority = 0;
     this.maxAttempts = 0;
+    this.defaultMaxAttempts = 0;
     this.delaySeconds = 0;
     this.delayMs = 0;
     this.runAtMs = -1;
@@ -184,6 +187,9 @@ export class CreateFrame {
     switch (tag) {
       case idempotencyKeyTag:
         this.idempotencyKey = reader.text();
+        return;
+      case defaultMaxAttemptsTag:
+        this.defaultMaxAttempts = reader.int32();
         return;
       case startsRunTag:
         this.currentRun = readRunId(reader) ?? this.currentRun;

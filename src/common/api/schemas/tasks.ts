@@ -67,6 +67,13 @@ export const newTaskFields = {
   maxAttempts: Optional(
     apiField.clamped(1, constants.maxAttemptsMax, "Attempts before the task fails"),
   ),
+  defaultMaxAttempts: Optional(
+    apiField.clamped(
+      1,
+      constants.maxAttemptsMax,
+      "Attempts if neither the task nor its queue sets them",
+    ),
+  ),
   delaySeconds: Optional(apiField.delay("Seconds until the task can be claimed; default 0")),
 };
 

@@ -70,6 +70,11 @@ export interface TaskFields {
    * ASCII characters. Only transactions set it.
    */
   readonly externalId?: string;
+  /**
+   * The names of the task's options that apply only if its queue does not set them. The SDKs list those that
+   * come from a definition.
+   */
+  readonly defaults?: readonly string[];
   /** The JSON text of the task's attributes. */
   readonly attributes?: string;
 }
@@ -204,9 +209,7 @@ export const taskFields: {
     doc: "W3C trace state, passed to the worker",
   },
   timeLimitSeconds: {
-    form: "number",
-    minimum: 0.001,
-    maximum: 86_400,
+    ...secondsOf(0.001, 86_400),
     create: 21,
     task: 23,
     doc: "Time limit of one attempt, in seconds",
@@ -387,6 +390,19 @@ export const taskFields: {
     isOriginalOnly: true,
     rule: "task",
     doc: "Name under which a transaction created the task",
+  },
+  defaults: {
+    form: "texts",
+    names: "nothing",
+    kind: "the name of an option that a queue can set",
+    charsMax: 32,
+    itemsMax: 16,
+    pattern:
+      "^((timeLimit|lease|backoff|backoffMax|(done|failed)Retention|startWithin)Seconds|backoffPolicy|maxCrashes)$",
+    create: 51,
+    task: 51,
+    rule: "task",
+    doc: "Option of the task that applies only if its queue does not set it",
   },
   attributes: {
     form: "object",

@@ -195,6 +195,16 @@ export function leaseSecondsIn(metadata: Buffer | null | undefined): number | un
   return item ? new ByteReader(item).f64() : undefined;
 }
 
+/** Returns a copy of the metadata with another value of a numeric field. */
+export function withNumber(
+  metadata: Buffer | null,
+  { create }: Pick<TaskField, "create">,
+  value: number,
+): Buffer {
+  const others = metadata && selectFields(metadata, { has: (number) => number !== create });
+  return withItem(others, create, encodeValue(value));
+}
+
 /** Returns a copy of the metadata with an internal item appended. */
 export function withItem(metadata: Buffer | null, number: number, bytes: Uint8Array): Buffer {
   const before = metadata ?? emptyMetadata;

@@ -12,6 +12,7 @@ import { decodeMetadata, encodeMetadata } from "./metadata.ts";
 export interface QueueSettings
   extends Pick<
     TaskFields,
+    | "timeLimitSeconds"
     | "leaseSeconds"
     | "backoffPolicy"
     | "backoffSeconds"
@@ -160,6 +161,8 @@ const jsonSettingNames = [
   "topic",
   // See webhook-secrets.ts.
   "secretGeneration",
+  // See declared-settings.ts.
+  "declared",
 ] as const;
 
 /** The settings that are also task fields. */
@@ -177,7 +180,7 @@ export const inheritsAttempts = 0x8000;
 
 /**
  * Returns the `maxAttempts` to record for a task that sets none. The state machine resolves it when
- * it creates the task (`resolveMaxAttempts`).
+ * the task is first claimed (`resolveMaxAttempts`).
  */
 export function inheritedAttempts(serverDefault: number): number {
   return inheritsAttempts + serverDefault;

@@ -10,7 +10,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { initialLeaseOf } from "../../../common/base/task/provisional-lease.ts";
 import type { ClaimCommand, ClaimedTasks, ClaimResult } from "../command.ts";
 import type { Prefetch } from "../prefetch.ts";
-import { effectiveRule, secondsToMs } from "../rules.ts";
+import { effectiveRule, maxAttemptsAt, secondsToMs } from "../rules.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
 import type { Queue, Tenant } from "../state/queue.ts";
 import { positionOf } from "../state/queue.ts";
@@ -240,6 +240,7 @@ function lease(
     block.set(col.TOKEN, offset, leaseToken);
     block.set(col.WORKER, offset, worker);
     block.set(col.LEASE, offset, leaseMs);
+    block.set(col.MAX_ATTEMPTS, offset, maxAttemptsAt(block, offset));
     transition.move(operations.claim, offset, taskState.leased, leaseUntil);
     attempts[i] = block.get(col.ATTEMPTS, offset);
     if (block.ids !== null) state.ids.hint(block, offset);

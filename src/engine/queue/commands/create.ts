@@ -26,7 +26,6 @@ import {
   holdsTasks,
   inheritsAttempts,
   queueSettingFields,
-  resolveMaxAttempts,
 } from "../../../common/base/task/queue-settings.ts";
 import {
   type CreateCommand,
@@ -449,8 +448,7 @@ class Appender {
       outcomes.runAt[outcomes.first + index] = state.wall.ofDue(due);
     }
     // For a copy, the original's value is only a default (see `asCopyIn`).
-    const attempts = cursor.maxAttempts | (isCopy ? inheritsAttempts : 0);
-    block.set(col.MAX_ATTEMPTS, offset, resolveMaxAttempts(attempts, block.queue.settings));
+    block.set(col.MAX_ATTEMPTS, offset, cursor.maxAttempts | (isCopy ? inheritsAttempts : 0));
     block.set(col.SIZE, offset, cursor.size);
     const fairnessKey = cursor.fairnessKey();
     if (fairnessKey !== "") state.blockBytes += block.addFairnessKey(offset, fairnessKey);

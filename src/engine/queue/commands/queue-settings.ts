@@ -6,6 +6,7 @@
 import { field, nullable, structCodec } from "../../../common/base/codec.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { queueSettingsETag } from "../../../common/base/settings-etag.ts";
+import { withDeclared } from "../../../common/base/task/declared-settings.ts";
 import {
   decodeQueueSettings,
   encodeQueueSettings,
@@ -52,13 +53,17 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
     if (settings === null) return null;
     const found = state.findQueue(tenant, name);
     const before = found?.settings ?? null;
-    const after = keepSecretGeneration(settingsWithTopic(settings, before, state.wallMs), before);
+    const after = keepSecretGeneration(
+      settingsWithTopic(withDeclared(settings, before), before, state.wallMs),
+      before,
+    );
     const own = queueBytes(name, after) - (found ? queueBytes(name, before) : 0);
     const bytes = own + state.limiters.settingsGrowth(tenant, found, settings);
     return { pool: queuePool, bytes, isInEveryShard: true };
   },
-  apply(state, { tenant, queue: name, settings }) {
+  apply(state, { tenant, queue: name, settings: given }) {
     const found = state.findQueue(tenant, name);
+    const settings = withDeclared(given, found?.settings);
     if (!found && settings === null) return { kind: "queueSet", code: 0 };
     if (hasDeadLetterCycle(name, settings, (to) => state.findQueue(tenant, to)?.settings)) {
       return { kind: "queueSet", code: errorCodes.invalid_argument.number };
@@ -90,7 +95,7 @@ function* alignSettings(source: State, all: readonly State[]): Iterable<ShardCha
         (one) => one.findQueue(tenant, queue)?.settings ?? null,
       );
       if (JSON.stringify(wanted) === JSON.stringify(own)) continue;
-      const settings = wanted ? { topic: noTopic, ...wanted } : null;
+      const settings = { topic: noTopic, declared: "", ...wanted };
       changes.set(`${tenant}\0${queue}`, { kind: "setQueue", tenant, queue, settings });
     }
     // Old and new dead-letter queues could form a cycle together, so the old ones go first.

@@ -57,6 +57,7 @@ export const col = {
   STATE: 0,
   /** The number of claims, not counting abandoned ones. */
   ATTEMPTS: 1,
+  /** As in the task's record until its first claim; see `maxAttemptsAt`. */
   MAX_ATTEMPTS: 2,
   /**
    * The sequence number of a ready task's ready row. A prefetched task keeps it while it is leased,

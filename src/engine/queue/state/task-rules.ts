@@ -9,6 +9,8 @@ export interface TaskRules {
   /** As logged and stored: metadata (common/base/task/metadata.ts) with only the fields that are rules. */
   readonly bytes: Buffer;
   readonly fields: TaskFields;
+  /** The fields that take precedence over the queue's settings: all but the `defaults`. */
+  readonly explicit: TaskFields;
   /** The object of a feature that the tasks belong to; null = none. */
   readonly owner: TaskOwner | null;
   /** Whether the only rule is a field that names the owner, so that the tasks move like plain ones. */
@@ -39,7 +41,11 @@ export function readRules(encoded: Buffer): TaskRules {
   // A copy from Node's pool would keep 8 KiB alive.
   const bytes =
     isShared || fields.externalId !== undefined ? kept.copy(encoded) : Buffer.from(encoded);
-  const rules = { bytes, fields, owner, isOnlyOwner };
+  const { defaults } = fields;
+  const explicit = defaults
+    ? Object.fromEntries(Object.entries(fields).filter(([field]) => !defaults.includes(field)))
+    : fields;
+  const rules = { bytes, fields, explicit, owner, isOnlyOwner };
   if (!isShared) return rules;
   if (recent.size === recentMax) recent.clear();
   recent.set(name, rules);

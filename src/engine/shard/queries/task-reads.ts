@@ -11,6 +11,7 @@ import {
 } from "../../../common/base/task/state.ts";
 import type { AttachmentView } from "../../queue/attachments.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
+import { maxAttemptsAt } from "../../queue/rules.ts";
 import {
   cancelReasonOf,
   col,
@@ -153,7 +154,7 @@ export function headOf(shard: State, block: TaskBlock, offset: number): Head | n
     state,
     failureReason: failureReasonOf(block, offset),
     attempts: block.get(col.ATTEMPTS, offset),
-    maxAttempts: block.get(col.MAX_ATTEMPTS, offset),
+    maxAttempts: maxAttemptsAt(block, offset),
     workerId: block.workerOf(offset),
     leaseToken: leased ? block.get(col.TOKEN, offset) : 0,
     leaseUntilMs: leased ? wall.of(block.get(col.DUE, offset)) : 0,

@@ -299,8 +299,10 @@ export class ProducerHandler {
     const error =
       fillDraft(this.draft, frame, this.deps.rules, nowMs) ?? findCreateDenial(identity, frame);
     const { buffer, payloadFrom, payloadTo } = frame;
-    if (frame.maxAttempts <= 0)
-      this.draft.maxAttempts = inheritedAttempts(this.deps.rules.maxAttempts);
+    if (frame.maxAttempts <= 0) {
+      const given = Math.min(frame.defaultMaxAttempts, constants.maxAttemptsMax);
+      this.draft.maxAttempts = inheritedAttempts(given > 0 ? given : this.deps.rules.maxAttempts);
+    }
     if (error !== null) batch.addRejected(error);
     else if (payloadFrom < payloadTo) batch.add(this.draft, buffer, payloadFrom, payloadTo);
     else batch.add(this.draft, nullPayload, 0, nullPayload.length);

@@ -173,6 +173,7 @@ interface NewTaskBody {
   readonly payload: RawJson;
   readonly priority?: number;
   readonly maxAttempts?: number;
+  readonly defaultMaxAttempts?: number;
   readonly webhook?: string;
   readonly attributes?: string;
 }
@@ -247,7 +248,9 @@ export function priorityOf({ priority = 0 }: NewTaskBody): number {
 /** Returns the `maxAttempts` of the task's record; see `resolveMaxAttempts`. */
 export function maxAttemptsOf({ context }: HttpCall, body: NewTaskBody): number {
   const { maxAttemptsDefault } = context.options;
-  const inherited = inheritedAttempts(maxAttemptsDefault);
+  const inherited = inheritedAttempts(
+    clampOrDefault(body.defaultMaxAttempts, constants.maxAttemptsMax, maxAttemptsDefault),
+  );
   return clampOrDefault(body.maxAttempts, constants.maxAttemptsMax, inherited);
 }
 

@@ -1,10 +1,17 @@
-/** Changes a queue's settings in a way that depends on the current ones. */
+/** Checks a queue's settings, and changes them in a way that depends on the current ones. */
+
 import { queueSettingsBody } from "../../../common/api/schemas/queues.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { type Precondition, queueSettingsETag } from "../../../common/base/settings-etag.ts";
-import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
+import {
+  copyTargetOf,
+  type QueueSettings,
+  weightsOf,
+} from "../../../common/base/task/queue-settings.ts";
+import { requireCallableUrl } from "./fields.ts";
 import { checkChangedFields, namedFieldsOf } from "./named-fields.ts";
 import type { HttpCall } from "./route.ts";
+import { fieldError } from "./validation.ts";
 
 /** Each conflict means that another request succeeded, so this many can run at once. */
 const editAttemptsMax = 16;
@@ -34,4 +41,19 @@ export async function editQueueSettings<T>(
  */
 export function checkSettingsChange(call: HttpCall, before: QueueSettings, after: QueueSettings) {
   checkChangedFields(call.identity, namedSettings, before, after);
+}
+
+/** @throws QueueError invalid_argument */
+export function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): void {
+  const { keyWeights = [], copyTo = [] } = settings;
+  if ((weightsOf(settings)?.size ?? 0) < keyWeights.length) {
+    throw fieldError("keyWeights", "names a key twice");
+  }
+  requireCallableUrl(call, settings.webhook, "webhook");
+  if (settings.onFailure !== undefined && settings.ordered === undefined) {
+    throw fieldError("onFailure", "requires ordered");
+  }
+  const targets = copyTo.map((text) => copyTargetOf(text).queue);
+  if (targets.includes(queue)) throw fieldError("copyTo", "names the queue itself");
+  if (new Set(targets).size < targets.length) throw fieldError("copyTo", "names a queue twice");
 }

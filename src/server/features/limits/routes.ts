@@ -5,7 +5,9 @@ import { mapInSlices } from "../../../common/base/fair-scheduler.ts";
 import {
   fieldsOfLimit,
   keyFieldOf,
+  type LimitFields,
   type LimitRule,
+  type LimitSettings,
   limitOfFields,
   pickLimitRule,
   validateLimitRule,
@@ -47,12 +49,7 @@ export const limitRoutes = [
     response: [200, limitSchema, "The limit and its usage"],
     async handle(call) {
       const name = requestedLimit(call);
-      rejectDotSegment("name", name);
-      const settings = limitOfFields(call.body);
-      checkRule(settings);
-      checkRule(settings.perKey ?? {}, keyFieldOf);
-      if (Object.keys(settings).length === 0)
-        throw fieldError("concurrency", "or rate is required");
+      const settings = checkedLimit(name, call.body);
       const set = () => call.service.set(call.tenant, name, settings, preconditionOf(call));
       const target = { limit: name, ...fieldsOfLimit(settings) };
       return responseWithETag(call, await audited(call, "set limit", target, set));
@@ -137,6 +134,16 @@ export const limitRoutes = [
     },
   }),
 ];
+
+/** @throws QueueError invalid_argument */
+export function checkedLimit(name: string, fields: LimitFields): LimitSettings {
+  rejectDotSegment("name", name);
+  const settings = limitOfFields(fields);
+  checkRule(settings);
+  checkRule(settings.perKey ?? {}, keyFieldOf);
+  if (Object.keys(settings).length === 0) throw fieldError("concurrency", "or rate is required");
+  return settings;
+}
 
 function requestedLimit(call: HttpCall): string {
   return pathParameter(call, "name");

@@ -74,7 +74,7 @@ export const scheduleRoutes = [
       const name = requestedSchedule(call);
       rejectDotSegment("name", name);
       checkAnyShardAllowed(call, call.body, "scheduled tasks");
-      const schedule = toSchedule(call, name);
+      const schedule = toSchedule(call, call.body, name);
       return scheduleJson(call, visible(call, await call.service.set(call.tenant, schedule)));
     },
   }),
@@ -200,11 +200,12 @@ function visible({ identity }: HttpCall, view: ScheduleView): ScheduleView {
   throw new QueueError("not_found", "no such schedule");
 }
 
-function toSchedule(
-  call: ScheduleCall<Type.Static<typeof setScheduleBody>>,
+/** @throws QueueError invalid_argument, payload_too_large */
+export function toSchedule(
+  call: HttpCall,
+  body: Type.Static<typeof setScheduleBody>,
   name: string,
 ): NewSchedule {
-  const { body } = call;
   const { payload } = body;
   checkPayload(payload, constants.schedulePayloadBytes, "");
   validateNewTask(call, body, "");

@@ -132,7 +132,12 @@ export class LocalCluster {
   }
 
   private launch(node: LocalNode): void {
-    const args = [process.argv[1] as string, "serve-dev", ...this.options.serveFlags];
+    const args = [
+      process.argv[1] as string,
+      "serve-dev",
+      "--definitions.rollbackSeconds=0",
+      ...this.options.serveFlags,
+    ];
     const log = openSync(join(this.directory, `${node.id}.log`), "a");
     const child = spawn(process.execPath, [...process.execArgv, ...args], {
       env: this.environmentOf(node),

@@ -9,6 +9,7 @@ import { defaultTenantQuotas, type TenantQuotas } from "../../../common/base/con
 import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Precondition } from "../../../common/base/settings-etag.ts";
+import { withDeclared } from "../../../common/base/task/declared-settings.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import { shardOfTask } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
@@ -436,7 +437,11 @@ export class AdminRouter implements Admin {
         return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
       },
     };
-    for (const check of this.deps.settingsChecks) await check(queue, given, facts);
+    const next = withDeclared(
+      given,
+      this.routes.any()?.tenant(tenant)?.queues.get(queue)?.settings,
+    );
+    for (const check of this.deps.settingsChecks) await check(queue, next ?? {}, facts);
     const settings = pickQueueSettings(given);
     const command = { kind: "setQueue", tenant, queue, settings } as const;
     const errors = { invalid_argument: deadLetterCycleMessage };

@@ -4,6 +4,7 @@
  */
 
 import type { Precondition } from "../../../common/base/settings-etag.ts";
+import type { DeclaredSettings } from "../../../common/base/task/declared-settings.ts";
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import type { FailureReason } from "../../../common/base/task/state.ts";
 import type { StoreCompaction } from "../../../engine/shard/queries/core-queries.ts";
@@ -206,7 +207,7 @@ export interface Admin {
    */
   close(tenant: string, queue: string | null, closed: boolean): Promise<void>;
   /** Returns a queue's default task options. An empty object means the server's defaults. */
-  queueSettings(tenant: string, queue: string): Promise<QueueSettings>;
+  queueSettings(tenant: string, queue: string): Promise<DeclaredSettings>;
   /**
    * Replaces all settings of a queue. Resolves once every shard has them.
    * @param precondition - compared with the `queueSettingsETag` of the current settings
@@ -215,7 +216,7 @@ export interface Admin {
   setQueue(
     tenant: string,
     queue: string,
-    settings: QueueSettings,
+    settings: DeclaredSettings,
     precondition?: Precondition,
   ): Promise<void>;
   /** Returns the names in a queue's `limits` that no limit has, sorted. */

@@ -3,11 +3,13 @@
  * its rows and counters are consistent, and a crash changes nothing. Half of the sequences evict
  * blocks and index windows immediately, so that every read goes through the store.
  */
+
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import fc from "fast-check";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { storedRecords } from "../../../../src/engine/queue/commands/update.ts";
+import { maxAttemptsAt } from "../../../../src/engine/queue/rules.ts";
 import { col, taskState } from "../../../../src/engine/queue/state/block.ts";
 import { RecordCursor } from "../../../../src/engine/queue/state/task-record.ts";
 import { iterations } from "../../../prerequisites.ts";
@@ -125,7 +127,7 @@ class Pair {
       const got = [
         block.get(col.STATE, offset),
         block.get(col.ATTEMPTS, offset),
-        block.get(col.MAX_ATTEMPTS, offset),
+        maxAttemptsAt(block, offset),
         engine.state.wall.queueTimeOfDue(block.get(col.DUE, offset)),
         block.get(col.TOKEN, offset),
         block.workerOf(offset),

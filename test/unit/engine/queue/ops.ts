@@ -233,7 +233,7 @@ export type Op =
       Command,
       { readonly kind: "setWallClock" | "repairClock" | "setSlots" | "markDisplacing" }
     >
-  | Extract<Command, { readonly kind: "setPlacement" }>
+  | Extract<Command, { readonly kind: "setPlacement" | "publishDefinitions" | "changeDefinition" }>
   | SettingsLogOp
   | WorkflowOp
   | ChangeStepsCommand

@@ -38,6 +38,8 @@ const kinds = [
   "setSlots",
   "markDisplacing",
   "setPlacement",
+  "publishDefinitions",
+  "changeDefinition",
   "changeSteps",
   "signalTask",
   "retryTask",

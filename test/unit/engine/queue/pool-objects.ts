@@ -59,6 +59,29 @@ export const poolObjects = {
       fromMs: 0,
     }),
   },
+  definitions: {
+    pool: "definitions",
+    add: (tenant, i) => ({
+      kind: "publishDefinitions",
+      tenant,
+      mode: "start",
+      rollbackMs: 30_000,
+      items: [
+        {
+          queue: `queue-${i}`,
+          version: "0123456789abcdef",
+          content: JSON.stringify({ i, text: "a".repeat(200) }),
+        },
+      ],
+    }),
+    remove: (tenant, i) => ({
+      kind: "changeDefinition",
+      tenant,
+      queue: `queue-${i}`,
+      revision: 1,
+      action: "drop",
+    }),
+  },
   batches: {
     pool: "batches",
     isShared: true,

@@ -36,7 +36,7 @@ test("a task's attempts are its own, else its queue's, else the server's", async
   await shard.setQueue("mail", { maxAttempts: 1 });
   await create(shard, "mail", unset);
   await create(shard, "mail", 5);
-  for (const max of [5, 1, 5]) deepEqual(await next(shard, "mail"), { max });
+  for (const max of [1, 1, 5]) deepEqual(await next(shard, "mail"), { max });
 });
 
 test("a copy gets the settings of its own queue, never those of the original's", async () => {

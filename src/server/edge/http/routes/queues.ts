@@ -22,10 +22,14 @@ import {
   staleETagMessage,
 } from "../../../../common/base/settings-etag.ts";
 import {
-  copyTargetOf,
+  type DeclaredSettings,
+  declarationOf,
+  overriddenSettings,
+  withDeclared,
+} from "../../../../common/base/task/declared-settings.ts";
+import {
   pickQueueSettings,
   type QueueSettings,
-  weightsOf,
 } from "../../../../common/base/task/queue-settings.ts";
 import type { TopicSettings } from "../../../../common/base/topics.ts";
 import type { WebhookQueueSettings } from "../../../../common/base/webhook-secrets.ts";
@@ -38,13 +42,11 @@ import {
   queueParameter,
   queueRestriction,
   requestedQueue,
-  requireCallableUrl,
 } from "../fields.ts";
 import { audited, pageQuery, paginate } from "../handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../preconditions.ts";
-import { checkSettingsChange, editQueueSettings } from "../queue-settings.ts";
+import { checkSettings, checkSettingsChange, editQueueSettings } from "../queue-settings.ts";
 import { adminWrite, type HttpCall, type ResponseOf, routeFactory, routeTags } from "../route.ts";
-import { fieldError } from "../validation.ts";
 
 const route = routeFactory(routeTags.admin, queueParameter);
 
@@ -99,7 +101,7 @@ export const queueRoutes = [
   route({
     id: "setQueue",
     endpoint: "PUT /queues/:queue",
-    summary: "Replace all settings of a queue; omitted ones revert to the server's defaults",
+    summary: "Replace all settings of a queue; omitted ones follow its definition or the server",
     ...adminWrite,
     replacesSettings: true,
     headers: preconditionHeaders,
@@ -109,11 +111,12 @@ export const queueRoutes = [
     async handle(call) {
       const queue = requestedQueue(call);
       const settings = pickQueueSettings(call.body) ?? {};
-      checkSettings(call, queue, settings);
+      const next = withDeclared(settings, call.deps.router.queueSettings(call.tenant, queue)) ?? {};
+      checkSettings(call, queue, next);
       const precondition = preconditionOf(call);
       const apply = () => replaceSettings(call, queue, settings, precondition);
       await audited(call, "set queue", { queue }, apply, () => settingsForLog(settings));
-      return settingsResponse(call, queue, settings);
+      return settingsResponse(call, queue, next);
     },
   }),
   route({
@@ -200,33 +203,24 @@ async function replaceSettings(
   }
   const isApplied = await editQueueSettings(call, queue, async (current, unchanged) => {
     if (!satisfies(queueSettingsETag(current), precondition)) return false;
-    checkSettingsChange(call, current, settings);
+    checkSettingsChange(call, current, withDeclared(settings, current) ?? {});
     await set(unchanged.length > 0 ? unchanged : precondition);
     return true;
   });
   if (!isApplied) throw new QueueError("precondition_failed", staleETagMessage);
 }
 
-/** @throws QueueError invalid_argument */
-function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): void {
-  const { keyWeights = [], copyTo = [] } = settings;
-  if ((weightsOf(settings)?.size ?? 0) < keyWeights.length) {
-    throw fieldError("keyWeights", "names a key twice");
-  }
-  requireCallableUrl(call, settings.webhook, "webhook");
-  if (settings.onFailure !== undefined && settings.ordered === undefined) {
-    throw fieldError("onFailure", "requires ordered");
-  }
-  const targets = copyTo.map((text) => copyTargetOf(text).queue);
-  if (targets.includes(queue)) throw fieldError("copyTo", "names the queue itself");
-  if (new Set(targets).size < targets.length) throw fieldError("copyTo", "names a queue twice");
-}
-
-export async function settingsResponse(call: HttpCall, queue: string, settings: QueueSettings) {
+export async function settingsResponse(call: HttpCall, queue: string, stored: DeclaredSettings) {
+  const { declared, ...settings } = stored;
   const missing = settings.limits ? await call.deps.admin.missingLimits(call.tenant, queue) : [];
   const name = publicQueueName(call, queue);
-  sendETag(call, queueSettingsETag(settings));
-  const warnings = missing.length > 0 && { warnings: [missingLimitsText(name, missing)] };
+  sendETag(call, queueSettingsETag(stored));
+  const texts = overriddenSettings(stored).map((field) => {
+    const value = JSON.stringify(Reflect.get(declarationOf(stored)?.settings ?? {}, field));
+    return `${field} overrides the definition's ${value}; remove the setting to follow the definition`;
+  });
+  if (missing.length > 0) texts.push(missingLimitsText(name, missing));
+  const warnings = texts.length > 0 && { warnings: texts };
   return { queue: name, ...settings, ...warnings };
 }
 

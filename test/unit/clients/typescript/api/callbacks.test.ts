@@ -26,11 +26,11 @@ test("the options of a definition may come from an asynchronous function", async
   const server = await createTestServer();
   t.after(server.close);
   const { tasks, workflows } = server.client;
-  const job = defineTask({ name: "job", options: async () => ({ maxAttempts: 7 }) });
+  const job = defineTask({ name: "job", options: async () => ({ cost: 7 }) });
   await tasks.enqueue(job, 1);
   await tasks.enqueue(job, 2, { priority: 1 });
   await tasks.enqueueMany([job.with(3)]);
   await workflows.create({ tasks: { a: job.with(4) } });
-  const attempts = (await server.enqueued(job)).map(({ maxAttempts }) => maxAttempts);
-  assert.deepEqual(attempts, [7, 7, 7, 7]);
+  const costs = (await server.enqueued(job)).map(({ cost }) => cost);
+  assert.deepEqual(costs, [7, 7, 7, 7]);
 });

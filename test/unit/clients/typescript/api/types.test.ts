@@ -22,7 +22,7 @@ const withZod = defineTask({
     at: z.string().transform((text) => new Date(text)),
     kind: z.enum(["a", "b"]),
   }),
-  options: ({ unit }) => ({ fairnessKey: unit, backoffSeconds: "1m" }),
+  options: { fairnessKey: ({ unit }) => unit, backoffSeconds: "1m" },
   handler: async (payload) => {
     same<typeof payload, { size: number; unit: string }>(true);
     return { at: "2026-01-01", kind: "a" };

@@ -228,7 +228,7 @@ export class Model {
         this.addBlock({ key: runKey, queue: this.queue(tenant, to), priority, rules: {} });
       const order = known ? (block.tasks[0]?.order ?? 0) : ++this.stamp;
       const spec = specOf(name, record);
-      this.addTask(block, i === 0 ? spec : copiedSpec(spec, block.queue), order);
+      this.addTask(block, i === 0 ? spec : copiedSpec(spec), order);
     }
   }
 
@@ -365,8 +365,7 @@ export class Model {
       const key = this.newBlockKey();
       const block = this.addBlock({ key, queue, priority, rules: copiedRules(rules, queue) });
       const order = ++this.stamp;
-      for (const { spec } of tasks)
-        this.addTask(block, copiedSpec(spec, queue), order, this.wallOffset);
+      for (const { spec } of tasks) this.addTask(block, copiedSpec(spec), order, this.wallOffset);
     }
   }
 

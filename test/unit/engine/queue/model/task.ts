@@ -2,7 +2,10 @@
 
 import type { TaskFields } from "../../../../../src/common/base/task/fields.ts";
 import type { QueueSettings } from "../../../../../src/common/base/task/queue-settings.ts";
-import { resolveMaxAttempts } from "../../../../../src/common/base/task/queue-settings.ts";
+import {
+  inheritsAttempts,
+  resolveMaxAttempts,
+} from "../../../../../src/common/base/task/queue-settings.ts";
 import { retryBackoffMs } from "../../../../../src/engine/queue/backoff.ts";
 import type { Settings } from "../../../../../src/engine/queue/command.ts";
 import { failureReason, taskState } from "../../../../../src/engine/queue/state/block.ts";
@@ -28,7 +31,9 @@ export interface ModelTask {
   /** The address that its id names. That of a keyed task is not its place. */
   readonly name: TaskName;
   readonly createdAt: number;
+  /** Follows the queue until the first claim. */
   readonly max: number;
+  fixedMax?: number;
   size: number;
   /** What its record holds. */
   spec: TaskSpec;
@@ -244,7 +249,9 @@ export function newTask(
     offset,
     name: id === null ? { key: block.key, offset } : { key: id, offset: 0 },
     createdAt: now,
-    max: resolveMaxAttempts(spec.max, block.queue.settings),
+    get max() {
+      return this.fixedMax ?? resolveMaxAttempts(spec.max, block.queue.settings);
+    },
     spec,
     size: sizeOf(spec),
     state: waits ? taskState.delayed : taskState.ready,
@@ -274,8 +281,8 @@ export function copiedRules(rules: ModelBlock["rules"], { settings }: ModelQueue
   return Object.fromEntries(Object.entries(rules).filter(isKept));
 }
 
-export function copiedSpec(spec: TaskSpec, { settings }: ModelQueue): TaskSpec {
-  return { ...spec, max: settings?.maxAttempts ?? spec.max };
+export function copiedSpec(spec: TaskSpec): TaskSpec {
+  return { ...spec, max: spec.max | inheritsAttempts };
 }
 
 /**
@@ -328,6 +335,7 @@ export function leaseTasks(
     const until = now + leaseMs;
     task.state = taskState.leased;
     task.attempts++;
+    task.fixedMax = task.max;
     task.formerOrder = op.freeSlots !== undefined && model.hasPlainPlace(task) ? task.order : 0;
     task.order = 0;
     task.due = until;

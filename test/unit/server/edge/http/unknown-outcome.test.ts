@@ -165,6 +165,7 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
         return { body: { session: "s", sequence: 1, transactions: [{ operations }], claim } };
       },
     ],
+    [/\/definitions\/:queue/u, async (node) => void (await node.prepare("POST /definitions"))],
     [/\/tasks\/claim/u, async (node) => void (await node.prepare("POST /tasks"))],
     [
       /\/bulk\/results/u,

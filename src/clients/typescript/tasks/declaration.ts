@@ -1,0 +1,141 @@
+/**
+ * What a definition declares for its queue. Workers publish it, and the server then applies it to the tasks
+ * of every producer.
+ */
+import { operations } from "../../../common/api/generated/operations.ts";
+import { queueSettingFields } from "../../../common/base/task/queue-settings.ts";
+import { checkOptions } from "../check-options.ts";
+import { invalidArgument } from "../errors.ts";
+import { inputOf } from "../http/api.ts";
+import { withJsonField, withValue } from "../http/encode.ts";
+import { scheduledTaskNames } from "../namespaces/schedules.ts";
+import { taskOptionNames } from "../producer/create-input.ts";
+import type { NewTaskOptions, TaskDefinition } from "./definition.ts";
+import { prepareMember } from "./prepare.ts";
+import { isThenable } from "./validate.ts";
+
+type Fields = Readonly<Record<string, unknown>>;
+
+/** The options of a task that its queue can provide. */
+const declaredNames: readonly string[] = [
+  "maxAttempts",
+  ...queueSettingFields.map(({ name }) => name),
+];
+const queueNames = new Set(
+  operations.setQueue.fields.filter(
+    (name) => ![...declaredNames, "limits", "warnings"].includes(name),
+  ),
+);
+const limitNames = new Set(["name", ...operations.setLimit.fields]);
+const scheduleNames = new Set([
+  "payload",
+  ...operations.setSchedule.fields.filter((name) => !scheduledTaskNames.includes(name)),
+]);
+
+/** Returns the parts of a definition that concern its queue, checked. @throws QuorumQError invalid_argument */
+export function checkDeclaration({ queue, limit, schedules }: Fields) {
+  const limits = [limit ?? []].flat() as object[];
+  const entries = Object.entries(
+    checkOptions(schedules as object, new Set(Object.keys(Object(schedules))), "schedules"),
+  );
+  return {
+    queue: checkOptions(queue as object, queueNames, "queue"),
+    limit: limits.map((one) => checkOptions(one, limitNames, "limit")),
+    schedules: Object.fromEntries(
+      entries.map(([name, one]) => [
+        name,
+        checkOptions(one as object, scheduleNames, `schedules.${name}`),
+      ]),
+    ),
+  };
+}
+
+/**
+ * Returns the options that a producer sends with each task. Those that the queue can provide are marked as
+ * defaults, so that a newer definition and an operator's override take precedence.
+ * @throws QuorumQError invalid_argument
+ */
+export function producerOptionsOf(options: TaskDefinition["options"]): TaskDefinition["~options"] {
+  if (options === undefined) return undefined;
+  if (typeof options === "function") {
+    return (payload) => {
+      const derived = options(payload);
+      return isThenable(derived) ? derived.then(checkDerived) : checkDerived(derived);
+    };
+  }
+  const { maxAttempts, ...rest } = options as NewTaskOptions;
+  const functions = Object.entries(options).filter(([, value]) => typeof value === "function");
+  checkDerived(Object.fromEntries(functions));
+  const defaults = declaredNames.filter((name) => Reflect.get(rest, name) !== undefined);
+  // Clients cache the encoding of constant options.
+  const constant = Object.freeze({
+    ...rest,
+    ...(maxAttempts !== undefined && { defaultMaxAttempts: maxAttempts }),
+    ...(defaults.length > 0 && { defaults }),
+  }) as NewTaskOptions;
+  if (functions.length === 0) return constant;
+  return (payload) => {
+    const own: Record<string, unknown> = Object.assign({}, constant);
+    for (const [name, derive] of functions)
+      own[name] = (derive as (payload: never) => unknown)(payload);
+    return own;
+  };
+}
+
+/** An option that depends on the payload cannot be published, and would not hold for other producers. */
+function checkDerived(options: NewTaskOptions): NewTaskOptions {
+  for (const name in options) {
+    if (!declaredNames.includes(name) || options[name as keyof NewTaskOptions] === undefined)
+      continue;
+    const example = `{ ${name}: …, fairnessKey: (payload) => … }`;
+    const remedy = `write the options as ${example}, or pass it to enqueue`;
+    throw invalidArgument(
+      `options.${name}: must be a constant, so that it holds for every producer; ${remedy}`,
+    );
+  }
+  return options;
+}
+
+/** Returns the options of a definition, checked. @throws QuorumQError invalid_argument */
+export function checkDefinitionOptions(options: unknown): TaskDefinition["options"] {
+  if (options === undefined || typeof options === "function") return options as never;
+  if (typeof options !== "object")
+    throw invalidArgument("options: must be an object or a function");
+  return Object.freeze(checkOptions(options, taskOptionNames, "options"));
+}
+
+/** Returns the JSON that publishes a definition. @throws QuorumQError invalid_argument */
+export async function declarationJson(definition: TaskDefinition): Promise<string> {
+  const { name: queue, options = {}, limit: limits } = definition;
+  const declared = Object.entries(options).filter(([name]) => declaredNames.includes(name));
+  const settings = { ...Object.fromEntries(declared), ...definition.queue };
+  const schedules = Object.keys(definition.schedules).map(async (name) => {
+    const [json, again] = [
+      await scheduleJson(definition, name),
+      await scheduleJson(definition, name),
+    ];
+    if (json === again) return json;
+    // Each worker would publish another version, and the last one to start would win.
+    throw invalidArgument(
+      `${queue}: schedules.${name}: its payload and options must not be computed anew each time; give all fields a value`,
+    );
+  });
+  return withJsonField(
+    { queue, settings, limits },
+    "schedules",
+    `[${(await Promise.all(schedules)).join()}]`,
+  );
+}
+
+async function scheduleJson(definition: TaskDefinition, name: string): Promise<string> {
+  const { payload: given = {}, ...timing } = definition.schedules[name] ?? {};
+  const { fields, payload } = await prepareMember(
+    definition.with(given),
+    new Set(scheduledTaskNames),
+    "options",
+  );
+  const isOwn = ([option]: [string, unknown]) =>
+    !["queue", "defaults", "defaultMaxAttempts", ...declaredNames].includes(option);
+  const own = Object.fromEntries(Object.entries(fields).filter(isOwn));
+  return withValue({ name, ...own, ...inputOf("setSchedule", timing).fields }, "payload", payload);
+}

@@ -1,0 +1,174 @@
+/** Gives a queue the settings, limits and schedules of its definition, and keeps what operators have changed. */
+import { ByteWriter } from "../../../common/base/bytes.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import { fieldsOfLimit, limitOfFields } from "../../../common/base/limit-rules.ts";
+import { limitETag, queueSettingsETag } from "../../../common/base/settings-etag.ts";
+import {
+  declarationOf,
+  encodeDeclaration,
+  overriddenSettings,
+} from "../../../common/base/task/declared-settings.ts";
+import { inheritedAttempts, inheritsAttempts } from "../../../common/base/task/queue-settings.ts";
+import { isNotFoundError } from "../../edge/http/fields.ts";
+import type { FeatureContext } from "../feature.ts";
+import { LimitService } from "../limits/service.ts";
+import {
+  decodeRecord,
+  encodeRecord,
+  type NewSchedule,
+  ScheduleService,
+} from "../schedules/service.ts";
+import {
+  changedParts,
+  type DefinitionContent,
+  fieldsOfParts,
+  isEqual,
+  merged,
+  ownLimitName,
+  partsOfLimit,
+  type ScheduleParts,
+} from "./content.ts";
+import { emptyVersion } from "./state.ts";
+
+/** @param timing - the schedule's `when`, normalized */
+export function partsOfSchedule(
+  schedule: Omit<NewSchedule, "when">,
+  timing: string,
+): ScheduleParts {
+  const { queue, priority, spreadMs, overlap, missed, missedMs, maxRuns } = schedule;
+  const { maxAttempts, metadata, payload } = decodeRecord(schedule.record);
+  return {
+    ...{ queue, priority, timing, spreadMs, overlap, missed, missedMs, maxRuns },
+    maxAttempts: maxAttempts < inheritsAttempts ? maxAttempts : undefined,
+    payload: payload.toString("base64"),
+    options: metadata?.toString("base64") ?? "",
+  };
+}
+
+const orNull = (error: unknown) => (isNotFoundError(error) ? null : Promise.reject(error));
+
+/** The objects that one definition governs. Its methods reject with QueueError. */
+export class DeclaredObjects {
+  private readonly context: FeatureContext;
+  private readonly tenant: string;
+  private readonly queue: string;
+  private readonly limits: LimitService;
+  private readonly schedules: ScheduleService;
+
+  constructor(context: FeatureContext, tenant: string, queue: string) {
+    this.context = context;
+    this.tenant = tenant;
+    this.queue = queue;
+    this.limits = new LimitService(context.shards);
+    this.schedules = new ScheduleService(context);
+  }
+
+  /**
+   * Applies a content. A limit exists before the queue names it, and the queue has its settings before a
+   * schedule creates tasks. Repeating it changes nothing.
+   * @param earlier - the contents whose values may be in effect
+   * @param keepsOverrides - false discards what operators have changed
+   * @throws QueueError precondition_failed if an object has changed meanwhile
+   */
+  async apply(
+    version: string,
+    target: DefinitionContent,
+    earlier: readonly DefinitionContent[],
+    keepsOverrides: boolean,
+  ): Promise<void> {
+    const { tenant } = this;
+    const baselines = keepsOverrides ? earlier : [];
+    for (const [name, declared] of Object.entries(target.limits)) {
+      const settings = await this.readLimit(name);
+      const actual = settings && partsOfLimit(fieldsOfLimit(settings));
+      const next = merged(
+        actual,
+        declared,
+        baselines.map(({ limits }) => limits[name]),
+      );
+      if (next === null || (actual && changedParts(actual, [next]).length === 0)) continue;
+      await this.limits.set(tenant, name, limitOfFields(fieldsOfParts(next)), [
+        limitETag(settings),
+      ]);
+    }
+    await this.applySettings(version, target, keepsOverrides);
+    const ownLimit = ownLimitName(this.queue);
+    if (!(ownLimit in target.limits) && earlier.some(({ limits }) => ownLimit in limits))
+      await this.limits.remove(tenant, ownLimit).catch(orNull);
+    for (const name of new Set([target, ...earlier].flatMap((one) => Object.keys(one.schedules)))) {
+      const declared = target.schedules[name];
+      const actual = await this.readSchedule(name);
+      if (actual && actual.queue !== this.queue) {
+        if (!declared) continue;
+        throw new QueueError("invalid_argument", `the schedule ${name} belongs to another queue`);
+      }
+      const next =
+        declared &&
+        merged(
+          actual,
+          declared,
+          baselines.map(({ schedules }) => schedules[name]),
+        );
+      if (!next) {
+        if (actual) await this.schedules.change(tenant, name, "delete").catch(orNull);
+      } else if (!actual || changedParts(actual, [next]).length > 0)
+        await this.schedules.set(tenant, this.scheduleOf(name, next));
+    }
+  }
+
+  /** Returns what operators have changed, such as `maxAttempts` and `schedules.report.daily.timing`. */
+  async overrides(target: DefinitionContent): Promise<string[]> {
+    const found = overriddenSettings(
+      await this.context.admin.queueSettings(this.tenant, this.queue),
+    );
+    const add = <Parts extends object>(path: string, actual: Parts | null, declared: Parts) =>
+      found.push(
+        ...(actual ? changedParts(actual, [declared]).map((name) => `${path}.${name}`) : [path]),
+      );
+    for (const [name, declared] of Object.entries(target.limits)) {
+      const settings = await this.readLimit(name);
+      add(`limits.${name}`, settings && partsOfLimit(fieldsOfLimit(settings)), declared);
+    }
+    for (const [name, declared] of Object.entries(target.schedules))
+      add(`schedules.${name}`, await this.readSchedule(name), declared);
+    return found;
+  }
+
+  private async applySettings(version: string, target: DefinitionContent, keepsOverrides: boolean) {
+    const { admin } = this.context;
+    const current = await admin.queueSettings(this.tenant, this.queue);
+    const before: Readonly<Record<string, unknown>> = { ...declarationOf(current)?.settings };
+    const own = Object.entries(current).filter(([name, value]) =>
+      keepsOverrides ? !isEqual(before[name], value) : !(name in before || name in target.settings),
+    );
+    const declared =
+      version === emptyVersion ? "" : encodeDeclaration({ version, settings: target.settings });
+    const next = { ...target.settings, ...Object.fromEntries(own), declared };
+    const etag = queueSettingsETag(current);
+    if (
+      declared === (current.declared ?? "") &&
+      (declared === "" || queueSettingsETag(next) === etag)
+    )
+      return;
+    await admin.setQueue(this.tenant, this.queue, next, [etag]);
+  }
+
+  private async readLimit(name: string) {
+    return (await this.limits.get(this.tenant, name).catch(orNull))?.settings ?? null;
+  }
+
+  private async readSchedule(name: string): Promise<ScheduleParts | null> {
+    const view = await this.schedules.get(this.tenant, name).catch(orNull);
+    return view && partsOfSchedule(view, view.when);
+  }
+
+  private scheduleOf(name: string, parts: ScheduleParts): NewSchedule {
+    const { timing, maxAttempts, payload, options, ...rest } = parts;
+    const bytes = Buffer.from(payload, "base64");
+    const out = new ByteWriter(bytes.length + 64);
+    const attempts = maxAttempts ?? inheritedAttempts(this.context.config.defaults.maxAttempts);
+    const metadata = options === "" ? null : Buffer.from(options, "base64");
+    encodeRecord(out, attempts, metadata, { bytes, from: 0, to: bytes.length });
+    return { ...rest, name, when: JSON.parse(timing), record: out.finish() };
+  }
+}

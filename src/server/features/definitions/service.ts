@@ -1,0 +1,234 @@
+/** Publishes definitions, and applies the one that is in force. */
+import { QueueError } from "../../../common/base/errors.ts";
+import { declarationOf } from "../../../common/base/task/declared-settings.ts";
+import { mergePage, type PageBounds, pageArgs } from "../../router/shard-client.ts";
+import type { FeatureContext } from "../feature.ts";
+import type { NewSchedule } from "../schedules/service.ts";
+import { DeclaredObjects, partsOfSchedule } from "./apply.ts";
+import type { ChangeDefinitionCommand, PublishedItem } from "./commands.ts";
+import { type DefinitionContent, emptyContent, parseContent } from "./content.ts";
+import { type DefinitionView, definitionsQuery, definitionViewBytes } from "./queries.ts";
+import {
+  definitionShard,
+  emptyVersion,
+  lastSeenMs,
+  type PublishMode,
+  published,
+  targetOf,
+} from "./state.ts";
+
+/** A definition in a request. */
+export interface OfferedDefinition {
+  readonly queue: string;
+  readonly version: string;
+  /** Validates it. Most requests only renew a version, and do not need this. @throws QueueError */
+  content(): Promise<string>;
+  /** @throws QueueError permission_denied unless the caller may add a version */
+  requireRight(): void;
+}
+
+export interface DefinitionStatus extends DefinitionView {
+  /** When a worker last published it, in wall time; null if none has since it was deployed. */
+  readonly seenAtMs: number | null;
+  readonly overrides: readonly string[];
+}
+
+/** Each conflict means that another request has succeeded. */
+const applyAttemptsMax = 16;
+const renewSecondsDefault = 10;
+
+export class DefinitionService {
+  private readonly context: FeatureContext;
+  private readonly rollbackMs: number;
+  /** How often workers publish their definitions again. */
+  readonly renewSeconds: number;
+
+  constructor(context: FeatureContext) {
+    const { rollbackSeconds } = context.config.definitions;
+    this.context = context;
+    this.rollbackMs = rollbackSeconds * 1000;
+    this.renewSeconds = rollbackSeconds / 3 || renewSecondsDefault;
+  }
+
+  /**
+   * Resolves when the versions that are in force have been applied.
+   * @returns for each definition whether it is in force, and unless it is only renewed, its overrides
+   */
+  async publish(tenant: string, mode: PublishMode, offers: readonly OfferedDefinition[]) {
+    const { shards } = this.context;
+    const queues = offers.map(({ queue }) => queue);
+    const found = await this.read(tenant, queues).catch((error: unknown) => {
+      // Every shard knows the version in force, so workers can start while shard 0 is unavailable.
+      if (mode === "start" && offers.every((one) => this.isApplied(tenant, one))) return null;
+      throw error;
+    });
+    if (found === null) return queues.map((queue) => ({ queue, inForce: true, overrides: [] }));
+    const items: PublishedItem[] = [];
+    for (const offer of offers) {
+      const item = await this.itemOf(mode, offer, found.byQueue.get(offer.queue), found.nowMs);
+      if (item) items.push(item);
+    }
+    let { byQueue } = found;
+    if (items.length > 0) {
+      const { rollbackMs } = this;
+      const bytes = items.reduce((sum, { content }) => sum + content.length + 200, 0);
+      await shards.submit(
+        definitionShard,
+        { kind: "publishDefinitions", tenant, mode, rollbackMs, items },
+        { bytes },
+      );
+      ({ byQueue } = await this.read(tenant, queues));
+    }
+    return Promise.all(
+      offers.map(async ({ queue, version }) => {
+        const view = byQueue.get(queue);
+        const inForce = (view?.version ?? emptyVersion) === version;
+        if (!view || !inForce) return { queue, inForce, overrides: [] };
+        if (view.baselines.length > 0) await this.apply(tenant, view);
+        return {
+          queue,
+          inForce,
+          overrides: mode === "renew" ? [] : await this.overridesOf(tenant, view),
+        };
+      }),
+    );
+  }
+
+  /** Returns null if the publication would change nothing that matters. */
+  private async itemOf(
+    mode: PublishMode,
+    offer: OfferedDefinition,
+    stored: DefinitionView | undefined,
+    nowMs: number,
+  ): Promise<PublishedItem | null> {
+    const { queue, version } = offer;
+    if (!stored && version === emptyVersion) return null;
+    const known = stored?.versions.find((one) => one.version === version);
+    if (!known || mode === "deploy") offer.requireRight();
+    const { rollbackMs } = this;
+    const after = published(stored, { mode, version, content: "", rollbackMs }, nowMs);
+    if (after.content === "") return { queue, version, content: await offer.content() };
+    const isRecent = known && nowMs - known.seenMs < (rollbackMs / 4 || 60_000);
+    const isReordered = after.versions[0]?.version !== stored?.versions[0]?.version;
+    return isRecent && !isReordered && mode !== "deploy" ? null : { queue, version, content: "" };
+  }
+
+  private isApplied(tenant: string, { queue, version }: OfferedDefinition): boolean {
+    const settings = this.context.router.queueSettings(tenant, queue);
+    return (declarationOf(settings)?.version ?? emptyVersion) === version;
+  }
+
+  /** Returns the part of a content that describes a schedule. @throws QueueError invalid_argument */
+  async partsOf(tenant: string, schedule: NewSchedule) {
+    const { shards, calendar } = this.context;
+    return partsOfSchedule(
+      schedule,
+      await shards.inSlices(tenant, calendar.normalize(schedule.when)),
+    );
+  }
+
+  /**
+   * Applies a definition, and any later revision. Nodes may do this concurrently: one that finds that it
+   * has written the values of an old revision replaces them.
+   */
+  async apply(tenant: string, first: DefinitionView, keepsOverrides = true): Promise<void> {
+    const objects = new DeclaredObjects(this.context, tenant, first.queue);
+    const earlier = new Map<string, DefinitionContent>();
+    for (let view = first, attempt = 1; ; attempt++) {
+      const target = targetOf(view);
+      for (const text of view.baselines) earlier.set(text, parseContent(text));
+      try {
+        await objects.apply(
+          view.version,
+          parseContent(target),
+          [...earlier.values()],
+          keepsOverrides,
+        );
+      } catch (error) {
+        const isConflict = error instanceof QueueError && error.code === "precondition_failed";
+        if (!isConflict || attempt >= applyAttemptsMax) throw error;
+        continue;
+      }
+      await this.change(tenant, view, "markApplied");
+      const latest = (await this.read(tenant, [view.queue])).byQueue.get(view.queue);
+      if (latest === undefined || latest.revision === view.revision) return;
+      earlier.set(target, parseContent(target));
+      view = latest;
+    }
+  }
+
+  async change(
+    tenant: string,
+    { queue, revision }: DefinitionView,
+    action: ChangeDefinitionCommand["action"],
+  ): Promise<void> {
+    const command = { kind: "changeDefinition", tenant, queue, revision, action } as const;
+    await this.context.shards.submit(definitionShard, command);
+  }
+
+  /** @throws QueueError not_found */
+  async get(tenant: string, queue: string): Promise<DefinitionStatus> {
+    const { byQueue, offsetMs } = await this.read(tenant, [queue]);
+    const view = byQueue.get(queue);
+    if (view) return this.statusOf(tenant, view, offsetMs);
+    throw new QueueError("not_found", "no definition has been published for this queue");
+  }
+
+  async list(tenant: string, page: PageBounds) {
+    const found = await this.context.shards.query(
+      definitionShard,
+      definitionsQuery,
+      pageArgs(tenant, page),
+    );
+    const { items, next } = mergePage(
+      [found.views],
+      page,
+      ({ queue }) => queue,
+      definitionViewBytes,
+    );
+    const statuses = items.map((view) => this.statusOf(tenant, view, found.wallMs - found.nowMs));
+    return { definitions: await Promise.all(statuses), next };
+  }
+
+  /** Discards the overrides. @throws QueueError not_found */
+  async reset(tenant: string, queue: string): Promise<DefinitionStatus> {
+    await this.apply(tenant, await this.get(tenant, queue), false);
+    return this.get(tenant, queue);
+  }
+
+  /** Removes a definition with all that it has declared. @throws QueueError not_found */
+  async remove(tenant: string, queue: string): Promise<void> {
+    await this.get(tenant, queue);
+    const content = async () => emptyContent;
+    await this.publish(tenant, "deploy", [
+      { queue, version: emptyVersion, content, requireRight: () => undefined },
+    ]);
+    const view = await this.get(tenant, queue);
+    if (view.version === emptyVersion) await this.change(tenant, view, "drop");
+  }
+
+  private async statusOf(tenant: string, view: DefinitionView, offsetMs: number) {
+    const seenMs = lastSeenMs(view);
+    const seenAtMs = seenMs === null ? null : Math.round(seenMs + offsetMs);
+    return { ...view, seenAtMs, overrides: await this.overridesOf(tenant, view) };
+  }
+
+  private overridesOf(tenant: string, view: DefinitionView): Promise<string[]> {
+    return new DeclaredObjects(this.context, tenant, view.queue).overrides(
+      parseContent(targetOf(view)),
+    );
+  }
+
+  private async read(tenant: string, queues: readonly string[]) {
+    const { shards } = this.context;
+    const { views, nowMs, wallMs } = await shards.query(definitionShard, definitionsQuery, {
+      tenant,
+      queues,
+    });
+    return {
+      byQueue: new Map(views.map((view) => [view.queue, view])),
+      nowMs,
+      offsetMs: wallMs - nowMs,
+    };
+  }
+}

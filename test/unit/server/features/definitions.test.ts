@@ -1,0 +1,149 @@
+/** Definitions on four real shards, on virtual time. */
+import { deepEqual, equal, ok } from "node:assert/strict";
+import { test } from "node:test";
+import { present } from "../../../../src/common/base/assert.ts";
+import { Product } from "../../../spec/product/product.ts";
+
+type Fields = Readonly<Record<string, unknown>>;
+
+const hourly = { name: "hourly", everySeconds: 3600, payload: { n: 1 } };
+const v1 = {
+  queue: "q",
+  settings: { maxAttempts: 2, backoffSeconds: 5 },
+  limits: [{ concurrency: 4 }],
+  schedules: [hourly],
+};
+const v2 = { queue: "q", settings: { maxAttempts: 3 }, limits: [{ concurrency: 8, rate: 9 }] };
+
+async function start() {
+  const product = new Product(4, 1);
+  await product.start();
+  const { loop } = product;
+  const send = async (route: string, params: object = {}, body: object = {}) => {
+    const exchange = product.send({ route, params: { queue: "q", ...params }, query: {}, body });
+    await loop.runUntil(() => exchange.response !== null);
+    const response = present(exchange.response, "a response");
+    return { status: response.status, ...(response.body as Fields) } as Fields;
+  };
+  const publish = async (mode: string, definition: object) => {
+    const response = await send("POST /definitions", {}, { mode, definitions: [definition] });
+    equal(response["status"], 200, JSON.stringify(response));
+    return (response["definitions"] as Fields[])[0] as Fields;
+  };
+  return {
+    send,
+    publish,
+    /** Lets time pass while workers run these definitions. */
+    async run(seconds: number, ...definitions: object[]) {
+      for (let left = seconds; left > 0; left -= 10) {
+        await loop.finish(new Promise<void>((resolve) => loop.after(10_000, resolve)));
+        for (const one of definitions) await publish("renew", one);
+      }
+    },
+    /** Returns the attempts, the concurrency and the schedule's interval. */
+    async inEffect() {
+      const settings = await send("GET /queues/:queue");
+      const limit = await send("GET /limits/:name", { name: "queue:q" });
+      const schedule = await send("GET /schedules/:name", { name: "q.hourly" });
+      return [settings["maxAttempts"], limit["concurrency"], schedule["everySeconds"]];
+    },
+  };
+}
+
+test("the newer version wins while it has workers, and then the older one returns", async () => {
+  const { publish, run, inEffect } = await start();
+  await publish("start", v1);
+  deepEqual(await inEffect(), [2, 4, 3600]);
+  await publish("start", v2);
+  deepEqual(await inEffect(), [3, 8, undefined]);
+  equal((await publish("start", v1))["inForce"], false);
+  await run(90, v1, v2);
+  deepEqual(await inEffect(), [3, 8, undefined]);
+  // Neither kind of worker reaches the cluster, and the old ones are back first.
+  await run(120);
+  await run(10, v1);
+  deepEqual(await inEffect(), [3, 8, undefined]);
+  await run(30, v1);
+  deepEqual(await inEffect(), [2, 4, 3600]);
+  await run(10, v1, v2);
+  deepEqual(await inEffect(), [3, 8, undefined]);
+});
+
+test("a definition that declares nothing is older than any other, and leaves nothing behind", async () => {
+  const { send, publish, run, inEffect } = await start();
+  const empty = { queue: "q" };
+  await publish("start", empty);
+  equal((await send("GET /definitions/:queue"))["status"], 404);
+  await publish("start", v1);
+  await publish("start", empty);
+  deepEqual(await inEffect(), [2, 4, 3600]);
+  await run(40, empty);
+  deepEqual(await send("GET /queues/:queue"), { status: 200, queue: "q" });
+  deepEqual(await inEffect(), [undefined, undefined, undefined]);
+});
+
+test("a deployed version needs no worker, and does not block a later rollback", async () => {
+  const { publish, run, inEffect } = await start();
+  await publish("start", v1);
+  await publish("deploy", v2);
+  await run(90, v1);
+  deepEqual(await inEffect(), [3, 8, undefined]);
+  await publish("start", { ...v2, settings: { maxAttempts: 4 } });
+  await run(40, v1);
+  deepEqual(await inEffect(), [2, 4, 3600]);
+});
+
+test("overrides survive a deployment and are shown, while the rest follows the code", async () => {
+  const { send, publish, inEffect } = await start();
+  await publish("start", v1);
+  const changed = await send("PUT /queues/:queue", {}, { maxAttempts: 9 });
+  equal(changed["backoffSeconds"], 5);
+  ok(String(changed["warnings"]).startsWith("maxAttempts overrides the definition's 2"));
+  await send("PUT /limits/:name", { name: "queue:q" }, { concurrency: 1 });
+  const { name: _, ...fields } = hourly;
+  await send(
+    "PUT /schedules/:name",
+    { name: "q.hourly" },
+    { ...fields, queue: "q", everySeconds: 60 },
+  );
+  const next = { ...v2, schedules: [{ ...hourly, payload: { n: 2 } }] };
+  const overrides = ["maxAttempts", "limits.queue:q.concurrency", "schedules.q.hourly.timing"];
+  deepEqual((await publish("start", next))["overrides"], overrides);
+  deepEqual(await inEffect(), [9, 1, 60]);
+  equal((await send("GET /queues/:queue"))["backoffSeconds"], undefined);
+  equal((await send("GET /limits/:name", { name: "queue:q" }))["rate"], 9);
+  deepEqual((await send("GET /schedules/:name", { name: "q.hourly" }))["payload"], { n: 2 });
+  await send("DELETE /schedules/:name", { name: "q.hourly" });
+  await publish("start", { ...next, settings: { maxAttempts: 4 } });
+  deepEqual(await inEffect(), [9, 1, undefined]);
+  deepEqual((await send("POST /definitions/:queue/reset"))["overrides"], []);
+  deepEqual(await inEffect(), [4, 8, 3600]);
+  await send("DELETE /definitions/:queue");
+  deepEqual(await inEffect(), [undefined, undefined, undefined]);
+});
+
+test("a schedule without workers stops, and makes up its runs when they return", async () => {
+  const { send, publish, run } = await start();
+  const often = { queue: "q", schedules: [{ ...hourly, everySeconds: 10 }] };
+  const runs = async () =>
+    (await send("GET /schedules/:name", { name: "q.hourly" }))["runCount"] as number;
+  await publish("start", often);
+  await run(90);
+  const stopped = await runs();
+  await run(100);
+  equal(await runs(), stopped);
+  equal((await send("GET /definitions/:queue"))["state"], "unserved");
+  await publish("start", often);
+  await run(10, often);
+  ok((await runs()) >= 19, String(await runs()));
+});
+
+test("an invalid definition changes nothing, and the error names its queue and field", async () => {
+  const { send, publish, inEffect } = await start();
+  await publish("start", v1);
+  const invalid = { ...v2, schedules: [{ name: "a", cron: "no", payload: 1 }] };
+  const { status, error } = await send("POST /definitions", {}, { definitions: [invalid] });
+  equal(status, 400);
+  ok(String(error).startsWith("the definition of q: cron"), String(error));
+  deepEqual(await inEffect(), [2, 4, 3600]);
+});

@@ -1,0 +1,87 @@
+/** A definition holds for every producer, through a whole node on virtual time. */
+import { deepEqual, equal, rejects, throws } from "node:assert/strict";
+import { once } from "node:events";
+import { type TestContext, test } from "node:test";
+import { z } from "zod";
+import { defineTask } from "../../../src/clients/typescript/index.ts";
+import { createTestServer, type TestServerOptions } from "../../../src/testing/index.ts";
+
+async function start(t: TestContext, options: TestServerOptions = {}) {
+  const server = await createTestServer(options);
+  t.after(server.close);
+  return server;
+}
+
+function fail(): never {
+  throw new Error("no response");
+}
+
+test("the options hold for a task that was created by name before the first worker", async (t) => {
+  const { client, advance } = await start(t);
+  const handle = await client.tasks.enqueue("payouts", {});
+  const contract = defineTask({ name: "payouts", options: { maxAttempts: 1 } });
+  await client.createWorker({ tasks: [contract.implement({ handler: fail })] }).start();
+  await advance("1h");
+  const { state, attempts } = await handle.get();
+  deepEqual([state, attempts], ["failed", 1]);
+});
+
+test("the time limit reaches the worker, whatever an old producer sends", async (t) => {
+  const slow = defineTask({
+    name: "slow",
+    options: { maxAttempts: 1, timeLimitSeconds: 5 },
+    async handler(_, { abortSignal }) {
+      await once(abortSignal, "abort");
+      return String(abortSignal.reason.message);
+    },
+  });
+  const { client, advance } = await start(t, { tasks: [slow], idleSeconds: 0.01 });
+  const old = defineTask({ name: "slow", options: { timeLimitSeconds: 900 } });
+  const handles = [
+    await client.tasks.enqueue("slow", {}),
+    await client.tasks.enqueue(old, {}),
+    await client.tasks.enqueue(old, {}, { timeLimitSeconds: 7 }),
+  ];
+  await advance("10s");
+  const results = await Promise.all(handles.map((handle) => handle.result()));
+  deepEqual(
+    results.map((text) => /\d+/u.exec(String(text))?.[0]),
+    ["5", "5", "7"],
+  );
+});
+
+test("a call beats an override, which beats the producer's copy of the definition", async (t) => {
+  const { client, advance } = await start(t);
+  const options = { maxAttempts: 2, backoffPolicy: "fixed", backoffSeconds: "1h" } as const;
+  const job = defineTask({ name: "job", options });
+  await client.createWorker({ queues: ["job"], handler: fail }).start();
+  const attemptsAfter = async (time: string, own = {}) => {
+    const handle = await client.tasks.enqueue(job, {}, own);
+    await advance(time as "1m");
+    return (await handle.get()).attempts;
+  };
+  deepEqual([await attemptsAfter("59m"), await attemptsAfter("1d")], [1, 2]);
+  await client.queues.set("job", { maxAttempts: 4, backoffSeconds: 1 });
+  equal(await attemptsAfter("1m"), 4);
+  equal(await attemptsAfter("1m", { backoffSeconds: "1h" }), 1);
+  equal(await attemptsAfter("1m", { maxAttempts: 3 }), 3);
+});
+
+test("a queue is ordered before the first task of an ordered definition", async (t) => {
+  const { client } = await start(t);
+  const post = defineTask({
+    name: "ledger",
+    payload: z.object({ account: z.string() }),
+    options: { fairnessKey: ({ account }) => account },
+    queue: { ordered: true },
+  });
+  await Promise.all([1, 2].map(() => client.tasks.enqueue(post, { account: "a" })));
+  equal((await client.queues.getSettings("ledger")).ordered, true);
+});
+
+test("what would not hold for every producer or worker is refused", async (t) => {
+  const { client } = await start(t);
+  const derived = defineTask({ name: "a", options: () => ({ maxAttempts: 1 }) });
+  await rejects(client.tasks.enqueue(derived), /options.maxAttempts: must be a constant/u);
+  throws(() => defineTask({ name: "a", queue: { order: true } as never }), /queue.order: unknown/u);
+});
