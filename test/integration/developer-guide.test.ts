@@ -4,6 +4,7 @@
  * A `ts` block that starts with `// name.ts` is a file, and any other continues the previous one. A
  * `console` block has commands after `$ ` and their output, in which `…` stands for any text.
  */
+
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -23,6 +24,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { installPackages } from "./installed-packages.ts";
 import { entry, makeDirectory, startServer } from "./process.ts";
+import { until } from "./shard-processes.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const guide = join(root, "src/docs/guide");
@@ -96,8 +98,8 @@ async function runShell(script: string, cwd: string, url = ""): Promise<string> 
   return (await run.catch((error) => assert.fail(`${script}\n${error.stdout}`))).stdout;
 }
 
-async function startNode(t: TestContext, folder: string): Promise<string> {
-  const server = await startServer(join(folder, "data"));
+async function startNode(t: TestContext, folder: string, env = {}): Promise<string> {
+  const server = await startServer(join(folder, "data"), env);
   t.after(async () => {
     server.signal("SIGTERM");
     await server.ended;
@@ -172,4 +174,42 @@ test("the example service handles the requests of its README, and stops on SIGTE
   }
   assert.deepEqual([...expected], []);
   assert.deepEqual(await exited, [0, null]);
+});
+
+test("the example service is rolled forward and back while both versions run", {
+  timeout: 180_000,
+}, async (t) => {
+  const [older, newer] = [join(project, "shop"), join(project, "shop-2")];
+  mkdirSync(newer);
+  for (const name of readdirSync(older).filter((one) => one.endsWith(".ts"))) {
+    const text = readFileSync(join(older, name), "utf8");
+    writeFileSync(
+      join(newer, name),
+      text.replace("maxAttempts: 8", "maxAttempts: 3").replace("nightly:", "daily:"),
+    );
+  }
+  const url = await startNode(t, newer, { QUORUMQ_DEFINITIONS_ROLLBACK_SECONDS: "4" });
+  const start = async (cwd: string) => {
+    const env = { ...environmentOf(url), PORT: "0" };
+    const service = spawn(process.execPath, ["--import", "tsx", "main.ts"], { cwd, env });
+    t.after(() => service.kill("SIGKILL"));
+    for await (const line of createInterface({ input: service.stdout }))
+      if (line.startsWith("listening")) break;
+    return service;
+  };
+  const inForce = async () => {
+    const read = async (path: string) => (await fetch(`${url}/v1/${path}`)).json();
+    const { maxAttempts } = (await read("queues/welcome-mail")) as { maxAttempts: number };
+    const { schedules } = (await read("schedules")) as { schedules: { name: string }[] };
+    return [maxAttempts, ...schedules.map(({ name }) => name)].join(" ");
+  };
+  const first = await start(older);
+  assert.equal(await inForce(), "8 report.nightly");
+  const second = await start(newer);
+  assert.equal(await inForce(), "3 report.daily");
+  first.kill("SIGTERM");
+  await start(older);
+  assert.equal(await inForce(), "3 report.daily");
+  second.kill("SIGTERM");
+  await until("the rollback", async () => (await inForce()) === "8 report.nightly");
 });

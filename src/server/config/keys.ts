@@ -270,7 +270,7 @@ export const configKeys = {
   ),
   insecure: key(boolean(), false, "allow listeners beyond loopback without authentication"),
   "definitions.rollbackSeconds": key(
-    integer(0, 3600),
+    wholeSeconds(0, 3600),
     30,
     "how long a definition stays in force without a worker while an older one runs; 0: the last worker to start wins",
   ),

@@ -303,7 +303,7 @@ function scheduleOf(
  * @throws QuorumQError invalid_argument if JSON cannot represent the value or would lose data
  */
 export function encodePayload(value: unknown): Uint8Array {
-  return encodeValue(value, rejectDataLoss);
+  return bytesOfValue(value, rejectDataLoss);
 }
 
 /**
@@ -311,7 +311,7 @@ export function encodePayload(value: unknown): Uint8Array {
  * @param checkLost - called with the value and its JSON encoding
  * @throws QuorumQError invalid_argument if JSON cannot represent the value
  */
-export function encodeValue(value: unknown, checkLost: typeof rejectDataLoss): Uint8Array {
+export function bytesOfValue(value: unknown, checkLost: typeof rejectDataLoss): Uint8Array {
   return isUint8Array(value) ? value : utf8Bytes(toJson("the value", value, checkLost));
 }
 

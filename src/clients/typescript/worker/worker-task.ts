@@ -12,7 +12,7 @@ import { FailTask, isFinalFailure, PostponeTask, QuorumQError, RetryTask } from 
 import { utf8Text } from "../host.ts";
 import { warnDataLoss } from "../json-loss.ts";
 import type { ClientLogger } from "../logger.ts";
-import { encodeValue } from "../producer/create-input.ts";
+import { bytesOfValue } from "../producer/create-input.ts";
 import { exceptionOf } from "./exception.ts";
 
 /** A claimed task. */
@@ -311,7 +311,7 @@ function wholeSeconds(delaySeconds: number, fallback: number): number {
 
 /** @throws QuorumQError invalid_argument if the value cannot be a result */
 export function encodeResultValue(value: unknown): Uint8Array | null {
-  return value === undefined ? null : encodeValue(value, warnDataLoss);
+  return value === undefined ? null : bytesOfValue(value, warnDataLoss);
 }
 
 /**

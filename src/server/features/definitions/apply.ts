@@ -38,7 +38,14 @@ export function partsOfSchedule(
   const { queue, priority, spreadMs, overlap, missed, missedMs, maxRuns } = schedule;
   const { maxAttempts, metadata, payload } = decodeRecord(schedule.record);
   return {
-    ...{ queue, priority, timing, spreadMs, overlap, missed, missedMs, maxRuns },
+    queue,
+    priority,
+    timing,
+    spreadMs,
+    overlap,
+    missed,
+    missedMs,
+    maxRuns,
     maxAttempts: maxAttempts < inheritsAttempts ? maxAttempts : undefined,
     payload: payload.toString("base64"),
     options: metadata?.toString("base64") ?? "",

@@ -23,9 +23,9 @@ import { sumGrowth } from "../../../engine/queue/pools.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import {
   type DefinitionState,
-  definitionBytes,
   definitionPool,
   definitionsOf,
+  heapBytesOfDefinition,
   type PublishMode,
   published,
   publishModes,
@@ -76,7 +76,12 @@ function keep(state: State, key: string, own: DefinitionState | null): void {
   const one =
     all.byKey.get(key) ?? (own && all.add({ ...parseNamedKey(key), state: own, chargedBytes: 0 }));
   if (!one) return;
-  state.memory.recharge(definitionPool, one.tenant, one, own ? definitionBytes(one.name, own) : 0);
+  state.memory.recharge(
+    definitionPool,
+    one.tenant,
+    one,
+    own ? heapBytesOfDefinition(one.name, own) : 0,
+  );
   if (own) one.state = own;
   else all.drop(one);
 }
@@ -113,7 +118,7 @@ const publishDefinitions: CommandType<PublishCommand, DoneResult> = {
     const bytes = sumGrowth(command.items, (item) => {
       const before = definitionsOf(state).find(command.tenant, item.queue);
       const after = nextState(state, command, item);
-      return after ? definitionBytes(item.queue, after) - (before?.chargedBytes ?? 0) : 0;
+      return after ? heapBytesOfDefinition(item.queue, after) - (before?.chargedBytes ?? 0) : 0;
     });
     return { pool: definitionPool, bytes };
   },

@@ -54,7 +54,7 @@ export const definitionPool: Pool = {
 const definitionSet = { memory: definitionPool, create: () => new NamedSet<Definition>() };
 export const definitionsOf = (state: State) => state.moduleState(definitionSet);
 
-export function definitionBytes(name: string, own: DefinitionState): number {
+export function heapBytesOfDefinition(name: string, own: DefinitionState): number {
   const texts = [name, name, own.content, ...own.baselines];
   return 500 + 130 * own.versions.length + texts.reduce((sum, text) => sum + stringBytes(text), 0);
 }

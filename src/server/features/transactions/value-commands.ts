@@ -19,7 +19,7 @@ import { type RowRange, rangeAfter, rowKeysIn } from "../../../engine/queue/stat
 import type { State } from "../../../engine/queue/state/state.ts";
 import { transactionConstants } from "./constants.ts";
 import {
-  decodeValue,
+  decodeStoredValue,
   deleteValueRow,
   readValueRow,
   saveValueSummary,
@@ -135,7 +135,7 @@ const leaderJob: LeaderJob<ExpireValuesCommand | SweepValuesCommand> = {
 
 /** Returns the key of a value's timer; null if it does not expire. @throws DecodeError */
 function timerKeyOf(rowKey: string, row: Uint8Array): string | null {
-  const dueMs = valueTimerMs(decodeValue(row).expiresAtMs);
+  const dueMs = valueTimerMs(decodeStoredValue(row).expiresAtMs);
   return dueMs === 0 ? null : valuePrefixes.timer + u48String(dueMs) + rowKey;
 }
 
@@ -158,7 +158,7 @@ function checkValues(state: State, rows: ReadonlyMap<string, Uint8Array>): void 
     const queueId = readU32(key, 1);
     const summary = summaries.get(queueId);
     assert(summary !== undefined, "a queue with values has a summary", queueId);
-    if (decodeValue(row).revision > summary.clearedAt) {
+    if (decodeStoredValue(row).revision > summary.clearedAt) {
       counts.set(queueId, (counts.get(queueId) ?? 0) + 1);
     }
     const timerKey = timerKeyOf(key, row);

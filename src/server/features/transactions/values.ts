@@ -69,7 +69,7 @@ export function storedValueKey(key: ValueKey): string {
 }
 
 /** @throws DecodeError */
-export function decodeValue(row: Uint8Array): StoredValue {
+export function decodeStoredValue(row: Uint8Array): StoredValue {
   const input = new ByteReader(asBuffer(row));
   return { revision: input.varint(), expiresAtMs: input.varint(), value: input.bytes(input.left) };
 }
@@ -82,7 +82,7 @@ export function valueTimerMs(expiresAtMs: number): number {
 /** Returns a row, even if its value is absent. */
 export function readValueRow(state: State, rowKey: string): StoredValue | null {
   const row = state.readRow(rowKey);
-  return row ? decodeValue(row) : null;
+  return row ? decodeStoredValue(row) : null;
 }
 
 /** Returns whether a row of this queue counts at a queue time. */

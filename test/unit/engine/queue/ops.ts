@@ -86,6 +86,8 @@ export type ScheduleOp =
 export type ScheduleOutcome = ScheduleResult;
 
 export interface TaskSpec {
+  /** For the model: its `max` applies only if its queue has none. */
+  readonly isCopy?: true;
   readonly payload: string;
   readonly max: number;
   readonly delayMs: number;

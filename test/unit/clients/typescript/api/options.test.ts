@@ -38,6 +38,7 @@ const leading: Readonly<Record<string, readonly unknown[]>> = {
   "schedules.set": ["a", { queue: "a", payload: 1 }],
   "workflows.create": [{ tasks: {} }],
   "batches.create": [{}],
+  "definitions.publish": [[]],
   "limits.set": ["a", {}],
   "limits.setKey": ["a", "b", {}],
   "workers.settleMany": [[]],
@@ -49,7 +50,7 @@ const leading: Readonly<Record<string, readonly unknown[]>> = {
 
 test("every call of every namespace rejects an unknown option", async () => {
   const namespaces = Object.entries(client).filter(([, value]) => typeof value === "object");
-  assert.equal(namespaces.length, 11);
+  assert.equal(namespaces.length, 12);
   for (const [namespace, calls] of namespaces) {
     for (const [name, call] of Object.entries<(...args: unknown[]) => unknown>(calls)) {
       if (name === "handle") continue;

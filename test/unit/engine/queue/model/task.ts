@@ -250,7 +250,10 @@ export function newTask(
     name: id === null ? { key: block.key, offset } : { key: id, offset: 0 },
     createdAt: now,
     get max() {
-      return this.fixedMax ?? resolveMaxAttempts(spec.max, block.queue.settings);
+      return (
+        this.fixedMax ??
+        resolveMaxAttempts(spec.max | (spec.isCopy ? inheritsAttempts : 0), block.queue.settings)
+      );
     },
     spec,
     size: sizeOf(spec),
@@ -282,7 +285,7 @@ export function copiedRules(rules: ModelBlock["rules"], { settings }: ModelQueue
 }
 
 export function copiedSpec(spec: TaskSpec): TaskSpec {
-  return { ...spec, max: spec.max | inheritsAttempts };
+  return { ...spec, isCopy: true };
 }
 
 /**

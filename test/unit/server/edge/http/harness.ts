@@ -7,6 +7,7 @@ import { Readable } from "node:stream";
 import type { ClientRateLimiter } from "../../../../../src/common/base/client-rate-limiter.ts";
 import { defaultBudget } from "../../../../../src/common/base/constants/budget.ts";
 import type { LogFields } from "../../../../../src/common/base/effects.ts";
+import { QueueError } from "../../../../../src/common/base/errors.ts";
 import type { HealthWarning } from "../../../../../src/common/base/health-warning.ts";
 import { createLogger } from "../../../../../src/common/platform/logger.ts";
 import { createMetrics, type MetricsRegistry } from "../../../../../src/common/platform/metrics.ts";
@@ -95,6 +96,7 @@ export class Harness {
       this.router.nodeBudget = { ...defaultBudget, buffers };
     }
     const write = (line: string) => this.logLines.push(line);
+    const noDefinition = () => Promise.reject(new QueueError("not_found", "no definition"));
     const services = {
       schedules: this.schedules,
       workflows: this.workflows,
@@ -106,6 +108,14 @@ export class Harness {
         skip: () => Promise.resolve("01890a5d-ac96-774b-bcce-b30209900000"),
       },
       clock: { repair: () => Promise.resolve(0) },
+      definitions: {
+        renewSeconds: 10,
+        publish: () => Promise.resolve([]),
+        list: () => Promise.resolve({ definitions: [], next: null }),
+        get: noDefinition,
+        reset: noDefinition,
+        remove: noDefinition,
+      },
       placement: fakePlacement,
       limits: this.limits,
       elections: fakeElections,
