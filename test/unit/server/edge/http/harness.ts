@@ -22,6 +22,7 @@ import type { TokenEntry } from "../../../../../src/server/auth/token-entries.ts
 import type { HttpDeps, HttpServerLimits } from "../../../../../src/server/edge/http/context.ts";
 import type { DashboardFiles } from "../../../../../src/server/edge/http/dashboard-files.ts";
 import { createHttpServer, type HttpServer } from "../../../../../src/server/edge/http/server.ts";
+import { emptyContent } from "../../../../../src/server/features/definitions/content.ts";
 import type { WebhookService } from "../../../../../src/server/features/webhooks/service.ts";
 import { features } from "../../../../../src/server/node/features.ts";
 import type { TaskHistoryView } from "../../../../../src/server/router/admin/task-history.ts";
@@ -97,6 +98,14 @@ export class Harness {
     }
     const write = (line: string) => this.logLines.push(line);
     const noDefinition = () => Promise.reject(new QueueError("not_found", "no definition"));
+    const resetDefinition = {
+      queue: "mail",
+      version: "",
+      content: emptyContent,
+      baselines: [],
+      overrides: [],
+      seenAtMs: null,
+    };
     const services = {
       schedules: this.schedules,
       workflows: this.workflows,
@@ -113,7 +122,7 @@ export class Harness {
         publish: () => Promise.resolve([]),
         list: () => Promise.resolve({ definitions: [], next: null }),
         get: noDefinition,
-        reset: noDefinition,
+        reset: () => Promise.resolve(resetDefinition),
         remove: noDefinition,
       },
       placement: fakePlacement,
