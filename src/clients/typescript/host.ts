@@ -9,6 +9,11 @@ export const { isBoxedPrimitive, isDate, isNativeError, isUint8Array } = types;
 /** Whether `timers.soon` runs its callback only after all pending promise reactions. */
 export const hasImmediates: boolean = true;
 
+/** Runs a callback when no promise reaction is pending, if the runtime can tell. */
+export function afterReactions(callback: () => void): void {
+  void Promise.resolve().then(() => process.nextTick(callback));
+}
+
 /** Formats any value on one line. */
 export function inspectValue(value: unknown): string {
   return utilInspect(value, {

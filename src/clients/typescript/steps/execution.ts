@@ -35,7 +35,7 @@ import {
   type StoredStep,
 } from "./link.ts";
 import { isInsideStep } from "./nesting.ts";
-import { inNextTurn } from "./next-turn.ts";
+import { currentBurst, inNextTurn } from "./next-turn.ts";
 import { failureOfRejected } from "./outcome-fields.ts";
 import { markStepError } from "./step-errors.ts";
 import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
@@ -126,10 +126,10 @@ export class StepExecution implements StepListener {
   private rejections = 0;
   /** The requests that wait for another lease. */
   private blocked = 0;
-  /** When the handler last received a step, and whether it is still in that turn of the event loop. */
+  /** When the handler last received a step, and the `currentBurst` of that; -1 after a turn. */
   private deliveredMs: number;
   private deliveredRealMs = this.activeMs;
-  private isInDeliveryTurn = false;
+  private deliveryBurst = -1;
   /** Whether it has received a child's outcome since it last called a step. */
   private isCollecting = false;
   /** Whether it may have several branches, and whether only those are left after an ending. */
@@ -192,6 +192,10 @@ export class StepExecution implements StepListener {
     this.rounds.set(name, step?.rounds ?? 0);
     this.loops.set(name, promise);
     return step;
+  }
+
+  private get isInDeliveryTurn(): boolean {
+    return this.deliveryBurst === currentBurst();
   }
 
   /** Whether a call that is made now follows other work, during which another call may end. */
@@ -394,7 +398,7 @@ export class StepExecution implements StepListener {
   };
 
   private readonly onTurn = (): void => {
-    this.isInDeliveryTurn = false;
+    this.deliveryBurst = -1;
     this.isAdvanceDue = false;
     if (this.isOnlyBusy) {
       this.isAdvancing = false;
@@ -458,25 +462,29 @@ export class StepExecution implements StepListener {
    * and the item is sent again if this execution continues.
    * @throws FailTask if the item is invalid, or the reason of a cancel without a cleanup
    */
-  async send(op: StepOp, fields: string): Promise<StepResponse> {
-    for (;;) {
-      if (this.parked !== null || this.revocation !== null) await this.leased();
-      const { link } = this;
-      try {
-        const response = await link.send(op, fields);
-        if (response.isEnding && this.log.ending === null) this.refresh();
-        return response;
-      } catch (error) {
-        const { code, message } = error as QuorumQError;
-        const hasValue = (op === "save" || op === "checkpoint") && fields.includes(',"result":');
-        if (hasValue && rejectingCodes.has(code))
-          return this.send("fail", failureOfRejected(link.taskId, op, fields, message));
-        if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
-        this.blocked++;
-        await this.until(() => this.link !== link || this.revocation !== null);
-        this.blocked--;
-      }
-    }
+  send(op: StepOp, fields: string): Promise<StepResponse> {
+    if (this.parked !== null || this.revocation !== null)
+      return this.leased().then(() => this.send(op, fields));
+    const { link } = this;
+    return link
+      .send(op, fields)
+      .then(this.onResponse, (error) => this.resend(link, op, fields, error));
+  }
+
+  private readonly onResponse = (response: StepResponse): StepResponse => {
+    if (response.isEnding && this.log.ending === null) this.refresh();
+    return response;
+  };
+
+  private async resend(link: StepLink, op: StepOp, fields: string, error: QuorumQError) {
+    const hasValue = (op === "save" || op === "checkpoint") && fields.includes(',"result":');
+    if (hasValue && rejectingCodes.has(error.code))
+      return this.send("fail", failureOfRejected(link.taskId, op, fields, error.message));
+    if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
+    this.blocked++;
+    await this.until(() => this.link !== link || this.revocation !== null);
+    this.blocked--;
+    return this.send(op, fields);
   }
 
   /** Resolves when the execution has a lease, which it asks for if the task is suspended. */
@@ -781,7 +789,7 @@ export class StepExecution implements StepListener {
     this.deliveredMs = this.link.effects.clock.monotonicMs();
     this.activeMs = realClock.monotonicMs();
     this.deliveredRealMs = this.activeMs;
-    this.isInDeliveryTurn = true;
+    this.deliveryBurst = currentBurst();
     this.changed();
   }
 

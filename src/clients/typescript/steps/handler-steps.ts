@@ -40,7 +40,7 @@ import { type AttemptRules, stepValueJson } from "./outcome-fields.ts";
 import { attemptStep } from "./run-step.ts";
 import { markStepError, restoreError } from "./step-errors.ts";
 import { roundPrefix } from "./step-log.ts";
-import { StepPromise } from "./step-promise.ts";
+import { observeRaces, StepPromise } from "./step-promise.ts";
 
 /** Creates the execution when a handler first needs it. */
 export interface ExecutionSource {
@@ -103,6 +103,7 @@ export class HandlerSteps implements StepCalls {
   constructor(source: ExecutionSource, scope = topScope) {
     this.#source = source;
     this.#scope = scope;
+    observeRaces();
   }
 
   get cleanup(): StepCalls {

@@ -16,7 +16,7 @@ export interface StoredStep {
   /** When it was first stored, on the scale of `order`. */
   readonly sequence?: number;
   /** Absent while it waits. */
-  readonly order?: number;
+  readonly order?: number | undefined;
   readonly until?: string;
   readonly leadMs?: number;
   readonly provisional?: boolean;

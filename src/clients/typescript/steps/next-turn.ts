@@ -1,6 +1,6 @@
 /** Runs callbacks in the next turn of the event loop. One immediate serves all, since each step needs one. */
 import type { Timers } from "../../../common/base/effects.ts";
-import { hasImmediates } from "../host.ts";
+import { afterReactions, hasImmediates } from "../host.ts";
 
 const due = new WeakMap<Timers, (() => void)[]>();
 
@@ -19,4 +19,22 @@ function scheduleTurn(timers: Timers): (() => void)[] {
     for (const callback of callbacks) callback();
   });
   return callbacks;
+}
+
+let bursts = 0;
+let isBurstCounted = false;
+
+function endBurst(): void {
+  bursts++;
+  isBurstCounted = false;
+}
+
+/**
+ * Returns a number that changes once the pending promise reactions have run, and so before any timer or I/O.
+ * Those can precede the next immediate.
+ */
+export function currentBurst(): number {
+  if (!isBurstCounted) afterReactions(endBurst);
+  isBurstCounted = true;
+  return bursts;
 }

@@ -118,7 +118,7 @@ export async function attemptStep(
     return { op: "fail", fields, error };
   }
   const result = json === undefined ? undefined : JSON.parse(json);
-  const step = { name, kind: "run", state: "completed", result } as const;
+  const step = { name, kind: "run", state: "completed", result, order: undefined } as const;
   return {
     op: "save",
     fields: json === undefined ? attempt.fields() : `${attempt.fields()},"result":${json}`,

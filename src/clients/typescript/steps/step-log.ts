@@ -71,7 +71,9 @@ export class StepLog {
     this.lastOrder = isUnordered
       ? this.lastOrder + 2 ** -12
       : Math.max(this.lastOrder, step.order ?? 0);
-    this.steps.set(step.name, isUnordered ? { ...step, order: this.lastOrder } : step);
+    // A copy would cost a twentieth of a step, and each response is new.
+    if (isUnordered) (step as { order?: number }).order = this.lastOrder;
+    this.steps.set(step.name, step);
   }
 
   /** Whether the handler has called all stored steps, apart from those of a cleanup, which may be a hook's. */

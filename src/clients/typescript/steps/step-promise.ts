@@ -7,6 +7,9 @@
  * - `Promise.race`, `any` and `all` also read it, and then pass the same resolve or reject function to
  *   the `then` of each element. Once one element has called that function, the others have no effect.
  *
+ * Only the victory of an element that is no step, such as an async function, is invisible. `observeRaces`
+ * therefore wraps `Promise.race` and `Promise.any`.
+ *
  * Any other subscription counts as a dependency, such as that of an async function that has lost a race.
  * This is a subclass because overriding `then` on an instance would slow down all promises in V8.
  */
@@ -25,10 +28,27 @@ type Outcome = "onFulfilled" | "onRejected";
 /** The built-in callbacks that a step has called. A second call of one has no effect. */
 const spent = new WeakSet<object>();
 
-/** The `onFulfilled` of steps that have rejected a combinator. Only the elements of a race share it. */
-const forfeited = new WeakSet<object>();
-
 const ignore = () => undefined;
+
+let areRacesObserved = false;
+
+/** Called before a handler runs. A race without steps is left alone. */
+export function observeRaces(): void {
+  if (areRacesObserved) return;
+  areRacesObserved = true;
+  for (const name of ["race", "any"] as const) {
+    const observed = new Proxy(Promise[name], {
+      apply(original, self, args: [unknown]) {
+        const race: Promise<unknown> = Reflect.apply(original, self, args);
+        const [elements] = args;
+        if (Array.isArray(elements) || elements instanceof Set)
+          for (const one of elements) if (one instanceof StepPromise) StepPromise.enter(one, race);
+        return race;
+      },
+    });
+    Reflect.set(Promise, name, observed);
+  }
+}
 
 export class StepPromise extends Promise<unknown> {
   readonly #resolve: (value: unknown) => void;
@@ -85,10 +105,21 @@ export class StepPromise extends Promise<unknown> {
   /** Like `hasLost`, but false for the rest of a `Promise.all` that has rejected. */
   static hasLostRace(promise: StepPromise): boolean {
     if (StepPromise.isAwaited(promise)) return false;
-    return promise.#subscriptions.some(({ onFulfilled, derived }) => {
-      const resolve = onFulfilled ?? ignore;
-      return spent.has(resolve) || forfeited.has(resolve) || StepPromise.hasLostRace(derived);
-    });
+    return promise.#subscriptions.some(
+      ({ onFulfilled, derived }) =>
+        spent.has(onFulfilled ?? ignore) || StepPromise.hasLostRace(derived),
+    );
+  }
+
+  /** Ends the latest subscription of a promise when the race that has made it is decided. */
+  static enter(promise: StepPromise, race: Promise<unknown>): void {
+    const resolve = promise.#subscriptions.at(-1)?.onFulfilled;
+    if (!resolve) return;
+    const end = () => {
+      spent.add(resolve);
+      promise.#onSubscribe();
+    };
+    race.then(end, end);
   }
 
   /**
@@ -150,7 +181,5 @@ function isSpent({ onFulfilled, onRejected }: Subscription): boolean {
 
 function markSpent(subscription: Subscription, outcome: Outcome): void {
   const callback = subscription[outcome];
-  if (!callback || !isBuiltIn(callback)) return;
-  spent.add(callback);
-  if (outcome === "onRejected" && subscription.onFulfilled) forfeited.add(subscription.onFulfilled);
+  if (callback && isBuiltIn(callback)) spent.add(callback);
 }

@@ -6,6 +6,7 @@ const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8,
 const encoder = new TextEncoder();
 
 export const hasImmediates = false;
+export const afterReactions = (_: () => void) => undefined;
 export const isBoxedPrimitive = (value: unknown) => /^(Number|String|Boolean)$/u.test(tagOf(value));
 export const isDate = (value: unknown) => tagOf(value) === "Date";
 export const isNativeError = (value: unknown) => tagOf(value) === "Error";

@@ -186,3 +186,16 @@ for (const isDerived of [false, true]) {
     assert.deepEqual(await handle.result(), [1, "late"]);
   });
 }
+
+test("a wait that loses to an async function leaves its signal to a later one", async (t) => {
+  const { advance, handle } = await startTask(t, async ({ step }) => {
+    const deadline = async () => await step.sleep("deadline", "1m");
+    await Promise.race([deadline(), step.waitFor("first", { signal: "ok" })]);
+    await step.sleep("pause", "1h");
+    return step.waitFor("second", { signal: "ok", timeout: "1m" });
+  });
+  await advance("2m");
+  await handle.signal("ok", "yes");
+  await advance("2h");
+  assert.equal(await handle.result(), "yes");
+});
