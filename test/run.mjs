@@ -35,6 +35,7 @@ const nightlyOnly = [
   "balancer.",
   "exhaustion.",
   "fuzz.",
+  "new-field.",
   "peers.",
   "batches/modes.",
   "bullmq/nestjs.",
@@ -52,10 +53,13 @@ const nightlyOnly = [
   "cluster/limits.",
   "cluster/ordered.",
   "cluster/processes.",
+  "cluster/rules.",
   "cluster/slow-disk.",
   "cluster/stalls.",
   "cluster/transfers.",
+  "cluster/upgrade.",
   "dashboard/failover.",
+  "recover/accept-loss.",
 ];
 
 /**
