@@ -143,6 +143,8 @@ describe("the Python client", requires(program("python3")), () => {
       "test_steps.AsyncStepTest",
       "test_steps.RestoredErrorTest",
       "test_values",
+      "test_schemas",
+      "test_arrival",
       "test_batches",
       "test_faults",
       "test_client",

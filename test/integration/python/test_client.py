@@ -72,7 +72,7 @@ class ClientTest(Case):
             ("delay_seconds: must be", lambda: enqueue(self.queue, 1, delay_seconds="5 moons")),
             ("run_at: .* time zone", lambda: enqueue(self.queue, 1, run_at=datetime(2030, 1, 1))),
             ("tags: must be a list", lambda: enqueue(self.queue, 1, tags="urgent")),
-            ("payload: Out of range", lambda: enqueue(self.queue, float("nan"))),
+            ("payload.a: is an instance of Mail", lambda: enqueue(self.queue, {"a": Mail("b")})),
             ("payload.to: ", lambda: enqueue(mail, Mail(to=7))),
             ("payload.to: ", lambda: self.client.tasks.enqueue_many([mail.with_({})])),
             ("queues: must be a list", lambda: create_worker(queues="a", handler=lambda p: p)),

@@ -33,6 +33,16 @@ async def add(a, *, b):
     return a + b
 
 
+@task
+def now():
+    return timezone.now()
+
+
+@task
+def echo(value):
+    return value
+
+
 def finished(result):
     until(lambda: result.refresh() or result.is_finished)
     return result
@@ -76,6 +86,15 @@ class DjangoTest(unittest.TestCase):
         self.assertEqual((result.status, result.attempts), ("FAILED", 3))
         self.assertIs(result.errors[-1].exception_class, RetryTask)
         self.assertIn("in succeed_in", result.errors[-1].traceback)
+
+    def test_a_return_value_that_cannot_be_stored_does_not_repeat_the_work(self):
+        result = finished(now.enqueue())
+        self.assertEqual((result.status, result.attempts), ("FAILED", 1))
+        self.assertIn("invalid return value", result.errors[0].traceback)
+
+    def test_arguments_and_return_values_arrive_equal(self):
+        value = {7: [2**60], "$type": float("inf")}
+        self.assertEqual(finished(echo.enqueue(value)).return_value, value)
 
     def test_async_tasks(self):
         self.assertEqual(finished(asyncio.run(add.aenqueue(1, b=2))).return_value, 3)

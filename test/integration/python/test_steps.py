@@ -11,7 +11,6 @@ from datetime import date, datetime, timedelta, timezone
 from unittest import mock
 
 import httpx
-from pydantic import SecretStr
 from support import DEADLINE, Case, new_queue, until
 
 from quorumq import (
@@ -325,7 +324,7 @@ class StepTest(StepCase):
             for call in (
                 lambda: step.run("a", lambda: calls.append("a") or {"rows": [object()]}),
                 lambda: step.run("b", lambda: calls.append("b") or large),
-                lambda: step.run("c", lambda: SecretStr("s"), result=SecretStr),
+                lambda: step.run("c", lambda: object(), result=object),
                 lambda: step.loop("d", 0, lambda state, round: large),
             ):
                 try:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 from urllib.parse import quote, urlencode
 
-from ._definition import NewTask, Schema, Signals, TaskDefinition
+from ._definition import NewTask, Signals, TaskDefinition
 from ._errors import QuorumQError, TaskFailedError
 from ._options import Duration, encode_json, encode_options, to_seconds
 from ._records import (
@@ -17,11 +17,13 @@ from ._records import (
     Step,
     Task,
     TaskSteps,
+    data_of,
     parse_step,
     parse_steps,
     parse_task,
     value_of,
 )
+from ._schema import Schema, schema_of_value
 from ._transport import Request, Retries, Transport, error_of_body
 
 TaskInput: TypeAlias = NewTask[Any] | Mapping[str, Any]
@@ -186,7 +188,7 @@ async def update(
 ) -> Task:
     body = encode_options({"attributes": attributes})
     if payload is not None:
-        body["payload"] = payload
+        body["payload"] = schema_of_value("payload", payload).encode(payload)
     request = Request("POST", task_path(task_id, "/update"), encode_json(body))
     return parse_task(await transport.request(request))
 
@@ -221,20 +223,14 @@ async def signal(
         raise TypeError("specify either a task id or idempotency_key")
     fields: dict[str, Any] = {"name": name}
     fields["signalId"] = str(uuid.uuid4()) if signal_id is None else signal_id
-    if signals is not None:
-        payload = signals.schema(name).encode(payload)
-    if payload is not None:
-        fields["payload"] = Schema("payload", _type_of(payload)).encode(payload)
+    schema = schema_of_value("payload", payload) if signals is None else signals.schema(name)
+    if (data := schema.encode(payload)) is not None:
+        fields["payload"] = data
     if task_id is None:
         fields["idempotencyKey"] = idempotency_key
     path = "/signals" if task_id is None else task_path(task_id, "/signals")
     response = await transport.request(Request("POST", path, encode_json(fields)))
     return SentSignal(response["taskId"], signal_id is not None and response["duplicate"])
-
-
-def _type_of(payload: object) -> Any:
-    """Without a definition, a dataclass or a model is its own schema."""
-    return Any if isinstance(payload, dict | list | tuple | str | int | float) else type(payload)
 
 
 async def steps(transport: Transport, task_id: str) -> TaskSteps:
@@ -288,9 +284,9 @@ async def result(transport: Transport, task: Created, timeout_seconds: Duration 
         return f"task {task.id} is still {state}" if response["result"] is None else None
 
     response = await long_poll(transport, task_path(task.id, "/result"), timeout_seconds, pending)
-    value = value_of(response["result"], "result")
     if response["task"]["state"] == "completed":
-        return task.result_schema.decode(value)
+        return task.result_schema.decode(data_of(response["result"], "result"))
+    value = value_of(response["result"], "result")
     raise TaskFailedError(await with_history(transport, parse_task(response["task"])), value)
 
 

@@ -1,78 +1,25 @@
 """Task definitions: a queue with the types of its payload and result, options and a handler."""
 
 import inspect
-import json
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Generic, Protocol, get_type_hints, overload
+from typing import Any, Generic, Protocol, get_type_hints, overload
 
 from typing_extensions import TypeVar, Unpack
 
 from ._context import AsyncContext, Context
 from ._errors import TaskFailedError
-from ._options import EnqueueOptions, encode_json, encode_options
-
-if TYPE_CHECKING:
-    from pydantic import TypeAdapter
+from ._options import EnqueueOptions, encode_options
+from ._schema import Schema
 
 P = TypeVar("P", default=Any)
 R = TypeVar("R", default=Any)
 
 _QUEUE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,128}")
-
-
-class Schema:
-    """Converts the values of a type to and from JSON. Invalid values raise ValueError."""
-
-    def __init__(self, name: str, annotation: Any = Any) -> None:
-        self._name = name
-        self._adapter: TypeAdapter[Any] | None = None
-        if annotation is not Any:
-            # Importing pydantic takes longer than everything else, so untyped programs skip it.
-            import pydantic
-
-            self._adapter = pydantic.TypeAdapter(annotation)
-
-    def decode(self, value: Any) -> Any:
-        if self._adapter is None:
-            return value
-        try:
-            if isinstance(value, bytes):
-                return self._adapter.validate_python(value)
-            return self._adapter.validate_json(json.dumps(value))
-        except ValueError as error:
-            raise self._invalid(error) from error
-
-    def encode(self, value: Any) -> Any:
-        try:
-            if self._adapter is not None:
-                value = self._adapter.validate_python(value)
-                value = self._adapter.dump_python(
-                    value, mode="json", by_alias=True, round_trip=True, warnings=False
-                )
-            encoded = encode_json(value)
-            if self._adapter is not None:
-                # Pydantic has so far trusted the fields of a dataclass instance.
-                self._adapter.validate_json(encoded)
-        except (TypeError, ValueError) as error:
-            raise self._invalid(error) from error
-        return value
-
-    def encode_exactly(self, value: Any) -> Any:
-        """Like `encode`, but refuses a value that would not come back equal, such as a secret."""
-        encoded = self.encode(value)
-        if self._adapter and self.decode(encoded) != self._adapter.validate_python(value):
-            raise ValueError(f"{self._name}: its type does not read back what it writes as JSON")
-        return encoded
-
-    def _invalid(self, error: Exception) -> ValueError:
-        if not hasattr(error, "errors"):
-            return ValueError(f"{self._name}: {error}")
-        faults = ((".".join(map(str, (self._name, *e["loc"]))), e["msg"]) for e in error.errors())
-        return ValueError("; ".join(f"{path}: {rule}" for path, rule in faults))
+_CONTEXT_TYPE = re.compile(r"\b(Async)?Context\b")
 
 
 class Signals:
@@ -118,6 +65,8 @@ class NewTask(Generic[R]):
     fields: Mapping[str, Any]
     result_schema: Schema
     signals: Signals | None = None
+    payload_pattern: Any = None
+    """See `Encoded.pattern`."""
 
 
 class TaskDefinition(Generic[P, R]):
@@ -156,11 +105,13 @@ class TaskDefinition(Generic[P, R]):
     def with_(self, payload: P, **options: Unpack[EnqueueOptions]) -> NewTask[R]:
         """Describes one task. Raises TypeError for an unknown option, ValueError for a value."""
         payload_schema, result_schema = self.schemas
-        value = payload_schema.encode(payload)
-        fields = {"queue": self.name, "payload": value, **self._fields}
+        encoded = payload_schema.encoded(payload)
+        fields = {"queue": self.name, "payload": encoded.data, **self._fields}
         if self._options_of is not None:
-            fields |= encode_options(self._options_of(payload_schema.decode(value)))
-        return NewTask(fields | encode_options(options), result_schema, self.signals)
+            fields |= encode_options(self._options_of(payload_schema.decode(encoded.data)))
+        return NewTask(
+            fields | encode_options(options), result_schema, self.signals, encoded.pattern
+        )
 
 
 def check_queue_name(name: object) -> None:
@@ -178,8 +129,17 @@ def takes_context(handler: Callable[..., Any]) -> bool:
             signature.bind(*arguments)
         except TypeError:
             continue
-        return len(arguments) == 2
+        return len(arguments) == 2 and _is_for_context(list(signature.parameters.values())[:2][-1])
     raise TypeError(f"a handler takes (payload) or (payload, context), not {signature}")
+
+
+def _is_for_context(parameter: inspect.Parameter) -> bool:
+    """A parameter with a default, as in `dry_run=False`, gets it only if it asks for it."""
+    if parameter.default is parameter.empty:
+        return True
+    if parameter.annotation is parameter.empty:
+        return parameter.name in ("context", "ctx")
+    return _CONTEXT_TYPE.search(str(parameter.annotation)) is not None
 
 
 def _annotated_types(handler: Callable[..., Any]) -> tuple[Any, Any]:

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypeAlias
 
+from ._values import decode_builtin
+
 Json: TypeAlias = Mapping[str, Any]
 
 TaskState: TypeAlias = Literal[
@@ -61,7 +63,7 @@ class Task:
     failure_reason: FailureReason | None
     """Why the task is `failed`; None in any other state."""
     payload: Any
-    """The JSON value, or bytes for a payload that is not JSON."""
+    """The value without the definition's type, or bytes for a payload that is not JSON."""
     attributes: Json
     """The JSON object that accompanies the payload; empty if there is none."""
     external_id: str | None
@@ -202,10 +204,19 @@ def _time_of(record: Json, name: str) -> datetime | None:
     return parse_time(record[name]) if name in record else None
 
 
-def value_of(record: Json, name: str) -> Any:
-    """Returns a payload or result. One that was sent over gRPC need not be JSON."""
+def data_of(record: Json, name: str) -> Any:
+    """Returns a payload or result as it is stored. One that was sent over gRPC need not be JSON."""
     encoded = record.get(f"{name}Base64")
     return record.get(name) if encoded is None else base64.b64decode(encoded)
+
+
+def value_of(record: Json, name: str) -> Any:
+    """Returns it without a schema. A malformed tag must not keep a record from being read."""
+    data = data_of(record, name)
+    try:
+        return decode_builtin(data)
+    except ValueError:
+        return data
 
 
 def parse_exception(record: Json) -> ExceptionInfo:
@@ -305,7 +316,7 @@ def _parse_signal(record: Json) -> StoredSignal:
     return StoredSignal(
         name=record["name"],
         signal_id=record.get("signalId"),
-        payload=record.get("payload"),
+        payload=value_of(record, "payload"),
         omitted=record.get("omitted", False),
         received_at=parse_time(record["receivedAt"]),
     )

@@ -18,7 +18,7 @@ from ._context import AbortSignal, AsyncContext, AttemptState, Context, current_
 from ._definition import TaskDefinition, takes_context
 from ._errors import AbortReason, FailTask, TaskAborted, TaskFailedError
 from ._io import run_blocking
-from ._records import Task
+from ._records import Task, data_of
 from ._settlement import ABANDON, Settlement, completion, failure
 from ._step_calls import StepCalls
 from ._step_execution import StepExecution, StepLink
@@ -41,7 +41,7 @@ class Handler:
 
     def payload_of(self, task: Task) -> Any:
         try:
-            return self._payload.decode(task.payload)
+            return self._payload.decode(data_of(task.raw, "payload"))
         except ValueError as error:
             raise FailTask(f"invalid {error}") from None
 

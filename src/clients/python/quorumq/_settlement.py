@@ -10,8 +10,8 @@ from typing import Any, Literal
 
 from ._context import printable
 from ._errors import FailTask, PostponeTask, RetryTask
-from ._options import encode_json
 from ._records import Json
+from ._schema import schema_of_value
 from ._step_errors import error_data_of, own_origin
 
 # Within what the server stores, in bytes of UTF-8.
@@ -53,10 +53,10 @@ def failure(error: BaseException, *, is_final: bool = False) -> Settlement:
         )
     fields: dict[str, Any] = {"error": text, "exception": exception}
     if isinstance(error, FailTask):
-        # The failure matters more than a result that is not JSON.
-        with suppress(TypeError, ValueError, RecursionError):
-            if (result := getattr(error, "result", None)) is not None and encode_json(result):
-                fields["result"] = result
+        # The failure matters more than a result that cannot be stored.
+        with suppress(Exception):
+            if (result := getattr(error, "result", None)) is not None:
+                fields["result"] = schema_of_value("result", result).encode(result)
         return Settlement("result", fields | {"state": "failed"}, error)
     if is_final:
         return Settlement("result", fields | {"state": "failed"}, error)

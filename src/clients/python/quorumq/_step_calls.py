@@ -24,7 +24,7 @@ from typing_extensions import TypeVar
 from ._branches import Threads
 from ._calls import definition_of
 from ._context import current_step
-from ._definition import Schema, Signals, TaskDefinition
+from ._definition import Signals, TaskDefinition
 from ._errors import (
     FailTask,
     PostponeTask,
@@ -45,7 +45,8 @@ from ._options import (
     to_seconds,
     to_step_seconds,
 )
-from ._records import Batch, Json, parse_batch, parse_task, value_of
+from ._records import Batch, Json, data_of, parse_batch, parse_task
+from ._schema import Schema
 from ._settlement import is_shutdown
 from ._step_errors import Origin, restore_error, with_origin
 from ._step_execution import StepAttempt, StepExecution, ended_round, unstorable
@@ -433,14 +434,15 @@ def _result_of(child: Child, step: Json) -> Any:
 def _encode(name: str, path: str, value: Any, schema: Schema | None = None) -> Any:
     """Returns the value as it will be read from the server, and shares nothing with it."""
     try:
-        data = encode_value(value, path) if schema is None else schema.encode_exactly(value)
-        return json.loads(encode_json(data))
+        if schema is not None:
+            return schema.encode(value)
+        return json.loads(encode_json(encode_value(value, path)))
     except Exception as error:
         raise unstorable(name, str(error)) from None
 
 
 def _decode(schema: Schema | None, step: Json) -> Any:
-    data = value_of(step, "result")
+    data = data_of(step, "result")
     try:
         return decode_value(data) if schema is None else schema.decode(data)
     except ValueError as error:

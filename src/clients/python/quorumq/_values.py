@@ -4,11 +4,15 @@ Plain data is its own encoding. Any other supported value becomes `{"$type": …
 place, and the rest is refused. The TypeScript client has the same format, which
 src/docs/reference/step-protocol.md describes. Decoding imports no module, and calls no `__init__`
 or validator.
+
+Only a step's own values may name classes. Payloads, results and signals come from other programs,
+and use `encode_builtin` and `decode_builtin`.
 """
 
 import base64
 import dataclasses
 import inspect
+import json
 import math
 import sys
 import traceback
@@ -43,10 +47,15 @@ def encode_value(value: Any, path: str) -> Any:
 
     Raises a ValueError that names, below `path`, the part that could not come back equal.
     """
-    return value if _is_plain(value, _DEPTH) else _encode(value, path, ())
+    return value if is_plain(value, _DEPTH) else _encode(value, path, (), True)
 
 
-def _is_plain(value: Any, depth_left: int) -> bool:
+def encode_builtin(value: Any, path: str) -> Any:
+    """Like `encode_value`, but refuses an instance of a class unless it equals a built-in value."""
+    return value if is_plain(value, _DEPTH) else _encode(value, path, (), False)
+
+
+def is_plain(value: Any, depth_left: int) -> bool:
     kind = type(value)
     if kind is str or kind is bool or value is None:
         return True
@@ -58,11 +67,11 @@ def _is_plain(value: Any, depth_left: int) -> bool:
         return False
     if kind is dict:
         for key in value:
-            if type(key) is not str or key == "$type" or not _is_plain(value[key], depth_left - 1):
+            if type(key) is not str or key == "$type" or not is_plain(value[key], depth_left - 1):
                 return False
     elif kind is list:
         for item in value:
-            if not _is_plain(item, depth_left - 1):
+            if not is_plain(item, depth_left - 1):
                 return False
     return kind is dict or kind is list
 
@@ -71,8 +80,24 @@ def _tagged(tag: str, value: Any, more: Mapping[str, Any] | None = None) -> dict
     return {"$type": tag, **(more or {}), "value": value}
 
 
-def _encode(value: Any, path: str, outer: tuple[int, ...]) -> Any:
-    if _is_plain(value, 0):
+def escaped(members: dict[str, Any]) -> dict[str, Any]:
+    """Keeps an object from being read as a tag."""
+    return _tagged("object", members) if "$type" in members else members
+
+
+def _as_builtin(value: Any) -> Any:
+    """Converts an instance of a subclass, such as a defaultdict or a StrEnum, if it stays equal."""
+    base: Any
+    for base in (str, int, float, dict, list, tuple):
+        if isinstance(value, base) and type(value) not in (base, bool):
+            plain = str.__str__(value) if isinstance(value, str) else base(value)
+            return plain if plain == value else value
+    return value
+
+
+def _encode(value: Any, path: str, outer: tuple[int, ...], has_classes: bool) -> Any:
+    value = value if has_classes else _as_builtin(value)
+    if is_plain(value, 0):
         return value
     if id(value) in outer:
         raise ValueError(f"{path}: is a circular reference")
@@ -80,38 +105,47 @@ def _encode(value: Any, path: str, outer: tuple[int, ...]) -> Any:
         raise ValueError(f"{path}: is nested deeper than {_DEPTH} levels")
     kind, ancestors = type(value), (*outer, id(value))
 
+    def inner(member: Any, suffix: str) -> Any:
+        return _encode(member, path + suffix, ancestors, has_classes)
+
     def items(given: Iterable[Any]) -> list[Any]:
-        return [_encode(item, f"{path}[{i}]", ancestors) for i, item in enumerate(given)]
+        return [inner(item, f"[{i}]") for i, item in enumerate(given)]
 
     def members(given: Mapping[str, Any]) -> dict[str, Any]:
-        encoded = {key: _encode(one, f"{path}.{key}", ancestors) for key, one in given.items()}
-        return _tagged("object", encoded) if "$type" in encoded else encoded
+        return escaped({key: inner(one, f".{key}") for key, one in given.items()})
 
     variant = {"class": kind.__name__} if kind in _VARIANTS.values() else None
     if kind is list:
         return items(value)
+    if kind is dict and not has_classes:
+        value = {_as_builtin(key): member for key, member in value.items()}
     if kind is dict and all(type(key) is str for key in value):
         return members(value)
     if kind in (dict, OrderedDict, Counter):
         return _tagged("map", items(map(list, value.items())), variant)
     if kind in (set, frozenset):
-        return _tagged("set", items(value), variant)
+        # The order of a set differs between processes, but a repeated create is compared.
+        return _tagged("set", sorted(items(value), key=json.dumps), variant)
     if kind in (bytes, bytearray):
         return _tagged("bytes", base64.b64encode(value).decode(), variant)
     if kind is tuple:
         return _tagged("tuple", items(value))
     if (scalar := _encode_scalar(value)) is not None:
         return scalar
+    is_typed = isinstance(value, Enum) or dataclasses.is_dataclass(kind) or is_model(kind)
+    if is_typed and not has_classes:
+        advice = "declare its type in the definition, or convert it to plain data"
+        raise ValueError(f"{path}: is an instance of {kind.__name__}; {advice}")
     if isinstance(value, Enum):
-        return _tagged("enum", _encode(value.value, path, ancestors), {"class": path_of(kind)})
-    if _is_named_tuple(kind):
+        return _tagged("enum", inner(value.value, ""), {"class": path_of(kind)})
+    if _is_named_tuple(kind) and has_classes:
         return _tagged("tuple", items(value), {"class": path_of(kind)})
     if dataclasses.is_dataclass(kind):
         names = [field.name for field in dataclasses.fields(kind)]
         names += [name for name in getattr(value, "__dict__", ()) if not name.startswith("__")]
         fields = {name: getattr(value, name) for name in names if hasattr(value, name)}
         return _tagged("dataclass", members(fields), {"class": path_of(kind)})
-    if _is_model(kind):
+    if is_model(kind):
         state = {
             "class": path_of(kind),
             "unset": [name for name in vars(value) if name not in value.model_fields_set],
@@ -144,7 +178,7 @@ def _is_named_tuple(kind: type) -> bool:
     return issubclass(kind, tuple) and hasattr(kind, "_fields")
 
 
-def _is_model(kind: type) -> bool:
+def is_model(kind: type) -> bool:
     # Untyped programs do not import pydantic.
     module = sys.modules.get("pydantic.main")
     return module is not None and issubclass(kind, module.BaseModel)
@@ -158,27 +192,39 @@ def decode_value(data: Any) -> Any:
     return _decode(data) if _has_tag(data) else data
 
 
+def decode_builtin(data: Any) -> Any:
+    """Like `decode_value`, for data from anywhere: the tag of a class is read as its `value`.
+
+    Raises ValueError for a malformed tag.
+    """
+    if not _has_tag(data):
+        return data
+    try:
+        return _decode(data, has_classes=False)
+    except Exception as error:
+        raise ValueError("has a malformed $type") from error
+
+
 def _has_tag(data: Any) -> bool:
     if type(data) is dict:
         return "$type" in data or any(map(_has_tag, data.values()))
     return type(data) is list and any(map(_has_tag, data))
 
 
-def _decode(data: Any) -> Any:
+def _decode(data: Any, has_classes: bool = True) -> Any:
     if type(data) is list:
-        return [_decode(item) for item in data]
+        return [_decode(item, has_classes) for item in data]
     if type(data) is not dict:
         return data
     tag = data.get("$type")
-    if not isinstance(tag, str) or tag not in _DECODERS or "value" not in data:
-        return _decode_members(data)
-    if tag == "object":
-        return _decode_members(data["value"])
-    return _DECODERS[tag](_decode(data["value"]), data)
-
-
-def _decode_members(data: Mapping[str, Any]) -> dict[str, Any]:
-    return {key: _decode(member) for key, member in data.items()}
+    is_tag = isinstance(tag, str) and tag in _DECODERS and "value" in data
+    if not is_tag or tag == "object":
+        members = data["value"] if is_tag else data
+        return {key: _decode(member, has_classes) for key, member in members.items()}
+    value = _decode(data["value"], has_classes)
+    if not has_classes and tag in ("tuple", "enum", "dataclass", "model"):
+        return tuple(value) if tag == "tuple" else value
+    return _DECODERS[data["$type"]](value, data)
 
 
 def _variant(data: Mapping[str, Any], default: type) -> Any:
@@ -216,7 +262,7 @@ def _decode_dataclass(fields: dict[str, Any], data: Mapping[str, Any]) -> Any:
 
 
 def _decode_model(fields: dict[str, Any], data: Mapping[str, Any]) -> Any:
-    kind, extra = _class_of(data, _is_model), _decode(data["extra"])
+    kind, extra = _class_of(data, is_model), _decode(data["extra"])
     given = {*fields, *(extra or ())} - set(data["unset"])
     for name, field in kind.model_fields.items():
         if name not in fields and not field.is_required():

@@ -100,7 +100,7 @@ class QuorumQBackend(BaseTaskBackend):
         task_started.send(type(self), task_result=result)
         first = [TaskContext(task_result=result)] if result.task.takes_context else []
         try:
-            value = normalize_json(result.task.call(*first, *result.args, **result.kwargs))
+            value = _storable(result.task.call(*first, *result.args, **result.kwargs))
         except Exception as error:
             is_last = context.attempt >= context.task.max_attempts
             is_postponed = isinstance(error, quorumq.PostponeTask)
@@ -161,6 +161,14 @@ class QuorumQBackend(BaseTaskBackend):
 
 def _is_django_task(stored: quorumq.Task) -> bool:
     return isinstance(stored.payload, dict) and {"task", "args", "kwargs"} <= stored.payload.keys()
+
+
+def _storable(value: object) -> Any:
+    try:
+        return normalize_json(value)
+    except Exception as error:
+        # Another attempt would repeat the work and fail in the same way.
+        raise quorumq.FailTask(f"invalid return value: {error}") from error
 
 
 def _finished(result: TaskResult, status: TaskResultStatus) -> TaskResult:
