@@ -28,7 +28,7 @@ import { makeKey, sign, type TestKey } from "../unit/server/auth/issuer.ts";
 import { requestUnder, withCodeqNames } from "../unit/server/edge/http/fakes/codeq-client.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
-const roles = ["producer", "worker", "admin", "operator", "monitor"];
+const roles = ["producer", "worker", "admin", "publisher", "operator", "monitor"];
 const scopes = ["claim", "heartbeat", "abandon", "nack", "result", "subscribe"].map(
   (name) => `codeq:${name}`,
 );
@@ -140,7 +140,9 @@ before(async () => {
       servers === undefined ? apiPrefixes : [path.includes("/topics/") ? "/v1/codeq" : ""];
     for (const [method, operation] of Object.entries(methods)) {
       for (const prefix of prefixes) {
-        const example = operation.requestBody?.content["application/json"].example;
+        const given = operation.requestBody?.content["application/json"].example;
+        // With this mode, every role may name a queue whose order is settled.
+        const example = path === "/definitions" && given ? { ...given, mode: "ensure" } : given;
         const sent = requestUnder(prefix, method.toUpperCase(), path, example);
         if (sent === null) continue;
         operations.push({
@@ -153,6 +155,7 @@ before(async () => {
     }
   }
   assert.ok(operations.length > 50, `${operations.length}`);
+  await send("PUT", "/v1/queues/defined", "owner", { ordered: false });
 });
 after(async () => {
   server.signal("SIGTERM");
@@ -222,7 +225,11 @@ function callRoute(
 const isRejected = ({ status }: Reply): boolean => status === 401 || status === 403;
 /** Only an admin may declare a queue to which other routes have given settings. */
 const ownQueueOf = ({ path }: Operation): RequestTarget =>
-  path.endsWith("/declare") ? { queue: "declared" } : {};
+  path.endsWith("/declare")
+    ? { queue: "declared" }
+    : path.endsWith("/definitions")
+      ? { queue: "defined" }
+      : {};
 const named = ({ method, path }: Operation): string => `${method} ${path}`;
 
 describe("each route of the document", () => {
@@ -450,6 +457,10 @@ function sendProbe(
   let body = route.body && aim(route.example ?? {}, {});
   if (location === "body") body = withValue(body, path, value);
   if (location === "item") {
+    if (route.endpoint === "POST /tasks/steps" && path.join() === "batchId") {
+      const [{ taskId, leaseToken, name }] = (body as { items: [Record<string, unknown>] }).items;
+      body = { items: [{ taskId, leaseToken, name, op: "wait_batch" }] };
+    }
     const list = Object.keys(body ?? {}).find((name) =>
       Array.isArray(Reflect.get(Object(body), name)),
     );
@@ -736,3 +747,14 @@ test("a forbidden election or group does not affect the other ones of a process"
 function isEventStream(path: string): boolean {
   return path.endsWith("/events") && !path.includes("/queues/");
 }
+
+test("a worker runs a new definition only after a publisher has published it", async () => {
+  const definitions = [{ queue: "deployed", settings: { maxAttempts: 1 } }];
+  const publish = async (who: string, mode: string) =>
+    (await send("POST", "/v1/definitions", who, { mode, definitions })).status;
+  assert.equal(await publish("worker", "start"), 403);
+  assert.equal(await publish("publisher", "deploy"), 200);
+  assert.equal(await publish("worker", "start"), 200);
+  assert.equal(await publish("worker", "deploy"), 403);
+  assert.equal(await publish("producer", "renew"), 403);
+});

@@ -103,7 +103,14 @@ export const clusterNodesSchema = namedObject("ClusterNodes", {
   clusterId: string("ID of the cluster; empty until the node has joined one"),
 });
 
-export const identityRoles = ["producer", "worker", "admin", "operator", "monitor"] as const;
+export const identityRoles = [
+  "producer",
+  "worker",
+  "admin",
+  "publisher",
+  "operator",
+  "monitor",
+] as const;
 
 export const identitySchema = namedObject(
   "Identity",

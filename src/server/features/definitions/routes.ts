@@ -8,6 +8,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { declarationOf } from "../../../common/base/task/declared-settings.ts";
 import { pickQueueSettings } from "../../../common/base/task/queue-settings.ts";
+import { rights } from "../../auth/rights.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
 import { checkAnyShardAllowed, pathParameter } from "../../edge/http/fields.ts";
 import { audited, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
@@ -55,7 +56,15 @@ export const definitionRoutes = [
     body: publishBody,
     nestedRawFields: ["payload"],
     bodyBytes: 8 * contentBytesMax,
-    example: { definitions: [{ queue: "mail", settings: { maxAttempts: 8 } }] },
+    example: {
+      definitions: [
+        {
+          queue: "mail",
+          settings: { maxAttempts: 8 },
+          schedules: [{ name: "greet", cron: "@yearly", payload: {} }],
+        },
+      ],
+    },
     response: [200, publishedSchema, "The versions in force have been applied"],
     async handle(call) {
       const { service, tenant, deps } = call;
@@ -109,11 +118,14 @@ export const definitionRoutes = [
     endpoint: "POST /definitions/:queue/reset",
     summary: "Discard the overrides, so that the definition applies as it was published",
     ...adminWrite,
-    queues: "all",
     body: emptyBody,
     response: [200, definitionSchema, "The definition"],
     async handle(call) {
       const queue = queueOf(call);
+      const { limits } = parseContent((await call.service.get(call.tenant, queue)).content);
+      const isShared = Object.keys(limits).some((name) => name !== ownLimitName(queue));
+      if (isShared && !rights.limit.allows(call.identity))
+        throw new QueueError("permission_denied", rights.limit.denial());
       const reset = () => call.service.reset(call.tenant, queue);
       return responseOf(await audited(call, "reset definition", { queue }, reset));
     },
@@ -123,7 +135,6 @@ export const definitionRoutes = [
     endpoint: "DELETE /definitions/:queue",
     summary: "Delete a definition with its settings, its own limit and its schedules",
     ...adminWrite,
-    queues: "all",
     response: [200, deletedSchema, "The definition was deleted"],
     async handle(call) {
       const queue = queueOf(call);
