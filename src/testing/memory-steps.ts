@@ -1,7 +1,6 @@
 /** The steps of `runHandler`. They are kept in memory, and waits end without a suspension. */
 import { describeThrown } from "../clients/typescript/error-text.ts";
 import { FailTask, invalidArgument, QuorumQError } from "../clients/typescript/errors.ts";
-import { jsonOfValue } from "../clients/typescript/http/encode.ts";
 import type { StepCalls } from "../clients/typescript/steps/api.ts";
 import { conclude } from "../clients/typescript/steps/conclusion.ts";
 import { StepExecution } from "../clients/typescript/steps/execution.ts";
@@ -14,7 +13,12 @@ import type {
   StoredStep,
 } from "../clients/typescript/steps/link.ts";
 import { createClientEffects } from "../clients/typescript/system.ts";
-import { decodeValue, encodeValue } from "../clients/typescript/values/encoding.ts";
+import {
+  decodeData,
+  decodeValue,
+  encodeValue,
+  valueJson,
+} from "../clients/typescript/values/encoding.ts";
 import { exceptionOf } from "../clients/typescript/worker/exception.ts";
 import type { WorkerTask } from "../clients/typescript/worker/worker-task.ts";
 import type { StepOp } from "../common/base/task/steps.ts";
@@ -88,7 +92,7 @@ export class MemorySteps implements StepLink {
     this.recorded = recorded;
     for (const [name, value] of Object.entries(options.steps ?? {})) {
       const order = ++this.lastOrder;
-      const result = afterJson(encodeValue(value, `steps.${name}`));
+      const result = copyOfData(encodeValue(value, `steps.${name}`));
       this.steps.set(name, { name, state: "completed", order, result });
     }
   }
@@ -268,7 +272,8 @@ export class MemorySteps implements StepLink {
     }
     try {
       const { value } = found;
-      const result: unknown = typeof value === "function" ? await value(task?.payload) : value;
+      const result: unknown =
+        typeof value === "function" ? await value(decodeData(task?.payload)) : value;
       if (result instanceof Error) throw result;
       return { state: "completed", result: afterJson(result) };
     } catch (error) {
@@ -289,10 +294,8 @@ export class MemorySteps implements StepLink {
   private finish(step: StoredStep): StepResponse {
     const { name, kind, state, result, error, attempts, childFailureReason } = step;
     // A copy, since the handler may change the result.
-    const copy = afterJson({ name, kind, state, result, error, attempts, childFailureReason });
-    this.recorded.push(
-      (kind === "run" || kind === "loop" ? decodeValue(copy) : copy) as RecordedStep,
-    );
+    const copy = copyOfData({ name, kind, state, result, error, attempts, childFailureReason });
+    this.recorded.push(decodeValue(copy) as RecordedStep);
     return this.store({ order: ++this.lastOrder, ...step });
   }
 }
@@ -302,7 +305,11 @@ function findByName(values: StepOptions["steps"] = {}, names: readonly string[])
   return name === undefined ? null : { value: values[name] };
 }
 
-/** Returns a result as it comes back from the server. */
+/** Returns a result as the server stores it. */
 export function afterJson(value: unknown): unknown {
-  return value === undefined ? undefined : JSON.parse(jsonOfValue("result", value));
+  return value === undefined ? undefined : JSON.parse(valueJson(value, "result"));
+}
+
+function copyOfData(data: unknown): unknown {
+  return JSON.parse(JSON.stringify(data));
 }

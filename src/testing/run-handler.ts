@@ -2,7 +2,6 @@
 
 import { checkOptions, namesOf } from "../clients/typescript/check-options.ts";
 import { invalidArgument } from "../clients/typescript/errors.ts";
-import { jsonOfValue } from "../clients/typescript/http/encode.ts";
 import type {
   ApplicationLogger,
   Client,
@@ -13,7 +12,9 @@ import type {
 import { silentLogger, withChild } from "../clients/typescript/logger.ts";
 import { isTaskDefinition } from "../clients/typescript/tasks/definition.ts";
 import { parseWith } from "../clients/typescript/tasks/validate.ts";
-import { runDefinition } from "../clients/typescript/worker/definition-handler.ts";
+import { decodeData, parseValue, valueJson } from "../clients/typescript/values/encoding.ts";
+import { storedFormOf } from "../clients/typescript/values/stored-form.ts";
+import { failIfInvalid, runDefinition } from "../clients/typescript/worker/definition-handler.ts";
 import { extendContext } from "../clients/typescript/worker/handler-context.ts";
 import type { TaskContext, WorkerTask } from "../clients/typescript/worker/worker-task.ts";
 import { type TaskFieldValues, taskFields } from "../common/base/task/fields.ts";
@@ -67,7 +68,7 @@ const taskNames = new Set(["id", "priority", ...Object.keys(taskFields)]);
 
 /**
  * Calls a definition's handler in this thread, even if it has a sandbox. The payload and the result
- * pass through JSON and their schemas, as they do on their way through a server. Steps are kept in
+ * pass through their schemas and JSON, as they do on their way through a server. Steps are kept in
  * memory, and the handler runs only once: sleeps and the backoffs of steps end at once, and so do timeouts
  * without a signal. `onCancel` and `onFailure` need a test server.
  *
@@ -117,12 +118,12 @@ async function run(
     if (!Number.isInteger(value) || value < 1)
       throw invalidArgument(`${name}: must be an integer, 1 or more`);
   }
-  const bytes = Buffer.from(jsonOfValue("payload", payload ?? {}));
+  const bytes = Buffer.from(await payloadJson(definition, payload ?? {}).catch(failIfInvalid));
   const task: WorkerTask = {
     id: "00000000-0000-7000-8000-000000000000",
     queue: definition.name,
     payload: bytes,
-    json: () => JSON.parse(bytes.toString()),
+    json: () => parseValue(bytes.toString()),
     priority: 0,
     attempt,
     maxAttempts,
@@ -141,12 +142,17 @@ async function run(
     trace: {},
   };
   const context = extendContext(base, task, client);
-  context.results = afterJson(options.results ?? {}) as typeof context.results;
+  context.results = decodeData(afterJson(options.results ?? {})) as typeof context.results;
   const returned = await new MemorySteps(task, base.abortSignal, options, steps).run((step) => {
     context.step = step;
     return runDefinition(definition, task.json(), context);
   });
-  return parseWith(definition.result, "result", afterJson(returned));
+  return parseWith(definition.result, "result", decodeData(afterJson(returned)));
+}
+
+async function payloadJson({ payload: schema }: TaskDefinition, payload: unknown): Promise<string> {
+  const stored = schema ? (await storedFormOf(schema, "payload", payload)).value : payload;
+  return valueJson(stored, "payload");
 }
 
 const absentClient = new Proxy({} as Client, {

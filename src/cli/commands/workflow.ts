@@ -74,7 +74,12 @@ async function runWorkflowCreate(
     if (typeof name !== "string" || tasks.has(name)) {
       throw dataError(`${file}: tasks[${i}].name: must be a string that no other task has`);
     }
-    tasks.set(name, task);
+    // As bytes, the payload is stored as it was written, also with a member `$type`.
+    const { payload = null } = task;
+    tasks.set(
+      name,
+      payload === null ? task : { ...task, payload: Buffer.from(JSON.stringify(payload)) },
+    );
   }
   const fields = createFlags.read(flags);
   const { workflows } = await session.client();

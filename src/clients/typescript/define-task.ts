@@ -41,7 +41,7 @@ export interface TaskConfig<
   readonly name: string;
   /**
    * The schema of the payload, from any library that implements Standard Schema. Producers pass its
-   * input, which is stored as JSON, and the handler receives its output. Without a schema, the
+   * input, and every attempt receives the output that the producer got. Without a schema, the
    * payload has the type of the handler's first parameter, and is not validated.
    */
   readonly payload?: StandardSchemaV1<Input, Payload> | undefined;

@@ -1,6 +1,6 @@
 /**
- * Detects data that JSON.stringify silently drops: it writes a Promise, Map, Set or iterator as
- * `{}`. A missing `await` on a payload would otherwise create a task without its data.
+ * Encodes attributes and notifications, which are plain JSON, and detects data that JSON.stringify silently
+ * drops: it writes a Promise, Map, Set or iterator as `{}`.
  */
 
 import { invalidArgument, QuorumQError } from "./errors.ts";
@@ -21,35 +21,17 @@ interface LostPart {
 }
 
 /**
- * Rejects a payload that would lose data. An Error only causes a warning, because programs report
- * failures that way and an incomplete task is better than none.
- * @param json - the value's JSON encoding
+ * An Error only causes a warning, because programs report failures that way.
  * @throws QuorumQError invalid_argument
  */
-export function rejectDataLoss(value: unknown, json: string): void {
-  reportDataLoss("payload", value, json, (text) => {
-    throw invalidArgument(text);
-  });
-}
-
-/** Warns about a result that loses data. The work is already done, so it is not rejected. */
-export function warnDataLoss(value: unknown, json: string): void {
-  reportDataLoss("result", value, json, (text) => warnOnce(text, text));
-}
-
-function reportDataLoss(
-  name: string,
-  value: unknown,
-  json: string,
-  report: (text: string) => void,
-): void {
+function rejectDataLoss(name: string, value: unknown, json: string): void {
   if (typeof value !== "object" || value === null || !json.includes("{}")) return;
   const part = findLost(value, "", { left: searchedMax });
   if (part === null) return;
   const remedy = part.kind === "Promise" ? "; await it" : "";
   const text = `${name}${part.path}: JSON cannot represent an object of type ${part.kind}${remedy}`;
-  if (part.kind === "Error") warnOnce(text, text);
-  else report(text);
+  if (part.kind !== "Error") throw invalidArgument(text);
+  warnOnce(text, text);
 }
 
 function findLost(value: object, path: string, search: { left: number }): LostPart | null {
@@ -80,12 +62,10 @@ function kindOf(value: object): string {
 }
 
 /**
- * Encodes a payload or result as JSON.
  * @param subject - the start of the error message
- * @param checkLoss - `rejectDataLoss` or `warnDataLoss`
  * @throws QuorumQError invalid_argument if JSON cannot represent the value
  */
-export function toJson(subject: string, value: unknown, checkLoss: typeof warnDataLoss): string {
+export function toJson(subject: string, value: unknown): string {
   let json: string | undefined;
   try {
     json = JSON.stringify(value);
@@ -99,6 +79,6 @@ export function toJson(subject: string, value: unknown, checkLoss: typeof warnDa
       `${subject} cannot be encoded as JSON: it is undefined, a function or a symbol`,
     );
   }
-  checkLoss(value, json);
+  rejectDataLoss(subject, value, json);
   return json;
 }

@@ -85,3 +85,17 @@ test("what would not hold for every producer or worker is refused", async (t) =>
   await rejects(client.tasks.enqueue(derived), /options.maxAttempts: must be a constant/u);
   throws(() => defineTask({ name: "a", queue: { order: true } as never }), /queue.order: unknown/u);
 });
+
+test("a schedule whose payload has a computed default is refused", async (t) => {
+  const { client } = await start(t);
+  const timing = { everySeconds: 60 };
+  const publish = (compute: () => number) => {
+    const payload = z.object({ n: z.number().default(compute) });
+    const task = defineTask({ name: "report", payload, schedules: { often: timing } });
+    return [client.definitions.publish([task]), client.schedules.set("own", task.with({}), timing)];
+  };
+  const refusal = { field: "payload.n", message: /has a computed default/u };
+  const calls = [...publish(Math.random), ...publish(Date.now)];
+  await Promise.all(calls.map((call) => rejects(call, refusal)));
+  await Promise.all(publish(() => 7));
+});

@@ -7,6 +7,7 @@ import { type Operations, operations } from "../../../common/api/generated/opera
 import { applyChange, checkOptions, type InSeconds } from "../check-options.ts";
 import { clientClosed, invalidArgument } from "../errors.ts";
 import { orAborted } from "../retry.ts";
+import { decodeRecords } from "../values/records.ts";
 import { formatTimeInput, operationPath } from "./encode.ts";
 import { createListing, type Listing } from "./listing.ts";
 import type {
@@ -180,7 +181,17 @@ export class Api {
     input: CallInput,
     overrides?: RequestOverrides,
   ): Promise<RecordOf<Id>> {
-    return this.calls.run(() => this.http.call(id, parameters, input, overrides));
+    return this.calls.run(() => this.request(id, parameters, input, overrides));
+  }
+
+  /** Like `send`, for a caller that is known to `close`. It decodes the values in the response. */
+  async request<Id extends OperationId>(
+    id: Id,
+    parameters: readonly string[],
+    input: Partial<CallInput>,
+    overrides?: RequestOverrides,
+  ): Promise<RecordOf<Id>> {
+    return decodeRecords(await this.http.call(id, parameters, input, overrides));
   }
 
   /** Like `send`, for a long poll, which `close` aborts. */
@@ -191,7 +202,7 @@ export class Api {
     overrides?: RequestOverrides,
   ): Promise<RecordOf<Id>> {
     return this.calls.wait(call.abortSignal, (abortSignal) =>
-      this.http.call(id, parameters, { fields, call: { ...call, abortSignal } }, overrides),
+      this.request(id, parameters, { fields, call: { ...call, abortSignal } }, overrides),
     );
   }
 

@@ -4,8 +4,8 @@ import { type Operations, operations } from "../../../common/api/generated/opera
 import type { Random } from "../../../common/base/effects.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { isUint8Array } from "../host.ts";
-import { rejectDataLoss, toJson, warnDataLoss } from "../json-loss.ts";
 import { timeInputMs } from "../producer/create-input.ts";
+import { valueJson } from "../values/encoding.ts";
 import type { TimeInput } from "./types/common.ts";
 
 /** The fields that hold the application's data, which follows the rules of `JSON.stringify`. */
@@ -48,7 +48,7 @@ export function withJsonField(fields: object, name: string, json: string | undef
 
 /**
  * Serializes `fields` with a payload or result. A Uint8Array must hold JSON and is sent verbatim.
- * @throws QuorumQError invalid_argument if JSON cannot represent the value
+ * @throws QuorumQError invalid_argument if the value could not come back equal
  */
 export function withValue(fields: object, name: "payload" | "result", value: unknown): string {
   return withJsonField(fields, name, value === undefined ? undefined : jsonOfValue(name, value));
@@ -56,9 +56,7 @@ export function withValue(fields: object, name: "payload" | "result", value: unk
 
 /** Returns the JSON of a payload or result. See `withValue`. */
 export function jsonOfValue(name: "payload" | "result", value: unknown): string {
-  if (!isUint8Array(value)) {
-    return toJson(`${name}:`, value, name === "result" ? warnDataLoss : rejectDataLoss);
-  }
+  if (!isUint8Array(value)) return valueJson(value, name);
   const json = jsonOfBytes(value);
   if (json === null) throw invalidArgument(`${name}: over HTTP bytes must be JSON`);
   return json;

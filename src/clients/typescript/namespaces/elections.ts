@@ -4,10 +4,12 @@ import { operations } from "../../../common/api/generated/operations.ts";
 import type * as types from "../../../common/api/generated/types.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { checkList } from "../check-options.ts";
+import { isUint8Array } from "../host.ts";
 import { type Api, callOf, inputOf, splitOptions } from "../http/api.ts";
-import { randomHex, withValue } from "../http/encode.ts";
+import { jsonOfValue, randomHex, withJsonField } from "../http/encode.ts";
 import { createListing, type Listing } from "../http/listing.ts";
 import type { CallOptions } from "../http/types/common.ts";
+import { toJson } from "../json-loss.ts";
 
 /** The outcome of one notification: its number, and the error if its handler failed. */
 export type HandledNotification = types.SettleNotificationsRequest["notifications"][number];
@@ -74,7 +76,10 @@ export function createElectionAdmin(api: Api): ElectionAdmin {
     async notify(name, channel, payload, options) {
       const input = inputOf("notifyHolder", options, ["channel", "payload", "id"]);
       const id = randomHex(api.http.effects.random, 12);
-      const body = withValue({ channel, id, ...input.fields }, "payload", payload ?? null);
+      const json = isUint8Array(payload)
+        ? jsonOfValue("payload", payload)
+        : toJson("payload", payload ?? null);
+      const body = withJsonField({ channel, id, ...input.fields }, "payload", json);
       return (await api.send("notifyHolder", [name], input, { body })).kept;
     },
     listNotifications: (name, options) =>

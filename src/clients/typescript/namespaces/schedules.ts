@@ -7,7 +7,7 @@ import { withValue } from "../http/encode.ts";
 import type { Listing } from "../http/listing.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { BoundTask, Independent, UntypedTask } from "../tasks/definition.ts";
-import { checkIndependent, isBoundTask, prepareMember } from "../tasks/prepare.ts";
+import { checkIndependent, isBoundTask, prepareScheduled } from "../tasks/prepare.ts";
 
 /**
  * The options of a schedule. Set exactly one of `cron`, `rrule`, `everySeconds` and `times`. The options
@@ -79,9 +79,13 @@ export function createScheduleCalls(api: Api): ScheduleCalls {
       api.calls.run(async () => {
         const input = inputOf("setSchedule", options, scheduledTaskNames);
         if (isBoundTask(task)) checkIndependent(task.definition);
-        const { fields, payload } = await prepareMember(task, new Set(scheduledTaskNames), "task");
+        const { fields, payload } = await prepareScheduled(
+          task,
+          new Set(scheduledTaskNames),
+          "task",
+        );
         const body = withValue({ ...fields, ...input.fields }, "payload", payload);
-        return api.http.call("setSchedule", [name], input, { body });
+        return api.request("setSchedule", [name], input, { body });
       }),
     get: (name, options) => api.call("getSchedule", [name], options),
     list: (options) => api.list("listSchedules", "schedules", [], options),

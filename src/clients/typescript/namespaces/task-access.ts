@@ -73,7 +73,7 @@ export interface TaskAccess {
    * Sends a signal, which ends a `step.waitFor` of the task. It is kept until the handler waits for
    * it. Requires the role `producer` for the task's queue.
    * @param task - its id, or the idempotency key with which it was created
-   * @param payload - any JSON value
+   * @param payload - any value that a task's payload can be, or null
    * @throws QuorumQError already_settled if the task has completed, expired or was canceled
    */
   signal(
@@ -168,10 +168,11 @@ async function sendSignal(
 const shortPollMs = 100;
 
 async function waitForResult(
-  { http, calls }: Api,
+  api: Api,
   id: string,
   options: Parameters<TaskAccess["getResult"]>[1],
 ) {
+  const { http, calls } = api;
   const { fields, call } = inputOf("getResult", options);
   const { clock, random, testServer } = http.effects;
   let leftMs = (fields.waitSeconds ?? 0) * 1000;
@@ -182,7 +183,7 @@ async function waitForResult(
     for (let round = 0; ; round++) {
       const waitSeconds = Math.floor(leftMs / 1000);
       const input = { fields: { ...fields, waitSeconds }, call: { ...call, abortSignal: signal } };
-      const found = await http.call("getResult", [id], input);
+      const found = await api.request("getResult", [id], input);
       leftMs = endMs - clock.monotonicMs();
       if (found.result !== null || leftMs <= 0) return found;
       const pauseMs = leftMs < 1000 ? shortPollMs : backoffMs(round, random);

@@ -25,7 +25,8 @@ import { checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
 import { isDate, isUint8Array, utf8Bytes } from "../host.ts";
 import type { TimeInput } from "../http/types/common.ts";
-import { rejectDataLoss, toJson } from "../json-loss.ts";
+import { toJson } from "../json-loss.ts";
+import { valueJson } from "../values/encoding.ts";
 
 /** The options of a task. Omitted options take the queue's or the server's default. */
 export interface TaskOptions extends TaskFieldsInput, UniqueFields {
@@ -189,7 +190,7 @@ export function encodeOptions(
 
 /** @throws QuorumQError invalid_argument if JSON would lose a part of the attributes */
 function withText(options: TaskOptions): TaskFields {
-  const attributes = toJson("attributes", options.attributes, rejectDataLoss);
+  const attributes = toJson("attributes", options.attributes);
   return { ...pickTaskFields({ ...options, attributes: undefined }), attributes };
 }
 
@@ -298,21 +299,12 @@ function scheduleOf(
 }
 
 /**
- * Encodes a payload: a Uint8Array unchanged (also one from another realm, as in some test runners),
- * anything else as JSON.
- * @throws QuorumQError invalid_argument if JSON cannot represent the value or would lose data
+ * Encodes a payload or result: a Uint8Array unchanged (also one from another realm, as in some test
+ * runners), anything else as JSON.
+ * @throws QuorumQError invalid_argument if the value could not come back equal
  */
-export function encodePayload(value: unknown): Uint8Array {
-  return bytesOfValue(value, rejectDataLoss);
-}
-
-/**
- * Encodes a payload or result.
- * @param checkLost - called with the value and its JSON encoding
- * @throws QuorumQError invalid_argument if JSON cannot represent the value
- */
-export function bytesOfValue(value: unknown, checkLost: typeof rejectDataLoss): Uint8Array {
-  return isUint8Array(value) ? value : utf8Bytes(toJson("the value", value, checkLost));
+export function encodePayload(value: unknown, path = "payload"): Uint8Array {
+  return isUint8Array(value) ? value : utf8Bytes(valueJson(value, path));
 }
 
 function isIntegerIn(value: number, min: number, max: number): boolean {

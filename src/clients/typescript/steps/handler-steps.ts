@@ -13,7 +13,7 @@ import { checkQueueName, memberOptionNames } from "../producer/create-input.ts";
 import { isTaskDefinition, type SignalSchemas, type TaskDefinition } from "../tasks/definition.ts";
 import { checkIndependent, prepareMember } from "../tasks/prepare.ts";
 import { isThenable } from "../tasks/validate.ts";
-import { decodeValue } from "../values/encoding.ts";
+import { decodeData, decodeValue } from "../values/encoding.ts";
 import { parseOrFail } from "../worker/definition-handler.ts";
 import { checkTimeLimit } from "../worker/options.ts";
 import type {
@@ -278,7 +278,7 @@ async function waitFor({ execution, perform }: StepCall, name: string, given?: W
     throw invalidArgument(`the definition's signals do not include "${signal}"`);
   const schema = own ?? signals?.[signal];
   const begin = () => ({ op: "wait", fields: fieldsOf({ signal, timeoutSeconds }) }) as const;
-  const parse = (payload: unknown) => parseOrFail(schema, `signals.${signal}`, payload);
+  const parse = (payload: unknown) => parseOrFail(schema, `signals.${signal}`, decodeData(payload));
   const check = async (payload: unknown) => {
     try {
       await parse(payload);
@@ -379,7 +379,8 @@ async function invoke(
   const step = unlessCanceled(execution, await perform(name, { kind: "child", begin, onStored }));
   if (step.state !== "completed") throw errorOf(step);
   const { resultBase64: base64 } = step;
-  const result = base64 === undefined ? step.result : new Uint8Array(base64Bytes(base64));
+  const result =
+    base64 === undefined ? decodeData(step.result) : new Uint8Array(base64Bytes(base64));
   const schema: StandardSchemaV1 | undefined = definition?.result;
   return validated(execution, parseOrFail(schema, `results.${name}`, result));
 }

@@ -11,7 +11,7 @@ import { withJsonField, withValue } from "../http/encode.ts";
 import { scheduledTaskNames } from "../namespaces/schedules.ts";
 import { taskOptionNames } from "../producer/create-input.ts";
 import type { NewTaskOptions, TaskDefinition } from "./definition.ts";
-import { prepareMember } from "./prepare.ts";
+import { prepareScheduled } from "./prepare.ts";
 import { isThenable } from "./validate.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -117,7 +117,7 @@ export async function declarationJson(definition: TaskDefinition): Promise<strin
     if (json === again) return json;
     // Each worker would publish another version, and the last one to start would win.
     throw invalidArgument(
-      `${queue}: schedules.${name}: its payload and options must not be computed anew each time; give all fields a value`,
+      `${queue}: schedules.${name}: its options must not be computed anew each time`,
     );
   });
   return withJsonField(
@@ -129,7 +129,7 @@ export async function declarationJson(definition: TaskDefinition): Promise<strin
 
 async function scheduleJson(definition: TaskDefinition, name: string): Promise<string> {
   const { payload: given = {}, ...timing } = definition.schedules[name] ?? {};
-  const { fields, payload } = await prepareMember(
+  const { fields, payload } = await prepareScheduled(
     definition.with(given),
     new Set(scheduledTaskNames),
     "options",

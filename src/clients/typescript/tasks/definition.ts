@@ -151,7 +151,7 @@ export interface BoundTask<
 /** A task without a definition. */
 export interface UntypedTask extends NewTaskOptions {
   readonly queue: string;
-  /** Any JSON value except null, or bytes. */
+  /** As for `TaskCreation.enqueue`. */
   readonly payload: unknown;
 }
 

@@ -28,6 +28,7 @@ import {
   prepareTask,
   requirePayload,
 } from "./prepare.ts";
+import { enqueueResolving, mayDiffer, resolveConflict } from "./repeats.ts";
 import { isThenable } from "./validate.ts";
 
 /** The outcome for one task of `enqueueMany`. */
@@ -49,8 +50,8 @@ export interface TaskCreation {
   /**
    * Creates a task on a queue, and resolves once it is durable. Calls that are made in the same
    * event-loop iteration share a request, and succeed or fail individually.
-   * @param payload - any JSON value except null. A Uint8Array is stored byte for byte; unless it
-   *   holds JSON, it needs gRPC.
+   * @param payload - plain data except null, which may hold Dates, Maps, Sets, bigints, bytes and URLs.
+   *   A Uint8Array by itself is stored byte for byte; unless it holds JSON, it needs gRPC.
    * @throws QuorumQError with the server's code, or `timeout` (no task was created),
    *   `unknown_outcome` (the task may exist), `overloaded` (too many tasks are queued in this
    *   client) or `closed`
@@ -181,7 +182,13 @@ class Enqueuer {
   private send(producer: TaskProducer, kind: TaskDefinition, { payload, options }: PreparedTask) {
     const isConstant = options === kind["~options"];
     const own = options as EnqueueCallOptions;
-    return producer.enqueueAs(this.toHandleOf(kind), kind.name, payload, own, isConstant);
+    const toHandle = this.toHandleOf(kind);
+    const sent = producer.enqueueAs(toHandle, kind.name, payload, own, isConstant);
+    if (!mayDiffer(payload, own?.idempotencyKey)) return sent;
+    const item = { queue: kind.name, payload, idempotencyKey: own.idempotencyKey };
+    return sent.catch((error: unknown) =>
+      resolveConflict(this.deps.tasks, item, error).then(toHandle),
+    );
   }
 
   /** Ordered queues rely on the order of calls, so a faster validation must not overtake. */
@@ -236,7 +243,9 @@ class Enqueuer {
       throw error;
     }
     const items = prepared.some(isThenable) ? await Promise.all(prepared) : prepared;
-    const outcomes = await producer.enqueueBatch(items as EnqueueItem[], { timeoutMs });
+    const outcomes = await enqueueResolving(this.deps.tasks, producer, items as EnqueueItem[], {
+      timeoutMs,
+    });
     return outcomes.map((outcome, i) => this.resultOf(tasks[i] as AnyTask, outcome));
   }
 
@@ -254,7 +263,12 @@ class Enqueuer {
       read.push(task);
       return this.toItem(task);
     };
-    const outcomes = enqueueStream(this.deps.producer(), tasks, call, prepare);
+    const producer = this.deps.producer();
+    const resolving = {
+      ready: () => producer.ready(),
+      enqueueBatch: enqueueResolving.bind(null, this.deps.tasks, producer),
+    };
+    const outcomes = enqueueStream(resolving, tasks, call, prepare);
     for await (const outcome of outcomes) yield this.resultOf(read.shift() as AnyTask, outcome);
   }
 

@@ -11,18 +11,19 @@ import type { UniqueOutcome } from "../../../common/base/task/unique.ts";
 import { invalidArgument, QuorumQError, TaskFailedError } from "../errors.ts";
 import { base64Bytes } from "../host.ts";
 import { callOf, type OpenCalls } from "../http/api.ts";
-import { jsonOfValue } from "../http/encode.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { SignalOptions, TaskAccess, TaskUpdate } from "../namespaces/task-access.ts";
 import type { Enqueued } from "../producer/create-call.ts";
 import { orAborted } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
+import { EncodedPayload, valueJson } from "../values/encoding.ts";
+import { nothingFilled, storedFormOf } from "../values/stored-form.ts";
 import type { SignalArguments, SignalSchemas, TaskDefinition } from "./definition.ts";
 import { isThenable, parseWith } from "./validate.ts";
 
 /** A task record whose payload has a known type. */
 export interface TaskRecordOf<Payload> extends TaskRecord {
-  /** The payload as it was enqueued, before any transformation by its schema. */
+  /** The payload as it is stored: an input of its schema, with the defaults filled in. */
   readonly payload: Payload;
 }
 
@@ -132,19 +133,17 @@ export class ClientTaskHandle implements TaskHandle {
 
   async signal(name: string, payload?: unknown, options?: SignalOptions) {
     const signals = this.#definition?.signals;
-    if (signals !== undefined) {
+    if (signals === undefined) return this.#owner.tasks.signal(this.id, name, payload, options);
+    const schema = Object.hasOwn(signals, name) ? signals[name] : undefined;
+    if (schema === undefined) {
       const known = Object.keys(signals).join(", ") || "none";
-      if (!Object.hasOwn(signals, name))
-        throw invalidArgument(`name: ${this.queue} has no signal "${name}"; it has ${known}`);
-      // The schema gets what the worker will get.
-      const parsed = parseWith(
-        signals[name],
-        "payload",
-        JSON.parse(jsonOfValue("payload", payload ?? null)),
-      );
-      if (isThenable(parsed)) await parsed;
+      throw invalidArgument(`name: ${this.queue} has no signal "${name}"; it has ${known}`);
     }
-    return this.#owner.tasks.signal(this.id, name, payload, options);
+    const stored = storedFormOf(schema, "payload", payload ?? null);
+    const { value } = isThenable(stored) ? await stored : stored;
+    const encoded =
+      value === null ? payload : new EncodedPayload(valueJson(value, "payload"), nothingFilled);
+    return this.#owner.tasks.signal(this.id, name, encoded, options);
   }
 
   events(options?: CallOptions) {

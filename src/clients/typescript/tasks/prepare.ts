@@ -2,15 +2,17 @@
 
 import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
-import { utf8Bytes } from "../host.ts";
-import { jsonOfValue } from "../http/encode.ts";
+import { createClientEffects } from "../system.ts";
+import { differencesOf, formatPath } from "../values/compare.ts";
+import { EncodedPayload, invalidValue, parseValue, valueJson } from "../values/encoding.ts";
+import { nothingFilled, type StoredForm, storedFormOf } from "../values/stored-form.ts";
 import type { BoundTask, NewTaskOptions, TaskDefinition, UntypedTask } from "./definition.ts";
 import { isTaskDefinition } from "./definition.ts";
-import { isThenable, parseWith } from "./validate.ts";
+import { isThenable } from "./validate.ts";
 
 /** A validated payload, and the options that result from the definition's and the caller's. */
 export interface PreparedTask {
-  readonly payload: unknown;
+  readonly payload: EncodedPayload;
   readonly options: NewTaskOptions | undefined;
 }
 
@@ -26,23 +28,25 @@ export function prepareTask(
   const { payload: schema } = definition;
   // The handler of a task without a schema need not have a payload.
   const payload = requirePayload(given === undefined && schema === undefined ? {} : given);
-  if (schema === undefined) return withOptions(definition, own, payload, payload);
-  // The schema gets what the worker will get. A Date, for example, has become a string.
-  const json = jsonOfValue("payload", payload);
-  const parsed = parseWith(schema, "payload", JSON.parse(json));
-  if (!isThenable(parsed)) return withOptions(definition, own, utf8Bytes(json), parsed);
-  return Promise.resolve(parsed).then(withOptions.bind(null, definition, own, utf8Bytes(json)));
+  if (schema === undefined)
+    return withOptions(definition, own, { value: payload, parsed: payload, filled: nothingFilled });
+  const stored = storedFormOf(schema, "payload", payload);
+  if (!isThenable(stored)) return withOptions(definition, own, stored);
+  return stored.then(withOptions.bind(null, definition, own));
 }
 
 function withOptions(
   { "~options": defaults }: TaskDefinition,
   own: NewTaskOptions | undefined,
-  payload: unknown,
-  parsed: unknown,
+  { value, parsed, filled }: StoredForm,
 ): PreparedTask | Promise<PreparedTask> {
+  const payload = new EncodedPayload(valueJson(value, "payload"), filled);
   const options = typeof defaults === "function" ? defaults(parsed as never) : defaults;
   if (!isThenable(options)) return { payload, options: overriding(options, own) };
-  return Promise.resolve(options).then((value) => ({ payload, options: overriding(value, own) }));
+  return Promise.resolve(options).then((derived) => ({
+    payload,
+    options: overriding(derived, own),
+  }));
 }
 
 /** HTTP takes null for a missing payload, and the transports must not differ. */
@@ -102,4 +106,28 @@ export async function prepareMember(
   const { idempotencyKey } = task.options ?? {};
   const own = { ...options, idempotencyKey, queue: task.definition.name };
   return { fields: checkOptions(own, known, path), payload };
+}
+
+/** Long enough for `Date.now()` to change. */
+const clockTickMs = 2;
+
+/**
+ * Like `prepareMember`, for a schedule. Its runs share one payload, so a computed default, such as a random id
+ * or the current time, would be the same in all of them.
+ * @throws QuorumQError invalid_argument
+ */
+export async function prepareScheduled(...args: Parameters<typeof prepareMember>) {
+  const prepared = await prepareMember(...args);
+  const { payload } = prepared;
+  if (!(payload instanceof EncodedPayload) || payload.filled.length === 0) return prepared;
+  await new Promise<void>((resolve) => createClientEffects().timers.after(clockTickMs, resolve));
+  const again = (await prepareMember(...args)).payload as EncodedPayload;
+  for (const { path } of differencesOf(parseValue(payload.json), parseValue(again.json))) {
+    const text = "has a computed default, which all runs of a schedule would share";
+    throw invalidValue(
+      `payload${formatPath(path)}`,
+      `${text}; give it a value, or compute it in the handler`,
+    );
+  }
+  return prepared;
 }

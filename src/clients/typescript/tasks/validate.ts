@@ -1,9 +1,4 @@
-/**
- * Validates payloads and results with a [Standard Schema](https://standardschema.dev).
- *
- * The server always stores a schema's input, and each reader parses it. A schema that transforms
- * its value is therefore never applied to its own output.
- */
+/** Validates payloads and results with a [Standard Schema](https://standardschema.dev). */
 
 import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { QuorumQError } from "../errors.ts";

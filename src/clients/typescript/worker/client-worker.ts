@@ -131,6 +131,7 @@ function connectionOf(
 ): WorkerConnection {
   const { effects, logger, tracing, http } = cluster;
   return {
+    isTyped: publisher !== undefined,
     http,
     effects,
     logger,

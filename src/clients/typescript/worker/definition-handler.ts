@@ -4,14 +4,15 @@ import { FailTask, QuorumQError } from "../errors.ts";
 import { type CleanupHooks, deferSuspension, prepareKey } from "../steps/link.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
 import { isThenable, parseWith } from "../tasks/validate.ts";
-import { resultAsStored } from "./worker-task.ts";
+import { type StoredForm, storedFormOf } from "../values/stored-form.ts";
+import { unstorableResultError } from "./worker-task.ts";
 
 /**
  * Validates the payload and the results of the dependencies, calls the handler, and validates its
  * result. It returns a Promise only if the handler or a schema does.
  * @param payload - the input of the payload's schema
  * @param context - its `results` are the inputs of their schemas, and are replaced by the outputs
- * @returns what the handler returned, which is the input of the result's schema
+ * @returns what to store, which is an input of the result's schema
  * @throws FailTask if a value is invalid, since another attempt would fail in the same way
  */
 export function runDefinition(
@@ -62,15 +63,25 @@ function handle({ handler, result }: TaskDefinition, payload: unknown, context: 
   return returned.then(checkResult.bind(null, result, context));
 }
 
-/** The schema gets what readers will get. A Date, for example, has become a string. */
 function checkResult(schema: StandardSchemaV1, context: object, value: unknown): unknown {
-  const parsed = parseOrFail(schema, "result", resultAsStored(value));
-  return isThenable(parsed)
-    ? deferSuspension(
-        context,
-        parsed.then(() => value),
-      )
-    : value;
+  try {
+    const stored = storedFormOf(schema, "result", value);
+    if (!isThenable(stored)) return stored.value;
+    return deferSuspension(context, stored.then(storedValueOf, failResult));
+  } catch (error) {
+    return failResult(error);
+  }
+}
+
+const storedValueOf = ({ value }: StoredForm) => value;
+
+/** The work is done, so even an error of the schema itself must not repeat it. */
+function failResult(error: unknown): never {
+  throw isInvalid(error) ? new FailTask(`invalid ${error.message}`) : unstorableResultError(error);
+}
+
+function isInvalid(error: unknown): error is QuorumQError {
+  return error instanceof QuorumQError && error.code === "invalid_argument";
 }
 
 export function hasDependencies({ after }: TaskDefinition): boolean {
@@ -106,7 +117,6 @@ export function parseOrFail(
 }
 
 /** An error of the schema itself, as from a query in a refinement, only fails the attempt. */
-function failIfInvalid(error: unknown): never {
-  const isInvalid = error instanceof QuorumQError && error.code === "invalid_argument";
-  throw isInvalid ? new FailTask(`invalid ${error.message}`) : error;
+export function failIfInvalid(error: unknown): never {
+  throw isInvalid(error) ? new FailTask(`invalid ${error.message}`) : error;
 }

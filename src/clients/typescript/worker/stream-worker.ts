@@ -15,7 +15,7 @@ import type { ReceivedTask } from "../../../common/api/protobuf/task-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { Emitter } from "../emitter.ts";
-import { describeThrown } from "../error-text.ts";
+import { asQuorumQError, describeThrown } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { sizeLimitsOf } from "../grpc/size-limits.ts";
@@ -60,6 +60,7 @@ const assumedLeaseSeconds = 300;
 
 export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly options: WorkerOptions;
+  private readonly isTyped: boolean;
   private readonly shared: SharedSlots | null;
   private readonly effects: ClientEffects;
   private readonly logger: ClientLogger;
@@ -131,6 +132,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const { effects, logger, tracer } = connection;
     this.spans = tracer && new WorkSpans(tracer);
     this.options = options;
+    this.isTyped = connection.isTyped === true;
     this.effects = effects;
     this.logger = logger;
     this.concurrency = checkRange(
@@ -658,9 +660,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private returned(held: LeasedTask, value: unknown): void {
     let settlement: TaskSettlement;
     try {
-      settlement = completionOf(value);
-    } catch (error) {
-      if (!(error instanceof QuorumQError)) throw error;
+      settlement = completionOf(value, this.isTyped);
+    } catch (thrown) {
+      // A getter of the value may have thrown.
+      const error = asQuorumQError(thrown);
       this.report(error, held.task.id);
       this.releaseSlot(held, error, failureOfResult(error));
       return;

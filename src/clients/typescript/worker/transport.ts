@@ -126,6 +126,8 @@ export interface ClaimSettings {
 
 /** What a worker needs from the client for one cluster. */
 export interface WorkerConnection {
+  /** Whether the handlers are those of definitions. */
+  readonly isTyped?: boolean;
   readonly effects: ClientEffects;
   readonly logger: ClientLogger;
   readonly tracer: ClientTracer | null;

@@ -9,10 +9,10 @@ import { fieldValuesOf, type TaskFieldValues } from "../../../common/base/task/f
 import type { TaskState } from "../../../common/base/task/state.ts";
 import { describeThrown, truncateText } from "../error-text.ts";
 import { FailTask, isFinalFailure, PostponeTask, QuorumQError, RetryTask } from "../errors.ts";
-import { utf8Text } from "../host.ts";
-import { warnDataLoss } from "../json-loss.ts";
+import { isUint8Array, utf8Bytes, utf8Text } from "../host.ts";
 import type { ClientLogger } from "../logger.ts";
-import { bytesOfValue } from "../producer/create-input.ts";
+import { encodePayload } from "../producer/create-input.ts";
+import { parseValue, valueJson } from "../values/encoding.ts";
 import { exceptionOf } from "./exception.ts";
 
 /** A claimed task. */
@@ -22,7 +22,7 @@ export interface WorkerTask extends TaskFieldValues {
   /** The payload's bytes exactly as enqueued; empty for a null payload. In the web build it is a Uint8Array. */
   readonly payload: Buffer;
   /**
-   * Parses the payload as JSON.
+   * Parses the payload as JSON, and restores the Dates, Maps and other values that JSON lacks.
    * @throws SyntaxError if the payload is not JSON
    */
   json(): unknown;
@@ -59,7 +59,7 @@ export interface TaskOutcome {
   /** The task's id. */
   readonly taskId: string | undefined;
   readonly state: TaskState;
-  /** The result as a JSON value, or undefined if there is none or `omitted` is true. */
+  /** The result, or undefined if there is none or `omitted` is true. */
   readonly result: unknown;
   readonly error: string | undefined;
   /**
@@ -151,7 +151,7 @@ export function toWorkerTask(task: ReceivedTask, reporter: ProgressReporter): Wo
     id: task.id,
     queue: task.queue,
     payload: task.payload,
-    json: () => (task.payload.length === 0 ? null : JSON.parse(utf8Text(task.payload))),
+    json: () => (task.payload.length === 0 ? null : parseValue(utf8Text(task.payload))),
     priority: task.priority,
     attempt: task.attempts,
     maxAttempts: task.maxAttempts,
@@ -186,20 +186,11 @@ export function payloadValueOf(payload: Buffer): unknown {
   return jsonOrBytes(payload) ?? null;
 }
 
-/** Returns a handler's result as it is read back. @throws FailTask if it cannot be stored */
-export function resultAsStored(value: unknown): unknown {
-  try {
-    return jsonOrBytes(encodeResultValue(value));
-  } catch (error) {
-    throw unstorableResultError(error);
-  }
-}
-
 /** Parses the bytes as JSON, or returns them unchanged if they are not JSON. */
 function jsonOrBytes(bytes: Uint8Array | null): unknown {
   if (bytes === null || bytes.length === 0) return undefined;
   try {
-    return JSON.parse(utf8Text(bytes));
+    return parseValue(utf8Text(bytes));
   } catch {
     return bytes;
   }
@@ -207,9 +198,12 @@ function jsonOrBytes(bytes: Uint8Array | null): unknown {
 
 /**
  * Returns the settlement of a task whose handler returned.
+ * @param isTyped - whether the handler is a definition's. Its readers could not tell bytes from JSON.
  * @throws QuorumQError invalid_argument if the value cannot be a result
  */
-export function completionOf(value: unknown): TaskSettlement {
+export function completionOf(value: unknown, isTyped = false): TaskSettlement {
+  if (isTyped && isUint8Array(value))
+    return { kind: "complete", result: utf8Bytes(valueJson(value, "result")) };
   return { kind: "complete", result: encodeResultValue(value) };
 }
 
@@ -310,8 +304,8 @@ function wholeSeconds(delaySeconds: number, fallback: number): number {
 }
 
 /** @throws QuorumQError invalid_argument if the value cannot be a result */
-export function encodeResultValue(value: unknown): Uint8Array | null {
-  return value === undefined ? null : bytesOfValue(value, warnDataLoss);
+function encodeResultValue(value: unknown): Uint8Array | null {
+  return value === undefined ? null : encodePayload(value, "result");
 }
 
 /**

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { QuorumQError } from "../../../../src/clients/typescript/errors.ts";
-import { withValue } from "../../../../src/clients/typescript/http/encode.ts";
-import { encodePayload } from "../../../../src/clients/typescript/producer/create-input.ts";
-import { completionOf } from "../../../../src/clients/typescript/worker/worker-task.ts";
+import { toJson } from "../../../../src/clients/typescript/json-loss.ts";
+
+const encode = (value: unknown) => toJson("payload", value);
 
 const lost: readonly (readonly [unknown, string])[] = [
   [Promise.resolve({ to: "ada" }), "payload: JSON cannot represent an object of type Promise"],
@@ -14,14 +14,13 @@ const lost: readonly (readonly [unknown, string])[] = [
   [new URLSearchParams("a=1"), "payload: JSON cannot represent an object of type URLSearch"],
 ];
 
-test("a payload that would lose data in JSON is rejected with the path", () => {
+test("a notification that would lose data in JSON is rejected with the path", () => {
   for (const [value, text] of lost) {
     const isRejected = (error: unknown) =>
       error instanceof QuorumQError &&
       error.code === "invalid_argument" &&
       error.message.startsWith(text);
-    assert.throws(() => encodePayload(value), isRejected);
-    assert.throws(() => withValue({}, "payload", value), isRejected);
+    assert.throws(() => encode(value), isRejected);
   }
 });
 
@@ -36,26 +35,22 @@ test("values that JSON represents faithfully are sent", () => {
     { options: {}, count: Object(5), samples: new Float32Array() },
   ];
   for (const value of values) {
-    assert.equal(Buffer.from(encodePayload(value)).toString(), JSON.stringify(value));
+    assert.equal(encode(value), JSON.stringify(value));
   }
   const own = Object.assign(new Map(), { toJSON: () => ({}) });
-  assert.equal(Buffer.from(encodePayload({ own })).toString(), '{"own":{}}');
+  assert.equal(encode({ own }), '{"own":{}}');
 });
 
-test("an Error in a payload and lost data in a result each cause one warning, and are sent", async () => {
+test("an Error causes one warning, and is sent", async () => {
   const reported: string[] = [];
   const listen = ({ message }: Error) => reported.push(message);
   process.on("warning", listen);
   for (let i = 0; i < 2; i++) {
-    assert.equal(encodePayload({ error: new Error("boom") }).length, '{"error":{}}'.length);
+    assert.equal(encode({ error: new Error("boom") }).length, '{"error":{}}'.length);
     const { reason } = AbortSignal.abort();
-    assert.equal(encodePayload({ error: reason }).length, '{"error":{}}'.length);
-    assert.equal(completionOf({ rows: new Set([1]) }).kind, "complete");
+    assert.equal(encode({ error: reason }).length, '{"error":{}}'.length);
   }
   await new Promise(setImmediate);
   process.off("warning", listen);
-  assert.deepEqual(reported, [
-    "payload.error: JSON cannot represent an object of type Error",
-    "result.rows: JSON cannot represent an object of type Set",
-  ]);
+  assert.deepEqual(reported, ["payload.error: JSON cannot represent an object of type Error"]);
 });

@@ -343,7 +343,7 @@ test("values that the server would clamp are rejected before they are sent", asy
   const wrong = [
     producer.tasks.enqueue("no spaces", 1),
     producer.tasks.enqueue("a", undefined),
-    producer.tasks.enqueue("a", 1n),
+    producer.tasks.enqueue("a", Symbol("a")),
     producer.tasks.enqueue("a", 1, { priority: 10 }),
     producer.tasks.enqueue("a", 1, { maxAttempts: 0 }),
     producer.tasks.enqueue("a", 1, { delaySeconds: -1 }),

@@ -179,14 +179,14 @@ test("FailTask fails the task permanently, with a result if given", async () => 
 const circular: Record<string, unknown> = {};
 circular["self"] = circular;
 const unstorable: readonly (readonly [string, unknown, RegExp])[] = [
-  ["a BigInt", { paid: 100n }, /cannot be stored: .*BigInt/u],
+  ["an instance of a class", { paid: new WeakMap() }, /cannot be stored: result\.paid/u],
   ["an object that contains itself", circular, /cannot be stored: .*circular/u],
   ["more than a message holds", "x".repeat(9_000_000), /cannot be stored: .*9000002 bytes/u],
   ["a function", () => 1, /cannot be stored: .*a function/u],
   [
-    "an object whose toJSON throws",
+    "an object whose getter throws",
     {
-      toJSON() {
+      get total() {
         throw new Error("detached");
       },
     },

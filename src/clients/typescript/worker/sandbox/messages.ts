@@ -5,8 +5,9 @@ import type { StepOp } from "../../../../common/base/task/steps.ts";
 import type { ClientErrorCode } from "../../errors.ts";
 import { FailTask, isFinalFailure, PostponeTask, RetryTask } from "../../errors.ts";
 import type { Departure } from "../../steps/link.ts";
+import { parseValue, valueJson } from "../../values/encoding.ts";
 import { exceptionOf } from "../exception.ts";
-import { encodeResultValue, type TaskContext, type WorkerTask } from "../worker-task.ts";
+import type { TaskContext, TaskOutcome, WorkerTask } from "../worker-task.ts";
 
 /** The property of a definition that serves it in a sandbox (serve.ts). */
 export const serveKey = "quorumq.serveSandbox";
@@ -22,9 +23,10 @@ export interface ErrorCopy {
 export type ToSandbox = { readonly run: number } & (
   | {
       readonly kind: "run";
-      readonly task: Omit<WorkerTask, "json" | "progress" | "log" | "payload">;
+      readonly task: Omit<WorkerTask, "json" | "progress" | "log" | "payload" | "results">;
       readonly payload: Uint8Array;
-      readonly results: Readonly<Record<string, unknown>>;
+      /** The JSON of `task.results` and `context.results`. A structured clone loses URLs and Buffers. */
+      readonly results: string;
       readonly trace: TaskContext["trace"];
       readonly timeLimitSeconds: number | undefined;
     }
@@ -73,17 +75,35 @@ export type FromSandbox =
   | { readonly kind: "crashed"; readonly thrown: ThrownCopy }
   | (HandlerReport & { readonly run: number });
 
-/** A result: its JSON, its bytes, or undefined for none. */
-export type ValueCopy = string | Uint8Array | undefined;
+/** A result: its JSON, or undefined for none. */
+export type ValueCopy = string | undefined;
 
 /** @throws QuorumQError invalid_argument if the value cannot be a result */
 export function copyValue(value: unknown): ValueCopy {
-  const bytes = encodeResultValue(value) ?? undefined;
-  return bytes === value ? bytes : new TextDecoder().decode(bytes);
+  return value === undefined ? undefined : valueJson(value, "result");
 }
 
 export function restoreValue(copy: ValueCopy): unknown {
-  return typeof copy === "string" ? JSON.parse(copy) : copy;
+  return copy === undefined ? undefined : parseValue(copy);
+}
+
+/** Each result has its own JSON, because it may be nested as deeply as the server allows. */
+export function resultsJson(outcomes: WorkerTask["results"], results: Results): string {
+  const copies = mapValues(outcomes, (one) => ({ ...one, result: copyValue(one.result) }));
+  return JSON.stringify([copies, mapValues(results, copyValue)]);
+}
+
+export function restoreResults(json: string): [WorkerTask["results"], Results] {
+  type Copies = [Record<string, TaskOutcome & { result: ValueCopy }>, Record<string, ValueCopy>];
+  const [outcomes, results] = JSON.parse(json) as Copies;
+  const restore = (one: Copies[0][string]) => ({ ...one, result: restoreValue(one.result) });
+  return [mapValues(outcomes, restore), mapValues(results, restoreValue)];
+}
+
+type Results = Readonly<Record<string, unknown>>;
+
+function mapValues<From, To>(object: Readonly<Record<string, From>>, convert: (value: From) => To) {
+  return Object.fromEntries(Object.entries(object).map(([name, value]) => [name, convert(value)]));
 }
 
 /** Returns a departure with its error converted. */

@@ -24,6 +24,7 @@ import {
   mapDeparture,
   restoreThrown,
   restoreValue,
+  resultsJson,
 } from "./messages.ts";
 
 /** A sandbox ended, or could not start. Its stack would show only the SDK, and is omitted. */
@@ -87,8 +88,16 @@ export class Sandbox {
   /** Runs one task. If its signal is aborted, the sandbox is killed unless the handler ends soon. */
   async run(context: OpenContext): Promise<unknown> {
     if (this.end !== null) throw this.end.error;
-    const { abortSignal: signal, results, trace } = context;
-    const { json: _json, progress: _progress, log: _log, payload, ...task } = context.task;
+    const { abortSignal: signal, trace } = context;
+    const {
+      json: _json,
+      progress: _progress,
+      log: _log,
+      payload,
+      results: outcomes,
+      ...task
+    } = context.task;
+    const results = resultsJson(outcomes, context.results);
     const run = ++this.runs;
     let timer: TimerHandle | undefined;
     const abort = () => {

@@ -15,6 +15,7 @@ import { StepExecution } from "../../steps/execution.ts";
 import { HandlerSteps } from "../../steps/handler-steps.ts";
 import { createClientEffects } from "../../system.ts";
 import type { TaskDefinition } from "../../tasks/definition.ts";
+import { parseValue } from "../../values/encoding.ts";
 import { runDefinition } from "../definition-handler.ts";
 import { warnOfStall } from "../parked-executions.ts";
 import { payloadValueOf, unstorableResultError } from "../worker-task.ts";
@@ -25,6 +26,7 @@ import {
   type HandlerReport,
   type LoggerMethod,
   mapDeparture,
+  restoreResults,
   type ToSandbox,
   type WorkerRequest,
 } from "./messages.ts";
@@ -158,7 +160,8 @@ class SandboxedRun {
   }
 
   private contextOf(message: RunMessage) {
-    const { task, payload: bytes, results, trace } = message;
+    const { task, payload: bytes, trace } = message;
+    const [outcomes, results] = restoreResults(message.results);
     const payload = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const progress = (share: number, text = "") => {
       const shown = truncateText(String(text), constants.progressTextChars);
@@ -170,13 +173,13 @@ class SandboxedRun {
       this.heldLines.add(truncateText(text, constants.taskLogLineChars));
       if (this.mayReport()) this.sendHeld();
     };
-    const json = () => (payload.length === 0 ? null : JSON.parse(payload.toString()));
+    const json = () => (payload.length === 0 ? null : parseValue(payload.toString()));
     const signal = () => {
       this.usesSignal = true;
       return this.abort.signal;
     };
     return {
-      task: { ...task, payload, json, progress, log },
+      task: { ...task, results: outcomes, payload, json, progress, log },
       results,
       trace,
       progress,

@@ -159,12 +159,11 @@ test("result() waits through an outage, and fails at its time limit", async () =
   assert.equal(outcome, 7);
 });
 
-test("a result is validated in its JSON form", async () => {
-  const handler = () => new Date(0);
-  const strict = sdk.defineTask({ name: "a", result: z.date(), handler });
-  await assert.rejects(runHandler(strict, {}), { name: "FailTask", message: /^invalid result/u });
-  const coerced = sdk.defineTask({ name: "a", result: z.coerce.date(), handler });
-  assert.deepEqual(await runHandler(coerced, {}), new Date(0));
+test("a Date in a result needs no coercion", async () => {
+  for (const result of [z.date(), z.coerce.date()]) {
+    const task = sdk.defineTask({ name: "a", result, handler: () => new Date(0) });
+    assert.deepEqual(await runHandler(task, {}), new Date(0));
+  }
 });
 
 test("tls with an http URL rules out the fallback to HTTP", () => {

@@ -269,7 +269,7 @@ describe("runHandler", () => {
   test("takes stored steps, signals and children from its options", async () => {
     const children = { child: (n: number) => n * 2 };
     const run = runHandler(job, {}, { steps: { quote: 9 }, signals: { approved: true }, children });
-    assert.deepEqual(await run, [9, null, true, 4]);
+    assert.deepEqual(await run, [9, undefined, true, 4]);
     const states = run.steps.map(({ name, state }) => `${name} ${state}`);
     assert.deepEqual(states, ["a timed_out", "approved completed", "child completed"]);
   });

@@ -45,7 +45,7 @@ describe("a signal", () => {
     await advance(5);
     await handle.signal("ok", "late");
     await advance(20);
-    assert.deepEqual(await handle.result(), [null, "late"]);
+    assert.deepEqual(await handle.result(), [undefined, "late"]);
   });
 
   test("that came early and has lost a race is kept", async (t) => {
