@@ -81,7 +81,7 @@ export function parseConfig(sources: ConfigSources): ParsedConfig {
     origins["http.host"] = "default";
     config = nest(values);
   }
-  const violations = validateConfig(config, sources.files);
+  const violations = validateConfig(config, sources.files, origins);
   if (violations.length > 0) throw new ConfigError(violations);
   if (isPlainBeyondLoopback(config) && !config.insecure) {
     notices.push(

@@ -21,13 +21,18 @@ const secretCharsMin = 16;
 const votersMax = 7;
 
 /** Returns one message per violated rule. */
-export function validateConfig(config: Config, files: ConfigFiles): readonly string[] {
+export function validateConfig(
+  config: Config,
+  files: ConfigFiles,
+  origins: Readonly<Record<string, string>>,
+): readonly string[] {
   return [
     ...modeRules(config),
     ...memberRules(config, files),
     ...listenerRules(config),
     ...tlsRules(config, files),
     ...webhookRules(config),
+    ...webhookSecretRules(config, origins),
     ...secretRules(config),
     ...timingRules(config),
   ];
@@ -229,6 +234,22 @@ function overlaps(a: Address, b: Address): boolean {
 function webhookRules({ webhooks }: Config): readonly string[] {
   if (webhooks.previousSecret === "" || webhooks.secret !== "") return [];
   return ["webhooks.previousSecret: needs webhooks.secret, which replaces it"];
+}
+
+/** Text that is evidently meant as an encoded key, and the form that all libraries decode. */
+const encodedKey = /^(whsec_.*|[\w+/-]{22,}=*)$/u;
+const paddedBase64 = /^(whsec_)?(?=(.{4})+$)[A-Za-z0-9+/]+={0,2}$/u;
+
+/** See findings/standardwebhooks-unpadded-secret.sh. The receivers of codeQ need their secret unchanged. */
+function webhookSecretRules(
+  { webhooks }: Config,
+  origins: Readonly<Record<string, string>>,
+): readonly string[] {
+  if (origins["webhooks.secret"] === "env WEBHOOK_HMAC_SECRET") return [];
+  if (!encodedKey.test(webhooks.secret) || paddedBase64.test(webhooks.secret)) return [];
+  return [
+    "webhooks.secret: must be standard base64 with padding, or libraries of Standard Webhooks cannot use it; generate it with openssl rand -base64 32, or keep a secret of codeQ in WEBHOOK_HMAC_SECRET",
+  ];
 }
 
 function secretRules(config: Config): readonly string[] {

@@ -174,6 +174,16 @@ describe("rules between keys", () => {
       /^webhooks\.previousSecret: needs webhooks\.secret/,
     ],
     [
+      "secret of webhooks without padding",
+      { env: { QUORUMQ_WEBHOOKS_SECRET: "QbfE2M9cSxCIp1xc/8+CmB1Pe2ZAWTPYkq6uk4V4GQM" } },
+      /^webhooks\.secret: must be standard base64 with padding/,
+    ],
+    [
+      "secret of webhooks in base64url",
+      { env: { QUORUMQ_WEBHOOKS_SECRET: "whsec_QbfE2M9cSxCIp1xc_8-CmB1Pe2ZAWTPYkq6uk4V4GQM=" } },
+      /^webhooks\.secret: must be standard base64 with padding/,
+    ],
+    [
       "5.4-18 example secret",
       { env: { QUORUMQ_RAFT_SECRET: "changeme" } },
       /^raft\.secret: is a well-known example/,

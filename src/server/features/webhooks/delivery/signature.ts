@@ -2,7 +2,7 @@
 import { createHmac } from "node:crypto";
 import type { TenantSecrets } from "./secrets.ts";
 
-const base64Form = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/u;
+const base64Form = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}(?:==)?|[A-Za-z0-9+/]{3}=?)?$/u;
 
 /**
  * Returns the headers that sign a call with every secret, so that a receiver needs only one of

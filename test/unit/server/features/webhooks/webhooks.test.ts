@@ -7,6 +7,7 @@ import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { createOutbound } from "../../../../../src/common/platform/outbound.ts";
 import { createTimers } from "../../../../../src/common/platform/system.ts";
 import { createAddressFilter } from "../../../../../src/common/platform/webhook-addresses.ts";
+import { parseConfig } from "../../../../../src/server/config/config.ts";
 import { secretsOf } from "../../../../../src/server/features/webhooks/delivery/secrets.ts";
 import { signatureOf } from "../../../../../src/server/features/webhooks/delivery/signature.ts";
 
@@ -24,6 +25,19 @@ describe("signatures", () => {
     assert.equal(headers["webhook-signature"], "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
     assert.equal(headers["x-codeq-signature"], codeqOf(secret));
     assert.deepEqual(Object.keys(signatureOf(none, call)), ["webhook-id", "webhook-timestamp"]);
+  });
+
+  test("use the decoded key of a secret of codeQ that lacks its padding", () => {
+    const padded = "QbfE2M9cSxCIp1xc/8+CmB1Pe2ZAWTPYkq6uk4V4GQM=";
+    const files = { read: () => "", mode: () => 0o600, exists: () => false };
+    const signatureWith = (env: Record<string, string>) => {
+      const { secret } = parseConfig({ argv: [], env, files }).config.webhooks;
+      return signatureOf({ ...none, shared: [secret] }, call)["webhook-signature"];
+    };
+    assert.equal(
+      signatureWith({ WEBHOOK_HMAC_SECRET: padded.slice(0, -1) }),
+      signatureWith({ QUORUMQ_WEBHOOKS_SECRET: padded }),
+    );
   });
 
   test("use per-tenant secrets, including the previous ones", () => {
