@@ -81,6 +81,8 @@ async function main(): Promise<void> {
     (await import("./server/node/dev/command.ts")).exitWithParent();
     argv[0] = "serve";
   }
+  // Internal: spawned by the test kits of other languages.
+  if (argv[0] === "serve-test") return (await import("./testing/remote.ts")).runRemoteControl();
   const named = local.find(({ name }) => name === argv[0]);
   const isVerify = argv[0] === "backup" && argv[1] === "verify";
   if (named !== undefined || isVerify) {

@@ -87,18 +87,7 @@ export interface EnqueuedFilter {
  * @throws QuorumQError invalid_argument
  */
 export async function createTestServer(given?: TestServerOptions): Promise<TestServer> {
-  const options: TestServerOptions = checkOptions(given, new Set(testServerOptionNames));
-  const listener = createServer({ pauseOnConnect: true }).unref();
-  await once(listener.listen({ host: "127.0.0.1", port: 0, exclusive: true }), "listening");
-  let server: InProcessServer | undefined;
-  try {
-    server = new InProcessServer(listener, options);
-    await server.start();
-  } catch (error) {
-    await (server?.close() ?? once(listener.close(), "close"));
-    throw error;
-  }
-  const started = server;
+  const started = await startInProcessServer(given);
   const close = () => started.close();
   // Plain functions, so that tests can destructure them.
   return {
@@ -117,10 +106,27 @@ export async function createTestServer(given?: TestServerOptions): Promise<TestS
   };
 }
 
-class InProcessServer {
+/** @throws QuorumQError invalid_argument */
+export async function startInProcessServer(given?: TestServerOptions): Promise<InProcessServer> {
+  const options: TestServerOptions = checkOptions(given, new Set(testServerOptionNames));
+  const listener = createServer({ pauseOnConnect: true }).unref();
+  await once(listener.listen({ host: "127.0.0.1", port: 0, exclusive: true }), "listening");
+  let server: InProcessServer | undefined;
+  try {
+    server = new InProcessServer(listener, options);
+    await server.start();
+    return server;
+  } catch (error) {
+    await (server?.close() ?? once(listener.close(), "close"));
+    throw error;
+  }
+}
+
+export class InProcessServer {
   readonly url: string;
   readonly clock: VirtualClock;
   readonly client: Client;
+  readonly node: TestNode;
   /** The client of the server's own worker, whose claims pass `Driver.ownBarrier`. */
   private readonly workerClient: Client;
   private readonly worker: { start(): Promise<unknown> } | null;
@@ -128,7 +134,6 @@ class InProcessServer {
   private readonly effects: ClientEffects;
   private readonly listener: Server;
   private readonly sockets = new Set<Socket>();
-  private readonly node: TestNode;
   private readonly driver: Driver;
   private readonly waits: ResultWaits;
   private workerStarted: Promise<unknown> | null = null;
