@@ -15,7 +15,14 @@ import { program, requires } from "../../prerequisites.ts";
 import { checkInPython, pythonSeeds } from "../../programs/python.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
-import { type Env, makeDirectory, runQuorumq, type Server, startServer } from "../process.ts";
+import {
+  type Env,
+  entry,
+  makeDirectory,
+  runQuorumq,
+  type Server,
+  startServer,
+} from "../process.ts";
 
 const here = fileURLToPath(new URL(".", import.meta.url));
 const root = join(here, "../../..");
@@ -24,8 +31,9 @@ const page = "src/docs/reference/python.md";
 const blocks = new DocumentBlocks(page);
 const directory = makeDirectory();
 const environment = join(directory.path, "venv");
+const pytest = `python -m pytest -q -p no:cacheprovider -o "quorumq_command=${process.execPath} ${entry}"`;
 const timeoutMs = 300_000;
-const stepExamples = ["approval.py", "fan_out.py", "squares.py"];
+const stepExamples = ["approval.py", "fan_out.py", "squares.py", "videos.py"];
 let server: Server;
 
 /** Django needs Python 3.12. .ci/install-tools puts one into the cache if the system's is older. */
@@ -160,6 +168,12 @@ describe("the Python client", requires(program("python3")), () => {
       });
     }
 
+    test("the shared scenarios, definitions, namespaces and the pytest fixture", async () => {
+      const cwd = writeExamples("pytest", "tasks.py", "test_mail.py");
+      const files = ["test_scenarios.py", "test_definitions.py"].map((name) => join(here, name));
+      await run(`${pytest} test_mail.py ${files.join(" ")}`, cwd);
+    });
+
     test("TLS, client certificates and tokens", checkTls);
 
     test("the examples run, and exchange tasks with the TypeScript client", async (t) => {
@@ -168,6 +182,7 @@ describe("the Python client", requires(program("python3")), () => {
         "worker.py",
         "produce.py",
         "invoices.py",
+        "payouts.py",
         "failure.py",
         "pages.py",
       ];
@@ -183,6 +198,7 @@ describe("the Python client", requires(program("python3")), () => {
       const script = "print(quorumq.Client().tasks.enqueue('node', 1).result(60))";
       assert.equal(await run(`python -c "import quorumq; ${script}"`), "{'from': 'Node'}\n");
       assert.equal(await run("python invoices.py", cwd), "created\nkept\n");
+      assert.equal(await run("python payouts.py", cwd), "('maxAttempts',)\n");
       assert.equal(await run("python failure.py", cwd), "failed no such account KeyError\n");
       assert.equal(await run("python pages.py", cwd), "2 pages\n");
     });
@@ -192,6 +208,7 @@ describe("the Python client", requires(program("python3")), () => {
       assert.equal(await run("python approval.py", cwd), "paid 700\n");
       assert.match(await run("python fan_out.py", cwd), /^publishing .*:publish\n3 words\n$/u);
       assert.equal(await run("python squares.py", cwd), "completed 2470\n");
+      assert.equal(await run("python videos.py", cwd), "published 7.mp4\n");
     });
 
     test("the Django recipe", needsRecentPython, async () => {
@@ -204,6 +221,7 @@ describe("the Python client", requires(program("python3")), () => {
       await withWorker(launch(blocks.take("sh", "quorumq_worker"), cwd), () =>
         run("python -m unittest test_django", cwd, env),
       );
+      await run(`${pytest} ${join(here, "test_django_worker.py")}`, cwd, env);
     });
   });
 
@@ -218,7 +236,14 @@ describe("the Python client", requires(program("python3")), () => {
   test("ruff and mypy --strict accept the package and the examples", async () => {
     await run("ruff check --no-cache", source);
     await run("ruff format --no-cache --check", source);
-    const names = ["produce.py", "tasks.py", "invoices.py", "pages.py", ...stepExamples];
+    const names = [
+      "produce.py",
+      "tasks.py",
+      "invoices.py",
+      "payouts.py",
+      "pages.py",
+      ...stepExamples,
+    ];
     const examples = writeExamples("typed", ...names);
     const paths = `quorumq ${join(here, "typed_usage.py")} ${examples}`;
     await run(`mypy --python-version 3.10 --cache-dir /dev/null ${paths}`, source);

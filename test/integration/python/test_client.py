@@ -12,12 +12,15 @@ from quorumq import (
     BulkError,
     Client,
     EnqueueOptions,
+    LimitSettings,
+    QueueSettings,
     QuorumQError,
+    ScheduleOptions,
     TaskFailedError,
     define_task,
     task,
 )
-from quorumq._options import encode_options
+from quorumq._options import camel_case, encode_options
 
 
 @dataclass
@@ -32,7 +35,21 @@ class ClientTest(Case):
         set_by_server = {"schedule", "scheduledAt", "workflowId", "workflowTask", "externalId"}
         options = dict.fromkeys(EnqueueOptions.__annotations__, 1)
         options |= {"run_at": datetime.now(timezone.utc), "tags": [], "attributes": {}}
-        self.assertEqual({"queue", "payload", *encode_options(options)}, fields - set_by_server)
+        set_by_definition = {"queue", "payload", "defaults", "defaultMaxAttempts"}
+        self.assertEqual({*set_by_definition, *encode_options(options)}, fields - set_by_server)
+
+        def properties(path):
+            body = document["paths"][path]["put"]["requestBody"]["content"]
+            schema = body["application/json"]["schema"]
+            named = document["components"]["schemas"].get(schema.get("$ref", "").split("/")[-1])
+            return set((named or schema)["properties"])
+
+        def names(kind):
+            return set(map(camel_case, kind.__annotations__))
+
+        self.assertEqual(names(QueueSettings), properties("/queues/{queue}"))
+        self.assertEqual(names(LimitSettings), properties("/limits/{name}"))
+        self.assertEqual(names(ScheduleOptions), properties("/schedules/{name}") - fields)
 
     def test_a_finished_task_is_retried_unless_its_unique_key_is_held(self):
         tasks = self.client.tasks
@@ -76,7 +93,7 @@ class ClientTest(Case):
             ("payload.to: ", lambda: enqueue(mail, Mail(to=7))),
             ("payload.to: ", lambda: self.client.tasks.enqueue_many([mail.with_({})])),
             ("queues: must be a list", lambda: create_worker(queues="a", handler=lambda p: p)),
-            ("decorator @task", lambda: create_worker(tasks=[mail])),
+            ("must have a handler", lambda: create_worker(tasks=[mail])),
             ("name of a queue", lambda: task(print)),
             ("url: must be", lambda: Client("localhost:8080")),
             ("token: must be", lambda: Client(token="a\nb")),

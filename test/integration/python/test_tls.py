@@ -7,7 +7,7 @@ from pathlib import Path
 
 from support import DEADLINE, until
 
-from quorumq import AsyncClient, Client, QuorumQError, Tls
+from quorumq import AsyncClient, Client, QuorumQError, Tls, task
 
 TRUST = Tls(ca="certs/ca.pem")
 TOKEN = Path("token").read_text()
@@ -22,6 +22,12 @@ class TlsTest(unittest.TestCase):
 
         self.assertEqual(asyncio.run(cycle(lambda: TOKEN)), 2)
         self.assertRaisesRegex(QuorumQError, "^unauthenticated", asyncio.run, cycle("wrong"))
+
+    def test_a_worker_needs_the_right_to_publish(self):
+        declaring = task("b", max_attempts=1)(lambda payload: payload)
+        with Client(tls=TRUST, token=TOKEN) as client:
+            start = client.create_worker(tasks=[declaring]).start
+            self.assertRaisesRegex(QuorumQError, "^permission_denied: .*role publisher", start)
 
     def test_an_untrusted_node_is_an_immediate_error(self):
         with Client(token=TOKEN, timeout_seconds="1d") as client:

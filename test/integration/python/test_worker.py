@@ -143,7 +143,7 @@ class OutcomeTest(WorkerCase):
             context.log("done")
             context.progress(1)
             context.set_cost(3)
-            return payload + sum(one.result for one in context.results.values())
+            return payload + sum(one.result for one in context.task.results.values())
 
         self.work(handler)
         first = {"name": "a", "queue": self.queue, "payload": 1}

@@ -71,3 +71,18 @@ async def async_steps(text: str, context: AsyncContext) -> None:
         return total + 1 if round.number < 3 else round.done("done")
 
     assert_type(await context.step.loop("a", 0, count), str)
+
+
+def namespaces(client: Client) -> None:
+    contract = define_task("a", payload=str, result=int, queue={"ordered": True})
+    define_task("a", queue={"orderd": True})  # type: ignore[typeddict-unknown-key]
+
+    @contract.implement
+    def implemented(text: str, context: Context) -> int:
+        return len(text)
+
+    assert_type(implemented, TaskDefinition[str, int])
+    assert_type(client.limits.set("api", rate=1).running, int)
+    client.limits.set("api", rate="1")  # type: ignore[arg-type]
+    client.queues.update("a", lambda current: {**current, "max_attempts": 2})
+    assert_type(next(client.schedules.list()).name, str)

@@ -3,6 +3,7 @@
 from ._batches import AsyncBatches, AsyncBatchHandle, Batches, BatchHandle
 from ._client import AsyncClient, AsyncTasks, Client, Tasks
 from ._context import AsyncContext, Context
+from ._declaration import DefinitionOptions, Dependency
 from ._definition import NewTask, TaskDefinition, define_task, task
 from ._errors import (
     BulkError,
@@ -17,7 +18,10 @@ from ._errors import (
 )
 from ._handles import AsyncTaskHandle, TaskHandle
 from ._io import Tls
+from ._limits import AsyncLimits, Limit, LimitKey, Limits
 from ._options import Duration, EnqueueOptions, RunOptions, StepDuration, WorkerOptions
+from ._published import AsyncDefinitions, Definition, Definitions, PublishedDefinition
+from ._queues import AsyncQueues, BlockedKey, Queue, Queues
 from ._records import (
     Attempt,
     Batch,
@@ -33,9 +37,30 @@ from ._records import (
     TaskState,
     TaskSteps,
 )
+from ._schedules import AsyncSchedules, RequestedRun, Schedule, ScheduleRun, Schedules
+from ._settings import (
+    DeclaredLimit,
+    DeclaredQueue,
+    DeclaredSchedule,
+    KeyOverride,
+    LimitSettings,
+    QueueSettings,
+    ScheduleOptions,
+    Timing,
+)
 from ._step_calls import LoopResult, Signal, StepContext
 from ._steps import AsyncChildTask, AsyncRound, AsyncSteps, ChildTask, Round, Steps
 from ._worker import AsyncWorker, Worker
+from ._workflows import (
+    AsyncWorkflowHandle,
+    AsyncWorkflows,
+    Workflow,
+    WorkflowHandle,
+    WorkflowMember,
+    Workflows,
+    WorkflowState,
+    WorkflowSummary,
+)
 
 __all__ = [
     "AsyncBatchHandle",
@@ -43,35 +68,63 @@ __all__ = [
     "AsyncChildTask",
     "AsyncClient",
     "AsyncContext",
+    "AsyncDefinitions",
+    "AsyncLimits",
+    "AsyncQueues",
     "AsyncRound",
+    "AsyncSchedules",
     "AsyncSteps",
     "AsyncTaskHandle",
     "AsyncTasks",
     "AsyncWorker",
+    "AsyncWorkflowHandle",
+    "AsyncWorkflows",
     "Attempt",
     "Batch",
     "BatchHandle",
     "BatchResult",
     "BatchState",
     "Batches",
+    "BlockedKey",
     "BulkError",
     "ChildTask",
     "Client",
     "Context",
+    "DeclaredLimit",
+    "DeclaredQueue",
+    "DeclaredSchedule",
+    "Definition",
+    "DefinitionOptions",
+    "Definitions",
+    "Dependency",
     "Duration",
     "EnqueueOptions",
     "ExceptionInfo",
     "FailTask",
     "FailureReason",
+    "KeyOverride",
+    "Limit",
+    "LimitKey",
+    "LimitSettings",
+    "Limits",
     "LoopResult",
     "NewTask",
     "Outcome",
     "PostponeTask",
+    "PublishedDefinition",
+    "Queue",
+    "QueueSettings",
+    "Queues",
     "QuorumQError",
     "RemoteError",
+    "RequestedRun",
     "RetryTask",
     "Round",
     "RunOptions",
+    "Schedule",
+    "ScheduleOptions",
+    "ScheduleRun",
+    "Schedules",
     "SentSignal",
     "Signal",
     "Step",
@@ -88,9 +141,16 @@ __all__ = [
     "TaskSteps",
     "TaskSuspended",
     "Tasks",
+    "Timing",
     "Tls",
     "Worker",
     "WorkerOptions",
+    "Workflow",
+    "WorkflowHandle",
+    "WorkflowMember",
+    "WorkflowState",
+    "WorkflowSummary",
+    "Workflows",
     "define_task",
     "task",
 ]

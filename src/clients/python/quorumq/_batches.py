@@ -4,12 +4,13 @@ import dataclasses
 import uuid
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Mapping
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 from . import _calls
 from ._definition import NewTask, R
 from ._handles import AsyncTaskHandle, TaskHandle, handles_of
 from ._io import run_blocking
+from ._namespace import blocking_items, items_of
 from ._options import Duration, encode_json, to_seconds
 from ._records import (
     Batch,
@@ -84,25 +85,8 @@ async def _wait(transport: Transport, batch_id: str, timeout_seconds: Duration |
     return parse_batch(await _calls.long_poll(transport, _path(batch_id), timeout_seconds, pending))
 
 
-async def _items(
-    transport: Transport, path: str, name: str, state: str | None
-) -> AsyncIterator[Json]:
-    query: dict[str, object] = {"limit": _PAGE_ITEMS} | ({"state": state} if state else {})
-    while True:
-        page = await transport.request(Request("GET", f"{path}?{urlencode(query)}"))
-        for item in page[name]:
-            yield item
-        if "cursor" not in page:
-            return
-        query["cursor"] = page["cursor"]
-
-
-def _blocking(items: AsyncIterator[Json]) -> Iterator[Json]:
-    async def take() -> Json | None:
-        return await anext(items, None)
-
-    while (item := run_blocking(take())) is not None:
-        yield item
+def _items(transport: Transport, path: str, name: str, state: str | None) -> AsyncIterator[Json]:
+    return items_of(transport, path, name, limit=_PAGE_ITEMS, state=state)
 
 
 class _BatchHandle:
@@ -148,7 +132,7 @@ class BatchHandle(_BatchHandle):
 
     def results(self, state: TaskState | None = None) -> Iterator[BatchResult]:
         """Reads the outcome of every task, or of those in one state, page by page."""
-        return map(parse_batch_result, _blocking(self._results(state)))
+        return map(parse_batch_result, blocking_items(self._results(state)))
 
     def cancel(self) -> Batch:
         """Closes the batch, and cancels its unfinished tasks."""
@@ -230,7 +214,9 @@ class Batches:
 
     def list(self, state: BatchState | None = None) -> Iterator[Batch]:
         """Reads all batches, or those in one state, page by page."""
-        return map(parse_batch, _blocking(_items(self._transport, "/batches", "batches", state)))
+        return map(
+            parse_batch, blocking_items(_items(self._transport, "/batches", "batches", state))
+        )
 
 
 class AsyncBatches:

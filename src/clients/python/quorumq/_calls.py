@@ -8,9 +8,11 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 from urllib.parse import quote, urlencode
 
+from . import _kit
 from ._definition import NewTask, Signals, TaskDefinition
 from ._errors import QuorumQError, TaskFailedError
 from ._options import Duration, encode_json, encode_options, to_seconds
+from ._publisher import ensure_order
 from ._records import (
     Json,
     SentSignal,
@@ -77,7 +79,8 @@ class _Create:
     """One task to create. A generated idempotency key makes it safe to send again."""
 
     def __init__(self, given: TaskInput) -> None:
-        task = new_task_of(given)
+        self.task = task = new_task_of(given)
+        task.check_independent()
         fields = dict(task.fields)
         # A unique key excludes an idempotency key, and its task may release it before a retry.
         self.is_repeatable = "uniqueKey" not in fields
@@ -94,6 +97,7 @@ class _Create:
 
 async def enqueue(transport: Transport, task: NewTask[Any]) -> Created:
     create = _Create(task)
+    await ensure_order(transport, [task])
     request = Request("POST", "/tasks", create.body, is_repeatable=create.is_repeatable)
     return create.created(await transport.request(request))
 
@@ -103,6 +107,7 @@ async def enqueue_many(
 ) -> list[Created | QuorumQError]:
     """Validates all tasks, and then sends one batch after the other."""
     creates = [_Create(one) for one in tasks]
+    await ensure_order(transport, (one.task for one in creates))
     results: list[Created | QuorumQError] = []
     for batch in _batches(creates):
         deadline = time.monotonic() + transport.cluster.timeout_seconds
@@ -263,8 +268,11 @@ async def long_poll(
     """Returns the first response for which `pending` has no text for a TimeoutError."""
     limit = math.inf if timeout_seconds is None else to_seconds("timeout_seconds", timeout_seconds)
     deadline = time.monotonic() + limit
+    server = _kit.current
+    is_drained = server is not None and await transport.io.call(server._drain_for_result)
     while True:
-        wait = int(min(max(deadline - time.monotonic(), 0), _RESULT_WAIT_SECONDS))
+        # On the paused clock of a test server, a wait would never end.
+        wait = 0 if server else int(min(max(deadline - time.monotonic(), 0), _RESULT_WAIT_SECONDS))
         request = Request("GET", f"{path}?waitSeconds={wait}", wait_seconds=wait)
         # However little time is left, a request gets enough to survive a failover.
         left = max(deadline - time.monotonic() - wait, _RESULT_WAIT_SECONDS)
@@ -272,6 +280,8 @@ async def long_poll(
         response: Json = await transport.request(request, timeout)
         if (text := pending(response)) is None:
             return response
+        if is_drained:
+            raise TimeoutError(f"{text}: advance the test server's clock, or serve its definition")
         if time.monotonic() >= deadline:
             raise TimeoutError(f"{text} after {limit} seconds")
         if wait == 0:

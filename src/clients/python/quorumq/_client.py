@@ -15,10 +15,15 @@ from ._definition import NewTask, P, R, TaskDefinition
 from ._engine import Engine
 from ._handles import AsyncTaskHandle, TaskHandle, handles_of
 from ._io import AsyncIO, BlockingIO, Tls, run_blocking
+from ._limits import AsyncLimits, Limits
 from ._options import Duration, EnqueueOptions, WorkerOptions
+from ._published import AsyncDefinitions, Definitions
+from ._queues import AsyncQueues, Queues
 from ._records import SentSignal, Step, Task, TaskSteps
+from ._schedules import AsyncSchedules, Schedules
 from ._transport import Transport
 from ._worker import AsyncWorker, Worker, handlers_of
+from ._workflows import AsyncWorkflows, Workflows
 
 
 class Tasks:
@@ -211,6 +216,11 @@ class Client:
         self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
         self.tasks = Tasks(self._transport)
         self.batches = Batches(self._transport)
+        self.definitions = Definitions(self._transport)
+        self.limits = Limits(self._transport)
+        self.queues = Queues(self._transport)
+        self.schedules = Schedules(self._transport)
+        self.workflows = Workflows(self._transport)
 
     def create_worker(
         self,
@@ -265,6 +275,11 @@ class AsyncClient:
         self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
         self.tasks = AsyncTasks(self._transport)
         self.batches = AsyncBatches(self._transport)
+        self.definitions = AsyncDefinitions(self._transport)
+        self.limits = AsyncLimits(self._transport)
+        self.queues = AsyncQueues(self._transport)
+        self.schedules = AsyncSchedules(self._transport)
+        self.workflows = AsyncWorkflows(self._transport)
 
     def create_worker(
         self,

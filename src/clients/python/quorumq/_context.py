@@ -5,11 +5,13 @@ import threading
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from . import _kit
 from ._errors import AbortReason, TaskAborted
 from ._options import Duration, to_seconds
-from ._records import Outcome, Task, parse_outcome
+from ._records import Task
 
 if TYPE_CHECKING:
     from ._step_execution import StepAttempt
@@ -100,10 +102,8 @@ class Context:
         self.task = task
         self.attempt = task.attempts
         """The number of this attempt, starting at 1."""
-        self.results: Mapping[str, Outcome] = {
-            name: parse_outcome(one) for name, one in task.raw.get("results", {}).items()
-        }
-        """The outcomes of the task's predecessors in its workflow, by name."""
+        self.results: Mapping[str, Any] = {}
+        """The results of the tasks in the definition's `after`, by name and with their types."""
         self.logger = logging.LoggerAdapter(
             logging.getLogger("quorumq.task"),
             {"task_id": task.id, "queue": task.queue, "attempt": task.attempts},
@@ -128,6 +128,10 @@ class Context:
     def abort_reason(self) -> AbortReason | None:
         """Why the handler, or the step in which this is read, should stop. Otherwise None."""
         return self._signal.notice()
+
+    def now(self) -> datetime:
+        """Returns the time in UTC. In a test, it is that of the test server."""
+        return _kit.now()
 
     def raise_if_aborted(self) -> None:
         """Raises TaskAborted if it should stop. Between steps, a cancel raises like a step."""

@@ -1,8 +1,9 @@
 """Task definitions: a queue with the types of its payload and result, options and a handler."""
 
+import copy
 import inspect
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from types import SimpleNamespace
@@ -11,8 +12,9 @@ from typing import Any, Generic, Protocol, get_type_hints, overload
 from typing_extensions import TypeVar, Unpack
 
 from ._context import AsyncContext, Context
+from ._declaration import NOTHING, Declaration, DefinitionOptions, TaskBefore
 from ._errors import TaskFailedError
-from ._options import EnqueueOptions, encode_options
+from ._options import EnqueueOptions
 from ._schema import Schema
 
 P = TypeVar("P", default=Any)
@@ -60,13 +62,25 @@ class Hooks:
 
 @dataclass(frozen=True)
 class NewTask(Generic[R]):
-    """A validated task for `enqueue_many`, from `TaskDefinition.with_`."""
+    """A validated task for `enqueue_many`, a schedule or a workflow, from `with_`."""
 
     fields: Mapping[str, Any]
     result_schema: Schema
-    signals: Signals | None = None
+    signals: Signals | None
+    definition: "TaskDefinition[Any, R]"
+    has_own_key: bool
+    """Whether its idempotency key comes from the call."""
     payload_pattern: Any = None
     """See `Encoded.pattern`."""
+
+    def member(self) -> dict[str, Any]:
+        """Its fields for a step, schedule or workflow, which need no key of the definition."""
+        return {k: v for k, v in self.fields.items() if k != "idempotencyKey" or self.has_own_key}
+
+    def check_independent(self) -> None:
+        for name in self.fields.get("after", ()):
+            queue = self.definition.name
+            raise ValueError(f"{queue}: runs after {name}, so it must be part of a workflow")
 
 
 class TaskDefinition(Generic[P, R]):
@@ -76,11 +90,10 @@ class TaskDefinition(Generic[P, R]):
         self,
         name: str,
         types: Callable[[], tuple[Any, Any]] = lambda: (Any, Any),
-        options: Mapping[str, object] | None = None,
+        declaration: Declaration = NOTHING,
         options_of: Callable[[P], EnqueueOptions] | None = None,
         handler: Callable[..., Any] | None = None,
         signals: Mapping[str, Any] | None = None,
-        hooks: Hooks | None = None,
     ) -> None:
         check_queue_name(name)
         self.name = name
@@ -88,9 +101,9 @@ class TaskDefinition(Generic[P, R]):
         self.handler = handler
         """The undecorated function, or None if only producers use the definition."""
         self.signals = None if signals is None else Signals(signals)
-        self.hooks = hooks
+        self.hooks: Hooks | None = None
         self._types = types
-        self._fields = encode_options(options or {})
+        self.declaration = declaration
         self._options_of = options_of
 
     def __repr__(self) -> str:
@@ -102,16 +115,43 @@ class TaskDefinition(Generic[P, R]):
         payload, result = self._types()
         return Schema("payload", payload), Schema("result", result)
 
-    def with_(self, payload: P, **options: Unpack[EnqueueOptions]) -> NewTask[R]:
-        """Describes one task. Raises TypeError for an unknown option, ValueError for a value."""
+    def with_(
+        self, payload: P, *, after: Sequence[TaskBefore] = (), **options: Unpack[EnqueueOptions]
+    ) -> NewTask[R]:
+        """Describes one task. Raises TypeError for an unknown option, ValueError for a value.
+
+        `after` adds dependencies in a workflow.
+        """
         payload_schema, result_schema = self.schemas
         encoded = payload_schema.encoded(payload)
-        fields = {"queue": self.name, "payload": encoded.data, **self._fields}
-        if self._options_of is not None:
-            fields |= encode_options(self._options_of(payload_schema.decode(encoded.data)))
-        return NewTask(
-            fields | encode_options(options), result_schema, self.signals, encoded.pattern
-        )
+        derived = self._options_of(payload_schema.decode(encoded.data)) if self._options_of else {}
+        fields = {"queue": self.name, "payload": encoded.data}
+        fields |= self.declaration.fields_of(derived, options, after)
+        has_own_key = options.get("idempotency_key") is not None
+        return NewTask(fields, result_schema, self.signals, self, has_own_key, encoded.pattern)
+
+    def implement(
+        self,
+        handler: Callable[[P], R | Awaitable[R]] | Callable[[P, Any], R | Awaitable[R]],
+        *,
+        on_cancel: Callable[[Any, Any], object] | None = None,
+        on_failure: Callable[[Any, Any, TaskFailedError], object] | None = None,
+    ) -> "TaskDefinition[P, R]":
+        """Returns the same definition with a handler, whose annotations supply missing types."""
+
+        def types() -> tuple[Any, Any]:
+            payload, result = self._types()
+            own = _annotated_types(handler) if payload is Any or result is Any else (Any, Any)
+            return own[0] if payload is Any else payload, own[1] if result is Any else result
+
+        takes_context(handler)
+        implemented = copy.copy(self)
+        vars(implemented).pop("schemas", None)
+        implemented.handler, implemented._types = handler, types
+        if on_cancel or on_failure:
+            implemented.hooks = Hooks(on_cancel, on_failure)
+            implemented.hooks.check(handler)
+        return implemented
 
 
 def check_queue_name(name: object) -> None:
@@ -175,26 +215,21 @@ def task(
     signals: Mapping[str, Any] | None = None,
     on_cancel: Callable[[Any, Any], object] | None = None,
     on_failure: Callable[[Any, Any, TaskFailedError], object] | None = None,
-    **defaults: Unpack[EnqueueOptions],
+    **defaults: Unpack[DefinitionOptions],
 ) -> _Decorator:
     """Defines the tasks of the queue `name` by their handler.
 
     The handler's annotations are the types of the payload and the result. `options` computes
     options from a payload. They override `defaults`, and the options of a call override both.
+    Workers publish `queue`, `limit`, `schedules` and the options that a queue can provide.
 
     `signals` has the type of each signal's payload, by name. `on_cancel(payload, context)` and
     `on_failure(payload, context, error)` run durably before a task that has started ends that way.
     """
-    check_queue_name(name)
+    contract = define_task(name, options=options, signals=signals, **defaults)
 
     def define(handler: Callable[..., Any], /) -> TaskDefinition[Any, Any]:
-        takes_context(handler)
-        hooks = Hooks(on_cancel, on_failure) if on_cancel or on_failure else None
-        if hooks is not None:
-            hooks.check(handler)
-        return TaskDefinition(
-            name, lambda: _annotated_types(handler), defaults, options, handler, signals, hooks
-        )
+        return contract.implement(handler, on_cancel=on_cancel, on_failure=on_failure)
 
     return define
 
@@ -206,9 +241,13 @@ def define_task(
     result: type[R] | None = None,
     options: Callable[[P], EnqueueOptions] | None = None,
     signals: Mapping[str, Any] | None = None,
-    **defaults: Unpack[EnqueueOptions],
+    **defaults: Unpack[DefinitionOptions],
 ) -> TaskDefinition[P, R]:
-    """Like `task`, for a producer that does not have the handler."""
+    """Like `task`, without a handler: for producers, and for a worker to `implement`."""
     return TaskDefinition(
-        name, lambda: (payload or Any, result or Any), defaults, options, signals=signals
+        name,
+        lambda: (payload or Any, result or Any),
+        Declaration(defaults),
+        options,
+        signals=signals,
     )

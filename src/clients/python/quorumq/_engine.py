@@ -19,11 +19,13 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
+from . import _kit
 from ._cluster import Cluster
 from ._errors import QuorumQError
 from ._io import AsyncIO
 from ._lease import ABORT_SECONDS, Lease, logger, release
 from ._options import Duration, WorkerOptions, encode_json, to_seconds
+from ._publisher import Publisher
 from ._records import Json, parse_task
 from ._runner import Execution, Handler, ThreadPool
 from ._step_batcher import StepBatcher
@@ -35,6 +37,7 @@ _CLAIM_WAIT_SECONDS = 2
 _CLAIM_PATIENCE_SECONDS = 4
 _CLAIM_RETRY_SECONDS = 2
 _STOP_SECONDS = 5
+_TEST_POLL_SECONDS = 0.02
 _CONCURRENCY_MAX = 1000
 _DAY_SECONDS = 86_400
 
@@ -55,6 +58,7 @@ class Engine:
         self._handlers = handlers
         self._transport = Transport(cluster, AsyncIO(cluster.tls))
         self._batcher = StepBatcher(self._transport)
+        self._publisher = Publisher(self._transport, (one.definition for one in handlers.values()))
         self._threads = ThreadPool()
         self._leases: set[Lease] = set()
         self._parked: dict[str, Lease] = {}
@@ -140,6 +144,7 @@ class Engine:
             for job in self._jobs:
                 job.cancel()
             await asyncio.gather(*self._jobs, return_exceptions=True)
+            await self._publisher.stop()
             await self._transport.close()
 
     async def _resume_parked(self, seconds: float) -> None:
@@ -173,6 +178,13 @@ class Engine:
         return self._concurrency - len(self._leases) - excess
 
     async def _claim_forever(self) -> None:
+        await self._publisher.start(lambda: not self._is_stopping)
+        if _kit.current is not None:
+            _kit.current._adopt(self)
+            self.started.set_result(None)
+            while not self._is_stopping:
+                await self._wait()
+            return
         # The first claim does not wait, and its errors are those of `start`.
         self._accept(await self._claim(self._concurrency, 0))
         logger.info("worker %s has started: %s", self._worker_id, ", ".join(self._handlers))
@@ -187,6 +199,34 @@ class Engine:
                 logger.warning("could not claim tasks: %s", error)
                 if not self._is_stopping:
                     await self._wait(max(_CLAIM_RETRY_SECONDS, error.retry_after_seconds))
+
+    # A test server claims in place of the worker, with these calls from its own thread.
+
+    @property
+    def is_busy(self) -> bool:
+        return bool(self._leases or self._parked or self._batcher.asides)
+
+    def runs_on(self, loop: asyncio.AbstractEventLoop) -> bool:
+        return self._application_loop is loop and not self.stopped.done()
+
+    def claim_once(self) -> int:
+        """Starts the handlers of the tasks that are ready, and returns their number."""
+
+        async def claim() -> int:
+            records = await self._claim(count, 0) if (count := self._free_slots()) > 0 else ()
+            self._accept(records)
+            return len(records)
+
+        assert self._loop is not None
+        return asyncio.run_coroutine_threadsafe(claim(), self._loop).result()
+
+    def wait_for_change(self) -> None:
+        async def wait() -> None:
+            if self.is_busy:
+                await self._wait(_TEST_POLL_SECONDS)
+
+        assert self._loop is not None
+        asyncio.run_coroutine_threadsafe(wait(), self._loop).result()
 
     async def _claim(self, count: int, wait: int) -> Sequence[Json]:
         fields = {"workerId": self._worker_id, "count": count, "waitSeconds": wait}

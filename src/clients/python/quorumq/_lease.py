@@ -3,11 +3,14 @@
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
+from . import _kit
 from ._calls import step_path, task_path
+from ._definition import TaskDefinition
 from ._errors import AbortReason, FailTask, QuorumQError
 from ._options import encode_json
 from ._records import Json, parse_time
@@ -16,6 +19,7 @@ from ._settlement import ABANDON, Settlement, failure, is_shutdown, plain_failur
 from ._step_batcher import StepBatcher
 from ._step_execution import StepExecution, warn_of_parked
 from ._transport import Request, Transport
+from ._workflows import read_results
 
 logger = logging.getLogger("quorumq.worker")
 
@@ -111,6 +115,10 @@ class Lease:
     async def read(self, name: str) -> Json:
         request = Request("GET", step_path(self.task.id, name))
         return await self._on_loop(lambda: self._transport.request(request, self._seconds_left()))
+
+    def read_results(self, after: Mapping[str, TaskDefinition[Any, Any]]) -> Future[Json]:
+        reading = read_results(self._transport, self.task, after)
+        return asyncio.run_coroutine_threadsafe(reading, self.loop)
 
     def restart_time_limit(self, seconds: float | None = None) -> None:
         if self.time_limit is not None:
@@ -273,7 +281,11 @@ class Lease:
             self._is_suspended = True
             self._send_resumption()
             stay = {**self._holder, "op": "stay"}
-            self.loop.call_later(_STAY_SECONDS, self._batcher.send_aside, stay)
+            if _kit.current is None:
+                self.loop.call_later(_STAY_SECONDS, self._batcher.send_aside, stay)
+            else:
+                # The clock of a test server would outrun the timer.
+                self._batcher.send_aside(stay)
 
     async def _send_item(self, operation: str, fields: Json) -> Json:
         item = {"op": operation, **self._holder, **fields}

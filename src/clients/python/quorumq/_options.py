@@ -133,11 +133,15 @@ def check_names(given: Iterable[str], known: Collection[str]) -> None:
             raise TypeError(f"unknown option {name!r}{hint}")
 
 
+def camel_case(name: str) -> str:
+    return re.sub(r"_(.)", lambda match: match[1].upper(), name)
+
+
 def encode_options(options: Mapping[str, object]) -> dict[str, Any]:
     """Converts EnqueueOptions to request fields. The server checks their ranges."""
     check_names(options, EnqueueOptions.__annotations__)
     return {
-        re.sub(r"_(.)", lambda match: match[1].upper(), name): _encode_option(name, value)
+        camel_case(name): _encode_option(name, value)
         for name, value in options.items()
         if value is not None
     }
@@ -162,7 +166,9 @@ def _encode_option(name: str, value: object) -> object:
 def encode_time(name: str, value: object) -> str:
     if not isinstance(value, datetime) or value.utcoffset() is None:
         raise ValueError(f"{name}: must be a datetime with a time zone, not {value!r}")
-    return value.astimezone(timezone.utc).isoformat()
+    # As in the TypeScript SDK, because the text is part of a definition's version.
+    rounded_up = value.astimezone(timezone.utc) + timedelta(microseconds=-value.microsecond % 1000)
+    return rounded_up.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def encode_json(value: object) -> bytes:

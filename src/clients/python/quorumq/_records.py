@@ -101,6 +101,8 @@ class Task:
     """The number of signals that no step has consumed."""
     ending: Literal["canceled", "failed"] | None
     """The state in which the task ends once its cleanup has run."""
+    results: Mapping[str, Outcome]
+    """In a claimed task of a workflow, the outcomes of its dependencies by name."""
     progress: float | None
     progress_text: str | None
     error: str | None
@@ -285,6 +287,7 @@ def parse_task(record: Json) -> Task:
         step_attempts=record.get("stepAttempts", 0),
         unread_signals=record.get("unreadSignals", 0),
         ending=record.get("ending"),
+        results={name: parse_outcome(one) for name, one in record.get("results", {}).items()},
         progress=record.get("progress"),
         progress_text=record.get("progressText"),
         error=record.get("error"),

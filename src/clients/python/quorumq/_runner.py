@@ -10,7 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ._branches import Branches, Tasks, Threads
 from ._conclusion import HandlerOutcome, conclude, needs_handler
@@ -21,8 +21,11 @@ from ._io import run_blocking
 from ._records import Task, data_of
 from ._settlement import ABANDON, Settlement, completion, failure
 from ._step_calls import StepCalls
-from ._step_execution import StepExecution, StepLink
+from ._step_execution import StepExecution
 from ._steps import AsyncSteps, Steps
+
+if TYPE_CHECKING:
+    from ._lease import Lease
 
 # Stands for the result of a handler that is not run, because only its hook is left.
 _SKIPPED = object()
@@ -35,6 +38,7 @@ class Handler:
     def __init__(self, function: Callable[..., Any], definition: TaskDefinition[Any, Any]) -> None:
         self.is_async = inspect.iscoroutinefunction(function)
         self.signals, self.hooks = definition.signals, definition.hooks
+        self.definition = definition
         self._function = function
         self._takes_context = takes_context(function)
         self._payload, self._result = definition.schemas
@@ -74,7 +78,7 @@ class Execution:
         self._creating = threading.Lock()
         self._payload: Any = None
 
-    def start(self, link: StepLink, threads: "ThreadPool", variables: contextvars.Context) -> None:
+    def start(self, link: "Lease", threads: "ThreadPool", variables: contextvars.Context) -> None:
         self._link = link
         if self._handler.is_async:
             variables.run(self._start_async, None)
@@ -161,6 +165,12 @@ class Execution:
         """Returns what the handler returns, without awaiting it."""
         self.context.raise_if_aborted()
         self._payload = self._handler.payload_of(self.context.task)
+        if after := self._handler.definition.declaration.after:
+            reading = self._link.read_results(after)
+            is_async = self._task is not None
+            self.context.results = (
+                await asyncio.wrap_future(reading) if is_async else reading.result()
+            )
         if self._handler.hooks is not None and not await needs_handler(self._step_calls()):
             return _SKIPPED
         return self._handler.call(self._payload, self.context)

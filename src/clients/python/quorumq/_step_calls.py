@@ -172,11 +172,8 @@ class StepCalls:
         async with self._arguments("invoke"):
             definition = definition_of(task)
             new = definition.with_(payload, **options)
-            fields = dict(new.fields)
-            if options.get("idempotency_key") is None:
-                # The step creates the child once, so the definition's key is not needed.
-                fields.pop("idempotencyKey", None)
-            item = Item("invoke", {"task": fields, **_limit(limit)})
+            new.check_independent()
+            item = Item("invoke", {"task": new.member(), **_limit(limit)})
             call = self._call_of(definition.name if name is None else name, "child", item)
         return Child(call, definition.name, new.fields["payload"], new.result_schema)
 

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from . import _kit
 from ._records import Json, parse_time
 
 
@@ -69,7 +70,7 @@ class Call:
             self.step, self._learned_at = step, time.monotonic()
             # The timeout of a child only cancels it.
             until = step.get("until") if step and self.kind != "child" else None
-            left = parse_time(until).timestamp() - time.time() if until else math.inf
+            left = (parse_time(until) - _kit.now()).total_seconds() if until else math.inf
             self._until = self._learned_at + left
 
     def poll_at(self, interval: float) -> float:

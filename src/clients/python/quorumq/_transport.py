@@ -1,15 +1,17 @@
 """Sends requests to a cluster, with the retry rules of src/docs/reference/errors.md."""
 
+import math
 import random
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from typing import Any
 
 import httpx
 
+from . import _kit
 from ._cluster import Cluster, Node
 from ._errors import QuorumQError
 from ._io import IO
@@ -69,6 +71,14 @@ class Request:
     """How long the server may hold the request before it responds."""
     patience_seconds: float | None = None
     """Replaces _PATIENCE_SECONDS for a request that takes longer."""
+    headers: Mapping[str, str] | None = None
+    reads_etag: bool = False
+    """Whether the response is returned as a pair with its ETag."""
+
+
+def backoff_seconds(failures: int) -> float:
+    backoff = min(_BACKOFF_SECONDS * 2.0 ** min(failures, 16), _BACKOFF_SECONDS_MAX)
+    return backoff * random.uniform(0.5, 1)
 
 
 class Retries:
@@ -90,8 +100,7 @@ class Retries:
             may_retry = self._is_repeatable and not (code == "internal" and self._had_internal)
             self._is_in_doubt = self._reports_doubt
             self._had_internal |= code == "internal"
-        backoff = min(_BACKOFF_SECONDS * 2.0 ** min(self.count, 16), _BACKOFF_SECONDS_MAX)
-        delay = backoff * random.uniform(0.5, 1)
+        delay = backoff_seconds(self.count)
         # An election takes less than the second that Retry-After can express.
         if code in _LATER and code != "no_leader":
             delay = max(delay, error.retry_after_seconds)
@@ -108,6 +117,8 @@ class Transport:
     def __init__(self, cluster: Cluster, io: IO) -> None:
         self.cluster = cluster
         self.io = io
+        self.ordered_queues: set[object] = set()
+        """The queues that `ensure_order` has checked."""
         self._is_closed = False
 
     async def close(self) -> None:
@@ -142,6 +153,8 @@ class Transport:
             if self._is_closed:
                 raise QuorumQError("closed", "the client is closed")
             node = cluster.current
+            if (server := _kit.current) is not None:
+                node = Node(server.url, is_configured=False, verified_at=math.inf)
             seconds = max(deadline - time.monotonic(), 0.001)
             # The patience grows, so that a slow node cannot be mistaken for a hung one forever.
             patience = (request.patience_seconds or _PATIENCE_SECONDS) * (1 + failures)
@@ -155,7 +168,7 @@ class Transport:
             response = await self._send_with_token(node, request, seconds)
         body = _json_of(response)
         if response.is_success and (body is not None or not response.content):
-            return body
+            return (body, response.headers.get("etag")) if request.reads_etag else body
         error = _error_of_response(node, response, body)
         if error.code == "not_leader":
             self._follow(node, str((body or {}).get("leader", "")).rstrip("/"), error)
@@ -212,6 +225,7 @@ class Transport:
     ) -> httpx.Response:
         # With forwarding, any node accepts a write to any shard. Only claims are still redirected.
         headers = {"user-agent": f"quorumq-python/{VERSION}", "quorumq-forward": "yes"}
+        headers.update(request.headers or {})
         if token:
             headers["authorization"] = f"Bearer {token}"
         if request.body is not None:

@@ -39,7 +39,7 @@ def handlers_of(
     handlers: dict[str, Handler] = {}
     for one in [*tasks, *untyped]:
         if not isinstance(one, TaskDefinition) or one.handler is None:
-            raise TypeError(f"tasks: must be functions with the decorator @task, not {one!r}")
+            raise TypeError(f"tasks: must have a handler, from @task or implement, not {one!r}")
         if one.name in handlers:
             raise ValueError(f"the queue {one.name} has more than one handler")
         handlers[one.name] = Handler(one.handler, one)
@@ -112,7 +112,7 @@ class Worker:
         self._engine.stopped.result()
 
     def start(self) -> None:
-        """Works in the background. Raises QuorumQError if the first claim fails."""
+        """Works in the background. Raises QuorumQError if it cannot publish or claim."""
         self._engine.start(None)
         self._engine.started.result()
 
@@ -148,7 +148,7 @@ class AsyncWorker:
         self._engine.stopped.result()
 
     async def start(self) -> None:
-        """Works in the background. Raises QuorumQError if the first claim fails."""
+        """Works in the background. Raises QuorumQError if it cannot publish or claim."""
         self._engine.start(asyncio.get_running_loop())
         await _until_done(self._engine.started)
         self._engine.started.result()

@@ -1,7 +1,7 @@
 """Stores the tasks of django.tasks in QuorumQ. Each Django queue is a queue of the same name."""
 
-import bisect
 import traceback
+from collections.abc import Iterable
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -15,11 +15,10 @@ from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 from django.utils.module_loading import import_string
+from typing_extensions import Unpack
 
 import quorumq
-
-# The lowest Django priority of each QuorumQ priority from 1 to 9. Most programs use small numbers.
-_PRIORITY_BOUNDS = (-50, -10, -1, 0, 1, 2, 10, 50, 100)
+from quorumq.django.declared import QuorumQTask, definition_of, options_of, payload_of
 
 _STATUS_OF_STATE = {
     "delayed": TaskResultStatus.READY,
@@ -36,6 +35,7 @@ _clients: dict[str, tuple[dict[str, Any], quorumq.Client]] = {}
 class QuorumQBackend(BaseTaskBackend):
     """OPTIONS has the arguments of quorumq.Client, and `task_options` for every enqueue."""
 
+    task_class = QuorumQTask
     supports_defer = True
     supports_async_task = True
     supports_get_result = True
@@ -48,21 +48,25 @@ class QuorumQBackend(BaseTaskBackend):
             _clients[self.alias] = (options, quorumq.Client(**options))
         return _clients[self.alias][1]
 
+    def create_worker(
+        self, queues: Iterable[str] = (), **options: Unpack[quorumq.WorkerOptions]
+    ) -> quorumq.Worker:
+        """Creates a worker, by default for all QUEUES, that publishes what their tasks declare."""
+        definitions = map(self._definition, queues or sorted(self.queues))
+        tasks = [one.implement(self.execute) for one in definitions]
+        return self.client.create_worker(tasks=tasks, **options)
+
+    def _definition(self, queue: str) -> quorumq.TaskDefinition[Any, Any]:
+        return definition_of(self.alias, queue, self.options.get("task_options", {}))
+
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         self.validate_task(task)
         run_at = task.run_after
         if run_at is not None and timezone.is_naive(run_at):
             run_at = timezone.make_aware(run_at)
-        payload = {
-            "task": task.module_path,
-            "args": normalize_json(args),
-            "kwargs": normalize_json(kwargs),
-            "priority": task.priority,
-            "runAfter": task.run_after and task.run_after.isoformat(),
-        }
-        priority = bisect.bisect(_PRIORITY_BOUNDS, task.priority)
-        options = {**self.options.get("task_options", {}), "priority": priority, "run_at": run_at}
-        handle = self.client.tasks.enqueue(task.queue_name, payload, **options)
+        payload = payload_of(task, args, kwargs)
+        definition = self._definition(task.queue_name)
+        handle = self.client.tasks.enqueue(definition, payload, **options_of(task), run_at=run_at)
         result = self._new_result(task, handle.id, payload, timezone.now())
         task_enqueued.send(type(self), task_result=result)
         return result
@@ -86,7 +90,7 @@ class QuorumQBackend(BaseTaskBackend):
         )
         return _with_return_value(result, outcome["returnValue"])
 
-    def execute(self, _: object, context: quorumq.Context) -> dict[str, Any]:
+    def execute(self, _: Any, context: quorumq.Context) -> Any:
         """The handler of the worker. Like a request, a task gets working database connections."""
         if not _is_django_task(context.task):
             raise quorumq.FailTask("the payload is not a task of django.tasks")

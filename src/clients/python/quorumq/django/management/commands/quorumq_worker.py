@@ -1,11 +1,15 @@
+import sys
 from argparse import ArgumentParser
 from contextlib import suppress
 from typing import Any
 
+from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, task_backends
+from django.tasks.exceptions import InvalidTask
 
 from quorumq import Duration, QuorumQError
+from quorumq.django import reloader
 from quorumq.django.backend import QuorumQBackend
 
 
@@ -26,6 +30,7 @@ class Command(BaseCommand):
         add("--lease", type=duration, help="The lease duration, such as 30s.")
         add("--time-limit", type=duration, help="The time limit of an attempt, such as 5m.")
         add("--grace", type=duration, help="The grace period of a stop. Defaults to 20s.")
+        add("--noreload", action="store_true", help="With DEBUG, do not restart for changed code.")
 
     def handle(self, *_: object, **options: Any) -> None:
         backend = task_backends[options["backend"]]
@@ -34,15 +39,20 @@ class Command(BaseCommand):
         queues = options["queue"] or sorted(backend.queues)
         if not queues:
             raise CommandError("--queue is required, because the backend's QUEUES is empty")
+        if settings.DEBUG and not options["noreload"] and not reloader.is_child():
+            sys.exit(reloader.supervise())
         self.stdout.write(f"Starting a worker for the queues {', '.join(queues)}.")
         try:
-            backend.client.create_worker(
-                queues=queues,
-                handler=backend.execute,
+            worker = backend.create_worker(
+                queues,
                 concurrency=options["concurrency"],
                 lease_seconds=options["lease"],
                 time_limit_seconds=options["time_limit"],
                 grace_seconds=options["grace"],
-            ).run()
-        except (QuorumQError, ValueError) as error:
+            )
+            if reloader.is_child():
+                reloader.run_child(worker)
+            else:
+                worker.run()
+        except (InvalidTask, QuorumQError, ValueError) as error:
             raise CommandError(str(error)) from error
