@@ -227,7 +227,7 @@ module.exports = {
     rule(
       "main-only-starts-commands",
       { path: "^src/main\\.cts" },
-      { pathNot: [...inSrc("server/(node|config|ops)/", "common/platform/", "cli/"), "^(node:)?process$"] },
+      { pathNot: [...inSrc("server/(node|config|ops)/", "common/platform/", "cli/", "testing/remote\\.ts"), "^(node:)?process$"] },
     ),
     rule("nothing-imports-main", {}, { path: "^src/main" }),
     rule(

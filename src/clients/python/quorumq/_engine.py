@@ -37,7 +37,6 @@ _CLAIM_WAIT_SECONDS = 2
 _CLAIM_PATIENCE_SECONDS = 4
 _CLAIM_RETRY_SECONDS = 2
 _STOP_SECONDS = 5
-_TEST_POLL_SECONDS = 0.02
 _CONCURRENCY_MAX = 1000
 _DAY_SECONDS = 86_400
 
@@ -217,16 +216,9 @@ class Engine:
             self._accept(records)
             return len(records)
 
-        assert self._loop is not None
+        if self._loop is None or self._is_stopping:
+            return 0
         return asyncio.run_coroutine_threadsafe(claim(), self._loop).result()
-
-    def wait_for_change(self) -> None:
-        async def wait() -> None:
-            if self.is_busy:
-                await self._wait(_TEST_POLL_SECONDS)
-
-        assert self._loop is not None
-        asyncio.run_coroutine_threadsafe(wait(), self._loop).result()
 
     async def _claim(self, count: int, wait: int) -> Sequence[Json]:
         fields = {"workerId": self._worker_id, "count": count, "waitSeconds": wait}

@@ -26,6 +26,7 @@ __all__ = ["ServerProcess", "TestServer"]
 
 # The real time without progress after which a handler counts as stuck.
 _STUCK_SECONDS = 30
+_CLAIM_INTERVAL_SECONDS = 0.01
 _EPOCH = datetime.fromtimestamp(0, timezone.utc)
 
 
@@ -216,7 +217,7 @@ class TestServer:
                 claims_left -= 1
                 stuck_at = time.monotonic() + _STUCK_SECONDS
             elif busy:
-                busy[0].wait_for_change()
+                _pause_while_busy(busy)
             else:
                 # Lets the server finish what the handlers have caused, such as webhooks.
                 self._move(self._now)
@@ -228,6 +229,13 @@ class TestServer:
             if time.monotonic() > stuck_at:
                 text = f"a handler has not finished after {_STUCK_SECONDS} s of real time"
                 raise TimeoutError(f"{text}; the server's clock is paused until it does")
+
+
+def _pause_while_busy(engines: Sequence[Engine]) -> None:
+    """Ends early enough for a claim: a running handler may wait for a task that it has created."""
+    end = time.monotonic() + _CLAIM_INTERVAL_SECONDS
+    while time.monotonic() < end and all(one.is_busy for one in engines):
+        time.sleep(_CLAIM_INTERVAL_SECONDS / 10)
 
 
 def _running_loop() -> asyncio.AbstractEventLoop | None:
