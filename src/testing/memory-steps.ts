@@ -8,6 +8,7 @@ import { HandlerSteps } from "../clients/typescript/steps/handler-steps.ts";
 import type {
   Departure,
   Ending,
+  OutputSink,
   StepLink,
   StepResponse,
   StoredStep,
@@ -21,6 +22,7 @@ import {
 } from "../clients/typescript/values/encoding.ts";
 import { exceptionOf } from "../clients/typescript/worker/exception.ts";
 import type { WorkerTask } from "../clients/typescript/worker/worker-task.ts";
+import { applyChunk } from "../common/base/task/output.ts";
 import type { StepOp } from "../common/base/task/steps.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 
@@ -49,6 +51,26 @@ const postponementsMax = 1000;
 const cleanedUp = Symbol("cleanedUp");
 const beginningOps = new Set<StepOp>(["fail", "sleep", "wait", "wait_batch", "invoke"]);
 
+/** The output of `runHandler`. */
+export class MemoryOutput implements OutputSink {
+  readonly parts = new Map<string, string>();
+  /** The parts that the current execution, or the current attempt of a step, has written to. */
+  readonly open = new Set<string>();
+
+  write(part: string, text: string): void {
+    applyChunk(this.parts, { part, replaces: !this.open.has(part), text });
+    this.open.add(part);
+  }
+
+  flush(): undefined {
+    return undefined;
+  }
+
+  async end(part: string): Promise<void> {
+    this.open.delete(part);
+  }
+}
+
 export class MemorySteps implements StepLink {
   readonly taskId: string;
   readonly queue: string;
@@ -63,6 +85,7 @@ export class MemorySteps implements StepLink {
   readonly restartTimeLimit = () => undefined;
   readonly abortHandler = () => undefined;
   readonly warn: (text: string) => void;
+  readonly output: () => MemoryOutput;
   private readonly maxAttempts: number;
   private readonly signal: AbortSignal;
   private readonly options: StepOptions;
@@ -82,7 +105,9 @@ export class MemorySteps implements StepLink {
     signal: AbortSignal,
     options: StepOptions,
     recorded: RecordedStep[],
+    output: MemoryOutput,
   ) {
+    this.output = () => output;
     this.taskId = task.id;
     this.queue = task.queue;
     this.warn = task.log;
@@ -97,6 +122,10 @@ export class MemorySteps implements StepLink {
     }
   }
 
+  writeOutput(text: string): void {
+    this.execution.writeOutput(text);
+  }
+
   /** Calls a handler, and returns or throws its outcome. */
   async run(handler: (step: StepCalls) => unknown): Promise<unknown> {
     try {
@@ -104,6 +133,7 @@ export class MemorySteps implements StepLink {
     } catch (error) {
       if (this.ending === null) throw error;
       this.execution = new StepExecution(this);
+      this.output().open.clear();
       await this.execute(handler).catch((failure: unknown) => {
         if (failure !== cleanedUp) throw failure;
       });

@@ -18,7 +18,7 @@ import { failIfInvalid, runDefinition } from "../clients/typescript/worker/defin
 import { extendContext } from "../clients/typescript/worker/handler-context.ts";
 import type { TaskContext, WorkerTask } from "../clients/typescript/worker/worker-task.ts";
 import { type TaskFieldValues, taskFields } from "../common/base/task/fields.ts";
-import { afterJson, MemorySteps } from "./memory-steps.ts";
+import { afterJson, MemoryOutput, MemorySteps } from "./memory-steps.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 export interface RunHandlerOptions extends StepOptions {
@@ -46,6 +46,8 @@ export interface HandlerRun<Result> extends Promise<Result> {
   readonly progress: readonly { readonly share: number; readonly text: string }[];
   /** The lines of `log`, in order. */
   readonly log: readonly string[];
+  /** The text of `output`. */
+  readonly output: string;
   /** The steps that have finished in this run, in order. */
   readonly steps: readonly RecordedStep[];
 }
@@ -92,8 +94,12 @@ export function runHandler<Definition extends TaskDefinition>(
     log: (line) => void log.push(line),
   };
   const steps: RecordedStep[] = [];
-  const result = run(definition, payload, options, { reporter, steps });
-  return Object.assign(result as Promise<TaskResultOf<Definition>>, { progress, log, steps });
+  const output = new MemoryOutput();
+  const result = run(definition, payload, options, { reporter, steps, output });
+  const get = () => [...output.parts.values()].join("");
+  const reports = { progress, log, steps, output: "" };
+  const running = Object.assign(result as Promise<TaskResultOf<Definition>>, reports);
+  return Object.defineProperty(running, "output", { get });
 }
 
 type Reporter = Pick<WorkerTask, "progress" | "log">;
@@ -102,7 +108,7 @@ async function run(
   definition: TaskDefinition,
   payload: unknown,
   given: RunHandlerOptions | undefined,
-  { reporter, steps }: { readonly reporter: Reporter; readonly steps: RecordedStep[] },
+  { reporter, steps, output }: { reporter: Reporter; steps: RecordedStep[]; output: MemoryOutput },
 ): Promise<unknown> {
   if (!isTaskDefinition(definition) || definition.handler === undefined)
     throw invalidArgument("definition: must come from defineTask, and have a handler");
@@ -139,11 +145,13 @@ async function run(
     logger: withChild(options.logger ?? silentLogger),
     heartbeat: async () => undefined,
     setCost: () => undefined,
+    output: (text) => memory.writeOutput(text),
     trace: {},
   };
   const context = extendContext(base, task, client);
   context.results = decodeData(afterJson(options.results ?? {})) as typeof context.results;
-  const returned = await new MemorySteps(task, base.abortSignal, options, steps).run((step) => {
+  const memory = new MemorySteps(task, base.abortSignal, options, steps, output);
+  const returned = await memory.run((step) => {
     context.step = step;
     return runDefinition(definition, task.json(), context);
   });

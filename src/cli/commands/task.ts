@@ -8,6 +8,7 @@ import type {
 } from "../../common/api/generated/types.ts";
 import { pickTaskFields, taskFieldList } from "../../common/base/task/fields.ts";
 import { shortTaskId } from "../../common/base/task/id.ts";
+import { applyChunk } from "../../common/base/task/output.ts";
 import { stateSummary, stepOfAttempt } from "../../common/base/task/state-summary.ts";
 import { usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseSeconds } from "../flags.ts";
@@ -50,6 +51,13 @@ export function registerTask(registry: Registry): void {
     .description("print a task's log")
     .option(...byKey)
     .action(act(runTaskLog));
+  task
+    .command("output [id]")
+    .description(
+      "print a task's output once it has finished; with --json, each chunk as it arrives",
+    )
+    .option(...byKey)
+    .action(act(runTaskOutput));
   task
     .command("result [id]")
     .description("print a task's result; exit code 1 if it failed, 75 if it has not finished")
@@ -119,6 +127,20 @@ async function runTaskLog(session: CliSession, [id]: Args, flags: TaskFlags) {
     ...(log.dropped > 0 ? [`(${log.dropped} older lines were dropped)`] : []),
     ...log.lines.map(({ at, text }) => `${at} ${printable(text)}`),
   ]);
+}
+
+async function runTaskOutput(session: CliSession, [id]: Args, flags: TaskFlags) {
+  const client = await session.client();
+  const parts = new Map<string, string>();
+  for await (const chunk of client.tasks.output(
+    await findTaskId(client, id, flags.idempotencyKey),
+  )) {
+    if (session.output.isJson) session.output.line(chunk);
+    else applyChunk(parts, chunk);
+  }
+  const lines = [...parts.values()].join("").split("\n");
+  if (lines.at(-1) === "") lines.pop();
+  for (const line of lines) session.terminal.out(printable(line));
 }
 
 async function runTaskResult(session: CliSession, [given]: Args, flags: TaskFlags) {

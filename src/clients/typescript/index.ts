@@ -21,6 +21,7 @@ export type { TaskAttributes } from "../../common/base/task/attributes.ts";
 export type { Duration } from "../../common/base/task/duration.ts";
 export type { ExceptionCause, TaskException } from "../../common/base/task/exception.ts";
 export type { TaskFieldValues as TaskFields } from "../../common/base/task/fields.ts";
+export type { OutputChunk } from "../../common/base/task/output.ts";
 export type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 export type { FailureReason, TaskState } from "../../common/base/task/state.ts";
 export type { UniqueFields, UniqueOutcome } from "../../common/base/task/unique.ts";

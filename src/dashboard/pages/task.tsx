@@ -41,6 +41,7 @@ import type {
 import { sendSignal } from "../step-actions.tsx";
 import { actOnTasks, confirmCancel, createTask } from "../task-actions.tsx";
 import { TaskLogPanel } from "./task-log.tsx";
+import { TaskOutputPanel } from "./task-output.tsx";
 
 /** The fields that a live event updates. */
 type TaskUpdate = Pick<TaskData, "state" | "attempts" | "progress" | "progressText">;
@@ -67,6 +68,7 @@ function useTask(id: string): Polled<TaskWithResultJson> {
   );
   const isRunning = data !== null && !isFinishedState(data.task.state);
   useEvents(isRunning ? `tasks/${pathOf(id)}/events` : null, (name, event) => {
+    if (name === "output") return;
     const now = event as TaskUpdate;
     setUpdate(now);
     const isOther = now.state !== data?.task.state || now.attempts !== data?.task.attempts;
@@ -139,6 +141,7 @@ export function TaskDetailPage({ name: id }: { readonly name: string }) {
           </Panel>
         )}
       </div>
+      <TaskOutputPanel id={id} isRunning={!isFinishedState(state)} />
       <TaskLogPanel id={id} isRunning={!isFinishedState(state)} />
       <Panel title="Details">
         <Details task={task} />

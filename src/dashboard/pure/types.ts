@@ -10,6 +10,7 @@ export type WorkersJson = api.WorkersRecord;
 export type QueueJson = api.QueueRecord;
 export type TaskPageJson = api.TaskPageRecord;
 export type TaskLogJson = api.TaskLogRecord;
+export type TaskOutputJson = api.TaskOutputRecord;
 export type TaskWithResultJson = api.TaskResultRecord & { readonly task: TaskJson };
 export type ErrorGroupsJson = api.ErrorGroupsRecord;
 export type ErrorGroupJson = api.ErrorGroupRecord;

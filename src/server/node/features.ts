@@ -9,6 +9,7 @@ import { electionsFeature } from "../features/elections/index.ts";
 import type { Feature } from "../features/feature.ts";
 import { limitsFeature } from "../features/limits/index.ts";
 import { orderingFeature } from "../features/ordering/index.ts";
+import { outputFeature } from "../features/output/index.ts";
 import { ownershipFeature } from "../features/ownership/index.ts";
 import { placementFeature } from "../features/placement/index.ts";
 import { schedulesFeature } from "../features/schedules/index.ts";
@@ -34,6 +35,7 @@ export const features: readonly Feature[] = [
   batchesFeature,
   uniqueFeature,
   stepsFeature,
+  outputFeature,
   webhooksFeature,
   transactionsFeature,
   topicsFeature,

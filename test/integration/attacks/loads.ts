@@ -294,6 +294,20 @@ const steps: Load = {
   },
 };
 
+const output: Load = {
+  actions: {
+    async fill({ tenant }) {
+      await tenant.create(1, () => ({ queue: "writing", doneRetentionSeconds: 1 }));
+      for (const { id, leaseToken } of await tenant.claim(["writing"])) {
+        const chunk = { leaseToken, text: "o".repeat(130_000) };
+        for (let i = 0; i < 8; i++) await tenant.send(`POST /tasks/${id}/output`, chunk);
+        await tenant.send(`GET /tasks/${id}/output`);
+        await tenant.send(`POST /tasks/${id}/result`, { leaseToken, state: "completed" });
+      }
+    },
+  },
+};
+
 const batches: Load = {
   actions: {
     async sweeps({ tenant, scaled }, n) {
@@ -465,6 +479,7 @@ export const featureLoads: Readonly<Record<string, Load>> = {
   batches,
   unique,
   steps,
+  output,
   webhooks,
   transactions,
   topics,

@@ -23,6 +23,7 @@ async function callTasks({ tasks, workers }: Client): Promise<void> {
   await tasks.enqueueMany([2, 3, 4, 5, 6].map((payload) => ({ queue: "a", payload })));
   await workers.heartbeat(id, { leaseToken, log: ["line"], extendSeconds: "1m" });
   assert.equal((await tasks.getLog(id)).lines[0]?.text, "line");
+  assert.deepEqual((await tasks.getOutput(id)).chunks, []);
   await tasks.getWorker(id);
   assert.equal((await firstOf(workers.list()))?.workerId, "w");
   await workers.fail(id, { leaseToken, error: "broken", exception: { type: "Error" } });

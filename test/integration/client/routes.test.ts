@@ -12,6 +12,7 @@ import { startProxy } from "./proxy.ts";
 const withoutCall = {
   "POST /tasks": "enqueue sends batches",
   "POST /tasks/unique": "enqueue sends batches",
+  "POST /tasks/{id}/output": "workers send it for context.output",
   "GET /livez": "for probes; getReadiness says more",
   "GET /healthz": "for probes; getHealth says more",
 };

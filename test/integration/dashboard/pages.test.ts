@@ -319,7 +319,7 @@ describe("dashboard", () => {
     },
   );
 
-  test("shows the newest lines of a log", needsBrowser, async () => {
+  test("shows the newest lines of a log, and the output", needsBrowser, async () => {
     await create("wordy");
     const claim = '{"queues":["wordy"],"workerId":"w1"}';
     const { id, leaseToken } = await api<Claimed>("POST", "tasks/claim", claim);
@@ -340,6 +340,13 @@ describe("dashboard", () => {
     await say("late");
     await last.filter({ hasText: "late 59" }).waitFor();
     assert.equal(await page.evaluate(isSeen), true);
+    for (const [text, replaces, shown] of [
+      ["a draft", false, /^a draft$/u],
+      ["<b>an answer", true, /^<b>an answer$/u],
+    ] as const) {
+      await api("POST", `tasks/${id}/output`, JSON.stringify({ leaseToken, text, replaces }));
+      await page.locator(".output", { hasText: shown }).waitFor();
+    }
   });
 
   test("supports keyboard navigation", needsBrowser, async () => {

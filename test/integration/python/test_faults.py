@@ -9,7 +9,7 @@ from unittest import mock
 import httpx
 from support import DEADLINE, Case, until
 
-from quorumq import BulkError, Client, QuorumQError, _io, _transport
+from quorumq import BulkError, Client, QuorumQError, RetryTask, TaskFailedError, _io, _transport
 
 upstream = httpx.Client(base_url=os.environ["QUORUMQ_URL"], trust_env=False, timeout=DEADLINE)
 
@@ -111,6 +111,44 @@ class FaultTest(Case):
         with self.through(proxy).create_worker(queues=[self.queue], handler=handler):
             self.assertEqual((handle.result(DEADLINE), calls), (7, ["a", "child"]))
         self.assertEqual(handle.get().unread_signals, 0)
+
+    def test_output_is_stored_once_despite_lost_responses_retries_and_replays(self):
+        seen = threading.Event()
+
+        def answer(context, attempt):
+            context.output("wrong" if attempt.attempt == 1 else "right")
+            if attempt.attempt == 1:
+                raise RetryTask("again", delay_seconds=0)
+
+        def body(number, round):
+            context.output(f" {number}")
+            round.step.sleep("nap", "1ms")
+            return round.done(None) if number == 1 else number + 1
+
+        def handler(payload, own):
+            nonlocal context
+            context = own
+            if payload == "flood":
+                return context.output("ä" * 600_000)
+            context.output("start ")
+            self.assertTrue(seen.wait(DEADLINE))
+            context.step.run("answer", lambda attempt: answer(context, attempt))
+            context.step.loop("count", 0, body)
+            context.output(" end")
+
+        context = None
+        proxy = Proxy(["drop", (503, "no_leader", {}), None] * 2, "/output")
+        handle = self.client.tasks.enqueue(self.queue, "steps")
+        with self.through(proxy).create_worker(queues=[self.queue], handler=handler):
+            chunks = []
+            for chunk in handle.output():
+                chunks.append((chunk.text, chunk.replaces))
+                seen.set()
+            flood = self.client.tasks.enqueue(self.queue, "flood")
+            with self.assertRaisesRegex(TaskFailedError, "output of a task holds at most"):
+                flood.result(DEADLINE)
+        texts = ["start ", "wrong", "right", " 0", " 1", " end"]
+        self.assertEqual(chunks, [(text, text == "right") for text in texts])
 
     def test_errors_are_retried_as_the_table_says(self):
         internal = (500, "internal", {})

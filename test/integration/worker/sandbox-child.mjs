@@ -21,6 +21,16 @@ const actions = {
     await heartbeat("1m");
     return task.attempt;
   },
+  async write({ output, step }) {
+    output("a");
+    await step.run("first", () => output("b"));
+    await step.sleep("nap", "1ms");
+    await step.run("second", (own) => own.output("c"));
+    output("d");
+  },
+  flood({ output }) {
+    for (let i = 0; i < 20; i++) output("x".repeat(100_000));
+  },
   spin({ logger }) {
     logger.info({}, "spinning");
     spin();

@@ -89,6 +89,13 @@ for (const kind of ["thread", "process"] as const) {
       assert.equal((await client.tasks.getLog(handle.id)).lines[0]?.text, "a line");
     });
 
+    test("writes output, inside and outside steps, and fails beyond its bound", async () => {
+      const texts: string[] = [];
+      for await (const { text } of (await enqueue("write")).output()) texts.push(text);
+      assert.deepEqual(texts, ["a", "b", "c", "d"]);
+      await assert.rejects(run("flood", { maxAttempts: 5 }), /output of a task holds at most/u);
+    });
+
     test("its errors keep their class, stack, causes and effect", async () => {
       const { type, stack = "", causes } = (await exceptionOf("throw")) ?? {};
       assert.deepEqual([type, causes?.[0]?.type], ["TypeError", "RangeError"]);

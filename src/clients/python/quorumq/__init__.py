@@ -20,6 +20,7 @@ from ._handles import AsyncTaskHandle, TaskHandle
 from ._io import Tls
 from ._limits import AsyncLimits, Limit, LimitKey, Limits
 from ._options import Duration, EnqueueOptions, RunOptions, StepDuration, WorkerOptions
+from ._output import OutputChunk
 from ._published import AsyncDefinitions, Definition, Definitions, PublishedDefinition
 from ._queues import AsyncQueues, BlockedKey, Queue, Queues
 from ._records import (
@@ -110,6 +111,7 @@ __all__ = [
     "LoopResult",
     "NewTask",
     "Outcome",
+    "OutputChunk",
     "PostponeTask",
     "PublishedDefinition",
     "Queue",

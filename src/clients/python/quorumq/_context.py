@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from . import _kit
 from ._errors import AbortReason, TaskAborted
 from ._options import Duration, to_seconds
+from ._output import OutputWriter
 from ._records import Task
 
 if TYPE_CHECKING:
@@ -74,6 +75,7 @@ class AttemptState:
         self.steps: Callable[[], Any] | None = None
         self.progress: deque[tuple[float, str]] = deque(maxlen=1)
         self.lines: deque[str] = deque(maxlen=_LOG_LINES)
+        self.output = OutputWriter()
 
     def renew_signal(self) -> None:
         """Gives a cleanup hook a signal that the cancel has not aborted."""
@@ -151,6 +153,23 @@ class Context:
     def log(self, line: object) -> None:
         """Appends up to 1,000 characters to the task's log on the server."""
         self._state.log(str(line))
+
+    def output(self, text: str) -> None:
+        """Appends to the task's output. Raises FailTask if that exceeds 1 MiB.
+
+        Text that an earlier attempt has written is not repeated, and is replaced if it differs.
+        """
+        if not isinstance(text, str):
+            raise TypeError(f"text: must be a str, not {type(text).__name__}")
+        step, output = current_step.get(), self._state.output
+        if step is None or step.state is not self._state:
+            part = output.part
+        elif step.is_running:
+            part = f"step:{step.call.name}"
+        else:
+            return  # A function that has outlived its attempt must not write into the next one.
+        if text:
+            output.write(part, printable(text))
 
     def set_cost(self, cost: int) -> None:
         """Sets the actual cost, 1..1,000,000,000, that rate limits charge for the finished task."""

@@ -1,6 +1,6 @@
 """The blocking and the asyncio handle of a task."""
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from . import _calls
@@ -9,10 +9,13 @@ from ._definition import R
 from ._errors import BulkError, QuorumQError
 from ._io import run_blocking
 from ._options import Duration
+from ._output import OutputChunk, chunks_of
 from ._records import SentSignal, Task
-from ._transport import Transport
+from ._transport import Request, Transport
 
 H = TypeVar("H", bound="_Handle")
+
+_OUTPUT_POLL_SECONDS = 0.2
 
 
 class _Handle:
@@ -27,6 +30,16 @@ class _Handle:
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id}>"
+
+    async def _next_output(self, position: int) -> tuple[list[OutputChunk], int | None]:
+        """Waits for chunks. Returns them with the next position, which is None after the last."""
+        while True:
+            path = f"{_calls.task_path(self.id, '/output')}?position={position}"
+            page = await self._transport.request(Request("GET", path))
+            position = page["position"]
+            if page["chunks"] or page["isComplete"]:
+                return chunks_of(page), None if page["isComplete"] else position
+            await self._transport.io.sleep(_OUTPUT_POLL_SECONDS)
 
     async def _signal(self, name: str, payload: object, signal_id: str | None) -> SentSignal:
         signals = self._created.signals
@@ -45,6 +58,13 @@ class TaskHandle(_Handle, Generic[R]):
         """
         value: R = run_blocking(_calls.result(self._transport, self._created, timeout_seconds))
         return value
+
+    def output(self) -> Iterator[OutputChunk]:
+        """Yields the task's output from its start, until the task has finished in any state."""
+        position: int | None = 0
+        while position is not None:
+            chunks, position = run_blocking(self._next_output(position))
+            yield from chunks
 
     def get(self) -> Task:
         return run_blocking(_calls.get(self._transport, self.id))
@@ -65,6 +85,13 @@ class AsyncTaskHandle(_Handle, Generic[R]):
     async def result(self, timeout_seconds: Duration | None = None) -> R:
         value: R = await _calls.result(self._transport, self._created, timeout_seconds)
         return value
+
+    async def output(self) -> AsyncIterator[OutputChunk]:
+        position: int | None = 0
+        while position is not None:
+            chunks, position = await self._next_output(position)
+            for chunk in chunks:
+                yield chunk
 
     async def get(self) -> Task:
         return await _calls.get(self._transport, self.id)

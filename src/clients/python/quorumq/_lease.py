@@ -11,7 +11,7 @@ from typing import Any
 from . import _kit
 from ._calls import step_path, task_path
 from ._definition import TaskDefinition
-from ._errors import AbortReason, FailTask, QuorumQError
+from ._errors import AbortReason, FailTask, PostponeTask, QuorumQError
 from ._options import encode_json
 from ._records import Json, parse_time
 from ._runner import Execution
@@ -28,6 +28,8 @@ ABORT_SECONDS = 2
 # Only a heartbeat reveals a cancellation, after which the server keeps the permits for 10 s.
 _HEARTBEAT_SECONDS_MAX = 5
 _REPORT_SECONDS = 1
+_OUTPUT_SECONDS = 0.1
+_POSTPONE_SECONDS = 5
 _REQUEST_SECONDS_MIN = 5
 # Half of the time after which the server ends a tentative suspension.
 _STAY_SECONDS = 30
@@ -83,6 +85,9 @@ class Lease:
         self._resumption: Json | None = None
         self.is_stopping = False
         self.was_parked = False
+        self._output = execution.state.output
+        self._output.on_due = self._on_output
+        self._output_jobs: set[asyncio.Task[None]] = set()
 
     def stop(self) -> None:
         self.is_stopping = True
@@ -104,6 +109,7 @@ class Lease:
     async def send(self, operation: str, fields: Json) -> Json:
         async def send() -> Json:
             try:
+                await self._store_output_before(operation, fields)
                 return await self._send_item(operation, fields)
             except QuorumQError as error:
                 if error.code in ("lease_lost", "not_found") and not self._over.is_set():
@@ -111,6 +117,51 @@ class Lease:
                 raise
 
         return await self._on_loop(send)
+
+    async def _store_output_before(self, operation: str, fields: Json) -> None:
+        """No replay writes the output of a finished step or round again."""
+        if operation in ("save", "fail"):
+            part = f"step:{fields['name']}"
+            await self._output.end(self._exchange_output, part, has_succeeded=operation == "save")
+        elif operation == "checkpoint":
+            await self._output.flush(self._exchange_output)
+
+    def _on_output(self) -> None:
+        async def send() -> None:
+            await asyncio.sleep(_OUTPUT_SECONDS)
+            if not self._over.is_set():
+                with suppress(QuorumQError):  # It recurs in a later flush, which reports it.
+                    await self._output.flush(self._exchange_output)
+
+        def start() -> None:
+            self._output_jobs.add(job := self.loop.create_task(send()))
+            job.add_done_callback(self._output_jobs.discard)
+
+        with suppress(RuntimeError):  # The worker has stopped.
+            self.loop.call_soon_threadsafe(start)
+
+    async def _exchange_output(self, method: str, fields: Json) -> Any:
+        path = task_path(self.task.id, "/output")
+        if method == "GET":
+            request = Request(method, f"{path}?position={fields['position']}")
+        else:
+            body = encode_json({**fields, "leaseToken": self._holder["leaseToken"]})
+            request = Request(method, path, body, reports_doubt=False)
+        return await self._transport.request(request, self._seconds_left())
+
+    async def _finish_output(self, settlement: Settlement) -> Settlement:
+        """Returns the settlement, or the failure that replaces a result whose output is missing."""
+        is_complete = settlement.fields.get("state") == "completed"
+        try:
+            await self._output.flush(self._exchange_output, lambda _: is_complete)
+        except QuorumQError as error:
+            if not is_complete:
+                return settlement
+            if error.code == "insufficient_storage":
+                reason = f"postponed until the server accepts the output: {error}"
+                return failure(PostponeTask(reason, delay_seconds=_POSTPONE_SECONDS))
+            return failure(FailTask(str(error)) if error.code == "payload_too_large" else error)
+        return settlement
 
     async def read(self, name: str) -> Json:
         request = Request("GET", step_path(self.task.id, name))
@@ -195,6 +246,10 @@ class Lease:
         finally:
             renewal.cancel()
             self._limit_time(None)
+        for job in self._output_jobs:
+            job.cancel()
+        if not self._is_lost:
+            settlement = await self._finish_output(settlement)
         if not self._is_lost and (report := self._execution.state.take_report()):
             await self._heartbeat(report)
         if settlement.route in ("suspend", "finish"):

@@ -225,6 +225,7 @@ class StepCalls:
         while step["state"] == "running":
             number = step.get("rounds", 0)
             inner = replace(self, rounds=(*self.rounds, (name, number)))
+            self.execution.state.output.part = f"round:{round_prefix(name, number)}"
             value = await self.awaited(body(_decode(None, step), inner, number), name)
             is_done = isinstance(value, LoopResult)
             is_ending = self.execution.log.ending is not None or self.execution.is_probed

@@ -724,6 +724,7 @@ class StepExecution:
                 self._unconfirmed.append(call.name)
             if step["state"] != "running":
                 self.last_delivered = call.name
+            self.state.output.part = f"after:{call.name}"
             self._is_collecting = call.kind == "child"
             self._delivered_at = time.monotonic()
             self._resolve(call, step)

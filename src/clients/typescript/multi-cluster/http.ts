@@ -41,6 +41,8 @@ export class ClusterRouter {
     retry: this.byTask(({ tasks }) => tasks.retry),
     createLink: this.byTask(({ tasks }) => tasks.createLink),
     events: (id, options) => this.events(id, options),
+    output: (id, options) => this.output(id, options),
+    getOutput: this.byTask(({ tasks }) => tasks.getOutput),
   };
   readonly workers: LeaseCalls = {
     claim: async (options) => (await this.claimMany({ ...options, count: 1 }))[0] ?? null,
@@ -94,6 +96,10 @@ export class ClusterRouter {
 
   private async *events(id: string, options: CallOptions | undefined) {
     yield* (await this.locate(id, options)).tasks.events(id, options);
+  }
+
+  private async *output(id: string, options: CallOptions | undefined) {
+    yield* (await this.locate(id, options)).tasks.output(id, options);
   }
 
   /** Claims from one cluster, chosen in round robin so that all are drained evenly. */

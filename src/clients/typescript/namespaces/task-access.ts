@@ -1,6 +1,7 @@
 /** The calls of `client.tasks` for one existing task. */
 
 import type * as types from "../../../common/api/generated/types.ts";
+import type { OutputChunk } from "../../../common/base/task/output.ts";
 import { unfinishedStates } from "../../../common/base/task/state.ts";
 import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
@@ -107,6 +108,17 @@ export interface TaskAccess {
    * @throws QuorumQError not_found if the task is deleted before it finishes
    */
   events(id: string, options?: CallOptions): AsyncIterable<TaskUpdate>;
+  /**
+   * Yields a task's output from its start, and ends when the task has finished in any state. After a
+   * broken connection it continues on any node, without a gap or a repetition.
+   * @throws QuorumQError not_found if the task is deleted before it finishes
+   */
+  output(id: string, options?: CallOptions): AsyncIterable<OutputChunk>;
+  /** Returns the next chunks of a task's output as they are stored, without waiting for more. */
+  getOutput(
+    id: string,
+    options?: types.GetOutputRequest & CallOptions,
+  ): Promise<types.TaskOutputRecord>;
 }
 
 export function createTaskAccess(api: Api): TaskAccess {
@@ -133,17 +145,20 @@ export function createTaskAccess(api: Api): TaskAccess {
     getStep: (id, name, options) => api.call("getTaskStep", [id, name], options),
     retry: (id, options) => api.call("retryTask", [id], options, { isRepeatable: false }),
     createLink: (id, options) => api.call("linkTask", [id], options, { changes: false }),
-    async *events(id, options) {
-      const path = operationPath("followTask", [id]);
-      for await (const { kind, data } of followEvents(api, path, callOf(options))) {
-        if (kind === "gone") throw new QuorumQError("not_found", `the task ${id} was deleted`);
-        if (kind !== "task") continue;
-        const update = data as TaskUpdate;
-        yield update;
-        if (!unfinishedStates.includes(update.state)) return;
-      }
-    },
+    events: (id, options) => followTask<TaskUpdate>(api, id, "task", options),
+    output: (id, options) => followTask<OutputChunk>(api, id, "output", options),
+    getOutput: (id, options) => api.call("getOutput", [id], options),
   };
+}
+
+/** Yields the events of one kind until the task has finished. */
+async function* followTask<Data>(api: Api, id: string, wanted: string, options?: CallOptions) {
+  const path = operationPath("followTask", [id]);
+  for await (const { kind, data } of followEvents(api, path, callOf(options))) {
+    if (kind === "gone") throw new QuorumQError("not_found", `the task ${id} was deleted`);
+    if (kind === wanted) yield data as Data;
+    if (kind === "task" && !unfinishedStates.includes((data as TaskUpdate).state)) return;
+  }
 }
 
 const keyNames = new Set(["idempotencyKey"]);

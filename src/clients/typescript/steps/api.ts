@@ -24,6 +24,8 @@ export interface StepContext {
   readonly attempt: number;
   /** Aborted when the attempt exceeds its time limit, the task is canceled, or its worker loses it. */
   readonly abortSignal: AbortSignal;
+  /** Like `context.output`, for this step even while others are running. */
+  readonly output: (text: string) => void;
 }
 
 /** How a step is retried. Each option defaults to the task's. */

@@ -28,6 +28,7 @@ import {
   type CleanupHooks,
   type Departure,
   fieldsOf,
+  hasOutputText,
   neverSettles,
   type StepLink,
   type StepListener,
@@ -63,6 +64,7 @@ export interface Work {
   /** When its time is up, in monotonic ms. */
   readonly endsMs: number;
   abort(reason: QuorumQError): void;
+  output(text: string): void;
 }
 
 export class StepExecution implements StepListener {
@@ -81,6 +83,8 @@ export class StepExecution implements StepListener {
   wasRefused = false;
   /** The step that the handler received last; "" = none. */
   lastDelivered = "";
+  /** The part of the output for text outside steps. It is the same whenever a replay gets here. */
+  outputPart = "";
   /** When the handler last called or received a step, in real monotonic ms. */
   activeMs = realClock.monotonicMs();
   /**
@@ -243,6 +247,15 @@ export class StepExecution implements StepListener {
     if (last !== work) this.work[this.work.indexOf(work)] = last;
     this.limitTime();
     this.changed();
+  }
+
+  /** Writes to the part of the running step, or else to that of the handler. */
+  writeOutput(text: string): void {
+    const [work, other] = this.work;
+    if (other)
+      throw this.fail("output: several steps are running; use the `output` that each gets");
+    if (work) work.output(text);
+    else if (hasOutputText(text)) this.link.output().write(this.outputPart, text);
   }
 
   /** Whether an attempt that fails now was interrupted, and does not count. */
@@ -780,6 +793,7 @@ export class StepExecution implements StepListener {
     this.calls.delete(call);
     if (step.provisional) this.unconfirmed.push(step.name);
     if (step.state !== "running") this.lastDelivered = step.name;
+    this.outputPart = `after:${step.name}`;
     this.isCollecting = call.spec.kind === "child";
     this.noteDelivery();
     call.proceed(step);

@@ -25,7 +25,7 @@ import type {
   WaitForBatchOptions,
   WaitForOptions,
 } from "./api.ts";
-import { type CallSpec, isStepName } from "./call.ts";
+import { type CallSpec, isStepName, type StepRequest } from "./call.ts";
 import { skippedHandler } from "./conclusion.ts";
 import type { StepExecution } from "./execution.ts";
 import {
@@ -413,6 +413,20 @@ class LoopEnd {
 
 const done = (result: unknown) => new LoopEnd(result) as never;
 
+/** No replay writes the output of a finished round again. A lost lease is left to the request to report. */
+function afterOutput({ link }: StepExecution, request: StepRequest) {
+  const unlessLost = (error: QuorumQError) => {
+    if (error.code !== "lease_lost" && error.code !== "not_found") throw error;
+  };
+  return (
+    link
+      .output()
+      .flush()
+      ?.catch(unlessLost)
+      .then(() => request) ?? request
+  );
+}
+
 async function loop(
   { execution, scope, promise, perform }: StepCall,
   source: ExecutionSource,
@@ -440,7 +454,7 @@ async function loop(
     const spec = {
       kind: "loop",
       rounds,
-      begin: () => ({ op: "checkpoint", fields, step }) as const,
+      begin: () => afterOutput(execution, { op: "checkpoint", fields, step }),
     } as const;
     return isDone
       ? perform(own, spec)
@@ -461,6 +475,7 @@ async function loop(
       prefix,
       isCleanup,
     });
+    execution.outputPart = `round:${prefix}`;
     let next: unknown;
     try {
       next = await body(decodeValue(step.result) as never, { step: inner, round, done });

@@ -8,17 +8,29 @@ import { QuorumQError } from "../errors.ts";
 import type { Claim } from "../worker/transport.ts";
 import type { ItemQueue, StepBatcher, StepItem } from "./batcher.ts";
 import { StepExecution } from "./execution.ts";
-import type { Departure, StepLink, StepListener, StepResponse, StoredStep } from "./link.ts";
+import type {
+  Departure,
+  OutputSink,
+  StepLink,
+  StepListener,
+  StepResponse,
+  StoredStep,
+} from "./link.ts";
 
 /** What the link needs of a task that a worker holds. */
 export interface SteppingTask
-  extends Pick<StepLink, "trace" | "startedMs" | "usesSignal" | "abortHandler" | "warn"> {
+  extends Pick<
+    StepLink,
+    "trace" | "output" | "startedMs" | "usesSignal" | "abortHandler" | "warn"
+  > {
   readonly claim: Claim;
   readonly task: StepLink["task"] & { readonly queue: string };
   readonly state: "waiting" | "running" | "settling" | "done";
   readonly timeLimit: { readonly seconds: number; restart(seconds?: number): void } | null;
   /** Whether progress or log lines may not have reached the server. */
   readonly hasUnconfirmedReports: boolean;
+  /** Null unless the handler has asked for it. */
+  readonly outputWriter: Pick<OutputSink, "flush"> | null;
   heartbeat(extendSeconds: undefined): Promise<void>;
   strand(release: () => void): void;
   /** Frees the handler's slot. @param request - ends the lease, if the departure needs a request */
@@ -98,6 +110,10 @@ export class LeaseLink implements StepLink, ItemQueue {
     return this.held.trace();
   }
 
+  output(): OutputSink {
+    return this.held.output();
+  }
+
   restartTimeLimit(seconds?: number): void {
     this.held.timeLimit?.restart(seconds);
   }
@@ -165,8 +181,10 @@ export class LeaseLink implements StepLink, ItemQueue {
       return sent;
     };
     const leave = () => held.leave(departure, request);
-    // Reports travel on the worker's stream, and would be rejected after the request.
-    if (held.hasUnconfirmedReports) held.heartbeat(undefined).then(leave, leave);
+    // Output and reports travel separately, and would be rejected after the request.
+    const flushed = held.outputWriter?.flush();
+    const reported = held.hasUnconfirmedReports ? held.heartbeat(undefined) : undefined;
+    if (flushed || reported) void Promise.allSettled([flushed, reported]).then(leave);
     else leave();
     if (departure.kind !== "suspend") return;
     // By then, a branch that was working outside its steps has called its next one.

@@ -3,7 +3,7 @@
 import type { TaskException } from "../../../common/base/task/exception.ts";
 import type { FailureReason, TaskState } from "../../../common/base/task/state.ts";
 import type { StepKind, StepOp, StepState } from "../../../common/base/task/steps.ts";
-import type { QuorumQError } from "../errors.ts";
+import { invalidArgument, type QuorumQError } from "../errors.ts";
 import type { ClientEffects } from "../system.ts";
 import type { TaskContext } from "../worker/worker-task.ts";
 
@@ -74,6 +74,22 @@ export type Departure =
   /** The attempt ends as if the handler had thrown this. */
   | { readonly kind: "error"; readonly error: unknown };
 
+/** Receives the output of a handler. Each step, and each stretch between two steps, has its own part. */
+export interface OutputSink {
+  /** @throws FailTask if the output is full */
+  write(part: string, text: string): void;
+  /** Resolves when all text is stored. Returns undefined if there is nothing to wait for. */
+  flush(): Promise<void> | undefined;
+  /** Like `flush`, at the end of a step's attempt. The next attempt writes the part from its start. */
+  end(part: string, hasSucceeded: boolean): Promise<void>;
+}
+
+/** Returns false for "". @throws QuorumQError invalid_argument unless it is a string */
+export function hasOutputText(text: unknown): boolean {
+  if (typeof text !== "string") throw invalidArgument(`output: needs a string, not ${typeof text}`);
+  return text !== "";
+}
+
 /** One lease of a task. */
 export interface StepLink {
   readonly taskId: string;
@@ -88,6 +104,7 @@ export interface StepLink {
   /** Whether the handler has read its `abortSignal`. */
   readonly usesSignal: boolean;
   trace(): TaskContext["trace"];
+  output(): OutputSink;
   /**
    * Sends an item. The items of one task take effect in order.
    * @param fields - its further members as JSON, with a leading comma

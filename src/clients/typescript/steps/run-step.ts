@@ -6,7 +6,7 @@ import { timeLimitError } from "../worker/worker-task.ts";
 import type { StepContext } from "./api.ts";
 import type { Call, StepRequest } from "./call.ts";
 import type { StepExecution, Work } from "./execution.ts";
-import type { StepLink } from "./link.ts";
+import { hasOutputText, type StepLink } from "./link.ts";
 import { callAsStep } from "./nesting.ts";
 import { type AttemptRules, failureFieldsOf, stepValueJson } from "./outcome-fields.ts";
 
@@ -20,9 +20,15 @@ class Attempt implements Work {
   timer: TimerHandle | null = null;
   readonly #effects: StepLink["effects"];
   readonly #startMs: number;
+  readonly #link: StepLink;
+  readonly #name: string;
   #controller: AbortController | null = null;
+  #output: "none" | "open" | "ended" = "none";
 
-  constructor({ taskId, effects }: StepLink, { spec, step }: Call, seconds = 0) {
+  constructor(link: StepLink, { spec, step }: Call, seconds = 0) {
+    const { taskId, effects } = link;
+    this.#link = link;
+    this.#name = spec.name;
     this.#effects = effects;
     this.#startMs = effects.clock.monotonicMs();
     this.isCleanup = spec.isCleanup;
@@ -60,6 +66,20 @@ class Attempt implements Work {
     this.#controller?.abort(reason);
   }
 
+  /** A function that outlives its time limit must not write into the next attempt. */
+  output(text: string): void {
+    if (!hasOutputText(text) || this.#output === "ended") return;
+    this.#output = "open";
+    this.#link.output().write(`step:${this.#name}`, text);
+  }
+
+  /** Resolves when its output is stored. Returns null if there is none to wait for. */
+  endOutput(hasSucceeded: boolean): Promise<void> | null {
+    const isOpen = this.#output === "open";
+    this.#output = "ended";
+    return isOpen ? this.#link.output().end(`step:${this.#name}`, hasSucceeded) : null;
+  }
+
   signal(): AbortSignal {
     this.#controller ??= new AbortController();
     if (this.reason !== null) this.#controller.abort(this.reason);
@@ -82,6 +102,10 @@ class RunContext implements StepContext {
   get abortSignal(): AbortSignal {
     return this.#owner.signal();
   }
+
+  get output(): StepContext["output"] {
+    return (text) => this.#owner.output(text);
+  }
 }
 
 /** Calls a step's function, and returns the item that stores its outcome; null if it was interrupted. */
@@ -100,7 +124,11 @@ export async function attemptStep(
   try {
     const result = callAsStep(work, attempt.context);
     value = await (seconds === undefined ? result : attempt.limit(result, seconds));
+    const stored = attempt.endOutput(true);
+    if (stored !== null) await stored;
   } catch (thrown) {
+    const stored = attempt.endOutput(false);
+    if (stored !== null) await stored.catch(() => undefined);
     const { reason, timeout } = attempt;
     if (reason !== null && timeout === null && execution.isInterrupted) return null;
     const error = timeout ?? thrown;

@@ -7,6 +7,7 @@ import type {
   TaskRecord,
 } from "../../../common/api/generated/types.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import type { OutputChunk } from "../../../common/base/task/output.ts";
 import type { UniqueOutcome } from "../../../common/base/task/unique.ts";
 import { invalidArgument, QuorumQError, TaskFailedError } from "../errors.ts";
 import { base64Bytes } from "../host.ts";
@@ -62,6 +63,8 @@ export interface TaskHandle<
   signal(...signal: SignalArguments<Signals, SignalOptions>): Promise<SignalSentRecord>;
   /** Yields the task's state and progress now and after each change, until it has finished. */
   events(options?: CallOptions): AsyncIterable<TaskUpdate>;
+  /** Yields the task's output from its start, until the task has finished in any state. */
+  output(options?: CallOptions): AsyncIterable<OutputChunk>;
 }
 
 /** What a handle needs of its client. */
@@ -148,5 +151,9 @@ export class ClientTaskHandle implements TaskHandle {
 
   events(options?: CallOptions) {
     return this.#owner.tasks.events(this.id, options);
+  }
+
+  output(options?: CallOptions) {
+    return this.#owner.tasks.output(this.id, options);
   }
 }

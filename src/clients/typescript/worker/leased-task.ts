@@ -19,6 +19,7 @@ import type { StepBatcher } from "../steps/batcher.ts";
 import type { StepExecution } from "../steps/execution.ts";
 import { LeaseLink } from "../steps/lease-link.ts";
 import type { Departure } from "../steps/link.ts";
+import { OutputWriter } from "./output-writer.ts";
 import type { WorkSpan } from "./spans.ts";
 import { createTaskContext, type TimeLimit } from "./task-context.ts";
 import type { Claim } from "./transport.ts";
@@ -135,6 +136,7 @@ export class LeasedTask implements ProgressReporter {
   private leases: HeartbeatSender | null = null;
   private unsentProgress: Pick<ProgressReport, "progress" | "progressText"> | null = null;
   private lines: LineCollector | null = null;
+  private writer: OutputWriter | null = null;
   private view: WorkerTask | null = null;
   private controller: AbortController | null = null;
   private aborted: QuorumQError | null = null;
@@ -203,6 +205,20 @@ export class LeasedTask implements ProgressReporter {
     if (isStopping) this.steps.stop();
     if (this.aborted !== null) this.steps.abort(this.aborted);
     return this.steps;
+  }
+
+  /** Null until `output` is called. A handler that continues in place keeps its writer. */
+  get outputWriter(): OutputWriter | null {
+    return this.origin.writer;
+  }
+
+  output(): OutputWriter {
+    const { origin } = this;
+    origin.writer ??= new OutputWriter(
+      (this.stepHost as StepHost).batcher.http,
+      () => origin.current,
+    );
+    return origin.writer;
   }
 
   execution(): StepExecution {

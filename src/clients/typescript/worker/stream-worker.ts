@@ -578,6 +578,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     }
     const held = first.current;
     held.timeLimit?.cancel();
+    if (first.outputWriter !== null)
+      ({ hasThrown, value: outcome } = await first.outputWriter.finish({
+        hasThrown,
+        value: outcome,
+      }));
     let settlement = hasThrown ? failureOf(held, outcome) : null;
     if (hasThrown) outcome = held.timeoutError ?? outcome;
     if (settlement?.kind === "nack" && !settlement.postpone && held.timeoutError === null) {

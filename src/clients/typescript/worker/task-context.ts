@@ -9,7 +9,8 @@ import type { Duration } from "../../../common/base/task/duration.ts";
 import type { ClientLogger } from "../logger.ts";
 import { type ExecutionSource, HandlerSteps } from "../steps/handler-steps.ts";
 import type { LeaseLink } from "../steps/lease-link.ts";
-import { deferSuspension } from "../steps/link.ts";
+import { deferSuspension, type OutputSink } from "../steps/link.ts";
+import { writeOutput } from "./output-writer.ts";
 import type { TaskContext } from "./worker-task.ts";
 
 /** The timer of a handler's time limit. */
@@ -27,6 +28,7 @@ export interface ContextTask extends Pick<TaskContext, "heartbeat" | "setCost">,
   signal(): AbortSignal;
   trace(): TaskContext["trace"];
   stepLink(): LeaseLink;
+  output(): OutputSink;
 }
 
 interface Parts {
@@ -75,6 +77,7 @@ export function createTaskContext(held: ContextTask, parent: ClientLogger): Task
     results: undefined,
     client: undefined,
     step: new HandlerSteps(held),
+    output: (text: string) => writeOutput(held, held.output(), text),
     setCost: (cost: number) => held.setCost(cost),
     heartbeat: (extendSeconds?: Duration) =>
       deferSuspension(context, held.heartbeat(extendSeconds)),

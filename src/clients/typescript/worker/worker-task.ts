@@ -92,6 +92,13 @@ export interface TaskContext {
    * @param cost - 1..1,000,000,000
    */
   setCost(cost: number): void;
+  /**
+   * Appends text to the task's output, which readers follow with `handle.output()` or a link. It is sent
+   * after about 100 ms, and always before the result. Text that an earlier attempt has written is not
+   * repeated, and is replaced if it differs.
+   * @throws FailTask if the output exceeds 1 MiB
+   */
+  output(text: string): void;
   /** The worker's logger, with `taskId`, `queue` and `attempt` added to each line. */
   readonly logger: ClientLogger;
   /**

@@ -148,7 +148,7 @@ export const linkTaskBody = strictObject({
   scope: Optional(
     apiField.oneOf(
       ["task", "progress"],
-      "task (default): the whole task; progress: only its events, without payload and result",
+      "task (default): the whole task; progress: only its events and output, without payload and result",
     ),
   ),
 });

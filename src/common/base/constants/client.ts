@@ -46,6 +46,10 @@ export const clientConstants = {
   clientCancelPollMs: 2_000,
   /** Interval between progress reports. A busy handler costs about one message per second. */
   clientProgressMs: 1_300,
+  /** How long a handler's output is collected before it is sent. */
+  clientOutputMs: 100,
+  /** The characters of one chunk. Escaped and encrypted, they still fit `outputChunkBytes`. */
+  clientOutputChars: 8_192,
   /** Initial and maximum backoff before reconnecting or resending. */
   clientBackoffMs: 100,
   clientBackoffMsMax: 10_000,

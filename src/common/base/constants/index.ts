@@ -124,6 +124,11 @@ export const constants = {
   taskLogLines: 1_000,
   taskLogBytes: 64 * KiB,
   taskLogLineChars: 1_000,
+  /** A task's output as it is stored: about 200,000 tokens of a language model. */
+  taskOutputBytes: 1024 * KiB,
+  /** The text of one chunk of output as JSON, which a read never splits, and the name of its part. */
+  outputChunkBytes: 128 * KiB,
+  outputPartChars: 512,
   /** Time after which a task count returns its partial result. A user is waiting for it. */
   countMs: 2_000,
   /** Event streams per node and per tenant. Each is serviced five times a second. */

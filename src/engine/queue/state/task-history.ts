@@ -1,5 +1,5 @@
 /**
- * A task's history: its attempts (once one has not completed), its progress and its log lines. The
+ * A task's history: its attempts (once one has not completed), its progress, log and output. The
  * HISTORY column records which rows exist, so that they are removed with the task and cost other
  * tasks nothing.
  *
@@ -10,6 +10,7 @@
  * | 2..21           | attempt: number varint, outcome u8, start u48, end u48, worker, error     |
  * |                 | and, each optional, the number of its exception and the step that failed  |
  * | 22              | exceptions (task-exceptions.ts)                                           |
+ * | 23..54          | output: a JSON object per line, in pages of `outputPageBytes`             |
  *
  * The attempt slots are a ring buffer: the 21st attempt replaces the first.
  */
@@ -59,15 +60,20 @@ export interface StoredLog {
   readonly lines: readonly { readonly atMs: number; readonly text: string }[];
 }
 
-/** The HISTORY column: these flags, plus `oneAttempt` times the number of recorded attempts. */
+/** The HISTORY column: these flags, and the numbers of recorded attempts and of output pages. */
 const hasProgress = 1;
 const hasLog = 2;
 const oneAttempt = 4;
 const hasExceptions = 2 ** 40;
+const oneOutputPage = 2 ** 41;
 const progressSlot = 0;
 const logSlot = 1;
 const attemptSlot = 2;
 const exceptionsSlot = 22;
+const outputSlot = 23;
+
+/** An append rewrites only the last page, and a task is removed with at most 32 of them. */
+export const outputPageBytes = constants.taskOutputBytes / 32;
 
 function rowKey(block: TaskBlock, offset: number, slot: number): string {
   return prefixes.history + block.key + String.fromCharCode(offset, slot);
@@ -83,7 +89,7 @@ function recordedAttempts(block: TaskBlock, offset: number): number {
 }
 
 export function exceptionsKey(block: TaskBlock, offset: number): string | null {
-  const isSet = historyOf(block, offset) >= hasExceptions;
+  const isSet = historyOf(block, offset) % oneOutputPage >= hasExceptions;
   return isSet ? rowKey(block, offset, exceptionsSlot) : null;
 }
 
@@ -104,11 +110,42 @@ export function attemptKeys(block: TaskBlock, offset: number): string[] {
   });
 }
 
+/** Returns the row keys of the task's output, in order. */
+export function outputKeys(block: TaskBlock, offset: number): string[] {
+  const length = Math.floor(historyOf(block, offset) / oneOutputPage);
+  return Array.from({ length }, (_, page) => rowKey(block, offset, outputSlot + page));
+}
+
+/** Returns the bytes of the task's output. It reads the store if there are any. */
+export function outputLength(state: State, block: TaskBlock, offset: number): number {
+  const keys = outputKeys(block, offset);
+  const last = keys.pop();
+  return last === undefined ? 0 : keys.length * outputPageBytes + state.requireRow(last).length;
+}
+
+/** Appends to a task's output without a prefetch. The caller has checked its bound. */
+export function appendOutput(state: State, block: TaskBlock, offset: number, bytes: Buffer): void {
+  const keys = outputKeys(block, offset);
+  const last = keys.pop();
+  const tail = Buffer.concat(last === undefined ? [bytes] : [state.requireRow(last), bytes]);
+  let pages = keys.length;
+  for (let at = 0; at < tail.length; at += outputPageBytes) {
+    const page = tail.subarray(at, at + outputPageBytes);
+    state.overlay.replace(rowKey(block, offset, outputSlot + pages++), page);
+  }
+  const before = historyOf(block, offset);
+  const after = (before % oneOutputPage) + pages * oneOutputPage;
+  if (after === before) return;
+  state.setOptional(block, col.HISTORY, offset, after);
+  state.touch(block);
+}
+
 /** Returns the keys of all history rows of the task. */
 export function historyKeys(block: TaskBlock, offset: number): string[] {
   if (!block.hasOptionalColumns || historyOf(block, offset) === 0) return [];
   const first = [progressKey(block, offset), logKey(block, offset), exceptionsKey(block, offset)];
-  return [...first.filter((key) => key !== null), ...attemptKeys(block, offset)];
+  const others = [...attemptKeys(block, offset), ...outputKeys(block, offset)];
+  return [...first.filter((key) => key !== null), ...others];
 }
 
 /** Removes the task's history rows. Call it before the task's columns are cleared. */

@@ -35,8 +35,11 @@ import { queueLoadsQuery } from "./queue-loads.ts";
 import { findRetained, type Retained, type RetainedArgs } from "./retained.ts";
 import {
   readTaskHistory,
+  readTaskOutput,
   type TaskHistoryArgs,
   type TaskHistoryView,
+  type TaskOutputArgs,
+  type TaskOutputView,
   type VersionTagArgs,
   versionTagOf,
 } from "./task-history.ts";
@@ -208,6 +211,11 @@ export const taskHistoryQuery: Query<TaskHistoryArgs, TaskHistoryView | null> = 
   run: readTaskHistory,
 };
 
+export const taskOutputQuery: Query<TaskOutputArgs, TaskOutputView> = {
+  name: "taskOutput",
+  run: readTaskOutput,
+};
+
 export const versionTagQuery: Query<VersionTagArgs, string> = {
   name: "versionTag",
   run: versionTagOf,
@@ -278,6 +286,7 @@ export const coreQueries: readonly Query[] = [
   totalsQuery,
   workersQuery,
   taskHistoryQuery,
+  taskOutputQuery,
   versionTagQuery,
   existingTasksQuery,
   createdTasksQuery,

@@ -1,4 +1,4 @@
-/** Reads a task's progress, attempts and log (engine/queue/state/task-history.ts). */
+/** Reads a task's progress, attempts, log and output (engine/queue/state/task-history.ts). */
 
 import type { TaskException } from "../../../common/base/task/exception.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
@@ -9,6 +9,9 @@ import {
   attemptKeys,
   exceptionsKey,
   logKey,
+  outputKeys,
+  outputLength,
+  outputPageBytes,
   progressKey,
   readAttempt,
   readLog,
@@ -43,7 +46,7 @@ export interface TaskHistoryView {
 
 /**
  * Returns a tag that changes whenever the task does and is equal on all replicas; "" if there is no
- * such task.
+ * such task. If the task has output, the tag ends with `~` and its length.
  */
 export function versionTagOf(shard: ShardData, args: VersionTagArgs): string {
   const { block, offset } = findTask(shard, args);
@@ -54,7 +57,59 @@ export function versionTagOf(shard: ShardData, args: VersionTagArgs): string {
   );
   const attachment = block.getOptional(col.ATTACHMENT, offset);
   if (attachment > 0) parts.push(attachment.toString(36));
-  return [state, ...parts, block.getOptional(col.HISTORY, offset)].join(".");
+  const tag = [state, ...parts, block.getOptional(col.HISTORY, offset)].join(".");
+  const length = outputLength(shard.state, block, offset);
+  return length === 0 ? tag : `${tag}~${length}`;
+}
+
+export interface TaskOutputArgs extends VersionTagArgs {
+  /** The position after the last chunk that the reader has. */
+  readonly from: number;
+}
+
+export interface TaskOutputView {
+  /** Each with the position after it. */
+  readonly chunks: readonly { readonly json: string; readonly position: number }[];
+  /** The position from which to continue. */
+  readonly position: number;
+  readonly hasMore: boolean;
+}
+
+/** Returns the next chunks of a task's output: those up to the end of a page, and at least one. */
+export function readTaskOutput(shard: ShardData, args: TaskOutputArgs): TaskOutputView {
+  const { block, offset } = findTask(shard, args);
+  const keys = block?.queue.tenant.name === args.tenant ? outputKeys(block, offset) : [];
+  let page = Math.floor(args.from / outputPageBytes);
+  let bytes = Buffer.alloc(0);
+  for (let skip = args.from % outputPageBytes; !bytes.includes(newline); skip = 0) {
+    const key = keys[page++];
+    if (key === undefined) break;
+    const row = shard.state.requireRow(key);
+    // A row that was lost with a damaged store is empty. The later ones keep their positions.
+    const isLost = row.length === 0 && page < keys.length;
+    const whole = isLost ? Buffer.alloc(outputPageBytes, newline) : row;
+    bytes = Buffer.concat([bytes, whole.subarray(skip)]);
+  }
+  const chunks: TaskOutputView["chunks"][number][] = [];
+  let at = 0;
+  for (let end = bytes.indexOf(newline); end >= 0; end = bytes.indexOf(newline, at)) {
+    const json = bytes.toString("utf8", at, end);
+    at = end + 1;
+    if (isChunk(json)) chunks.push({ json, position: args.from + at });
+  }
+  const hasMore = page < keys.length;
+  return { chunks, position: args.from + (hasMore ? at : bytes.length), hasMore };
+}
+
+const newline = 10;
+
+/** Returns false for the remainder of a line, which follows a lost page or an invented position. */
+function isChunk(line: string): boolean {
+  try {
+    return line.startsWith('{"part":') && JSON.parse(line) !== null;
+  } catch {
+    return false;
+  }
 }
 
 /** Returns null if the task does not exist or has no history. */

@@ -2,7 +2,7 @@
  * Live updates of tasks and queues, for listeners on any node. Task processing records nothing for
  * listeners. Instead, if anything was committed, what they last received is compared with the
  * current state a few times a second. Updates are therefore states, not transitions, and a slow
- * reader gets fewer.
+ * reader gets fewer. Only a task's output is sent completely.
  */
 
 import { constants } from "../../../common/base/constants/index.ts";
@@ -18,6 +18,7 @@ import type { TaskHistories, TaskHistoryView } from "./task-history.ts";
 /** An update. Each is sent with a position from which a new stream can resume. */
 export type LiveEvent =
   | { readonly kind: "task"; readonly task: TaskView; readonly history: TaskHistoryView | null }
+  | { readonly kind: "output"; readonly json: string }
   | { readonly kind: "gone" }
   | { readonly kind: "queue"; readonly queue: QueueView }
   /** The changes after the requested position are unknown on this node. */
@@ -67,8 +68,11 @@ const idleFeeds = 100;
 
 interface Subscriber {
   readonly listener: LiveListener;
-  /** For a task: the position last sent. */
-  position: string;
+  /** For a task: the version tag of the state last sent, and the position in its output. */
+  tag: string;
+  outputAt: number;
+  /** Whether `sendTask` is in progress. A second call would send the same output. */
+  isSending: boolean;
   /** For queues: the number of the last change sent. */
   change: number;
 }
@@ -109,10 +113,12 @@ export class LiveEventPoller {
     if (this.shares.of(tenant) >= constants.liveListenersPerTenant || !this.shares.tryAdd(tenant)) {
       throw new QueueError("overloaded", "too many event listeners", { retryAfterSeconds: 5 });
     }
-    const subscriber: Subscriber = { listener, position: listener.after ?? "", change: 0 };
-    const { all } = this.tenants.get(tenant) ?? this.watch(tenant, new TenantListeners());
+    const [tag, outputAt] = splitPosition(listener.after ?? "");
+    const subscriber: Subscriber = { listener, tag, outputAt, isSending: false, change: 0 };
+    const own = this.tenants.get(tenant) ?? this.watch(tenant, new TenantListeners());
+    const { all } = own;
     all.add(subscriber);
-    const first = listener.task ? this.sendTask(subscriber) : this.beginQueues(subscriber);
+    const first = listener.task ? this.sendTask(subscriber, own) : this.beginQueues(subscriber);
     const stop = () => {
       if (all.delete(subscriber)) this.shares.add(tenant, -1);
     };
@@ -145,7 +151,8 @@ export class LiveEventPoller {
     if (own.pollsLeft === 0 && !(pollsRemote && isDue)) return;
     // The last poll must include a scan of the queues.
     if (own.pollsLeft > (isDue ? 0 : 1)) own.pollsLeft--;
-    for (const subscriber of own.all) if (subscriber.listener.task) await this.sendTask(subscriber);
+    for (const subscriber of own.all)
+      if (subscriber.listener.task) await this.sendTask(subscriber, own);
     if (!isDue) return;
     own.queuesAtMs = clock.monotonicMs();
     if ([...own.all].some(({ listener }) => !listener.task)) await this.sendQueues(tenant, own);
@@ -155,24 +162,54 @@ export class LiveEventPoller {
 
   // One task
 
-  private async sendTask(subscriber: Subscriber): Promise<void> {
+  /** A listener that stays behind is polled again, even if nothing more is committed. */
+  private async sendTask(subscriber: Subscriber, own: TenantListeners): Promise<void> {
+    let isCurrent = false;
+    try {
+      if (subscriber.isSending || !subscriber.listener.isReady()) return;
+      subscriber.isSending = true;
+      isCurrent = await this.sendTaskChanges(subscriber).finally(() => {
+        subscriber.isSending = false;
+      });
+    } finally {
+      if (!isCurrent) own.pollsLeft = Math.max(own.pollsLeft, 1);
+    }
+  }
+
+  /** Returns false if the reader's backpressure has stopped it. */
+  private async sendTaskChanges(subscriber: Subscriber): Promise<boolean> {
     const { router, histories } = this.deps;
     const { listener } = subscriber;
     const id = listener.task as Uint8Array;
-    if (!listener.isReady()) return;
-    const position = await histories.versionTag(listener.tenant, id);
-    if (position === subscriber.position) return;
-    if (position === "") {
-      subscriber.position = position;
-      listener.send({ kind: "gone" }, position);
-      return;
+    const [tag, outputBytes] = splitPosition(await histories.versionTag(listener.tenant, id));
+    if (tag === subscriber.tag && outputBytes <= subscriber.outputAt) return true;
+    if (tag === "") {
+      [subscriber.tag, subscriber.outputAt] = ["", 0];
+      listener.send({ kind: "gone" }, "");
+      return true;
     }
     const task = await router.task(listener.tenant, id, "stale").catch(ifGone);
     // A task of another queue may have taken the id of an idempotency key.
-    if (task === null || listener.allowed?.has(task.queue) === false) return;
+    if (task === null || listener.allowed?.has(task.queue) === false) return true;
+    // The output is read after the state and sent before it, so that a final state follows all of it.
+    if (!(await this.sendOutput(subscriber, id))) return false;
+    if (tag === subscriber.tag) return true;
     const history = await histories.read(listener.tenant, id, "rest");
-    subscriber.position = position;
-    listener.send({ kind: "task", task, history }, position);
+    subscriber.tag = tag;
+    listener.send({ kind: "task", task, history }, joinPosition(tag, subscriber.outputAt));
+    return true;
+  }
+
+  private async sendOutput(subscriber: Subscriber, id: Uint8Array): Promise<boolean> {
+    const { listener } = subscriber;
+    while (listener.isReady()) {
+      const read = await this.deps.histories.readOutput(listener.tenant, id, subscriber.outputAt);
+      for (const { json, position } of read.chunks)
+        listener.send({ kind: "output", json }, joinPosition(subscriber.tag, position));
+      subscriber.outputAt = read.position;
+      if (!read.hasMore) return true;
+    }
+    return false;
   }
 
   // Queues
@@ -242,6 +279,16 @@ export class LiveEventPoller {
       return;
     }
   }
+}
+
+/** A task's position, like its version tag, ends with `~` and the bytes of its output, if any. */
+function splitPosition(position: string): [tag: string, outputAt: number] {
+  const [, tag = position, bytes = 0] = /^(.*)~(\d{1,9})$/u.exec(position) ?? [];
+  return [tag, Number(bytes)];
+}
+
+function joinPosition(tag: string, outputAt: number): string {
+  return outputAt === 0 ? tag : `${tag}~${outputAt}`;
 }
 
 function ifGone(error: unknown): null {

@@ -1,6 +1,10 @@
-/** Reads a task's progress, attempt history and log. */
+/** Reads a task's progress, attempt history, log and output. */
 
-import { taskHistoryQuery, versionTagQuery } from "../../../engine/shard/queries/core-queries.ts";
+import {
+  taskHistoryQuery,
+  taskOutputQuery,
+  versionTagQuery,
+} from "../../../engine/shard/queries/core-queries.ts";
 import type {
   TaskHistoryArgs,
   TaskHistoryView,
@@ -10,7 +14,7 @@ import { locateTask } from "../task-reads.ts";
 
 export type { TaskHistoryView };
 
-export type TaskHistories = Pick<TaskHistoryRouter, "read" | "versionTag">;
+export type TaskHistories = Pick<TaskHistoryRouter, "read" | "readOutput" | "versionTag">;
 
 export class TaskHistoryRouter {
   private readonly routes: ShardRoutes;
@@ -27,6 +31,12 @@ export class TaskHistoryRouter {
   async read(tenant: string, id: Uint8Array, part: TaskHistoryArgs["part"]) {
     const { shard, blockKey, offset } = locateTask(id, this.routes.shardCount);
     return this.routes.reads(shard).query(taskHistoryQuery, { tenant, blockKey, offset, part });
+  }
+
+  /** Reads the next chunks of the output, like `read` without a barrier. */
+  async readOutput(tenant: string, id: Uint8Array, from: number) {
+    const { shard, blockKey, offset } = locateTask(id, this.routes.shardCount);
+    return this.routes.reads(shard).query(taskOutputQuery, { tenant, blockKey, offset, from });
   }
 
   /** Returns a version tag that changes whenever the task does, or "" if there is no such task. */

@@ -37,6 +37,7 @@ import type {
   SkipHeadCommand,
   SkipHeadResult,
 } from "../../../../src/server/features/ordering/commands.ts";
+import type { AppendOutputCommand } from "../../../../src/server/features/output/commands.ts";
 import type {
   ChangeScheduleCommand,
   MoveSchedulesCommand,
@@ -240,6 +241,7 @@ export type Op =
   | WorkflowOp
   | ChangeStepsCommand
   | SignalTaskCommand
+  | AppendOutputCommand
   | RetryTaskCommand
   | DeliverStepItemsCommand
   | TrimStepOutboxCommand
@@ -343,7 +345,7 @@ export type ElectionOutcome = Extract<
 export type OwnershipOutcome = Extract<CommandResult, { readonly kind: "holdings" | "resources" }>;
 
 export type Outcome =
-  | Extract<CommandResult, { readonly kind: "placementSet" | "taskUpdated" }>
+  | Extract<CommandResult, { readonly kind: "placementSet" | "taskUpdated" | "outputAppended" }>
   | WorkflowResult
   | StepsChangedResult
   | StepActionResult

@@ -41,6 +41,7 @@ const kinds = [
   "publishDefinitions",
   "changeDefinition",
   "changeSteps",
+  "appendOutput",
   "signalTask",
   "retryTask",
   "deliverStepItems",

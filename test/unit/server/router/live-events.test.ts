@@ -122,6 +122,24 @@ test("queue changes are sent, and a resumed listener either misses none or is to
   await elsewhere.until((texts) => texts[0] === "lost");
 });
 
+test("a reader that is not ready gets a task's state later, without a further commit", async () => {
+  const [id] = await node.create("t", [{ queue: "a" }]);
+  let polls = 0;
+  const { stop } = await new Promise<{ stop(): void }>((resolve) => {
+    const listening = live.listen({
+      tenant: "t",
+      task: id as Uint8Array,
+      queue: null,
+      allowed: null,
+      after: null,
+      isReady: () => ++polls > 9,
+      send: () => resolve(listening),
+      end: () => undefined,
+    });
+  });
+  stop();
+});
+
 test("a slow reader skips updates and then receives the current state", async () => {
   const reader = new Reader({ queue: "a" });
   await reader.until((texts) => texts.length === 1);

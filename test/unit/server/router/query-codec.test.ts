@@ -136,6 +136,7 @@ const cases: Record<string, [name: string, args: unknown, result: unknown]> = {
   totals: ["totals", { tenant, allowed: null }, {}],
   workers: ["workers", { tenant, allowed: ["q"] }, {}],
   history: ["taskHistory", { tenant, blockKey: "k", offset: 1, part: "log" }, null],
+  output: ["taskOutput", { tenant, blockKey: "k", offset: 1, from: 0 }, { chunks: [] }],
   versionTag: ["versionTag", { tenant, blockKey: "k", offset: 1 }, "1"],
   breakers: ["breakers", { which: 0 }, [null]],
   allocations: ["allocations", null, [{ keys: { ledgers: [] } }]],

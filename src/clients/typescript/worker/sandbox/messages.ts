@@ -47,7 +47,9 @@ export type LoggerMethod = "debug" | "info" | "warn" | "error";
 export type WorkerRequest =
   | { readonly kind: "heartbeat"; readonly extension: Duration | undefined }
   | { readonly kind: "sendStep"; readonly op: StepOp; readonly fields: string }
-  | { readonly kind: "readStep"; readonly name: string };
+  | { readonly kind: "readStep"; readonly name: string }
+  /** See `OutputSink`. The response has a copy of what it throws. */
+  | { readonly kind: "flushOutput"; readonly end?: readonly [part: string, hasSucceeded: boolean] };
 
 /** What a running handler reports. */
 export type HandlerReport =
@@ -59,6 +61,7 @@ export type HandlerReport =
       readonly fields: object;
       readonly text: string;
     }
+  | { readonly kind: "output"; readonly part: string; readonly text: string }
   | { readonly kind: "cost"; readonly cost: number }
   | (WorkerRequest & { readonly call: number })
   /** See `StepLink`. The errors of a departure are copies. A resume comes after the end of its run. */

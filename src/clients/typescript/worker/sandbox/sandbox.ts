@@ -18,6 +18,7 @@ import type { OpenContext } from "../handler-context.ts";
 import { taskOfContext } from "../task-context.ts";
 import { type Isolate, launch } from "./launch.ts";
 import {
+  copyThrown,
   type ErrorCopy,
   type FromSandbox,
   type HandlerReport,
@@ -188,6 +189,19 @@ export class Sandbox {
       case "logger":
         context.logger[report.level](report.fields, report.text);
         break;
+      case "output":
+        try {
+          taskOfContext(context).output().write(String(report.part), String(report.text));
+        } catch (overflow) {
+          this.kill(overflow);
+        }
+        break;
+      case "flushOutput": {
+        const output = taskOfContext(context).output();
+        const stored = report.end ? output.end(...report.end) : output.flush();
+        this.respond(report.call, Promise.resolve(stored).catch(copyThrown));
+        break;
+      }
       case "cost":
         context.setCost(Number(report.cost) || 1);
         break;

@@ -13,10 +13,12 @@ import type { ClientLogger } from "../../logger.ts";
 import { conclude, type HandlerOutcome } from "../../steps/conclusion.ts";
 import { StepExecution } from "../../steps/execution.ts";
 import { HandlerSteps } from "../../steps/handler-steps.ts";
+import type { OutputSink } from "../../steps/link.ts";
 import { createClientEffects } from "../../system.ts";
 import type { TaskDefinition } from "../../tasks/definition.ts";
 import { parseValue } from "../../values/encoding.ts";
 import { runDefinition } from "../definition-handler.ts";
+import { writeOutput } from "../output-writer.ts";
 import { warnOfStall } from "../parked-executions.ts";
 import { payloadValueOf, unstorableResultError } from "../worker-task.ts";
 import {
@@ -27,6 +29,8 @@ import {
   type LoggerMethod,
   mapDeparture,
   restoreResults,
+  restoreThrown,
+  type ThrownCopy,
   type ToSandbox,
   type WorkerRequest,
 } from "./messages.ts";
@@ -73,6 +77,15 @@ class SandboxedRun {
   private window = { endMs: 0, reports: 0 };
   private heldProgress: HandlerReport | null = null;
   private readonly heldLines = new LineCollector();
+  private hasOutput = false;
+  private readonly output: OutputSink = {
+    write: (part, text) => {
+      this.hasOutput = true;
+      this.send({ kind: "output", part, text });
+    },
+    flush: () => (this.hasOutput ? this.flushOutput({ kind: "flushOutput" }) : undefined),
+    end: (...end) => this.flushOutput({ kind: "flushOutput", end }),
+  };
 
   /** @param mayStall - whether an earlier handler is parked, and may hold what this one needs */
   constructor(port: SandboxPort, number: number, mayStall: boolean) {
@@ -144,6 +157,7 @@ class SandboxedRun {
         return usesSignal();
       },
       trace: () => trace,
+      output: () => this.output,
       send: (op, fields) => this.request({ kind: "sendStep", op, fields }),
       read: (name) => this.request({ kind: "readStep", name }),
       leave: (departure) => {
@@ -188,6 +202,8 @@ class SandboxedRun {
         return signal();
       },
       logger: this.loggerWith({}),
+      output: (text: string) =>
+        writeOutput({ currentExecution: () => this.steps }, this.output, text),
       setCost: (cost: number) => this.send({ kind: "cost", cost: Number(cost) }),
       heartbeat: (extension?: Duration) => {
         if (this.hasLeft) return Promise.resolve();
@@ -215,6 +231,11 @@ class SandboxedRun {
     // A handler need not await a heartbeat.
     response.catch(() => undefined);
     return response;
+  }
+
+  private async flushOutput(request: WorkerRequest): Promise<void> {
+    const thrown = await this.request<ThrownCopy | undefined>(request);
+    if (thrown !== undefined) throw restoreThrown(thrown);
   }
 
   private loggerWith(bound: object): ClientLogger {

@@ -49,7 +49,11 @@ export const eventRoutes = [
     role: "any",
     link: "events",
     query: streamQuery,
-    response: [200, "text/event-stream", "`task` events, and `gone` when the task is deleted"],
+    response: [
+      200,
+      "text/event-stream",
+      "`task` and `output` events, and `gone` when the task is deleted",
+    ],
     respond(call) {
       const stream = new EventStream(call);
       const id = requestedId(call);
@@ -188,7 +192,7 @@ class EventStream {
       this.write(`id: ${id}\n\n`);
       return;
     }
-    const data = JSON.stringify(dataOf(this.call, event));
+    const data = event.kind === "output" ? event.json : JSON.stringify(dataOf(this.call, event));
     this.write(`event: ${event.kind}\nid: ${id}\ndata: ${data}\n\n`);
   }
 

@@ -36,6 +36,8 @@ export interface Setup {
   readonly idleSeconds?: number;
   /** Serves a request for steps. `forward` sends it to the server. */
   intercept?(items: readonly SentItem[], forward: () => Promise<Response>): Promise<Response>;
+  /** Serves an append to the output. */
+  interceptOutput?(forward: () => Promise<Response>): Promise<Response>;
 }
 
 const reported = ["completed", "failed", "retried", "suspended", "lost", "canceled"] as const;
@@ -56,6 +58,7 @@ export async function startTask<Result>(
     worker: settings,
     idleSeconds = 60,
     intercept = (_, forward) => forward(),
+    interceptOutput = (forward) => forward(),
   }: Setup = {},
 ) {
   const server = await createTestServer({ startAt: "2030-01-01T00:00:00Z", idleSeconds });
@@ -64,6 +67,7 @@ export async function startTask<Result>(
   if (!link) throw new Error("the test server is not registered");
   const requests: (readonly SentItem[])[] = [];
   const send: TestServerLink["send"] = (request) => {
+    if (request.path.endsWith("/output")) return interceptOutput(() => link.send(request));
     if (request.path !== "/v1/tasks/steps") return link.send(request);
     const { items } = JSON.parse(request.body ?? "");
     requests.push(items);

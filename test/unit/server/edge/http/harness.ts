@@ -116,6 +116,7 @@ export class Harness {
         blockedKeys: () => Promise.resolve({ items: [], next: null }),
         skip: () => Promise.resolve("01890a5d-ac96-774b-bcce-b30209900000"),
       },
+      output: { append: () => Promise.resolve(44) },
       clock: { repair: () => Promise.resolve(0) },
       definitions: {
         renewSeconds: 10,
@@ -154,6 +155,7 @@ export class Harness {
         loadHistory: fakeHistory,
         taskHistory: {
           read: () => Promise.resolve(this.taskHistory),
+          readOutput: () => Promise.resolve({ chunks: [], position: 0, hasMore: false }),
           versionTag: () => Promise.resolve("1"),
         },
         live: this.live,

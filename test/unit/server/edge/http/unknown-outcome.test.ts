@@ -200,6 +200,7 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       async (node, route) => {
         const { params, body } = present((await lease(node))[0], "a lease");
         if (route.endsWith("update")) return { params, body: { payload: 1 } };
+        if (route.endsWith("output")) return { params, body: { ...body, text: "a" } };
         const own = route.endsWith("result") ? { ...body, state: "completed" } : body;
         return { params, body: route.endsWith("cancel") ? {} : own };
       },
