@@ -10,6 +10,8 @@ const fullIdPattern = /^[0-9a-f]{8}-[0-9a-f-]{27}$/u;
 const shortIdPattern = /^[0-9a-f]{8,12}$/u;
 /** Maximum requests of one search. The server reads a bounded number of tasks for each. */
 const maxCalls = 50;
+/** The server rejects a longer idempotency key. */
+const keyBytesMax = 256;
 
 function orNone(found: Promise<TaskJson>): Promise<readonly TaskJson[]> {
   return found.then(
@@ -34,6 +36,15 @@ export async function findById(text: string, signal?: AbortSignal): Promise<read
   return [];
 }
 
+/** Returns the task with an idempotency key, if there is one. */
+export async function findByIdempotencyKey(
+  idempotencyKey: string,
+  signal?: AbortSignal,
+): Promise<readonly TaskJson[]> {
+  if (new TextEncoder().encode(idempotencyKey).length > keyBytesMax) return [];
+  return orNone(call("tasks/by-idempotency-key", { query: { idempotencyKey }, signal }));
+}
+
 /** Returns the task of a queue with an external id, if there is one. */
 export async function findByExternalId(
   queue: string,
@@ -56,9 +67,7 @@ export async function findByExternalId(
 export function openTask(text: string): Promise<void> {
   return run(async () => {
     const byId = await findById(text);
-    const query = { idempotencyKey: text };
-    const [task, other] =
-      byId.length > 0 ? byId : await orNone(call("tasks/by-idempotency-key", { query }));
+    const [task, other] = byId.length > 0 ? byId : await findByIdempotencyKey(text);
     if (task === undefined) {
       throw new ApiError("not_found", 404, `No task has the id or idempotency key ${text}.`);
     }

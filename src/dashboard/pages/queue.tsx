@@ -1,4 +1,4 @@
-/** The page of one queue: counts by state, charts and settings. */
+/** The page of one queue: counts, times, charts, tasks, workers, definition and settings. */
 import { useEffect } from "preact/hooks";
 import { hasRole, pathOf } from "../api.ts";
 import {
@@ -24,6 +24,9 @@ import { closeQueue, pauseQueue, purgeQueue, resumeQueue, retryQueue } from "../
 import { editSettings, settingText, shownSettings } from "../queue-settings.tsx";
 import { listedQueue, loadPast, samples } from "../summary.ts";
 import { createTask } from "../task-actions.tsx";
+import { QueueDefinition } from "./queue-definition.tsx";
+import { NewestTasks } from "./tasks.tsx";
+import { QueueWorkers } from "./workers.tsx";
 
 /** Settings rarely change, so they are polled slowly. */
 const settingsMs = 10_000;
@@ -60,9 +63,17 @@ export function QueueDetailPage({ name }: { readonly name: string }) {
         </button>
       </PageHead>
       <Counts queue={queue} />
+      <Times queue={queue} />
       <LatestErrors queue={name} counts={queue} />
       <Charts history={history} />
       {settings["ordered"] === true && <BlockedKeys queue={name} />}
+      <NewestTasks queue={name} />
+      <QueueWorkers queue={name} />
+      <QueueDefinition
+        queue={name}
+        version={JSON.stringify(settings)}
+        onChange={settingsPoll.reload}
+      />
       <Settings name={name} settings={settings} onChange={settingsPoll.reload} />
     </>
   );
@@ -108,6 +119,20 @@ function Counts({ queue }: { readonly queue: QueueData }) {
         </div>
       )}
     </div>
+  );
+}
+
+function Times({ queue }: { readonly queue: QueueData }) {
+  const text = (ms: number | undefined) => (ms === undefined ? "–" : span(ms));
+  return (
+    <Panel title="Times" side={<span class="soft">Mean of about ten minutes</span>}>
+      <Facts
+        of={[
+          ["Waiting time", text(queue.meanWaitingMs)],
+          ["Duration", text(queue.meanDurationMs)],
+        ]}
+      />
+    </Panel>
   );
 }
 

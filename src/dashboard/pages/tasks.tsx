@@ -14,6 +14,7 @@ import {
   failureReasonWords,
   Loading,
   PageHead,
+  Panel,
   QueueLink,
   RelativeTime,
   StateBadge,
@@ -22,7 +23,7 @@ import {
 } from "../parts/basic.tsx";
 import { run } from "../parts/dialog.tsx";
 import { QueueFilter, SearchField, SelectFilter, StateFilter } from "../parts/filters.tsx";
-import { type Column, Table } from "../parts/table.tsx";
+import { type Column, PolledTable, Table } from "../parts/table.tsx";
 import { usePolling } from "../polling.ts";
 import { writeExact } from "../pure/exact-json.ts";
 import { bytes, count, plural } from "../pure/format.ts";
@@ -37,7 +38,7 @@ import {
 } from "../pure/types.ts";
 import { summary } from "../summary.ts";
 import { actOnTasks, type Bulk, createTask } from "../task-actions.tsx";
-import { findByExternalId, findById } from "../task-search.ts";
+import { findByExternalId, findById, findByIdempotencyKey } from "../task-search.ts";
 
 const pageTasks = 200;
 /** The server may return short pages; keep reading until there are this many tasks. */
@@ -73,7 +74,7 @@ function filterNow({ made, ...filter }: Filter): Filter {
 
 /**
  * Lists the tasks with the id that was searched for, or else those that match the filter. A task whose
- * external id is the text comes first, because a short one also occurs in many other tasks.
+ * idempotency key or external id is the text comes first, because a short one also occurs in many other tasks.
  */
 async function search(
   filter: Filter,
@@ -83,13 +84,15 @@ async function search(
   const { queue, state, text = "", ...others } = filter;
   const tasks = await findById(text, signal);
   if (tasks.length > 0) return { tasks: [...tasks], isById: true };
-  const [named, page] = await Promise.all([
-    queue && text && !Object.values(others).some(Boolean)
-      ? findByExternalId(queue, text, signal)
-      : [],
+  const mayBeName = text !== "" && !Object.values(others).some(Boolean);
+  const [keyed, named, page] = await Promise.all([
+    mayBeName ? findByIdempotencyKey(text, signal) : [],
+    mayBeName && queue ? findByExternalId(queue, text, signal) : [],
     readPage(filter, order, undefined, signal),
   ]);
-  const first = named.filter((task) => !state || task.state === state);
+  const first = [...keyed, ...named].filter(
+    (task) => (!queue || task.queue === queue) && (!state || task.state === state),
+  );
   return { ...page, tasks: [...first, ...page.tasks] };
 }
 
@@ -215,6 +218,29 @@ function describe({ queue, state, ...others }: Filter, order: string): string {
   return `${count(all)} ${stateWord(counted).toLowerCase()}, ${order} first`;
 }
 
+const newestCount = 8;
+
+/** The newest tasks of a queue, for its page. */
+export function NewestTasks({ queue }: { readonly queue: string }) {
+  const query = { queue, order: "newest", payloadBytes, limit: newestCount };
+  const load = (signal: AbortSignal) => call<TaskPageJson>("tasks", { query, signal });
+  const { data, error } = usePolling(load, queue, everyMs);
+  const columns = useMemo(() => columnsFor(false, queue), [queue]);
+  return (
+    <Panel title="Newest tasks">
+      <PolledTable
+        label="Newest tasks"
+        columns={columns}
+        rows={data?.tasks}
+        keyOf={({ id }) => id}
+        error={error}
+      >
+        <p class="soft">This queue has no tasks.</p>
+      </PolledTable>
+    </Panel>
+  );
+}
+
 export function TasksPage() {
   const {
     queue,
@@ -308,7 +334,7 @@ function Filters({ children }: { readonly children: ComponentChildren }) {
       <QueueFilter />
       <SearchField label="Tag" name="tag" />
       <SearchField label="Step" name="step" />
-      <SearchField label="Id, or text in payload or error" name="text" />
+      <SearchField label="Id, idempotency key, or text" name="text" />
       <SelectFilter label="Created" name="made" options={spanTitles} />
       <SelectFilter
         label="Order"

@@ -1,11 +1,13 @@
 /** The workers page. Workers with the oldest leases come first, because they may be stuck. */
 
 import { Users } from "lucide-preact";
+import { useMemo } from "preact/hooks";
 import { call } from "../api.ts";
 import {
   EmptyState,
   Name,
   PageHead,
+  Panel,
   QueueLink,
   RelativeTime,
   TaskIdLink,
@@ -97,10 +99,37 @@ const columns: readonly Column<Worker>[] = [
   },
 ];
 
+const loadWorkers = (signal: AbortSignal) =>
+  call<WorkersJson>("admin/workers", { query: { limit: 1_000 }, signal });
+
+const queueWorkersMs = 5_000;
+
+/** The workers that claim from a queue, for its page. Their tasks include those of other queues. */
+export function QueueWorkers({ queue }: { readonly queue: string }) {
+  const { data, error } = usePolling(loadWorkers, "workers", queueWorkersMs);
+  const rows = useMemo(
+    () => data?.workers.filter(({ queues }) => queues?.includes(queue) !== false),
+    [data, queue],
+  );
+  const more = data?.isComplete === false && <span class="soft">There may be more</span>;
+  return (
+    <Panel title="Workers" side={more}>
+      <PolledTable
+        label="Workers of the queue"
+        columns={columns}
+        rows={rows}
+        keyOf={({ workerId }) => workerId}
+        sortBy={{ id: "Busy for", desc: true }}
+        error={error}
+      >
+        <p class="soft">No worker holds a task of this queue or waits for one.</p>
+      </PolledTable>
+    </Panel>
+  );
+}
+
 export function WorkersPage() {
-  const load = (signal: AbortSignal) =>
-    call<WorkersJson>("admin/workers", { query: { limit: 1_000 }, signal });
-  const { data, error } = usePolling(load, "workers");
+  const { data, error } = usePolling(loadWorkers, "workers");
   const tasks = (data?.workers ?? []).reduce((sum, worker) => sum + worker.tasks, 0);
   const idle = (data?.workers ?? []).filter((worker) => worker.tasks === 0).length;
   const all =

@@ -8,6 +8,7 @@ export type PlacementJson = api.PlacementRecord;
 export type HealthWarningJson = api.HealthWarningRecord;
 export type WorkersJson = api.WorkersRecord;
 export type QueueJson = api.QueueRecord;
+export type DefinitionJson = api.DefinitionRecord;
 export type TaskPageJson = api.TaskPageRecord;
 export type TaskLogJson = api.TaskLogRecord;
 export type TaskOutputJson = api.TaskOutputRecord;

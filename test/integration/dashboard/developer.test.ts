@@ -152,7 +152,10 @@ test(
     });
     await page.getByRole("link", { name: shortTaskId(id) }).waitFor();
     assert.deepEqual(await page.locator("a.id").allInnerTexts(), [newer.id, id].map(shortTaskId));
-    await page.getByLabel("Id, or text").fill(shortTaskId(id));
+    await page.getByLabel("Id, idempotency key").fill("order-7");
+    await page.getByRole("link", { name: shortTaskId(id) }).waitFor({ state: "detached" });
+    await page.getByRole("link", { name: shortTaskId(newer.id) }).waitFor();
+    await page.getByLabel("Id, idempotency key").fill(shortTaskId(id));
     await see(page, "Found by id");
     assert.deepEqual(await page.locator("a.id").allInnerTexts(), [shortTaskId(id)]);
     for (const [text, found] of [
@@ -242,6 +245,35 @@ test(
     assert.equal((await api("GET", "schedules/yearly")).leaseSeconds, 300);
   },
 );
+
+test("a queue's page shows its times, tasks, workers and definition", needsBrowser, async (t) => {
+  const limits = [{ name: "bank", concurrency: 10 }];
+  const definition = { queue: "payouts", settings: { maxAttempts: 3 }, limits };
+  await api("POST", "definitions", { definitions: [definition] });
+  await api("PUT", "queues/payouts", { maxAttempts: 7 });
+  for (const queue of ["payouts", "payouts", "elsewhere"]) await enqueue(queue);
+  const id = await failNext("payouts", exceptionAt(1));
+  for (const queue of ["payouts", "elsewhere"])
+    await api("POST", "tasks/claim", { queues: [queue], workerId: `of-${queue}`, waitSeconds: 20 });
+  const { page } = await open(t, "#/queues/payouts");
+  const panel = (name: string) => page.locator(`.panel[aria-label="${name}"]`);
+  await panel("Times")
+    .filter({ hasText: /Waiting time\d.*Duration\d/u })
+    .waitFor();
+  await panel("Newest tasks")
+    .getByRole("link", { name: shortTaskId(id) })
+    .waitFor();
+  await panel("Workers").getByText("of-payouts").waitFor();
+  assert.doesNotMatch(await textOf(panel("Workers")), /of-elsewhere/u);
+  await panel("Definition")
+    .filter({ hasText: /OverridesmaxAttempts.*concurrency 10/u })
+    .waitFor();
+  assert.deepEqual(await findViolations(page), []);
+  await page.getByRole("button", { name: "Reset overrides" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Reset" }).click();
+  await panel("Definition").filter({ hasText: "OverridesNone" }).waitFor();
+  assert.equal((await api("GET", "queues/payouts")).maxAttempts, 3);
+});
 
 test("an edit of a schedule changes nothing but the edited field", needsBrowser, async (t) => {
   const payload = '{"z": 1.0, "2":"\\u00e9",\r\n"1":9007199254740993}';

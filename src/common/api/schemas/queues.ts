@@ -139,6 +139,12 @@ export const queueStatsSchema = Type.Object({
   paused: apiField.boolean("True if no tasks can be claimed from the queue"),
   closed: apiField.boolean("True if the queue rejects new tasks"),
   oldestReadyAgeMs: apiField.count("Milliseconds that the oldest ready task has waited; 0 if none"),
+  meanWaitingMs: Optional(
+    apiField.number("Mean time from ready to claimed, over about the last ten minutes"),
+  ),
+  meanDurationMs: Optional(
+    apiField.number("Mean time from claimed to the worker's result, over the same period"),
+  ),
   pausedUntil: Optional(apiField.time("When the queue resumes automatically")),
   breakerOpenUntil: Optional(apiField.time("When the open circuit breaker admits a probe task")),
   openKeyBreakers: apiField.list(Type.String(), "Fairness keys whose circuit breaker is open"),

@@ -19,8 +19,8 @@ const histogramSize = durationBoundsMs.length + 2;
 const waitingFrom = queueEvents.length;
 const workingFrom = waitingFrom + histogramSize;
 
-/** The time constant of the failure rate in ms, so that old failures fade. */
-const failureDecayMs = 600_000;
+/** The time constant of the recent attempts and durations in ms, so that old ones fade. */
+const recentDecayMs = 600_000;
 
 /** A histogram of durations. */
 export interface Durations {
@@ -34,6 +34,14 @@ export interface RecentAttempts {
   readonly successes: number;
 }
 
+/** The claims and results of about the last ten minutes, as fractions, with the sums of their times. */
+export interface RecentDurations {
+  readonly claims: number;
+  readonly waitedMs: number;
+  readonly results: number;
+  readonly workedMs: number;
+}
+
 export class QueueActivity {
   readonly queue: Queue;
   readonly leases = new LeaseAges();
@@ -42,9 +50,13 @@ export class QueueActivity {
   /** The number of attempts that were failed or nacked, or whose lease expired. */
   failedAttempts = 0;
   private readonly counters = new Float64Array(workingFrom + histogramSize);
-  /** The exponentially decaying counts of failed and successful attempts, as of `decayedMs`. */
+  /** The exponentially decaying counts of attempts and sums of durations, as of `decayedMs`. */
   private failures = 0;
   private successes = 0;
+  private claims = 0;
+  private waitedMs = 0;
+  private results = 0;
+  private workedMs = 0;
   private decayedMs = 0;
 
   constructor(queue: Queue) {
@@ -58,18 +70,25 @@ export class QueueActivity {
   /** Counts attempts that have ended, for the recent rates. */
   addAttempts(hasSucceeded: boolean, count: number): void {
     if (!hasSucceeded) this.failedAttempts += count;
-    if (this.usedMs > this.decayedMs) {
-      const weight = this.weightAt(this.usedMs);
-      this.failures *= weight;
-      this.successes *= weight;
-      this.decayedMs = this.usedMs;
-    }
+    this.decay();
     if (hasSucceeded) this.successes += count;
     else this.failures += count;
   }
 
+  private decay(): void {
+    if (this.usedMs <= this.decayedMs) return;
+    const weight = this.weightAt(this.usedMs);
+    this.failures *= weight;
+    this.successes *= weight;
+    this.claims *= weight;
+    this.waitedMs *= weight;
+    this.results *= weight;
+    this.workedMs *= weight;
+    this.decayedMs = this.usedMs;
+  }
+
   private weightAt(nowMs: number): number {
-    return Math.exp(Math.min(0, this.decayedMs - nowMs) / failureDecayMs);
+    return Math.exp(Math.min(0, this.decayedMs - nowMs) / recentDecayMs);
   }
 
   /** Returns the failed and successful attempts of about the last ten minutes, as fractions. */
@@ -78,9 +97,19 @@ export class QueueActivity {
     return { failures: this.failures * weight, successes: this.successes * weight };
   }
 
+  recentDurations(nowMs: number): RecentDurations {
+    const weight = this.weightAt(nowMs);
+    return {
+      claims: this.claims * weight,
+      waitedMs: this.waitedMs * weight,
+      results: this.results * weight,
+      workedMs: this.workedMs * weight,
+    };
+  }
+
   /** Returns the rate of failed, nacked and expired attempts, averaged over about ten minutes. */
   failedPerMinute(nowMs: number): number {
-    return (this.failures * this.weightAt(nowMs) * 60_000) / failureDecayMs;
+    return (this.failures * this.weightAt(nowMs) * 60_000) / recentDecayMs;
   }
 
   count(event: QueueEvent): number {
@@ -94,10 +123,16 @@ export class QueueActivity {
 
   addWaiting(count: number, ms: number): void {
     this.addDuration(waitingFrom, count, ms);
+    this.decay();
+    this.claims += count;
+    this.waitedMs += count * ms;
   }
 
   addWorking(count: number, ms: number): void {
     this.addDuration(workingFrom, count, ms);
+    this.decay();
+    this.results += count;
+    this.workedMs += count * ms;
   }
 
   private addDuration(from: number, count: number, ms: number): void {

@@ -4,7 +4,7 @@ import { asBuffer } from "../../../common/base/bytes.ts";
 import { finishSlices, firstByName } from "../../../common/base/fair-scheduler.ts";
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { pauseEndOf } from "../../queue/commands/timed-pause.ts";
-import type { RecentAttempts } from "../../queue/state/activity.ts";
+import type { RecentAttempts, RecentDurations } from "../../queue/state/activity.ts";
 import { keyBytes, readyPrefix, u64String } from "../../queue/state/keys.ts";
 import type { Queue, QueueIndex } from "../../queue/state/queue.ts";
 import { firstRegularSeq } from "../../queue/state/ready-list.ts";
@@ -217,6 +217,8 @@ export interface QueueSummary extends Omit<ShardQueueCounts, "oldestReadyMs"> {
   /** The number of tasks in any state. */
   readonly tasks: number;
   readonly outcomes: QueueOutcomes;
+  /** Absent if the replica has no record of the queue's activity. */
+  readonly durations?: RecentDurations;
 }
 
 export interface QueueCountsArgs {
@@ -234,5 +236,7 @@ export async function summarizeQueue(
   const { oldestReadyMs, ...counts } = await countsOf(shard, queue);
   const oldestReadyAgeMs = oldestReadyMs === 0 ? 0 : Math.max(0, shard.now() - oldestReadyMs);
   const tasks = queue.storedTasks + queue.ended;
-  return { ...counts, oldestReadyAgeMs, tasks, outcomes: outcomesOf(shard, queue, shard.now()) };
+  const outcomes = outcomesOf(shard, queue, shard.now());
+  const durations = shard.state.activities.find(queue)?.recentDurations(shard.now());
+  return { ...counts, oldestReadyAgeMs, tasks, outcomes, ...(durations && { durations }) };
 }

@@ -283,6 +283,13 @@ export class AdminRouter implements Admin {
   private viewOf(tenant: string, name: string, all: readonly (QueueSummary | null)[]): QueueView {
     const known = all.filter((counts) => counts !== null);
     const suspensions = known.flatMap(({ suspension }) => suspension ?? []);
+    const recent = sumFields(
+      known.map(({ durations }) => durations),
+      "claims",
+      "waitedMs",
+      "results",
+      "workedMs",
+    );
     return {
       queue: name,
       ...sumFields(known, "ready", "delayed", "waiting", "leased", "deadLetters"),
@@ -294,6 +301,8 @@ export class AdminRouter implements Admin {
       ),
       closed: this.anyReplica().isClosed(tenant, name),
       ...sumFields(known, "createdPerSecond", "settledPerSecond"),
+      ...(recent.claims > 0 && { meanWaitingMs: Math.round(recent.waitedMs / recent.claims) }),
+      ...(recent.results > 0 && { meanDurationMs: Math.round(recent.workedMs / recent.results) }),
       ...(suspensions.length > 0 && { suspension: mergeSuspensions(suspensions) }),
     };
   }

@@ -62,6 +62,9 @@ export interface QueueView extends Omit<QueueOutcomes, "failures" | "successes">
   readonly oldestReadyAgeMs: number;
   readonly createdPerSecond: number;
   readonly settledPerSecond: number;
+  /** The recent mean times from ready to claimed, and from claimed to the result. Absent without any. */
+  readonly meanWaitingMs?: number;
+  readonly meanDurationMs?: number;
   /** Present if the queue has a timed pause or an open breaker. */
   readonly suspension?: QueueSuspension;
 }

@@ -230,7 +230,9 @@ function settingsForLog(settings: QueueSettings): LogFields {
   return Object.fromEntries(entries);
 }
 
-function queueStats(call: HttpCall, { queue, suspension, deadLetters, ...counters }: QueueView) {
+function queueStats(call: HttpCall, view: QueueView) {
+  const { queue, suspension, deadLetters, meanWaitingMs, meanDurationMs, ...counters } = view;
+  const isV1 = call.dialect === "v1";
   const {
     pausedUntilMs = 0,
     breakerOpenUntilMs = 0,
@@ -245,6 +247,8 @@ function queueStats(call: HttpCall, { queue, suspension, deadLetters, ...counter
       delayed: counters.delayed + counters.waiting,
       waiting: 0,
     }),
+    ...(isV1 && meanWaitingMs !== undefined && { meanWaitingMs }),
+    ...(isV1 && meanDurationMs !== undefined && { meanDurationMs }),
     ...(pausedUntilMs > 0 && { pausedUntil: formatTime(pausedUntilMs) }),
     ...(breakerOpenUntilMs > 0 && { breakerOpenUntil: formatTime(breakerOpenUntilMs) }),
     openKeyBreakers,
