@@ -32,6 +32,10 @@ export interface TestServerOptions {
     | undefined;
   /** Receives the log of the server's client and worker. By default, nothing is printed. */
   readonly logger?: ClientOptions["logger"];
+  /** The middleware of the server's client and worker. */
+  readonly middleware?: ClientOptions["middleware"];
+  /** Their codec. */
+  readonly codec?: ClientOptions["codec"];
   /**
    * The approximate length of a chain of tasks that create each other at one instant, beyond which
    * `drain` and `advance` fail. They also fail after 100 times as many new tasks. Defaults to 1,000.
@@ -52,6 +56,8 @@ export const testServerOptionNames = Object.keys({
   queues: true,
   settings: true,
   logger: true,
+  middleware: true,
+  codec: true,
   maxChainLength: true,
   idleSeconds: true,
 } satisfies Record<keyof TestServerOptions, true>);

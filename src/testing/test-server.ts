@@ -147,6 +147,8 @@ export class InProcessServer {
       maxChainLength = 1000,
       idleSeconds = 1,
       logger,
+      middleware,
+      codec,
     } = options;
     if (!(maxChainLength >= 0))
       throw invalidOption("maxChainLength", "must be a number, 0 or more");
@@ -179,8 +181,8 @@ export class InProcessServer {
     const base = { clock, timers: clock.clientTimers, random };
     this.effects = { ...base, testServer: this.linkFor(send) };
     const own = { ...base, testServer: this.linkFor(this.driver.ownBarrier.guard(send)) };
-    this.client = createClient(this.url, { effects: this.effects, logger });
-    this.workerClient = createClient(this.url, { effects: own, logger });
+    this.client = createClient(this.url, { effects: this.effects, logger, middleware, codec });
+    this.workerClient = createClient(this.url, { effects: own, logger, middleware, codec });
     // A sandbox would load its module without the test runner's transforms and mocks.
     const unboxed = tasks.map((task) => ({ ...task, sandbox: undefined }));
     // A handler must also work when it starts from the top after every suspension, as on another worker.

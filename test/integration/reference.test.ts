@@ -26,6 +26,7 @@ const testedElsewhere = Object.values({
   "cli/placement.test.ts": /\/placement\.md$/,
   "cli/event-log.test.ts": /\/event-log\.md$/,
   "client/transactions.test.ts": /\/transactions\.md$/,
+  "unit/testing/middleware.test.ts": /\/middleware\.md$/,
   "telemetry.test.ts": /\/tracing\.md$/,
   "identity-providers.test.ts": /\/identity-providers\.md$/,
 });

@@ -11,6 +11,7 @@ import { connectionEventNames } from "./events.ts";
 import { Api, type OpenCalls } from "./http/api.ts";
 import { HttpRequester } from "./http/request.ts";
 import { silentLogger } from "./logger.ts";
+import { extensionsOf } from "./middleware.ts";
 import { ClusterRouter } from "./multi-cluster/http.ts";
 import { MultiClusterProducer } from "./multi-cluster/producer.ts";
 import { createBatchCalls } from "./namespaces/batches.ts";
@@ -65,7 +66,8 @@ function connect(runtime: ClientRuntime, settings: ClusterSettings): ClusterConn
   if (tracing !== undefined) checkTracingOptions(tracing);
   const http = new HttpRequester({ ...httpOptionsOf(runtime, settings), effects });
   const findGrpc = runtime.createGrpcFinder(settings, http);
-  return { name, settings, http, effects, logger, tracing, findGrpc };
+  const extensions = extensionsOf(settings.middleware, settings.codec);
+  return { name, settings, extensions, http, effects, logger, tracing, findGrpc };
 }
 
 function httpOptionsOf(runtime: ClientRuntime, settings: ClusterSettings) {
@@ -179,17 +181,23 @@ class Resources {
 const connectionNames = ["endpoints", "token", "tls", "effects", "discover"];
 
 function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Client {
-  const api = new Api(connection.http);
+  const { extensions } = connection;
+  const api = new Api(connection.http, extensions);
   const resources = new Resources(runtime, api.calls, () => producerOf(runtime, connection));
   const { calls, producer } = resources;
-  const owner = { tasks: createTaskAccess(api), calls, timers: connection.effects.timers };
+  const owner = {
+    tasks: createTaskAccess(api),
+    calls,
+    extensions,
+    timers: connection.effects.timers,
+  };
   const connected = <Options extends object>(options: Options) => {
     const misplaced = connectionNames.find((name) => name in Object(options));
     if (misplaced) throw invalidArgument(`${misplaced}: is an option of createClient`);
     const { timeoutMs: _, ...http } = httpOptionsOf(runtime, connection.settings);
     return { log: connection.settings.logger, ...options, ...http };
   };
-  const enqueueDeps = { ...owner, producer, ensureOrdered: createOrderCheck(connection.http) };
+  const enqueueDeps = { ...owner, producer, ensureOrdered: createOrderCheck(connection) };
   const client: Client = {
     tasks: { ...createTaskCreation(enqueueDeps), ...owner.tasks, ...createTaskSearch(api) },
     queues: createQueueCalls(api),
@@ -220,14 +228,14 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
 }
 
 function multiClient(runtime: ClientRuntime, all: readonly ClusterConnection[]) {
-  const [{ effects, settings }] = all as [ClusterConnection];
+  const [{ effects, settings, extensions }] = all as [ClusterConnection];
   const byName = <Value>(create: (connection: ClusterConnection) => Value) =>
     new Map(all.map((one) => [one.name ?? "", create(one)]));
   const requesters = byName((one) => (retryMs?: number) => {
     const options = { ...httpOptionsOf(runtime, one.settings), effects };
     return retryMs === undefined ? one.http : new HttpRequester(options, retryMs);
   });
-  const router = new ClusterRouter(requesters, effects, settings.timeoutMs);
+  const router = new ClusterRouter(requesters, effects, settings.timeoutMs, extensions);
   const resources = new Resources(runtime, router.calls, () => {
     const producers = byName((one) => producerOf(runtime, one));
     const isUp = settings.transport === "http" ? router.isUp.bind(router) : undefined;
@@ -237,7 +245,10 @@ function multiClient(runtime: ClientRuntime, all: readonly ClusterConnection[]) 
   const { tasks } = router;
   const clusters = byName((one) => singleClient(runtime, one));
   const client: MultiClusterClient = {
-    tasks: { ...createTaskCreation({ tasks, timers: effects.timers, calls, producer }), ...tasks },
+    tasks: {
+      ...createTaskCreation({ tasks, timers: effects.timers, calls, extensions, producer }),
+      ...tasks,
+    },
     workers: router.workers,
     clusters,
     ...resources.lifecycle(

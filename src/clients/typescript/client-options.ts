@@ -6,10 +6,12 @@ import { invalidArgument } from "./errors.ts";
 import { environmentValue } from "./host.ts";
 import { parseUrls } from "./http/send.ts";
 import { type ApplicationLogger, type ClientLogger, logLevels, withChild } from "./logger.ts";
+import type { Middleware } from "./middleware.ts";
 import { type ClientEffects, testServerEffects } from "./system.ts";
 import type { TlsSource } from "./tls.ts";
 import type { TokenSource } from "./token.ts";
 import type { TracingOptions } from "./tracing.ts";
+import type { ValueCodec } from "./values/codec.ts";
 
 export const defaultUrl = "http://localhost:8080";
 
@@ -49,6 +51,10 @@ export interface ClientOptions {
    * @example import * as api from "@opentelemetry/api"; createClient(url, { tracing: { api } });
    */
   readonly tracing?: TracingOptions | undefined;
+  /** Hooks around each enqueue and each execution of a handler, outermost first. */
+  readonly middleware?: readonly Middleware[] | undefined;
+  /** Transforms payloads, results, step results and signals, for example `aesGcmCodec({ keys })`. */
+  readonly codec?: ValueCodec | undefined;
   /** Overrides the clock, timers and random numbers, for tests. Defaults to the real ones. */
   readonly effects?: ClientEffects | undefined;
 }
@@ -90,6 +96,8 @@ const names = [
   "discover",
   "logger",
   "tracing",
+  "middleware",
+  "codec",
   "effects",
 ] as const;
 const optionNames = namesOf<ClientOptions>()(names);

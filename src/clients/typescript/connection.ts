@@ -4,6 +4,7 @@ import type { ClusterSettings } from "./client-options.ts";
 import type { ConnectOptions } from "./grpc/connect.ts";
 import type { HttpRequester } from "./http/request.ts";
 import type { ClientLogger } from "./logger.ts";
+import type { Extensions } from "./middleware.ts";
 import type { ClientEffects } from "./system.ts";
 import type { TracingOptions } from "./tracing.ts";
 
@@ -11,6 +12,7 @@ export interface ClusterConnection {
   /** Undefined unless the client uses several clusters. */
   readonly name: string | undefined;
   readonly settings: ClusterSettings;
+  readonly extensions: Extensions;
   readonly http: HttpRequester;
   readonly effects: ClientEffects;
   readonly logger: ClientLogger;

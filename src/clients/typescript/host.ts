@@ -1,5 +1,6 @@
 /** What the SDK's portable code needs of Node.js. The web build replaces this file by web/host.ts. */
 
+import { AsyncResource } from "node:async_hooks";
 import { createHash } from "node:crypto";
 import { types, inspect as utilInspect } from "node:util";
 import { getHeapStatistics } from "node:v8";
@@ -80,4 +81,12 @@ export function ignoreRejections(test: (reason: unknown) => boolean): void {
     if (event === "unhandledRejection" && test(first)) return Boolean(ignored.add(second));
     return (event === "rejectionHandled" && ignored.has(first)) || Reflect.apply(emit, this, args);
   });
+}
+
+/** An asynchronous context, which holds the stores of every `AsyncLocalStorage`. */
+export type AsyncScope = Pick<AsyncResource, "runInAsyncScope">;
+
+/** Returns a copy of the current context. `enterWith` inside it changes only the copy. */
+export function captureScope(): AsyncScope {
+  return new AsyncResource("QuorumQ");
 }

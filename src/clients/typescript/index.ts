@@ -55,6 +55,7 @@ export * from "./http/types/client.ts";
 export type { CallOptions, ReadOptions, TimeInput } from "./http/types/common.ts";
 export * from "./http/types/transactions.ts";
 export type { ApplicationLogger, ClientLogger, LogLine } from "./logger.ts";
+export type { EnqueueCall, Execution, Middleware } from "./middleware.ts";
 export type {
   BatchCalls,
   BatchConfig,
@@ -110,6 +111,8 @@ export type {
   TracingOptions,
 } from "./tracing.ts";
 export type { QueueSession } from "./transactions/session.ts";
+export { type AesGcmOptions, aesGcmCodec } from "./values/aes-gcm.ts";
+export type { DecodeContext, EncodeContext, ValueCodec, ValueKind } from "./values/codec.ts";
 export { sdkVersion } from "./version.ts";
 export type { Worker, WorkerOptions } from "./worker/options.ts";
 export type { StopOptions } from "./worker/shutdown.ts";

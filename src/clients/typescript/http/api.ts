@@ -6,7 +6,9 @@
 import { type Operations, operations } from "../../../common/api/generated/operations.ts";
 import { applyChange, checkOptions, type InSeconds } from "../check-options.ts";
 import { clientClosed, invalidArgument } from "../errors.ts";
+import { type Extensions, noExtensions } from "../middleware.ts";
 import { orAborted } from "../retry.ts";
+import { encodeStored, type ValueKind } from "../values/codec.ts";
 import { decodeRecords } from "../values/records.ts";
 import { formatTimeInput, operationPath } from "./encode.ts";
 import { createListing, type Listing } from "./listing.ts";
@@ -110,7 +112,11 @@ export class OpenCalls {
   /** Runs a call for which `close` waits. @throws QuorumQError closed */
   async run<Value>(call: () => Promise<Value>): Promise<Value> {
     if (this.isClosed) throw clientClosed();
-    const promise = call();
+    return await this.track(call());
+  }
+
+  /** Lets `close` wait for a call that has already been accepted. */
+  async track<Value>(promise: Promise<Value>): Promise<Value> {
     this.requests.add(promise);
     try {
       return await promise;
@@ -158,8 +164,10 @@ export class OpenCalls {
 export class Api {
   readonly http: HttpRequester;
   readonly calls: OpenCalls;
+  readonly extensions: Extensions;
 
-  constructor(http: HttpRequester, calls = new OpenCalls()) {
+  constructor(http: HttpRequester, extensions = noExtensions, calls = new OpenCalls()) {
+    this.extensions = extensions;
     this.calls = calls;
     this.http = http;
   }
@@ -191,7 +199,28 @@ export class Api {
     input: Partial<CallInput>,
     overrides?: RequestOverrides,
   ): Promise<RecordOf<Id>> {
-    return decodeRecords(await this.http.call(id, parameters, input, overrides));
+    return decodeRecords(
+      await this.http.call(id, parameters, input, overrides),
+      this.extensions.codec,
+    );
+  }
+
+  /**
+   * Returns a value for an existing task as the codec stores it. The codec needs the task's queue, which costs
+   * a request.
+   */
+  async encodeFor(
+    task: string | { readonly idempotencyKey?: string },
+    kind: ValueKind,
+    value: unknown,
+    call: CallOptions,
+  ): Promise<unknown> {
+    const { codec } = this.extensions;
+    if (codec === undefined || value === undefined || value === null) return value;
+    const { queue } = await (typeof task === "string"
+      ? this.http.call("getTask", [task], { call })
+      : this.http.call("getTaskByIdempotencyKey", [], { fields: task, call }));
+    return encodeStored(codec, value, kind, queue);
   }
 
   /** Like `send`, for a long poll, which `close` aborts. */

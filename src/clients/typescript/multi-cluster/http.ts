@@ -12,6 +12,7 @@ import { QuorumQError } from "../errors.ts";
 import { Api, callOf, inputOf, OpenCalls } from "../http/api.ts";
 import type { HttpRequester } from "../http/request.ts";
 import type { CallOptions, ReadOptions } from "../http/types/common.ts";
+import { type Extensions, noExtensions } from "../middleware.ts";
 import { createClusterCalls } from "../namespaces/cluster.ts";
 import { createTaskAccess, type TaskAccess } from "../namespaces/task-access.ts";
 import type { SettleItemResult } from "../namespaces/workers.ts";
@@ -65,10 +66,13 @@ export class ClusterRouter {
     clusters: ReadonlyMap<string, (retryMs?: number) => HttpRequester>,
     effects: ClientEffects,
     timeoutMs = defaultCallTimeoutMs,
+    extensions = noExtensions,
   ) {
     this.effects = effects;
     this.timeoutMs = timeoutMs;
-    this.members = [...clusters].map(([name, create]) => new HttpMember(name, create, this.calls));
+    this.members = [...clusters].map(
+      ([name, create]) => new HttpMember(name, create, extensions, this.calls),
+    );
   }
 
   /** Returns whether the named cluster responds. See `HttpMember.isUp`. */
@@ -287,10 +291,15 @@ class HttpMember implements NamedCluster {
   private lastCheck: Promise<boolean> = Promise.resolve(true);
   private isDown = false;
 
-  constructor(name: string, create: (retryMs?: number) => HttpRequester, calls: OpenCalls) {
+  constructor(
+    name: string,
+    create: (retryMs?: number) => HttpRequester,
+    extensions: Extensions,
+    calls: OpenCalls,
+  ) {
     this.health = { name };
-    const api = new Api(create(), calls);
-    this.failFast = new Api(create(constants.clientFailoverMs), calls);
+    const api = new Api(create(), extensions, calls);
+    this.failFast = new Api(create(constants.clientFailoverMs), extensions, calls);
     this.clock = api.http.clock;
     this.tasks = createTaskAccess(api);
     this.workers = createWorkerCalls(api);

@@ -13,6 +13,7 @@ import { memberOptionNames } from "../producer/create-input.ts";
 import { backoffMs, orAborted } from "../retry.ts";
 import type { BoundTask, UntypedTask } from "../tasks/definition.ts";
 import { type EnqueueDeps, type EnqueueResult, enqueueManyInto } from "../tasks/enqueue.ts";
+import { intercept, sealed } from "../tasks/outgoing.ts";
 import { checkIndependent, isBoundTask, prepareMember } from "../tasks/prepare.ts";
 
 /** A new batch. Creating one with an existing `id` returns that batch. */
@@ -116,10 +117,24 @@ export function createBatchCalls(api: Api, deps: EnqueueDeps): BatchCalls {
         const { onSuccess, onFinish, ...fields } = checkOptions(batch, configNames);
         // An id from the client makes the request safe to retry after an unknown outcome.
         const id = fields.id ?? randomHex(api.http.effects.random, 16);
-        const followUps =
-          (await followUpJson("onSuccess", onSuccess)) + (await followUpJson("onFinish", onFinish));
-        const body = `${jsonOfFields({ ...fields, id }).slice(0, -1)}${followUps}}`;
-        const { duplicate = false } = await api.http.call("createBatch", [], { call }, { body });
+        const { extensions } = api;
+        const followUps = Object.entries({ onSuccess, onFinish }).flatMap(([name, task]) =>
+          task === undefined ? [] : [{ name, task }],
+        );
+        const tasks = await Promise.all(
+          followUps.map(async ({ name, task }) => {
+            if (isBoundTask(task)) checkIndependent(task.definition);
+            return prepareMember(task, followUpNames, name, extensions.hidesValues);
+          }),
+        );
+        const { duplicate = false } = await intercept(extensions, "batch", tasks, async (own) => {
+          const members = own.map((task, i) => {
+            const { payload, ...others } = sealed(extensions, task);
+            return `,"${followUps[i]?.name}":${withValue(others, "payload", payload)}`;
+          });
+          const body = `${jsonOfFields({ ...fields, id }).slice(0, -1)}${members.join("")}}`;
+          return api.http.call("createBatch", [], { call }, { body });
+        });
         return handleOf(id, duplicate && fields.id !== undefined);
       }),
     handle(id) {
@@ -135,14 +150,6 @@ export function createBatchCalls(api: Api, deps: EnqueueDeps): BatchCalls {
     results: (id, options) => api.list("listBatchResults", "results", [id], options),
   };
   return calls;
-}
-
-/** Returns the member of the request's body, with a leading comma. */
-async function followUpJson(name: string, task: BatchConfig["onFinish"]): Promise<string> {
-  if (task === undefined) return "";
-  if (isBoundTask(task)) checkIndependent(task.definition);
-  const { fields, payload } = await prepareMember(task, followUpNames, name);
-  return `,"${name}":${withValue(fields, "payload", payload)}`;
 }
 
 /** Makes awaiting the outcomes fail with the first rejection. */

@@ -5,7 +5,6 @@ import { checkList } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
 import { type Api, callOf } from "../http/api.ts";
 import type { Listing } from "../http/listing.ts";
-import type { HttpRequester } from "../http/request.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import { declarationJson } from "../tasks/declaration.ts";
 import { isTaskDefinition, type TaskDefinition } from "../tasks/definition.ts";
@@ -35,10 +34,12 @@ export interface DefinitionCalls {
 
 /** Returns a function that publishes the definitions. @throws QuorumQError invalid_argument */
 export async function preparePublication(
-  http: HttpRequester,
+  { http, extensions }: Pick<Api, "http" | "extensions">,
   definitions: readonly TaskDefinition[],
 ) {
-  const list = (await Promise.all(definitions.map(declarationJson))).join();
+  const list = (
+    await Promise.all(definitions.map((one) => declarationJson(one, extensions)))
+  ).join();
   return (mode: NonNullable<types.PublishDefinitionsRequest["mode"]>, options?: CallOptions) =>
     http.call("publishDefinitions", [], callOf(options), {
       body: `{"mode":"${mode}","definitions":[${list}]}`,
@@ -52,7 +53,7 @@ export function createDefinitionCalls(api: Api): DefinitionCalls {
         checkList("definitions", definitions);
         if (!definitions.every(isTaskDefinition))
           throw invalidArgument("definitions: must come from defineTask");
-        const publish = await preparePublication(api.http, definitions);
+        const publish = await preparePublication(api, definitions);
         return (await publish("deploy", options)).definitions;
       }),
     get: (queue, options) => api.call("getDefinition", [queue], options),
@@ -63,11 +64,11 @@ export function createDefinitionCalls(api: Api): DefinitionCalls {
 }
 
 /** Returns `EnqueueDeps.ensureOrdered`, which asks the server once for each definition. */
-export function createOrderCheck(http: HttpRequester) {
+export function createOrderCheck(cluster: Pick<Api, "http" | "extensions">) {
   const checks = new WeakMap<TaskDefinition, Promise<void> | null>();
   const ask = async (definition: TaskDefinition) => {
     try {
-      await (await preparePublication(http, [definition]))("ensure");
+      await (await preparePublication(cluster, [definition]))("ensure");
       checks.set(definition, null);
     } catch (error) {
       checks.delete(definition);

@@ -7,6 +7,7 @@ import { withValue } from "../http/encode.ts";
 import type { Listing } from "../http/listing.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { BoundTask, Independent, UntypedTask } from "../tasks/definition.ts";
+import { intercept, sealed } from "../tasks/outgoing.ts";
 import { checkIndependent, isBoundTask, prepareScheduled } from "../tasks/prepare.ts";
 
 /**
@@ -79,13 +80,14 @@ export function createScheduleCalls(api: Api): ScheduleCalls {
       api.calls.run(async () => {
         const input = inputOf("setSchedule", options, scheduledTaskNames);
         if (isBoundTask(task)) checkIndependent(task.definition);
-        const { fields, payload } = await prepareScheduled(
-          task,
-          new Set(scheduledTaskNames),
-          "task",
-        );
-        const body = withValue({ ...fields, ...input.fields }, "payload", payload);
-        return api.request("setSchedule", [name], input, { body });
+        const { extensions } = api;
+        const names = new Set(scheduledTaskNames);
+        const prepared = await prepareScheduled(task, names, "task", extensions.hidesValues);
+        return intercept(extensions, "schedule", [prepared], async ([own = prepared]) => {
+          const { payload, ...fields } = sealed(extensions, own);
+          const body = withValue({ ...fields, ...input.fields }, "payload", payload);
+          return api.request("setSchedule", [name], input, { body });
+        });
       }),
     get: (name, options) => api.call("getSchedule", [name], options),
     list: (options) => api.list("listSchedules", "schedules", [], options),

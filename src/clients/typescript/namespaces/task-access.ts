@@ -10,6 +10,7 @@ import { operationPath, randomHex, withValue } from "../http/encode.ts";
 import { followEvents } from "../http/event-stream.ts";
 import type { CallOptions, ReadOptions } from "../http/types/common.ts";
 import { backoffMs } from "../retry.ts";
+import { decodeOutput } from "../values/records.ts";
 
 /** The state and progress of a task, as its event stream reports them. */
 export interface TaskUpdate
@@ -137,17 +138,31 @@ export function createTaskAccess(api: Api): TaskAccess {
     cancel: (id, options) => api.call("cancelTask", [id], options),
     async update(id, changes, options) {
       const { payload, ...fields } = checkRequest("updateTask", changes, "changes");
-      const body = withValue(fields, "payload", payload);
-      return api.send("updateTask", [id], callOf(options), { body });
+      const input = callOf(options);
+      return api.calls.run(async () => {
+        const stored = api.extensions.codec
+          ? await api.encodeFor(id, "payload", payload, input.call)
+          : payload;
+        return api.request("updateTask", [id], input, {
+          body: withValue(fields, "payload", stored),
+        });
+      });
     },
-    signal: (...args) => sendSignal(api, ...args),
+    signal: (...args) => api.calls.run(() => sendSignal(api, ...args)),
     steps: (id, options) => api.call("getTaskSteps", [id], options),
     getStep: (id, name, options) => api.call("getTaskStep", [id, name], options),
     retry: (id, options) => api.call("retryTask", [id], options, { isRepeatable: false }),
     createLink: (id, options) => api.call("linkTask", [id], options, { changes: false }),
     events: (id, options) => followTask<TaskUpdate>(api, id, "task", options),
-    output: (id, options) => followTask<OutputChunk>(api, id, "output", options),
-    getOutput: (id, options) => api.call("getOutput", [id], options),
+    async *output(id, options) {
+      for await (const chunk of followTask<OutputChunk>(api, id, "output", options))
+        yield decodeOutput(api.extensions.codec, chunk);
+    },
+    async getOutput(id, options) {
+      const { codec } = api.extensions;
+      const page = await api.call("getOutput", [id], options);
+      return codec ? { ...page, chunks: page.chunks.map((one) => decodeOutput(codec, one)) } : page;
+    },
   };
 }
 
@@ -172,10 +187,13 @@ async function sendSignal(
   const key = isKeyed ? checkOptions(task, keyNames, "task") : {};
   // An id from the client makes the request safe to retry after an unknown outcome.
   const { signalId = randomHex(api.http.effects.random, 16) } = input.fields;
-  const body = withValue({ ...input.fields, ...key, name, signalId }, "payload", payload);
+  const stored = api.extensions.codec
+    ? await api.encodeFor(task, "signal", payload, input.call)
+    : payload;
+  const body = withValue({ ...input.fields, ...key, name, signalId }, "payload", stored);
   const sent = await (isKeyed
-    ? api.send("signalByIdempotencyKey", [], input, { body })
-    : api.send("signalTask", [task], input, { body }));
+    ? api.request("signalByIdempotencyKey", [], input, { body })
+    : api.request("signalTask", [task], input, { body }));
   return input.fields.signalId === undefined ? { ...sent, duplicate: false } : sent;
 }
 

@@ -1,7 +1,7 @@
 /** The calls of `client.queues` that declare a single-shard queue and run transactions on it. */
 
 import type * as types from "../../../common/api/generated/types.ts";
-import { clientClosed } from "../errors.ts";
+import { clientClosed, invalidArgument } from "../errors.ts";
 import { type Api, checkRequest } from "../http/api.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import { QueueSession } from "../transactions/session.ts";
@@ -39,6 +39,8 @@ export function createTransactionCalls(api: Api): TransactionCalls {
     read: (queue, options) => api.call("readQueue", [queue], options, { changes: false }),
     openSession(queue, declaration) {
       if (api.calls.isClosed) throw clientClosed();
+      if (api.extensions.codec)
+        throw invalidArgument("openSession: transactions do not support a codec");
       const checked = declaration && checkRequest("declareQueue", declaration);
       return new QueueSession(api.http, queue, checked);
     },

@@ -12,6 +12,7 @@ import { jsonField } from "../http/json-source.ts";
 import type { Listing } from "../http/listing.ts";
 import type { CallInput } from "../http/request.ts";
 import type { CallOptions } from "../http/types/common.ts";
+import { decodeRecords } from "../values/records.ts";
 
 /** The outcome for one item of `settleMany`. */
 export type SettleItemResult =
@@ -137,10 +138,26 @@ function wellFormedTexts(value: unknown): unknown {
 }
 
 function settleCalls(api: Api): Omit<LeaseCalls, "claim" | "claimMany"> {
-  const finish = (id: string, state: string, input: CallInput<SettleFields>) => {
-    const fields = { state, ...input.fields };
-    return api.send("settleTask", [id], input, { ...settleRequest(fields), keepsLeaseLost: true });
-  };
+  const { codec } = api.extensions;
+  const encoded = async <Fields extends SettleFields>(
+    id: string,
+    fields: Fields,
+    call: CallOptions,
+  ) => ({
+    ...fields,
+    result: await api.encodeFor(id, "result", fields.result, call),
+  });
+  const finish = (id: string, state: string, input: CallInput<SettleFields>) =>
+    api.calls.run(async () => {
+      const fields = {
+        state,
+        ...(codec ? await encoded(id, input.fields, input.call) : input.fields),
+      };
+      return api.request("settleTask", [id], input, {
+        ...settleRequest(fields),
+        keepsLeaseLost: true,
+      });
+    });
   return {
     async heartbeat(id, options) {
       const input = inputOf("extendLease", options);
@@ -161,15 +178,23 @@ function settleCalls(api: Api): Omit<LeaseCalls, "claim" | "claimMany"> {
     async settleMany(items, options) {
       checkList("items", items);
       const { call } = callOf(options);
-      const requests = items.map((item, i) =>
-        settleRequest(checkOptions(item, itemNames, `items[${i}]`)),
+      const checked = items.map((item, i) => checkOptions(item, itemNames, `items[${i}]`));
+      // A task that does not exist is rejected by itself, and its result must not be sent.
+      const encodeItem = (item: (typeof checked)[number]) =>
+        encoded(item.taskId, item, call).catch((error: unknown) => {
+          if (error instanceof QuorumQError && error.code === "not_found")
+            return { ...item, result: undefined };
+          throw error;
+        });
+      const requests = (codec ? await Promise.all(checked.map(encodeItem)) : checked).map(
+        settleRequest,
       );
       const outcomes = await api.calls.run(() =>
         requestBatch(api.http, call, {
           path: operationPath("settleTasks", []),
           name: "results",
           bodies: requests.map(({ body }) => body),
-          read: (item) => jsonField(item, "result") as types.ResultRecord,
+          read: (item) => decodeRecords(jsonField(item, "result"), codec) as types.ResultRecord,
           isRepeatable: (index) => requests[index]?.isRepeatable === true,
         }),
       );

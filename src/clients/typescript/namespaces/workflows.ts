@@ -12,6 +12,7 @@ import { memberOptionNames } from "../producer/create-input.ts";
 import type { BoundTask, TaskBefore, TaskResultOf, UntypedTask } from "../tasks/definition.ts";
 import type { HandleOf } from "../tasks/enqueue.ts";
 import { ClientTaskHandle, type HandleOwner } from "../tasks/handle.ts";
+import { intercept, sealed } from "../tasks/outgoing.ts";
 import { isBoundTask, prepareMember } from "../tasks/prepare.ts";
 
 /**
@@ -127,8 +128,9 @@ export function createWorkflowCalls(api: Api, owner: HandleOwner): WorkflowCalls
     addTasks: (id, tasks, options) =>
       api.calls.run(async () => {
         const input = callOf(options);
-        const body = await workflowBody(input.fields, tasks);
-        await api.http.call("extendWorkflow", [id], input, { body });
+        await sendTasks(api, input.fields, tasks, (body) =>
+          api.http.call("extendWorkflow", [id], input, { body }),
+        );
       }),
     cancel: (id, options) => api.call("cancelWorkflow", [id], options),
     retry: (id, options) => api.call("retryWorkflow", [id], options, { isRepeatable: false }),
@@ -138,34 +140,47 @@ export function createWorkflowCalls(api: Api, owner: HandleOwner): WorkflowCalls
 
 /** Creates a workflow, and returns the server's response. */
 function createWorkflowRecord(
-  { http, calls }: Api,
+  api: Api,
   workflow: Omit<WorkflowConfig, "tasks"> & { readonly tasks: WorkflowTasks },
   options: CallOptions | undefined,
 ): Promise<types.WorkflowRecord> {
+  const { http, calls } = api;
   return calls.run(async () => {
     if (Array.isArray(workflow)) throw invalidArgument("the first argument must be { tasks }");
     const { call } = callOf(options);
     const { tasks, ...fields } = checkOptions(workflow, configNames);
     // An id from the client makes the request safe to retry after an unknown outcome.
     const id = fields.id ?? randomHex(http.effects.random, 16);
-    const body = await workflowBody({ ...fields, id }, tasks);
-    const record = await http.call("createWorkflow", [], { call }, { body });
+    const record = await sendTasks(api, { ...fields, id }, tasks, (body) =>
+      http.call("createWorkflow", [], { call }, { body }),
+    );
     return fields.id === undefined ? { ...record, duplicate: false } : record;
   });
 }
 
-async function workflowBody(fields: object, tasks: WorkflowTasks): Promise<string> {
+async function sendTasks<Response>(
+  { extensions }: Api,
+  fields: object,
+  tasks: WorkflowTasks,
+  send: (body: string) => Promise<Response>,
+): Promise<Response> {
   if (typeof tasks !== "object" || tasks === null || Array.isArray(tasks)) {
     throw invalidArgument("tasks: must be an object with the tasks by name");
   }
   const items = Object.entries(tasks).map(async ([name, task]) => {
     const path = `tasks.${name}`;
-    const { fields: own, payload } = await prepareMember(task, taskNames, path);
+    const own = await prepareMember(task, taskNames, path, extensions.hidesValues);
     const implied = isBoundTask(task) ? Object.keys(task.definition.after) : [];
     const after = edgesOf(`${path}.after`, implied, (own["after"] ?? []) as readonly TaskBefore[]);
-    return withValue({ name, ...own, after }, "payload", payload);
+    return { name, ...own, after };
   });
-  return withJsonField(fields, "tasks", `[${(await Promise.all(items)).join()}]`);
+  return intercept(extensions, "workflow", await Promise.all(items), async (own) => {
+    const bodies = own.map((task) => {
+      const { payload, ...others } = sealed(extensions, task);
+      return withValue(others, "payload", payload);
+    });
+    return send(withJsonField(fields, "tasks", `[${bodies.join()}]`));
+  });
 }
 
 /** @param implied - the tasks whose results the handler needs */

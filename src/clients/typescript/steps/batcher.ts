@@ -30,6 +30,8 @@ export interface ItemQueue {
   isScheduled: boolean;
   /** Called with an item's permanent error. */
   rejected(item: StepItem, error: QuorumQError): void;
+  /** Passes a response to its item. */
+  resolved(item: StepItem, response: StepResponse): void;
 }
 
 interface Part {
@@ -159,7 +161,7 @@ export class StepBatcher {
       if (isError && this.mayRetry(item, result)) return ++item.failures;
       queue.items.shift();
       if (isError) queue.rejected(item, result);
-      else item.resolve(result);
+      else queue.resolved(item, result);
     }
     return 0;
   }

@@ -278,7 +278,8 @@ async function waitFor({ execution, perform }: StepCall, name: string, given?: W
     throw invalidArgument(`the definition's signals do not include "${signal}"`);
   const schema = own ?? signals?.[signal];
   const begin = () => ({ op: "wait", fields: fieldsOf({ signal, timeoutSeconds }) }) as const;
-  const parse = (payload: unknown) => parseOrFail(schema, `signals.${signal}`, decodeData(payload));
+  const parse = (payload: unknown) =>
+    parseOrFail(schema, `signals.${signal}`, decodeData(payload), execution.link.hidesValues);
   const check = async (payload: unknown) => {
     try {
       await parse(payload);
@@ -359,11 +360,17 @@ async function invoke(
   const timeoutSeconds = timeout === undefined ? undefined : secondsOf("timeout", timeout);
   const begin = async () => {
     const bound = definition ? definition.with(payload, options) : { ...options, queue, payload };
-    const prepared = await prepareMember(bound, childNames, "options");
-    const trace = prepared.fields["traceParent"] === undefined ? execution.link.trace() : {};
-    const time = prepared.fields["runAt"] as TimeInput | undefined;
+    const hidesValues = execution.link.hidesValues === true;
+    const { payload: stored, ...fields } = await prepareMember(
+      bound,
+      childNames,
+      "options",
+      hidesValues,
+    );
+    const trace = fields["traceParent"] === undefined ? execution.link.trace() : {};
+    const time = fields["runAt"] as TimeInput | undefined;
     const runAt = time === undefined ? undefined : formatTimeInput("runAt", time);
-    const json = withValue({ ...prepared.fields, ...trace, runAt }, "payload", prepared.payload);
+    const json = withValue({ ...fields, ...trace, runAt }, "payload", stored);
     return { op: "invoke", fields: `${fieldsOf({ timeoutSeconds })},"task":${json}` } as const;
   };
   const errorOf = (step: StoredStep) => {
@@ -382,7 +389,10 @@ async function invoke(
   const result =
     base64 === undefined ? decodeData(step.result) : new Uint8Array(base64Bytes(base64));
   const schema: StandardSchemaV1 | undefined = definition?.result;
-  return validated(execution, parseOrFail(schema, `results.${name}`, result));
+  return validated(
+    execution,
+    parseOrFail(schema, `results.${name}`, result, execution.link.hidesValues),
+  );
 }
 
 /** Its stack is that of the call of `invoke`, and its cause is the child's own error. */

@@ -5,6 +5,8 @@ import type { TimerHandle } from "../../../common/base/effects.ts";
 import { unfinishedStates } from "../../../common/base/task/state.ts";
 import type { StepOp } from "../../../common/base/task/steps.ts";
 import { QuorumQError } from "../errors.ts";
+import type { Extensions } from "../middleware.ts";
+import { changesTasks } from "../tasks/outgoing.ts";
 import type { Claim } from "../worker/transport.ts";
 import type { ItemQueue, StepBatcher, StepItem } from "./batcher.ts";
 import { StepExecution } from "./execution.ts";
@@ -16,6 +18,7 @@ import type {
   StepResponse,
   StoredStep,
 } from "./link.ts";
+import { decodeResponse, decodeStep, sendEncoded } from "./step-values.ts";
 
 /** What the link needs of a task that a worker holds. */
 export interface SteppingTask
@@ -54,6 +57,7 @@ export class LeaseLink implements StepLink, ItemQueue {
   private listener: StepListener | null = null;
   private readonly held: SteppingTask;
   private readonly batcher: StepBatcher;
+  private readonly extensions: Extensions;
   /** The start of every item. */
   private readonly prefix: string;
   private abortReason: QuorumQError | null = null;
@@ -64,12 +68,13 @@ export class LeaseLink implements StepLink, ItemQueue {
   private left: Promise<unknown> | null = null;
   private stayTimer: TimerHandle | null = null;
 
-  constructor(held: SteppingTask, batcher: StepBatcher) {
+  constructor(held: SteppingTask, batcher: StepBatcher, extensions: Extensions) {
     const { id, leaseToken } = held.claim;
     this.taskId = id;
     this.effects = batcher.http.effects;
     this.held = held;
     this.batcher = batcher;
+    this.extensions = extensions;
     this.prefix = JSON.stringify({ taskId: id, leaseToken: String(leaseToken) }).slice(0, -1);
   }
 
@@ -87,6 +92,10 @@ export class LeaseLink implements StepLink, ItemQueue {
 
   get timeLimitSeconds(): number | undefined {
     return this.held.timeLimit?.seconds;
+  }
+
+  get hidesValues(): boolean {
+    return this.extensions.hidesValues;
   }
 
   get usesSignal(): boolean {
@@ -131,6 +140,13 @@ export class LeaseLink implements StepLink, ItemQueue {
   }
 
   send(op: StepOp, fields: string): Promise<StepResponse> {
+    if (!changesTasks(this.extensions)) return this.sendAsIs(op, fields);
+    return sendEncoded(this.extensions, this.queue, { op, fields }, (own) =>
+      this.sendAsIs(op, own),
+    );
+  }
+
+  private sendAsIs(op: StepOp, fields: string): Promise<StepResponse> {
     if (this.endReason !== null) return Promise.reject(this.endReason);
     return this.enqueue(this, op, this.itemJson(op, fields));
   }
@@ -143,6 +159,14 @@ export class LeaseLink implements StepLink, ItemQueue {
   /** Called when the task has begun its cleanup under this lease. */
   refresh(): void {
     this.listener?.refresh();
+  }
+
+  resolved({ resolve, reject }: PendingItem, response: StepResponse): void {
+    try {
+      resolve(decodeResponse(this.extensions.codec, this.queue, response));
+    } catch (error) {
+      reject(error);
+    }
   }
 
   /** After `lease_lost`, a heartbeat lets the worker drop the task, and learn if it was canceled. */
@@ -163,7 +187,8 @@ export class LeaseLink implements StepLink, ItemQueue {
   }
 
   async read(name: string): Promise<StoredStep> {
-    return (await this.batcher.http.call("getTaskStep", [this.taskId, name])) as StoredStep;
+    const step = await this.batcher.http.call("getTaskStep", [this.taskId, name]);
+    return decodeStep(this.extensions.codec, this.queue, step as StoredStep);
   }
 
   leave(departure: Departure): void {
@@ -235,8 +260,9 @@ export class LeaseLink implements StepLink, ItemQueue {
 
   /** Sends an item that neither waits for the others nor ends with the lease. */
   private sendAside(op: StepOp, json: string): Promise<StepResponse> {
+    const resolved = this.resolved.bind(this);
     const rejected = (item: StepItem, error: QuorumQError) => (item as PendingItem).reject(error);
-    return this.enqueue({ items: [], isScheduled: false, rejected }, op, json);
+    return this.enqueue({ items: [], isScheduled: false, resolved, rejected }, op, json);
   }
 
   private enqueue(queue: ItemQueue, op: StepOp, json: string): Promise<StepResponse> {

@@ -103,6 +103,8 @@ export interface StepLink {
   readonly timeLimitSeconds: number | undefined;
   /** Whether the handler has read its `abortSignal`. */
   readonly usesSignal: boolean;
+  /** See `Extensions`. */
+  readonly hidesValues?: boolean;
   trace(): TaskContext["trace"];
   output(): OutputSink;
   /**

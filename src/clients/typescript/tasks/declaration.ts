@@ -2,15 +2,18 @@
  * What a definition declares for its queue. Workers publish it, and the server then applies it to the tasks
  * of every producer.
  */
+
 import { operations } from "../../../common/api/generated/operations.ts";
 import { queueSettingFields } from "../../../common/base/task/queue-settings.ts";
 import { checkOptions } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
 import { inputOf } from "../http/api.ts";
 import { withJsonField, withValue } from "../http/encode.ts";
+import type { Extensions } from "../middleware.ts";
 import { scheduledTaskNames } from "../namespaces/schedules.ts";
 import { taskOptionNames } from "../producer/create-input.ts";
 import type { NewTaskOptions, TaskDefinition } from "./definition.ts";
+import { sealed } from "./outgoing.ts";
 import { prepareScheduled } from "./prepare.ts";
 import { isThenable } from "./validate.ts";
 
@@ -105,14 +108,17 @@ export function checkDefinitionOptions(options: unknown): TaskDefinition["option
 }
 
 /** Returns the JSON that publishes a definition. @throws QuorumQError invalid_argument */
-export async function declarationJson(definition: TaskDefinition): Promise<string> {
+export async function declarationJson(
+  definition: TaskDefinition,
+  extensions: Extensions,
+): Promise<string> {
   const { name: queue, options = {}, limit: limits } = definition;
   const declared = Object.entries(options).filter(([name]) => declaredNames.includes(name));
   const settings = { ...Object.fromEntries(declared), ...definition.queue };
   const schedules = Object.keys(definition.schedules).map(async (name) => {
     const [json, again] = [
-      await scheduleJson(definition, name),
-      await scheduleJson(definition, name),
+      await scheduleJson(definition, name, extensions),
+      await scheduleJson(definition, name, extensions),
     ];
     if (json === again) return json;
     // Each worker would publish another version, and the last one to start would win.
@@ -127,13 +133,19 @@ export async function declarationJson(definition: TaskDefinition): Promise<strin
   );
 }
 
-async function scheduleJson(definition: TaskDefinition, name: string): Promise<string> {
+async function scheduleJson(
+  definition: TaskDefinition,
+  name: string,
+  extensions: Extensions,
+): Promise<string> {
   const { payload: given = {}, ...timing } = definition.schedules[name] ?? {};
-  const { fields, payload } = await prepareScheduled(
+  const task = await prepareScheduled(
     definition.with(given),
     new Set(scheduledTaskNames),
     "options",
+    extensions.hidesValues,
   );
+  const { payload, ...fields } = sealed(extensions, task, true);
   const isOwn = ([option]: [string, unknown]) =>
     !["queue", "defaults", "defaultMaxAttempts", ...declaredNames].includes(option);
   const own = Object.fromEntries(Object.entries(fields).filter(isOwn));

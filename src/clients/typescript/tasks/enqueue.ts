@@ -1,6 +1,7 @@
 /** The calls of `client.tasks` that create tasks. */
 
-import { invalidArgument, type QuorumQError } from "../errors.ts";
+import { describeThrown } from "../error-text.ts";
+import { invalidArgument, QuorumQError } from "../errors.ts";
 import { callOf } from "../http/api.ts";
 import { awaitable } from "../http/listing.ts";
 import type { CallOptions } from "../http/types/common.ts";
@@ -28,7 +29,7 @@ import {
   prepareTask,
   requirePayload,
 } from "./prepare.ts";
-import { enqueueResolving, mayDiffer, resolveConflict } from "./repeats.ts";
+import { TaskSender } from "./sender.ts";
 import { isThenable } from "./validate.ts";
 
 /** The outcome for one task of `enqueueMany`. */
@@ -139,6 +140,7 @@ function checkKind(kind: TaskKind): void {
 
 class Enqueuer {
   private readonly deps: EnqueueDeps;
+  private readonly sender: TaskSender;
   private readonly toItem: (task: AnyTask) => ReturnType<typeof toEnqueueItem>;
   /** The last call of each definition whose schema is still validating. Later calls wait for it. */
   private readonly validating = new Map<TaskDefinition, Promise<unknown>>();
@@ -147,6 +149,7 @@ class Enqueuer {
 
   constructor(deps: EnqueueDeps, toItem = (task: AnyTask) => toEnqueueItem(deps, task)) {
     this.deps = deps;
+    this.sender = new TaskSender(deps);
     this.toItem = toItem;
   }
 
@@ -164,7 +167,13 @@ class Enqueuer {
     const producer = this.deps.producer();
     if (typeof kind === "string") {
       const own = options as EnqueueCallOptions;
-      return producer.enqueueAs(this.toHandleOf(kind), kind, requirePayload(payload), own);
+      return this.sender.sendOne(
+        producer,
+        this.toHandleOf(kind),
+        kind,
+        requirePayload(payload),
+        own,
+      );
     }
     checkKind(kind);
     checkIndependent(kind);
@@ -182,12 +191,13 @@ class Enqueuer {
   private send(producer: TaskProducer, kind: TaskDefinition, { payload, options }: PreparedTask) {
     const isConstant = options === kind["~options"];
     const own = options as EnqueueCallOptions;
-    const toHandle = this.toHandleOf(kind);
-    const sent = producer.enqueueAs(toHandle, kind.name, payload, own, isConstant);
-    if (!mayDiffer(payload, own?.idempotencyKey)) return sent;
-    const item = { queue: kind.name, payload, idempotencyKey: own.idempotencyKey };
-    return sent.catch((error: unknown) =>
-      resolveConflict(this.deps.tasks, item, error).then(toHandle),
+    return this.sender.sendOne(
+      producer,
+      this.toHandleOf(kind),
+      kind.name,
+      payload,
+      own,
+      isConstant,
     );
   }
 
@@ -243,7 +253,7 @@ class Enqueuer {
       throw error;
     }
     const items = prepared.some(isThenable) ? await Promise.all(prepared) : prepared;
-    const outcomes = await enqueueResolving(this.deps.tasks, producer, items as EnqueueItem[], {
+    const outcomes = await this.sender.sendMany(producer, items as EnqueueItem[], {
       timeoutMs,
     });
     return outcomes.map((outcome, i) => this.resultOf(tasks[i] as AnyTask, outcome));
@@ -264,11 +274,14 @@ class Enqueuer {
       return this.toItem(task);
     };
     const producer = this.deps.producer();
-    const resolving = {
+    const sending = {
       ready: () => producer.ready(),
-      enqueueBatch: enqueueResolving.bind(null, this.deps.tasks, producer),
+      enqueueBatch: (items: readonly EnqueueItem[]) => {
+        const sent = this.sender.sendMany(producer, items, call);
+        return this.deps.extensions.enqueue.length > 0 ? sent.catch(rejectItem) : sent;
+      },
     };
-    const outcomes = enqueueStream(resolving, tasks, call, prepare);
+    const outcomes = enqueueStream(sending, tasks, call, prepare);
     for await (const outcome of outcomes) yield this.resultOf(read.shift() as AnyTask, outcome);
   }
 
@@ -277,6 +290,12 @@ class Enqueuer {
     const kind = "definition" in task ? task.definition : task.queue;
     return { kind: "created", handle: new ClientTaskHandle(this.deps, kind, outcome) };
   }
+}
+
+/** In a stream, a hook's refusal is the outcome of its task. */
+function rejectItem(cause: unknown): never {
+  if (cause instanceof QuorumQError) throw cause;
+  throw new QuorumQError("invalid_argument", describeThrown(cause, 0), { cause });
 }
 
 function handleFactory(owner: HandleOwner, kind: TaskKind): HandleFactory {
@@ -289,7 +308,7 @@ function prepareWith(
   payload: unknown,
   options: NewTaskOptions | undefined,
 ): PreparedTask | Promise<PreparedTask> {
-  const prepared = prepareTask(definition, payload, options);
+  const prepared = prepareTask(definition, payload, options, deps.extensions.hidesValues);
   const ordering = definition.queue.ordered ? deps.ensureOrdered?.(definition) : null;
   return ordering ? Promise.all([prepared, ordering]).then(([task]) => task) : prepared;
 }

@@ -13,10 +13,12 @@ import { invalidArgument, QuorumQError, TaskFailedError } from "../errors.ts";
 import { base64Bytes } from "../host.ts";
 import { callOf, type OpenCalls } from "../http/api.ts";
 import type { CallOptions } from "../http/types/common.ts";
+import type { Extensions } from "../middleware.ts";
 import type { SignalOptions, TaskAccess, TaskUpdate } from "../namespaces/task-access.ts";
 import type { Enqueued } from "../producer/create-call.ts";
 import { orAborted } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
+import { isEnvelope, missingKeyError } from "../values/codec.ts";
 import { EncodedPayload, valueJson } from "../values/encoding.ts";
 import { nothingFilled, storedFormOf } from "../values/stored-form.ts";
 import type { SignalArguments, SignalSchemas, TaskDefinition } from "./definition.ts";
@@ -71,6 +73,7 @@ export interface TaskHandle<
 export interface HandleOwner {
   readonly tasks: TaskAccess;
   readonly calls: OpenCalls;
+  readonly extensions: Extensions;
   readonly timers: ClientEffects["timers"];
 }
 
@@ -122,7 +125,15 @@ export class ClientTaskHandle implements TaskHandle {
       const { resultBase64: base64 } = result;
       // The copy has a buffer of its own, and the same class in every runtime.
       const value = base64 === undefined ? result.result : new Uint8Array(base64Bytes(base64));
-      return parseWith(this.#definition?.result, "result", value);
+      // A client without a codec leaves an envelope in the record.
+      if (isEnvelope(value) && result.resultText?.startsWith('{"$type":"encrypted"'))
+        throw missingKeyError(value);
+      return parseWith(
+        this.#definition?.result,
+        "result",
+        value,
+        this.#owner.extensions.hidesValues,
+      );
     }
   }
 
@@ -142,7 +153,12 @@ export class ClientTaskHandle implements TaskHandle {
       const known = Object.keys(signals).join(", ") || "none";
       throw invalidArgument(`name: ${this.queue} has no signal "${name}"; it has ${known}`);
     }
-    const stored = storedFormOf(schema, "payload", payload ?? null);
+    const stored = storedFormOf(
+      schema,
+      "payload",
+      payload ?? null,
+      this.#owner.extensions.hidesValues,
+    );
     const { value } = isThenable(stored) ? await stored : stored;
     const encoded =
       value === null ? payload : new EncodedPayload(valueJson(value, "payload"), nothingFilled);

@@ -24,13 +24,14 @@ export function prepareTask(
   definition: TaskDefinition,
   given: unknown,
   own: NewTaskOptions | undefined,
+  hidesValues = false,
 ): PreparedTask | Promise<PreparedTask> {
   const { payload: schema } = definition;
   // The handler of a task without a schema need not have a payload.
   const payload = requirePayload(given === undefined && schema === undefined ? {} : given);
   if (schema === undefined)
     return withOptions(definition, own, { value: payload, parsed: payload, filled: nothingFilled });
-  const stored = storedFormOf(schema, "payload", payload);
+  const stored = storedFormOf(schema, "payload", payload, hidesValues);
   if (!isThenable(stored)) return withOptions(definition, own, stored);
   return stored.then(withOptions.bind(null, definition, own));
 }
@@ -90,22 +91,28 @@ export function checkIndependent({ name, after }: TaskDefinition): void {
  * Prepares a task of a schedule or workflow. These create each task once by themselves, so the
  * definition's idempotency key is not needed.
  * @param known - the options that such a task can have
- * @returns its queue and options, and the payload
+ * @returns its queue, options and payload
  * @throws QuorumQError invalid_argument
  */
 export async function prepareMember(
   task: BoundTask | UntypedTask,
   known: ReadonlySet<string>,
   path: string,
-): Promise<{ readonly fields: Record<string, unknown>; readonly payload: unknown }> {
+  hidesValues: boolean,
+): Promise<{ readonly payload: unknown; readonly [option: string]: unknown }> {
   if (!isBoundTask(task)) {
     const { payload, ...fields } = checkOptions(task, known, path);
-    return { fields, payload: requirePayload(payload) };
+    return { ...fields, payload: requirePayload(payload) };
   }
-  const { payload, options } = await prepareTask(task.definition, task.payload, task.options);
+  const { payload, options } = await prepareTask(
+    task.definition,
+    task.payload,
+    task.options,
+    hidesValues,
+  );
   const { idempotencyKey } = task.options ?? {};
   const own = { ...options, idempotencyKey, queue: task.definition.name };
-  return { fields: checkOptions(own, known, path), payload };
+  return { ...checkOptions(own, known, path), payload };
 }
 
 /** Long enough for `Date.now()` to change. */

@@ -13,15 +13,15 @@ export function formatPath(path: Path): string {
 }
 
 /** Returns a new array or object with the parts of a value; null if it has none. A Map's parts are pairs. */
-export function partsOf(value: unknown): Parts | null {
+export function toParts(value: unknown): Parts | null {
   if (typeof value !== "object" || value === null) return null;
   const tag = tagOf(value);
   if (tag === "Array" || tag === "Map" || tag === "Set") return [...(value as unknown[])] as never;
   return tag === "Object" ? Object.assign(Object.create(null), value) : null;
 }
 
-/** Reverses `partsOf`. An instance of a class becomes a plain object. */
-export function withParts(original: unknown, parts: Parts): unknown {
+/** Reverses `toParts`. An instance of a class becomes a plain object. */
+export function fromParts(original: unknown, parts: Parts): unknown {
   const tag = tagOf(original);
   if (tag === "Map") return new Map(parts as never);
   return tag === "Set" ? new Set(parts as never) : parts;
@@ -65,7 +65,7 @@ function copyOfInstance(value: object, depthLeft: number): unknown {
   if (value.constructor?.name !== tag) return value;
   if (tag === "Date") return structuredClone(value);
   if (tag !== "Map" && tag !== "Set") return value;
-  return withParts(value, copyOf(partsOf(value), depthLeft) as Parts);
+  return fromParts(value, copyOf(toParts(value), depthLeft) as Parts);
 }
 
 /** The pairs of objects that are being compared, which ends the comparison of circular values. */
@@ -131,7 +131,7 @@ function haveSameMembers(left: object, right: object, depth: number, pairs?: Pai
   return surplus === 0;
 }
 
-export interface Difference {
+interface Difference {
   readonly path: Path;
   readonly left: unknown;
   readonly right: unknown;
@@ -141,7 +141,7 @@ export interface Difference {
 export function differencesOf(left: unknown, right: unknown, path: Path = []): Difference[] {
   if (isSame(left, right)) return [];
   const isAlike = tagOf(left) === tagOf(right) && path.length < constants.jsonDepth;
-  const [ours, theirs] = isAlike && !isInstance(right) ? [partsOf(left), partsOf(right)] : [];
+  const [ours, theirs] = isAlike && !isInstance(right) ? [toParts(left), toParts(right)] : [];
   const inner =
     ours && theirs
       ? keysOf(ours, theirs).flatMap((key) => differencesOf(ours[key], theirs[key], [...path, key]))

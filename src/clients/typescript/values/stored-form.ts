@@ -15,14 +15,14 @@ import {
   copyOf,
   differencesOf,
   formatPath,
+  fromParts,
   isInstance,
   isSame,
   keysOf,
   type Parts,
   type Path,
-  partsOf,
   TooDeep,
-  withParts,
+  toParts,
 } from "./compare.ts";
 import { checkValue, invalidValue } from "./encoding.ts";
 
@@ -53,8 +53,9 @@ export function storedFormOf(
   schema: StandardSchemaV1,
   subject: string,
   input: unknown,
+  hidesValues = false,
 ): StoredForm | Promise<StoredForm> {
-  const parsed = parseWith(schema, subject, checkedCopy(input, subject));
+  const parsed = parseWith(schema, subject, checkedCopy(input, subject), hidesValues);
   if (!isThenable(parsed)) return reconcile(schema, subject, input, parsed);
   // The caller may change its value meanwhile.
   return Promise.resolve(parsed).then(reconcile.bind(null, schema, subject, copyOf(input)));
@@ -252,9 +253,9 @@ function editsBelow(path: Path, given: unknown, output: unknown): Edit[] {
   const put = (value: unknown, next: Edit[] = []) => [{ path, given, value, split: () => next }];
   // A default of "now" is stable for a millisecond, and so would pass unnoticed.
   if (given === undefined && isDate(output)) return put(output.toJSON(), put(output.getTime()));
-  const ours = partsOf(given);
+  const ours = toParts(given);
   if (ours === null || path.length >= constants.jsonDepth) return [];
-  const parts = partsOf(output);
+  const parts = toParts(output);
   const isAlike = parts !== null && Array.isArray(parts) === Array.isArray(ours);
   const theirs: Parts = isAlike ? parts : Object.create(null);
   const edits = keysOf(ours, theirs).flatMap((key) =>
@@ -294,13 +295,13 @@ function changed(original: unknown, changes: readonly Change[], depth: number): 
   const whole = changes.find(({ path }) => path.length === depth);
   const value = whole ? whole.value : original;
   const inner = changes.filter(({ path }) => path.length > depth);
-  const parts = inner.length > 0 ? partsOf(value) : null;
+  const parts = inner.length > 0 ? toParts(value) : null;
   if (parts === null) return value;
   for (const [key, own] of groupBy(inner, ({ path }) => path[depth] as Path[number])) {
     const part = changed(parts[key], own, depth + 1);
     if (part !== undefined || key in parts) parts[key] = part;
   }
-  return withParts(value, parts);
+  return fromParts(value, parts);
 }
 
 /** Returns a value that a schema which reads it cannot mistake for the given one, even with a fallback. */

@@ -40,3 +40,10 @@ export const ignoreRejections: typeof Host.ignoreRejections = (test) => {
   const listener = (event: Event) => test(Reflect.get(event, "reason")) && event.preventDefault();
   Reflect.get(globalThis, "addEventListener")?.call(globalThis, "unhandledrejection", listener);
 };
+
+const currentScope: Host.AsyncScope = {
+  runInAsyncScope: (call, self, ...args) => Reflect.apply(call, self, args),
+};
+
+/** These runtimes have no common way to capture a context. */
+export const captureScope: typeof Host.captureScope = () => currentScope;

@@ -27,6 +27,9 @@ function needsNode(name: string): () => never {
   };
 }
 
+/** Web Crypto is asynchronous, and a codec is not. */
+export const aesGcmCodec = needsNode("aesGcmCodec");
+
 const workerPlatform: WorkerPlatform = {
   openGrpcTransport: needsNode("transport: gRPC"),
   createSandboxes: needsNode("sandbox"),

@@ -37,7 +37,7 @@ import { payloadValueOf, type TaskHandler } from "./worker-task.ts";
 /** The sandboxes of one definition. See sandbox/pool.ts. */
 export interface Sandboxes {
   prepare(): Promise<void>;
-  run(context: OpenContext): Promise<unknown>;
+  run(context: OpenContext, hidesValues: boolean): Promise<unknown>;
   close(): void;
 }
 
@@ -67,8 +67,8 @@ export function createClientWorker(
   }
   const { tasks, queues, handler, ...settings } = checkOptions(given, optionNames);
   checkTaskSource({ tasks, queues, handler });
-  const { effects } = clusters[0] as ClusterConnection;
-  const dispatcher = new Dispatcher(tasks ?? [], (name, sandbox) => {
+  const { effects, extensions } = clusters[0] as ClusterConnection;
+  const dispatcher = new Dispatcher(tasks ?? [], extensions.hidesValues, (name, sandbox) => {
     return platform.createSandboxes(name, sandbox, effects);
   });
   const handlers = clusters.map(({ name = "" }): TaskHandler => {
@@ -131,6 +131,7 @@ function connectionOf(
 ): WorkerConnection {
   const { effects, logger, tracing, http } = cluster;
   return {
+    extensions: cluster.extensions,
     isTyped: publisher !== undefined,
     http,
     effects,
@@ -159,6 +160,7 @@ function warnOfFallback({ logger }: ClusterConnection, prefetch: number): void {
 interface Route {
   readonly definition: TaskDefinition;
   readonly hasResults: boolean;
+  readonly hidesValues: boolean;
   readonly sandboxes: Sandboxes | undefined;
 }
 
@@ -169,12 +171,18 @@ class Dispatcher {
 
   constructor(
     definitions: readonly TaskDefinition[],
+    hidesValues: boolean,
     createSandboxes: (name: string, options: SandboxOptions) => Sandboxes,
   ) {
     for (const definition of definitions) {
       const { name, sandbox } = definition;
       const sandboxes = sandbox && createSandboxes(name, sandbox);
-      this.routes.set(name, { definition, hasResults: hasDependencies(definition), sandboxes });
+      this.routes.set(name, {
+        definition,
+        hasResults: hasDependencies(definition),
+        hidesValues,
+        sandboxes,
+      });
     }
   }
 
@@ -205,7 +213,7 @@ class Dispatcher {
   }
 }
 
-function runRoute({ definition, sandboxes }: Route, context: OpenContext): unknown {
-  if (sandboxes !== undefined) return sandboxes.run(context);
-  return runDefinition(definition, payloadValueOf(context.task.payload), context);
+function runRoute({ definition, hidesValues, sandboxes }: Route, context: OpenContext): unknown {
+  if (sandboxes !== undefined) return sandboxes.run(context, hidesValues);
+  return runDefinition(definition, payloadValueOf(context.task.payload), context, hidesValues);
 }

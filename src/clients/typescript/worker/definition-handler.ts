@@ -12,6 +12,7 @@ import { unstorableResultError } from "./worker-task.ts";
  * result. It returns a Promise only if the handler or a schema does.
  * @param payload - the input of the payload's schema
  * @param context - its `results` are the inputs of their schemas, and are replaced by the outputs
+ * @param hidesValues - see `Extensions`
  * @returns what to store, which is an input of the result's schema
  * @throws FailTask if a value is invalid, since another attempt would fail in the same way
  */
@@ -19,14 +20,15 @@ export function runDefinition(
   definition: TaskDefinition,
   payload: unknown,
   context: { results: Readonly<Record<string, unknown>> },
+  hidesValues = false,
 ): unknown {
   const parsed = hasDependencies(definition)
-    ? parseResults(definition, context).then(() =>
-        parseOrFail(definition.payload, "payload", payload),
+    ? parseResults(definition, context, hidesValues).then(() =>
+        parseOrFail(definition.payload, "payload", payload, hidesValues),
       )
-    : parseOrFail(definition.payload, "payload", payload);
-  if (!isThenable(parsed)) return callHandler(definition, parsed, context);
-  return parsed.then((value) => callHandler(definition, value, context));
+    : parseOrFail(definition.payload, "payload", payload, hidesValues);
+  if (!isThenable(parsed)) return callHandler(definition, parsed, context, hidesValues);
+  return parsed.then((value) => callHandler(definition, value, context, hidesValues));
 }
 
 /** The part of `context.step` that `callHandler` uses. */
@@ -39,9 +41,14 @@ interface Steps {
   ): unknown;
 }
 
-function callHandler(definition: TaskDefinition, payload: unknown, context: object) {
+function callHandler(
+  definition: TaskDefinition,
+  payload: unknown,
+  context: object,
+  hidesValues: boolean,
+) {
   const { signals, onCancel, onFailure } = definition;
-  if (!signals && !onCancel && !onFailure) return handle(definition, payload, context);
+  if (!signals && !onCancel && !onFailure) return handle(definition, payload, context, hidesValues);
   const { step } = context as { readonly step: Steps };
   const contextWith = (abortSignal: AbortSignal) =>
     ({ ...context, step: step.cleanup, abortSignal }) as never;
@@ -52,20 +59,30 @@ function callHandler(definition: TaskDefinition, payload: unknown, context: obje
       ((signal, error) => onFailure(payload as never, contextWith(signal), error as never)),
   };
   return step[prepareKey](signals, onCancel || onFailure ? hooks : null, () =>
-    handle(definition, payload, context),
+    handle(definition, payload, context, hidesValues),
   );
 }
 
-function handle({ handler, result }: TaskDefinition, payload: unknown, context: object) {
+function handle(
+  { handler, result }: TaskDefinition,
+  payload: unknown,
+  context: object,
+  hidesValues: boolean,
+) {
   const returned = handler?.(payload as never, context as never);
   if (result === undefined) return returned;
-  if (!isThenable(returned)) return checkResult(result, context, returned);
-  return returned.then(checkResult.bind(null, result, context));
+  if (!isThenable(returned)) return checkResult(result, context, hidesValues, returned);
+  return returned.then(checkResult.bind(null, result, context, hidesValues));
 }
 
-function checkResult(schema: StandardSchemaV1, context: object, value: unknown): unknown {
+function checkResult(
+  schema: StandardSchemaV1,
+  context: object,
+  hidesValues: boolean,
+  value: unknown,
+): unknown {
   try {
-    const stored = storedFormOf(schema, "result", value);
+    const stored = storedFormOf(schema, "result", value, hidesValues);
     if (!isThenable(stored)) return stored.value;
     return deferSuspension(context, stored.then(storedValueOf, failResult));
   } catch (error) {
@@ -93,10 +110,14 @@ export function hasDependencies({ after }: TaskDefinition): boolean {
 async function parseResults(
   { after }: TaskDefinition,
   context: Parameters<typeof runDefinition>[2],
+  hidesValues: boolean,
 ): Promise<void> {
   const results: [string, unknown][] = [];
   for (const [name, { result }] of Object.entries(after)) {
-    results.push([name, await parseOrFail(result, `results.${name}`, context.results[name])]);
+    results.push([
+      name,
+      await parseOrFail(result, `results.${name}`, context.results[name], hidesValues),
+    ]);
   }
   context.results = Object.fromEntries(results);
 }
@@ -106,10 +127,11 @@ export function parseOrFail(
   schema: StandardSchemaV1 | undefined,
   subject: string,
   value: unknown,
+  hidesValues = false,
 ): unknown {
   if (schema === undefined) return value;
   try {
-    const parsed = parseWith(schema, subject, value);
+    const parsed = parseWith(schema, subject, value, hidesValues);
     return isThenable(parsed) ? parsed.then(undefined, failIfInvalid) : parsed;
   } catch (error) {
     return failIfInvalid(error);

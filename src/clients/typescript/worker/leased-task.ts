@@ -7,6 +7,7 @@
  * | settling | settlement unsent or unacknowledged | done (acknowledged or rejected)          |
  * | done     | settled, lost or canceled           |                                          |
  */
+
 import type { ReceivedTask } from "../../../common/api/protobuf/task-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { type Duration, durationRule, parseDuration } from "../../../common/base/task/duration.ts";
@@ -15,6 +16,7 @@ import { LineCollector, type ProgressReport } from "../../../common/base/task/pr
 import { describeThrown, truncateText } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { type ClientLogger, warnOnce } from "../logger.ts";
+import type { Extensions } from "../middleware.ts";
 import type { StepBatcher } from "../steps/batcher.ts";
 import type { StepExecution } from "../steps/execution.ts";
 import { LeaseLink } from "../steps/lease-link.ts";
@@ -69,6 +71,7 @@ export interface HeartbeatSender {
 /** What the steps of a task need of its worker. */
 export interface StepHost {
   readonly batcher: StepBatcher;
+  readonly extensions: Extensions;
   readonly logger: ClientLogger;
   isStopping: boolean;
   /** See `SteppingTask.leave`. */
@@ -126,6 +129,8 @@ export class LeasedTask implements ProgressReporter {
   steps: LeaseLink | null = null;
   /** Why its execution has given it up, or null. */
   departure: Departure | null = null;
+  /** Ends the middleware around the handler when that happens. */
+  onLeave: ((departure: Departure) => void) | null = null;
   /** The lease under which the handler that started here runs now, after it has continued in place. */
   current: LeasedTask = this;
   /** The lease under which the handler started. Its context refers to that one. */
@@ -200,8 +205,8 @@ export class LeasedTask implements ProgressReporter {
   stepLink(): LeaseLink {
     if (this.steps !== null) return this.steps;
     // Only a handler's context calls this, and `context` has set the host.
-    const { batcher, isStopping } = this.stepHost as StepHost;
-    this.steps = new LeaseLink(this, batcher);
+    const { batcher, extensions, isStopping } = this.stepHost as StepHost;
+    this.steps = new LeaseLink(this, batcher, extensions);
     if (isStopping) this.steps.stop();
     if (this.aborted !== null) this.steps.abort(this.aborted);
     return this.steps;
@@ -214,10 +219,8 @@ export class LeasedTask implements ProgressReporter {
 
   output(): OutputWriter {
     const { origin } = this;
-    origin.writer ??= new OutputWriter(
-      (this.stepHost as StepHost).batcher.http,
-      () => origin.current,
-    );
+    const { batcher, extensions } = this.stepHost as StepHost;
+    origin.writer ??= new OutputWriter(batcher.http, extensions.codec, () => origin.current);
     return origin.writer;
   }
 

@@ -45,7 +45,7 @@ export interface WorkerOptions {
   /**
    * The number of handlers of suspended tasks to keep in memory, 0..100,000. If such a task returns to this
    * worker, its handler continues instead of starting from the top. Defaults to ten times `concurrency`,
-   * and at least 100. Fewer are kept once half of the heap is in use.
+   * and at least 100. Fewer are kept once half of the heap is in use, and none with an `execute` middleware.
    */
   readonly parkedExecutions?: number | undefined;
   /** The maximum number of tasks per claim, 1..1000. Defaults to 100. */

@@ -10,17 +10,20 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { applyChunk, type OutputChunk } from "../../../common/base/task/output.ts";
 import { asQuorumQError } from "../error-text.ts";
-import { FailTask, PostponeTask } from "../errors.ts";
+import { FailTask, PostponeTask, RetryTask } from "../errors.ts";
 import type { HttpRequester } from "../http/request.ts";
 import { backoffMs, decideRetry } from "../retry.ts";
 import type { HandlerOutcome } from "../steps/conclusion.ts";
 import type { ExecutionSource } from "../steps/handler-steps.ts";
 import { hasOutputText, type OutputSink } from "../steps/link.ts";
+import { encodeStored, type ValueCodec } from "../values/codec.ts";
+import { decodeOutput } from "../values/records.ts";
 import type { Claim } from "./transport.ts";
 
 /** The lease under which a handler runs now. */
 interface OutputLease {
   readonly claim: Claim;
+  readonly task: { readonly queue: string };
   readonly state: string;
 }
 
@@ -46,6 +49,7 @@ export function writeOutput(
 
 export class OutputWriter implements OutputSink {
   private readonly http: HttpRequester;
+  private readonly codec: ValueCodec | undefined;
   private readonly lease: () => OutputLease;
   /** The text of the handler and of its running steps, by part, and its total length. */
   private readonly written = new Map<string, string>();
@@ -59,8 +63,9 @@ export class OutputWriter implements OutputSink {
   private timer: TimerHandle | null = null;
   private overflow: FailTask | null = null;
 
-  constructor(http: HttpRequester, lease: () => OutputLease) {
+  constructor(http: HttpRequester, codec: ValueCodec | undefined, lease: () => OutputLease) {
     this.http = http;
+    this.codec = codec;
     this.lease = lease;
   }
 
@@ -119,6 +124,7 @@ export class OutputWriter implements OutputSink {
       try {
         return await this.sendDifference();
       } catch (thrown) {
+        if (thrown instanceof RetryTask) throw thrown;
         const { code, message } = asQuorumQError(thrown);
         if (code === "payload_too_large") {
           this.overflow ??= overflowError();
@@ -150,7 +156,12 @@ export class OutputWriter implements OutputSink {
       const next = () =>
         nextChunk(part, stored.parts.get(part) ?? "", text, this.complete.has(part));
       for (let chunk = next(); chunk !== null; chunk = next()) {
-        const fields = { ...chunk, leaseToken: String(leaseToken), position: stored.position };
+        const fields = {
+          ...chunk,
+          text: this.encode(chunk.text),
+          leaseToken: String(leaseToken),
+          position: stored.position,
+        };
         const appended = await this.http.call("appendOutput", [id], { fields }, { changes: false });
         stored.position = appended.position;
         applyChunk(stored.parts, chunk);
@@ -159,11 +170,27 @@ export class OutputWriter implements OutputSink {
     }
   }
 
+  private encode(text: string): unknown {
+    const { codec } = this;
+    return codec
+      ? JSON.parse(encodeStored(codec, text, "output", this.lease().task.queue).json)
+      : text;
+  }
+
+  /** Reading again would not help, but a worker with another key may. */
+  private decode(chunk: OutputChunk): OutputChunk {
+    try {
+      return decodeOutput(this.codec, chunk, this.lease().task.queue);
+    } catch (error) {
+      throw new RetryTask(asQuorumQError(error).message);
+    }
+  }
+
   private async read(id: string, leaseToken: number): Promise<StoredOutput> {
     const parts = new Map<string, string>();
     for (let position = 0; ; ) {
       const page = await this.http.call("getOutput", [id], { fields: { position } });
-      for (const chunk of page.chunks) applyChunk(parts, chunk as OutputChunk);
+      for (const chunk of page.chunks) applyChunk(parts, this.decode(chunk as OutputChunk));
       position = page.position;
       if (!page.hasMore) return { leaseToken, parts, position };
     }

@@ -20,9 +20,9 @@ export class Publisher {
   /** Does nothing once it has succeeded. @throws QuorumQError permission_denied, invalid_argument */
   async start(): Promise<void> {
     if (this.timer !== null) return;
-    const { http, logger } = this.cluster;
+    const { logger } = this.cluster;
     const options = { abortSignal: this.stopping.signal };
-    const publish = await preparePublication(http, this.definitions);
+    const publish = await preparePublication(this.cluster, this.definitions);
     const { definitions, renewSeconds } = await publish("start", options);
     for (const { queue, inForce, overrides } of definitions) {
       if (!inForce)

@@ -9,6 +9,7 @@
  * into free slots, and a worker with a full buffer never has one. When the server reports such
  * tasks, the worker therefore empties its buffer, and claims only into free slots for a while.
  */
+
 import type { WireCluster } from "../../../common/api/protobuf/events.ts";
 import type { SettleAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
 import type { ReceivedTask } from "../../../common/api/protobuf/task-coder.ts";
@@ -16,16 +17,19 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { Emitter } from "../emitter.ts";
 import { asQuorumQError, describeThrown } from "../error-text.ts";
-import { QuorumQError } from "../errors.ts";
+import { invalidArgument, QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { sizeLimitsOf } from "../grpc/size-limits.ts";
+import { captureScope } from "../host.ts";
 import { type ClientLogger, warnVisibly } from "../logger.ts";
+import { type Extensions, noExtensions } from "../middleware.ts";
 import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
 import { StepBatcher } from "../steps/batcher.ts";
 import { conclude, type HandlerOutcome } from "../steps/conclusion.ts";
 import type { Departure } from "../steps/link.ts";
 import type { ClientEffects } from "../system.ts";
 import { exceptionOf } from "./exception.ts";
+import { decodeTask, encodeSettlement, executeWithHooks } from "./extensions.ts";
 import { isFresh, LeaseRenewer } from "./lease-renewer.ts";
 import { isLastAttempt, LeasedTask, type NewLease, type StepHost } from "./leased-task.ts";
 import {
@@ -61,6 +65,9 @@ const assumedLeaseSeconds = 300;
 export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly options: WorkerOptions;
   private readonly isTyped: boolean;
+  private readonly extensions: Extensions;
+  /** Each handler starts in a copy of this context, and not in that of the handler which has freed its slot. */
+  private readonly rootScope = captureScope();
   private readonly shared: SharedSlots | null;
   private readonly effects: ClientEffects;
   private readonly logger: ClientLogger;
@@ -133,6 +140,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.spans = tracer && new WorkSpans(tracer);
     this.options = options;
     this.isTyped = connection.isTyped === true;
+    this.extensions = connection.extensions ?? noExtensions;
     this.effects = effects;
     this.logger = logger;
     this.concurrency = checkRange(
@@ -173,18 +181,36 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const leave: StepHost["leave"] = (...args) => this.leave(...args);
     const strand: StepHost["strand"] = (...args) => this.parked.strand(...args);
     const batcher = new StepBatcher(connection.http);
-    this.stepHost = { batcher, logger, isStopping: false, leave, strand };
-    const kept = Math.max(
-      constants.clientParkedPerSlot * this.concurrency,
-      constants.clientParkedMin,
-    );
-    const capacity = checkRange("parkedExecutions", options.parkedExecutions ?? kept, [0, 100_000]);
+    this.stepHost = {
+      batcher,
+      extensions: this.extensions,
+      logger,
+      isStopping: false,
+      leave,
+      strand,
+    };
+    const capacity = this.parkingCapacity();
     const onStalled = (count: number) => {
       this.spareSlots = count >= this.concurrency ? 1 : 0;
       this.runWaiting();
       this.scheduleRequest();
     };
     this.parked = new ParkedExecutions({ capacity, live, onStalled, host: effects.testServer });
+  }
+
+  /** @throws QuorumQError invalid_argument */
+  private parkingCapacity(): number {
+    const { parkedExecutions } = this.options;
+    // A handler that continues in place would keep the context of a hook that has ended.
+    if (this.extensions.execute.length > 0) {
+      if (!parkedExecutions) return 0;
+      throw invalidArgument("parkedExecutions: must be 0 with an execute middleware");
+    }
+    const kept = Math.max(
+      constants.clientParkedPerSlot * this.concurrency,
+      constants.clientParkedMin,
+    );
+    return checkRange("parkedExecutions", parkedExecutions ?? kept, [0, 100_000]);
   }
 
   start(): Promise<void> {
@@ -436,7 +462,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
    */
   private decode(tasks: DeliveredTasks, i: number): ReceivedTask | null {
     try {
-      return tasks.task(i);
+      return decodeTask(this.extensions.codec, tasks.task(i));
     } catch (cause) {
       const claim = tasks.claim(i);
       const reason = `the worker cannot decode the task: ${describeThrown(cause)}`;
@@ -523,7 +549,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
         this.effects.clock.wallMs() +
         1000 * (this.limitSecondsOf(held) ?? Number.POSITIVE_INFINITY),
     });
-    void this.run(held);
+    void this.rootScope.runInAsyncScope(captureScope).runInAsyncScope(this.run, this, held);
   }
 
   private limitSecondsOf({ task }: LeasedTask): number | undefined {
@@ -561,20 +587,30 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       return;
     let outcome: unknown;
     let hasThrown = false;
-    try {
-      outcome = await (span
-        ? span.run(() => options.handler(first.workerTask, context))
-        : options.handler(first.workerTask, context));
-    } catch (error) {
-      outcome = error;
-      hasThrown = true;
-    }
-    if (first.steps?.local) {
-      const ended: HandlerOutcome = await conclude(first.steps.local, {
-        hasThrown,
-        value: outcome,
-      });
-      [hasThrown, outcome] = [ended.hasThrown, ended.value];
+    if (this.extensions.execute.length > 0) {
+      const handle = options.handler.bind(undefined, first.workerTask, context);
+      ({ hasThrown, value: outcome } = await executeWithHooks(
+        this.extensions.execute,
+        first,
+        handle,
+      ));
+      if (first.departure !== null) return;
+    } else {
+      try {
+        outcome = await (span
+          ? span.run(() => options.handler(first.workerTask, context))
+          : options.handler(first.workerTask, context));
+      } catch (error) {
+        outcome = error;
+        hasThrown = true;
+      }
+      if (first.steps?.local) {
+        const ended: HandlerOutcome = await conclude(first.steps.local, {
+          hasThrown,
+          value: outcome,
+        });
+        [hasThrown, outcome] = [ended.hasThrown, ended.value];
+      }
     }
     const held = first.current;
     held.timeLimit?.cancel();
@@ -632,6 +668,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     if (!held.hasSlot) return;
     held.timeLimit?.cancel();
     held.departure = departure;
+    held.onLeave?.(departure);
     if (departure.kind !== "cleanedUp" && held.steps?.local) this.parked.add(held);
     if (departure.kind === "handBack") this.releaseSlot(held, undefined, { kind: "abandon" });
     else if (departure.kind === "error")
@@ -639,7 +676,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     else {
       const retry = departure.kind === "suspend" ? departure.retry : null;
       if (retry !== null) {
-        const fields = { err: retry.error, ...logFieldsOf(held.task) };
+        const fields = { err: this.loggable(retry.error), ...logFieldsOf(held.task) };
         this.logger.warn(fields, `attempt of a step failed: ${describeThrown(retry.error)}`);
       }
       this.releaseSlot(held, undefined, { kind: "suspend" });
@@ -665,7 +702,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private returned(held: LeasedTask, value: unknown): void {
     let settlement: TaskSettlement;
     try {
-      settlement = completionOf(value, this.isTyped);
+      settlement = this.encoded(held, completionOf(value, this.isTyped));
     } catch (thrown) {
       // A getter of the value may have thrown.
       const error = asQuorumQError(thrown);
@@ -674,6 +711,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       return;
     }
     this.releaseSlot(held, value, settlement);
+  }
+
+  private encoded({ task }: LeasedTask, settlement: TaskSettlement): TaskSettlement {
+    const { codec } = this.extensions;
+    return codec ? encodeSettlement(codec, task.queue, settlement) : settlement;
   }
 
   private freeSlot(held: LeasedTask, outcome: unknown, settlement: TaskSettlement): void {
@@ -691,10 +733,15 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const isRetryable = settlement.kind === "nack" && !settlement.postpone;
     if (!isRetryable && settlement.kind !== "fail") return;
     if (state !== "running" || this.isGraceOver) return;
-    const fields = { err, ...logFieldsOf(task) };
+    const fields = { err: this.loggable(err), ...logFieldsOf(task) };
     const reason = describeThrown(err);
     if (isRetryable && !isLastAttempt(task)) this.logger.warn(fields, `attempt failed: ${reason}`);
     else this.logger.error(fields, `task failed: ${reason}`);
+  }
+
+  /** The properties of an error may hold what the codec protects, as the `result` of a FailTask does. */
+  private loggable(error: unknown): unknown {
+    return this.extensions.hidesValues ? exceptionOf(error) : error;
   }
 
   /** Frees the slot of a handler that has finished or was given up on, and settles. Idempotent. */
@@ -745,7 +792,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private settle(held: LeasedTask, settlement: TaskSettlement): void {
     this.leases.flushProgress(held);
     this.live.delete(held.task.id);
-    held.settlement = settlement;
+    held.settlement = settlement.kind === "fail" ? this.encoded(held, settlement) : settlement;
     this.settler.add(held);
   }
 

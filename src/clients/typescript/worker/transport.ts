@@ -1,4 +1,5 @@
 /** The connection of a worker, which is a gRPC stream or a series of HTTP requests. */
+
 import type { WireCluster, WireNode } from "../../../common/api/protobuf/events.ts";
 import type { SettleAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
 import type { ResultInput } from "../../../common/api/protobuf/settle-coder.ts";
@@ -8,6 +9,7 @@ import type { ProgressReport } from "../../../common/base/task/progress.ts";
 import type { QuorumQError } from "../errors.ts";
 import type { HttpRequester } from "../http/request.ts";
 import type { ClientLogger } from "../logger.ts";
+import type { Extensions } from "../middleware.ts";
 import type { ClientEffects } from "../system.ts";
 import type { ClientTracer } from "../tracing.ts";
 
@@ -128,6 +130,7 @@ export interface ClaimSettings {
 export interface WorkerConnection {
   /** Whether the handlers are those of definitions. */
   readonly isTyped?: boolean;
+  readonly extensions?: Extensions;
   readonly effects: ClientEffects;
   readonly logger: ClientLogger;
   readonly tracer: ClientTracer | null;

@@ -69,7 +69,7 @@ test("different keys, and tasks without a key, are sent at once", () => {
 test("tasks share a frame exactly if the server stores them in one block", () => {
   for (const field of taskFieldList.filter(({ name }) => !serverFields.includes(name))) {
     const strings = ["https://a.example/", "2026-01-01T00:00:00Z", "fixed", "a", "{}"];
-    const options = [2, ["a"], ...strings]
+    const options = [2, ["a"], ["maxCrashes"], ...strings]
       .map((value): TaskFields => ({ [field.name]: value }))
       .find((one) => findInvalidField(one) === null) as TaskFields;
     // Only a task with a key has a home shard.

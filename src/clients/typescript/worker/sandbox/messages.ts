@@ -29,6 +29,7 @@ export type ToSandbox = { readonly run: number } & (
       readonly results: string;
       readonly trace: TaskContext["trace"];
       readonly timeLimitSeconds: number | undefined;
+      readonly hidesValues: boolean;
     }
   | { readonly kind: "abort"; readonly reason: ErrorCopy }
   /** See `StepListener`. */

@@ -40,7 +40,7 @@ export class SandboxPool {
     }
   }
 
-  async run(context: OpenContext): Promise<unknown> {
+  async run(context: OpenContext, hidesValues: boolean): Promise<unknown> {
     // The time limit is the handler's, and does not include the start of a sandbox.
     const held = taskOfContext(context);
     const limit = held.timeLimit;
@@ -50,7 +50,7 @@ export class SandboxPool {
     let outcome: unknown;
     try {
       context.abortSignal.throwIfAborted();
-      outcome = await sandbox.run(context);
+      outcome = await sandbox.run(context, hidesValues);
     } finally {
       this.release(sandbox);
     }

@@ -7,10 +7,12 @@
  * | running | the handler is running           | idle, ending                |
  * | ending  | killed; a task fails on its exit |                             |
  */
+
 import { constants } from "../../../../common/base/constants/index.ts";
 import type { TimerHandle, Timers } from "../../../../common/base/effects.ts";
 import { describeThrown } from "../../error-text.ts";
 import type { QuorumQError } from "../../errors.ts";
+import { type AsyncScope, captureScope } from "../../host.ts";
 import type { LeaseLink } from "../../steps/lease-link.ts";
 import type { Departure } from "../../steps/link.ts";
 import type { SandboxOptions } from "../../tasks/definition.ts";
@@ -50,6 +52,8 @@ export class LeftRun {
 /** The wait for the module, or for a handler. */
 interface Pending {
   readonly context: OpenContext | null;
+  /** The asynchronous context of the task. A message arrives in that of the task which has started the sandbox. */
+  readonly scope: AsyncScope;
   resolve(value: unknown): void;
   reject(error: unknown): void;
 }
@@ -87,7 +91,7 @@ export class Sandbox {
   }
 
   /** Runs one task. If its signal is aborted, the sandbox is killed unless the handler ends soon. */
-  async run(context: OpenContext): Promise<unknown> {
+  async run(context: OpenContext, hidesValues: boolean): Promise<unknown> {
     if (this.end !== null) throw this.end.error;
     const { abortSignal: signal, trace } = context;
     const {
@@ -110,7 +114,16 @@ export class Sandbox {
       new Uint8Array(payload),
       taskOfContext(context).timeLimit?.seconds,
     ];
-    this.isolate.send({ kind: "run", run, task, payload: bytes, results, trace, timeLimitSeconds });
+    this.isolate.send({
+      kind: "run",
+      run,
+      task,
+      payload: bytes,
+      results,
+      trace,
+      timeLimitSeconds,
+      hidesValues,
+    });
     signal.addEventListener("abort", abort);
     try {
       return await this.wait(context);
@@ -128,7 +141,7 @@ export class Sandbox {
 
   private wait(context: OpenContext | null): Promise<unknown> {
     return new Promise((resolve, reject) => {
-      this.pending = { context, resolve, reject };
+      this.pending = { context, scope: captureScope(), resolve, reject };
     });
   }
 
@@ -149,7 +162,8 @@ export class Sandbox {
         if (context === null) this.finish()?.resolve(undefined);
       } else if (message.kind === "resume") {
         this.links.get(message.run)?.resume(Number(message.graceMs));
-      } else if (context && message.run === this.runs) this.report(context, message);
+      } else if (context && message.run === this.runs)
+        this.pending?.scope.runInAsyncScope(this.report, this, context, message);
     } catch (error) {
       this.kill(new SandboxError(`sent an invalid message: ${describeThrown(error)}`));
     }

@@ -9,6 +9,7 @@ import type { Duration } from "../../../../common/base/task/duration.ts";
 import { LineCollector } from "../../../../common/base/task/progress.ts";
 import { describeThrown, truncateText } from "../../error-text.ts";
 import { invalidArgument, QuorumQError } from "../../errors.ts";
+import { captureScope } from "../../host.ts";
 import type { ClientLogger } from "../../logger.ts";
 import { conclude, type HandlerOutcome } from "../../steps/conclusion.ts";
 import { StepExecution } from "../../steps/execution.ts";
@@ -51,7 +52,7 @@ export function serveSandbox(definition: TaskDefinition, port: SandboxPort): voi
     if (message.kind === "run") {
       hasLeftRuns ||= current?.hasLeft === true;
       current = new SandboxedRun(port, message.run, hasLeftRuns);
-      void current.execute(definition, message);
+      void captureScope().runInAsyncScope(current.execute, current, definition, message);
     } else if (message.run === current?.number) current.receive(message);
   });
   port.send({ kind: "ready" });
@@ -100,7 +101,12 @@ class SandboxedRun {
     if (this.mayStall) this.watchForStall(message);
     let outcome: HandlerOutcome;
     try {
-      const value = await runDefinition(definition, payloadValueOf(context.task.payload), context);
+      const value = await runDefinition(
+        definition,
+        payloadValueOf(context.task.payload),
+        context,
+        message.hidesValues,
+      );
       outcome = { hasThrown: false, value };
     } catch (value) {
       outcome = { hasThrown: true, value };
@@ -143,7 +149,7 @@ class SandboxedRun {
     } else this.steps?.[message.kind]();
   }
 
-  private executionOf({ task, trace, timeLimitSeconds }: RunMessage): StepExecution {
+  private executionOf({ task, trace, timeLimitSeconds, hidesValues }: RunMessage): StepExecution {
     if (this.steps !== null) return this.steps;
     const usesSignal = () => this.usesSignal;
     this.steps = new StepExecution({
@@ -153,6 +159,7 @@ class SandboxedRun {
       effects: this.effects,
       startedMs: this.startedMs,
       timeLimitSeconds,
+      hidesValues,
       get usesSignal() {
         return usesSignal();
       },

@@ -102,7 +102,7 @@ const reshapes = {
   rename: (object: object) => ({ renamed: Object.values(object) }),
 };
 
-export type Shape =
+type Shape =
   | { readonly kind: "leaf"; readonly name: string }
   | { readonly kind: "array"; readonly item: Shape }
   | {
