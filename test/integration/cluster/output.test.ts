@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { createClient, defineTask } from "../../../src/clients/typescript/index.ts";
+import { runQuorumq } from "../process.ts";
 import { Cluster } from "./cluster.ts";
 
 /** Reads as an EventSource does, and cuts the connection after the event for which `isLast` holds. */
@@ -76,4 +77,6 @@ test("200 tokens arrive once and in order, before the final state", async (t) =>
   let text = "";
   for await (const chunk of handle.output()) text += chunk.text;
   assert.equal(text, tokens.join(""));
+  const printed = await runQuorumq(["task", "output", handle.id], { QUORUMQ_URL: first.url });
+  assert.equal(printed.stdout, text, printed.stderr);
 });

@@ -81,6 +81,13 @@ test("runHandler returns the text that a reader would show", async () => {
   assert.equal(run.output, ["start", "right", ...afterAnswer].join(""));
 });
 
+test("a handle follows the output on a test server's paused clock", async (t) => {
+  const { handle } = await startTask(t, async ({ output }) => output("Hello"));
+  const chunks: OutputChunk[] = [];
+  for await (const chunk of handle.output()) chunks.push(chunk);
+  assert.deepEqual(chunks, [{ part: "", replaces: false, text: "Hello" }]);
+});
+
 test("output is stored before its task waits", async (t) => {
   const { drain, client, handle } = await startTask(t, async ({ output, step }) => {
     output("Approve?");
