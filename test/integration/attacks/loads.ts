@@ -169,6 +169,21 @@ const schedules: Load = {
   },
 };
 
+const definitions: Load = {
+  actions: {
+    publish({ tenant, scaled }, n) {
+      const all = listOf(scaled(1000), (i) => ({
+        queue: `defined-${i}`,
+        settings: { maxAttempts: 1 + (n % 1000) },
+        limits: [{ concurrency: 1 + n }],
+        schedules: [{ name: `s${n % 2}`, payload: n, ...costlyRules[n % costlyRules.length] }],
+      }));
+      return tenant.send("POST /definitions", { definitions: all });
+    },
+    read: ({ tenant }) => tenant.send("GET /definitions?limit=1000"),
+  },
+};
+
 const ownership: Load = {
   async setUp({ tenant, scaled }) {
     await store(4 * scaled(10), (i) => {
@@ -483,6 +498,7 @@ export const featureLoads: Readonly<Record<string, Load>> = {
   webhooks,
   transactions,
   topics,
+  definitions,
   clock,
   placement,
 };

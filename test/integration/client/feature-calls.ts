@@ -80,7 +80,13 @@ async function callBatches({ batches }: Client): Promise<void> {
   await batches.delete("b");
 }
 
-async function callQueues({ queues, limits, webhooks }: Client): Promise<void> {
+async function callQueues({ queues, limits, definitions, webhooks }: Client): Promise<void> {
+  await definitions.publish([defineTask({ name: "defined", options: { maxAttempts: 2 } })]);
+  await queues.set("defined", { maxAttempts: 3 });
+  assert.deepEqual((await definitions.get("defined")).overrides, ["maxAttempts"]);
+  assert.deepEqual((await definitions.reset("defined")).overrides, []);
+  assert.ok(await firstOf(definitions.list()));
+  await definitions.delete("defined");
   await limits.set("l", { rate: 5, periodSeconds: "1m", keyConcurrency: 1 });
   await limits.set("l", await limits.get("l"));
   assert.equal((await limits.update("l", (now) => ({ ...now, rate: 6 }))).periodSeconds, 60);

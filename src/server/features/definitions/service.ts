@@ -37,6 +37,17 @@ export interface DefinitionStatus extends DefinitionView {
 const applyAttemptsMax = 16;
 const renewSecondsDefault = 10;
 
+/** Bounds the commands and queries that one request has in progress. */
+async function inGroups<Item, Result>(
+  items: readonly Item[],
+  run: (item: Item) => Promise<Result>,
+) {
+  const results: Result[] = [];
+  while (results.length < items.length)
+    results.push(...(await Promise.all(items.slice(results.length, results.length + 16).map(run))));
+  return results;
+}
+
 export class DefinitionService {
   private readonly context: FeatureContext;
   private readonly rollbackMs: number;
@@ -79,19 +90,17 @@ export class DefinitionService {
       );
       ({ byQueue } = await this.read(tenant, queues));
     }
-    return Promise.all(
-      offers.map(async ({ queue, version }) => {
-        const view = byQueue.get(queue);
-        const inForce = (view?.version ?? emptyVersion) === version;
-        if (!view || !inForce) return { queue, inForce, overrides: [] };
-        if (view.baselines.length > 0) await this.apply(tenant, view);
-        return {
-          queue,
-          inForce,
-          overrides: mode === "renew" ? [] : await this.overridesOf(tenant, view),
-        };
-      }),
-    );
+    return inGroups(offers, async ({ queue, version }) => {
+      const view = byQueue.get(queue);
+      const inForce = (view?.version ?? emptyVersion) === version;
+      if (!view || !inForce) return { queue, inForce, overrides: [] };
+      if (view.baselines.length > 0) await this.apply(tenant, view);
+      return {
+        queue,
+        inForce,
+        overrides: mode === "renew" ? [] : await this.overridesOf(tenant, view),
+      };
+    });
   }
 
   /** Returns null if the publication would change nothing that matters. */
@@ -186,8 +195,10 @@ export class DefinitionService {
       ({ queue }) => queue,
       definitionViewBytes,
     );
-    const statuses = items.map((view) => this.statusOf(tenant, view, found.wallMs - found.nowMs));
-    return { definitions: await Promise.all(statuses), next };
+    const statuses = inGroups(items, (view) =>
+      this.statusOf(tenant, view, found.wallMs - found.nowMs),
+    );
+    return { definitions: await statuses, next };
   }
 
   /** Discards the overrides. @throws QueueError not_found */

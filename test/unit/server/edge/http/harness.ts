@@ -122,7 +122,7 @@ export class Harness {
         renewSeconds: 10,
         publish: () => Promise.resolve([]),
         list: () => Promise.resolve({ definitions: [], next: null }),
-        get: noDefinition,
+        get: () => Promise.resolve(resetDefinition),
         reset: () => Promise.resolve(resetDefinition),
         remove: noDefinition,
       },
