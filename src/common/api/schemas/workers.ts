@@ -85,6 +85,16 @@ export const heartbeatBody = strictObject({
 
 export const abandonBody = strictObject(holderFields);
 
+export const recoverWorkerBody = strictObject({
+  workerId: plain(apiField.label(constants.workerIdChars, "Name of the worker that has died")),
+  key: plain(
+    apiField.nonEmpty(128, "The name must end with # and 16 hex digits of this text's SHA-256"),
+  ),
+  signaled: Optional(
+    apiField.boolean("Whether a signal ended the worker, so that the attempts do not count"),
+  ),
+});
+
 export const nackBody = strictObject({
   delaySeconds: Optional(apiField.delay("Seconds until the retry; default: the task's backoff")),
   error: Optional(
@@ -153,6 +163,12 @@ export const abandonedSchema = namedObject(
   "Abandoned",
   { state: apiField.oneOf(["ready", "delayed"], "delayed: the task was abandoned repeatedly") },
   { state: "ready" },
+);
+
+export const recoveredSchema = namedObject(
+  "Recovered",
+  { tasks: apiField.integer("The number of leases that were ended") },
+  { tasks: 3 },
 );
 
 export const nackedSchema = namedObject(

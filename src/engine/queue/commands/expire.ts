@@ -317,7 +317,7 @@ function expireLease(
 /**
  * Returns whether the task's last attempt never reached a worker (common/base/task/provisional-lease.ts).
  */
-function wasNeverStarted(block: TaskBlock, offset: number): boolean {
+export function wasNeverStarted(block: TaskBlock, offset: number): boolean {
   if (!isProvisional(block.get(col.LEASE, offset))) return false;
   const isLast = block.get(col.ATTEMPTS, offset) >= block.get(col.MAX_ATTEMPTS, offset);
   return isLast && !block.isLeaseRenewed(offset);

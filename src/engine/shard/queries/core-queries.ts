@@ -20,6 +20,7 @@ import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-l
 import { createdTasksQuery } from "./created-tasks.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
 import { recentFailuresQuery } from "./failing-queues.ts";
+import { readWorkerLeases, type WorkerLease, type WorkerLeasesArgs } from "./leases.ts";
 import {
   readTasks,
   type Scan,
@@ -205,6 +206,11 @@ export const workersQuery: Query<TenantStatsArgs, Workers> = {
   run: readWorkers,
 };
 
+export const workerLeasesQuery: Query<WorkerLeasesArgs, readonly WorkerLease[]> = {
+  name: "workerLeases",
+  run: readWorkerLeases,
+};
+
 /** Reads a task's history. The result is null if the task has none. */
 export const taskHistoryQuery: Query<TaskHistoryArgs, TaskHistoryView | null> = {
   name: "taskHistory",
@@ -285,6 +291,7 @@ export const coreQueries: readonly Query[] = [
   retainedQuery,
   totalsQuery,
   workersQuery,
+  workerLeasesQuery,
   taskHistoryQuery,
   taskOutputQuery,
   versionTagQuery,

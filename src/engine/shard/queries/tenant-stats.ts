@@ -6,14 +6,12 @@
 import { mapInSlices, type Slices, scanInSlices } from "../../../common/base/fair-scheduler.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
 import { TopList } from "../../../common/base/top-queues.ts";
-import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
-import { prefixes, readU48, u48String } from "../../queue/state/keys.ts";
+import { col } from "../../queue/state/block.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import { failingRank } from "./failing-queues.ts";
-import { readKeys } from "./listing.ts";
+import { scanLeases } from "./leases.ts";
 import type { ShardData } from "./query.ts";
 import { oldestReadyInMemory, outcomeNames, outcomesOf } from "./queue-counts.ts";
-import { findBlock } from "./task-reads.ts";
 
 export interface TenantStatsArgs {
   readonly tenant: string;
@@ -91,10 +89,6 @@ export const maxListedQueues = 10;
 const maxHeldTasks = 10;
 /** How long tasks wait before their queue counts as unserved, ms. */
 const unservedMs = 60_000;
-/** The maximum number of due-time rows that one query reads. */
-const maxRows = 8_192;
-/** The longest possible lease. */
-const maxLeaseMs = 86_400_000;
 
 export function* readTotals(
   shard: ShardData,
@@ -188,45 +182,10 @@ class Sums {
   }
 }
 
-/** Finds the workers that hold a tenant's tasks, from the due-time index of leases and delays. */
-export async function readWorkers(
-  shard: ShardData,
-  { tenant, allowed }: TenantStatsArgs,
-): Promise<Workers> {
+/** Finds the workers that hold a tenant's tasks. */
+export async function readWorkers(shard: ShardData, args: TenantStatsArgs): Promise<Workers> {
   const workers = new Map<string, { tasks: number; oldest: HeldTask[] }>();
-  const lt = prefixes.due + u48String(Math.ceil(shard.now()) + maxLeaseMs);
-  const mayShow = (queue: Queue) =>
-    queue.tenant.name === tenant && (allowed === null || allowed.includes(queue.name));
-  let from: string = prefixes.due;
-  let isAll = false;
-  for (let rows = 0; rows < maxRows && !isAll; ) {
-    const found = await readKeys(shard, from, lt);
-    const slices = mapInSlices(found.keys, (key) => {
-      const block = findBlock(shard, key.slice(7));
-      if (block && mayShow(block.queue)) addHeld(shard, block, readU48(key, 1), workers);
-    });
-    await shard.inSlices(tenant, slices);
-    rows += Math.max(1, found.keys.size);
-    from = found.end;
-    isAll = found.isAll;
-  }
-  const shown = mapInSlices(workers, ([worker, { tasks, oldest }]) => ({
-    worker,
-    tasks,
-    oldest: longestHeld(oldest),
-  }));
-  return { workers: await shard.inSlices(tenant, shown), isAll };
-}
-
-function addHeld(
-  shard: ShardData,
-  block: TaskBlock,
-  due: number,
-  workers: Map<string, { tasks: number; oldest: HeldTask[] }>,
-): void {
-  for (let offset = 0; offset < block.count; offset++) {
-    if (block.get(col.STATE, offset) !== taskState.leased || block.get(col.DUE, offset) !== due)
-      continue;
+  const isAll = await scanLeases(shard, args, (block, offset) => {
     const name = block.workerOf(offset);
     const worker = workers.get(name) ?? { tasks: 0, oldest: [] };
     workers.set(name, worker);
@@ -235,11 +194,17 @@ function addHeld(
       id: formatTaskId(block.idOf(offset, shard.state.home)),
       queue: block.queue.name,
       sinceMs: shard.state.wall.of(block.get(col.UPDATED, offset)),
-      leaseUntilMs: shard.state.wall.of(due),
+      leaseUntilMs: shard.state.wall.of(block.get(col.DUE, offset)),
       attempts: block.get(col.ATTEMPTS, offset),
     });
     if (worker.oldest.length > 4 * maxHeldTasks) worker.oldest = longestHeld(worker.oldest);
-  }
+  });
+  const shown = mapInSlices(workers, ([worker, { tasks, oldest }]) => ({
+    worker,
+    tasks,
+    oldest: longestHeld(oldest),
+  }));
+  return { workers: await shard.inSlices(args.tenant, shown), isAll };
 }
 
 export function longestHeld(tasks: readonly HeldTask[]): HeldTask[] {

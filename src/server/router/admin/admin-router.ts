@@ -31,6 +31,7 @@ import {
   type StoreCompaction,
   scanQuery,
   tasksQuery,
+  workerLeasesQuery,
 } from "../../../engine/shard/queries/core-queries.ts";
 import {
   addToGroups,
@@ -38,6 +39,7 @@ import {
   type ErrorGroupView,
   errorGroupsQuery,
 } from "../../../engine/shard/queries/error-groups.ts";
+import type { WorkerLease, WorkerLeasesArgs } from "../../../engine/shard/queries/leases.ts";
 import {
   formatRef,
   hasText,
@@ -151,6 +153,14 @@ export class AdminRouter implements Admin {
 
   runAsList<Result>(tenant: string, scan: () => Promise<Result>): Promise<Result> {
     return this.lists.run(tenant, scan);
+  }
+
+  leasesOf(worker: WorkerLeasesArgs): Promise<readonly WorkerLease[]> {
+    return this.lists.run(worker.tenant, async () => {
+      const readers = await this.linearizableReaders();
+      const parts = await Promise.all(readers.map((one) => one.query(workerLeasesQuery, worker)));
+      return parts.flat();
+    });
   }
 
   private async listNow(tenant: string, query: ListQuery): Promise<TaskViewPage> {

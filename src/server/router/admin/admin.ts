@@ -9,6 +9,7 @@ import type { QueueSettings } from "../../../common/base/task/queue-settings.ts"
 import type { FailureReason } from "../../../common/base/task/state.ts";
 import type { StoreCompaction } from "../../../engine/shard/queries/core-queries.ts";
 import type { ErrorGroups } from "../../../engine/shard/queries/error-groups.ts";
+import type { WorkerLease, WorkerLeasesArgs } from "../../../engine/shard/queries/leases.ts";
 import type { SearchFilter } from "../../../engine/shard/queries/listing.ts";
 import type { QueueOutcomes, QueueSuspension } from "../../../engine/shard/queries/queue-counts.ts";
 import type { ReadConsistency, TaskState, TaskView } from "../router.ts";
@@ -188,6 +189,8 @@ export interface Admin {
   list(tenant: string, query: ListQuery): Promise<TaskViewPage>;
   /** Groups the newest tasks by their errors. The group that occurred last is first. */
   errorGroups(tenant: string, query: ErrorGroupQuery): Promise<ErrorGroups>;
+  /** Returns the leases that a worker holds in all shards. */
+  leasesOf(worker: WorkerLeasesArgs): Promise<readonly WorkerLease[]>;
   /** Runs another kind of scan as one of the tenant's lists, within `tenants.concurrentLists`. */
   runAsList<Result>(tenant: string, scan: () => Promise<Result>): Promise<Result>;
   queues(tenant: string, page: QueuePageQuery): Promise<QueueViewPage>;

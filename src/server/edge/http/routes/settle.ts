@@ -10,6 +10,8 @@ import {
   heartbeatSchema,
   nackBody,
   nackedSchema,
+  recoveredSchema,
+  recoverWorkerBody,
   resultItemBody,
   settleResultsSchema,
   settleTaskBody,
@@ -22,6 +24,7 @@ import { formatTime } from "../../../../common/base/rfc3339.ts";
 import { withArtifacts } from "../../../../common/base/task/artifacts.ts";
 import { parseTaskId } from "../../../../common/base/task/id.ts";
 import type { TaskState } from "../../../../common/base/task/state.ts";
+import { checkWorkerKey, endLeases } from "../../../router/admin/dead-workers.ts";
 import type { SettleBatch, SettleResults } from "../../../router/router.ts";
 import { originOfRequest, sendError, sendJson } from "../context.ts";
 import {
@@ -121,6 +124,24 @@ export const settleRoutes = [
     bodyBytes: "result",
     response: [200, settleResultsSchema, "One entry per result"],
     respond: settleTasks,
+  }),
+  route({
+    id: "recoverWorker",
+    endpoint: "POST /workers/recover",
+    summary: "End the leases of a worker whose process has died",
+    role: "worker",
+    queues: "allowed",
+    scope: "codeq:abandon",
+    body: recoverWorkerBody,
+    example: { workerId: "web-1:4711 #0f9a62281c5b3655", key: "5f1c0a7e9b3d42c8a6e4d2f0b8c61739" },
+    response: [200, recoveredSchema, "The leases have ended"],
+    async handle({ deps, tenant, identity, body: { workerId, key, signaled = false } }) {
+      checkWorkerKey(workerId, key);
+      const allowed = identity.queues && [...identity.queues];
+      const leases = await deps.admin.leasesOf({ tenant, allowed, workerId });
+      const batch = deps.router.settleBatch(tenant, workerId, "always");
+      return { tasks: await endLeases(batch, leases, signaled) };
+    },
   }),
 ];
 

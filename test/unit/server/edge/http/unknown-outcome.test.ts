@@ -178,6 +178,18 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
         return { body: { results } };
       },
     ],
+    [
+      /\/workers\/recover/u,
+      async (node) => {
+        for (let i = 0; i < 4; i++) {
+          await node.prepare("POST /tasks");
+          await node.prepare("POST /tasks/claim", {
+            body: { workerId: "web-1:4711 #0f9a62281c5b3655" },
+          });
+        }
+        return undefined;
+      },
+    ],
     [/\/tasks\/steps/u, async (node) => ({ body: { items: (await lease(node)).map(waitItem) } })],
     [
       /^POST \/signals/u,

@@ -32,6 +32,8 @@ export class FakeAdmin implements Admin {
 
   runAsList: Admin["runAsList"] = (_tenant, scan) => scan();
 
+  leasesOf = async () => [];
+
   errorGroups = async () => ({ groups: [], isExact: true });
 
   queues(tenant: string, page: { readonly after: string; readonly limit: number }) {
