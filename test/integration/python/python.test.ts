@@ -150,6 +150,7 @@ describe("the Python client", requires(program("python3")), () => {
       "test_steps.StepTest",
       "test_steps.AsyncStepTest",
       "test_steps.RestoredErrorTest",
+      "test_restarts",
       "test_values",
       "test_schemas",
       "test_arrival",

@@ -12,7 +12,6 @@ import asyncio
 import contextvars
 import math
 import os
-import socket
 import threading
 from collections.abc import Coroutine, Mapping, Sequence
 from concurrent.futures import Future
@@ -29,7 +28,8 @@ from ._publisher import Publisher
 from ._records import Json, parse_task
 from ._runner import Execution, Handler, ThreadPool
 from ._step_batcher import StepBatcher
-from ._transport import VERSION, Request, Transport
+from ._transport import Request, Transport
+from ._worker_record import WorkerRecord
 
 # A claim is never dropped while its node responds, because its tasks could be on their way. Its
 # wait is therefore short: it delays a stop.
@@ -56,6 +56,7 @@ class Engine:
         self._worker_id: str | None = given.get("worker_id")
         self._handlers = handlers
         self._transport = Transport(cluster, AsyncIO(cluster.tls))
+        self._record: WorkerRecord | None = None
         self._batcher = StepBatcher(self._transport)
         self._publisher = Publisher(self._transport, (one.definition for one in handlers.values()))
         self._threads = ThreadPool()
@@ -79,9 +80,9 @@ class Engine:
         if self.pid is not None or self._is_stopping:
             raise RuntimeError("a worker can be started only once")
         self.pid = os.getpid()
-        self._worker_id = (
-            self._worker_id or f"{socket.gethostname()[:64]}:{self.pid} python/{VERSION}"
-        )
+        if not self._worker_id and _kit.current is None:
+            self._record = WorkerRecord(self._transport, self._handlers)
+            self._worker_id = self._record.worker_id
         self._application_loop = application_loop
         self._variables = contextvars.copy_context()
         threading.Thread(target=self._run_thread, name="quorumq-worker", daemon=True).start()
@@ -120,6 +121,7 @@ class Engine:
         if self._is_stopping:
             self._begin_stop(0)
         claims = self._spawn(self._claim_forever())
+        recovery = asyncio.create_task(self._recover_predecessors())
         try:
             while self._grace_ends_at == math.inf and not claims.done():
                 await self._wait()
@@ -140,11 +142,18 @@ class Engine:
                 claims.result()
         finally:
             self._threads.close()
-            for job in self._jobs:
+            for job in (recovery, *self._jobs):
                 job.cancel()
-            await asyncio.gather(*self._jobs, return_exceptions=True)
+            await asyncio.gather(recovery, *self._jobs, return_exceptions=True)
             await self._publisher.stop()
             await self._transport.close()
+            if self._record is not None:
+                self._record.remove()
+
+    async def _recover_predecessors(self) -> None:
+        if self._record is not None:
+            await asyncio.wrap_future(self.started)
+            await self._record.recover_predecessors()
 
     async def _resume_parked(self, seconds: float) -> None:
         """Their branches end with this worker, so another must run them again."""

@@ -17,6 +17,7 @@ from ._definition import TaskDefinition
 from ._engine import Engine
 from ._options import Duration, WorkerOptions, check_names
 from ._runner import Handler
+from ._worker_record import mark_signaled
 
 # Python runs a signal handler only when the main thread wakes up.
 _SIGNAL_POLL_SECONDS = 0.5
@@ -85,6 +86,7 @@ class _Signals:
         self._engines, self._previous = [], {}
 
     def _on_signal(self, number: int, _: object) -> None:
+        mark_signaled()
         self._first_at = min(self._first_at, time.monotonic())
         is_urgent = number == signal.SIGINT and time.monotonic() > self._first_at + _ECHO_SECONDS
         for engine in self._engines:
