@@ -24,7 +24,7 @@ export interface TestServerOptions {
   /** The settings of queues, by name, as for `client.queues.set`. */
   readonly queues?: Readonly<Record<string, Parameters<Client["queues"]["set"]>[1]>> | undefined;
   /**
-   * The server's settings, as in its configuration file.
+   * The server's settings, as in its configuration file. The retention defaults to ten years.
    * @example { defaults: { maxAttempts: 3 }, retention: { doneSeconds: "30d" } }
    */
   readonly settings?:

@@ -18,6 +18,7 @@ import {
   type TestServerLink,
   testServerEffects,
 } from "../clients/typescript/system.ts";
+import { constants } from "../common/base/constants/index.ts";
 import type { Random } from "../common/base/effects.ts";
 import type { Duration } from "../common/base/task/duration.ts";
 import { Driver } from "./driver.ts";
@@ -286,8 +287,11 @@ function createNode(
   { settings }: TestServerOptions,
 ): TestNode {
   checkSettingGroups(settings);
+  // A test must still find its results after it has skipped a month.
+  const longest = constants.delaySecondsMax;
+  const retention = { doneSeconds: longest, failedSeconds: longest, ...settings?.retention };
   try {
-    return new TestNode({ ...effects, settings });
+    return new TestNode({ ...effects, settings: { ...settings, retention } });
   } catch (error) {
     const { name, message } = error as Error;
     if (name !== "ConfigError") throw error;

@@ -76,8 +76,9 @@ for (const failureReason of failureReasons) {
     deepEqual(await payloadsIn("ready"), [failureReason]);
   });
 
-  test(`a task that failed as ${failureReason} is kept for 14 days`, async (t) => {
-    const { client, advance, fail } = await start(t);
+  test(`a task that failed as ${failureReason} has the retention of failed tasks`, async (t) => {
+    const retention = { doneSeconds: "1d", failedSeconds: "14d" };
+    const { client, advance, fail } = await start(t, { settings: { retention } });
     const id = await fail(failureReason);
     await advance("13d");
     await rejects(client.tasks.handle(queue, id).result(), { state: "failed", failureReason });

@@ -79,7 +79,8 @@ describe("advance", () => {
   });
 
   test("a delay ends at its millisecond, and a deadline and the retention end", async (t) => {
-    const { client, advance, enqueued, job, times } = await startRecording(t);
+    const settings = { retention: { doneSeconds: "1d" } };
+    const { client, advance, enqueued, job, times } = await startRecording(t, { settings });
     await client.tasks.enqueue(job, {}, { delaySeconds: "1h" });
     const late = await client.tasks.enqueue("unserved", {}, { startWithinSeconds: "30m" });
     await advance(3599.999);
