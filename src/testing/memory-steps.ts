@@ -86,6 +86,8 @@ export class MemorySteps implements StepLink {
   readonly abortHandler = () => undefined;
   readonly warn: (text: string) => void;
   readonly output: () => MemoryOutput;
+  /** The simulated time, which only waits move. */
+  nowMs: number;
   private readonly maxAttempts: number;
   private readonly signal: AbortSignal;
   private readonly options: StepOptions;
@@ -95,7 +97,6 @@ export class MemorySteps implements StepLink {
   private readonly steps = new Map<string, StoredStep>();
   /** The simulated times at which the waits end, which may be infinite. */
   private readonly endsMs = new Map<string, number>();
-  private nowMs = Date.now();
   private lastOrder = 0;
   private postponements = 0;
   private giveUp: (error: unknown) => void = () => undefined;
@@ -110,6 +111,7 @@ export class MemorySteps implements StepLink {
     this.output = () => output;
     this.taskId = task.id;
     this.queue = task.queue;
+    this.nowMs = task.createdAtMs;
     this.warn = task.log;
     this.maxAttempts = task.maxAttempts;
     this.signal = signal;

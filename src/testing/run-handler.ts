@@ -19,6 +19,7 @@ import { extendContext } from "../clients/typescript/worker/handler-context.ts";
 import type { TaskContext, WorkerTask } from "../clients/typescript/worker/worker-task.ts";
 import { type TaskFieldValues, taskFields } from "../common/base/task/fields.ts";
 import { afterJson, MemoryOutput, MemorySteps } from "./memory-steps.ts";
+import { epochMsOf, invalidOption, timeRule } from "./options.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 export interface RunHandlerOptions extends StepOptions {
@@ -32,6 +33,8 @@ export interface RunHandlerOptions extends StepOptions {
     | undefined;
   /** What the handlers in the definition's `after` have returned, by name. */
   readonly results?: Readonly<Record<string, unknown>> | undefined;
+  /** What `context.now()` returns until a sleep ends: a `Date`, an RFC 3339 string, or ms. Defaults to now. */
+  readonly startAt?: Date | string | number | undefined;
   /** The handler's `abortSignal`. By default it is never aborted. */
   readonly abortSignal?: AbortSignal | undefined;
   /** The handler's `client`, such as that of a test server. Without it, any use is an error. */
@@ -57,6 +60,7 @@ const optionNames = namesOf<RunHandlerOptions>()([
   "maxAttempts",
   "task",
   "results",
+  "startAt",
   "abortSignal",
   "client",
   "logger",
@@ -125,6 +129,8 @@ async function run(
       throw invalidArgument(`${name}: must be an integer, 1 or more`);
   }
   const bytes = Buffer.from(await payloadJson(definition, payload ?? {}).catch(failIfInvalid));
+  const startMs = options.startAt === undefined ? Date.now() : epochMsOf(options.startAt);
+  if (startMs === null) throw invalidOption("startAt", timeRule);
   const task: WorkerTask = {
     id: "00000000-0000-7000-8000-000000000000",
     queue: definition.name,
@@ -134,14 +140,17 @@ async function run(
     attempt,
     maxAttempts,
     tenant: "default",
-    createdAtMs: Date.now(),
+    createdAtMs: startMs,
     leaseToken: attempt,
     results: {},
     ...checkOptions(options.task, taskNames, "task"),
     ...reporter,
   };
+  const { abortSignal = new AbortController().signal } = options;
+  const memory = new MemorySteps(task, abortSignal, options, steps, output);
   const base: TaskContext = {
-    abortSignal: options.abortSignal ?? new AbortController().signal,
+    abortSignal,
+    now: () => new Date(memory.nowMs),
     logger: withChild(options.logger ?? silentLogger),
     heartbeat: async () => undefined,
     setCost: () => undefined,
@@ -150,7 +159,6 @@ async function run(
   };
   const context = extendContext(base, task, client);
   context.results = decodeData(afterJson(options.results ?? {})) as typeof context.results;
-  const memory = new MemorySteps(task, base.abortSignal, options, steps, output);
   const returned = await memory.run((step) => {
     context.step = step;
     return runDefinition(definition, task.json(), context);

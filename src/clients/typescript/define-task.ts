@@ -25,6 +25,7 @@ import type {
   Uninferred,
 } from "./tasks/definition.ts";
 import { isTaskDefinition } from "./tasks/definition.ts";
+import { announceDefinition } from "./tasks/reloads.ts";
 import { serveKey } from "./worker/sandbox/messages.ts";
 import { serveSandbox } from "./worker/sandbox/serve.ts";
 
@@ -249,6 +250,7 @@ export function defineTask(given: object): TaskDefinition {
     with: (payload, own) => ({ definition, payload, options: own }),
   };
   if (sandbox) Object.defineProperty(definition, Symbol.for(serveKey), { value: serveSandbox });
+  if (handler) announceDefinition(definition);
   return Object.freeze(definition);
 }
 

@@ -2,6 +2,8 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { createHash } from "node:crypto";
+import { statSync } from "node:fs";
+import { fileURLToPath } from "node:url";
 import { types, inspect as utilInspect } from "node:util";
 import { getHeapStatistics } from "node:v8";
 
@@ -49,6 +51,16 @@ export function sha256Hex(text: string): string | Promise<string> {
 /** Returns an environment variable, or undefined if it is unset or empty. */
 export function environmentValue(name: string): string | undefined {
   return process.env[name] || undefined;
+}
+
+/** Returns the path and the modification time of a script, or null if it is not a file. */
+export function scriptFileOf(name: string): readonly [path: string, modifiedAt: string] | null {
+  try {
+    const path = name.startsWith("file:") ? fileURLToPath(name) : name;
+    return [path, String(statSync(path).mtimeMs)];
+  } catch {
+    return null;
+  }
 }
 
 export function writeErrorLine(text: string): void {

@@ -6,7 +6,7 @@ import { Emitter, type Listener } from "../emitter.ts";
 import { QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import type { ClientEffects } from "../system.ts";
-import type { Worker, WorkerOptions } from "../worker/options.ts";
+import type { ProcessWorker, WorkerOptions } from "../worker/options.ts";
 import type { StopOptions } from "../worker/shutdown.ts";
 import { defaultConcurrency, StreamWorker } from "../worker/stream-worker.ts";
 import type { WorkerConnection } from "../worker/transport.ts";
@@ -14,7 +14,7 @@ import { SharedSlots } from "./shared-slots.ts";
 
 type EventName = keyof WorkerEvents;
 
-export class MultiClusterWorker extends Emitter<WorkerEvents> implements Worker {
+export class MultiClusterWorker extends Emitter<WorkerEvents> implements ProcessWorker {
   private readonly effects: ClientEffects;
   private readonly workers: readonly StreamWorker[];
   private readonly forwarded = new Set<EventName>();
@@ -77,6 +77,10 @@ export class MultiClusterWorker extends Emitter<WorkerEvents> implements Worker 
     for (const timer of this.retries) timer.cancel();
     await Promise.all(this.workers.map((worker) => worker.stop(options)));
     if (isFirst) this.emit("stopped", {});
+  }
+
+  async handBack(): Promise<void> {
+    await Promise.all([...this.workers.map((worker) => worker.handBack()), this.stop()]);
   }
 
   /**

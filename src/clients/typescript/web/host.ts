@@ -19,6 +19,7 @@ export const base64Bytes: typeof Host.base64Bytes = (text) =>
 export const base64Text: typeof Host.base64Text = (bytes) =>
   btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 export const environmentValue: typeof Host.environmentValue = () => undefined;
+export const scriptFileOf: typeof Host.scriptFileOf = () => null;
 export const writeErrorLine: typeof Host.writeErrorLine = (text) => console.warn(text);
 export const emitWarning: typeof Host.emitWarning = (text) => writeErrorLine(`quorumq: ${text}`);
 

@@ -21,9 +21,15 @@ import { DeferredTransport } from "./deferred-transport.ts";
 import { hasDependencies, runDefinition } from "./definition-handler.ts";
 import { extendContext, type OpenContext, readResults } from "./handler-context.ts";
 import { HttpTransport } from "./http-transport.ts";
-import { type Worker, workerOptionNames } from "./options.ts";
+import {
+  type ProcessWorker,
+  type Worker,
+  type WorkerOptions,
+  workerOptionNames,
+} from "./options.ts";
 import { checkGrpcQueues } from "./permissions.ts";
 import { Publisher } from "./publisher.ts";
+import { ReloadingWorker } from "./reloading-worker.ts";
 import { sandboxMark } from "./sandbox/messages.ts";
 import { StreamWorker } from "./stream-worker.ts";
 import type {
@@ -50,12 +56,27 @@ export interface WorkerPlatform {
   ): WorkerTransport;
   /** @throws QuorumQError invalid_argument if the runtime has no sandboxes */
   createSandboxes(name: string, options: SandboxOptions, effects: ClientEffects): Sandboxes;
+  watchProcessExit?(
+    worker: ProcessWorker,
+    clusters: readonly ClusterConnection[],
+    options: WorkerOptions,
+  ): void;
 }
 
 const optionNames = namesOf<UntypedWorkerOptions>()(["tasks", ...workerOptionNames]);
 
 /** @throws QuorumQError invalid_argument */
 export function createClientWorker(
+  platform: WorkerPlatform,
+  clusters: readonly ClusterConnection[],
+  client: Client | MultiClusterClient,
+  given: ClientWorkerOptions,
+): Worker {
+  const create = (options: ClientWorkerOptions) => buildWorker(platform, clusters, client, options);
+  return checkedWorker(new ReloadingWorker(clusters, given, create));
+}
+
+function buildWorker(
   platform: WorkerPlatform,
   clusters: readonly ClusterConnection[],
   client: Client | MultiClusterClient,
@@ -85,7 +106,7 @@ export function createClientWorker(
     queues: tasks?.map(({ name }) => name) ?? queues,
     handler: handlers[0] as TaskHandler,
   };
-  const worker: Worker =
+  const worker: ProcessWorker =
     "clusters" in client
       ? new MultiClusterWorker(connections, options, handlers)
       : new StreamWorker(connections[0] as WorkerConnection, options);
@@ -93,7 +114,8 @@ export function createClientWorker(
     dispatcher.close();
     for (const publisher of publishers) publisher.stop();
   });
-  return checkedWorker(worker);
+  platform.watchProcessExit?.(worker, clusters, options);
+  return worker;
 }
 
 function checkTaskSource(options: Record<"tasks" | "queues" | "handler", unknown>): void {

@@ -68,11 +68,12 @@ export interface HeartbeatSender {
   scheduleProgress(held: LeasedTask): void;
 }
 
-/** What the steps of a task need of its worker. */
+/** What the context and the steps of a task need of its worker. */
 export interface StepHost {
   readonly batcher: StepBatcher;
   readonly extensions: Extensions;
   readonly logger: ClientLogger;
+  readonly now: TaskContext["now"];
   isStopping: boolean;
   /** See `SteppingTask.leave`. */
   leave(held: LeasedTask, departure: Departure, request: () => Promise<unknown>): void;
@@ -190,7 +191,7 @@ export class LeasedTask implements ProgressReporter {
   context(leases: HeartbeatSender, parent: ClientLogger, stepHost: StepHost): TaskContext {
     this.leases = leases;
     this.stepHost = stepHost;
-    return createTaskContext(this, parent);
+    return createTaskContext(this, parent, stepHost.now);
   }
 
   /** See `TaskContext.trace`. */

@@ -1,6 +1,7 @@
 /** The parts of a worker that need Node.js. */
 import { createClientEffects } from "../system.ts";
 import type { WorkerPlatform } from "./client-worker.ts";
+import { watchProcessExit } from "./process-exit.ts";
 import { SandboxPool } from "./sandbox/pool.ts";
 import { createWorkerStream } from "./worker-stream.ts";
 
@@ -10,6 +11,9 @@ export const nodeWorkerPlatform: WorkerPlatform = {
     return createWorkerStream(options, events);
   },
   // A sandbox starts and ends in real time, also while the clock of a test server is paused.
-  createSandboxes: (name, options, { timers, testServer }) =>
-    new SandboxPool(name, options, testServer ? createClientEffects().timers : timers),
+  createSandboxes: (name, options, { clock, timers, testServer }) =>
+    testServer
+      ? new SandboxPool(name, options, createClientEffects().timers, clock)
+      : new SandboxPool(name, options, timers),
+  watchProcessExit,
 };

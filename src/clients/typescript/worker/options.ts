@@ -65,7 +65,8 @@ export interface WorkerOptions {
   readonly timeLimitSeconds?: number | undefined;
   /**
    * The name shown with each task that the worker holds, at most 128 characters. Defaults to the
-   * host name, process id and SDK version.
+   * host name, process id and SDK version. A restarted worker recovers only the tasks of one that had
+   * the default name.
    */
   readonly workerId?: string | undefined;
   /**
@@ -114,6 +115,16 @@ export interface Worker extends Emits<WorkerEvents> {
    * ECS and Heroku kill a process. A second call can only shorten the grace period.
    */
   stop(options?: StopOptions): Promise<void>;
+}
+
+/** A worker as the SDK itself sees it. */
+export interface ProcessWorker extends Worker {
+  /**
+   * Stops, and returns the running tasks without waiting for their handlers, because the process ends
+   * within `clientExitMs`. They become ready only after that time. A task with a single attempt stays
+   * leased, since its handler must not start again.
+   */
+  handBack(): Promise<void>;
 }
 
 /** @throws QuorumQError invalid_argument */

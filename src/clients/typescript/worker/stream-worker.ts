@@ -36,7 +36,7 @@ import {
   checkQueues,
   checkRange,
   checkTimeLimit,
-  type Worker,
+  type ProcessWorker,
   type WorkerOptions,
 } from "./options.ts";
 import { ParkedExecutions } from "./parked-executions.ts";
@@ -62,7 +62,7 @@ export const defaultConcurrency = 10;
 /** The lease that is assumed if a server does not state its length. */
 const assumedLeaseSeconds = 300;
 
-export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
+export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker {
   private readonly options: WorkerOptions;
   private readonly isTyped: boolean;
   private readonly extensions: Extensions;
@@ -188,6 +188,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       isStopping: false,
       leave,
       strand,
+      now: () => new globalThis.Date(effects.clock.wallMs()),
     };
     const capacity = this.parkingCapacity();
     const onStalled = (count: number) => {
@@ -251,6 +252,15 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     for (const held of this.live.values()) held.steps?.stop();
     this.maybeIdle();
     return promise;
+  }
+
+  handBack(): Promise<void> {
+    const delaySeconds = constants.clientExitMs / 1000;
+    for (const held of [...this.live.values()]) {
+      if (held.state === "running" && held.task.maxAttempts > 1)
+        this.settle(held, { kind: "nack", postpone: true, reason: "", delaySeconds });
+    }
+    return this.stop();
   }
 
   private openStream(connection: WorkerConnection): WorkerTransport {

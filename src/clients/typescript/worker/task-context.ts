@@ -66,7 +66,11 @@ export function taskOfContext(context: TaskContext): ContextTask {
 }
 
 /** @param parent - the connection's logger */
-export function createTaskContext(held: ContextTask, parent: ClientLogger): TaskContext {
+export function createTaskContext(
+  held: ContextTask,
+  parent: ClientLogger,
+  now: TaskContext["now"],
+): TaskContext {
   const parts: Parts = { held, parent, logger: null };
   const getParts = (): Parts => parts;
   const context: object = {
@@ -76,6 +80,7 @@ export function createTaskContext(held: ContextTask, parent: ClientLogger): Task
     log: undefined,
     results: undefined,
     client: undefined,
+    now,
     step: new HandlerSteps(held),
     output: (text: string) => writeOutput(held, held.output(), text),
     setCost: (cost: number) => held.setCost(cost),

@@ -99,6 +99,8 @@ export interface TaskContext {
    * @throws FailTask if the output exceeds 1 MiB
    */
   output(text: string): void;
+  /** Returns the current time. With a test server it is the server's, which `advance` moves. */
+  now(): globalThis.Date;
   /** The worker's logger, with `taskId`, `queue` and `attempt` added to each line. */
   readonly logger: ClientLogger;
   /**

@@ -140,6 +140,11 @@ export const clientConstants = {
    * systemd and Heroku signal all processes, in no fixed order.
    */
   clientSignalWaitMs: 2_000,
+  /** How long the workers of a process may delay a signal that ends it, to hand back their tasks. */
+  clientExitMs: 1_000,
+  /** How often, and at which interval, a new worker checks whether others on its machine have died. */
+  clientPredecessorChecks: 30,
+  clientPredecessorCheckMs: 1_000,
   /** How long a stopping worker lets an HTTP claim last before it aborts the request. */
   clientClaimGraceMs: 100,
   /** The longest delay between the connection attempts of a stopping worker. */

@@ -30,6 +30,8 @@ export type ToSandbox = { readonly run: number } & (
       readonly trace: TaskContext["trace"];
       readonly timeLimitSeconds: number | undefined;
       readonly hidesValues: boolean;
+      /** The time of a test server, whose clock is paused while a handler runs. */
+      readonly pausedAtMs: number | undefined;
     }
   | { readonly kind: "abort"; readonly reason: ErrorCopy }
   /** See `StepListener`. */

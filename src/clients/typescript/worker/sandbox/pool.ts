@@ -4,7 +4,7 @@
  */
 
 import { constants } from "../../../../common/base/constants/index.ts";
-import type { TimerHandle, Timers } from "../../../../common/base/effects.ts";
+import type { Clock, TimerHandle, Timers } from "../../../../common/base/effects.ts";
 import { describeThrown } from "../../error-text.ts";
 import { QuorumQError } from "../../errors.ts";
 import { neverSettles } from "../../steps/link.ts";
@@ -17,11 +17,14 @@ export class SandboxPool {
   private readonly name: string;
   private readonly options: SandboxOptions;
   private readonly timers: Timers;
+  private readonly pausedClock: Clock | undefined;
   private readonly all = new Set<Sandbox>();
   /** The most recently used is last, so that the others time out. */
   private idle: { readonly sandbox: Sandbox; readonly timer: TimerHandle }[] = [];
 
-  constructor(name: string, options: SandboxOptions, timers: Timers) {
+  /** @param pausedClock - the clock of a test server */
+  constructor(name: string, options: SandboxOptions, timers: Timers, pausedClock?: Clock) {
+    this.pausedClock = pausedClock;
     this.name = name;
     this.options = options;
     this.timers = timers;
@@ -50,7 +53,7 @@ export class SandboxPool {
     let outcome: unknown;
     try {
       context.abortSignal.throwIfAborted();
-      outcome = await sandbox.run(context, hidesValues);
+      outcome = await sandbox.run(context, hidesValues, this.pausedClock?.wallMs());
     } finally {
       this.release(sandbox);
     }

@@ -91,7 +91,7 @@ export class Sandbox {
   }
 
   /** Runs one task. If its signal is aborted, the sandbox is killed unless the handler ends soon. */
-  async run(context: OpenContext, hidesValues: boolean): Promise<unknown> {
+  async run(context: OpenContext, hidesValues: boolean, pausedAtMs?: number): Promise<unknown> {
     if (this.end !== null) throw this.end.error;
     const { abortSignal: signal, trace } = context;
     const {
@@ -123,6 +123,7 @@ export class Sandbox {
       trace,
       timeLimitSeconds,
       hidesValues,
+      pausedAtMs,
     });
     signal.addEventListener("abort", abort);
     try {

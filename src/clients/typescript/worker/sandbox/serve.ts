@@ -211,6 +211,7 @@ class SandboxedRun {
       logger: this.loggerWith({}),
       output: (text: string) =>
         writeOutput({ currentExecution: () => this.steps }, this.output, text),
+      now: () => new globalThis.Date(message.pausedAtMs ?? this.effects.clock.wallMs()),
       setCost: (cost: number) => this.send({ kind: "cost", cost: Number(cost) }),
       heartbeat: (extension?: Duration) => {
         if (this.hasLeft) return Promise.resolve();
