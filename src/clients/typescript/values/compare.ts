@@ -131,7 +131,7 @@ function haveSameMembers(left: object, right: object, depth: number, pairs?: Pai
   return surplus === 0;
 }
 
-interface Difference {
+export interface Difference {
   readonly path: Path;
   readonly left: unknown;
   readonly right: unknown;
@@ -140,6 +140,8 @@ interface Difference {
 /** Returns the innermost places at which two values differ. It does not look into instances of classes. */
 export function differencesOf(left: unknown, right: unknown, path: Path = []): Difference[] {
   if (isSame(left, right)) return [];
+  if (isRecord(left) && isRecord(right) && path.length < constants.jsonDepth)
+    return differencesOfMembers(left, right, path);
   const isAlike = tagOf(left) === tagOf(right) && path.length < constants.jsonDepth;
   const [ours, theirs] = isAlike && !isInstance(right) ? [toParts(left), toParts(right)] : [];
   const inner =
@@ -147,6 +149,25 @@ export function differencesOf(left: unknown, right: unknown, path: Path = []): D
       ? keysOf(ours, theirs).flatMap((key) => differencesOf(ours[key], theirs[key], [...path, key]))
       : [];
   return inner.length > 0 ? inner : [{ path, left, right }];
+}
+
+function isRecord(value: unknown): value is Parts {
+  return typeof value === "object" && value !== null && isPlainObject(value);
+}
+
+/** Every payload with a default gets here, so it copies nothing. */
+function differencesOfMembers(left: Parts, right: Parts, path: Path): Difference[] {
+  const found: Difference[] = [];
+  for (const key in left) {
+    const other = Object.hasOwn(right, key) ? right[key] : undefined;
+    if (isSame(left[key], other)) continue;
+    for (const one of differencesOf(left[key], other, [...path, key])) found.push(one);
+  }
+  for (const key in right) {
+    if (!Object.hasOwn(left, key) && right[key] !== undefined)
+      found.push({ path: [...path, key], left: undefined, right: right[key] });
+  }
+  return found;
 }
 
 /** Whether a value is an instance of one of the application's classes. */

@@ -23,7 +23,8 @@ export function isPlainObject(value: object): boolean {
 
 /** In every realm `Array.prototype` is an array, and the prototype of a subclass is none. */
 export const isPlainArray = (value: object): value is readonly unknown[] =>
-  Array.isArray(value) && Array.isArray(Object.getPrototypeOf(value));
+  Array.isArray(value) &&
+  (value.constructor === Array || Array.isArray(Object.getPrototypeOf(value)));
 
 /** Returns the built-in kind of a value, such as `Map`. It is `Object` for the instances of most classes. */
 export const tagOf = (value: unknown): string =>
@@ -71,6 +72,9 @@ export function encodeValue(value: unknown, path: string): unknown {
   return isPlainData(value, constants.jsonDepth) ? value : encode(value, path, [], true);
 }
 
+/** Unlike `Object.hasOwn`, V8 reduces this to nothing inside `for…in`. */
+const hasOwnMember = Object.prototype.hasOwnProperty;
+
 /** Allocates nothing. A cycle ends at the bound of the depth. */
 function isPlainData(value: unknown, depthLeft: number): boolean {
   if (typeof value === "string" || typeof value === "boolean" || value === null) return true;
@@ -80,8 +84,10 @@ function isPlainData(value: unknown, depthLeft: number): boolean {
     for (let i = 0; i < value.length; i++) if (!isPlainData(value[i], depthLeft - 1)) return false;
     return true;
   }
-  if (!isPlainObject(value)) return false;
+  // Reading the constructor is much faster than reading the prototype, but misses inherited members.
+  if (value.constructor !== Object && !isPlainObject(value)) return false;
   for (const key in value) {
+    if (!hasOwnMember.call(value, key)) return false;
     const member = (value as Members)[key];
     if (member === undefined) continue;
     if (key === "$type" || !isPlainData(member, depthLeft - 1)) return false;

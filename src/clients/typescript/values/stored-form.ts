@@ -13,6 +13,7 @@ import { isDate } from "../host.ts";
 import { isThenable, parseWith } from "../tasks/validate.ts";
 import {
   copyOf,
+  type Difference,
   differencesOf,
   formatPath,
   fromParts,
@@ -73,7 +74,32 @@ function checkedCopy(input: unknown, subject: string): unknown {
 
 function reconcile(schema: StandardSchemaV1, subject: string, input: unknown, parsed: unknown) {
   if (isSame(input, parsed)) return { value: input, parsed, filled: nothingFilled };
-  return drive(schema, new Search(schema, subject, input, parsed).run(), null);
+  const search = (trial: Trial): StoredForm | Promise<StoredForm> => {
+    const isStable = trial !== null && isSame(parsed, trial.value);
+    const filled = isStable ? knownFilled(schema, input, parsed) : null;
+    if (filled !== null) return { value: parsed, parsed, filled };
+    return drive(schema, new Search(schema, subject, input, parsed).run(isStable), null);
+  };
+  // A payload of null means none.
+  const mayReplace = parsed !== null && parsed !== undefined && isStorable(parsed);
+  const trial = mayReplace ? tryCandidate(schema, parsed) : null;
+  return isThenable(trial) ? trial.then(search) : search(trial);
+}
+
+/** Returns the fields that the input lacks, or null if one of them may not be a default. */
+function knownFilled(schema: StandardSchemaV1, input: unknown, output: unknown): Path[] | null {
+  const known = knownDefaults.get(schema);
+  const filled: Path[] = [];
+  for (const difference of differencesOf(input, output)) {
+    if (!isAddition(difference)) continue;
+    if (!known?.has(patternOf(difference.path))) return null;
+    filled.push(difference.path);
+  }
+  return filled;
+}
+
+function isAddition({ left, right }: Difference): boolean {
+  return (left ?? null) === null && right !== undefined;
 }
 
 /** The output for a candidate, or null if that is invalid. */
@@ -144,11 +170,11 @@ class Search {
     this.draft = input;
   }
 
-  *run(): Steps<StoredForm> {
+  /** @param isOutputStable - whether the schema yields the output for the output */
+  *run(isOutputStable: boolean): Steps<StoredForm> {
     const { input, parsed } = this;
-    // A payload of null means none.
-    const mayReplace = parsed !== null && parsed !== undefined && isStorable(parsed);
-    if (!(mayReplace && (yield* this.keeps([{ path: [], value: parsed }])))) {
+    if (isOutputStable) this.draft = parsed;
+    else {
       this.unstable = (yield* this.differences([])) ?? new Set([""]);
       for (let edits = editsBelow([], input, parsed); edits.length > 0; ) {
         const failed = yield* this.tryGroups(this.worthTrying(groupsOf(edits)));
@@ -229,7 +255,7 @@ class Search {
     const known = knownDefaults.get(this.schema) ?? new Set<string>();
     knownDefaults.set(this.schema, known);
     const added = differencesOf(this.input, this.draft)
-      .filter(({ left, right }) => (left ?? null) === null && right !== undefined)
+      .filter(isAddition)
       .map(({ path, right }) => ({ path, given: right, value: undefined }));
     const filled: Path[][] = [];
     for (const [pattern, fields] of groupBy(added, ({ path }) => patternOf(path))) {
@@ -278,7 +304,9 @@ function groupsOf(edits: readonly Edit[]): Edit[][] {
 }
 
 function patternOf(path: Path): string {
-  return formatPath(path.map((key) => (typeof key === "number" ? 0 : key)));
+  let pattern = "";
+  for (const key of path) pattern += typeof key === "number" ? "[]" : `.${key}`;
+  return pattern;
 }
 
 function groupBy<Item, Key>(items: readonly Item[], keyOf: (item: Item) => Key): Map<Key, Item[]> {

@@ -20,7 +20,6 @@ import { asQuorumQError, describeThrown } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { sizeLimitsOf } from "../grpc/size-limits.ts";
-import { captureScope } from "../host.ts";
 import { type ClientLogger, warnVisibly } from "../logger.ts";
 import { type Extensions, noExtensions } from "../middleware.ts";
 import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
@@ -30,6 +29,7 @@ import type { Departure } from "../steps/link.ts";
 import type { ClientEffects } from "../system.ts";
 import { exceptionOf } from "./exception.ts";
 import { decodeTask, encodeSettlement, executeWithHooks } from "./extensions.ts";
+import { HandlerScopes } from "./handler-scopes.ts";
 import { isFresh, LeaseRenewer } from "./lease-renewer.ts";
 import { isLastAttempt, LeasedTask, type NewLease, type StepHost } from "./leased-task.ts";
 import {
@@ -66,8 +66,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   private readonly options: WorkerOptions;
   private readonly isTyped: boolean;
   private readonly extensions: Extensions;
-  /** Each handler starts in a copy of this context, and not in that of the handler which has freed its slot. */
-  private readonly rootScope = captureScope();
+  private readonly scopes = new HandlerScopes();
   private readonly shared: SharedSlots | null;
   private readonly effects: ClientEffects;
   private readonly logger: ClientLogger;
@@ -559,7 +558,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
         this.effects.clock.wallMs() +
         1000 * (this.limitSecondsOf(held) ?? Number.POSITIVE_INFINITY),
     });
-    void this.rootScope.runInAsyncScope(captureScope).runInAsyncScope(this.run, this, held);
+    void this.scopes.take().runInAsyncScope(this.run, this, held);
   }
 
   private limitSecondsOf({ task }: LeasedTask): number | undefined {

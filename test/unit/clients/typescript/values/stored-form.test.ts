@@ -137,6 +137,7 @@ test("what cannot arrive equal is refused with its field", async () => {
     [z.any(), circular, "payload.a"],
     [undefined, { rows: [new Decimal()] }, "payload.rows[0]"],
     [undefined, { user: Promise.resolve(1) }, "payload.user"],
+    [undefined, { options: Object.create({ dryRun: true }) }, "payload.options"],
     [undefined, { filter: /a/u }, "payload.filter"],
     [undefined, { n: 10n ** 5000n }, "payload.n"],
   ];
