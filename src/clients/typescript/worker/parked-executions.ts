@@ -53,7 +53,7 @@ export class ParkedExecutions {
   private readonly byQueue = new Map<string, Map<string, LeasedTask>>();
   /** When the handlers that have not called a step were first seen. */
   private readonly seenMs = new WeakMap<LeasedTask, number>();
-  private readonly process: Process;
+  private readonly shared: Process;
   /** The queues that had a stalled handler at the last check. */
   private readonly stalledQueues = new Set<string>();
   private timer: TimerHandle | null = null;
@@ -64,17 +64,17 @@ export class ParkedExecutions {
   constructor(deps: ParkingDeps) {
     this.deps = deps;
     const host = deps.host ?? globalThis;
-    this.process = processes.get(host) ?? new Process();
-    processes.set(host, this.process);
+    this.shared = processes.get(host) ?? new Process();
+    processes.set(host, this.shared);
   }
 
   start(): void {
-    this.process.workers.add(this);
-    if (this.process.mayHoldPermits) this.watch();
+    this.shared.workers.add(this);
+    if (this.shared.mayHoldPermits) this.watch();
   }
 
   stop(): void {
-    this.process.workers.delete(this);
+    this.shared.workers.delete(this);
     this.timer?.cancel();
     for (const held of this.all()) this.evict(held);
   }
@@ -98,14 +98,14 @@ export class ParkedExecutions {
     const excess = isTight ? 2 : this.size - this.deps.capacity;
     for (let i = 0; i < excess; i++) this.evict(this.leastNeeded());
     if (isTight) this.discard(0);
-    for (const worker of this.process.workers) worker.watch();
+    for (const worker of this.shared.workers) worker.watch();
   }
 
   /** See `StepLink.strand`. */
   strand(release: () => void): void {
-    this.process.stranded.push(release);
+    this.shared.stranded.push(release);
     this.discard(Math.max(this.deps.capacity, constants.clientParkedMin));
-    for (const worker of this.process.workers) worker.watch();
+    for (const worker of this.shared.workers) worker.watch();
   }
 
   /** Removes and returns the earlier lease of a task. */
@@ -136,10 +136,10 @@ export class ParkedExecutions {
   }
 
   private discard(kept: number): void {
-    const { process } = this;
-    if (process.stranded.length <= kept) return;
-    process.stranded.splice(0, process.stranded.length - kept);
-    process.hasDiscarded = true;
+    const { shared } = this;
+    if (shared.stranded.length <= kept) return;
+    shared.stranded.splice(0, shared.stranded.length - kept);
+    shared.hasDiscarded = true;
   }
 
   private watch(): void {
@@ -147,7 +147,7 @@ export class ParkedExecutions {
     this.timer = realTimers.after(constants.clientHandlerStallCheckMs, () => {
       this.timer = null;
       this.check();
-      if (this.process.mayHoldPermits) this.watch();
+      if (this.shared.mayHoldPermits) this.watch();
       else this.deps.onStalled(0);
     });
     this.timer.unref?.();
@@ -155,7 +155,7 @@ export class ParkedExecutions {
 
   private check(): void {
     const nowMs = realClock.monotonicMs();
-    const { workers, stranded } = this.process;
+    const { workers, stranded } = this.shared;
     const count = { beside: 0, elsewhere: 0 };
     let isLasting = false;
     this.stalledQueues.clear();
