@@ -13,7 +13,7 @@ function parseInvoice() {
 }
 
 const actions = {
-  where: () => ({ place: `${process.pid} ${threadId}`, env: process.env }),
+  where: () => ({ place: `${process.pid} ${threadId}`, env: { ...process.env } }),
   async report({ task, progress, log, logger, heartbeat }) {
     progress(0.5, "half");
     log("a line");
