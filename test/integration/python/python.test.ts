@@ -9,7 +9,7 @@ import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, describe, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { createClient } from "../../../src/clients/typescript/index.ts";
+import { aesGcmCodec, createClient } from "../../../src/clients/typescript/index.ts";
 import { errorCodes } from "../../../src/common/base/errors.ts";
 import { program, requires } from "../../prerequisites.ts";
 import { checkInPython, pythonSeeds } from "../../programs/python.ts";
@@ -154,6 +154,8 @@ describe("the Python client", requires(program("python3")), () => {
       "test_values",
       "test_schemas",
       "test_arrival",
+      "test_codec",
+      "test_middleware",
       "test_batches",
       "test_faults",
       "test_client",
@@ -210,6 +212,37 @@ describe("the Python client", requires(program("python3")), () => {
       assert.match(await run("python fan_out.py", cwd), /^publishing .*:publish\n3 words\n$/u);
       assert.equal(await run("python squares.py", cwd), "completed 2470\n");
       assert.equal(await run("python videos.py", cwd), "published 7.mp4\n");
+    });
+
+    test("encrypted values pass between TypeScript and Python during a key rotation", async (t) => {
+      const [oldKey, newKey] = [Buffer.alloc(32, 1), Buffer.alloc(32, 2)];
+      const client = createClient(server.url, { codec: aesGcmCodec({ keys: [oldKey, newKey] }) });
+      t.after(() => client.close());
+      const value = {
+        text: "Zoë",
+        at: new Date("2030-01-02T03:04:05.678Z"),
+        big: 2n ** 60n,
+        map: new Map([[1, new Set(["a"])]]),
+        bytes: new Uint8Array([255]),
+      };
+      const received: unknown[] = [];
+      await client
+        .createWorker({
+          queues: ["to-typescript"],
+          handler: (task) => {
+            received.push(task.json());
+            return value;
+          },
+        })
+        .start();
+      const { id } = await client.tasks.enqueue("to-python", value);
+      await run(`python ${join(here, "exchange.py")} ${id}`);
+      assert.deepEqual(received, [value]);
+      assert.deepEqual(await client.tasks.handle("to-python", id).result(), value);
+    });
+
+    test("the recipe for Sentry reports an error with the trace of its request", async () => {
+      await run("python -m unittest test_sentry", writeExamples("sentry", "tracking.py"));
     });
 
     test("the Django recipe", needsRecentPython, async () => {

@@ -194,8 +194,8 @@ class SchemaTest(unittest.TestCase):
         self.assertEqual(Schema("payload").decode(encode_value([Color.RED], "")), ["red"])
         self.assertIs(type(Schema("payload").decode(encode_value(Point(1), ""))), tuple)
         for tag in ("set", "object", "decimal", "date", "duration"):
-            with self.assertRaisesRegex(ValueError, "payload: has a malformed"):
-                Schema("payload").decode({"$type": tag, "value": [[]]})
+            malformed = {"$type": tag, "value": [[]]}
+            self.assertEqual(Schema("payload").decode(malformed), malformed)
 
     def test_a_described_task_does_not_change_with_its_payload(self):
         payload = {"pages": [1]}

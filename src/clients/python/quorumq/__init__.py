@@ -2,6 +2,7 @@
 
 from ._batches import AsyncBatches, AsyncBatchHandle, Batches, BatchHandle
 from ._client import AsyncClient, AsyncTasks, Client, Tasks
+from ._codec import Codec, CodecContext, CodecError, aes_gcm_codec
 from ._context import AsyncContext, Context
 from ._declaration import DefinitionOptions, Dependency
 from ._definition import NewTask, TaskDefinition, define_task, task
@@ -21,6 +22,7 @@ from ._io import Tls
 from ._limits import AsyncLimits, Limit, LimitKey, Limits
 from ._options import Duration, EnqueueOptions, RunOptions, StepDuration, WorkerOptions
 from ._output import OutputChunk
+from ._pipeline import EnqueueCall, Middleware
 from ._published import AsyncDefinitions, Definition, Definitions, PublishedDefinition
 from ._queues import AsyncQueues, BlockedKey, Queue, Queues
 from ._records import (
@@ -90,6 +92,9 @@ __all__ = [
     "BulkError",
     "ChildTask",
     "Client",
+    "Codec",
+    "CodecContext",
+    "CodecError",
     "Context",
     "DeclaredLimit",
     "DeclaredQueue",
@@ -99,6 +104,7 @@ __all__ = [
     "Definitions",
     "Dependency",
     "Duration",
+    "EnqueueCall",
     "EnqueueOptions",
     "ExceptionInfo",
     "FailTask",
@@ -109,6 +115,7 @@ __all__ = [
     "LimitSettings",
     "Limits",
     "LoopResult",
+    "Middleware",
     "NewTask",
     "Outcome",
     "OutputChunk",
@@ -153,6 +160,7 @@ __all__ = [
     "WorkflowState",
     "WorkflowSummary",
     "Workflows",
+    "aes_gcm_codec",
     "define_task",
     "task",
 ]

@@ -54,8 +54,11 @@ def _fields(
 
 async def _create(transport: Transport, fields: Json) -> tuple[str, bool]:
     """Returns the id, and whether it existed. A generated id makes the request safe to repeat."""
-    body = encode_json({"id": str(uuid.uuid4()), **fields})
-    record = await transport.request(Request("POST", "/batches", body))
+    names = [name for name in ("onSuccess", "onFinish") if name in fields]
+    with transport.pipeline.creating("batch", [fields[name] for name in names]) as sent:
+        follow_ups = dict(zip(names, sent, strict=True))
+        body = encode_json({"id": str(uuid.uuid4()), **fields, **follow_ups})
+        record = await transport.request(Request("POST", "/batches", body))
     return record["id"], "id" in fields and record.get("duplicate", False)
 
 

@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 from urllib.parse import quote, urlencode
 
 from . import _kit
+from ._codec import ValueKind
 from ._definition import NewTask, Signals, TaskDefinition
 from ._errors import QuorumQError, TaskFailedError
 from ._options import Duration, encode_json, encode_options, to_seconds
@@ -25,7 +26,7 @@ from ._records import (
     parse_task,
     value_of,
 )
-from ._schema import Schema, schema_of_value
+from ._schema import Schema, matches, schema_of_value
 from ._transport import Request, Retries, Transport, error_of_body
 
 TaskInput: TypeAlias = NewTask[Any] | Mapping[str, Any]
@@ -62,6 +63,10 @@ def task_path(task_id: str, action: str = "") -> str:
     return f"/tasks/{uuid.UUID(str(task_id))}{action}"
 
 
+def _key_path(idempotency_key: str) -> str:
+    return f"/tasks/by-idempotency-key?{urlencode({'idempotencyKey': idempotency_key})}"
+
+
 def step_path(task_id: str, name: str) -> str:
     return task_path(task_id, f"/steps/{quote(name, safe='')}")
 
@@ -78,36 +83,71 @@ def new_task_of(task: TaskInput) -> NewTask[Any]:
 class _Create:
     """One task to create. A generated idempotency key makes it safe to send again."""
 
-    def __init__(self, given: TaskInput) -> None:
-        self.task = task = new_task_of(given)
-        task.check_independent()
-        fields = dict(task.fields)
+    def __init__(self, task: NewTask[Any], sent: Json) -> None:
+        self._task, fields = task, dict(sent)
         # A unique key excludes an idempotency key, and its task may release it before a retry.
         self.is_repeatable = "uniqueKey" not in fields
         self._has_generated_key = self.is_repeatable and "idempotencyKey" not in fields
         if self._has_generated_key:
             fields["idempotencyKey"] = str(uuid.uuid4())
         self.body = encode_json(fields)
-        self._schema, self._signals = task.result_schema, task.signals
 
     def created(self, record: Json) -> Created:
         duplicate = record.get("duplicate", False) and not self._has_generated_key
-        return Created(record["id"], self._schema, duplicate, record.get("outcome"), self._signals)
+        schema, signals = self._task.result_schema, self._task.signals
+        return Created(record["id"], schema, duplicate, record.get("outcome"), signals)
+
+    async def resolve(self, transport: Transport, error: QuorumQError) -> Created:
+        """Returns the existing task if the error is a conflict with the same call, or raises it.
+
+        The server compares what is stored, which encryption and computed defaults change.
+        """
+        fields, pattern = self._task.fields, self._task.payload_pattern
+        may_differ = pattern is not None or transport.pipeline.codec is not None
+        if error.code != "idempotency_conflict" or "idempotencyKey" not in fields or not may_differ:
+            raise error
+        try:
+            record = await transport.request(Request("GET", _key_path(fields["idempotencyKey"])))
+        except QuorumQError as failure:
+            if failure.code in ("not_found", "permission_denied"):
+                raise error from None
+            raise
+        expected = fields["payload"] if pattern is None else pattern
+        if record["queue"] != fields["queue"] or not matches(record.get("payload"), expected):
+            raise error
+        return self.created({"id": record["id"], "duplicate": True})
 
 
 async def enqueue(transport: Transport, task: NewTask[Any]) -> Created:
-    create = _Create(task)
-    await ensure_order(transport, [task])
-    request = Request("POST", "/tasks", create.body, is_repeatable=create.is_repeatable)
-    return create.created(await transport.request(request))
+    task.check_independent()
+    with transport.pipeline.creating("enqueue", [task.fields]) as [fields]:
+        create = _Create(task, fields)
+        await ensure_order(transport, [task])
+        request = Request("POST", "/tasks", create.body, is_repeatable=create.is_repeatable)
+        try:
+            return create.created(await transport.request(request))
+        except QuorumQError as error:
+            return await create.resolve(transport, error)
 
 
 async def enqueue_many(
-    transport: Transport, tasks: Sequence[TaskInput]
+    transport: Transport, given: Sequence[TaskInput]
 ) -> list[Created | QuorumQError]:
     """Validates all tasks, and then sends one batch after the other."""
-    creates = [_Create(one) for one in tasks]
-    await ensure_order(transport, (one.task for one in creates))
+    tasks = [new_task_of(one) for one in given]
+    for task in tasks:
+        task.check_independent()
+    results: list[Created | QuorumQError] = []
+    with transport.pipeline.creating("enqueue", [one.fields for one in tasks], results) as sent:
+        creates = list(map(_Create, tasks, sent))
+        await ensure_order(transport, tasks)
+        results += await _send_batches(transport, creates)
+    return results
+
+
+async def _send_batches(
+    transport: Transport, creates: Sequence[_Create]
+) -> list[Created | QuorumQError]:
     results: list[Created | QuorumQError] = []
     for batch in _batches(creates):
         deadline = time.monotonic() + transport.cluster.timeout_seconds
@@ -159,6 +199,12 @@ async def _send_batch(
             del pending[create]
         failures += 1
         await transport.io.sleep(delay)
+    for create, result in results.items():
+        if isinstance(result, QuorumQError):
+            try:
+                results[create] = await create.resolve(transport, result)
+            except QuorumQError as error:
+                results[create] = error.with_traceback(None)
     return [results[one] for one in batch]
 
 
@@ -194,8 +240,19 @@ async def update(
     body = encode_options({"attributes": attributes})
     if payload is not None:
         body["payload"] = schema_of_value("payload", payload).encode(payload)
+        body = await _with_encoded(transport, body, "payload", task_path(task_id))
     request = Request("POST", task_path(task_id, "/update"), encode_json(body))
     return parse_task(await transport.request(request))
+
+
+async def _with_encoded(
+    transport: Transport, fields: dict[str, Any], kind: ValueKind, path: str
+) -> dict[str, Any]:
+    """Encodes a payload for the existing task at `path`. A codec may depend on its queue."""
+    if transport.pipeline.codec is None:
+        return fields
+    queue = (await transport.request(Request("GET", path, is_raw=True)))["queue"]
+    return transport.pipeline.with_encoded(fields, "payload", kind, queue)
 
 
 async def cancel(transport: Transport, task_id: str, force: bool) -> Task:
@@ -230,7 +287,8 @@ async def signal(
     fields["signalId"] = str(uuid.uuid4()) if signal_id is None else signal_id
     schema = schema_of_value("payload", payload) if signals is None else signals.schema(name)
     if (data := schema.encode(payload)) is not None:
-        fields["payload"] = data
+        target = _key_path(str(idempotency_key)) if task_id is None else task_path(task_id)
+        fields = await _with_encoded(transport, fields | {"payload": data}, "signal", target)
     if task_id is None:
         fields["idempotencyKey"] = idempotency_key
     path = "/signals" if task_id is None else task_path(task_id, "/signals")
@@ -321,5 +379,5 @@ async def request(
     patience = transport.cluster.timeout_seconds / 2
     is_repeatable = method in ("GET", "PUT")
     return await transport.request(
-        Request(method, path, content, is_repeatable=is_repeatable, patience_seconds=patience)
+        Request(method, path, content, is_repeatable, patience_seconds=patience, is_raw=True)
     )

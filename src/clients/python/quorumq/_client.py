@@ -11,12 +11,14 @@ from . import _calls
 from ._batches import AsyncBatches, Batches
 from ._calls import definition_of, known_task
 from ._cluster import Cluster, Token
+from ._codec import Codec
 from ._definition import NewTask, P, R, TaskDefinition
 from ._engine import Engine
 from ._handles import AsyncTaskHandle, TaskHandle, handles_of
 from ._io import AsyncIO, BlockingIO, Tls, run_blocking
 from ._limits import AsyncLimits, Limits
 from ._options import Duration, EnqueueOptions, WorkerOptions
+from ._pipeline import Middleware, Pipeline
 from ._published import AsyncDefinitions, Definitions
 from ._queues import AsyncQueues, Queues
 from ._records import SentSignal, Step, Task, TaskSteps
@@ -200,6 +202,8 @@ class Client:
         token: A bearer token, or a function that returns one. Defaults to QUORUMQ_TOKEN.
         tls: The certificates for https URLs. By default, those of the system are trusted.
         timeout_seconds: The time limit of a call, including its retries.
+        middleware: Surrounds the creation of tasks and their handlers. The first is outermost.
+        codec: Transforms payloads, results, step results, signals and output. See `aes_gcm_codec`.
     """
 
     def __init__(
@@ -209,9 +213,11 @@ class Client:
         token: Token | None = None,
         tls: Tls | ssl.SSLContext | None = None,
         timeout_seconds: Duration = 30,
+        middleware: Iterable[Middleware] = (),
+        codec: Codec | None = None,
     ) -> None:
         cluster = Cluster(url, token, tls, timeout_seconds)
-        self._transport = Transport(cluster, BlockingIO(cluster.tls))
+        self._transport = Transport(cluster, BlockingIO(cluster.tls), Pipeline(middleware, codec))
         # A running engine is kept alive by its thread.
         self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
         self.tasks = Tasks(self._transport)
@@ -235,7 +241,7 @@ class Client:
         for name, one in handlers.items():
             if one.is_async:
                 raise TypeError(f"the handler of {name} is async: use the worker of an AsyncClient")
-        self._engines.add(engine := Engine(self._transport.cluster, handlers, options))
+        self._engines.add(engine := Engine(self._transport, handlers, options))
         return Worker(engine)
 
     def request(
@@ -269,9 +275,11 @@ class AsyncClient:
         token: Token | None = None,
         tls: Tls | ssl.SSLContext | None = None,
         timeout_seconds: Duration = 30,
+        middleware: Iterable[Middleware] = (),
+        codec: Codec | None = None,
     ) -> None:
         cluster = Cluster(url, token, tls, timeout_seconds)
-        self._transport = Transport(cluster, AsyncIO(cluster.tls))
+        self._transport = Transport(cluster, AsyncIO(cluster.tls), Pipeline(middleware, codec))
         self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
         self.tasks = AsyncTasks(self._transport)
         self.batches = AsyncBatches(self._transport)
@@ -290,7 +298,7 @@ class AsyncClient:
         **options: Unpack[WorkerOptions],
     ) -> AsyncWorker:
         handlers = handlers_of(tasks, queues, handler, options)
-        self._engines.add(engine := Engine(self._transport.cluster, handlers, options))
+        self._engines.add(engine := Engine(self._transport, handlers, options))
         return AsyncWorker(engine)
 
     async def request(

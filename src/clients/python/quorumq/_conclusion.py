@@ -1,6 +1,7 @@
 """What an execution does when its handler has ended: report that, and clean up."""
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, TypeAlias
 
 from ._errors import FailTask, PostponeTask, TaskFailedError
@@ -29,6 +30,7 @@ async def conclude(
     calls: StepCalls,
     given: HandlerOutcome,
     hook_of: Callable[[TaskFailedError], Callable[[], Any] | None],
+    middleware: Callable[[], AbstractContextManager[object]],
 ) -> Settlement:
     """Raises TaskSuspended or TaskAborted if the task is given up instead."""
     execution, log = calls.execution, calls.execution.log
@@ -49,7 +51,8 @@ async def conclude(
         return _CLEANED_UP
     await calls.on_loop(execution.begin_hook)
     try:
-        await calls.awaited(hook(), "the hook")
+        with middleware():
+            await calls.awaited(hook(), "the hook")
         outcome = None
     except BaseException as error:
         outcome = error

@@ -19,7 +19,6 @@ from contextlib import suppress
 from typing import Any
 
 from . import _kit
-from ._cluster import Cluster
 from ._errors import QuorumQError
 from ._io import AsyncIO
 from ._lease import ABORT_SECONDS, Lease, logger, release
@@ -43,7 +42,7 @@ _DAY_SECONDS = 86_400
 
 class Engine:
     def __init__(
-        self, cluster: Cluster, handlers: Mapping[str, Handler], options: WorkerOptions
+        self, client: Transport, handlers: Mapping[str, Handler], options: WorkerOptions
     ) -> None:
         given: dict[str, Any] = {name: one for name, one in options.items() if one is not None}
         self._concurrency: int = given.get("concurrency", 10)
@@ -55,8 +54,8 @@ class Engine:
         self._claim_fields = {"queues": list(handlers), "leaseSeconds": lease and math.ceil(lease)}
         self._worker_id: str | None = given.get("worker_id")
         self._handlers = handlers
-        self._transport = Transport(cluster, AsyncIO(cluster.tls))
         self._record: WorkerRecord | None = None
+        self._transport = Transport(client.cluster, AsyncIO(client.cluster.tls), client.pipeline)
         self._batcher = StepBatcher(self._transport)
         self._publisher = Publisher(self._transport, (one.definition for one in handlers.values()))
         self._threads = ThreadPool()

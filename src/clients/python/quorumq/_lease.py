@@ -63,6 +63,7 @@ class Lease:
     ) -> None:
         self._batcher = batcher
         self._transport = batcher.transport
+        self.pipeline = batcher.transport.pipeline
         # The worker's parked handlers by task id, from the oldest.
         self._parked = parked
         self._execution = execution
@@ -145,6 +146,7 @@ class Lease:
         if method == "GET":
             request = Request(method, f"{path}?position={fields['position']}")
         else:
+            fields = self.pipeline.with_encoded(fields, "text", "output", self.task.queue)
             body = encode_json({**fields, "leaseToken": self._holder["leaseToken"]})
             request = Request(method, path, body, reports_doubt=False)
         return await self._transport.request(request, self._seconds_left())
@@ -160,7 +162,8 @@ class Lease:
             if error.code == "insufficient_storage":
                 reason = f"postponed until the server accepts the output: {error}"
                 return failure(PostponeTask(reason, delay_seconds=_POSTPONE_SECONDS))
-            return failure(FailTask(str(error)) if error.code == "payload_too_large" else error)
+            is_content = error.code in ("payload_too_large", "invalid_argument")
+            return failure(FailTask(str(error)) if is_content else error)
         return settlement
 
     async def read(self, name: str) -> Json:
@@ -344,6 +347,7 @@ class Lease:
 
     async def _send_item(self, operation: str, fields: Json) -> Json:
         item = {"op": operation, **self._holder, **fields}
+        item = self.pipeline.with_encoded(item, "result", "step", self.task.queue)
         return await self._batcher.send(item, self._seconds_left)
 
     async def _settle(self, settlement: Settlement) -> None:
@@ -372,5 +376,6 @@ class Lease:
                 logger.warning("could not settle %s: %s", self._name, rejection, extra=self._extra)
 
     async def _send(self, route: str, fields: Json, seconds: float) -> Any:
+        fields = self.pipeline.with_encoded(fields, "result", "result", self.task.queue)
         request = _request_of(self.task.raw, route, fields)
         return await self._transport.request(request, max(seconds, 1))

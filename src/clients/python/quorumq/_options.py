@@ -81,6 +81,7 @@ class WorkerOptions(TypedDict, total=False):
     """The name shown with the worker's tasks. Defaults to the host name and process id."""
 
 
+_ENCODER = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 _UNITS = {
     "w|weeks?": 604_800,
     "d|days?": 86_400,
@@ -173,4 +174,4 @@ def encode_time(name: str, value: object) -> str:
 
 def encode_json(value: object) -> bytes:
     """Raises TypeError or ValueError for a value that JSON cannot represent."""
-    return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+    return _ENCODER.encode(value).encode()

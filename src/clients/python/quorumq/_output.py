@@ -12,7 +12,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
+from ._codec import CodecError
 from ._errors import FailTask, QuorumQError
+from ._records import data_of
 
 # The server's bound, and the characters of a chunk, which fit its bound in any encoding.
 _OUTPUT_BYTES = 1024 * 1024
@@ -34,7 +36,9 @@ class OutputChunk:
 
 
 def chunks_of(page: dict[str, Any]) -> list[OutputChunk]:
-    return [OutputChunk(one["part"], one["replaces"], one["text"]) for one in page["chunks"]]
+    """Raises CodecError for a text that is still encoded."""
+    chunks = page["chunks"]
+    return [OutputChunk(one["part"], one["replaces"], data_of(one, "text")) for one in chunks]
 
 
 class OutputWriter:
@@ -96,6 +100,9 @@ class OutputWriter:
                     self._is_full |= error.code == "payload_too_large"
                     if error.code != "precondition_failed":
                         raise
+                except CodecError as error:
+                    # It fails the attempt. Another worker may have the key.
+                    raise QuorumQError("internal", str(error)) from error
 
     async def _send_difference(
         self, exchange: Exchange, is_complete: Callable[[str], bool]

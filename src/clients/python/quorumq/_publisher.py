@@ -48,6 +48,9 @@ def _schedule_of(transport: Transport, definition: TaskDefinition[Any, Any], nam
         raise ValueError(f"{definition.name}: schedules.{name}: {error}") from error
     for inherited in ("queue", "defaultMaxAttempts", *fields.pop("defaults", ())):
         fields.pop(inherited, None)
+    fields = transport.pipeline.with_encoded(
+        fields, "payload", "payload", definition.name, is_deterministic=True
+    )
     return {"name": name, **fields, **run.timing}
 
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypeAlias
 
+from ._codec import CodecError, is_envelope
 from ._values import decode_builtin
 
 Json: TypeAlias = Mapping[str, Any]
@@ -206,19 +207,25 @@ def _time_of(record: Json, name: str) -> datetime | None:
     return parse_time(record[name]) if name in record else None
 
 
-def data_of(record: Json, name: str) -> Any:
-    """Returns a payload or result as it is stored. One that was sent over gRPC need not be JSON."""
+def _stored(record: Json, name: str) -> Any:
+    """A value that was sent over gRPC need not be JSON."""
     encoded = record.get(f"{name}Base64")
     return record.get(name) if encoded is None else base64.b64decode(encoded)
 
 
+def data_of(record: Json, name: str) -> Any:
+    """Returns a payload or result for its schema. Raises CodecError if it is still encoded."""
+    data, reason = _stored(record, name), record.get(f"{name}Error")
+    if reason is None and is_envelope(data):
+        reason = f"it is encrypted with the key {data.get('key')}; give the client its codec"
+    if reason is not None:
+        raise CodecError(f"the {name} cannot be decoded: {reason}")
+    return data
+
+
 def value_of(record: Json, name: str) -> Any:
-    """Returns it without a schema. A malformed tag must not keep a record from being read."""
-    data = data_of(record, name)
-    try:
-        return decode_builtin(data)
-    except ValueError:
-        return data
+    """Returns it without a schema. One that cannot be decoded is returned as it is stored."""
+    return decode_builtin(_stored(record, name))
 
 
 def parse_exception(record: Json) -> ExceptionInfo:

@@ -2,13 +2,14 @@
 
 import asyncio
 import contextvars
+import decimal
 import inspect
 import queue
 import signal
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -16,9 +17,18 @@ from ._branches import Branches, Tasks, Threads
 from ._conclusion import HandlerOutcome, conclude, needs_handler
 from ._context import AbortSignal, AsyncContext, AttemptState, Context, current_attempt
 from ._definition import TaskDefinition, takes_context
-from ._errors import AbortReason, FailTask, TaskAborted, TaskFailedError
+from ._errors import (
+    AbortReason,
+    FailTask,
+    PostponeTask,
+    QuorumQError,
+    TaskAborted,
+    TaskFailedError,
+    TaskSuspended,
+)
 from ._io import run_blocking
 from ._records import Task, data_of
+from ._schema import hides_values
 from ._settlement import ABANDON, Settlement, completion, failure
 from ._step_calls import StepCalls
 from ._step_execution import StepExecution
@@ -44,6 +54,9 @@ class Handler:
         self._payload, self._result = definition.schemas
 
     def payload_of(self, task: Task) -> Any:
+        """Raises CodecError if the payload or the result of a dependency is still encoded."""
+        for outcome in task.raw.get("results", {}).values():
+            data_of(outcome, "result")
         try:
             return self._payload.decode(data_of(task.raw, "payload"))
         except ValueError as error:
@@ -80,10 +93,16 @@ class Execution:
 
     def start(self, link: "Lease", threads: "ThreadPool", variables: contextvars.Context) -> None:
         self._link = link
+        variables.run(self._isolate)
         if self._handler.is_async:
             variables.run(self._start_async, None)
         else:
             threads.submit(lambda: variables.run(self._run))
+
+    def _isolate(self) -> None:
+        # The precision of `decimal` is a mutable object, which the copies of a context share.
+        decimal.setcontext(decimal.getcontext().copy())
+        hides_values.set(self._link.pipeline.codec is not None)
 
     def abort(self, reason: AbortReason) -> None:
         if self.state.abort_reason is None:
@@ -119,11 +138,13 @@ class Execution:
     def _run(self) -> None:
         self._thread = threading.get_ident()
         try:
-            value = run_blocking(self._call())
-            if inspect.isawaitable(value) and self._calls is None:
-                # A lambda or a decorator hid that the handler is a coroutine function.
+            with self._middleware():
+                value = run_blocking(self._call())
+                # A lambda or a decorator can hide that the handler is a coroutine function.
+                is_async = inspect.isawaitable(value) and self._calls is None
+                outcome = None if is_async else self._outcome_of(value)
+            if is_async:
                 return self._start_async(value)
-            outcome = self._outcome_of(value)
         except BaseException as error:
             outcome = error
         run_blocking(self._conclude(outcome))
@@ -141,8 +162,9 @@ class Execution:
         self.state.signal.on_abort = self._cancel
         try:
             self.context.raise_if_aborted()
-            value = awaitable or await self._call()
-            outcome = self._outcome_of(value if value is _SKIPPED else await value)
+            with self._middleware():
+                value = awaitable or await self._call()
+                outcome = self._outcome_of(value if value is _SKIPPED else await value)
         except BaseException as error:
             if isinstance(error, KeyboardInterrupt) and _is_interruptible():
                 self.done.set_result(failure(error))
@@ -151,6 +173,20 @@ class Execution:
         # From now on, the execution of the steps ends what is awaited here.
         self.state.signal.on_abort = None
         await self._conclude(outcome)
+
+    def _middleware(self) -> AbstractContextManager[object]:
+        return self._link.pipeline.executing(self.context, self._error_of)
+
+    def _error_of(self, raised: BaseException) -> BaseException | None:
+        """A suspension, a postponement, a cancel and a stop of the worker are no errors."""
+        if self._calls is not None and self._calls.execution.closed_with is TaskSuspended:
+            error = self._calls.execution.departure_error
+            return None if isinstance(error, PostponeTask) else error
+        if self.state.abort_reason == "timeout" and not isinstance(raised, Exception):
+            return TimeoutError("the handler has exceeded its time limit")
+        is_cancel = isinstance(raised, QuorumQError) and raised.code == "canceled"
+        is_abort = self.state.signal.reason is not None and not isinstance(raised, Exception)
+        return None if is_cancel or is_abort or isinstance(raised, PostponeTask) else raised
 
     def _cancel(self) -> None:
         def cancel(task: asyncio.Task[None], aborted: AbortSignal) -> None:
@@ -184,7 +220,7 @@ class Execution:
     async def _conclude(self, outcome: HandlerOutcome) -> None:
         if self._calls is not None and self.state.abort_reason is None:
             try:
-                outcome = await conclude(self._calls, outcome, self._hook_of)
+                outcome = await conclude(self._calls, outcome, self._hook_of, self._middleware)
             except BaseException as error:
                 outcome = error
         # The steps that other branches still await will never have an outcome.

@@ -68,8 +68,9 @@ class AsyncSchedules(_Schedules):
         """Creates or edits a schedule. `task` has the form that `enqueue_many` takes."""
         new = new_task_of(task)
         new.check_independent()
-        fields = new.member() | encode_settings(ScheduleOptions, options)
-        return self._parse(await self._call("PUT", path_of("/schedules/{}", name), fields))
+        path, timing = path_of("/schedules/{}", name), encode_settings(ScheduleOptions, options)
+        with self._transport.pipeline.creating("schedule", [new.member()]) as [fields]:
+            return self._parse(await self._call("PUT", path, {**fields, **timing}))
 
     async def get(self, name: str) -> Schedule:
         """Reads one schedule."""

@@ -2,12 +2,13 @@
 
 import json
 from contextlib import suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, is_dataclass
 from typing import TYPE_CHECKING, Any
 
 from ._options import encode_json
-from ._stored_form import Part, differences
-from ._values import decode_builtin, encode_builtin, is_model
+from ._stored_form import Part, differences, is_simple_copy, written_by
+from ._values import decode_builtin, encode_builtin, is_model, is_plain
 
 if TYPE_CHECKING:
     from pydantic import TypeAdapter
@@ -16,6 +17,9 @@ if TYPE_CHECKING:
 _ROUNDS = 32
 _FAULTS_SHOWN = 5
 
+hides_values = ContextVar("quorumq_hides_values", default=False)
+"""Set in a handler with a codec: errors are stored, and a validator may quote the value."""
+
 
 @dataclass(frozen=True)
 class Encoded:
@@ -23,6 +27,15 @@ class Encoded:
     """What is stored. It shares nothing with the value."""
     pattern: Any = None
     """The same with `...` for each computed default. None if there is none."""
+
+
+def matches(data: Any, pattern: Any) -> bool:
+    """Whether JSON data equals a pattern, in which `...` stands for any value."""
+    if isinstance(pattern, dict) and isinstance(data, dict):
+        return data.keys() == pattern.keys() and all(matches(data[k], pattern[k]) for k in data)
+    if isinstance(pattern, list) and isinstance(data, list):
+        return len(data) == len(pattern) and all(map(matches, data, pattern))
+    return pattern is ... or (data == pattern and (type(data) is bool) == (type(pattern) is bool))
 
 
 class Schema:
@@ -80,7 +93,13 @@ class Schema:
         # Some validators would convert an instance a second time. Reading it back validates it.
         is_instance = kind is self._annotation and (is_model(kind) or is_dataclass(kind))
         value = given if is_instance else adapter.validate_python(given)
-        root = Part.of(adapter, self._name, value, given)
+        written = written_by(adapter, value)
+        with suppress(ValueError):
+            if is_plain(written) and is_simple_copy(
+                value, adapter.validate_json(encode_json(written))
+            ):
+                return Encoded(written)
+        root = Part((self._name,), value, written, given)
         for _ in range(_ROUNDS):
             data = json.loads(root.to_json())
             try:
@@ -104,11 +123,14 @@ class Schema:
         return ".".join(map(str, (self._name, *names)))
 
     def _invalid(self, error: Exception) -> ValueError:
+        is_hidden = hides_values.get()
         if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
-            faults = (f"{self._path(one['loc'])}: {one['msg']}" for one in error.errors())
+            detail = "type" if is_hidden else "msg"
+            faults = (f"{self._path(one['loc'])}: {one[detail]}" for one in error.errors())
             return ValueError("; ".join(faults))
-        is_named = type(error) is ValueError and str(error).startswith(self._name)
-        return ValueError(str(error) if is_named else f"{self._name}: {error}")
+        if type(error) is ValueError and str(error).startswith(self._name):
+            return ValueError(str(error))
+        return ValueError(f"{self._name}: {type(error).__name__ if is_hidden else error}")
 
 
 def schema_of_value(name: str, value: object) -> Schema:

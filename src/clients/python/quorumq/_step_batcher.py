@@ -1,6 +1,7 @@
 """Merges the step operations of all tasks of a worker into requests to POST /tasks/steps."""
 
 import asyncio
+import contextvars
 import time
 from collections import deque
 from collections.abc import Callable
@@ -56,7 +57,8 @@ class StepBatcher:
             self._queue.append(item)
             self._senders = {one for one in self._senders if not one.done()}
             if len(self._senders) < _REQUESTS:
-                self._senders.add(asyncio.create_task(self._drain()))
+                # It also sends the items of other handlers, so it must not have this one's context.
+                self._senders.add(contextvars.Context().run(asyncio.create_task, self._drain()))
             response = await item.response
             if not isinstance(response, QuorumQError):
                 return response

@@ -4,6 +4,7 @@ They check the arguments, convert values to and from JSON, and call the function
 """
 
 import asyncio
+import contextvars
 import inspect
 import json
 import logging
@@ -145,7 +146,8 @@ class StepCalls:
             if payload is not None:
                 schema = Schema(f"signals.{signal}", payload)
             call = self._call_of(name, "signal", Item("wait", {"signal": signal, **_limit(limit)}))
-            call.check = lambda step: schema.decode(step.get("result"))
+            variables = contextvars.copy_context()
+            call.check = lambda step: variables.run(schema.decode, data_of(step, "result"))
         step = await self._perform(call)
         return None if step["state"] == "timed_out" else Signal(_decode(schema, step))
 
@@ -173,7 +175,8 @@ class StepCalls:
             definition = definition_of(task)
             new = definition.with_(payload, **options)
             new.check_independent()
-            item = Item("invoke", {"task": new.member(), **_limit(limit)})
+            with self.execution.link.pipeline.creating("child", [new.member()]) as [sent]:
+                item = Item("invoke", {"task": sent, **_limit(limit)})
             call = self._call_of(definition.name if name is None else name, "child", item)
         return Child(call, definition.name, new.fields["payload"], new.result_schema)
 

@@ -27,7 +27,8 @@ from typing import Any, Literal, Protocol
 from ._branches import Branches, Waiter
 from ._context import AbortSignal, AttemptState
 from ._errors import AbortReason, FailTask, PostponeTask, QuorumQError, TaskAborted, TaskSuspended
-from ._records import Json, Task
+from ._pipeline import Pipeline
+from ._records import Json, Task, data_of
 from ._settlement import ABANDON, Settlement, failure, fields_of_failed_step
 from ._step_errors import Origin, with_origin
 from ._step_log import Call, Item, StepLog, has_finished, is_untaken, round_prefix
@@ -66,6 +67,7 @@ class StepLink(Protocol):
     """What steps need from the lease of their task. Its methods work on any thread."""
 
     task: Task
+    pipeline: Pipeline
     time_limit: float | None
     is_stopping: bool
     started_at: float
@@ -108,6 +110,7 @@ class StepAttempt:
         """Returns the item that stores its outcome."""
         duration = round((time.monotonic() - self.started_at) * 1000)
         fields = {"attempt": self.number, "durationMs": duration}
+        self.call.failure = error
         if error is not None:
             return Item("fail", {**fields, **self.call.options, **fields_of_failed_step(error)})
         step = {"name": self.call.name, "kind": "run", "state": "completed", "result": result}
@@ -366,6 +369,13 @@ class StepExecution:
         )
         await self.until(lambda: self._changes == 0)
         return compensates()
+
+    @property
+    def departure_error(self) -> BaseException | None:
+        """The error for which a handler is unwound: its attempt's, or that of a step to retry."""
+        if self._departure is not None and self._departure.error is not None:
+            return self._departure.error
+        return self._failed.failure if self._failed and self._failed.is_waiting else None
 
     @property
     def is_probed(self) -> bool:
@@ -719,6 +729,8 @@ class StepExecution:
         elif is_untaken(step):
             await self._take_signal(call, step)
         else:
+            # Without the key, the attempt fails here. The handler would take it for an outcome.
+            data_of(step, "result")
             del self._calls[call]
             if step.get("provisional"):
                 self._unconfirmed.append(call.name)

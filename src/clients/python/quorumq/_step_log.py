@@ -61,6 +61,8 @@ class Call:
     is_new: bool = False
     """Whether this execution has stored it."""
     error: BaseException | None = None
+    failure: BaseException | None = None
+    """What the function has raised in its last attempt under this lease."""
     waiters: list["asyncio.Future[object]"] = field(default_factory=list)
     _learned_at: float = 0
     _until: float = math.inf

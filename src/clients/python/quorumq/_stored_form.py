@@ -10,11 +10,12 @@ import dataclasses
 import json
 from collections import deque
 from collections.abc import Iterator, Mapping
-from datetime import date, time
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
 from typing import Any, NamedTuple, TypeAlias
+from uuid import UUID
 
 from ._values import encode_builtin, escaped, is_model, is_plain
 
@@ -22,6 +23,7 @@ Path: TypeAlias = tuple[Any, ...]
 
 _ABSENT: Any = object()
 _SCALARS = (str, int, float, bool, type(None))
+_SIMPLE = frozenset({*_SCALARS, date, timedelta, Decimal, UUID})
 _SEQUENCES = (list, tuple, deque)
 _CLASSES_CACHED = 1024
 _CHANGED = (
@@ -65,6 +67,8 @@ def _fields_of(kind: Any) -> Mapping[str, _Field]:
 def _members_of(value: Any) -> Mapping[Any, Any] | None:
     """By their names, keys or indexes. None for a value without such members."""
     kind: Any = type(value)
+    if kind in _SCALARS:
+        return None
     if isinstance(value, Mapping):
         return value
     if isinstance(value, _SEQUENCES):
@@ -81,16 +85,47 @@ def _members_of(value: Any) -> Mapping[Any, Any] | None:
     return None
 
 
+def is_simple_copy(sent: Any, read: Any) -> bool:
+    """Whether a value has come back from what its type writes, which a `Part` would not change.
+
+    It recognizes only the most common values, but takes a tenth of the time.
+    """
+    kind: Any = type(sent)
+    if type(sent) is not type(read):
+        return False
+    if kind in _SIMPLE or isinstance(sent, Enum):
+        return bool(sent == read)
+    if kind is datetime:
+        return bool(sent == read and sent.utcoffset() == read.utcoffset())
+    if kind is list:
+        return len(sent) == len(read) and all(map(is_simple_copy, sent, read))
+    if kind is dict:
+        return list(sent) == list(read) and all(map(is_simple_copy, sent.values(), read.values()))
+    if is_model(kind):
+        given, members = sent.model_fields_set, vars(sent)
+        is_complete = len(read.model_fields_set) == len(members)
+        if not is_complete or sent.__pydantic_extra__ or sent.__pydantic_private__:
+            return False
+        for name, field in _fields_of(kind).items():
+            is_special = field.is_computed or field.defaults_to_none
+            if field.input_key != field.output_key or (is_special and name not in given):
+                return False
+        return is_simple_copy(members, vars(read))
+    has_members = dataclasses.is_dataclass(kind) and hasattr(sent, "__dict__")
+    is_plain_dataclass = has_members and not hasattr(kind, "__slots__") and not _fields_of(kind)
+    return is_plain_dataclass and is_simple_copy(vars(sent), vars(read))
+
+
 def differences(sent: Any, read: Any, path: Path = ()) -> Iterator[tuple[Path, str]]:
     """Yields the innermost parts that are not equal, each with a reason that quotes no value."""
     kind: Any = type(sent)
-    if sent is read or (kind in _SCALARS and kind is type(read) and sent == read):
+    if sent is read or (kind is type(read) and is_plain(sent) and sent == read):
         return
     if not _are_alike(sent, read):
         yield path, f"is an instance of {kind.__name__}, but would arrive as {type(read).__name__}"
         return
-    members, others = _members_of(sent), _members_of(read)
-    if members is None or others is None:
+    members = _members_of(sent)
+    if members is None or (others := _members_of(read)) is None:
         if not _are_equal(sent, read):
             yield path, _CHANGED
         return
@@ -140,6 +175,15 @@ def _are_equal(sent: Any, read: Any) -> bool:
     return bool(is_equal.all() if hasattr(is_equal, "all") else is_equal)  # An array of NumPy.
 
 
+def written_by(adapter: Any, value: Any) -> Any:
+    """Returns what the serializers of a type make of a value."""
+    dump = partial(adapter.dump_python, value, by_alias=True, round_trip=True, warnings=False)
+    try:
+        return dump(mode="json")
+    except (TypeError, ValueError):  # Such as bytes that are not UTF-8.
+        return _jsonable_parts(dump(mode="python"))
+
+
 def _jsonable(value: Any) -> Any:
     from pydantic_core import to_jsonable_python
 
@@ -181,15 +225,6 @@ class Part:
         if not self.advance():
             name, kind = ".".join(map(str, path)), type(value).__name__
             raise ValueError(f"{name}: is an instance of {kind}; convert it to plain data")
-
-    @staticmethod
-    def of(adapter: Any, name: str, value: Any, given: Any) -> "Part":
-        dump = partial(adapter.dump_python, value, by_alias=True, round_trip=True, warnings=False)
-        try:
-            written = dump(mode="json")
-        except (TypeError, ValueError):  # Such as bytes that are not UTF-8.
-            written = _jsonable_parts(dump(mode="python"))
-        return Part((name,), value, written, given)
 
     def advance(self) -> bool:
         """Takes the next form. Returns False if none is left."""
@@ -233,9 +268,9 @@ class Part:
 
     def _candidates(self, written: Any, given: Any) -> Iterator[Any]:
         value = self._value
-        is_flat = type(value) in _SCALARS or isinstance(value, set | frozenset)
-        members = None if is_flat else _members_of(value)
-        if members is not None:
+        if is_plain(value) and written == value:
+            yield value
+        if (members := _members_of(value)) is not None:
             yield from self._structures(members, written, given)
         elif isinstance(value, set | frozenset):
             yield from self._sets(written)
@@ -304,13 +339,14 @@ class Part:
         value = self._value
         kind: Any = type(value)
         fields = _fields_of(kind)
+        given_names = value.model_fields_set if is_model(kind) else members
         # The aliases of a TypedDict or a dataclass, and converted keys, are known only by position.
         is_aligned = not fields and written is not _ABSENT and len(written) == len(members)
         keys = list(written) if is_aligned else list(map(_key_of, members))
         self._by_name, self._by_key = {}, {}
         for (name, member), output_key in zip(members.items(), keys, strict=True):
             field = fields.get(name) or _Field(output_key, output_key, False, False)
-            is_unset = is_model(kind) and name not in value.model_fields_set
+            is_unset = name not in given_names
             if omits_unset and is_unset and field.defaults_to_none and member is None:
                 continue  # A partial update must not arrive as one that clears the field.
             part = Part(

@@ -15,6 +15,7 @@ from . import _kit
 from ._cluster import Cluster, Node
 from ._errors import QuorumQError
 from ._io import IO
+from ._pipeline import Pipeline
 from ._records import Json
 
 VERSION = "0.1.0"
@@ -71,6 +72,8 @@ class Request:
     """How long the server may hold the request before it responds."""
     patience_seconds: float | None = None
     """Replaces _PATIENCE_SECONDS for a request that takes longer."""
+    is_raw: bool = False
+    """Whether the response bypasses the codec."""
     headers: Mapping[str, str] | None = None
     reads_etag: bool = False
     """Whether the response is returned as a pair with its ETag."""
@@ -114,8 +117,9 @@ class Retries:
 
 
 class Transport:
-    def __init__(self, cluster: Cluster, io: IO) -> None:
+    def __init__(self, cluster: Cluster, io: IO, pipeline: Pipeline) -> None:
         self.cluster = cluster
+        self.pipeline = pipeline
         self.io = io
         self.ordered_queues: set[object] = set()
         """The queues that `ensure_order` has checked."""
@@ -168,6 +172,8 @@ class Transport:
             response = await self._send_with_token(node, request, seconds)
         body = _json_of(response)
         if response.is_success and (body is not None or not response.content):
+            if self.pipeline.codec is not None and not request.is_raw:
+                self.pipeline.decode_response(body)
             return (body, response.headers.get("etag")) if request.reads_etag else body
         error = _error_of_response(node, response, body)
         if error.code == "not_leader":

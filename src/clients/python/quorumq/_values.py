@@ -47,15 +47,15 @@ def encode_value(value: Any, path: str) -> Any:
 
     Raises a ValueError that names, below `path`, the part that could not come back equal.
     """
-    return value if is_plain(value, _DEPTH) else _encode(value, path, (), True)
+    return value if is_plain(value) else _encode(value, path, (), True)
 
 
 def encode_builtin(value: Any, path: str) -> Any:
     """Like `encode_value`, but refuses an instance of a class unless it equals a built-in value."""
-    return value if is_plain(value, _DEPTH) else _encode(value, path, (), False)
+    return value if is_plain(value) else _encode(value, path, (), False)
 
 
-def is_plain(value: Any, depth_left: int) -> bool:
+def is_plain(value: Any, depth_left: int = _DEPTH) -> bool:
     kind = type(value)
     if kind is str or kind is bool or value is None:
         return True
@@ -181,7 +181,7 @@ def _is_named_tuple(kind: type) -> bool:
 def is_model(kind: type) -> bool:
     # Untyped programs do not import pydantic.
     module = sys.modules.get("pydantic.main")
-    return module is not None and issubclass(kind, module.BaseModel)
+    return module is not None and module.BaseModel in kind.__mro__
 
 
 def decode_value(data: Any) -> Any:
@@ -193,16 +193,11 @@ def decode_value(data: Any) -> Any:
 
 
 def decode_builtin(data: Any) -> Any:
-    """Like `decode_value`, for data from anywhere: the tag of a class is read as its `value`.
+    """Like `decode_value`, for data from anywhere.
 
-    Raises ValueError for a malformed tag.
+    The tag of a class is read as its `value`, and a malformed tag is plain data.
     """
-    if not _has_tag(data):
-        return data
-    try:
-        return _decode(data, has_classes=False)
-    except Exception as error:
-        raise ValueError("has a malformed $type") from error
+    return _decode(data, has_classes=False) if _has_tag(data) else data
 
 
 def _has_tag(data: Any) -> bool:
@@ -218,13 +213,20 @@ def _decode(data: Any, has_classes: bool = True) -> Any:
         return data
     tag = data.get("$type")
     is_tag = isinstance(tag, str) and tag in _DECODERS and "value" in data
+    is_escaped = is_tag and tag == "object" and type(data["value"]) is dict
+    members = data["value"] if is_escaped else data
+    members = {key: _decode(member, has_classes) for key, member in members.items()}
     if not is_tag or tag == "object":
-        members = data["value"] if is_tag else data
-        return {key: _decode(member, has_classes) for key, member in members.items()}
-    value = _decode(data["value"], has_classes)
-    if not has_classes and tag in ("tuple", "enum", "dataclass", "model"):
-        return tuple(value) if tag == "tuple" else value
-    return _DECODERS[data["$type"]](value, data)
+        return members
+    value, decode = members["value"], _DECODERS[data["$type"]]
+    if has_classes:
+        return decode(value, members)
+    if tag in ("enum", "dataclass", "model"):
+        return value
+    try:
+        return tuple(value) if tag == "tuple" else decode(value, members)
+    except Exception:
+        return members
 
 
 def _variant(data: Mapping[str, Any], default: type) -> Any:
@@ -262,7 +264,7 @@ def _decode_dataclass(fields: dict[str, Any], data: Mapping[str, Any]) -> Any:
 
 
 def _decode_model(fields: dict[str, Any], data: Mapping[str, Any]) -> Any:
-    kind, extra = _class_of(data, is_model), _decode(data["extra"])
+    kind, extra = _class_of(data, is_model), data["extra"]
     given = {*fields, *(extra or ())} - set(data["unset"])
     for name, field in kind.model_fields.items():
         if name not in fields and not field.is_required():
@@ -273,7 +275,7 @@ def _decode_model(fields: dict[str, Any], data: Mapping[str, Any]) -> Any:
             "__dict__": fields,
             "__pydantic_fields_set__": given,
             "__pydantic_extra__": extra,
-            "__pydantic_private__": _decode(data["private"]),
+            "__pydantic_private__": data["private"],
         }
     )
     return value

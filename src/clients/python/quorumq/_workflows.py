@@ -99,8 +99,10 @@ class AsyncWorkflowHandle(_WorkflowHandle[AsyncTaskHandle[Any]]):
 
 
 class _Workflows(Namespace):
-    def _members(self, tasks: Mapping[str, NewTask[Any]]) -> list[Json]:
-        return [{"name": name, **one.member()} for name, one in tasks.items()]
+    async def _send(self, path: str, fields: Json, tasks: Mapping[str, NewTask[Any]]) -> Any:
+        members = [{"name": name, **one.member()} for name, one in tasks.items()]
+        with self._transport.pipeline.creating("workflow", members) as sent:
+            return await self._call("POST", path, {**fields, "tasks": sent})
 
     async def _create(
         self,
@@ -117,7 +119,7 @@ class _Workflows(Namespace):
             fields["deadlineSeconds"] = to_seconds("deadline_seconds", deadline)
         if retention is not None:
             fields["retentionSeconds"] = to_seconds("retention_seconds", retention)
-        record = await self._call("POST", "/workflows", fields | {"tasks": self._members(tasks)})
+        record = await self._send("/workflows", fields, tasks)
         duplicate = id is not None and record.get("duplicate", False)
         ids = {one["name"]: one["taskId"] for one in record["tasks"]}
         handles = {}
@@ -156,8 +158,7 @@ class AsyncWorkflows(_Workflows):
 
     async def add_tasks(self, id: str, tasks: Mapping[str, TaskInput]) -> None:
         """Adds tasks to an active workflow. Names that already exist are ignored."""
-        fields = {"tasks": self._members(_new_tasks(tasks))}
-        await self._call("POST", path_of("/workflows/{}/tasks", id), fields)
+        await self._send(path_of("/workflows/{}/tasks", id), {}, _new_tasks(tasks))
 
     async def cancel(self, id: str) -> Workflow:
         """Cancels all unfinished tasks."""

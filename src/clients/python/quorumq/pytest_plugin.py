@@ -12,7 +12,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    marker = "quorumq(start_at, settings, max_chain_length): the options of quorumq_server"
+    marker = "quorumq(**options): the arguments of the TestServer of quorumq_server"
     config.addinivalue_line("markers", marker)
 
 

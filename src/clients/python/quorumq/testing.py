@@ -15,11 +15,13 @@ from typing_extensions import Self
 
 from . import _kit
 from ._client import AsyncClient, Client
+from ._codec import Codec
 from ._definition import TaskDefinition
 from ._engine import Engine
 from ._errors import QuorumQError
 from ._namespace import blocking_items, items_of
 from ._options import Duration, encode_time, to_seconds
+from ._pipeline import Middleware
 from ._records import Task, TaskState, parse_task, parse_time
 
 __all__ = ["ServerProcess", "TestServer"]
@@ -78,6 +80,8 @@ class TestServer:
         settings: The server's settings, as in its configuration file.
         max_chain_length: The number of claims that may return tasks while no time passes, beyond
             those needed for the tasks that were ready.
+        middleware: That of `client`, and of the workers of `serve`.
+        codec: Likewise.
     """
 
     __test__ = False
@@ -89,12 +93,15 @@ class TestServer:
         start_at: datetime | None = None,
         settings: Mapping[str, Any] | None = None,
         max_chain_length: int = 1000,
+        middleware: Sequence[Middleware] = (),
+        codec: Codec | None = None,
     ) -> None:
         if _kit.current is not None:
             raise RuntimeError("another test server is still open")
         start = encode_time("start_at", start_at or datetime.now(timezone.utc))
         self.url: str = process.call("start", startAt=start, settings=settings or {})["url"]
-        self.client = Client(self.url)
+        self.client = Client(self.url, middleware=middleware, codec=codec)
+        self._workers = AsyncClient(self.url, middleware=middleware, codec=codec)
         self._now = parse_time(start)
         self._process = process
         self._max_chain_length = max_chain_length
@@ -112,7 +119,7 @@ class TestServer:
 
         Async handlers run on the current event loop, or else on one of the server's.
         """
-        engine = AsyncClient(self.url).create_worker(tasks=tasks, concurrency=concurrency)._engine
+        engine = self._workers.create_worker(tasks=tasks, concurrency=concurrency)._engine
         engine.start(_running_loop() or self._own_loop())
         engine.started.result()
 
