@@ -43,11 +43,11 @@ for (const transport of ["grpc", "http"] as const) {
 
     test("a schema's input is stored, and each reader transforms it once", async () => {
       const next = z.number().transform((n) => n + 1);
-      const options = (n: number) => ({
-        tags: [`n${n}`],
+      const options = {
+        tags: (n: number) => [`n${n}`],
         priority: 1,
         backoffSeconds: "1m" as const,
-      });
+      };
       const add = defineTask({ name: named("add"), payload: next, result: next, options });
       const handle = await client.tasks.enqueue(add, 1, { priority: 5, tags: undefined });
       const { id, leaseToken, payload, tags, priority, backoffSeconds } = await claim("add");
@@ -76,9 +76,9 @@ for (const transport of ["grpc", "http"] as const) {
           expected,
         );
       }
-      // The worker would get a string.
-      const dated = defineTask({ name: named("invalid"), payload: z.object({ at: z.date() }) });
-      await assert.rejects(client.tasks.enqueue(dated, { at: new Date() }), {
+      // The worker would get a plain object.
+      const loose = defineTask({ name: named("invalid"), payload: z.object({ at: z.unknown() }) });
+      await assert.rejects(client.tasks.enqueue(loose, { at: new Error("lost") }), {
         field: "payload.at",
       });
       await assert.rejects(client.tasks.enqueue(named("invalid"), null), { field: "payload" });
