@@ -208,6 +208,8 @@ export class CreateBatchBuilder implements CreateBatch {
   /** The metadata of the last task, its rules and its fairness key. Consecutive tasks often share them. */
   private lastMetadata: Buffer | null = null;
   private lastRules: Buffer | null = null;
+  /** The last queue that was found to accept tasks without a fairness key. */
+  private keylessQueue = "";
   private lastKey = "";
   private arena: Arena | null = null;
   count = 0;
@@ -242,6 +244,10 @@ export class CreateBatchBuilder implements CreateBatch {
       this.lastRules = task.metadata && rulesIn(task.metadata);
       this.lastKey = fairnessKeyIn(task.metadata);
     }
+    if (this.lastKey === "" && this.requiresKey(task.queue)) {
+      this.addRejected(missingKeyError);
+      return;
+    }
     const rules = this.lastRules;
     // Groups that grow in turn leave their earlier buffers behind.
     if (to - from >= arenaPayloadBytes && bytes.length - to >= arenaFrameBytes)
@@ -260,6 +266,13 @@ export class CreateBatchBuilder implements CreateBatch {
     // Pushing to an empty array would reserve space for 16 more items.
     if (group.items.length === 0) group.items = [this.count++];
     else group.items.push(this.count++);
+  }
+
+  private requiresKey(queue: string): boolean {
+    if (queue === this.keylessQueue) return false;
+    if (this.deps.queueSettings(this.tenant, queue)?.requiresFairnessKey) return true;
+    this.keylessQueue = queue;
+    return false;
   }
 
   private addKey(group: Group): void {
@@ -878,6 +891,12 @@ class SentGroups implements CreateCallback {
 const uncomparedError = new QueueError(
   "unknown_outcome",
   "a task with this id exists, but could not be read to compare it: send the request again",
+);
+
+const missingKeyError = new QueueError(
+  "invalid_argument",
+  "fairnessKey: is required in this queue, which keeps the order of each key (requiresFairnessKey)",
+  { field: "fairnessKey" },
 );
 
 export const queueClosedMessage =

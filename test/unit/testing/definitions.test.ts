@@ -77,6 +77,7 @@ test("a queue is ordered before the first task of an ordered definition", async 
   });
   await Promise.all([1, 2].map(() => client.tasks.enqueue(post, { account: "a" })));
   equal((await client.queues.getSettings("ledger")).ordered, true);
+  await rejects(client.tasks.enqueue("ledger", { account: "a" }), { field: "fairnessKey" });
 });
 
 test("what would not hold for every producer or worker is refused", async (t) => {

@@ -254,3 +254,22 @@ test("a declared schedule has the same version each time that it is encrypted", 
   equal(await publish(), await publish());
   deepEqual((await client.schedules.get("q.often")).payload, { a: 1 });
 });
+
+test("the properties of a step's error are encrypted, and come back", async (t) => {
+  const pay = defineTask({
+    name: "pay",
+    handler: (_, { step }) =>
+      step
+        .run("charge", () => Promise.reject(Object.assign(new FailTask("no"), { card: "4242" })))
+        .catch(async (error) => {
+          await step.sleep("pause", "1s");
+          return error.card;
+        }),
+  });
+  const { url, client, advance } = await start(t, { codec, tasks: [pay] });
+  const handle = await client.tasks.enqueue(pay, {});
+  await advance("1m");
+  equal(await handle.result(), "4242");
+  const stored = await (await fetch(`${url}/v1/tasks/${handle.id}/steps`)).text();
+  ok(stored.includes("charge") && !stored.includes("card"), stored);
+});

@@ -11,7 +11,7 @@ from typing import Any
 from . import _kit
 from ._calls import step_path, task_path
 from ._definition import TaskDefinition
-from ._errors import AbortReason, FailTask, PostponeTask, QuorumQError
+from ._errors import AbortReason, FailTask, QuorumQError
 from ._options import encode_json
 from ._records import Json, parse_time
 from ._runner import Execution
@@ -29,7 +29,6 @@ ABORT_SECONDS = 2
 _HEARTBEAT_SECONDS_MAX = 5
 _REPORT_SECONDS = 1
 _OUTPUT_SECONDS = 0.1
-_POSTPONE_SECONDS = 5
 _REQUEST_SECONDS_MIN = 5
 # Half of the time after which the server ends a tentative suspension.
 _STAY_SECONDS = 30
@@ -149,7 +148,14 @@ class Lease:
             fields = self.pipeline.with_encoded(fields, "text", "output", self.task.queue)
             body = encode_json({**fields, "leaseToken": self._holder["leaseToken"]})
             request = Request(method, path, body, reports_doubt=False)
-        return await self._transport.request(request, self._seconds_left())
+        while True:
+            try:
+                return await self._transport.request(request, self._seconds_left())
+            except QuorumQError as error:
+                # Giving up for lack of space would repeat work that is done.
+                if error.code != "insufficient_storage" or self._seconds_left() <= 0:
+                    raise
+            await asyncio.sleep(1)
 
     async def _finish_output(self, settlement: Settlement) -> Settlement:
         """Returns the settlement, or the failure that replaces a result whose output is missing."""
@@ -159,9 +165,6 @@ class Lease:
         except QuorumQError as error:
             if not is_complete:
                 return settlement
-            if error.code == "insufficient_storage":
-                reason = f"postponed until the server accepts the output: {error}"
-                return failure(PostponeTask(reason, delay_seconds=_POSTPONE_SECONDS))
             is_content = error.code in ("payload_too_large", "invalid_argument")
             return failure(FailTask(str(error)) if is_content else error)
         return settlement
@@ -348,6 +351,7 @@ class Lease:
     async def _send_item(self, operation: str, fields: Json) -> Json:
         item = {"op": operation, **self._holder, **fields}
         item = self.pipeline.with_encoded(item, "result", "step", self.task.queue)
+        item = self.pipeline.with_encoded(item, "errorData", "step", self.task.queue)
         return await self._batcher.send(item, self._seconds_left)
 
     async def _settle(self, settlement: Settlement) -> None:

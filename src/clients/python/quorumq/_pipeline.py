@@ -141,7 +141,9 @@ class Pipeline:
                     self._decode(body, name, kind, queue)
             elif name == "text" and "replaces" in body:
                 self._decode(body, name, "output", queue)
-            elif name not in ("attributes", "errorData"):
+            elif name == "errorData":
+                self._decode(body, name, "step", queue)
+            elif name != "attributes":
                 self.decode_response(member, queue)
 
     def _decode(

@@ -38,9 +38,8 @@ class DeclaredQueue(TypedDict, total=False):
     priorities: Sequence[int] | None
     dead_letter_queue: str | None
     ordered: bool | None
+    requires_fairness_key: bool | None
     on_failure: Literal["block", "skip"] | None
-    single_shard: bool | None
-    event_log_size: int | None
     max_completed: int | None
     max_failed: int | None
     requeue_expired_leases: bool | None
@@ -50,6 +49,8 @@ class QueueSettings(QueueDefaults, DeclaredQueue, total=False):
     """An absent setting follows the queue's definition, or else the server."""
 
     limits: Sequence[str] | None
+    single_shard: bool | None
+    event_log_size: int | None
     warnings: Sequence[str] | None
     """Reported by the server, and ignored in a request."""
 

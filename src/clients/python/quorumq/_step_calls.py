@@ -120,7 +120,7 @@ class StepCalls:
         step = await self._perform(call, function, schema)
         if step["state"] == "completed":
             return _decode(schema, step)
-        error = restore_error(step.get("errorData"), step.get("error", ""))
+        error = restore_error(data_of(step, "errorData"), step.get("error", ""))
         stack = step.get("exception", {}).get("stack", "")
         is_out_of_attempts = not isinstance(error, FailTask)
         raise with_origin(error, Origin(call.name, self.is_cleanup, is_out_of_attempts, stack))

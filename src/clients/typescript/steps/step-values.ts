@@ -2,6 +2,7 @@
  * Passes the items of steps through a client's codec and middleware. It happens at the link, so that an
  * execution sees only plain values, and a sandbox needs no key.
  */
+import { constants } from "../../../common/base/constants/index.ts";
 import type { StepOp } from "../../../common/base/task/steps.ts";
 import { withValue } from "../http/encode.ts";
 import type { Extensions } from "../middleware.ts";
@@ -24,11 +25,26 @@ export async function sendEncoded(
 ): Promise<StepResponse> {
   if (op === "invoke") return sendChild(extensions, fields, send);
   const { codec } = extensions;
+  if (codec !== undefined && op === "fail") return send(encodeFailure(codec, queue, fields));
   const at = op === "save" || op === "checkpoint" ? fields.indexOf(resultKey) : -1;
   if (codec === undefined || at < 0) return send(fields);
   // The result is the last member.
   const value = new EncodedPayload(fields.slice(at + resultKey.length), []);
   return send(fields.slice(0, at) + resultKey + encodeStored(codec, value, "step", queue).json);
+}
+
+/** The properties of an error often hold a request or a response. */
+function encodeFailure(codec: ValueCodec, queue: string, fields: string): string {
+  const { errorData, ...others } = JSON.parse(`{${fields.slice(1)}}`);
+  if (errorData === undefined) return fields;
+  const { json } = encodeStored(
+    codec,
+    new EncodedPayload(JSON.stringify(errorData), []),
+    "step",
+    queue,
+  );
+  const fits = json.length <= constants.stepErrorDataBytes;
+  return fieldsOf(others) + (fits ? `,"errorData":${json}` : "");
 }
 
 function sendChild(extensions: Extensions, fields: string, send: Send): Promise<StepResponse> {
@@ -56,7 +72,11 @@ export function decodeStep(
   own: string,
   step: StoredStep,
 ): StoredStep {
-  const { result: data, kind } = step;
+  const { result: data, kind, errorData } = step;
+  if (errorData !== undefined)
+    Object.assign(step, {
+      errorData: decodeStored(codec, { data: errorData }, { kind: "step", queue: own }).data,
+    });
   if (data === undefined || kind === "batch" || (codec === undefined && !isEnvelope(data)))
     return step;
   const context = { kind: valueKindOf(kind), queue: kind === "child" ? undefined : own };

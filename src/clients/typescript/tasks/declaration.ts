@@ -26,7 +26,8 @@ const declaredNames: readonly string[] = [
 ];
 const queueNames = new Set(
   operations.setQueue.fields.filter(
-    (name) => ![...declaredNames, "limits", "warnings"].includes(name),
+    (name) =>
+      ![...declaredNames, "limits", "warnings", "singleShard", "eventLogSize"].includes(name),
   ),
 );
 const limitNames = new Set(["name", ...operations.setLimit.fields]);

@@ -40,7 +40,10 @@ export type DefinitionOptions<Payload> = {
 
 /** The settings of a definition's queue that are no options of a task, such as `ordered`. */
 export interface DeclaredQueue
-  extends Omit<types.SetQueueRequest, Exclude<DeclaredOption, QueueOnly> | "limits" | "warnings"> {}
+  extends Omit<
+    types.SetQueueRequest,
+    Exclude<DeclaredOption, QueueOnly> | "limits" | "warnings" | "singleShard" | "eventLogSize"
+  > {}
 
 /** A concurrency or rate limit of a definition's tasks, across all workers. */
 export interface DeclaredLimit extends types.SetLimitRequest {

@@ -1,8 +1,11 @@
 /** Passes new tasks through a client's middleware and codec, whichever call creates them. */
+
 import { describeThrown } from "../error-text.ts";
+import { QuorumQError } from "../errors.ts";
 import { isUint8Array } from "../host.ts";
 import { warnOnce } from "../logger.ts";
 import { type EnqueueCall, type Extensions, runHooks } from "../middleware.ts";
+import { createClientEffects } from "../system.ts";
 import { encodeStored } from "../values/codec.ts";
 import { EncodedPayload, parseValue, valueJson } from "../values/encoding.ts";
 
@@ -70,9 +73,29 @@ export async function intercept<Task extends OutgoingTask, Response>(
         ends.push(runHooks(hooks, call, last).catch(onError));
       }),
   );
-  const sent = Promise.all(arrivals).then(send);
+  const sent = (tasks.length > 1 ? withinLimit(Promise.all(arrivals)) : Promise.all(arrivals)).then(
+    send,
+  );
   await Promise.allSettled([sent, ...ends]);
   return sent;
+}
+
+const arrivalSeconds = 10;
+
+/** Hooks that share fewer permits than there are tasks would wait for each other for ever. */
+function withinLimit<Value>(arrived: Promise<Value>): Promise<Value> {
+  return new Promise((resolve, reject) => {
+    const timer = createClientEffects().timers.after(arrivalSeconds * 1000, () => {
+      const rule = "the tasks of one call are sent together, so a hook must not wait for another";
+      reject(
+        new QuorumQError(
+          "timeout",
+          `middleware: enqueue has not called next() within ${arrivalSeconds} s; ${rule}`,
+        ),
+      );
+    });
+    void arrived.then(resolve, reject).finally(() => timer.cancel());
+  });
 }
 
 /** A hook may call `next` at once, when the request does not exist yet. */

@@ -97,7 +97,11 @@ function buildWorker(
     if (handler) return (task, context) => handler(task, extendContext(context, task, own));
     return (task, context) => dispatcher.run(extendContext(context, task, own));
   });
-  const publishers = tasks ? clusters.map((one) => new Publisher(one, tasks)) : [];
+  // A schedule in every cluster would run once in each.
+  const unscheduled = tasks?.map((task) => ({ ...task, schedules: {} })) ?? [];
+  const publishers = tasks
+    ? clusters.map((one, i) => new Publisher(one, i === 0 ? tasks : unscheduled))
+    : [];
   const connections = clusters.map((one, i) =>
     connectionOf(platform, one, dispatcher, publishers[i], settings.prefetch),
   );

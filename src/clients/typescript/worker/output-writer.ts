@@ -10,7 +10,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { applyChunk, type OutputChunk } from "../../../common/base/task/output.ts";
 import { asQuorumQError } from "../error-text.ts";
-import { FailTask, PostponeTask, RetryTask } from "../errors.ts";
+import { FailTask, RetryTask } from "../errors.ts";
 import type { HttpRequester } from "../http/request.ts";
 import { backoffMs, decideRetry } from "../retry.ts";
 import type { HandlerOutcome } from "../steps/conclusion.ts";
@@ -125,19 +125,16 @@ export class OutputWriter implements OutputSink {
         return await this.sendDifference();
       } catch (thrown) {
         if (thrown instanceof RetryTask) throw thrown;
-        const { code, message } = asQuorumQError(thrown);
+        const { code } = asQuorumQError(thrown);
         if (code === "payload_too_large") {
           this.overflow ??= overflowError();
           throw this.overflow;
         }
-        if (code === "insufficient_storage") {
-          const reason = `postponed until the server accepts the output: ${message}`;
-          throw new PostponeTask(reason, { delaySeconds: constants.clientStepPostponeSeconds });
-        }
         this.stored = null;
         const isFinal = decideRetry({ code, attempts, isRepeatable: true }) === "give up";
-        if ((isFinal && code !== "precondition_failed") || this.lease().state !== "running")
-          throw thrown;
+        // Giving up for lack of space would repeat work that is done.
+        const isPassing = code === "precondition_failed" || code === "insufficient_storage";
+        if ((isFinal && !isPassing) || this.lease().state !== "running") throw thrown;
         if (attempts > 1) await http.pause(backoffMs(attempts - 2, http.effects.random), undefined);
       }
     }

@@ -5,6 +5,7 @@
  *
  * `process.exit` and uncaught errors count as crashes, because a task may have caused them.
  */
+import { constants as osConstants } from "node:os";
 import { constants } from "../../../common/base/constants/index.ts";
 import { defaultUrl } from "../client-options.ts";
 import type { ClusterConnection } from "../connection.ts";
@@ -57,6 +58,8 @@ class SignalWatcher {
     await Promise.race([handedBack, timeUp]);
     this.stopListening();
     process.kill(process.pid, signal);
+    // The kernel spares the first process of a container, whose handlers must not outlast their leases.
+    if (process.pid === 1) process.exit(128 + osConstants.signals[signal]);
   }
 }
 

@@ -1,7 +1,9 @@
 /** Publishes a worker's definitions before it claims, and keeps their versions alive while it runs. */
+
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import type { ClusterConnection } from "../connection.ts";
 import { asQuorumQError } from "../error-text.ts";
+import { invalidArgument } from "../errors.ts";
 import { preparePublication } from "../namespaces/definitions.ts";
 import { realTimers } from "../steps/execution.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
@@ -23,7 +25,13 @@ export class Publisher {
     const { logger } = this.cluster;
     const options = { abortSignal: this.stopping.signal };
     const publish = await preparePublication(this.cluster, this.definitions);
-    const { definitions, renewSeconds } = await publish("start", options);
+    const { definitions, renewSeconds } = await publish("start", options).catch(
+      (error: unknown) => {
+        const { code, message } = asQuorumQError(error);
+        // Connecting again would not help.
+        throw code === "payload_too_large" ? invalidArgument(`tasks: ${message}`) : error;
+      },
+    );
     for (const { queue, inForce, overrides } of definitions) {
       if (!inForce)
         logger.info({ queue }, "a newer definition is in force until its workers are gone");

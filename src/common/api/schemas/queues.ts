@@ -73,6 +73,9 @@ const settings = {
   ordered: apiField.boolean(
     "Run the tasks of each fairness key one at a time, in order of creation",
   ),
+  requiresFairnessKey: apiField.boolean(
+    "Reject tasks without a fairness key; an ordered definition implies it",
+  ),
   onFailure: apiField.oneOf(
     onFailureRules,
     "Whether a failed task blocks its key in an ordered queue (default) or is skipped",

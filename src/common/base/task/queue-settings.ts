@@ -52,6 +52,8 @@ export interface QueueSettings
   readonly deadLetterQueue?: string;
   /** Whether the tasks of each key run one at a time, in the order of their creation. */
   readonly ordered?: boolean;
+  /** Whether a producer's task without a fairness key is rejected. An ordered definition implies it. */
+  readonly requiresFairnessKey?: boolean;
   /**
    * What a failed task does to its key in an ordered queue: `block` holds back the later
    * tasks until an operator intervenes, and `skip` lets them run. Default: `block`.
@@ -151,6 +153,7 @@ const jsonSettingNames = [
   "priorities",
   "deadLetterQueue",
   "ordered",
+  "requiresFairnessKey",
   "onFailure",
   "singleShard",
   "eventLogSize",

@@ -88,6 +88,9 @@ export class DeclaredObjects {
     for (const [name, declared] of Object.entries(target.limits)) {
       const settings = await this.readLimit(name);
       const actual = settings && partsOfLimit(fieldsOfLimit(settings));
+      // A definition that joins a shared limit takes it as it is.
+      const isJoining = baselines.length > 0 && !baselines.some(({ limits }) => name in limits);
+      if (actual && isJoining && name !== ownLimitName(this.queue)) continue;
       const next = merged(
         actual,
         declared,
@@ -105,10 +108,8 @@ export class DeclaredObjects {
     for (const name of new Set([target, ...earlier].flatMap((one) => Object.keys(one.schedules)))) {
       const declared = target.schedules[name];
       const actual = await this.readSchedule(name);
-      if (actual && actual.queue !== this.queue) {
-        if (!declared) continue;
-        throw new QueueError("invalid_argument", `the schedule ${name} belongs to another queue`);
-      }
+      // An operator has moved it.
+      if (actual && actual.queue !== this.queue) continue;
       const next =
         declared &&
         merged(
@@ -117,10 +118,16 @@ export class DeclaredObjects {
           baselines.map(({ schedules }) => schedules[name]),
         );
       if (!next) {
-        if (actual) await this.schedules.change(tenant, name, "delete").catch(orNull);
+        if (actual) await this.removeSchedule(name);
       } else if (!actual || changedParts(actual, [next]).length > 0)
         await this.schedules.set(tenant, this.scheduleOf(name, next));
     }
+  }
+
+  /** @throws QueueError invalid_argument if the name is that of another queue's schedule */
+  async requireOwnSchedule(name: string): Promise<void> {
+    if (((await this.readSchedule(name))?.queue ?? this.queue) === this.queue) return;
+    throw new QueueError("invalid_argument", `the schedule ${name} belongs to another queue`);
   }
 
   /** Returns what operators have changed, such as `maxAttempts` and `schedules.report.daily.timing`. */
@@ -158,6 +165,13 @@ export class DeclaredObjects {
     )
       return;
     await admin.setQueue(this.tenant, this.queue, next, [etag]);
+  }
+
+  /** One that is paused or has ended stays, so that it does not start anew if a later version declares it. */
+  private async removeSchedule(name: string): Promise<void> {
+    const view = await this.schedules.get(this.tenant, name).catch(orNull);
+    if (view === null || view.isPaused || view.nextMs === 0) return;
+    await this.schedules.change(this.tenant, name, "delete").catch(orNull);
   }
 
   private async readLimit(name: string) {

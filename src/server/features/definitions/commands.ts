@@ -60,6 +60,7 @@ export interface ChangeDefinitionCommand {
 }
 
 const prefix = ",";
+const exemptBytes = 64 * 1024;
 const rowCodec = recordOf<DefinitionState>({
   revision: field.varint,
   version: field.latin1,
@@ -112,7 +113,8 @@ const publishDefinitions: CommandType<PublishCommand, DoneResult> = {
   result: doneCodec,
   admission(_, { items }) {
     const bytes = items.reduce((sum, { content }) => sum + content.length, 0);
-    return bytes === 0 ? noFootprint : footprintOfBytes(bytes);
+    // The workers that free a full disk must be able to start. The pool bounds what they add.
+    return bytes <= exemptBytes ? noFootprint : footprintOfBytes(bytes);
   },
   growth(state, command) {
     const bytes = sumGrowth(command.items, (item) => {

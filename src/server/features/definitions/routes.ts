@@ -7,7 +7,13 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { declarationOf } from "../../../common/base/task/declared-settings.ts";
-import { pickQueueSettings } from "../../../common/base/task/queue-settings.ts";
+import {
+  deadLetterCycleMessage,
+  hasDeadLetterCycle,
+  pickQueueSettings,
+  type QueueSettings,
+} from "../../../common/base/task/queue-settings.ts";
+import type { Identity } from "../../auth/authenticator.ts";
 import { rights } from "../../auth/rights.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
 import { checkAnyShardAllowed, pathParameter } from "../../edge/http/fields.ts";
@@ -20,6 +26,7 @@ import { checkedLimit } from "../limits/routes.ts";
 import { toSchedule } from "../schedules/routes.ts";
 import {
   fieldsOfParts,
+  isEqual,
   type LimitParts,
   ownLimitName,
   parseContent,
@@ -71,14 +78,14 @@ export const definitionRoutes = [
       const { definitions, mode = "deploy" } = call.body;
       if (new Set(definitions.map(({ queue }) => queue)).size < definitions.length)
         throw fieldError("definitions", "names a queue twice");
+      checkSharedLimits(definitions);
       const offers = definitions.map((body) => offerOf(call, body));
       const { renewSeconds } = service;
       if (mode === "ensure") {
-        const isUnordered = ({ queue }: OfferedDefinition) => {
-          const settings = deps.router.queueSettings(tenant, queue);
-          return settings?.ordered === undefined && declarationOf(settings) === null;
-        };
-        const missing = offers.filter(isUnordered);
+        const unordered = offers.filter(
+          ({ queue }) => deps.router.queueSettings(tenant, queue)?.ordered === undefined,
+        );
+        const missing = unordered.length > 0 ? await service.unknownOf(tenant, unordered) : [];
         if (missing.length > 0) await publish(call, "start", missing);
         return {
           definitions: offers.map(({ queue }) => ({ queue, inForce: true, overrides: [] })),
@@ -122,10 +129,7 @@ export const definitionRoutes = [
     response: [200, definitionSchema, "The definition"],
     async handle(call) {
       const queue = queueOf(call);
-      const { limits } = parseContent((await call.service.get(call.tenant, queue)).content);
-      const isShared = Object.keys(limits).some((name) => name !== ownLimitName(queue));
-      if (isShared && !rights.limit.allows(call.identity))
-        throw new QueueError("permission_denied", rights.limit.denial());
+      requireSharedLimits(call.identity, queue, call.deps.router.queueSettings(call.tenant, queue));
       const reset = () => call.service.reset(call.tenant, queue);
       return responseOf(await audited(call, "reset definition", { queue }, reset));
     },
@@ -138,6 +142,7 @@ export const definitionRoutes = [
     response: [200, deletedSchema, "The definition was deleted"],
     async handle(call) {
       const queue = queueOf(call);
+      requireSharedLimits(call.identity, queue, call.deps.router.queueSettings(call.tenant, queue));
       await audited(call, "delete definition", { queue }, () =>
         call.service.remove(call.tenant, queue),
       );
@@ -154,7 +159,10 @@ function publish(
   offers: readonly OfferedDefinition[],
 ) {
   const worker = identityAs(call, "worker");
-  for (const offer of offers) if (!worker?.mayUse(offer.queue)) offer.requireRight();
+  for (const offer of offers) {
+    const denial = worker?.mayUse(offer.queue) ? null : offer.denial();
+    if (denial) throw denial;
+  }
   const run = () => call.service.publish(call.tenant, mode, offers);
   if (mode !== "deploy") return run();
   return audited(
@@ -163,6 +171,29 @@ function publish(
     { queues: offers.map(({ queue }) => queue).join() },
     run,
   );
+}
+
+/** A token that may not name a shared limit may not change it or leave it either. @throws QueueError */
+function requireSharedLimits(
+  identity: Identity,
+  queue: string,
+  settings: QueueSettings | null | undefined,
+): void {
+  const isShared = settings?.limits?.some((name) => name !== ownLimitName(queue));
+  if (isShared && !rights.limit.allows(identity))
+    throw new QueueError("permission_denied", rights.limit.denial());
+}
+
+/** @throws QueueError invalid_argument if two definitions disagree on a limit */
+function checkSharedLimits(definitions: readonly DefinitionBody[]): void {
+  const declared = new Map<string, LimitParts>();
+  for (const { name, ...fields } of definitions.flatMap(({ limits = [] }) => limits)) {
+    if (name === undefined || Object.keys(fields).length === 0) continue;
+    const parts = partsOfLimit(fields);
+    if (!isEqual(declared.get(name) ?? parts, parts))
+      throw fieldError("definitions", `declare the limit ${name} with different values`);
+    declared.set(name, parts);
+  }
 }
 
 function offerOf(call: DefinitionCall, body: DefinitionBody): OfferedDefinition {
@@ -176,13 +207,18 @@ function offerOf(call: DefinitionCall, body: DefinitionBody): OfferedDefinition 
         const message = `the definition of ${queue}: ${error.message}`;
         throw new QueueError(error.code, message, { field: "definitions" });
       }),
-    requireRight() {
+    denial() {
       const identities = [identityAs(call, "publisher"), identityAs(call, "admin")];
       const identity = identities.find((one) => one?.mayUse(queue));
-      if (identity) return checkNamedFields(identity, namedFields, body);
+      if (identity) {
+        checkNamedFields(identity, namedFields, body);
+        const current = declarationOf(call.deps.router.queueSettings(call.tenant, queue));
+        requireSharedLimits(identity, queue, current?.settings);
+        return null;
+      }
       const remedy = "give it that role, or publish the definition before this program starts";
       const message = `the definition of ${queue} is new, and the token has no role publisher for it: ${remedy}`;
-      throw new QueueError("permission_denied", message);
+      return new QueueError("permission_denied", message);
     },
   };
 }
@@ -211,13 +247,22 @@ async function contentOf(call: DefinitionCall, body: DefinitionBody): Promise<st
     limits[name] = partsOfLimit(fields);
   }
   const settings =
-    pickQueueSettings({ ...body.settings, ...(names.length > 0 && { limits: names }) }) ?? {};
+    pickQueueSettings({
+      // A producer without the definition does not derive the key, and its tasks would be in no order.
+      ...(body.settings?.ordered && { requiresFairnessKey: true }),
+      ...body.settings,
+      ...(names.length > 0 && { limits: names }),
+    }) ?? {};
   checkSettings(call, queue, settings);
+  if (hasDeadLetterCycle(queue, settings, (to) => call.deps.router.queueSettings(call.tenant, to)))
+    throw new QueueError("invalid_argument", deadLetterCycleMessage);
   const schedules: Record<string, ScheduleParts> = {};
   for (const { name: key, ...fields } of body.schedules ?? []) {
     const name = checkedName("schedules", `${queue}.${key}`, Object.keys(schedules));
     const task = { ...fields, queue };
     checkAnyShardAllowed(call, task, "scheduled tasks");
+    if (settings.priorities?.includes(task.priority ?? 0) === false)
+      throw fieldError("schedules", "has a priority that the queue does not allow");
     if (settings.ordered && task.fairnessKey !== undefined)
       throw fieldError("schedules", "must not have a fairnessKey, because the queue is ordered");
     schedules[name] = await call.service.partsOf(call.tenant, toSchedule(call, task, name));

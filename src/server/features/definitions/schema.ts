@@ -18,7 +18,9 @@ const definitionsPerRequest = 1000;
 const schedulesPerDefinition = 32;
 
 const { boolean, list, string } = apiField;
-const { limits, warnings, ...settingFields } = queueSettingsBody.properties;
+// `singleShard` changes only while a queue is empty, which a deployment cannot wait for.
+const { limits, warnings, singleShard, eventLogSize, ...settingFields } =
+  queueSettingsBody.properties;
 const { queue, attributes, defaults, defaultMaxAttempts, ...scheduleFields } =
   setScheduleBody.properties;
 
@@ -63,7 +65,7 @@ export const publishBody = strictObject({
   mode: Optional(
     apiField.oneOf(
       [...publishModes, "ensure"],
-      "deploy (default): put them in force now; start, renew: a worker begins or continues to run them; ensure: publish only those whose queues have neither a definition nor the setting ordered",
+      "deploy (default): put them in force now; start, renew: a worker begins or continues to run them; ensure: publish only those that are new, unless their queues have the setting ordered",
     ),
   ),
 });

@@ -23,8 +23,8 @@ export interface OfferedDefinition {
   readonly version: string;
   /** Validates it. Most requests only renew a version, and do not need this. @throws QueueError */
   content(): Promise<string>;
-  /** @throws QueueError permission_denied unless the caller may add a version */
-  requireRight(): void;
+  /** Returns why the caller may not add a version, or null. */
+  denial(): QueueError | null;
 }
 
 export interface DefinitionStatus extends DefinitionView {
@@ -94,13 +94,32 @@ export class DefinitionService {
       const view = byQueue.get(queue);
       const inForce = (view?.version ?? emptyVersion) === version;
       if (!view || !inForce) return { queue, inForce, overrides: [] };
-      if (view.baselines.length > 0) await this.apply(tenant, view);
-      return {
-        queue,
-        inForce,
-        overrides: mode === "renew" ? [] : await this.overridesOf(tenant, view),
-      };
+      try {
+        if (view.baselines.length > 0) await this.apply(tenant, view);
+        return {
+          queue,
+          inForce,
+          overrides: mode === "renew" ? [] : await this.overridesOf(tenant, view),
+        };
+      } catch (error) {
+        // A worker needs only the settings and limits. The job applies the schedules when it can.
+        const isPassing = error instanceof QueueError && error.code !== "invalid_argument";
+        if (mode === "deploy" || !isPassing || !this.isApplied(tenant, { queue, version }))
+          throw error;
+        return { queue, inForce, overrides: [] };
+      }
     });
+  }
+
+  /** Returns the offers whose versions have never been published. */
+  async unknownOf(tenant: string, offers: readonly OfferedDefinition[]) {
+    const { byQueue } = await this.read(
+      tenant,
+      offers.map(({ queue }) => queue),
+    );
+    return offers.filter(
+      ({ queue, version }) => !byQueue.get(queue)?.versions.some((one) => one.version === version),
+    );
   }
 
   /** Returns null if the publication would change nothing that matters. */
@@ -113,16 +132,24 @@ export class DefinitionService {
     const { queue, version } = offer;
     if (!stored && version === emptyVersion) return null;
     const known = stored?.versions.find((one) => one.version === version);
-    if (!known || mode === "deploy") offer.requireRight();
+    const denial = !known || mode === "deploy" ? offer.denial() : null;
+    // A running worker must keep its other definitions alive.
+    if (denial && mode === "renew") return null;
+    if (denial) throw denial;
     const { rollbackMs } = this;
     const after = published(stored, { mode, version, content: "", rollbackMs }, nowMs);
     if (after.content === "") return { queue, version, content: await offer.content() };
     const isRecent = known && nowMs - known.seenMs < (rollbackMs / 4 || 60_000);
-    const isReordered = after.versions[0]?.version !== stored?.versions[0]?.version;
-    return isRecent && !isReordered && mode !== "deploy" ? null : { queue, version, content: "" };
+    const isChanged =
+      after.revision !== stored?.revision ||
+      after.versions[0]?.version !== stored.versions[0]?.version;
+    return isRecent && !isChanged && mode !== "deploy" ? null : { queue, version, content: "" };
   }
 
-  private isApplied(tenant: string, { queue, version }: OfferedDefinition): boolean {
+  private isApplied(
+    tenant: string,
+    { queue, version }: Pick<OfferedDefinition, "queue" | "version">,
+  ): boolean {
     const settings = this.context.router.queueSettings(tenant, queue);
     return (declarationOf(settings)?.version ?? emptyVersion) === version;
   }
@@ -130,6 +157,9 @@ export class DefinitionService {
   /** Returns the part of a content that describes a schedule. @throws QueueError invalid_argument */
   async partsOf(tenant: string, schedule: NewSchedule) {
     const { shards, calendar } = this.context;
+    await new DeclaredObjects(this.context, tenant, schedule.queue).requireOwnSchedule(
+      schedule.name,
+    );
     return partsOfSchedule(
       schedule,
       await shards.inSlices(tenant, calendar.normalize(schedule.when)),
@@ -212,7 +242,7 @@ export class DefinitionService {
     await this.get(tenant, queue);
     const content = async () => emptyContent;
     await this.publish(tenant, "deploy", [
-      { queue, version: emptyVersion, content, requireRight: () => undefined },
+      { queue, version: emptyVersion, content, denial: () => null },
     ]);
     const view = await this.get(tenant, queue);
     if (view.version === emptyVersion) await this.change(tenant, view, "drop");

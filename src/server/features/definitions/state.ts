@@ -95,13 +95,18 @@ export function published(
   const rank = isNewest ? 0 : known ? before.versions.indexOf(known) : others.length;
   const newer = others.slice(0, rank);
   const versions = [...newer, own, ...others.slice(rank)];
-  // After an outage, the workers of a newer version get the time to come back.
-  const mayRollBack =
-    rollbackMs > 0 && !newer.some(isAlive) && nowMs - sinceMs >= (2 * rollbackMs) / 3;
+  // An outage silences all workers. So the older version must have been renewed twice while no newer one was.
+  const patienceMs = (2 * rollbackMs) / 3;
+  const isGone = (one: VersionState) =>
+    !isAlive(one) && (known?.seenMs ?? 0) - one.seenMs >= patienceMs;
+  const mayRollBack = rollbackMs > 0 && newer.every(isGone) && nowMs - sinceMs >= patienceMs;
   const isSuperseded = newer.some((one) => one.version === before.version) && !mayRollBack;
   if (isSuperseded) return { ...before, versions };
-  if (version === before.version && !before.isUnserved) return { ...before, versions };
-  return revised(before, { versions, version, content, isUnserved: false });
+  if (version !== before.version)
+    return revised(before, { versions, version, content, isUnserved: false });
+  return before.isUnserved
+    ? revised(before, { versions, isUnserved: false })
+    : { ...before, versions };
 }
 
 /** Returns the next revision, which has yet to be applied. */

@@ -147,3 +147,59 @@ test("an invalid definition changes nothing, and the error names its queue and f
   ok(String(error).startsWith("the definition of q: cron"), String(error));
   deepEqual(await inEffect(), [2, 4, 3600]);
 });
+
+test("a short outage after which the old workers return first rolls nothing back", async () => {
+  const { publish, run, inEffect } = await start();
+  await publish("start", v1);
+  await publish("start", v2);
+  await run(60, v1, v2);
+  await run(10, v1);
+  await run(10);
+  await run(10, v1);
+  deepEqual(await inEffect(), [3, 8, undefined]);
+});
+
+test("a version that could not be applied is refused before it is in force", async () => {
+  const { send, publish, inEffect } = await start();
+  await publish("start", v2);
+  await send("PUT /queues/:queue", { queue: "dead" }, { deadLetterQueue: "q" });
+  await send(
+    "PUT /schedules/:name",
+    { name: "q.other" },
+    { queue: "x", cron: "@daily", payload: 1 },
+  );
+  const cyclic = { ...v1, settings: { deadLetterQueue: "dead" } };
+  for (const one of [cyclic, { ...v1, schedules: [{ ...hourly, name: "other" }] }])
+    equal((await send("POST /definitions", {}, { definitions: [one] }))["status"], 400);
+  deepEqual(await inEffect(), [3, 8, undefined]);
+});
+
+test("a definition that joins a shared limit keeps an operator's value", async () => {
+  const { send, publish } = await start();
+  await send("PUT /limits/:name", { name: "crm" }, { concurrency: 0 });
+  const { overrides } = await publish("start", {
+    queue: "q",
+    limits: [{ name: "crm", concurrency: 5 }],
+  });
+  deepEqual(overrides, ["limits.crm.concurrency"]);
+});
+
+test("a producer of a new ordered version orders the queue, and one of an old version does not", async () => {
+  const { send, publish } = await start();
+  const ordered = { queue: "q", settings: { ordered: true } };
+  await publish("start", v2);
+  await publish("ensure", ordered);
+  equal((await send("GET /queues/:queue"))["ordered"], true);
+  await publish("start", v1);
+  await publish("ensure", ordered);
+  equal((await send("GET /queues/:queue"))["ordered"], undefined);
+});
+
+test("a schedule stays paused through a rollback and the next deployment", async () => {
+  const { send, publish } = await start();
+  await publish("deploy", v1);
+  await send("POST /schedules/:name/pause", { name: "q.hourly" });
+  await publish("deploy", v2);
+  await publish("deploy", v1);
+  equal((await send("GET /schedules/:name", { name: "q.hourly" }))["state"], "paused");
+});

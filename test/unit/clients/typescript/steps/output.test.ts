@@ -130,13 +130,14 @@ test("an append whose response is lost is stored once, and no character is split
   assert.ok(texts.length > 1 && texts.every((one) => !/\p{Surrogate}/u.test(one)));
 });
 
-test("a task is postponed while there is no space for its output", async (t) => {
+test("a lack of space for the output does not repeat the work", async (t) => {
   let requests = 0;
   const interceptOutput: Setup["interceptOutput"] = async (forward) =>
     requests++ === 0 ? rejection(507, "insufficient_storage") : forward();
   const setup = { interceptOutput, options: { maxAttempts: 1 } };
-  const { task, texts } = await runToEnd(t, async ({ output }) => output("a"), setup);
-  assert.deepEqual([task.state, texts], ["completed", ["a"]]);
+  let runs = 0;
+  const { task, texts } = await runToEnd(t, async ({ output }) => output(`${++runs}`), setup);
+  assert.deepEqual([task.state, texts, runs], ["completed", ["1"], 1]);
 });
 
 for (const [who, text] of [
