@@ -131,6 +131,8 @@ const featureDependencies = {
   // A breaker is stored in its queue's limiter, which consults it at each claim.
   breakers: ["limits"],
   limits: ["breakers"],
+  // A definition declares limits and schedules.
+  definitions: ["limits", "schedules"],
   // One metric counts the rejected fencing tokens of both.
   ownership: ["elections"],
   // A step can wait for a batch, and its child can be unique.
@@ -146,6 +148,7 @@ const impureFeatureFiles = [
   "server/features/limits/(demand-job|allocation/(key-allocator|planner))\\.ts",
   "server/features/transactions/([^/]+-(queries|schema)|settings-rules)\\.ts",
   "server/features/batches/reconcile\\.ts",
+  "server/features/definitions/apply\\.ts",
   "server/features/placement/(admin|report)\\.ts",
   "server/features/unique/creates\\.ts",
   "server/features/steps/(items|json)\\.ts",

@@ -18,7 +18,7 @@ if (sdkVersion !== ownVersion) {
   );
 }
 
-export type { TestServerOptions } from "./options.ts";
+export type { EnqueuedFilter, TestServerOptions } from "./options.ts";
 export { type HandlerRun, type RunHandlerOptions, runHandler } from "./run-handler.ts";
 export type { RecordedStep, StepOptions } from "./step-types.ts";
-export { createTestServer, type EnqueuedFilter, type TestServer } from "./test-server.ts";
+export { createTestServer, type TestServer } from "./test-server.ts";

@@ -5,6 +5,7 @@ import {
   type ClientOptions,
   QuorumQError,
   type TaskDefinition,
+  type TaskState,
 } from "../clients/typescript/index.ts";
 import { type Duration, durationRule, parseDuration } from "../common/base/task/duration.ts";
 
@@ -91,4 +92,9 @@ export function checkSettingGroups(settings: object = {}): void {
   const other = Object.keys(settings).find((name) => !settingGroups.some((one) => one === name));
   if (other !== undefined)
     throw invalidOption(`settings.${other}`, `a test server takes ${settingGroups.join(", ")}`);
+}
+
+export interface EnqueuedFilter {
+  /** Defaults to all states. */
+  readonly state?: TaskState | undefined;
 }

@@ -7,8 +7,8 @@
  */
 import { createInterface } from "node:readline";
 import { asQuorumQError } from "../clients/typescript/error-text.ts";
+import { type InProcessServer, startInProcessServer } from "./in-process-server.ts";
 import { invalidOption, type TestServerOptions } from "./options.ts";
-import { type InProcessServer, startInProcessServer } from "./test-server.ts";
 
 type Request =
   | ({ readonly kind: "start" } & Pick<TestServerOptions, "startAt" | "settings">)

@@ -27,9 +27,9 @@ _SECRET = re.compile(
 _CAUSES = 5
 _DEPTH = 8
 _CLASSES = 8
-# The server stores 32 KiB. The rest is left for what the budget only estimates.
-_BYTES_MAX = 32 * 1024
-_BYTES = 24 * 1024
+# The server stores 32 KiB, also after encryption. The budget is only an estimate.
+_BYTES_MAX = 23 * 1024
+_BYTES = 18 * 1024
 _CHAIN = 100
 _ORIGIN = "__quorumq_origin__"
 _PYDANTIC_ERROR = "pydantic_core._pydantic_core:ValidationError"

@@ -1,7 +1,7 @@
 /** What a definition declares, and how that is merged with the changes of operators. */
 import type { LimitFields } from "../../../common/base/limit-rules.ts";
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
-import type { NewSchedule } from "../schedules/service.ts";
+import type { ScheduleDefinition } from "../schedules/state.ts";
 
 /** A limit, in the parts that an operator can override separately. */
 export interface LimitParts {
@@ -12,7 +12,8 @@ export interface LimitParts {
 }
 
 /** The same for a schedule. */
-export interface ScheduleParts extends Omit<NewSchedule, "name" | "when" | "record"> {
+export interface ScheduleParts
+  extends Omit<ScheduleDefinition, "tenant" | "name" | "when" | "shiftMs" | "record"> {
   /** As `Calendar.normalize` returns it. */
   readonly timing: string;
   /** Absent if the queue's applies. */

@@ -12,7 +12,6 @@ import { queueSettingsBody } from "../../../common/api/schemas/queues.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { setLimitBody } from "../limits/schema.ts";
 import { setScheduleBody } from "../schedules/schema.ts";
-import { publishModes } from "./state.ts";
 
 const definitionsPerRequest = 1000;
 const schedulesPerDefinition = 32;
@@ -64,7 +63,7 @@ export const publishBody = strictObject({
   definitions: apiField.batch(definitionBody, definitionsPerRequest, "At most one per queue"),
   mode: Optional(
     apiField.oneOf(
-      [...publishModes, "ensure"],
+      ["deploy", "start", "renew", "ensure"],
       "deploy (default): put them in force now; start, renew: a worker begins or continues to run them; ensure: publish only those that are new, unless their queues have the setting ordered",
     ),
   ),
