@@ -121,8 +121,8 @@ export const queueBugs: readonly Planted[] = [
     id: "B72b",
     what: "a queue's setting overrides the task's own",
     file: "src/engine/queue/rules.ts",
-    find: "rules?.fields[name] ?? queue.settings?.[name] ?? 0;\n",
-    put: "queue.settings?.[name] ?? rules?.fields[name] ?? 0;\n",
+    find: "rules?.explicit[name] ?? queue.settings?.[name] ?? rules?.fields[name]",
+    put: "queue.settings?.[name] ?? rules?.fields[name]",
     world: "node",
   },
   {

@@ -204,9 +204,12 @@ export const clientConstants = {
   sandboxSlackMb: 128,
   /** Progress reports and log lines that a sandbox sends. Further ones are merged or dropped. */
   sandboxReportsPerSecond: 2_000,
-  /** The requests for steps that one worker has in flight, and the items and characters of each. */
-  clientStepRequests: 4,
-  clientStepItems: 1000,
+  /**
+   * The requests for steps that one worker has in flight, and the items and characters of each. With larger
+   * requests, worker and node would take turns instead of working at the same time.
+   */
+  clientStepRequests: 8,
+  clientStepItems: 250,
   clientStepChars: 1 * MiB,
   /** Interval at which a handler's waits are checked while its task is not suspended. */
   clientStepPollMs: 1_000,
