@@ -177,7 +177,7 @@ export function decodeValue(data: unknown): unknown {
 
 /** Reverses `checkValue`. @param json - the data's source, which is faster to search */
 export function decodeData(data: unknown, json?: string): unknown {
-  return (json?.includes('"$type"') ?? hasTag(data)) ? decode(data, false) : data;
+  return (json?.includes('$type"') ?? hasTag(data)) ? decode(data, false) : data;
 }
 
 /** Reverses `valueJson`. @throws SyntaxError */
