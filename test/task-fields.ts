@@ -23,6 +23,7 @@ export function exampleOf(field: TaskField, variant = 1): TaskFieldValue {
   if (field.form === "number") return field.maximum - variant / (field.isInteger ? 1 : 4);
   if (field.form === "object") return `{"variant":${variant}}`;
   if (field.form === "text" && field.choices) return field.choices[variant] ?? "";
+  if (field.name === "defaults") return [variant === 1 ? "maxCrashes" : "leaseSeconds"];
   const text = ["https://example.org/", `${field.name}-`].map((start) => start + variant);
   text.push(`2026-12-19T18:00:0${variant}Z`, `01890a5d-ac96-774b-bcce-b3020990000${variant}`);
   const allowed = text.find((one) => new RegExp(field.pattern, "u").test(one)) ?? "";

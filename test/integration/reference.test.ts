@@ -163,6 +163,21 @@ describe("the examples in src/docs", () => {
     assert.equal(stdout.match(/row:/gu)?.length, 3);
   });
 
+  test("a published definition holds for a task from another producer", async (t) => {
+    const node = await startServer(join(directory.path, "definitions"));
+    t.after(() => node.signal("SIGTERM"));
+    const script = `${blocks.take("js", "export const payout")}
+      import { createClient } from "quorumq";
+      const client = createClient("${node.url}");
+      await client.definitions.publish([payout]);
+      const { id } = await client.tasks.enqueue("payouts", { account: "a" });
+      console.log((await client.tasks.get(id)).maxAttempts);
+      await client.close();`;
+    const args = ["--input-type=module", "--eval", script];
+    const { stdout } = await run(process.execPath, args, { cwd: root, timeout: 60_000 });
+    assert.equal(stdout.trim(), "1");
+  });
+
   test("a queue gets a limit, and a task names its key", async () => {
     const node = await startServer(join(directory.path, "limits"));
     const script = blocks

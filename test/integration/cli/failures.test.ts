@@ -122,7 +122,10 @@ test("work --exec reports the exit code and standard error, which the counts and
   };
   assertHas(await runJson(`task get ${id}`), { exception, failureReason: "out_of_attempts" });
   assert.match(await run("task errors -q exec -s failed"), /CommandError: last/u);
-  assert.match(await run("queue get exec"), /COMPLETED +FAILED +OLDEST.*\nexec +0 +0 +0 +0 +1 +2 /u);
+  assert.match(
+    await run("queue get exec"),
+    /COMPLETED +FAILED +OLDEST.*\nexec +0 +0 +0 +0 +1 +2 /u,
+  );
   const status = await runInProcess("status", { env: reaching(server) });
   assert.match(status.stdout, /^tasks: .* 1 completed, \d+ failed$/mu);
   assert.match(await run("workflow get video-7"), /^cut +exec +failed .* \d+( m?s)? +last$/mu);

@@ -188,6 +188,6 @@ test("of several copies of a shard, the one with the longest log is restored", a
   }
   for (const sources of [files, files.toReversed()]) {
     const { stdout } = await runQuorumq(["backup", "verify", ...sources], settings);
-    assert.match(stdout, /mail: 2 waiting/u);
+    assert.match(stdout, /mail: 2 unfinished/u);
   }
 });

@@ -237,7 +237,7 @@ describe("dashboard", () => {
     await see(page, "No such task");
     await page.getByLabel("Reason").selectOption("out_of_attempts");
     await page.getByRole("cell", { name: "Out of attempts" }).first().waitFor();
-    await page.getByLabel("text in payload or error").fill("broken 0");
+    await page.getByLabel("Id, idempotency key, or text").fill("broken 0");
     await page.getByLabel("Created").selectOption("hour");
     await page.waitForURL(/text=broken.*made=hour|made=hour.*text=broken/u);
     await press(page, "Retry all");

@@ -31,6 +31,7 @@ export const outputRoutes = [
         throw fieldTooLarge("text", constants.outputChunkBytes);
       // JSON has line breaks only between its tokens.
       const json = text.bytes.toString("utf8", text.from, text.to).replace(/[\r\n]/gu, "");
+      if (json === "null") throw fieldError("text", "is required and must not be null");
       const line = Buffer.from(
         `{"part":${JSON.stringify(part)},"replaces":${replaces},"text":${json}}\n`,
       );

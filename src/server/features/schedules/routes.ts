@@ -235,11 +235,14 @@ function specOf(body: ScheduleSpec): ScheduleSpec {
 /** Serializes a schedule with its payload verbatim. */
 function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
   const { maxAttempts, metadata, payload } = decodeRecord(view.record);
+  const inherited = maxAttempts - inheritsAttempts;
   const head = JSON.stringify({ name: view.name, queue: view.queue });
   const tail = JSON.stringify({
     priority: view.priority,
     maxAttempts: effectiveAttempts(call, view.queue, maxAttempts),
-    ...(maxAttempts >= inheritsAttempts && { inheritsMaxAttempts: true }),
+    ...(inherited >= 0 && { inheritsMaxAttempts: true }),
+    ...(inherited >= 0 &&
+      inherited !== call.context.options.maxAttemptsDefault && { defaultMaxAttempts: inherited }),
     ...specOf(JSON.parse(view.when) as ScheduleSpec),
     spreadSeconds: view.spreadMs / 1000,
     overlap: view.overlap,

@@ -145,6 +145,7 @@ export const scheduleSchema = namedObject("Schedule", {
   payloadBase64: Optional(string("Replaces a payload that is not JSON")),
   priority: count("Priority of the tasks"),
   maxAttempts: count("Maximum number of attempts per task"),
+  defaultMaxAttempts: Optional(count("Attempts if the queue sets none; absent for the server's")),
   inheritsMaxAttempts: Optional(
     apiField.boolean(
       "True if maxAttempts is the default of the queue or server; omit it in an edit",

@@ -17,7 +17,7 @@ test("a duration is the sum of its parts, in seconds", () => {
 });
 
 test("a text without a unit, or with an unknown, repeated or misplaced one, is not a duration", () => {
-  for (const text of ["", "5", "m", "5M", "1y", "-5s", "5 m", "5m5m", "30m1h", "1e3s", "5m\n"]) {
+  for (const text of ["", "5", "m", "5M", "1y", "-5s", "5 x", "5m5m", "30m1h", "1e3s", "5m\n"]) {
     assert.equal(parseDuration(text), null, text);
   }
 });

@@ -21,8 +21,10 @@ test("a task's settings take precedence over its queue's, and those over the ser
     doneRetentionMs: 100_000 * seconds,
     failedRetentionMs: 1_000_000 * seconds,
   });
-  assert.deepEqual(found({ fields: of(1) }, of(2)), expected(1));
-  assert.deepEqual(found({ fields: {} }, of(2)), expected(2));
-  assert.deepEqual(found({ fields: {} }, {}), defaultSettings);
+  assert.deepEqual(found({ fields: of(1), explicit: of(1) }, of(2)), expected(1));
+  assert.deepEqual(found({ fields: of(1), explicit: {} }, of(2)), expected(2));
+  assert.deepEqual(found({ fields: of(1), explicit: {} }, {}), expected(1));
+  assert.deepEqual(found({ fields: {}, explicit: {} }, of(2)), expected(2));
+  assert.deepEqual(found({ fields: {}, explicit: {} }, {}), defaultSettings);
   assert.equal(found(null, null), defaultSettings);
 });

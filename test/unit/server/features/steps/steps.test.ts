@@ -592,7 +592,7 @@ describe("a task that runs again", () => {
     await node.must("POST /workflows/:id/cancel", "w");
     const { code } = await node.send("POST /tasks/:id/retry", lease.id, { fromStep: "nap" });
     assert.equal(code, "precondition_failed");
-    assert.equal(await node.states(lease.id), "nap:waiting");
+    assert.equal(await node.states(lease.id), "nap:unfinished");
     await node.check();
   });
 });
