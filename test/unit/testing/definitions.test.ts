@@ -26,6 +26,31 @@ test("the options hold for a task that was created by name before the first work
   deepEqual([state, attempts], ["failed", 1]);
 });
 
+test("the constants of an options function hold for every producer", async (t) => {
+  const { client, advance } = await start(t);
+  const payouts = defineTask({
+    name: "payouts",
+    payload: z.object({ user: z.object({ id: z.string(), tier: z.string() }) }),
+    options: ({ user }) => ({
+      idempotencyKey: `pay:${user.id.toLowerCase()}`,
+      maxAttempts: user.tier === "gold" ? 3 : 1,
+    }),
+    handler: fail,
+  });
+  const handles = [
+    await client.tasks.enqueue("payouts", { user: { id: "a", tier: "none" } }),
+    await client.tasks.enqueue(payouts, { user: { id: "b", tier: "none" } }),
+    await client.tasks.enqueue(payouts, { user: { id: "c", tier: "gold" } }),
+  ];
+  await client.createWorker({ tasks: [payouts] }).start();
+  await advance("1h");
+  const tasks = await Promise.all(handles.map((handle) => handle.get()));
+  deepEqual(
+    tasks.map(({ attempts }) => attempts),
+    [1, 1, 3],
+  );
+});
+
 test("the time limit reaches the worker, whatever an old producer sends", async (t) => {
   const slow = defineTask({
     name: "slow",
@@ -82,8 +107,13 @@ test("a queue is ordered before the first task of an ordered definition", async 
 
 test("what would not hold for every producer or worker is refused", async (t) => {
   const { client } = await start(t);
-  const derived = defineTask({ name: "a", options: () => ({ maxAttempts: 1 }) });
-  await rejects(client.tasks.enqueue(derived), /options.maxAttempts: must be a constant/u);
+  const payload = z.object({ vip: z.boolean() });
+  const derived = [
+    defineTask({ name: "a", payload, options: ({ vip }) => ({ maxAttempts: vip ? 9 : 1 }) }),
+    defineTask({ name: "a", payload, options: async () => ({ maxAttempts: 1 }) }),
+  ];
+  for (const task of derived)
+    await rejects(client.tasks.enqueue(task, { vip: true }), /maxAttempts: must be a constant/u);
   throws(() => defineTask({ name: "a", queue: { order: true } as never }), /queue.order: unknown/u);
 });
 

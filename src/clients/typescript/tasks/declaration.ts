@@ -12,6 +12,7 @@ import { withJsonField, withValue } from "../http/encode.ts";
 import type { Extensions } from "../middleware.ts";
 import { scheduledTaskNames } from "../namespaces/schedules.ts";
 import { taskOptionNames } from "../producer/create-input.ts";
+import { tagOf } from "../values/encoding.ts";
 import type { NewTaskOptions, TaskDefinition } from "./definition.ts";
 import { sealed } from "./outgoing.ts";
 import { prepareScheduled } from "./prepare.ts";
@@ -62,21 +63,16 @@ export function checkDeclaration({ queue, limit, schedules }: Fields) {
 export function producerOptionsOf(options: TaskDefinition["options"]): TaskDefinition["~options"] {
   if (options === undefined) return undefined;
   if (typeof options === "function") {
+    const mark = (derived: NewTaskOptions) =>
+      declaredOf(derived).length === 0 ? derived : asDefaults(derived, constantsOf(options));
     return (payload) => {
       const derived = options(payload);
-      return isThenable(derived) ? derived.then(checkDerived) : checkDerived(derived);
+      return isThenable(derived) ? derived.then(mark) : mark(derived);
     };
   }
-  const { maxAttempts, ...rest } = options as NewTaskOptions;
   const functions = Object.entries(options).filter(([, value]) => typeof value === "function");
-  checkDerived(Object.fromEntries(functions));
-  const defaults = declaredNames.filter((name) => Reflect.get(rest, name) !== undefined);
   // Clients cache the encoding of constant options.
-  const constant = Object.freeze({
-    ...rest,
-    ...(maxAttempts !== undefined && { defaultMaxAttempts: maxAttempts }),
-    ...(defaults.length > 0 && { defaults }),
-  }) as NewTaskOptions;
+  const constant = Object.freeze(asDefaults(options as NewTaskOptions, constantsOf(options)));
   if (functions.length === 0) return constant;
   return (payload) => {
     const own: Record<string, unknown> = Object.assign({}, constant);
@@ -86,18 +82,80 @@ export function producerOptionsOf(options: TaskDefinition["options"]): TaskDefin
   };
 }
 
-/** An option that depends on the payload cannot be published, and would not hold for other producers. */
-function checkDerived(options: NewTaskOptions): NewTaskOptions {
-  for (const name in options) {
-    if (!declaredNames.includes(name) || options[name as keyof NewTaskOptions] === undefined)
-      continue;
+/** Returns the names of the options that a queue can provide. */
+function declaredOf(options: object | undefined): string[] {
+  const names = [];
+  for (const name in options)
+    if (declaredNames.includes(name) && (options as Fields)[name] !== undefined) names.push(name);
+  return names;
+}
+
+/** An option that is not among the `constants` cannot be published, and would not hold for other producers. */
+function asDefaults(options: NewTaskOptions, constants: Fields): NewTaskOptions {
+  const published = declaredOf(options).filter((name) => {
+    if (name in constants) return Reflect.get(options, name) === constants[name];
     const example = `{ ${name}: …, fairnessKey: (payload) => … }`;
     const remedy = `write the options as ${example}, or pass it to enqueue`;
     throw invalidArgument(
       `options.${name}: must be a constant, so that it holds for every producer; ${remedy}`,
     );
-  }
-  return options;
+  });
+  const { maxAttempts, ...rest } = options;
+  const defaults = published.filter((name) => name !== "maxAttempts");
+  return {
+    ...(published.includes("maxAttempts") ? { ...rest, defaultMaxAttempts: maxAttempts } : options),
+    ...(defaults.length > 0 && { defaults }),
+  } as NewTaskOptions;
+}
+
+/** A stand-in for any payload: each member is the stand-in again, and it converts to `primitive`. */
+function anyPayload(primitive: number): unknown {
+  const members: Readonly<Record<PropertyKey, unknown>> = {
+    [Symbol.toPrimitive]: () => primitive,
+    [Symbol.iterator]: () => [payload].values(),
+  };
+  const payload: unknown = new Proxy(() => payload, {
+    get: (_, key) =>
+      key === "then" ? undefined : typeof key === "string" ? payload : members[key],
+  });
+  return payload;
+}
+
+const constantsByOptions = new WeakMap<object, Fields>();
+
+/**
+ * Returns the options that a definition declares for its queue. Those of a synchronous function are the ones that it
+ * returns alike for three stand-ins of a payload.
+ */
+function constantsOf(options: NonNullable<TaskDefinition["options"]>): Fields {
+  let constants = constantsByOptions.get(options);
+  if (constants !== undefined) return constants;
+  const [first = {}, ...others] =
+    typeof options === "function" ? resultsOf(options) : [options as Fields];
+  const isConstant = (name: string) =>
+    typeof first[name] !== "function" && others.every((other) => other[name] === first[name]);
+  constants = Object.fromEntries(
+    declaredOf(first)
+      .filter(isConstant)
+      .map((name) => [name, first[name]]),
+  );
+  constantsByOptions.set(options, constants);
+  return constants;
+}
+
+function resultsOf(derive: (payload: never) => unknown): Fields[] {
+  // It would send the stand-ins to a database or a service.
+  if (tagOf(derive) === "AsyncFunction") return [];
+  return [anyPayload(1), anyPayload(1e9), {}].flatMap((payload) => {
+    try {
+      const result = derive(payload as never);
+      if (!isThenable(result)) return [result ?? {}] as Fields[];
+      result.then(undefined, () => undefined);
+    } catch {
+      // The function needs more of a payload than this stand-in has.
+    }
+    return [];
+  });
 }
 
 /** Returns the options of a definition, checked. @throws QuorumQError invalid_argument */
@@ -114,8 +172,7 @@ export async function declarationJson(
   extensions: Extensions,
 ): Promise<string> {
   const { name: queue, options = {}, limit: limits } = definition;
-  const declared = Object.entries(options).filter(([name]) => declaredNames.includes(name));
-  const settings = { ...Object.fromEntries(declared), ...definition.queue };
+  const settings = { ...constantsOf(options), ...definition.queue };
   const schedules = Object.keys(definition.schedules).map(async (name) => {
     const [json, again] = [
       await scheduleJson(definition, name, extensions),

@@ -16,7 +16,7 @@ import {
 import type { Identity } from "../../auth/authenticator.ts";
 import { rights } from "../../auth/rights.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
-import { checkAnyShardAllowed, pathParameter } from "../../edge/http/fields.ts";
+import { checkAnyShardAllowed, checkPayload, pathParameter } from "../../edge/http/fields.ts";
 import { audited, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { checkNamedFields, namedFieldsOf } from "../../edge/http/named-fields.ts";
 import { checkSettings } from "../../edge/http/queue-settings.ts";
@@ -79,6 +79,14 @@ export const definitionRoutes = [
       if (new Set(definitions.map(({ queue }) => queue)).size < definitions.length)
         throw fieldError("definitions", "names a queue twice");
       checkSharedLimits(definitions);
+      for (const [i, { schedules = [] }] of definitions.entries()) {
+        for (const [k, { payload }] of schedules.entries())
+          checkPayload(
+            payload,
+            constants.schedulePayloadBytes,
+            `definitions[${i}].schedules[${k}]`,
+          );
+      }
       const offers = definitions.map((body) => offerOf(call, body));
       const { renewSeconds } = service;
       if (mode === "ensure") {
