@@ -109,8 +109,15 @@ async function runMemberRemove(session: CliSession, [id = ""]: Args, flags: Memb
   if (!(await (await session.client()).cluster.getPlacement()).version) {
     return change(session, `the removal of ${id}`, (calls) => calls.removeMember(id));
   }
-  const isGone = ({ nodes }: PlacementRecord) => nodes.every((node) => node.id !== id);
+  const isGone = ({ nodes }: PlacementRecord) =>
+    nodes.every((node) => node.id !== id || node.awaitedBy);
   const placement = await updateAndWait(session, flags, { remove: id }, isGone);
+  const awaitedBy = placement.nodes.find((node) => node.id === id)?.awaitedBy;
+  if (awaitedBy) {
+    session.terminal.note(
+      `quorumq: ${id} stays listed until these shards have a majority again or are recovered: ${awaitedBy.join(", ")}`,
+    );
+  }
   printMembers(session, membersOf(placement), placement);
 }
 

@@ -86,9 +86,10 @@ async function runPlacementSet(session: CliSession, _: unknown, flags: Placement
   const text = parseChoice("--replicas", flags.replicas ?? "", ["1", "3", "5", "all"]);
   const replicas = text === "all" ? text : (Number(text) as 1 | 3 | 5);
   if (flags.dryRun) return runPlacementPlan(session, { replicas });
-  const { shards } = await (await session.client()).cluster.getPlacement();
+  const { shards, replicas: current } = await (await session.client()).cluster.getPlacement();
   const toleratedBy = (voters: number) => Math.floor((voters - 1) / 2);
-  const before = toleratedBy(Math.max(...shards.map(({ voters }) => voters.length)));
+  const largest = Math.max(...shards.map(({ voters }) => voters.length));
+  const before = toleratedBy(current === "all" ? largest : Math.min(largest, current));
   if (replicas !== "all" && toleratedBy(replicas) < before && !flags.yes) {
     const risk = `a shard would survive the loss of ${toleratedBy(replicas)} nodes instead of ${before}`;
     throw usageError(`--replicas: ${risk}; confirm with --yes`);

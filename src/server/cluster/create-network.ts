@@ -12,8 +12,10 @@ import { writeNodeFile } from "../../engine/storage/replica-file.ts";
 import type { DataDirectory } from "../../engine/storage/store-directory.ts";
 import {
   createTcpTransport,
+  type TcpTransportDeps,
   type TcpTransportOptions,
 } from "../../engine/transport/tcp-transport.ts";
+import type { Transport } from "../../engine/transport/transport.ts";
 import type { Config } from "../config/config.ts";
 import { peerListener, replicasOf } from "../config/rules.ts";
 import { formatAddress } from "../config/value-types.ts";
@@ -21,7 +23,11 @@ import { announcedVersion, type NodeDescription } from "../router/admin/cluster-
 import { configuredAddress, type HashLayout, hashLayout } from "./hash-layout.ts";
 import { Network, type NetworkDeps } from "./network.ts";
 
+export type TransportFactory = (deps: TcpTransportDeps, options: TcpTransportOptions) => Transport;
+
 export interface NetworkSettings extends Pick<TcpTransportOptions, "secrets" | "security"> {
+  /** Defaults to TCP. */
+  readonly createTransport: TransportFactory | undefined;
   readonly config: Config;
   readonly self: NodeDescription;
   readonly directory: DataDirectory;
@@ -30,7 +36,14 @@ export interface NetworkSettings extends Pick<TcpTransportOptions, "secrets" | "
 /** @throws StorageError if the files that record the cluster cannot be read */
 export function createNetwork(
   deps: Omit<NetworkDeps, "transport">,
-  { config, self, directory, secrets, security }: NetworkSettings,
+  {
+    config,
+    self,
+    directory,
+    secrets,
+    security,
+    createTransport = createTcpTransport,
+  }: NetworkSettings,
 ): Network {
   const { raft, placement, storage } = config;
   const { storeId, clusterNodes } = directory.identity;
@@ -43,7 +56,7 @@ export function createNetwork(
     : storedCluster(deps.files, directory, storage.path, member, hash);
   const clusterId = stored?.clusterId ?? "";
   const create = () =>
-    createTcpTransport(deps, {
+    createTransport(deps, {
       identity: { ...member, clusterId, version: announcedVersion(self), levels },
       listen: peerListener(config),
       secrets,

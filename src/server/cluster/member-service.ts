@@ -30,7 +30,14 @@ import type { ClusterView } from "../router/shard-routes.ts";
 import { errorAfterWrite } from "../router/write-tracker.ts";
 import type { ClusterMembership } from "./cluster.ts";
 import type { PlacementStore } from "./placement/cluster-map.ts";
-import { addNode, editTable, removeNode, replaceStore, updateNode } from "./placement/edits.ts";
+import {
+  addNode,
+  editTable,
+  removeNode,
+  replaceStore,
+  shardsAwaiting,
+  updateNode,
+} from "./placement/edits.ts";
 import { formerVotersOf, isListed, isSoleHolder, type PlacementTable } from "./placement/table.ts";
 
 export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
@@ -232,8 +239,10 @@ export class MemberService implements MembersAdmin {
     );
     await this.waitFor(`the replicas of ${nodeId} to move; the removal continues`, () => {
       const { table } = cluster.map;
-      const isOut = !table || !isNamed(table) || isSelfRemoved();
-      return isOut || null;
+      const isLeft = table?.nodes.some(
+        (node) => node.nodeId === nodeId && shardsAwaiting(table, node, cluster.map).length === 0,
+      );
+      return !isLeft || isSelfRemoved() || null;
     });
     // The local replicas may not have applied the removal yet, and a removed node's never will.
     const { voters, learners } = this.membership();

@@ -6,6 +6,7 @@ import type { Metrics } from "../../common/base/effects.ts";
 import type { ProcessMetrics } from "../../common/platform/process-metrics.ts";
 import type { StorageEngine } from "../../engine/storage/engine.ts";
 import type { Files } from "../../engine/storage/files.ts";
+import type { TransportFactory } from "../cluster/create-network.ts";
 import type { GrpcServer, GrpcServerDeps, GrpcServerOptions } from "../edge/grpc/server.ts";
 import type { HttpEdgeNode, HttpEdgeParts, HttpListeners } from "./http-edge.ts";
 
@@ -15,6 +16,8 @@ export interface NodeHost {
   readonly createHttpEdge: (parts: HttpEdgeParts, node: HttpEdgeNode) => HttpListeners;
   /** If absent, the node does not serve gRPC. */
   readonly createGrpcServer?: (deps: GrpcServerDeps, options: GrpcServerOptions) => GrpcServer;
+  /** If absent, nodes connect over TCP. */
+  readonly createTransport?: TransportFactory;
   /** Absent if the process is not the node's own. */
   readonly startProcessMetrics?: (metrics: Metrics) => ProcessMetrics;
   /** Called just before the node listens (reserved-ports.ts). */

@@ -291,6 +291,7 @@ export class QueueNode implements ManagedNode {
     const { config, effects, files, shards } = this;
     if (!this.isClustered) return null;
     const secrets = () => raftSecretsOf(this.raftSecrets);
+    const { createTransport } = this.host;
     const network: Network = createNetwork(
       {
         ...effects,
@@ -305,7 +306,7 @@ export class QueueNode implements ManagedNode {
         isDiskFull: () => (this.disk?.level ?? "ok") !== "ok",
         fatal: (error) => this.fatal(error),
       },
-      { config, self, directory, secrets, security: this.tls?.nodes },
+      { config, self, directory, secrets, security: this.tls?.nodes, createTransport },
     );
     return network;
   }

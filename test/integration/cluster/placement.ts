@@ -82,10 +82,13 @@ export function isEven({ nodes }: Placement, count: number): boolean {
   return nodes.length === count && Math.max(...spreads) <= 1;
 }
 
-/** Sets the number of replicas, and waits until every shard has that many voters. */
+/** Sets the number of replicas, and waits until every shard has its voters. */
 export async function setReplicas(cluster: Cluster, replicas: number): Promise<void> {
   await changePlacement(cluster.up[0] as ClusterNode, { replicas });
-  await untilSettled(cluster, ({ shards }) => shards.every((s) => s.voters.length === replicas));
+  await untilSettled(cluster, ({ shards, nodes }) => {
+    const ofTable = replicas === 3 && nodes.length >= 5 ? 5 : replicas;
+    return shards.every(({ shard, voters }) => voters.length === (shard ? replicas : ofTable));
+  });
 }
 
 /** Starts new nodes and adds them to the cluster. */

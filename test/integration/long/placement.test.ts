@@ -63,8 +63,8 @@ test("five nodes survive a second death after a repair, and a node that returns 
   const ledger = new Ledger(cluster);
   ledger.start(2, 2);
   await ledger.progress();
-  // Without a repair, shard 0 would lose its quorum.
-  const [first, second] = (before.shards[0]?.voters ?? []).map((id) => cluster.node(id));
+  // Without a repair, shard 1 would lose its quorum.
+  const [first, second] = (before.shards[1]?.voters ?? []).map((id) => cluster.node(id));
   for (const node of [first, second] as ClusterNode[]) {
     await node.kill();
     await untilSettled(cluster, ({ shards }) => shards.every((s) => !s.voters.includes(node.id)));

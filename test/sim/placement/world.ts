@@ -9,6 +9,7 @@ import { initialTable, planMoves } from "../../../src/server/cluster/placement/p
 import {
   holdersOf,
   type PlacementTable,
+  replicasOfShard,
   type ShardAssignment,
 } from "../../../src/server/cluster/placement/table.ts";
 import { invalidFieldOf } from "../../../src/server/cluster/placement/table-codec.ts";
@@ -211,7 +212,12 @@ export class PlacementWorld {
     must(invalidFieldOf(this.table) === null, "the table is valid", invalidFieldOf(this.table));
     const zoneOf = (id: StoreId) => this.nodes.get(id)?.zone || id;
     for (const [id, { voters }] of shards.entries()) {
-      must(voters.length === replicas, "a shard has its number of voters", id, voters);
+      must(
+        voters.length === replicasOfShard(this.table, id),
+        "a shard has its number of voters",
+        id,
+        voters,
+      );
       const largest = Math.max(
         ...voters.map((a) => voters.filter((b) => zoneOf(a) === zoneOf(b)).length),
       );

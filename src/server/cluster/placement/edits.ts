@@ -3,6 +3,7 @@
  * the controller derives the moves. Each is pure and idempotent, returns its argument if nothing
  * changes, and throws QueueError not_found for an unknown node or invalid_argument for a refusal.
  */
+import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
@@ -10,6 +11,7 @@ import type { Announcements } from "./layout.ts";
 import { type NewNode, toPlacementNodes } from "./planner.ts";
 import {
   formerVotersOf,
+  holdersOf,
   type PlacementNode,
   type PlacementTable,
   type ReplicaCount,
@@ -120,7 +122,7 @@ export function undrainNode(table: PlacementTable, nodeId: string): PlacementTab
 
 /**
  * Drains a node and then removes it. Shards shrink if fewer than `replicas` nodes remain. It is
- * refused for the last node, and for an unreachable one without which a shard has no quorum.
+ * refused for the last node, and for an unreachable one with a shard of which no voter is reachable.
  */
 export function removeNode(
   table: PlacementTable,
@@ -131,15 +133,33 @@ export function removeNode(
   if (successorsOf(table, nodeId) === 0) throw refusal("the last voter cannot be removed");
   const lost = table.shards.findIndex((shard) => {
     const members = formerVotersOf(shard);
-    const down = members.filter((id) => !peers.announcementOf(id));
-    return 2 * down.length >= members.length && stores.some((one) => down.includes(one.storeId));
+    const isHeld = stores.some(({ storeId }) => members.includes(storeId));
+    return isHeld && members.every((id) => !peers.announcementOf(id));
   });
   if (lost >= 0) {
     throw refusal(
-      `${nodeId} cannot be reached, and shard ${lost} has no quorum without it; start it, or restore a backup`,
+      `${nodeId} cannot be reached, and no other copy of shard ${lost} can; start it, or restore a backup`,
     );
   }
   return changeNodes(table, (node) => node.nodeId === nodeId, { state: "removing" });
+}
+
+/**
+ * Returns the shards that keep an unreachable node listed after its removal, because they have no
+ * majority without it. It can thus still return and restore them. The result is empty while
+ * the node has any other replica.
+ */
+export function shardsAwaiting(
+  { shards }: PlacementTable,
+  { storeId, state }: PlacementNode,
+  peers: Announcements,
+): number[] {
+  if (state !== "removing" || peers.announcementOf(storeId)) return [];
+  const held = [...shards.entries()].filter(([, shard]) => holdersOf(shard).includes(storeId));
+  const lacksMajority = (voters: readonly StoreId[]) =>
+    2 * voters.filter((id) => peers.announcementOf(id)).length <= voters.length;
+  const areLost = held.every(([, shard]) => lacksMajority(formerVotersOf(shard)));
+  return areLost ? held.map(([id]) => id) : [];
 }
 
 /** Sets the number of voters. With too few nodes, shards grow as nodes are added. */

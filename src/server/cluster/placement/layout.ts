@@ -5,7 +5,7 @@
  */
 import type { StoreId } from "../../../common/base/brand.ts";
 import type { ClusterMap } from "./cluster-map.ts";
-import { holdersOf, type PlacementNode, type PlacementTable } from "./table.ts";
+import { holdersOf, type PlacementNode, type PlacementTable, replicasOfShard } from "./table.ts";
 
 export type Announcements = Pick<ClusterMap, "announcementOf">;
 
@@ -82,14 +82,18 @@ export class ShardLayout {
 
   /** Gives a shard its number of voters, and replaces those that must leave. */
   private placeVoters(shard: LayoutShard): void {
-    const { isPaused, replicas, shards } = this.table;
+    const { isPaused, shards } = this.table;
     const { voters } = shard;
     const { joining = [], leaving = [] } = shards[shard.id] ?? {};
     const isRemoving = (node: LayoutNode) => node.state === "removing";
     if (isPaused && !voters.some(isRemoving)) return;
     const isJoining = (node: LayoutNode) => joining.includes(node.storeId);
     const mustLeave = (node: LayoutNode) =>
-      !node.isActive || (node.isDiskFull && isJoining(node) && replicas !== "all");
+      !node.isActive || (node.isDiskFull && isJoining(node) && this.table.replicas !== "all");
+    const replicas = replicasOfShard(this.table, shard.id, (storeId) => {
+      const node = this.node(storeId);
+      return voters.includes(node) ? !mustLeave(node) : this.fits(shard, node);
+    });
 
     // A voter that is dead or draining counts until another node can take its place.
     const staying = voters.filter((node) => !node.isActive && !isRemoving(node)).length;

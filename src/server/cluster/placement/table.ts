@@ -67,6 +67,27 @@ export interface PlacementTable {
   readonly shards: readonly ShardAssignment[];
 }
 
+/**
+ * Returns the number of voters that a shard should have. Nothing is repaired without the table, so
+ * shard 0 has five instead of three where the active nodes allow it. Zones take precedence: it keeps
+ * three if one zone would hold a majority of five voters, but not of three.
+ * @param canHold - excludes the nodes that cannot take the shard, such as those without space
+ */
+export function replicasOfShard(
+  { replicas, nodes }: PlacementTable,
+  shard: number,
+  canHold: (storeId: StoreId) => boolean = () => true,
+): ReplicaCount {
+  if (shard !== 0 || replicas !== 3) return replicas;
+  const active = nodes.filter((n) => n.state === "active" && !n.isDead && canHold(n.storeId));
+  const zones = active.map(({ zone, storeId }) => zone || storeId);
+  const distinct = new Set(zones);
+  // Each zone may have two of five voters.
+  const seconds = [...distinct].filter((zone) => zones.indexOf(zone) !== zones.lastIndexOf(zone));
+  const places = distinct.size + seconds.length;
+  return (distinct.size < 3 ? active.length : places) >= 5 ? 5 : 3;
+}
+
 /** Returns the nodes that must keep a replica of the shard. */
 export function holdersOf({ voters, learners, leaving }: ShardAssignment): readonly StoreId[] {
   return [...voters, ...learners, ...leaving];

@@ -1,5 +1,6 @@
 /** Describes the placement table for operators: by node name, with the plan and what blocks it. */
 import type { StoreId } from "../../../common/base/brand.ts";
+import { shardsAwaiting } from "../../cluster/placement/edits.ts";
 import type { Announcements } from "../../cluster/placement/layout.ts";
 import { planMoves } from "../../cluster/placement/planner.ts";
 import { holdersOf, type PlacementTable } from "../../cluster/placement/table.ts";
@@ -22,12 +23,15 @@ export function describePlacement(table: PlacementTable, peers: Announcements): 
       .map(({ shard, storeId }) => [shard, storeId]),
   );
   const holders = table.shards.flatMap(holdersOf);
-  const nodes = table.nodes.map(({ storeId, nodeId: id, zone, state, isDead }) => {
+  const nodes = table.nodes.map((node) => {
+    const { storeId, nodeId: id, zone, state, isDead } = node;
     const announced = peers.announcementOf(storeId);
     const [isConnected, isDiskFull] = [announced !== null, announced?.isDiskFull === true];
     const replicas = holders.filter((holder) => holder === storeId).length;
     const led = [...leaders.values()].filter((leader) => leader === storeId).length;
-    return { id, zone, state, isConnected, isDead, isDiskFull, replicas, leaders: led };
+    const awaitedBy = shardsAwaiting(table, node, peers);
+    const placed = { id, zone, state, isConnected, isDead, isDiskFull, replicas, leaders: led };
+    return { ...placed, ...(awaitedBy.length > 0 && { awaitedBy }) };
   });
   nodes.sort((a, b) => a.id.localeCompare(b.id, "en", { numeric: true }));
   const shards = table.shards.map(({ voters, learners }, shard) => {

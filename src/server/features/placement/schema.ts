@@ -59,6 +59,9 @@ export const placementSchema = namedObject("Placement", {
       isDiskFull: boolean("True if it has no space for another replica"),
       replicas: count("Number of shards of which it has, or is getting, a replica"),
       leaders: count("Number of shards that it leads"),
+      awaitedBy: Optional(
+        list(shard, "Present if it is removed, except from these shards without a majority"),
+      ),
     }),
     "The members, ordered by ID",
   ),

@@ -117,7 +117,7 @@ test("it waits while version 0 is incomplete or a peer has a newer table", async
 test("moves follow each other without waiting for a tick", async () => {
   const cluster = await new ControlledCluster().run(1);
   await editTable(cluster, cluster, (table) => addNode(addNode(table, member(5)), member(6)));
-  assert.deepEqual((await cluster.run(1)).model.voterCounts, [2, 2, 2, 2, 2, 2]);
+  assert.deepEqual((await cluster.run(1)).model.voterCounts, [2, 2, 3, 3, 2, 2]);
   assert.deepEqual(cluster.model.moving, []);
 });
 

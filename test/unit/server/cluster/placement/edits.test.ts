@@ -64,12 +64,15 @@ test("a drain is refused if too few live nodes would remain", () => {
   assert.throws(() => drainNode(new Model(1, 1, "all").table, nameOf(1)), refused(/add a node/));
 });
 
-test("the last node cannot be removed, nor an unreachable one that a quorum needs", () => {
+test("the last node cannot be removed, nor an unreachable one with the only copy of a shard", () => {
   const single = new Model(1, 1, 3);
   assert.throws(() => removeNode(single.table, nameOf(1), single), refused(/last voter/));
   const model = new Model(3, 3, 1);
   model.down.add(2);
-  assert.throws(() => removeNode(model.table, nameOf(2), model), refused(/shard 1 has no quorum/));
+  assert.throws(
+    () => removeNode(model.table, nameOf(2), model),
+    refused(/no other copy of shard 1/),
+  );
   assert.equal(removeNode(model.table, nameOf(3), model).nodes[2]?.state, "removing");
 });
 

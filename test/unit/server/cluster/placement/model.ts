@@ -152,11 +152,13 @@ export class Model {
     return [...new Set(this.table.shards.map((s) => `${s.voters.length}+${s.learners.length}`))];
   }
 
-  /** The most voters that one zone has in one shard. */
-  get largestZone(): number {
+  /** The number of shards of which one zone has most voters. */
+  get zoneMajorities(): number {
     const zones = new Map(this.table.nodes.map((n) => [n.storeId, n.zone || n.nodeId]));
-    const largest = ({ voters }: ShardAssignment) =>
-      voters.map((a) => voters.filter((b) => zones.get(a) === zones.get(b)).length);
-    return Math.max(...this.table.shards.flatMap(largest));
+    const hasMajority = ({ voters }: ShardAssignment) =>
+      voters.some(
+        (a) => 2 * voters.filter((b) => zones.get(a) === zones.get(b)).length > voters.length,
+      );
+    return this.table.shards.filter(hasMajority).length;
   }
 }

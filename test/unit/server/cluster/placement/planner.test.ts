@@ -12,7 +12,11 @@ import {
   undrainNode,
 } from "../../../../../src/server/cluster/placement/edits.ts";
 import { initialTable, planMoves } from "../../../../../src/server/cluster/placement/planner.ts";
-import { holdersOf } from "../../../../../src/server/cluster/placement/table.ts";
+import {
+  holdersOf,
+  replicasOfShard,
+  type ShardAssignment,
+} from "../../../../../src/server/cluster/placement/table.ts";
 import { iterations } from "../../../../prerequisites.ts";
 import { Stream } from "../../../../sim/random.ts";
 import { Model, member, members, nameOf, spread } from "./model.ts";
@@ -41,11 +45,46 @@ test("an initial table is even, needs no move, and ignores the order of the node
         assert.equal(model.step(), false);
         const reversed = initialTable(members(nodes).reverse(), shards, replicas, "c");
         assert.deepEqual(reversed.shards, model.table.shards);
-        const voters = Math.min(replicas, nodes % 2 === 0 ? nodes - 1 : nodes);
-        assert.ok(model.table.shards.every((shard) => shard.voters.length === voters));
+        for (const [id, { voters }] of model.table.shards.entries()) {
+          const wanted = id === 0 && replicas === 3 ? 5 : replicas;
+          assert.equal(voters.length, Math.min(wanted, nodes % 2 === 0 ? nodes - 1 : nodes));
+        }
       }
     }
   }
+});
+
+test("shard 0 has five voters while five nodes are active, and sheds dead ones first", () => {
+  const model = new Model(4, 12, 3);
+  const voters = () => model.settle().table.shards[0]?.voters.toSorted();
+  assert.equal(voters()?.length, 3);
+  model.add(5);
+  assert.deepEqual(voters(), [1, 2, 3, 4, 5]);
+  model.kill(1).down.add(4);
+  assert.deepEqual(voters(), [2, 3, 5]);
+  model.revive(1).revive(4);
+  assert.deepEqual(voters(), [1, 2, 3, 4, 5]);
+});
+
+test("shard 0 keeps three voters if a zone would hold three of five", () => {
+  const model = new Model(4, 6, 3, 3).add(5, "z0").settle();
+  assert.deepEqual([model.sizes, model.zoneMajorities], [["3+0"], 0]);
+  assert.deepEqual([model.add(6, "z1").settle().sizes, model.zoneMajorities], [["5+0", "3+0"], 0]);
+});
+
+test("moves that are stuck on shards without a majority hold up no repair", () => {
+  const model = new Model(5, 24, 3).add(6);
+  model.concurrentMoves = 1;
+  model.finishes = () => false;
+  const [stuck] = model.settle().moving;
+  const [a = 0, b = 0] = stuck?.voters ?? [];
+  model.kill(a).kill(b).finishes = () => true;
+  const named = ({ voters }: ShardAssignment) => voters.filter((id) => id === a || id === b).length;
+  const { shards } = model.settle().table;
+  assert.deepEqual(
+    [model.moving.map(({ version }) => version), shards.filter((shard) => named(shard) === 1)],
+    [[stuck?.version], []],
+  );
 });
 
 test("with one replica and a shard per node, shard k is on the k-th node", () => {
@@ -75,7 +114,7 @@ test("new nodes take their share with the fewest copies", () => {
   ] as const) {
     const model = new Model(nodes, shards, replicas);
     for (let n = 1; n <= added; n++) model.add(nodes + n);
-    const total = shards * replicas;
+    const total = shards * replicas + (replicas === 3 && nodes + added >= 5 ? 2 : 0);
     const share = Math.floor(total / (nodes + added));
     const fewest = added * share + Math.max(0, (total % (nodes + added)) - nodes);
     assert.equal(planMoves(model.table, model).flatMap(({ add }) => add).length, fewest);
@@ -101,17 +140,17 @@ test("a canceled drain gives the node its share again", () => {
 test("replicas go from 1 to 3 to 5 and back, and shrinking copies nothing", () => {
   const model = new Model(7, 21, 1);
   for (const [replicas, size, copies] of [
-    [3, "3+0", 42],
-    [5, "5+0", 42],
-    [3, "3+0", 0],
+    [3, "5+0,3+0", 44],
+    [5, "5+0", 40],
+    [3, "5+0,3+0", 0],
     [1, "1+0", 0],
     ["all", "7+0", 126],
-    [3, "3+0", 0],
+    [3, "5+0,3+0", 0],
   ] as const) {
     model.copies = 0;
     assert.deepEqual(reasonsOf(model.edit((table) => setReplicas(table, replicas))), ["replicas"]);
     assertEven(model.settle());
-    assert.deepEqual([model.sizes, model.copies], [[size], copies]);
+    assert.deepEqual([model.sizes.join(), model.copies], [size, copies]);
   }
 });
 
@@ -148,7 +187,8 @@ test("a node's new store takes the place of the former one", () => {
     const held = heldBy(model, 2);
     model.down.add(2);
     model.edit((table) => replaceStore(table, { ...member(2), storeId: toStoreId(9) })).settle();
-    assert.deepEqual([heldBy(model, 9), model.copies, model.table.nodes.length], [held, held, 5]);
+    assert.deepEqual([model.copies, model.table.nodes.length], [held, 5]);
+    assertEven(model);
   }
 });
 
@@ -159,18 +199,18 @@ test("a node without a share gets a standby replica, and gives it up for a votin
 });
 
 test("no zone holds a majority where the zones allow it", () => {
-  assert.equal(new Model(9, 18, 3, 3).largestZone, 1);
-  assert.equal(new Model(9, 18, 5, 3).largestZone, 2);
+  assert.equal(new Model(9, 18, 3, 3).zoneMajorities, 0);
+  assert.equal(new Model(9, 18, 5, 3).zoneMajorities, 0);
   const model = new Model(4, 12, 3, 2);
-  assert.equal(model.largestZone, 2);
-  assert.equal(model.add(5, "z2").settle().largestZone, 1);
+  assert.equal(model.zoneMajorities, 12);
+  assert.equal(model.add(5, "z2").settle().zoneMajorities, 0);
   assert.equal(heldBy(model, 5), 12);
 });
 
 test("a drain waits for a disconnected node that the zones call for", () => {
   const model = new Model(6, 6, 3, 3);
   model.down.add(4);
-  assert.deepEqual([drain(model, 1).settle().copies, model.largestZone], [0, 1]);
+  assert.deepEqual([drain(model, 1).settle().copies, model.zoneMajorities], [0, 0]);
   model.down.clear();
   assert.equal(heldBy(model.settle(), 1), 0);
 });
@@ -193,8 +233,11 @@ test("a full disk gets no replica, and a move to it is redirected", () => {
   const model = drain(new Model(6, 12, 3), 1);
   model.step();
   const [target = 0] = model.moving[0]?.joining ?? [];
+  const complete =
+    heldBy(model, target) -
+    model.moving.filter((s) => s.joining?.includes(toStoreId(target))).length;
   model.full.add(target);
-  assert.deepEqual([heldBy(model.settle(), 1), heldBy(model, target)], [0, 6]);
+  assert.deepEqual([heldBy(model.settle(), 1), heldBy(model, target) <= complete], [0, true]);
 });
 
 test("repairs start before drains, and drains before balancing", () => {
@@ -280,10 +323,12 @@ test("after any history of edits and faults, the planner converges on an even la
       const { replicas, nodes } = model.table;
       const active = nodes.filter(({ state }) => state === "active");
       if (replicas === "all" || active.length < replicas) continue;
-      assert.ok(model.table.shards.every(({ voters }) => voters.length === replicas));
+      for (const [id, { voters }] of model.table.shards.entries()) {
+        assert.equal(voters.length, replicasOfShard(model.table, id));
+      }
       if (zones === 0) assertEven(model);
       const zoneCount = new Set(active.map(({ zone }) => zone)).size;
-      if (replicas === 3 && zoneCount >= 3) assert.equal(model.largestZone, 1);
+      if (replicas === 3 && zoneCount >= 3) assert.equal(model.zoneMajorities, 0);
     } catch (cause) {
       throw new Error(`seed ${seed}: ${(cause as Error).message}`, { cause });
     }

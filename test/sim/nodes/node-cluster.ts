@@ -1,0 +1,262 @@
+/**
+ * A cluster of whole nodes (server/node/node.ts) in virtual time, for scripted tests of what
+ * operators and clients see. Only the network, the disks and the listeners are simulated.
+ */
+import { present } from "../../../src/common/base/assert.ts";
+import type { Logger } from "../../../src/common/base/effects.ts";
+import { createMetrics } from "../../../src/common/platform/metrics.ts";
+import type { StorageEngine } from "../../../src/engine/storage/engine.ts";
+import { parseConfig } from "../../../src/server/config/config.ts";
+import { createHttpContext, type HttpDeps } from "../../../src/server/edge/http/context.ts";
+import { coreRoutes } from "../../../src/server/edge/http/routes/index.ts";
+import type { PlacementReport } from "../../../src/server/features/placement/report.ts";
+import { features } from "../../../src/server/node/features.ts";
+import { createHttpDeps, httpOptionsOf } from "../../../src/server/node/http-edge.ts";
+import { QueueNode } from "../../../src/server/node/node.ts";
+import type { NodeHost } from "../../../src/server/node/node-host.ts";
+import { DirectApi } from "../../../src/testing/node/direct-api.ts";
+import { MachineClock, ProcessTime, VirtualTime } from "../clock.ts";
+import { SimNet } from "../cluster/net.ts";
+import { openAlive, quiet } from "../cluster/process-parts.ts";
+import { epochMs } from "../cluster/scenario.ts";
+import type { SimTransport } from "../cluster/sim-transport.ts";
+import { createMemoryFiles } from "../memory-files.ts";
+import { createMemoryStoreCopier } from "../memory-store-copy.ts";
+import { Stream } from "../random.ts";
+import { VirtualDisk } from "../virtual-disk.ts";
+
+/** Settings by the names of their flags. */
+export type NodeSettings = Readonly<Record<string, string | number | boolean>>;
+
+export interface NodeResponse<Body> {
+  readonly status: number;
+  readonly body: Body;
+}
+
+const pollMs = 100;
+const noFiles = { read: () => "", mode: () => 0o600, exists: () => false };
+
+export class ClusterNode {
+  readonly id: string;
+  readonly disk: VirtualDisk;
+  metrics = createMetrics();
+  private readonly cluster: NodeCluster;
+  private readonly machine: MachineClock;
+  private readonly random: Stream;
+  private proc: ProcessTime;
+  private transport: SimTransport | null = null;
+  private edge: { readonly deps: HttpDeps; readonly api: DirectApi } | null = null;
+
+  constructor(cluster: NodeCluster, id: string) {
+    this.cluster = cluster;
+    this.id = id;
+    this.random = new Stream(cluster.seed, `node ${id}`);
+    this.machine = new MachineClock(cluster.time, epochMs, 1);
+    this.proc = new ProcessTime(this.machine);
+    this.disk = new VirtualDisk({
+      unit: () => this.random.unit(),
+      schedule: (callback) => void this.proc.schedule(300, callback),
+    });
+  }
+
+  get isUp(): boolean {
+    return this.edge !== null;
+  }
+
+  /** What the node's HTTP routes use. */
+  get deps(): HttpDeps {
+    return present(this.edge, "a running node").deps;
+  }
+
+  get raft(): string {
+    return `127.0.0.1:${7000 + Number(this.id.slice(1))}`;
+  }
+
+  /** Starts a process that lists all nodes which exist now as its peers. */
+  async start(own: NodeSettings = {}): Promise<void> {
+    const { cluster, id, disk } = this;
+    const settings = {
+      "storage.path": "/data",
+      "metrics.addr": "off",
+      "raft.enabled": true,
+      "raft.selfId": id,
+      "raft.bindAddr": this.raft,
+      "raft.bootstrap": id === "n1",
+      "raft.peers": cluster.nodes.map((node) => `${node.id}=${node.raft}`).join(),
+      "raft.allowEven": true,
+      "raft.heartbeatMs": 200,
+      "raft.electionMs": 1200,
+      routing: "forward",
+      ...cluster.settings,
+      ...own,
+    };
+    const argv = Object.entries(settings).map(([key, value]) => `--${key}=${value}`);
+    const { config } = parseConfig({ argv, env: {}, files: noFiles });
+    const proc = new ProcessTime(this.machine, (error) => cluster.fail(error));
+    this.proc = proc;
+    this.metrics = createMetrics();
+    const logger: Logger = {
+      ...quiet,
+      error: (...line) => cluster.fail(new Error(`${id} logs ${JSON.stringify(line)}`)),
+      child: () => logger,
+    };
+    const effects = { clock: proc, timers: proc, random: this.random.source, logger };
+    const all = { ...effects, metrics: this.metrics, configFiles: noFiles };
+    await new QueueNode(config, all, this.hostOf(proc, disk)).start();
+  }
+
+  private hostOf(proc: ProcessTime, disk: VirtualDisk): NodeHost {
+    const unsupported = (): never => {
+      throw new Error("a virtual store has no parts");
+    };
+    const engine: StorageEngine = {
+      ...createMemoryStoreCopier(disk),
+      open: (path, options) => openAlive(proc, disk, path, options),
+      parts: () => [],
+      check: unsupported,
+      salvage: unsupported,
+    };
+    return {
+      files: createMemoryFiles(disk),
+      engine,
+      createTransport: (_, { identity }) => {
+        this.transport = this.cluster.net.transport(identity, proc);
+        return this.transport;
+      },
+      createHttpEdge: (parts, node) => {
+        const deps = createHttpDeps(parts, node);
+        const context = createHttpContext(deps, httpOptionsOf(node), "{}");
+        this.edge = { deps, api: new DirectApi(context, [coreRoutes, ...features]) };
+        const idle = async () => undefined;
+        return { prepare: idle, listen: async () => ({ http: "" }), drain: idle, close: idle };
+      },
+    };
+  }
+
+  kill(): void {
+    this.proc.alive = false;
+    this.edge = null;
+    this.disk.crash("kill");
+    if (this.transport) this.cluster.net.ended(this.transport, "dead");
+    this.transport = null;
+  }
+
+  /** @param endpoint - a method and a path, such as `GET /v1/queues` */
+  async send<Body = Record<string, unknown>>(
+    endpoint: string,
+    body?: object,
+  ): Promise<NodeResponse<Body>> {
+    const [method = "", path = ""] = endpoint.split(" ");
+    const { status, text } = await present(this.edge, "a running node").api.send({
+      method,
+      path,
+      headers: { host: "localhost", ...(body && { "content-type": "application/json" }) },
+      body: body && JSON.stringify(body),
+      signal: new AbortController().signal,
+    });
+    return { status, body: text === "" ? {} : JSON.parse(text) };
+  }
+
+  /** Like `send`, but fails unless the request succeeds. */
+  async call<Body = Record<string, unknown>>(endpoint: string, body?: object): Promise<Body> {
+    const response = await this.send<Body>(endpoint, body);
+    if (response.status < 300) return response.body;
+    throw new Error(`${endpoint} on ${this.id}: ${JSON.stringify(response)}`);
+  }
+
+  placement(): Promise<PlacementReport> {
+    return this.call<PlacementReport>("GET /v1/admin/placement");
+  }
+}
+
+export class NodeCluster {
+  readonly time = new VirtualTime();
+  readonly net: SimNet;
+  readonly nodes: ClusterNode[] = [];
+  readonly settings: NodeSettings;
+  readonly seed: number;
+  private failure: { readonly error: unknown } | null = null;
+
+  private constructor(settings: NodeSettings, seed: number) {
+    this.settings = settings;
+    this.seed = seed;
+    const profile = { minUs: 100, meanUs: 500, bytesPerUs: 100, silenceUs: 2e6, datagrams: null };
+    this.net = new SimNet(this.time, new Stream(seed, "net"), profile);
+    this.net.onRejected = (text) => this.fail(new Error(`a peer was rejected: ${text}`));
+  }
+
+  /** Starts the nodes n1, n2 and so on, and runs a script once the placement has settled. */
+  static async run(
+    { nodes, settings, seed = 1 }: { nodes: number; settings: NodeSettings; seed?: number },
+    script: (cluster: NodeCluster) => Promise<void>,
+  ): Promise<void> {
+    const cluster = new NodeCluster(settings, seed);
+    let isOver = false;
+    const play = async () => {
+      for (let i = 0; i < nodes; i++) cluster.createNode();
+      await Promise.all(cluster.nodes.map((node) => node.start()));
+      await cluster.untilSettled();
+      await script(cluster);
+      isOver = true;
+    };
+    cluster.time.after(0, () => void play().catch((error: unknown) => cluster.fail(error)));
+    await cluster.time.run(() => isOver || cluster.failure !== null);
+    if (cluster.failure) throw cluster.failure.error;
+  }
+
+  fail(error: unknown): void {
+    this.failure ??= { error };
+  }
+
+  node(id: string): ClusterNode {
+    return present(
+      this.nodes.find((node) => node.id === id),
+      "a node of the cluster",
+    );
+  }
+
+  /** The first node that runs. */
+  get live(): ClusterNode {
+    return present(
+      this.nodes.find(({ isUp }) => isUp),
+      "a running node",
+    );
+  }
+
+  /** Returns the next node, which has yet to be started and added. */
+  createNode(): ClusterNode {
+    const node = new ClusterNode(this, `n${this.nodes.length + 1}`);
+    this.nodes.push(node);
+    return node;
+  }
+
+  async add(node: ClusterNode): Promise<void> {
+    await node.start();
+    await this.live.call("POST /v1/admin/members", { id: node.id, raft: node.raft });
+  }
+
+  sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.time.after(ms * 1000, resolve));
+  }
+
+  /** Waits for a placement with some property, for at most a virtual minute. */
+  async untilPlacement(
+    what: string,
+    holds: (placement: PlacementReport) => boolean,
+  ): Promise<PlacementReport> {
+    for (let leftMs = 60_000; ; leftMs -= pollMs) {
+      const { status, body } = await this.live.send<PlacementReport>("GET /v1/admin/placement");
+      if (status === 200 && holds(body)) return body;
+      if (leftMs <= 0) throw new Error(`never: ${what}: ${JSON.stringify(body)}`);
+      await this.sleep(pollMs);
+    }
+  }
+
+  untilSettled(): Promise<PlacementReport> {
+    return this.untilPlacement(
+      "the placement settles",
+      ({ version, isSettled, shards }) =>
+        version > 0 && isSettled && shards.every(({ leader }) => leader !== ""),
+    );
+  }
+}
