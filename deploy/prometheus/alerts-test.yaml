@@ -407,6 +407,29 @@ tests:
             exp_annotations:
               summary: "n1: the TLS certificate is about to expire"
 
+  - name: a voter is behind, and later a zone is drained
+    interval: 1m
+    input_series:
+      - { series: 'quorumq_placement_margin{instance="n1",failures="nodes"}', values: "0x10 1x50" }
+      - { series: 'quorumq_placement_intended_margin{instance="n1",failures="nodes"}', values: "1x60" }
+      - { series: 'quorumq_placement_shards_at_risk{instance="n1",reason="zone_majority"}', values: "4x60" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: QuorumQNoMargin }
+      - eval_time: 6m
+        alertname: QuorumQNoMargin
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "The next failure of a node stops a shard"
+      - { eval_time: 12m, alertname: QuorumQNoMargin }
+      - { eval_time: 35m, alertname: QuorumQZoneAtRisk }
+      - eval_time: 45m
+        alertname: QuorumQZoneAtRisk
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "4 shards would not survive the loss of a zone"
+
   - name: a node is lost while moves are paused
     interval: 1m
     input_series:
@@ -420,7 +443,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
-              summary: "4 shards have fewer reachable replicas than they should"
+              summary: "4 shards have fewer up-to-date voters than they should"
       - { eval_time: 65m, alertname: QuorumQMovesPending }
       - eval_time: 75m
         alertname: QuorumQMovesPending

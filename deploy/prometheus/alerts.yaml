@@ -54,7 +54,26 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} shards have fewer reachable replicas than they should"
+          summary: "{{ $value }} shards have fewer up-to-date voters than they should"
+
+      - alert: QuorumQNoMargin
+        # The best view counts, because a node that is cut off knows nothing of the others.
+        expr: >-
+          max(quorumq_placement_margin{failures="nodes"}) == 0
+          and max(quorumq_placement_intended_margin{failures="nodes"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The next failure of a node stops a shard"
+
+      - alert: QuorumQZoneAtRisk
+        expr: >-
+          min(quorumq_placement_shards_at_risk{reason="zone_majority"}) > 0
+          and max(quorumq_placement_margin{failures="nodes"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} shards would not survive the loss of a zone"
 
       - alert: QuorumQMovesPending
         expr: max(quorumq_placement_moves{state="planned"}) > 0 and max(quorumq_placement_moves{state="running"}) == 0
@@ -207,7 +226,7 @@ groups:
 
       - alert: QuorumQHealthWarning
         expr: >-
-          max by (kind, about) (quorumq_health_warnings{kind=~"low_memory|connection_limit|foreign_cluster|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|undelivered_settings|blocked_keys|misplaced_keys|misplaced_tasks|under_replicated|dead_node|stuck_move|zone_majority"}) > 0
+          max by (kind, about) (quorumq_health_warnings{kind=~"low_memory|connection_limit|foreign_cluster|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|undelivered_settings|blocked_keys|misplaced_keys|misplaced_tasks|dead_node|stuck_move"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -61,6 +61,12 @@ test("scaling leaves the pod template as it is", needsHelm, () => {
   assert.throws(() => render({ replicasPerShard: 2 }), /replicasPerShard: must be/u);
 });
 
+test("a pod may be evicted only if the shards survive its loss", needsHelm, () => {
+  const budgetOf = (values: object) => /maxUnavailable: (\d+)/u.exec(render(values))?.[1];
+  const setups = [{}, { replicas: 2 }, { replicasPerShard: 1 }, { replicas: 1, maxUnavailable: 1 }];
+  assert.deepEqual(setups.map(budgetOf), ["1", "0", "0", "1"]);
+});
+
 test("only an explicit number of shards is imposed on existing volumes", needsHelm, () => {
   assert.doesNotMatch(render({}), /NUM_SHARDS/u);
   assert.match(render({ shards: 4 }), /NUM_SHARDS, value: "4"/u);

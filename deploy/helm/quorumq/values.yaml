@@ -13,6 +13,13 @@ replicas: 3
 # with `quorumq placement set --replicas`.
 replicasPerShard: 3
 
+# Lets a scale-down leave the shards with fewer replicas or zones than they are meant to have.
+forceScaleDown: false
+
+# Number of pods that may be evicted at a time. If empty, it is 1 if the shards survive the loss of a
+# pod, and otherwise 0.
+maxUnavailable:
+
 # Number of shards, 1 to 256, each with its own leader. It cannot be changed after the first start.
 # If empty, a new cluster gets 12, and an existing one keeps its number.
 shards:
@@ -63,7 +70,7 @@ resources:
   limits: { memory: 1Gi }
 
 # How long a new pod must be ready before the next one is replaced. A pod is ready once it has
-# caught up.
+# caught up, and with a new volume once its shards have been rebuilt.
 minReadySeconds: 10
 
 network:

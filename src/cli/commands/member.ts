@@ -2,23 +2,27 @@
 
 import type { ClusterCalls } from "../../clients/typescript/namespaces/cluster.ts";
 import type { MembershipRecord, PlacementRecord } from "../../common/api/generated/types.ts";
-import { usageError } from "../exit-codes.ts";
+import { cliExitCodes, usageError } from "../exit-codes.ts";
 import type { Registry } from "../registry.ts";
 import { requestFlags } from "../request-flags.ts";
 import type { CliSession } from "../session.ts";
+import { printable } from "../terminal.ts";
 import {
   dryRunOption,
   type PlacementFlags,
   placedNodesTable,
+  poll,
   printPlacement,
   runPlacementPlan,
   runPlacementUpdate,
   updateAndWait,
   wait,
+  waitMsOf,
 } from "./placement.ts";
 
 interface MemberFlags extends PlacementFlags {
   readonly zone?: string;
+  readonly force?: boolean;
   readonly cancel?: boolean;
   readonly raft?: string;
   readonly publicHttp?: string;
@@ -62,10 +66,16 @@ export function registerMembers({ program, act }: Registry): void {
     .command("remove <id>")
     .description("move the replicas off a node, and remove it from the cluster")
     .option("-y, --yes", "confirm the removal")
+    .option("--force", "remove it even if shards then survive fewer failures than intended")
     .option(...dryRunOption)
     .option(...wait)
     .option(...noWait)
     .action(act(runMemberRemove));
+  member
+    .command("may-stop <id>")
+    .description("check that every shard stays available if a node stops now; exit code 1 if not")
+    .option("--wait <duration>", "wait until it may stop, and exit with 75 after this time")
+    .action(act(runMemberMayStop));
   const leader = program.command("leader").description("manage shard leaders (admin)");
   const transferFlags = requestFlags("transferLeader");
   transferFlags
@@ -106,12 +116,13 @@ function runMemberUpdate(session: CliSession, [id = ""]: Args, { raft = "" }: Me
 async function runMemberRemove(session: CliSession, [id = ""]: Args, flags: MemberFlags) {
   if (flags.dryRun) return runPlacementPlan(session, { remove: id });
   if (!flags.yes) throw usageError("remove takes the node out of the cluster; confirm with --yes");
+  const { force } = flags;
   if (!(await (await session.client()).cluster.getPlacement()).version) {
-    return change(session, `the removal of ${id}`, (calls) => calls.removeMember(id));
+    return change(session, `the removal of ${id}`, (calls) => calls.removeMember(id, { force }));
   }
   const isGone = ({ nodes }: PlacementRecord) =>
     nodes.every((node) => node.id !== id || node.awaitedBy);
-  const placement = await updateAndWait(session, flags, { remove: id }, isGone);
+  const placement = await updateAndWait(session, flags, { remove: id, force }, isGone);
   const awaitedBy = placement.nodes.find((node) => node.id === id)?.awaitedBy;
   if (awaitedBy) {
     session.terminal.note(
@@ -119,6 +130,17 @@ async function runMemberRemove(session: CliSession, [id = ""]: Args, flags: Memb
     );
   }
   printMembers(session, membersOf(placement), placement);
+}
+
+async function runMemberMayStop(session: CliSession, [id = ""]: Args, flags: MemberFlags) {
+  const { cluster } = await session.client();
+  const request = () => cluster.checkStop(id);
+  const check = await (flags.wait
+    ? poll(session, waitMsOf(flags), request, ({ reasons }) => reasons)
+    : request());
+  const verdict = `${id} ${check.mayStop ? "may stop" : "must not stop now"}`;
+  session.output.print(check, () => [verdict, ...check.reasons.map((text) => printable(text))]);
+  return check.mayStop ? cliExitCodes.ok : cliExitCodes.failed;
 }
 
 async function runMemberDrain(session: CliSession, [id = ""]: Args, flags: MemberFlags) {

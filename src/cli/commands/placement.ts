@@ -45,7 +45,7 @@ export function registerPlacement({ program, act }: Registry): void {
     );
   group
     .command("wait")
-    .description("wait until no move is running or planned")
+    .description("wait until the moves have finished, and every shard has its intended margin")
     .option(...wait)
     .action(
       act<PlacementFlags>(async (session, _, flags) => {
@@ -86,12 +86,11 @@ async function runPlacementSet(session: CliSession, _: unknown, flags: Placement
   const text = parseChoice("--replicas", flags.replicas ?? "", ["1", "3", "5", "all"]);
   const replicas = text === "all" ? text : (Number(text) as 1 | 3 | 5);
   if (flags.dryRun) return runPlacementPlan(session, { replicas });
-  const { shards, replicas: current } = await (await session.client()).cluster.getPlacement();
-  const toleratedBy = (voters: number) => Math.floor((voters - 1) / 2);
-  const largest = Math.max(...shards.map(({ voters }) => voters.length));
-  const before = toleratedBy(current === "all" ? largest : Math.min(largest, current));
-  if (replicas !== "all" && toleratedBy(replicas) < before && !flags.yes) {
-    const risk = `a shard would survive the loss of ${toleratedBy(replicas)} nodes instead of ${before}`;
+  const { cluster } = await session.client();
+  const before = (await cluster.getPlacement()).intendedMargin.nodes;
+  const after = (await cluster.planPlacement({ replicas })).intendedMargin.nodes;
+  if (after < before && !flags.yes) {
+    const risk = `a shard would survive the loss of ${after} nodes instead of ${before}`;
     throw usageError(`--replicas: ${risk}; confirm with --yes`);
   }
   return runPlacementUpdate(session, { replicas });
@@ -111,40 +110,48 @@ export async function updateAndWait(
   return waitFor(session, waitMs, (now) => now.version >= changed.version && isDone(now));
 }
 
-function waitMsOf(flags: PlacementFlags): number {
+export function waitMsOf(flags: PlacementFlags): number {
   return 1000 * parseSeconds("--wait", flags.wait || "1h", { min: 0, max: waitSecondsMax });
 }
 
-/**
- * Polls until a condition holds, and reports the progress on standard error.
- * @throws CliError tempFail when the time is up
- */
+/** Polls the placement until a condition holds. @throws CliError tempFail when the time is up */
 async function waitFor(
   session: CliSession,
   waitMs: number,
   isDone: (placement: types.PlacementRecord) => boolean,
 ): Promise<types.PlacementRecord> {
+  const { cluster } = await session.client();
+  return poll(session, waitMs, cluster.getPlacement, (now) => {
+    if (isDone(now)) return [];
+    const moving = now.moves.length > 0 ? ["the moves continue in the background"] : [];
+    return [movesText(now), ...moving, ...now.problems.map(({ text }) => text)];
+  });
+}
+
+/**
+ * Repeats a request until its response has no obstacles, and reports them on standard error.
+ * @throws CliError tempFail when the time is up
+ */
+export async function poll<T>(
+  session: CliSession,
+  waitMs: number,
+  request: () => Promise<T>,
+  obstaclesOf: (response: T) => readonly string[],
+): Promise<T> {
   const { clock } = session.effects;
   const endMs = clock.monotonicMs() + waitMs;
-  const { cluster } = await session.client();
   for (let last = ""; ; await session.sleep(pollMs)) {
-    const now = await cluster.getPlacement().catch((error: unknown) => {
+    const now = await request().catch((error: unknown) => {
       // A node may restart during a long wait.
       if (last !== "" && error instanceof QuorumQError) return error;
       throw error;
     });
     const isError = now instanceof QuorumQError;
-    if (!isError && isDone(now)) return now;
-    const parts = isError
-      ? [now.message]
-      : [movesText(now), ...now.problems.map(({ text }) => text)];
-    const text = printable(parts.join("; "));
+    const obstacles = isError ? [now.message] : obstaclesOf(now);
+    if (!isError && obstacles.length === 0) return now;
+    const text = printable(obstacles.join("; "));
     if (clock.monotonicMs() >= endMs) {
-      throw new CliError(
-        cliExitCodes.tempFail,
-        "timeout",
-        `timed out; the moves continue in the background: ${text}`,
-      );
+      throw new CliError(cliExitCodes.tempFail, "timeout", `timed out: ${text}`);
     }
     if (text !== last) session.terminal.note(`quorumq: waiting: ${text}`);
     last = text;
@@ -154,6 +161,17 @@ async function waitFor(
 export function movesText({ isSettled, paused, moves, plan }: types.PlacementRecord): string {
   const text = isSettled ? "settled" : `${moves.length} moving, ${plan.length} planned`;
   return paused ? `${text} (paused)` : text;
+}
+
+/** Describes the failures that every shard survives, and the intended numbers if they are higher. */
+export function marginText({ margin, intendedMargin, nodes }: types.PlacementRecord): string {
+  const of = (key: "nodes" | "zones") => {
+    const count = Math.max(0, margin[key]);
+    const intended = count < intendedMargin[key] ? ` (intended: ${intendedMargin[key]})` : "";
+    return `${count} ${count === 1 ? key.slice(0, -1) : key}${intended}`;
+  };
+  const hasZones = nodes.some(({ zone }) => zone !== "");
+  return `the loss of ${of("nodes")}${hasZones ? ` or ${of("zones")}` : ""}`;
 }
 
 export const placementColumns = ["ZONE", "STATE", "REPLICAS"];
@@ -180,8 +198,8 @@ export function printPlacement(
   const names = (ids: readonly string[]) => ids.join(" ") || "-";
   const table = (columns: readonly string[], rows: readonly (readonly Cell[])[]) =>
     rows.length === 0 ? [] : ["", output.table(columns, rows)];
-  const shardRows = (hasShards ? shards : []).map(({ shard, leader, voters, learners }) => {
-    return [shard, leader || "none", names(voters), names(learners)];
+  const shardRows = (hasShards ? shards : []).map(({ shard, leader, voters, learners, margin }) => {
+    return [shard, leader || "none", names(voters), names(learners), margin.nodes];
   });
   const moveRows = [...moves, ...plan].map((move) => {
     const state = "reason" in move ? `planned: ${move.reason}` : "running";
@@ -192,10 +210,11 @@ export function printPlacement(
       ["shards", shards.length],
       ["replicas", replicas],
       ["state", movesText(placement)],
+      ["survives", marginText(placement)],
     ]),
     "",
     placedNodesTable(session, placement),
-    ...table(["SHARD", "LEADER", "VOTERS", "LEARNERS"], shardRows),
+    ...table(["SHARD", "LEADER", "VOTERS", "LEARNERS", "MARGIN"], shardRows),
     ...table(["SHARD", "TO", "FROM", "MOVE"], moveRows),
     ...(problems.length === 0 ? [] : [""]),
     ...problems.map(({ text }) => terminal.style("yellow", printable(text))),

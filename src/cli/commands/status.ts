@@ -3,27 +3,29 @@
 import type { Client } from "../../clients/typescript/client.ts";
 import type {
   ClusterNodeRecord,
+  PlacementRecord,
   RaftGroupRecord,
   RaftStatusRecord,
 } from "../../common/api/generated/types.ts";
 import { formatAge } from "../../common/base/age.ts";
 import {
   compareTimeZones,
-  findClusterProblems,
+  findDownNodes,
   findPartitions,
   isDrained,
   leaderViews,
   type NodeView,
 } from "../../common/base/cluster-problems.ts";
+import { isAboutMargins } from "../../common/base/health-warning.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
-import { movesText, placementCells, placementColumns } from "./placement.ts";
+import { marginText, movesText, placementCells, placementColumns } from "./placement.ts";
 
 /**
- * @returns 0, or 1 if a node is unreachable, or is neither ready nor drained, or a shard has no
- *   leader or lags
+ * @returns 0, or 1 if a node is unreachable, or is neither ready nor drained, or a shard lacks
+ *   its intended margin
  */
 export async function runStatus(session: CliSession): Promise<number> {
   const { output, terminal } = session;
@@ -40,7 +42,8 @@ export async function runStatus(session: CliSession): Promise<number> {
   const problems = [
     ...notReady,
     ...cuts.problems,
-    ...findClusterProblems(nodes, groups, cuts.nodes),
+    ...findDownNodes(nodes, cuts.nodes),
+    ...marginProblemsOf(placement),
   ];
   problems.push(...warnings);
   const { zones, problems: differing } = compareTimeZones(nodes);
@@ -68,7 +71,12 @@ export async function runStatus(session: CliSession): Promise<number> {
     "",
     output.table(groupColumns, groups.map(groupRow)),
     ...levelLines(level),
-    ...(placement?.version ? [`replicas ${placement.replicas}: ${movesText(placement)}`] : []),
+    ...(placement?.version
+      ? [
+          `replicas ${placement.replicas}: ${movesText(placement)}`,
+          `survives ${marginText(placement)}`,
+        ]
+      : []),
     ...(zones.length === 0 ? [] : [`time-zone rules ${zones.join(", ")}`]),
     ...(work === undefined ? [] : ["", tasksLine(work.tasks)]),
     "",
@@ -77,6 +85,14 @@ export async function runStatus(session: CliSession): Promise<number> {
     ...queueProblems.map((problem) => terminal.style("yellow", printable(problem))),
   ]);
   return problems.length === 0 ? cliExitCodes.ok : cliExitCodes.failed;
+}
+
+function marginProblemsOf(placement: PlacementRecord | undefined): readonly string[] {
+  if (!placement)
+    return ["the margins of the shards are unknown: the queried node has no placement"];
+  const isCause = (problem: { kind: string }) =>
+    isAboutMargins(problem) || problem.kind === "starting";
+  return placement.isSafe ? [] : placement.problems.filter(isCause).map(({ text }) => text);
 }
 
 /** Timeout per node, so that an unresponsive node does not delay the others. */
@@ -190,7 +206,9 @@ async function collectWarnings(clients: readonly Client[]): Promise<readonly str
   const healths = await settled(clients.map((client) => client.cluster.getHealth()));
   const found = new Map<string, string>();
   for (const { warnings } of healths) {
-    for (const { kind, about, text } of warnings) found.set(`${kind} ${about}`, text);
+    // The placement has a newer measurement of the margins.
+    const others = warnings.filter((warning) => !isAboutMargins(warning));
+    for (const { kind, about, text } of others) found.set(`${kind} ${about}`, text);
   }
   return [...found.values()];
 }

@@ -2,7 +2,6 @@
  * Diagnoses cluster problems from the nodes' views of each other, for `quorumq status` and the
  * overview route. Each message states the problem and the next step.
  */
-import { formatAge } from "./age.ts";
 
 /** A node as seen by another node. */
 export interface ObservedNode {
@@ -18,18 +17,10 @@ export interface ObservedNode {
 export interface ObservedGroup {
   readonly shard: number;
   readonly isLeader: boolean;
-  /** "" if no leader is known. */
-  readonly leaderId: string;
   readonly term: number;
   readonly lastIndex: number;
   readonly voters: readonly string[];
   readonly learners: readonly string[];
-  /** Replication progress. Only the leader reports it. */
-  readonly followers: readonly {
-    readonly id: string;
-    readonly matchIndex: number;
-    readonly lastContactMs: number;
-  }[];
 }
 
 export interface NodeView<N extends ObservedNode = ObservedNode> {
@@ -37,12 +28,6 @@ export interface NodeView<N extends ObservedNode = ObservedNode> {
   readonly id: string;
   readonly nodes: readonly N[];
 }
-
-/** Lag above which a follower is reported. Some entries are always in flight. */
-const lagEntries = 1000;
-
-/** Time without a response after which a follower counts as unresponsive rather than slow. */
-const unresponsiveMs = 3000;
 
 /**
  * Returns one view per shard, sorted by shard. Prefers the leader's, which includes follower
@@ -92,40 +77,17 @@ export function isDrained(
   return reason === noShardReason && !isMember;
 }
 
-/** Returns the node and shard problems that need an operator. */
-export function findClusterProblems(
+/** Returns a problem for each node that is down. */
+export function findDownNodes(
   nodes: readonly Pick<ObservedNode, "id" | "reachable">[],
-  groups: readonly ObservedGroup[],
   /** Nodes that are running although the queried node cannot reach them. */
   running: ReadonlySet<string> = new Set(),
 ): string[] {
-  const isDown = ({ id, reachable }: Pick<ObservedNode, "id" | "reachable">) =>
-    !reachable && !running.has(id);
-  const down = new Set(nodes.filter(isDown).map(({ id }) => id));
-  const problems = [...down].map(
-    (id) =>
+  const down = nodes.filter(({ id, reachable }) => !reachable && !running.has(id));
+  return down.map(
+    ({ id }) =>
       `node ${id} is not reachable: start it, correct its address in raft.peers, or replace it (quorumq member --help)`,
   );
-  for (const { shard, leaderId, voters, followers, lastIndex } of groups) {
-    if (leaderId === "") {
-      const rule = `more than half of ${voters.join(", ")} must run and reach each other`;
-      problems.push(`shard ${shard} has no leader: ${rule}`);
-    }
-    for (const { id, matchIndex, lastContactMs } of followers) {
-      if (down.has(id) || running.has(id)) continue;
-      const lag = lastIndex - matchIndex;
-      if (lastContactMs > unresponsiveMs) {
-        problems.push(
-          `shard ${shard}: ${id} has not responded for ${formatAge(lastContactMs)}: its process is hung or paused`,
-        );
-      } else if (lag > lagEntries) {
-        problems.push(
-          `shard ${shard}: ${id} is ${lag} entries behind: it is catching up, or its disk or network is slow`,
-        );
-      }
-    }
-  }
-  return problems;
 }
 
 /** Returns the nodes' time zone database versions, and a problem if they differ. */

@@ -12,6 +12,9 @@ const queueKinds = [
   "blocked_schedule",
 ] as const;
 
+/** The kinds of warning about shards that lack their intended margin. */
+const marginKinds = ["no_quorum", "under_replicated", "zone_majority"] as const;
+
 export const healthWarningKinds = [
   "little_space",
   "low_memory",
@@ -26,10 +29,9 @@ export const healthWarningKinds = [
   "undelivered_settings",
   "expiring_certificate",
   "unreachable_issuer",
-  "under_replicated",
+  ...marginKinds,
   "dead_node",
   "stuck_move",
-  "zone_majority",
 ] as const;
 
 /** The problems that a node can report while it is still serving. */
@@ -41,6 +43,11 @@ export type HealthWarningKind = (typeof healthWarningKinds)[number];
  */
 export function isQueueWarning({ kind }: HealthWarning): boolean {
   return queueKinds.some((one) => one === kind);
+}
+
+/** Returns whether a warning or a problem of the placement is about the margins of shards. */
+export function isAboutMargins({ kind }: { readonly kind: string }): boolean {
+  return marginKinds.some((one) => one === kind);
 }
 
 /**

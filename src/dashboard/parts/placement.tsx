@@ -79,6 +79,15 @@ const moveColumns: readonly Column<Move>[] = [
   { title: "Move", cell: ({ reason }) => (reason ? `Planned: ${reason}` : "Running") },
 ];
 
+function marginText({ margin, intendedMargin, nodes }: PlacementJson): string {
+  if (margin.nodes < 0) return "Some shards are unavailable";
+  const of = (count: number, intended: number, unit: string) =>
+    `${plural(count, unit)} (intended: ${intended})`;
+  const hasZones = nodes.some(({ zone }) => zone !== "");
+  const zones = hasZones ? ` or ${of(margin.zones, intendedMargin.zones, "zone")}` : "";
+  return `Every shard survives the loss of ${of(margin.nodes, intendedMargin.nodes, "node")}${zones}`;
+}
+
 export function PlacementPanel() {
   const { data, reload } = usePath<PlacementJson>("admin/placement");
   if (data === null || data.version === 0) return null;
@@ -103,8 +112,12 @@ export function PlacementPanel() {
         {`Replicas per shard: ${replicas} · moves: ${moves.length} running, ${plan.length} planned`}
         {paused && <span class="mark">paused</span>}
       </p>
-      {problems.map(({ kind, text }) => (
-        <p key={kind} class="mark reason">
+      <p class="with-marks">
+        <span class="dot" data-kind={data.isSafe ? "well" : "problem"} />
+        {marginText(data)}
+      </p>
+      {problems.map(({ text }) => (
+        <p key={text} class="mark reason">
           {text}
         </p>
       ))}

@@ -1,6 +1,6 @@
 /**
  * The file `<root>/cluster`, which records the cluster of a data directory. It is written when
- * the node bootstraps or joins a cluster. Only `soleBootstrap` changes afterwards.
+ * the node bootstraps or joins a cluster. Only `soleBootstrap` and `isNew` change afterwards.
  */
 import { constants } from "../../common/base/constants/index.ts";
 import type { Files } from "./files.ts";
@@ -27,6 +27,8 @@ export interface ClusterFile {
   readonly table?: string;
   /** Present if the node bootstrapped the cluster alone, from existing data (server/cluster/split-brain.ts). */
   readonly soleBootstrap?: SoleBootstrap;
+  /** Whether the node joined with an empty store, and has not been ready since. */
+  readonly isNew?: boolean;
 }
 
 /** What a node that bootstrapped its cluster alone knows about other nodes, by node id. */

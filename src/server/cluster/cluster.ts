@@ -188,8 +188,13 @@ export class ClusterMembership implements NodeReceiver {
   /** Returns version 0. A node that joined later has none: it starts with a stored table. */
   private deriveTable(): PlacementTable | null {
     const { file, self, clusterId } = this;
-    const { hash, replicas } = this.options;
-    if (hash) return tableOfOwners(hash.clusterId, this.hashOwners(hash));
+    const { hash, storedTable } = this.options;
+    // A restore or a recovery leaves a table of the former cluster, whose intent still holds.
+    const replicas = storedTable?.replicas ?? this.options.replicas;
+    if (hash) {
+      const table = tableOfOwners(hash.clusterId, this.hashOwners(hash));
+      return storedTable ? { ...table, replicas } : table;
+    }
     if (!file || file.initialMembers.length === 0) return null;
     if (file.table !== undefined) return this.map.table ?? decodeTable(Buffer.from(file.table));
     // The node founded the cluster alone, from existing data.
@@ -552,7 +557,7 @@ export class ClusterMembership implements NodeReceiver {
     if (peers.every(isSettled)) {
       if (this.mayBootstrapShard) this.join({ clusterId, initialMembers: [this.self] });
       else if (this.map.version > 0 && this.isAdmitted)
-        this.join({ clusterId, initialMembers: [] });
+        this.join({ clusterId, initialMembers: [], isNew: true });
       else this.warnNotMember();
     }
     const { shardBootstrapPollMs } = constants;
@@ -594,6 +599,18 @@ export class ClusterMembership implements NodeReceiver {
     this.deps.onJoined();
   }
 
+  /** Whether this node has joined a running cluster, and waits for the shards that it rebuilds. */
+  get hasNewStore(): boolean {
+    return this.file?.isNew === true;
+  }
+
+  /** Ends that wait for good, so that a later repair does not keep the restarted node unready. */
+  recordRebuilt(): void {
+    if (!this.file) return;
+    this.file = { ...this.file, isNew: false };
+    this.deps.save(this.file);
+  }
+
   /** In a shard process, adopts the state that the primary has recorded. */
   mirror(file: ClusterFile, table: PlacementTable): void {
     this.file = file;
@@ -628,7 +645,7 @@ export class ClusterMembership implements NodeReceiver {
     // The table could not be saved, and the node is stopping.
     if (this.map.version < version) return;
     this.deps.logger.info("joined the cluster", { from, tableVersion: version });
-    this.join(version === 0 ? fileOf(table) : { clusterId, initialMembers: [] });
+    this.join(version === 0 ? fileOf(table) : { clusterId, initialMembers: [], isNew: true });
   }
 
   private mayJoin(clusterId: string, shardCount: number): boolean {

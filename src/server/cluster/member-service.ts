@@ -38,6 +38,7 @@ import {
   shardsAwaiting,
   updateNode,
 } from "./placement/edits.ts";
+import { checkRemoval } from "./placement/margin-texts.ts";
 import { formerVotersOf, isListed, isSoleHolder, type PlacementTable } from "./placement/table.ts";
 
 export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
@@ -222,7 +223,7 @@ export class MemberService implements MembersAdmin {
     );
   }
 
-  async remove(nodeId: string): Promise<MembershipView> {
+  async remove(nodeId: string, force = false): Promise<MembershipView> {
     const isSelf = nodeId === this.deps.cluster.self.nodeId;
     const isMember = isSelf
       ? await this.checkMembership()
@@ -233,10 +234,11 @@ export class MemberService implements MembersAdmin {
     const isNamed = ({ nodes }: PlacementTable) => nodes.some((node) => node.nodeId === nodeId);
     // After this node's own removal, its peers may disconnect before they reply.
     const isSelfRemoved = () => isSelf && cluster.isRemoved;
-    await this.change(
-      (table) => (isNamed(table) ? removeNode(table, nodeId, cluster.map) : table),
-      isSelfRemoved,
-    );
+    await this.change((table) => {
+      const next = isNamed(table) ? removeNode(table, nodeId, cluster.map) : table;
+      if (!force) checkRemoval(table, next, cluster.map);
+      return next;
+    }, isSelfRemoved);
     await this.waitFor(`the replicas of ${nodeId} to move; the removal continues`, () => {
       const { table } = cluster.map;
       const isLeft = table?.nodes.some(

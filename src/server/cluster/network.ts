@@ -28,6 +28,7 @@ import {
 import { MemberService } from "./member-service.ts";
 import type { LedShard, PlacementStore } from "./placement/cluster-map.ts";
 import { PlacementController } from "./placement/controller.ts";
+import { MarginMonitor } from "./placement/margin-monitor.ts";
 import { type PeerMap, readTableFile, writeTableFile } from "./placement/peer-map.ts";
 import { Reconciler } from "./placement/reconciler.ts";
 import type { ReplicaHost } from "./placement/replica-host.ts";
@@ -89,6 +90,7 @@ export class Network {
   readonly view: ClusterView;
   readonly levels: FeatureLevelSource;
   readonly members: MemberService;
+  readonly margins: MarginMonitor;
   private readonly deps: NetworkDeps;
   private readonly options: NetworkOptions;
   private readonly leaders: ShardLeaders;
@@ -153,6 +155,7 @@ export class Network {
       view: this.view,
       store: this.store,
     });
+    this.margins = new MarginMonitor({ ...deps, cluster, peers });
     this.eligibility = new EligibilityManager({ ...deps, cluster });
   }
 
@@ -274,6 +277,7 @@ export class Network {
   async transferLeadership(): Promise<void> {
     const { cluster, deps } = this;
     const { clock, timers } = deps;
+    this.margins.stop();
     this.balance?.stop();
     this.eligibility.stop();
     this.transfer ??= startLeadershipTransfer({ ...deps, cluster, eligibleOnly: false });
@@ -285,6 +289,7 @@ export class Network {
 
   async stop(): Promise<void> {
     const { jobs, balance, eligibility, transfer, cluster, view } = this;
+    this.margins.stop();
     for (const job of [...jobs, balance, eligibility, transfer, cluster, view.calls]) job?.stop();
     await this.transport.close();
   }

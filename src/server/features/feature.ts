@@ -8,6 +8,7 @@ import type { QueueModule } from "../../engine/queue/module.ts";
 import type { Query } from "../../engine/shard/queries/query.ts";
 import type { ShardHooks } from "../../engine/shard/shard-port.ts";
 import type { ClusterMap, PlacementStore } from "../cluster/placement/cluster-map.ts";
+import type { MarginMonitor } from "../cluster/placement/margin-monitor.ts";
 import type { Config, ConfigFiles } from "../config/config.ts";
 import type { HttpRoute } from "../edge/http/route.ts";
 import type { Admin, QueueSettingsCheck } from "../router/admin/admin.ts";
@@ -29,7 +30,11 @@ export interface FeatureContext extends Pick<Effects, "clock" | "timers" | "logg
   readonly budget: NodeBudget;
   readonly self: NodeDescription;
   /** The placement table; null on a standalone node. */
-  readonly placement: { readonly map: ClusterMap; readonly store: PlacementStore } | null;
+  readonly placement: {
+    readonly map: ClusterMap;
+    readonly store: PlacementStore;
+    readonly margins: Pick<MarginMonitor, "last" | "measure">;
+  } | null;
 }
 
 export interface Feature<Service = unknown> {

@@ -3,6 +3,7 @@
 import { constants } from "../../common/base/constants/index.ts";
 import { shareRendering } from "../../common/platform/shared-rendering.ts";
 import { createWebhookUrlCheck } from "../../common/platform/webhook-addresses.ts";
+import type { PlacementTable } from "../cluster/placement/table.ts";
 import type { Config } from "../config/config.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
 import { addressRulesOf, isEncrypted } from "../config/rules.ts";
@@ -35,6 +36,8 @@ export interface HttpEdgeNode {
   readonly copies: ShardCopies;
   /** The random id generated with the node's store. */
   readonly storeClusterId: string;
+  /** Returns the placement table of a cluster member. */
+  readonly table?: () => PlacementTable | null | undefined;
 }
 
 export interface HttpListeners {
@@ -54,7 +57,12 @@ export function createHttpDeps(parts: HttpEdgeParts, node: HttpEdgeNode): HttpDe
   const { router } = parts;
   const { routes } = router;
   const histories = new TaskHistoryRouter(routes);
-  const backedUp = { router, copies, clock, nodeId: self.id, release: self.version };
+  const replicas = () => {
+    const count = node.table?.()?.replicas;
+    // That number follows from the mode, and must not apply to a restore into a Raft cluster.
+    return config.hashRouting.enabled && count === 1 ? undefined : count;
+  };
+  const backedUp = { router, copies, clock, replicas, nodeId: self.id, release: self.version };
   return {
     ...parts,
     taskHistory: histories,

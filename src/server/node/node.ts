@@ -48,6 +48,7 @@ import { budgetOf, processCountOf } from "../cluster/node-budget.ts";
 import { describeNode } from "../cluster/node-description.ts";
 import { nodeInfoOf } from "../cluster/node-info.ts";
 import { PeerClocks, replyWithClock } from "../cluster/peer-clocks.ts";
+import { marginProblems } from "../cluster/placement/margin-texts.ts";
 import { ReplicaHost } from "../cluster/placement/replica-host.ts";
 import { holdersOf } from "../cluster/placement/table.ts";
 import type { ProcessRole, ShardStatus } from "../cluster/processes/process-role.ts";
@@ -239,6 +240,7 @@ export class QueueNode implements ManagedNode {
       queries: featureQueries,
       ...(cluster && { cluster }),
       suspension: () => this.network?.splitBrain.suspension() ?? "",
+      unreadyReason: () => (this.isPrimary && this.network?.margins.unreadyReason()) || "",
       otherProcesses: () => this.otherStatuses(),
       otherRequests: (request) => this.handlePeerRequest(request),
     });
@@ -259,6 +261,7 @@ export class QueueNode implements ManagedNode {
     if (this.network)
       await (role?.startNetwork(this.network, this.replicas) ?? this.network.start());
     else await this.openAlone(this.directory, this.replicas);
+    if (this.isPrimary) this.network?.margins.start();
     await this.listen(this.router, this.authenticator, self);
     const ms = Math.round(clock.monotonicMs() - startedMs);
     if (this.isPrimary)
@@ -269,6 +272,7 @@ export class QueueNode implements ManagedNode {
     const handler = this.peerHandlers.get(request.kind);
     if (request.kind === rpcKinds.clock) replyWithClock(this.effects.clock, request);
     else if (request.kind === rpcKinds.admin) this.network?.members.handleRequest(request);
+    else if (request.kind === rpcKinds.survey) this.network?.margins.handleRequest(request);
     else if (handler) handler.handleRequest(request);
     else request.reject(new QueueError("no_leader", "the node is starting"));
   }
@@ -511,7 +515,15 @@ export class QueueNode implements ManagedNode {
     };
     this.httpEdge = this.host.createHttpEdge(
       { ...parts, router, clusterId: node.clusterId, members: network?.members ?? null },
-      { config, effects, self, tls, copies, storeClusterId: ownId },
+      {
+        config,
+        effects,
+        self,
+        tls,
+        copies,
+        storeClusterId: ownId,
+        table: () => network?.map.table,
+      },
     );
     await this.bind(this.httpEdge, self);
   }
@@ -555,6 +567,7 @@ export class QueueNode implements ManagedNode {
       admin,
       health,
       disk: () => this.disk,
+      marginProblems: () => this.marginProblems(),
     });
     const ofStream = (lease: Lease) => this.grpc?.originOf(lease) ?? null;
     const ofProcesses = {
@@ -574,6 +587,11 @@ export class QueueNode implements ManagedNode {
     this.copies = new ShardCopies({ ...deps, replicaOf });
     this.peerHandlers.set(rpcKinds.copy, this.copies);
     return { overview, holders, workers, copies: this.copies };
+  }
+
+  private async marginProblems(): Promise<readonly string[]> {
+    const now = await this.network?.margins.measure();
+    return now ? marginProblems(now.table, now.margins).map(({ text }) => text) : [];
   }
 
   async reloadTokens(): Promise<void> {

@@ -1,5 +1,7 @@
 /** The readiness of a node, and the progress of its shards. */
 import { noShardReason } from "../../common/base/cluster-problems.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import type { Clock } from "../../common/base/effects.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { ReplicaHealth, RouterHealth } from "./router.ts";
 import type { ClusterView, ShardRoutes } from "./shard-routes.ts";
@@ -7,11 +9,18 @@ import type { ClusterView, ShardRoutes } from "./shard-routes.ts";
 /** The maximum number of committed but unapplied entries in a replica that counts as caught up. */
 const lagMax = 1_000;
 
+export function isApplyingInTime(shard: Shard): boolean {
+  const { commit, applied } = shard.stats();
+  return commit - applied <= lagMax;
+}
+
 interface HealthSources {
+  readonly clock: Clock;
   readonly nodeId: string;
   readonly routes: ShardRoutes;
   readonly caughtUp: CatchUpTracker;
   readonly cluster?: ClusterView;
+  readonly unreadyReason?: () => string;
   readonly otherProcesses?: () => readonly Pick<RouterHealth, "reason" | "shards">[];
 }
 
@@ -25,6 +34,7 @@ export function healthOf(sources: HealthSources, nodeProblem: string): RouterHea
     isLeader ||= other.shards.some(({ role }) => role === "leader");
     reason ||= other.reason;
   }
+  reason ||= sources.unreadyReason?.() ?? "";
   return {
     ready: reason === "",
     reason,
@@ -51,6 +61,10 @@ export function leaderName(
   return shard.leads ? nodeId : (cluster?.leaderOf(shard.id)?.hint.leaderId ?? "");
 }
 
+/**
+ * A node is unready only for what it lacks itself. The failure of others must not take it out of its
+ * load balancer while it can serve some shard.
+ */
 function notReady(sources: HealthSources): string {
   const { routes, caughtUp } = sources;
   const replicas = routes.replicas();
@@ -61,13 +75,24 @@ function notReady(sources: HealthSources): string {
   const voting = replicas.filter(({ group }) =>
     group.reportedMembers().voters.includes(group.selfId),
   );
+  let reason = "";
   for (const shard of voting.length > 0 ? voting : replicas) {
-    if (leaderName(sources, shard) === "") return `shard ${shard.id} has no leader`;
-    const { commit, applied } = shard.stats();
-    if (!caughtUp.has(shard) || commit - applied > lagMax)
-      return `shard ${shard.id} has not caught up`;
+    if (leaderName(sources, shard) !== "") {
+      const isCaughtUp = caughtUp.has(shard) && isApplyingInTime(shard);
+      if (!isCaughtUp) reason ||= `shard ${shard.id} has not caught up`;
+    } else if (!isExcused(sources, shard)) reason ||= `shard ${shard.id} has no leader`;
   }
-  return "";
+  return reason;
+}
+
+/** Returns whether a shard lacks its leader because other nodes have failed. */
+function isExcused({ routes, caughtUp, cluster, clock }: HealthSources, shard: Shard): boolean {
+  const { selfId } = shard.group;
+  const { voters } = shard.group.reportedMembers();
+  const reached = voters.filter((id) => id === selfId || cluster?.peers?.addressOf(id, shard.id));
+  if (2 * reached.length > voters.length) return caughtUp.isElecting(shard, clock.monotonicMs());
+  const shards = Array.from({ length: routes.shardCount }, (_, id) => id);
+  return routes.leadsAny || shards.some((id) => cluster?.leaderOf(id));
 }
 
 /**
@@ -79,9 +104,18 @@ export class CatchUpTracker {
   /** A replica that restarts, after a crash or from a snapshot, is a new object. */
   private readonly ready = new WeakSet<Shard>();
   private readonly pending = new WeakSet<Shard>();
+  private readonly leaderlessSinceMs = new WeakMap<Shard, number>();
+
+  /** Returns whether a replica has caught up before, and has only just lost its leader. */
+  isElecting(shard: Shard, nowMs: number): boolean {
+    const sinceMs = this.leaderlessSinceMs.get(shard) ?? nowMs;
+    this.leaderlessSinceMs.set(shard, sinceMs);
+    return this.ready.has(shard) && nowMs - sinceMs < constants.electionGraceMs;
+  }
 
   /** Returns whether the replica has ever caught up. If not, starts a read barrier to find out. */
   has(shard: Shard): boolean {
+    this.leaderlessSinceMs.delete(shard);
     if (shard.leads) this.ready.add(shard);
     if (this.ready.has(shard)) return true;
     if (this.pending.has(shard)) return false;

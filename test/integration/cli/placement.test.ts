@@ -83,8 +83,18 @@ test("a node can be asked for its own removal, which returns once it holds nothi
   assert.equal((await run("member remove n1 --yes")).code, 4);
 });
 
+test("the last three nodes may stop one at a time, but none may be removed", async () => {
+  assert.equal((await run("member may-stop n3 --wait 1m")).stdout, "n3 may stop\n");
+  assert.match((await run("member remove n3 --yes")).stderr, /2 of 3 voters .*--force/u);
+});
+
 test("more replicas than nodes are accepted, and reported", async () => {
-  const { replicas, problems } = await runAll(example("placement set"));
+  const lines = example("placement set");
+  const { replicas, problems } = await runAll(lines.slice(0, -1));
+  const waited = await run(`${lines.at(-1)} --wait 0`);
+  assert.equal(waited.code, 75);
+  assert.match(waited.stderr, /3 of 5 voters .* add a node/u);
+  assert.equal((await run("status")).code, 1);
   assert.equal(replicas, 5);
   assert.ok(problems.some(({ kind }) => kind === "under_replicated"));
 });

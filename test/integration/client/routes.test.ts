@@ -31,6 +31,7 @@ async function callCluster({ cluster }: Client): Promise<void> {
   await rejected(cluster.addMember({ id: "n", raft: "127.0.0.1:1" }), ...codes);
   await rejected(cluster.updateMember("n", { raft: "127.0.0.1:1" }), ...codes);
   await rejected(cluster.removeMember("n"), ...codes);
+  await rejected(cluster.checkStop("n"), "not_found");
   assert.equal((await cluster.getPlacement()).nodes[0]?.leaders, 1);
   await rejected(cluster.updatePlacement({ replicas: 3 }), ...codes);
   await rejected(cluster.planPlacement({ add: "n", zone: "a" }), ...codes);

@@ -17,8 +17,11 @@ export async function addMemberAtOnce(via: ClusterNode, node: ClusterNode): Prom
   assert.equal(response.status, 200, await response.text());
 }
 
+/** Removes a node, even if too few remain. */
 export async function removeMember(via: ClusterNode, id: string): Promise<void> {
-  const response = await fetch(`${via.url}/v1/admin/members/${id}`, { method: "DELETE" });
+  const response = await fetch(`${via.url}/v1/admin/members/${id}?force=true`, {
+    method: "DELETE",
+  });
   assert.equal(response.status, 200, await response.text());
 }
 

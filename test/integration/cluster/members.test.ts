@@ -216,7 +216,9 @@ test("a node removes itself on request and confirms it, as does every other node
   assert.ok(other);
   const remove = async (node: ClusterNode, id: string) => {
     const startedMs = performance.now();
-    const response = await fetch(`${node.url}/v1/admin/members/${id}`, { method: "DELETE" });
+    const response = await fetch(`${node.url}/v1/admin/members/${id}?force=true`, {
+      method: "DELETE",
+    });
     assert.ok(performance.now() - startedMs < 10_000, "a response in time");
     return { status: response.status, body: (await response.json()) as { voters?: string[] } };
   };

@@ -112,7 +112,9 @@ test("R17: a transfer to a removed node is rejected immediately", async () => {
   const leader = await cluster.leader();
   const [follower] = await cluster.followers();
   assert.ok(follower);
-  const gone = await fetch(`${leader.url}/v1/admin/members/${follower.id}`, { method: "DELETE" });
+  const gone = await fetch(`${leader.url}/v1/admin/members/${follower.id}?force=true`, {
+    method: "DELETE",
+  });
   assert.equal(gone.status, 200, await gone.text());
   await follower.kill();
   const reply = await transfer(leader, follower.id);

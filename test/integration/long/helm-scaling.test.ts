@@ -137,7 +137,7 @@ test(
     t.after(() => client.close());
     await client.tasks.enqueue("mail", 1);
     // Without access to Kubernetes, the chart cannot know the number of shards.
-    release.values = { insecure: true };
+    release.values = { insecure: true, forceScaleDown: true };
     await release.upgrade(3);
     await release.runHook(1);
     await release.upgrade(1);

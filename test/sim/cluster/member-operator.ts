@@ -154,9 +154,9 @@ export class MemberOperator {
     const own = node.members;
     const removesItself = own !== null && this.targetRandom.chance(0.5);
     const isDone =
-      removesItself && (await this.isDone(node, own.remove(node.name).catch(ignoreNotFound)));
+      removesItself && (await this.isDone(node, own.remove(node.name, true).catch(ignoreNotFound)));
     if (!isDone)
-      await this.retryOnAnyNode((service) => service.remove(node.name).catch(ignoreNotFound));
+      await this.retryOnAnyNode((service) => service.remove(node.name, true).catch(ignoreNotFound));
     sim.trace(`removed ${node.name}`);
     // The removed node may learn of its removal late, or never.
     await sim.sleep(random.pick([0, 0, 500, 3_000]));

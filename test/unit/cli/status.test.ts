@@ -7,7 +7,7 @@ import type {
 } from "../../../src/common/api/generated/types.ts";
 import {
   compareTimeZones,
-  findClusterProblems,
+  findDownNodes,
   findPartitions,
   isDrained,
   noShardReason,
@@ -18,27 +18,12 @@ const nodes = [node("n1", true), node("n2", true), node("n3", true)];
 
 function groupWith(more: object): RaftGroupRecord {
   const group = { shard: 0, leaderId: "n1", voters: ["n1", "n2", "n3"], lastIndex: 5000 };
-  const followers = [{ id: "n2", matchIndex: 4990, lastContactMs: 40 }];
-  return { ...group, followers, ...more } as unknown as RaftGroupRecord;
+  return { ...group, ...more } as unknown as RaftGroupRecord;
 }
 
-test("reports no problem for a follower that is a few entries behind", () => {
-  assert.deepEqual(findClusterProblems(nodes, [groupWith({})]), []);
-});
-
-test("distinguishes silent from slow followers, and reports an unreachable node once", () => {
-  const silent = { id: "n2", matchIndex: 2919, lastContactMs: 12_000 };
-  const slow = { id: "n2", matchIndex: 2919, lastContactMs: 30 };
-  const [one = ""] = findClusterProblems(nodes, [groupWith({ followers: [silent] })]);
-  assert.match(one, /n2 has not responded for 12 s/u);
-  const [other = ""] = findClusterProblems(nodes, [groupWith({ followers: [slow] })]);
-  assert.match(other, /n2 is 2081 entries behind/u);
-  const unreachable = findClusterProblems(
-    [node("n2", false)],
-    [groupWith({ followers: [silent] })],
-  );
-  assert.equal(unreachable.length, 1);
-  assert.match(unreachable[0] ?? "", /^node n2 is not reachable: start it/u);
+test("reports a node that is down", () => {
+  assert.deepEqual(findDownNodes(nodes), []);
+  assert.match(findDownNodes([node("n2", false)]).join(), /^node n2 is not reachable: start it/u);
 });
 
 test("reports a partition between running nodes instead of advising a restart", () => {
@@ -57,16 +42,9 @@ test("reports a partition between running nodes instead of advising a restart", 
     partitions.problems[0] ?? "",
     /^nodes n1 and n3 are running but cannot reach each other/u,
   );
-  const silent = { id: "n3", matchIndex: 2919, lastContactMs: 12_000 };
-  const group = groupWith({ followers: [silent] });
-  assert.deepEqual(findClusterProblems(views[0]?.nodes ?? [], [group], partitions.nodes), []);
+  assert.deepEqual(findDownNodes(views[0]?.nodes ?? [], partitions.nodes), []);
   // A node that does not respond to the CLI either is down, not partitioned.
   assert.deepEqual(findPartitions(views.slice(0, 2)).problems, []);
-});
-
-test("lists the nodes needed for a quorum when there is no leader", () => {
-  const [one = ""] = findClusterProblems(nodes, [groupWith({ leaderId: "", followers: [] })]);
-  assert.match(one, /no leader: more than half of n1, n2, n3/u);
 });
 
 test("a node without shards counts as drained, unless a shard expects it or it has another problem", () => {

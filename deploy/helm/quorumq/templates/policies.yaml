@@ -5,8 +5,10 @@ metadata:
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorumq.labels" . | nindent 4 }}
 spec:
-  # Any two pods may hold the same shard, so this does not grow with the number of pods.
-  maxUnavailable: 1
+  {{- $hasMargin := and (ge (int .Values.replicas) 3) (ne (toString .Values.replicasPerShard) "1") }}
+  # Any two pods may hold the same shard, so this does not grow with the number of pods. A pod counts
+  # as unavailable until it has caught up, and with a new volume until its shards have been rebuilt.
+  maxUnavailable: {{ kindIs "invalid" .Values.maxUnavailable | ternary (ternary 1 0 $hasMargin) .Values.maxUnavailable }}
   selector:
     matchLabels: {{- include "quorumq.selector" . | nindent 6 }}
 ---

@@ -65,7 +65,7 @@ spec:
               # The first pass marks all of them, so that no shard moves to a pod that is about to go.
               for flag in --no-wait --wait=24h; do
                 # Exit code 4: the node is no longer a member.
-                for node in $surplus; do quorumq member remove "$node" --yes $flag || [ $? = 4 ]; done
+                for node in $surplus; do quorumq member remove "$node" --yes{{ if .Values.forceScaleDown }} --force{{ end }} $flag || [ $? = 4 ]; done
               done
           resources:
             requests: { cpu: 50m, memory: 128Mi }

@@ -68,10 +68,20 @@ export interface ClusterCalls {
    * Moves a node's replicas to the other nodes, and removes it from the cluster. `updatePlacement`
    * does the same without waiting.
    * @throws QuorumQError timeout if the moves take longer than 15 s, in which case they continue; or
-   *   not_found if it is not a member, possibly because an earlier attempt removed it
+   *   not_found if it is not a member, possibly because an earlier attempt removed it;
+   *   invalid_argument if shards would lose their intended margin, unless `force` is set
    */
-  removeMember(id: string, options?: CallOptions): Promise<types.MembershipRecord>;
-  /** Returns the nodes of each shard, the moves and the plan. Any token may call it. */
+  removeMember(
+    id: string,
+    options?: types.RemoveMemberRequest & CallOptions,
+  ): Promise<types.MembershipRecord>;
+  /**
+   * Checks whether every shard stays available if this node stops now. It reserves nothing, so stop
+   * one node at a time.
+   * @throws QuorumQError not_found if it is not a member
+   */
+  checkStop(id: string, options?: CallOptions): Promise<types.StopCheckRecord>;
+  /** Returns the nodes and the margin of each shard, the moves and the plan. Any token may call it. */
   getPlacement(options?: CallOptions): Promise<types.PlacementRecord>;
   /**
    * Changes the placement, and returns while the shards move. Idempotent.
@@ -142,6 +152,7 @@ export function createClusterCalls(api: Api): ClusterCalls {
     updateMember: (id, change, options) =>
       api.submit("updateMember", [id], change, options, waiting),
     removeMember: (id, options) => api.call("removeMember", [id], options, waiting),
+    checkStop: (id, options) => api.call("checkStop", [id], options),
     getPlacement: (options) => api.call("getPlacement", [], options),
     updatePlacement: (change) => api.call("updatePlacement", [], change),
     planPlacement: (change) => api.call("planPlacement", [], change),

@@ -8,6 +8,16 @@ export const placementConstants = {
   placementEditAttempts: 20,
   /** How often a shard's leader compares its group with the assignment. */
   reconcileMs: 200,
+  /** The pause between a node's surveys: usually, while a shard lacks its margin, and while joining. */
+  surveyMs: 5_000,
+  surveyShortMs: 1_000,
+  surveyJoiningMs: 250,
+  /** How long a follower may take to store the committed entries. It is below `nodeReportMs`. */
+  surveySyncMs: 500,
+  /** The pause before a survey that has met a change of leader is repeated. */
+  surveyRepeatMs: 250,
+  /** How long a ready node stays so while a shard whose majority it reaches has no leader. */
+  electionGraceMs: 5_000,
   /** How long the store of a dropped replica stays open for the reads in progress. */
   dropDelayMs: 1_000,
   /** How long it stays at most for a backup that is reading it. The shard cannot return meanwhile. */

@@ -5,6 +5,13 @@ import { QueueError } from "../../../common/base/errors.ts";
 import { blankAnnouncement } from "../../cluster/placement/cluster-map.ts";
 import * as edits from "../../cluster/placement/edits.ts";
 import type { Announcements } from "../../cluster/placement/layout.ts";
+import { projectMargins } from "../../cluster/placement/margin.ts";
+import type { Measurement } from "../../cluster/placement/margin-monitor.ts";
+import {
+  checkRemoval,
+  marginLossText,
+  stopObstacles,
+} from "../../cluster/placement/margin-texts.ts";
 import { initialTable } from "../../cluster/placement/planner.ts";
 import type { PlacementTable } from "../../cluster/placement/table.ts";
 import type { FeatureContext } from "../feature.ts";
@@ -23,32 +30,50 @@ export class PlacementAdmin {
     this.context = context;
   }
 
-  /** Describes this node's table, which needs no leader. Returns null until the node has joined. */
-  report(): PlacementReport | null {
-    const { placement, self, shards, admin } = this.context;
-    const table = placement
-      ? placement.map.table
-      : initialTable([{ ...placeholder, nodeId: self.id }], shards.ids.length, 1, "");
-    if (!table) return null;
-    if (placement && table.version > 0) return describePlacement(table, placement.map);
-    // A standalone node makes no announcements.
-    const reachable = admin.clusterNodes().nodes.filter((node) => node.reachable);
-    const report = describePlacement(table, {
-      announcementOf(id) {
-        const name = table.nodes.find(({ storeId }) => storeId === id)?.nodeId;
-        const shardsLed = reachable.find((node) => node.id === name)?.shardsLed;
-        const led = shardsLed?.map((shard) => ({ shard, term: 0, reachedVersion: 0 }));
-        return led ? { ...blankAnnouncement, led } : null;
-      },
-    });
-    return placement ? report : { ...report, problems: [] };
+  /** Describes this node's table, which needs no leader. @throws QueueError no_leader */
+  async report(): Promise<PlacementReport> {
+    const { table, margins } = await this.measure();
+    const { placement } = this.context;
+    if (placement) return describePlacement(table, placement.map, margins);
+    return { ...describePlacement(table, this.alone(), margins), problems: [] };
+  }
+
+  /** @throws QueueError not_found, no_leader */
+  async checkStop(nodeId: string) {
+    const { table, margins } = await this.measure();
+    const reasons = stopObstacles(table, margins, nodeId);
+    return { mayStop: reasons.length === 0, reasons };
+  }
+
+  private async measure(): Promise<Measurement> {
+    const { placement, self, shards } = this.context;
+    if (!placement) {
+      const table = initialTable([{ ...placeholder, nodeId: self.id }], shards.ids.length, 1, "");
+      return { table, margins: projectMargins(table, this.alone()) };
+    }
+    const measured = await placement.margins.measure();
+    if (measured) return measured;
+    throw new QueueError("no_leader", "this node does not belong to the cluster yet");
+  }
+
+  /** Returns what a standalone node would announce. */
+  private alone(): Announcements {
+    const { shardsLed = [] } = this.context.admin.clusterNodes().nodes[0] ?? {};
+    const led = shardsLed.map((shard) => ({ shard, term: 0, reachedVersion: 0 }));
+    return { announcementOf: () => ({ ...blankAnnouncement, led }) };
   }
 
   /** @throws QueueError invalid_argument, not_found, no_leader, unknown_outcome */
   async update(change: PlacementChange): Promise<PlacementReport> {
     const { map, store } = this.cluster();
-    const table = await edits.editTable(store, map, (current) => applyChange(current, change, map));
-    return describePlacement(table, map);
+    const { remove, force, ...others } = change;
+    await edits.editTable(store, map, (current) => {
+      const next = applyChange(current, change, map);
+      if (remove !== undefined && !force)
+        checkRemoval(applyChange(current, others, map), next, map);
+      return next;
+    });
+    return this.report();
   }
 
   /** Describes the table as it would be after a change. @throws QueueError as `update` does */
@@ -59,7 +84,12 @@ export class PlacementAdmin {
         id === placeholder.storeId ? blankAnnouncement : map.announcementOf(id),
     };
     const current = await edits.editTable(store, map, (table) => table);
-    return describePlacement(applyChange(current, change, peers), peers);
+    const next = applyChange(current, change, peers);
+    const report = describePlacement(next, peers);
+    const loss = marginLossText(current, next, peers);
+    if (loss === "") return report;
+    const problem = { kind: "lower_margin", text: `after this change, ${loss}` } as const;
+    return { ...report, problems: [problem, ...report.problems] };
   }
 
   private cluster() {

@@ -1,7 +1,7 @@
 import type { Feature } from "../feature.ts";
 import { PlacementAdmin } from "./admin.ts";
 import { placementModule } from "./commands.ts";
-import { startPlacementMonitor } from "./jobs.ts";
+import { findMarginWarnings, startPlacementMonitor } from "./jobs.ts";
 import { placementRoutes } from "./routes.ts";
 import { placementQuery } from "./service.ts";
 
@@ -13,4 +13,5 @@ export const placementFeature: Feature<PlacementAdmin> = {
   createService: (context) => new PlacementAdmin(context),
   routes: placementRoutes,
   startJobs: (context) => [startPlacementMonitor(context)],
+  findViolations: findMarginWarnings,
 };

@@ -1,68 +1,46 @@
 /** The metrics and health warnings of placement. Every node reports its view of the whole cluster. */
 import { formatAge } from "../../../common/base/age.ts";
 import type { HealthWarning } from "../../../common/base/health-warning.ts";
+import { type Margin, shardsWhere } from "../../cluster/placement/margin.ts";
+import { lowestOf, marginProblems, shardsText } from "../../cluster/placement/margin-texts.ts";
 import type { Job } from "../../router/periodic-job.ts";
 import type { FeatureContext } from "../feature.ts";
-import { PlacementAdmin } from "./admin.ts";
-import {
-  type PlacementReport,
-  shardsText,
-  underReplicatedShards,
-  zoneCountOf,
-  zoneMajorityShards,
-} from "./report.ts";
+import { describePlacement, type PlacementReport } from "./report.ts";
 
 /** The time after which a move is reported. At the default rate, it copies over 100 GiB. */
 const stuckMoveMs = 1_800_000;
 
 export function startPlacementMonitor(context: FeatureContext): Job {
   const { clock, metrics, placement } = context;
-  const admin = new PlacementAdmin(context);
   // Planning is not free in a large cluster, so a report is kept until its input changes.
   let cached: PlacementReport | null = null;
   const unsubscribe = placement?.map.onChange(() => {
     cached = null;
   });
   const report = () => {
-    if (!cached?.version) cached = admin.report();
+    const table = placement?.map.table;
+    if (table && !cached) cached = describePlacement(table, placement.map);
     return cached;
   };
-  const gauge = (name: string, help: string, label: string, read: Counter) =>
-    metrics.gaugeFrom(name, help, () => {
-      const current = report();
-      const counts = Object.entries(current ? read(current) : {});
-      return counts.map(([key, { length }]) => ({ value: length, labels: { [label]: key } }));
-    });
-  gauge("quorumq_placement_moves", "Moves of shards", "state", ({ moves, plan }) => ({
-    running: moves,
-    planned: plan,
-  }));
-  gauge(
-    "quorumq_placement_shards_at_risk",
-    "Shards with reduced fault tolerance",
-    "reason",
-    (now) => ({
-      under_replicated: underReplicatedShards(now),
-      zone_majority: zoneMajorityShards(now),
-    }),
-  );
+  metrics.gaugeFrom("quorumq_placement_moves", "Moves of shards", () => {
+    const { moves = [], plan = [] } = report() ?? {};
+    return samplesOf("state", { running: moves.length, planned: plan.length });
+  });
+  registerMarginMetrics(context);
 
   /** When this node first saw each move, by its description. */
   let movingSince = new Map<string, number>();
   function checkHealth(): HealthWarning[] {
     if (!placement?.map.table?.version) return [];
-    const { moves = [], problems = [], nodes = [] } = report() ?? {};
+    const { moves = [], problems = [] } = report() ?? {};
     const nowMs = clock.monotonicMs();
     const keys = moves.map((move) => JSON.stringify(move));
     movingSince = new Map(keys.map((key) => [key, movingSince.get(key) ?? nowMs]));
     const sinceMs = [...movingSince.values()];
     const stuck = moves.filter((_, i) => nowMs - (sinceMs[i] ?? nowMs) >= stuckMoveMs);
-    const warnings = problems.flatMap(({ kind, text }): HealthWarning[] => {
-      // With two zones, one of them always holds a majority.
-      const isAvoidable = kind === "zone_majority" && zoneCountOf(nodes) > 2;
-      const isWarning = kind === "dead_node" || kind === "under_replicated" || isAvoidable;
-      return isWarning ? [{ kind, about: "placement", text }] : [];
-    });
+    const warnings = problems.flatMap(({ kind, text }): HealthWarning[] =>
+      kind === "dead_node" ? [{ kind, about: "placement", text }] : [],
+    );
     if (stuck.length === 0) return warnings;
     const text = `the move of ${shardsText(stuck.map(({ shard }) => shard))} has not finished within ${formatAge(stuckMoveMs)}: check the nodes that quorumq placement names, and placement.bytesPerSecond`;
     return [...warnings, { kind: "stuck_move", about: "placement", text }];
@@ -70,4 +48,41 @@ export function startPlacementMonitor(context: FeatureContext): Job {
   return { stop: () => unsubscribe?.(), checkHealth };
 }
 
-type Counter = (report: PlacementReport) => Record<string, readonly unknown[]>;
+function samplesOf(label: string, values: Readonly<Record<string, number>>) {
+  return Object.entries(values).map(([key, value]) => ({ value, labels: { [label]: key } }));
+}
+
+function registerMarginMetrics({ metrics, placement }: FeatureContext): void {
+  const last = () => placement?.margins.last?.margins;
+  const ofMargin = ({ nodes, zones }: Margin = { voters: 1, nodes: 0, zones: 0 }) =>
+    samplesOf("failures", { nodes, zones });
+  // A member without a measurement reports nothing. A standalone node survives no failure.
+  const gauge = (name: string, help: string, read: () => ReturnType<typeof samplesOf>) =>
+    metrics.gaugeFrom(name, help, () => (placement && !last() ? [] : read()));
+  gauge("quorumq_placement_margin", "Further failures that every shard survives", () => {
+    const margins = last();
+    return ofMargin(margins && lowestOf(margins));
+  });
+  gauge("quorumq_placement_intended_margin", "Failures that every shard should survive", () =>
+    ofMargin(last()?.intended),
+  );
+  gauge("quorumq_placement_shards_at_risk", "Shards that lack their intended margin", () => {
+    const margins = last();
+    const countOf = (key: keyof Margin) =>
+      margins ? shardsWhere(margins, (margin) => margin[key] < margins.intended[key]).length : 0;
+    return samplesOf("reason", {
+      under_replicated: countOf("nodes"),
+      zone_majority: countOf("zones"),
+    });
+  });
+}
+
+/** Reports what the shards lacked of their margins at the last survey. */
+export function findMarginWarnings({ placement }: FeatureContext): HealthWarning[] {
+  const last = placement?.margins.last;
+  // The members of a new cluster start at different times.
+  if (!last?.table.version) return [];
+  return marginProblems(last.table, last.margins).flatMap(({ kind, text }) =>
+    kind === "starting" ? [] : { kind, about: "placement", text },
+  );
+}

@@ -1,11 +1,20 @@
 /** The HTTP routes that show, change and preview the placement of shards. */
-import { QueueError } from "../../../common/base/errors.ts";
+import { apiField, naming } from "../../../common/api/schemas/common.ts";
+import { pathParameter } from "../../edge/http/fields.ts";
 import { audited } from "../../edge/http/handler-tools.ts";
 import { routeFactory, routeTags } from "../../edge/http/route.ts";
 import type { PlacementAdmin } from "./admin.ts";
-import { placementSchema, planPlacementBody, updatePlacementBody } from "./schema.ts";
+import {
+  placementSchema,
+  planPlacementBody,
+  stopCheckSchema,
+  updatePlacementBody,
+} from "./schema.ts";
 
 const route = routeFactory<PlacementAdmin>(routeTags.admin);
+const memberRoute = routeFactory<PlacementAdmin>(routeTags.admin, {
+  id: naming("node", apiField.string("ID of the node")),
+});
 
 export const placementRoutes = [
   route({
@@ -14,11 +23,15 @@ export const placementRoutes = [
     summary: "Get the nodes of each shard, the moves in progress, and the plan",
     role: "known",
     response: [200, placementSchema, "The placement, as this node sees it"],
-    async handle({ service }) {
-      const report = service.report();
-      if (report) return report;
-      throw new QueueError("no_leader", "this node does not belong to the cluster yet");
-    },
+    handle: ({ service }) => service.report(),
+  }),
+  memberRoute({
+    id: "checkStop",
+    endpoint: "GET /admin/members/:id/may-stop",
+    summary: "Check whether every shard stays available if a node stops now",
+    role: "operator",
+    response: [200, stopCheckSchema, "Whether the node may stop, by a new survey of all nodes"],
+    handle: (call) => call.service.checkStop(pathParameter(call, "id")),
   }),
   route({
     id: "updatePlacement",

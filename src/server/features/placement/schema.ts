@@ -28,6 +28,7 @@ export const updatePlacementBody = strictObject({
   ...change,
   undrain: nodeField("Node whose drain or unfinished removal is canceled"),
   paused: Optional(paused),
+  force: Optional(plain(boolean("Removes the node even if shards lose their intended margin"))),
 });
 
 export const planPlacementBody = strictObject({
@@ -44,11 +45,34 @@ const move = {
   remove: nodeIds("Nodes that lose their replica"),
 };
 
+const failures = (what: string) =>
+  Type.Integer({
+    minimum: -1,
+    description: `How many more ${what} may fail; -1 if the shard is not known to be available`,
+  });
+const margin = namedObject("Margin", {
+  voters: count("Number of voters that are running and have every acknowledged write"),
+  nodes: failures("nodes"),
+  zones: failures("zones"),
+});
+
+export const stopCheckSchema = namedObject(
+  "StopCheck",
+  {
+    mayStop: boolean("True if every shard stays available without the node"),
+    reasons: list(Type.String(), "Why it must not stop now, each with the recommended action"),
+  },
+  { mayStop: true, reasons: [] },
+);
+
 export const placementSchema = namedObject("Placement", {
   version: count("Version of the placement table; 0 until the cluster has stored one"),
   replicas,
   paused,
-  isSettled: boolean("True if no move is running or planned, and no node has yet to be emptied"),
+  isSettled: boolean("True if it is safe, and no move is running, planned or held back"),
+  isSafe: boolean("True if every shard has the intended margin of nodes and of zones"),
+  margin,
+  intendedMargin: margin,
   nodes: list(
     namedObject("PlacedNode", {
       id: string("ID of the node"),
@@ -71,6 +95,7 @@ export const placementSchema = namedObject("Placement", {
       leader: string("ID of its leader; empty if there is none"),
       voters: nodeIds("Its voters, once a move in progress has finished"),
       learners: nodeIds("Nodes with a standby replica"),
+      margin,
     }),
     "All shards",
   ),
@@ -96,6 +121,7 @@ export const placementSchema = namedObject("Placement", {
           "under_replicated",
           "no_space",
           "zone_majority",
+          "lower_margin",
         ],
         "Type of the problem",
       ),

@@ -14,6 +14,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { systemErrorOf } from "../../../common/base/system-errors.ts";
 import { StorageError } from "../../../engine/storage/kv.ts";
 import type { StoreCopy, StoreFile } from "../../../engine/storage/store-copy.ts";
+import type { ReplicaCount } from "../../cluster/placement/table.ts";
 
 /** The format version. Other archives are refused. */
 const format = 2;
@@ -32,6 +33,8 @@ export interface BackupManifest {
   readonly shardCount: number;
   /** The shards in the archive: all, or those of one node. */
   readonly shards: readonly number[];
+  /** The number of replicas per shard, which a restore keeps. Absent if the cluster had no choice. */
+  readonly replicas?: ReplicaCount | undefined;
 }
 
 /**
@@ -218,11 +221,12 @@ function parseManifest(bytes: Buffer, path: string): BackupManifest {
       `${path}: backup format ${value.format}, supported: ${format}: restore it with the build that created it, version ${value.release}`,
     );
   }
-  const { release = "", nodeId = "", createdAtMs = 0, shardCount = 0, shards } = value;
+  const { release = "", nodeId = "", createdAtMs = 0, shardCount = 0, shards, replicas } = value;
   const isComplete =
     Array.isArray(shards) && shards.every(Number.isInteger) && Number.isInteger(shardCount);
-  if (value.format !== format || !isComplete) {
+  const hasValidReplicas = [undefined, 1, 3, 5, "all"].includes(replicas);
+  if (value.format !== format || !isComplete || !hasValidReplicas) {
     throw new StorageError("corrupt", `${path}: ${manifestName} is damaged`);
   }
-  return { release, nodeId, createdAtMs, shardCount, shards };
+  return { release, nodeId, createdAtMs, shardCount, shards, ...(replicas && { replicas }) };
 }

@@ -6,7 +6,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import { StorageError } from "../../../engine/storage/kv.ts";
 import type { StoreCopy } from "../../../engine/storage/store-copy.ts";
 import type { Router } from "../../router/router.ts";
-import { writeArchive } from "./archive.ts";
+import { type BackupManifest, writeArchive } from "./archive.ts";
 import type { ShardCopies } from "./shard-copies.ts";
 
 export interface BackupDeps {
@@ -15,6 +15,7 @@ export interface BackupDeps {
   readonly clock: Clock;
   readonly nodeId: string;
   readonly release: string;
+  readonly replicas?: () => BackupManifest["replicas"];
 }
 
 /**
@@ -41,7 +42,7 @@ export function createBackups(
     try {
       for (const shard of shards) copies.push(await deps.copies.open(shard));
       const manifest = { release, nodeId, createdAtMs: clock.wallMs(), shardCount, shards };
-      const stream = writeArchive(manifest, copies);
+      const stream = writeArchive({ ...manifest, replicas: deps.replicas?.() }, copies);
       stream.once("close", () => {
         isBusy = false;
       });

@@ -34,6 +34,7 @@ import { StorageError } from "../../../engine/storage/kv.ts";
 import { createNodeFiles } from "../../../engine/storage/node-files.ts";
 import { isStoreFile } from "../../../engine/storage/store-copy.ts";
 import { defaultTenant } from "../../auth/token-entries.ts";
+import { readTableFile } from "../../cluster/placement/peer-map.ts";
 import { type Config, ConfigError, parseConfig } from "../../config/config.ts";
 import { exitCodes, reportError } from "../../config/exit-code.ts";
 import type { NodeEffects } from "../../config/node-environment.ts";
@@ -311,9 +312,11 @@ export function readDataDirectory(files: Files, root: string): RestoreSource {
     .map(Number);
   const [first] = shards;
   if (first === undefined) throw new ConfigError([`${root}: is not a data directory`]);
-  const { nodeId, shardCount } = readHeader(files, `${root}/shard-${first}`);
+  const { nodeId, shardCount, clusterNodes } = readHeader(files, `${root}/shard-${first}`);
+  const stored = readTableFile(files, root)?.replicas;
+  const replicas = clusterNodes.length > 0 && stored === 1 ? undefined : stored;
   return {
-    manifest: { release: "", nodeId, createdAtMs: 0, shardCount, shards },
+    manifest: { release: "", nodeId, createdAtMs: 0, shardCount, shards, replicas },
     files: filesOf(files, root, shards),
   };
 }

@@ -31,6 +31,8 @@ import {
 } from "../../../engine/storage/store-directory.ts";
 import { standaloneLevels } from "../../cluster/feature-levels.ts";
 import { expectedIdentityOf, localShardsOf, shardCountOf } from "../../cluster/hash-layout.ts";
+import { writeTableFile } from "../../cluster/placement/peer-map.ts";
+import { initialTable } from "../../cluster/placement/planner.ts";
 import { type Config, ConfigError } from "../../config/config.ts";
 import type { NodeEffects } from "../../config/node-environment.ts";
 import { forceLock, type StoreAccess } from "../recover/recover.ts";
@@ -142,7 +144,7 @@ class Restore {
       for (const shard of this.shards) shards.push(await this.release(shard, identity));
       if (!this.keep) return { damages, shards, shardCount, timeMs };
       const end = await this.resume(identity);
-      this.commit();
+      this.commit(identity);
       return { damages, shards, shardCount, timeMs, end };
     } finally {
       files.removeSync(stagingPath);
@@ -296,7 +298,15 @@ class Restore {
     return resumeNode({ registry, identity, first }, shards, bounds);
   }
 
-  private commit(): void {
+  /** Leaves a table that belongs to no cluster, from which the new one takes its number of replicas. */
+  private keepReplicas({ storeId, nodeId }: StoreIdentity): void {
+    const replicas = this.sources.find(({ manifest }) => manifest.replicas)?.manifest.replicas;
+    const self = { storeId, nodeId, raft: "", http: "", grpc: "" };
+    const table = replicas && initialTable([self], this.shardCount, replicas, "restored");
+    if (table) writeTableFile(this.deps.files, this.root, table);
+  }
+
+  private commit(identity: StoreIdentity): void {
     const { files } = this.deps;
     const { root, stagingPath, shards } = this;
     files.writeSync(`${root}/${recoveringName}`, restoreMarker);
@@ -304,6 +314,7 @@ class Restore {
     // If only the shards were deleted, these files still describe the previous store.
     removeClusterFile(files, root);
     files.removeSync(`${root}/${damagedName}`);
+    this.keepReplicas(identity);
     for (const shard of shards) {
       files.removeSync(shardPath(root, shard));
       files.renameSync(shardPath(stagingPath, shard), shardPath(root, shard));

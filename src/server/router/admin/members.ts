@@ -24,8 +24,11 @@ export interface MembersAdmin {
    * without a leader, so that one can be elected.
    */
   update(nodeId: string, raft: string): Promise<MembershipView>;
-  /** Removes a node from every shard, even if it leads. */
-  remove(nodeId: string): Promise<MembershipView>;
+  /**
+   * Removes a node from every shard, even if it leads.
+   * @param force - whether shards may lose their intended margin
+   */
+  remove(nodeId: string, force?: boolean): Promise<MembershipView>;
   /**
    * Transfers leadership.
    * @param shard - null means all shards that the target does not lead

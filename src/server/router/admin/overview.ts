@@ -7,7 +7,7 @@
 import { formatAge } from "../../../common/base/age.ts";
 import {
   compareTimeZones,
-  findClusterProblems,
+  findDownNodes,
   findPartitions,
   isDrained,
   leaderViews,
@@ -15,7 +15,11 @@ import {
 import { encodeJson } from "../../../common/base/codec.ts";
 import type { Timers } from "../../../common/base/effects.ts";
 import { scanInSlices } from "../../../common/base/fair-scheduler.ts";
-import { type HealthWarning, isWarningVisible } from "../../../common/base/health-warning.ts";
+import {
+  type HealthWarning,
+  isAboutMargins,
+  isWarningVisible,
+} from "../../../common/base/health-warning.ts";
 import {
   queueCountsQuery,
   totalsQuery,
@@ -86,6 +90,8 @@ export interface OverviewDeps {
   readonly warnings: () => readonly HealthWarning[];
   readonly peers: () => readonly PeerState[];
   readonly disk: () => DiskUsage | null;
+  /** Measures the margins of the shards, and returns what they lack. */
+  readonly marginProblems?: () => Promise<readonly string[]>;
   readonly timers: Timers;
 }
 
@@ -97,12 +103,19 @@ export class OverviewRouter {
   }
 
   async overview(tenant: string, allowed: AllowedQueues): Promise<ClusterOverview> {
-    const [reports, totals] = await Promise.all([this.reports(), this.totals(tenant, allowed)]);
+    const [reports, totals, margins = []] = await Promise.all([
+      this.reports(),
+      this.totals(tenant, allowed),
+      this.deps.marginProblems?.(),
+    ]);
     const { nodes, leader } = this.deps.admin.clusterNodes();
     const groups = leaderViews(reports.flatMap((report) => report.groups));
-    const mayKnow = (warning: HealthWarning) => isWarningVisible(warning, tenant, allowed);
+    // The warnings about margins are older than the measurement.
+    const mayKnow = (warning: HealthWarning) =>
+      !isAboutMargins(warning) && isWarningVisible(warning, tenant, allowed);
     const problems = [
       ...clusterProblems(reports, nodes, groups),
+      ...margins,
       ...new Set(
         reports.flatMap(({ warnings }) => warnings.filter(mayKnow).map(({ text }) => text)),
       ),
@@ -236,7 +249,7 @@ function clusterProblems(
   return [
     ...notReady.map(({ id, reason }) => `node ${id} is not ready: ${reason}`),
     ...partitions.problems,
-    ...findClusterProblems(nodes, groups, partitions.nodes),
+    ...findDownNodes(nodes, partitions.nodes),
     ...compareTimeZones(nodes).problems,
   ];
 }

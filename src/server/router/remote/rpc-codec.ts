@@ -40,6 +40,8 @@ export const rpcKinds = {
   rates: 16,
   /** Part of a backup of a shard (server/ops/backup/shard-copies.ts). */
   copy: 17,
+  /** The state of the process's replicas (server/cluster/placement/margin-monitor.ts). */
+  survey: 18,
 } as const;
 
 /** The kinds of request that concern the node or the cluster membership instead of a shard. */
@@ -48,6 +50,7 @@ export const nodeRpcKinds: readonly number[] = [
   rpcKinds.node,
   rpcKinds.clock,
   rpcKinds.warnings,
+  rpcKinds.survey,
   rpcKinds.holder,
   rpcKinds.workers,
   rpcKinds.memory,

@@ -75,10 +75,16 @@ export const clusterRoutes = [
     endpoint: "DELETE /admin/members/:id",
     summary: "Remove a node from the cluster, even if it is the leader",
     role: "operator",
+    query: { force: apiField.boolean("Removes it even if shards lose their intended margin") },
     response: [200, membershipSchema, "The new membership"],
     handle(call) {
       const member = pathParameter(call, "id");
-      return changeCluster(call, "member remove", { member }, (members) => members.remove(member));
+      const { force = "false" } = call.query;
+      if (force !== "true" && force !== "false") throw fieldError("force", "must be true or false");
+      const target = { member, ...(force === "true" && { force }) };
+      return changeCluster(call, "member remove", target, (members) =>
+        members.remove(member, force === "true"),
+      );
     },
   }),
   operatorRoute({

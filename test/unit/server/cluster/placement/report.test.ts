@@ -7,10 +7,7 @@ import { advanceTable, initialTable } from "../../../../../src/server/cluster/pl
 import type { PlacementTable } from "../../../../../src/server/cluster/placement/table.ts";
 import type { FeatureContext } from "../../../../../src/server/features/feature.ts";
 import { startPlacementMonitor } from "../../../../../src/server/features/placement/jobs.ts";
-import {
-  describePlacement,
-  underReplicatedShards,
-} from "../../../../../src/server/features/placement/report.ts";
+import { describePlacement } from "../../../../../src/server/features/placement/report.ts";
 
 /** Returns a table of four shards with three replicas, and one node in each of the zones. */
 function tableOf(zones: string, changes: Record<number, object> = {}): PlacementTable {
@@ -53,8 +50,8 @@ test("each obstacle to the intended placement is named", () => {
   assert.deepEqual(kindsOf(tableOf("aab")), ["zone_majority"]);
   assert.deepEqual(kindsOf(tableOf("aaa")), []);
   assert.deepEqual(kindsOf(tableOf("abc", { 3: { isDead: true } }), [3]), [
-    "dead_node",
     "under_replicated",
+    "dead_node",
   ]);
   assert.deepEqual(kindsOf({ ...tableOf("abc"), version: 0 }), ["starting"]);
 });
@@ -63,18 +60,6 @@ test("a drain that no disk has space for is not settled", () => {
   const table = tableOf("abcd", { 4: { state: "draining" } });
   const { isSettled, plan, problems } = describePlacement(table, peersOf(table, [], [1, 2, 3]));
   assert.deepEqual([isSettled, plan, problems[0]?.kind], [false, [], "no_space"]);
-});
-
-test("a shard is under-replicated during a repair, but not during a drain", () => {
-  const countDuring = (change: object, down: number[]) => {
-    const before = tableOf("abcd", { 4: change });
-    const table = advanceTable(before, peersOf(before, down), 4);
-    const report = describePlacement(table, peersOf(before, down));
-    assert.equal(report.moves.length, 3);
-    return underReplicatedShards(report).length;
-  };
-  assert.equal(countDuring({ state: "draining" }, []), 0);
-  assert.equal(countDuring({ isDead: true }, [4]), 3);
 });
 
 test("a move is reported as stuck after half an hour", async () => {

@@ -146,6 +146,14 @@ const table: readonly {
     admin: 403,
   },
   {
+    method: "GET",
+    path: "/admin/members/n4/may-stop",
+    producer: 403,
+    worker: 403,
+    limited: 403,
+    admin: 403,
+  },
+  {
     method: "DELETE",
     path: "/admin/members/n4",
     producer: 403,

@@ -46,11 +46,17 @@ describe("members", () => {
   test("are removed by name", async () => {
     const { status } = await edge.send("DELETE", "/v1/admin/members/n2");
     assert.equal(status, 200);
-    assert.deepEqual(edge.members.calls, [["remove", "n2"]]);
+    assert.deepEqual(edge.members.calls, [["remove", "n2", false]]);
     assert.deepEqual(
       audited().map(({ action, member }) => [action, member]),
       [["member remove", "n2"]],
     );
+  });
+
+  test("are removed by force only on request", async () => {
+    assert.equal((await edge.send("DELETE", "/v1/admin/members/n2?force=yes")).status, 400);
+    await edge.send("DELETE", "/v1/admin/members/n2?force=true");
+    assert.deepEqual(edge.members.calls, [["remove", "n2", true]]);
   });
 
   test("transfer leadership: of all shards, or of one shard to a given member", async () => {

@@ -25,8 +25,8 @@ export class FakeMembers implements MembersAdmin {
     return this.response();
   }
 
-  remove(nodeId: string): Promise<MembershipView> {
-    this.calls.push(["remove", nodeId]);
+  remove(nodeId: string, force = false): Promise<MembershipView> {
+    this.calls.push(["remove", nodeId, force]);
     return this.response();
   }
 

@@ -8,7 +8,8 @@ const report = () =>
   describePlacement(initialTable([node], 1, 1, ""), { announcementOf: () => null });
 
 export const fakePlacement = {
-  report,
+  report: async () => report(),
+  checkStop: async () => ({ mayStop: true, reasons: [] }),
   update: async () => report(),
   preview: async () => report(),
 };

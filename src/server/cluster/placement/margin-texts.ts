@@ -1,0 +1,148 @@
+/** Draws the conclusions that operators need from the margins (margin.ts), each with its next step. */
+import type { StoreId } from "../../../common/base/brand.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import type { Announcements } from "./layout.ts";
+import { type Margin, type Margins, projectMargins, shardsWhere } from "./margin.ts";
+import type { PlacementTable } from "./table.ts";
+
+export interface MarginProblem {
+  readonly kind: "starting" | "no_quorum" | "under_replicated" | "zone_majority";
+  readonly text: string;
+}
+
+const listedShardsMax = 8;
+
+export function shardsText(shards: readonly number[]): string {
+  const more =
+    shards.length > listedShardsMax ? ` and ${shards.length - listedShardsMax} more` : "";
+  return `shard${shards.length === 1 ? "" : "s"} ${shards.slice(0, listedShardsMax).join(", ")}${more}`;
+}
+
+const have = (shards: readonly number[]) =>
+  `${shardsText(shards)} ${shards.length === 1 ? "has" : "have"}`;
+
+const outdatedText = "this node does not have the newest placement table yet";
+
+/** Returns why the shards lack the intended margins; nothing if they have them. */
+export function marginProblems(table: PlacementTable, margins: Margins): MarginProblem[] {
+  const { intended } = margins;
+  const problems: MarginProblem[] = [];
+  if (margins.isOutdated) problems.push({ kind: "starting", text: outdatedText });
+  const lost = shardsWhere(margins, ({ nodes }) => nodes < 0);
+  if (lost.length > 0) problems.push({ kind: "no_quorum", text: lostText(table, margins, lost) });
+  const few = shardsWhere(margins, ({ nodes }) => nodes >= 0 && nodes < intended.nodes);
+  if (few.length > 0) {
+    const { voters, nodes } = lowestOf(margins, few);
+    const fact = `${have(few)} ${voters} of ${intended.voters} voters up to date, and can lose ${nodes} more nodes instead of ${intended.nodes}`;
+    problems.push({ kind: "under_replicated", text: `${fact}: ${remedyOf(table, margins, few)}` });
+  }
+  const crowded = shardsWhere(
+    margins,
+    ({ nodes, zones }) => nodes >= intended.nodes && zones < intended.zones,
+  );
+  if (crowded.length > 0) {
+    const text = `the loss of one zone would stop ${shardsText(crowded)}: wait for the moves that quorumq placement lists, or provide active nodes with free space in three zones`;
+    problems.push({ kind: "zone_majority", text });
+  }
+  return problems;
+}
+
+/** Returns the lowest values of some shards, by default of all. */
+export function lowestOf({ shards }: Margins, numbers = [...shards.keys()]): Margin {
+  const lowest = (key: keyof Margin) => Math.min(...numbers.map((n) => shards[n]?.[key] ?? 0));
+  return { voters: lowest("voters"), nodes: lowest("nodes"), zones: lowest("zones") };
+}
+
+/** Names the voters of some shards that do not count, by whether they have responded. */
+function missingOf({ nodes }: PlacementTable, margins: Margins, shards: readonly number[]) {
+  const ids = new Set(shards.flatMap((shard) => margins.shards[shard]?.missing ?? []));
+  const missing = nodes.filter(({ storeId }) => ids.has(storeId));
+  const isUp = (id: StoreId) => margins.responding.has(id);
+  // The former store of a node that runs with a new one cannot be started.
+  const running = nodes.filter(({ storeId }) => isUp(storeId)).map(({ nodeId }) => nodeId);
+  return {
+    down: missing.map(({ nodeId }) => nodeId).filter((name) => !running.includes(name)),
+    behind: missing.filter(({ storeId }) => isUp(storeId)).map(({ nodeId }) => nodeId),
+  };
+}
+
+function lostText(table: PlacementTable, margins: Margins, shards: readonly number[]): string {
+  const { down } = missingOf(table, margins, shards);
+  const rule = "more than half of a shard's voters must run and reach each other";
+  const remedy = down.length > 0 ? `; start ${down.join(", ")}` : "";
+  return `${have(shards)} no leader with a majority: ${rule}${remedy}`;
+}
+
+function remedyOf(table: PlacementTable, margins: Margins, shards: readonly number[]): string {
+  const { down, behind } = missingOf(table, margins, shards);
+  const { voters } = margins.intended;
+  const active = table.nodes.filter(({ state }) => state === "active");
+  const absent = active.filter(({ storeId }) => !margins.responding.has(storeId));
+  const isNeeded = active.length - absent.length < voters;
+  const silent = new Set([...down, ...(isNeeded ? absent.map(({ nodeId }) => nodeId) : [])]);
+  const remedies = [
+    silent.size > 0 && `start or replace ${[...silent].join(", ")} (no response)`,
+    behind.length > 0 &&
+      `wait for ${behind.join(", ")} to catch up, and check the disks and the network if that takes long`,
+    active.length < voters &&
+      `the cluster has ${active.length} of ${voters} active nodes, so add a node, or run quorumq placement set --replicas`,
+  ];
+  return remedies.filter(Boolean).join("; ") || "wait for the moves that quorumq placement lists";
+}
+
+/**
+ * Returns why a node must not stop now; nothing if it may. While any shard's state is unknown, no
+ * node may, because the table alone does not say who its voters are.
+ * @throws QueueError not_found
+ */
+export function stopObstacles(table: PlacementTable, margins: Margins, nodeId: string): string[] {
+  const stores = table.nodes.filter((node) => node.nodeId === nodeId);
+  if (stores.length === 0) throw new QueueError("not_found", `no member ${nodeId}`);
+  const obstacles = margins.isOutdated ? [outdatedText] : [];
+  const lost = shardsWhere(margins, ({ nodes }) => nodes < 0);
+  if (lost.length > 0) obstacles.push(lostText(table, margins, lost));
+  const held = shardsWhere(margins, ({ needed }) =>
+    stores.some(({ storeId }) => needed.includes(storeId)),
+  );
+  if (held.length === 0) return obstacles;
+  const remedy =
+    margins.intended.nodes > 0
+      ? remedyOf(table, margins, held)
+      : "drain the node first, or give the shards three replicas";
+  return [...obstacles, `${have(held)} no majority without ${nodeId}: ${remedy}`];
+}
+
+/** Describes what the shards would lose of their intended margins by a change; "" if nothing. */
+export function marginLossText(current: PlacementTable, next: PlacementTable, peers: Announcements): string {
+  const [before, after] = [projectMargins(current, peers), projectMargins(next, peers)];
+  const { replicas } = next;
+  // With `all`, the intent follows the number of nodes, but three are the fewest that survive one.
+  const intended = {
+    voters: Math.max(after.intended.voters, replicas === "all" ? 3 : 1),
+    nodes: Math.max(after.intended.nodes, replicas === "all" ? 1 : 0),
+    zones: replicas === 1 ? 0 : before.intended.zones,
+  };
+  const lowered = (key: keyof Margin) =>
+    after.shards.flatMap((margin, shard) =>
+      margin[key] < Math.min(intended[key], before.shards[shard]?.[key] ?? 0) ? shard : [],
+    );
+  const few = [...new Set([...lowered("voters"), ...lowered("nodes")])];
+  if (few.length > 0) {
+    const { voters, nodes } = lowestOf(after, few);
+    return `${shardsText(few)} would have ${voters} of ${intended.voters} voters running, and could lose ${Math.max(0, nodes)} more nodes instead of ${intended.nodes}`;
+  }
+  const crowded = lowered("zones");
+  return crowded.length > 0
+    ? `${shardsText(crowded)} would no longer survive the loss of a zone`
+    : "";
+}
+
+/** @throws QueueError invalid_argument if a removal takes a shard further below its intended margin */
+export function checkRemoval(before: PlacementTable, after: PlacementTable, peers: Announcements) {
+  const loss = marginLossText(before, after, peers);
+  if (loss === "") return;
+  const remedy = "add a node or lower replicas first, or accept that with force (--force)";
+  throw new QueueError("invalid_argument", `id: after this removal, ${loss}: ${remedy}`, {
+    field: "id",
+  });
+}
