@@ -113,7 +113,11 @@ export function stopObstacles(table: PlacementTable, margins: Margins, nodeId: s
 }
 
 /** Describes what the shards would lose of their intended margins by a change; "" if nothing. */
-export function marginLossText(current: PlacementTable, next: PlacementTable, peers: Announcements): string {
+export function marginLossText(
+  current: PlacementTable,
+  next: PlacementTable,
+  peers: Announcements,
+): string {
   const [before, after] = [projectMargins(current, peers), projectMargins(next, peers)];
   const { replicas } = next;
   // With `all`, the intent follows the number of nodes, but three are the fewest that survive one.
