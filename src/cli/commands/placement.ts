@@ -2,8 +2,10 @@
 
 import { QuorumQError } from "../../clients/typescript/errors.ts";
 import type * as types from "../../common/api/generated/types.ts";
+import { formatAge } from "../../common/base/age.ts";
+import { formatBytes } from "../../common/base/byte-size.ts";
 import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
-import { parseChoice, parseSeconds } from "../flags.ts";
+import { parseChoice, parseCount, parseSeconds } from "../flags.ts";
 import type { Cell } from "../output.ts";
 import type { Registry } from "../registry.ts";
 import type { CliSession } from "../session.ts";
@@ -12,6 +14,7 @@ import { printable } from "../terminal.ts";
 export interface PlacementFlags {
   readonly shards?: boolean;
   readonly replicas?: string;
+  readonly bytesPerSecond?: string;
   readonly yes?: boolean;
   readonly dryRun?: boolean;
   /** A duration, or false with `--no-wait`. */
@@ -54,8 +57,9 @@ export function registerPlacement({ program, act }: Registry): void {
     );
   group
     .command("set")
-    .description("change the number of replicas per shard while the cluster serves")
-    .requiredOption("--replicas <n>", "1, 3, 5, or all: every node holds every shard")
+    .description("change the number of replicas per shard, or the rate of moves")
+    .option("--replicas <n>", "1, 3, 5, or all: every node holds every shard")
+    .option("--bytes-per-second <n>", "rate at which each node sends copies; 0: unlimited")
     .option("-y, --yes", "confirm a change that lowers the fault tolerance")
     .option(...dryRunOption)
     .action(act(runPlacementSet));
@@ -83,7 +87,14 @@ export async function runPlacementPlan(session: CliSession, change: types.PlanPl
 }
 
 async function runPlacementSet(session: CliSession, _: unknown, flags: PlacementFlags) {
-  const text = parseChoice("--replicas", flags.replicas ?? "", ["1", "3", "5", "all"]);
+  const range = { min: 0, max: 10 ** 12 };
+  const bytesPerSecond = parseCount("--bytes-per-second", flags.bytesPerSecond, range);
+  if (flags.replicas === undefined) {
+    if (bytesPerSecond === undefined) throw usageError("give --replicas or --bytes-per-second");
+    if (flags.dryRun) return runPlacementPlan(session, {});
+    return runPlacementUpdate(session, { bytesPerSecond });
+  }
+  const text = parseChoice("--replicas", flags.replicas, ["1", "3", "5", "all"]);
   const replicas = text === "all" ? text : (Number(text) as 1 | 3 | 5);
   if (flags.dryRun) return runPlacementPlan(session, { replicas });
   const { cluster } = await session.client();
@@ -93,7 +104,7 @@ async function runPlacementSet(session: CliSession, _: unknown, flags: Placement
     const risk = `a shard would survive the loss of ${after} nodes instead of ${before}`;
     throw usageError(`--replicas: ${risk}; confirm with --yes`);
   }
-  return runPlacementUpdate(session, { replicas });
+  return runPlacementUpdate(session, { replicas, bytesPerSecond });
 }
 
 /** Makes a change and, without `--no-wait`, waits until a condition holds. */
@@ -188,6 +199,17 @@ export function placedNodesTable({ output }: CliSession, { nodes }: types.Placem
   return output.table(["NODE", ...placementColumns, "LEADERS"], rows);
 }
 
+function progressCells({ effects }: CliSession, move: types.ShardMoveRecord): readonly Cell[] {
+  const { sentBytes = 0, totalBytes, startedAt, blockedBy } = move;
+  return [
+    totalBytes === undefined ? "-" : `${formatBytes(sentBytes)} of ${formatBytes(totalBytes)}`,
+    startedAt
+      ? formatAge(Math.max(0, effects.clock.wallMs() - new Date(startedAt).getTime()))
+      : "-",
+    blockedBy ? `blocked: ${blockedBy}` : "running",
+  ];
+}
+
 export function printPlacement(
   session: CliSession,
   placement: types.PlacementRecord,
@@ -195,6 +217,7 @@ export function printPlacement(
 ) {
   const { output, terminal } = session;
   const { replicas, shards, moves, plan, problems } = placement;
+  const rate = placement.bytesPerSecond;
   const names = (ids: readonly string[]) => ids.join(" ") || "-";
   const table = (columns: readonly string[], rows: readonly (readonly Cell[])[]) =>
     rows.length === 0 ? [] : ["", output.table(columns, rows)];
@@ -202,8 +225,9 @@ export function printPlacement(
     return [shard, leader || "none", names(voters), names(learners), margin.nodes];
   });
   const moveRows = [...moves, ...plan].map((move) => {
-    const state = "reason" in move ? `planned: ${move.reason}` : "running";
-    return [move.shard, names(move.add), names(move.remove), state];
+    const cells =
+      "reason" in move ? ["-", "-", `planned: ${move.reason}`] : progressCells(session, move);
+    return [move.shard, names(move.add), names(move.remove), ...cells];
   });
   output.print(placement, () => [
     ...output.fields([
@@ -211,11 +235,14 @@ export function printPlacement(
       ["replicas", replicas],
       ["state", movesText(placement)],
       ["survives", marginText(placement)],
+      ...(rate === undefined
+        ? []
+        : [["rate", rate ? `${formatBytes(rate)}/s` : "unlimited"] as const]),
     ]),
     "",
     placedNodesTable(session, placement),
     ...table(["SHARD", "LEADER", "VOTERS", "LEARNERS", "MARGIN"], shardRows),
-    ...table(["SHARD", "TO", "FROM", "MOVE"], moveRows),
+    ...table(["SHARD", "TO", "FROM", "COPIED", "AGE", "MOVE"], moveRows),
     ...(problems.length === 0 ? [] : [""]),
     ...problems.map(({ text }) => terminal.style("yellow", printable(text))),
   ]);

@@ -1,9 +1,9 @@
 /** The placement of shards on nodes: a grid, the moves and the plan. */
 import { hasRole, send } from "../api.ts";
 import { usePath } from "../polling.ts";
-import { plural } from "../pure/format.ts";
+import { bytes, plural } from "../pure/format.ts";
 import type { PlacementJson } from "../pure/types.ts";
-import { Button, Panel } from "./basic.tsx";
+import { Button, Panel, RelativeTime } from "./basic.tsx";
 import { openDialog } from "./dialog.tsx";
 import { type Column, Table } from "./table.tsx";
 
@@ -76,7 +76,20 @@ const moveColumns: readonly Column<Move>[] = [
   { title: "Shard", cell: ({ shard }) => shard },
   { title: "To", cell: ({ add }) => add.join(", ") || "–" },
   { title: "From", cell: ({ remove }) => remove.join(", ") || "–" },
-  { title: "Move", cell: ({ reason }) => (reason ? `Planned: ${reason}` : "Running") },
+  {
+    title: "Copied",
+    cell: ({ sentBytes = 0, totalBytes }) =>
+      totalBytes === undefined ? "–" : `${bytes(sentBytes)} of ${bytes(totalBytes)}`,
+  },
+  {
+    title: "Started",
+    cell: ({ startedAt }) => (startedAt ? <RelativeTime at={startedAt} /> : "–"),
+  },
+  {
+    title: "Move",
+    cell: ({ reason, blockedBy }) =>
+      reason ? `Planned: ${reason}` : blockedBy ? `Blocked: ${blockedBy}` : "Running",
+  },
 ];
 
 function marginText({ margin, intendedMargin, nodes }: PlacementJson): string {

@@ -66,13 +66,7 @@ export function count(value: number): string {
   return `${Number((value / Number(size)).toPrecision(3))}${letter}`;
 }
 
-/** 512 B, 1.5 GB, 120 GB, in decimal units. */
-export function bytes(value: number): string {
-  const names = ["B", "kB", "MB", "GB", "TB", "PB"];
-  const i = Math.min(names.length - 1, Math.floor(Math.log10(Math.max(1, value)) / 3));
-  const short = value / 1_000 ** i;
-  return `${short < 10 ? Number(short.toFixed(1)) : Math.round(short)} ${names[i]}`;
-}
+export { formatBytes as bytes } from "../../common/base/byte-size.ts";
 
 /** Formats a rate, with one decimal below 10. */
 export function rate(perSecond: number): string {

@@ -26,7 +26,7 @@ import {
   startLeadershipTransfer,
 } from "./leadership-transfer.ts";
 import { MemberService } from "./member-service.ts";
-import type { LedShard, PlacementStore } from "./placement/cluster-map.ts";
+import { coarseBytes, type LedShard, type PlacementStore } from "./placement/cluster-map.ts";
 import { PlacementController } from "./placement/controller.ts";
 import { MarginMonitor } from "./placement/margin-monitor.ts";
 import { type PeerMap, readTableFile, writeTableFile } from "./placement/peer-map.ts";
@@ -62,6 +62,8 @@ export interface NetworkDeps
   /** Returns the table in shard 0. It is first called after `start`. */
   readonly store: () => PlacementStore;
   readonly isDiskFull: () => boolean;
+  /** Returns the free space above the disk's reserve. If absent, it is not announced. */
+  readonly spareBytes?: () => number;
   readonly fatal: (error: unknown) => void;
 }
 
@@ -124,6 +126,7 @@ export class Network {
         status: () => ({
           zone,
           isDiskFull: deps.isDiskFull(),
+          spareBytes: deps.spareBytes && coarseBytes(deps.spareBytes(), Math.floor),
           led: [...this.led(), ...(deps.process?.otherLed() ?? [])],
         }),
         onJoined: () => void this.openReplicas().catch(deps.fatal),
@@ -241,16 +244,29 @@ export class Network {
 
   /** Returns the shards that this process leads. */
   led(): LedShard[] {
-    return this.deps.shards.flatMap((replica, shard) => {
-      if (!replica?.leads) return [];
-      const reachedVersion = this.reconciler?.reachedVersion(shard) ?? 0;
-      return { shard, term: replica.group.term, reachedVersion };
+    return this.deps.shards.flatMap((own, shard) => {
+      const replica = own?.leads && this.deps.replicas.replicaOf(shard);
+      if (!own || !replica) return [];
+      const { term, members } = own.group;
+      const { transfer, refusals, ownError } = replica.snapshotStatus();
+      const waiting = this.reconciler?.obstaclesOf(own);
+      return {
+        shard,
+        term,
+        reachedVersion: this.reconciler?.reachedVersion(shard) ?? 0,
+        bytes: coarseBytes(replica.storeBytes(), Math.ceil),
+        transfer,
+        refusals: [...refusals, ...(waiting?.refusals ?? [])].filter((refusal) =>
+          members.some(({ storeId }) => storeId === refusal.storeId),
+        ),
+        obstacle: ownError ? `the leader cannot send a snapshot (${ownError})` : waiting?.obstacle,
+      };
     });
   }
 
   private tick(): void {
     const { cluster, map, deps, options } = this;
-    if (map.announcementOf(options.self.storeId)?.isDiskFull !== deps.isDiskFull()) map.refresh();
+    map.update(false);
     if (deps.shards[0]?.leads) this.members.updateStaleNode();
     // A node that is removed while it runs has been connected, and waits to be stopped.
     const mayRenew = options.autoJoin && cluster.clusterId !== "";

@@ -308,6 +308,8 @@ export class QueueNode implements ManagedNode {
           return createPlacementStore(client, () => network.cluster.clusterId);
         },
         isDiskFull: () => (this.disk?.level ?? "ok") !== "ok",
+        spareBytes: () =>
+          this.disk ? Math.max(0, this.disk.freeBytes - this.disk.reserveBytes) : 0,
         fatal: (error) => this.fatal(error),
       },
       { config, self, directory, secrets, security: this.tls?.nodes, createTransport },
@@ -342,10 +344,10 @@ export class QueueNode implements ManagedNode {
       engine,
       calendar,
       ticker: new Ticker(effects.timers, config.raft.heartbeatMs),
-      pacer: new SnapshotPacer(
-        effects,
-        Math.ceil(config.placement.bytesPerSecond / processCountOf(config)),
-      ),
+      pacer: new SnapshotPacer(effects, () => {
+        const rate = this.network?.map.table?.bytesPerSecond ?? config.placement.bytesPerSecond;
+        return Math.ceil(rate / processCountOf(config));
+      }),
       suspension: () => this.network?.splitBrain.suspension() ?? "",
       joinerClocks: () => clocks.aheadOf(this.network?.splitBrain.joiners() ?? []),
       latestQueueMs: () => Math.max(...shards.map((shard) => shard?.state.counters.timeMs ?? 0)),

@@ -6,6 +6,7 @@ import { present } from "../../../src/common/base/assert.ts";
 import type { Logger } from "../../../src/common/base/effects.ts";
 import { createMetrics } from "../../../src/common/platform/metrics.ts";
 import type { StorageEngine } from "../../../src/engine/storage/engine.ts";
+import { StorageError } from "../../../src/engine/storage/kv.ts";
 import { parseConfig } from "../../../src/server/config/config.ts";
 import { createHttpContext, type HttpDeps } from "../../../src/server/edge/http/context.ts";
 import { coreRoutes } from "../../../src/server/edge/http/routes/index.ts";
@@ -34,12 +35,17 @@ export interface NodeResponse<Body> {
 }
 
 const pollMs = 100;
+const scriptMsMax = 300_000;
 const noFiles = { read: () => "", mode: () => 0o600, exists: () => false };
 
 export class ClusterNode {
   readonly id: string;
   readonly disk: VirtualDisk;
   metrics = createMetrics();
+  /** Whether every snapshot that it receives fails at the end. */
+  failsInstalls = false;
+  /** Whether no store can be created. */
+  failsCreates = false;
   private readonly cluster: NodeCluster;
   private readonly machine: MachineClock;
   private readonly random: Stream;
@@ -109,9 +115,21 @@ export class ClusterNode {
     const unsupported = (): never => {
       throw new Error("a virtual store has no parts");
     };
+    const copier = createMemoryStoreCopier(disk);
     const engine: StorageEngine = {
-      ...createMemoryStoreCopier(disk),
-      open: (path, options) => openAlive(proc, disk, path, options),
+      copy: copier.copy,
+      open: async (path, options) => {
+        const isShard = path.includes("/shard-");
+        if (this.failsCreates && isShard) throw new StorageError("io", `${path}: no inodes left`);
+        const diskBytes = async () => copier.copy(path).files[0]?.bytes ?? 0;
+        const compaction = { start: () => undefined, isRunning: false, diskBytes };
+        return Object.assign(await openAlive(proc, disk, path, options), { compaction });
+      },
+      install: (path) => {
+        const install = copier.install(path);
+        if (this.failsInstalls) install.finish = () => Promise.reject(new Error("a bad sector"));
+        return install;
+      },
       parts: () => [],
       check: unsupported,
       salvage: unsupported,
@@ -175,6 +193,7 @@ export class NodeCluster {
   readonly nodes: ClusterNode[] = [];
   readonly settings: NodeSettings;
   readonly seed: number;
+  private realWork: Promise<unknown> | null = null;
   private failure: { readonly error: unknown } | null = null;
 
   private constructor(settings: NodeSettings, seed: number) {
@@ -200,7 +219,12 @@ export class NodeCluster {
       isOver = true;
     };
     cluster.time.after(0, () => void play().catch((error: unknown) => cluster.fail(error)));
-    await cluster.time.run(() => isOver || cluster.failure !== null);
+    cluster.time.after(scriptMsMax * 1000, () => cluster.fail(new Error("the script hangs")));
+    while (!isOver && !cluster.failure) {
+      await cluster.time.run(() => isOver || !!cluster.failure || !!cluster.realWork);
+      await cluster.realWork;
+      cluster.realWork = null;
+    }
     if (cluster.failure) throw cluster.failure.error;
   }
 
@@ -233,6 +257,12 @@ export class NodeCluster {
   async add(node: ClusterNode): Promise<void> {
     await node.start();
     await this.live.call("POST /v1/admin/members", { id: node.id, raft: node.raft });
+  }
+
+  /** Stops virtual time for work that needs the real event loop. */
+  inRealTime<Result>(work: Promise<Result>): Promise<Result> {
+    this.realWork = work;
+    return work;
   }
 
   sleep(ms: number): Promise<void> {

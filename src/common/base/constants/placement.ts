@@ -24,6 +24,19 @@ export const placementConstants = {
   dropBackupWaitMs: 900_000,
   /** The pause after a replica could not be created, as on a full disk. */
   createRetryMs: 2_000,
+  /** Consecutive failed transfers of a snapshot after which its receiver counts as refusing it. */
+  snapshotAttempts: 3,
+  /** The pause between further attempts. Failures are forgotten after three pauses without one. */
+  snapshotRetryMs: 5_000,
+  /** How long the new replica of a connected node may be silent before that counts as a refusal. */
+  silentReplicaMs: 30_000,
+  /** For how long the planner avoids a node that has refused a shard: at least, and at most. */
+  refusalMs: 60_000,
+  refusalMsMax: 3_600_000,
+  /** How often a leader measures its store. Each 10 MiB add a second, because every file is visited. */
+  storeMeasureMs: 10_000,
+  /** The lowest rate of snapshots that an operator can set. Below it, transfers would time out. */
+  moveBytesPerSecondMin: 1024,
   /** The minimum interval between a node's notices of activity in its shards. */
   activityNoticeMs: 1_000,
   /** The time without a notice after which jobs stop polling. It exceeds the longest job interval. */

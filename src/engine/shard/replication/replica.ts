@@ -9,6 +9,7 @@
 import { assert } from "../../../common/base/assert.ts";
 import type { ShardId, StoreId } from "../../../common/base/brand.ts";
 import { decodeWith } from "../../../common/base/codec.ts";
+import { constants } from "../../../common/base/constants/index.ts";
 import type { Tombstone } from "../../storage/replica-file.ts";
 import type { StoreCopier, StoreCopy } from "../../storage/store-copy.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
@@ -18,9 +19,14 @@ import type { GroupLink, GroupReceiver, KeepaliveReceiver, PeerLink } from "./pe
 import { prepareStore } from "./prepare-store.ts";
 import { type ReplicaMessage, shardFrames } from "./replica-frames.ts";
 import type { ReplicaStore, ReplicaStores } from "./replica-stores.ts";
-import { decodeChunk, decodeOffer, snapshotResponseCodec } from "./snapshot-frames.ts";
+import {
+  decodeChunk,
+  decodeOffer,
+  noSpaceReason,
+  snapshotResponseCodec,
+} from "./snapshot-frames.ts";
 import { SnapshotReceiver } from "./snapshot-receiver.ts";
-import { type SnapshotPacer, SnapshotSender } from "./snapshot-sender.ts";
+import { type SnapshotPacer, SnapshotSender, type SnapshotStatus } from "./snapshot-sender.ts";
 
 /** The dependencies of a shard that its replica does not provide itself. */
 type SharedDeps = Omit<ShardDeps, keyof ReplicaStore | "link" | "sendSnapshot" | "membersChanged">;
@@ -54,6 +60,7 @@ export class Replica implements GroupReceiver {
   private replacing: Promise<void> | null = null;
   private readonly copies = new Set<StoreCopy>();
   private closed = false;
+  private measured = { bytes: 0, nextMs: 0 };
 
   private constructor(deps: ReplicaDeps, options: ShardOptions) {
     this.id = options.shard;
@@ -71,6 +78,25 @@ export class Replica implements GroupReceiver {
   get shard(): Shard {
     assert(this.current !== null, "an open replica", this.id);
     return this.current.shard;
+  }
+
+  snapshotStatus(): SnapshotStatus {
+    return this.snapshots?.sender.status() ?? { refusals: [] };
+  }
+
+  /** Returns the last known size of the store, or 0, and measures it again if that is due. */
+  storeBytes(): number {
+    const { clock } = this.deps;
+    const { bytes, nextMs } = this.measured;
+    if (clock.monotonicMs() < nextMs) return bytes;
+    const record = (found: number) => {
+      const pauseMs = constants.storeMeasureMs + found / 10_240;
+      this.measured = { bytes: found, nextMs: clock.monotonicMs() + pauseMs };
+    };
+    record(bytes);
+    // The store may be closed meanwhile.
+    this.current?.store.kv.compaction?.diskBytes().then(record, () => undefined);
+    return bytes;
   }
 
   private async openShard(): Promise<void> {
@@ -115,7 +141,7 @@ export class Replica implements GroupReceiver {
       nextPath: () => stores.nextPath(),
       rejection: (from, _, bytes) => {
         if (consensus.leaderId !== from) return "the sender is not the leader";
-        return stores.hasSpace(bytes) ? "" : "not enough disk space";
+        return stores.hasSpace(bytes) ? "" : noSpaceReason;
       },
       hasEntry: (point) => consensus.hasEntry(point),
       prepare: (path, point, signal) => this.prepare(path, point, signal),

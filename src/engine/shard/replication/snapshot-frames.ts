@@ -23,6 +23,8 @@ export interface SnapshotChunk {
   readonly bytes: Buffer;
 }
 
+export const noSpaceReason = "not enough disk space";
+
 const snapshotResponseKinds = ["progress", "rejected", "done"] as const;
 
 /** `progress` acknowledges `chunks` written chunks; `rejected` and `done` end the transfer. */

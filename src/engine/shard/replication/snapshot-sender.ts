@@ -28,17 +28,36 @@ export interface SnapshotSenderDeps extends Pick<Effects, "timers" | "random" | 
   readonly finished: (to: StoreId, ok: boolean) => void;
 }
 
+/** A member that does not take its copy of a shard. */
+export interface CopyRefusal {
+  readonly storeId: StoreId;
+  readonly reason: string;
+}
+
+export interface SnapshotStatus {
+  /** The transfer that its receiver has accepted. */
+  readonly transfer?: { readonly sentBytes: number; readonly totalBytes: number } | undefined;
+  /** The members to which transfers keep failing. */
+  readonly refusals: readonly CopyRefusal[];
+  /** Why transfers keep failing on this side. */
+  readonly ownError?: string | undefined;
+}
+
 /** Limits the rate of all snapshots that a process sends. */
 export class SnapshotPacer {
   private readonly deps: Pick<Effects, "clock" | "timers">;
-  private readonly bytesPerSecond: number;
+  private readonly rate: () => number;
   /** The monotonic time at which the next chunk may be sent, ms. */
   private nextMs = 0;
 
-  /** @param bytesPerSecond - 0 means unlimited */
-  constructor(deps: SnapshotPacer["deps"], bytesPerSecond: number) {
+  /** @param rate - returns the current limit in bytes per second; 0 means unlimited */
+  constructor(deps: SnapshotPacer["deps"], rate: () => number) {
     this.deps = deps;
-    this.bytesPerSecond = bytesPerSecond || Number.POSITIVE_INFINITY;
+    this.rate = rate;
+  }
+
+  private get bytesPerSecond(): number {
+    return this.rate() || Number.POSITIVE_INFINITY;
   }
 
   /** The size of a chunk, bytes. At a low rate it is small, so that no transfer times out. */
@@ -67,19 +86,51 @@ interface Transfer {
   written: number;
   reading: boolean;
   timer: TimerHandle | null;
+  isAccepted: boolean;
+  sentBytes: number;
+  totalBytes: number;
+}
+
+/** The side that made a transfer fail. */
+type Culprit = "receiver" | "sender";
+
+/** The consecutive failed transfers to one member. */
+interface Failures {
+  readonly count: number;
+  readonly reason: string;
+  readonly culprit: Culprit;
+  isPaused: boolean;
+  timer: TimerHandle;
 }
 
 export class SnapshotSender {
   private readonly deps: SnapshotSenderDeps;
   private transfer: Transfer | null = null;
+  private readonly failures = new Map<StoreId, Failures>();
 
   constructor(deps: SnapshotSenderDeps) {
     this.deps = deps;
   }
 
-  /** Starts a transfer. Returns false if another one is in progress. */
+  status(): SnapshotStatus {
+    const accepted = this.transfer?.isAccepted ? this.transfer : undefined;
+    const lasting = [...this.failures].filter(
+      ([to, { count }]) => count >= constants.snapshotAttempts && to !== accepted?.to,
+    );
+    return {
+      transfer: accepted && { sentBytes: accepted.sentBytes, totalBytes: accepted.totalBytes },
+      refusals: lasting.flatMap(([storeId, { reason, culprit }]) =>
+        culprit === "receiver" ? { storeId, reason } : [],
+      ),
+      ownError: lasting.find(([, { culprit }]) => culprit === "sender")?.[1].reason,
+    };
+  }
+
+  /** Starts a transfer. Returns false if another one is in progress, or after repeated failures. */
   send(to: StoreId): boolean {
-    if (this.transfer) return false;
+    const failures = this.failures.get(to);
+    if (this.transfer || failures?.isPaused) return false;
+    failures?.timer.cancel();
     const { random, commit } = this.deps;
     const id = Math.floor(random.unit() * Number.MAX_SAFE_INTEGER);
     const transfer: Transfer = {
@@ -92,6 +143,9 @@ export class SnapshotSender {
       written: 0,
       reading: false,
       timer: null,
+      isAccepted: false,
+      sentBytes: 0,
+      totalBytes: 0,
     };
     this.transfer = transfer;
     this.resetTimeout(transfer, constants.snapshotIdleMs);
@@ -112,13 +166,14 @@ export class SnapshotSender {
       copy = copier.copy(storePath);
     } catch (error) {
       // Not fatal: the local store is intact, and the follower gets a later snapshot.
-      this.finish(false, String(error));
+      this.finish(false, String(error), "sender");
       return;
     }
     transfer.copy = copy;
     const { id, to } = transfer;
     let bytes = 0;
     for (const file of copy.files) bytes += file.bytes;
+    transfer.totalBytes = bytes;
     logger.info("sending a snapshot", { to, index: point.index, bytes });
     this.deps.offered(to, bytes);
     const offer = encodeOffer({ transfer: id, point, files: copy.files });
@@ -130,9 +185,10 @@ export class SnapshotSender {
     const { transfer } = this;
     if (!transfer || transfer.to !== from || transfer.id !== response.transfer) return;
     if (response.kind !== "progress") {
-      this.finish(response.kind === "done", response.reason);
+      this.finish(response.kind === "done", response.reason, "receiver");
       return;
     }
+    transfer.isAccepted = true;
     transfer.written = Math.max(transfer.written, response.chunks);
     this.resetTimeout(transfer, constants.snapshotIdleMs);
     this.sendMore(transfer);
@@ -158,7 +214,7 @@ export class SnapshotSender {
         else this.sendChunk(transfer, bytes);
       })
       .catch((error: unknown) => {
-        if (this.transfer === transfer) this.finish(false, String(error));
+        if (this.transfer === transfer) this.finish(false, String(error), "sender");
       });
   }
 
@@ -173,6 +229,7 @@ export class SnapshotSender {
       return;
     }
     transfer.at += bytes.length;
+    transfer.sentBytes += bytes.length;
     transfer.sent++;
     this.sendMore(transfer);
   }
@@ -181,7 +238,7 @@ export class SnapshotSender {
   private resetTimeout(transfer: Transfer, timeoutMs: number): void {
     transfer.timer?.cancel();
     transfer.timer = this.deps.timers.after(timeoutMs, () => {
-      if (this.transfer === transfer) this.finish(false, "the receiver timed out");
+      if (this.transfer === transfer) this.finish(false, "the receiver timed out", "receiver");
     });
   }
 
@@ -189,7 +246,8 @@ export class SnapshotSender {
     if (this.transfer?.to === storeId) this.finish(false, "the peer disconnected");
   }
 
-  private finish(ok: boolean, reason: string): void {
+  /** @param culprit - absent if a failure says nothing about the next attempt */
+  private finish(ok: boolean, reason: string, culprit?: Culprit): void {
     const { transfer } = this;
     if (!transfer) return;
     this.transfer = null;
@@ -198,10 +256,25 @@ export class SnapshotSender {
     const { to } = transfer;
     if (ok) this.deps.logger.info("snapshot sent", { to });
     else this.deps.logger.warn("snapshot transfer failed", { to, reason });
+    if (!ok && culprit) this.recordFailure(to, reason, culprit);
+    else this.failures.delete(to);
     this.deps.finished(to, ok);
   }
 
+  private recordFailure(to: StoreId, reason: string, culprit: Culprit): void {
+    const { timers } = this.deps;
+    const { snapshotAttempts, snapshotRetryMs } = constants;
+    const count = (this.failures.get(to)?.count ?? 0) + 1;
+    const timer = timers.after(snapshotRetryMs, () => {
+      failures.isPaused = false;
+      failures.timer = timers.after(2 * snapshotRetryMs, () => this.failures.delete(to));
+    });
+    const failures = { count, reason, culprit, isPaused: count >= snapshotAttempts, timer };
+    this.failures.set(to, failures);
+  }
+
   stop(): void {
+    for (const { timer } of this.failures.values()) timer.cancel();
     this.transfer?.timer?.cancel();
     this.transfer?.copy?.close();
     this.transfer = null;

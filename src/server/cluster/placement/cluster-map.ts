@@ -1,5 +1,9 @@
 /** What a node knows about the whole cluster: the placement table, and the status of each node. */
 import type { StoreId } from "../../../common/base/brand.ts";
+import type {
+  CopyRefusal,
+  SnapshotStatus,
+} from "../../../engine/shard/replication/snapshot-sender.ts";
 import type { PlacementTable } from "./table.ts";
 
 /** A shard that a node leads. */
@@ -8,6 +12,13 @@ export interface LedShard {
   readonly term: number;
   /** The `ShardAssignment.version` that the group's final membership equals; 0 if it equals none. */
   readonly reachedVersion: number;
+  /** The size of its store, rounded up; absent or 0 if it is not known. */
+  readonly bytes?: number | undefined;
+  readonly transfer?: SnapshotStatus["transfer"];
+  /** The members that do not take their copy. */
+  readonly refusals?: readonly CopyRefusal[] | undefined;
+  /** What else keeps the leader from finishing a move. */
+  readonly obstacle?: string | undefined;
 }
 
 /** What a node announces to its peers, when they connect and whenever it changes. */
@@ -17,7 +28,27 @@ export interface NodeAnnouncement {
   readonly zone: string;
   /** Whether its disk has no space for another replica. */
   readonly isDiskFull: boolean;
+  /** The free space above the disk's reserve, rounded down; absent if it is not known. */
+  readonly spareBytes?: number | undefined;
   readonly led: readonly LedShard[];
+}
+
+/** Rounds a size to five significant bits, so that an announcement seldom changes with it. */
+export function coarseBytes(bytes: number, round: (value: number) => number): number {
+  const unit = 2 ** Math.max(0, Math.floor(Math.log2(bytes)) - 4);
+  return round(bytes / unit) * unit;
+}
+
+/** Returns by shard what its leader announces. A deposed one may still do so, so the highest term wins. */
+export function leadersOf({ nodes }: PlacementTable, peers: Pick<ClusterMap, "announcementOf">) {
+  const leaders = new Map<number, LedShard & { readonly storeId: StoreId }>();
+  for (const { storeId } of nodes) {
+    for (const led of peers.announcementOf(storeId)?.led ?? []) {
+      if (led.term >= (leaders.get(led.shard)?.term ?? 0))
+        leaders.set(led.shard, { ...led, storeId });
+    }
+  }
+  return leaders;
 }
 
 /** Stands for a healthy node that has announced nothing, as in a plan. */

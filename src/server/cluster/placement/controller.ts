@@ -9,6 +9,7 @@ import type { Effects } from "../../../common/base/effects.ts";
 import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
 import { advanceTable } from "./planner.ts";
+import { recordRefusals } from "./refusals.ts";
 import type { PlacementNode, PlacementTable } from "./table.ts";
 import { invalidFieldOf } from "./table-codec.ts";
 
@@ -53,6 +54,8 @@ export class PlacementController {
   private tick(): void {
     if (this.isStopped) return;
     this.deps.timers.after(constants.placementTickMs, () => this.tick()).unref?.();
+    // A refusal may have expired.
+    this.isDirty ||= this.deps.map.table?.shards.some(({ refusals }) => refusals?.length) === true;
     this.poll();
   }
 
@@ -100,7 +103,7 @@ export class PlacementController {
 
   /** Commits the next version, if one is due. Resolves with false if another change came first. */
   private async step(): Promise<boolean> {
-    const { map, store, concurrentMoves } = this.deps;
+    const { map, store, clock, concurrentMoves } = this.deps;
     if (this.storedVersion !== map.table?.version) {
       const stored = await store.read();
       if (stored) map.adopt(stored);
@@ -116,17 +119,24 @@ export class PlacementController {
     if (table.nodes.some(isAhead) || (table.version === 0 && invalidFieldOf(table))) return true;
     // A new table makes every node announce again, which is no reason to plan again.
     const input = this.summarize(table);
-    if (input === this.plannedInput && table.version === storedVersion) return true;
+    const wallMs = clock.wallMs();
+    const recorded = recordRefusals(table, map, wallMs);
+    if (input === this.plannedInput && table.version === storedVersion && recorded === table)
+      return true;
     let next = table;
     if (table.version === storedVersion) {
       const nodes = table.nodes.map((node) => this.observe(table, node));
-      if (nodes.some((node, i) => node !== table.nodes[i])) next = { ...table, nodes };
+      const isSame = nodes.every((node, i) => node === table.nodes[i]);
+      next = isSame ? recorded : { ...recorded, nodes };
       if (table.version > 0) next = advanceTable(next, map, concurrentMoves);
       if (next === table && table.version > 0) {
         this.plannedInput = input;
         return true;
       }
-      next = { ...next, version: table.version + 1 };
+      const shards = next.shards.map((shard) =>
+        shard.isMoving && !shard.startedAtMs ? { ...shard, startedAtMs: wallMs } : shard,
+      );
+      next = { ...next, shards, version: table.version + 1 };
     }
     if (!(await store.write(next, storedVersion))) return false;
     this.storedVersion = next.version;
@@ -139,15 +149,18 @@ export class PlacementController {
   /** Returns a version tag of everything that a step depends on. */
   private summarize(table: PlacementTable): string {
     const progress = new Uint8Array(table.shards.length);
+    const disks: unknown[] = [];
     const nodes = table.nodes.map((node) => {
       const announced = this.deps.map.announcementOf(node.storeId);
-      for (const { shard, reachedVersion } of announced?.led ?? []) {
+      disks.push(announced?.spareBytes);
+      for (const { shard, reachedVersion, bytes, refusals, obstacle } of announced?.led ?? []) {
+        disks.push(bytes, refusals?.length, obstacle);
         const { isMoving, version } = table.shards[shard] ?? {};
         progress[shard] = (progress[shard] ?? 0) | (isMoving && version === reachedVersion ? 3 : 1);
       }
       return this.observe(table, node) === node ? Number(announced?.isDiskFull ?? 2) : 3;
     });
-    return `${table.version} ${nodes.join("")} ${Buffer.from(progress).toString("latin1")}`;
+    return `${table.version} ${nodes.join("")} ${disks.join()} ${Buffer.from(progress).toString("latin1")}`;
   }
 
   /** Returns the node with its announced zone, and marked as dead or alive. */

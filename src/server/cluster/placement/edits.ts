@@ -175,6 +175,15 @@ export function setPaused(table: PlacementTable, isPaused: boolean): PlacementTa
   return isPaused === table.isPaused ? table : { ...table, isPaused };
 }
 
+/** Sets the rate at which each node sends snapshots; 0 is unlimited. */
+export function setMoveRate(table: PlacementTable, bytesPerSecond: number): PlacementTable {
+  const min = constants.moveBytesPerSecondMin;
+  if (bytesPerSecond > 0 && bytesPerSecond < min) {
+    throw refusal(`must be at least ${min}, or 0 for no limit`, "bytesPerSecond");
+  }
+  return bytesPerSecond === table.bytesPerSecond ? table : { ...table, bytesPerSecond };
+}
+
 function storesOf(table: PlacementTable, nodeId: string): readonly PlacementNode[] {
   const stores = table.nodes.filter((node) => node.nodeId === nodeId);
   if (stores.length === 0) throw new QueueError("not_found", `no member ${nodeId}`);

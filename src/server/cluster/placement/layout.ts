@@ -4,7 +4,7 @@
  * has been reached is left as it is, so the planner needs no memory.
  */
 import type { StoreId } from "../../../common/base/brand.ts";
-import type { ClusterMap } from "./cluster-map.ts";
+import { type ClusterMap, leadersOf } from "./cluster-map.ts";
 import { holdersOf, type PlacementNode, type PlacementTable, replicasOfShard } from "./table.ts";
 
 export type Announcements = Pick<ClusterMap, "announcementOf">;
@@ -15,6 +15,8 @@ export interface LayoutNode extends Pick<PlacementNode, "storeId" | "state" | "i
   readonly domain: number;
   readonly isConnected: boolean;
   readonly isDiskFull: boolean;
+  /** The disk space that is left after the copies that it is receiving or is to receive. */
+  spareBytes: number;
   /** Whether it should hold replicas. */
   readonly isActive: boolean;
   /** The shards in which it is to vote. */
@@ -27,6 +29,16 @@ export interface LayoutShard {
   readonly holders: readonly LayoutNode[];
   /** Whether it has probably lost its quorum, so that its membership cannot change. */
   readonly isStalled: boolean;
+  /** The size of a copy; 0 if it is not known. */
+  readonly bytes: number;
+  /** The members that do not take their copy at the moment. */
+  readonly refusing: readonly StoreId[];
+  /** The nodes that do so or did so lately, with the reason. */
+  readonly avoided: ReadonlyMap<StoreId, string>;
+  /** Whether its leader cannot finish a move for another reason. */
+  readonly hasObstacle: boolean;
+  /** If it needs a replica that no node can take, the nodes that were passed over. */
+  unfit: readonly LayoutNode[];
   readonly voters: LayoutNode[];
   readonly learners: LayoutNode[];
   leader: LayoutNode;
@@ -40,11 +52,10 @@ export class ShardLayout {
   private readonly active: readonly LayoutNode[];
 
   constructor(table: PlacementTable, peers: Announcements) {
-    const led = new Set<number>();
+    const leaders = leadersOf(table, peers);
     this.table = table;
     this.nodes = table.nodes.map((node, index) => {
       const announced = peers.announcementOf(node.storeId);
-      for (const { shard } of announced?.led ?? []) led.add(shard);
       return {
         storeId: node.storeId,
         state: node.state,
@@ -53,6 +64,7 @@ export class ShardLayout {
         domain: node.zone === "" ? index : table.nodes.findIndex(({ zone }) => zone === node.zone),
         isConnected: announced !== null,
         isDiskFull: announced?.isDiskFull === true,
+        spareBytes: announced?.spareBytes ?? Number.POSITIVE_INFINITY,
         isActive: node.state === "active" && !node.isDead,
         shards: new Set(),
       };
@@ -62,9 +74,25 @@ export class ShardLayout {
     this.shards = table.shards.map((shard, id) => {
       const holders = holdersOf(shard).map(this.node);
       // A leadership transfer also leaves a shard without a leader, but not with absent members.
-      const isStalled = !led.has(id) && holders.some((node) => !node.isConnected);
-      const voters = shard.voters.map(this.node);
-      return { id, holders, isStalled, voters, learners: [], leader: this.node(shard.leader) };
+      const isStalled = !leaders.has(id) && holders.some((node) => !node.isConnected);
+      const { bytes = 0, refusals = [], obstacle } = leaders.get(id) ?? {};
+      // What has arrived counts twice until the move ends, which only delays further ones.
+      for (const storeId of shard.joining ?? []) this.node(storeId).spareBytes -= bytes;
+      return {
+        id,
+        holders,
+        isStalled,
+        bytes,
+        refusing: refusals.map(({ storeId }) => storeId),
+        avoided: new Map(
+          [...(shard.refusals ?? []), ...refusals].map((r) => [r.storeId, r.reason]),
+        ),
+        hasObstacle: obstacle !== undefined,
+        unfit: [],
+        voters: shard.voters.map(this.node),
+        learners: [],
+        leader: this.node(shard.leader),
+      };
     });
     // Balancing prefers the first shards of a node. Shard 0, which has the controller, goes last.
     const delay = ({ id }: LayoutShard) => Number(table.shards[id]?.isMoving);
@@ -89,7 +117,7 @@ export class ShardLayout {
     if (isPaused && !voters.some(isRemoving)) return;
     const isJoining = (node: LayoutNode) => joining.includes(node.storeId);
     const mustLeave = (node: LayoutNode) =>
-      !node.isActive || (node.isDiskFull && isJoining(node) && this.table.replicas !== "all");
+      !node.isActive || (this.table.replicas !== "all" && this.cannotReceive(shard, node));
     const replicas = replicasOfShard(this.table, shard.id, (storeId) => {
       const node = this.node(storeId);
       return voters.includes(node) ? !mustLeave(node) : this.fits(shard, node);
@@ -118,6 +146,7 @@ export class ShardLayout {
       // A removal waits for a successor only if that preserves a requested, working copy.
       const isSpare = isRemoving(node) && (replicas === "all" || !node.isConnected);
       if (next || (isSpare && voters.length > 1)) setVoter(shard, node, next);
+      else this.noteUnfit(shard);
     }
     const kept = voters.length;
     while (voters.length < size) {
@@ -125,6 +154,7 @@ export class ShardLayout {
       if (!next) break;
       setVoter(shard, null, next);
     }
+    if (voters.length < size) this.noteUnfit(shard);
     if (voters.length > kept && voters.length % 2 === 0) {
       setVoter(shard, voters.at(-1) as LayoutNode, null);
     }
@@ -160,9 +190,22 @@ export class ShardLayout {
     return best?.isConnected ? best : null;
   }
 
+  /** Returns whether a member is not getting the copy that it needs. */
+  cannotReceive({ id, refusing }: LayoutShard, { storeId, isDiskFull }: LayoutNode): boolean {
+    const isJoining = this.table.shards[id]?.joining?.includes(storeId) === true;
+    return (isDiskFull && isJoining) || refusing.includes(storeId);
+  }
+
   private fits(shard: LayoutShard, node: LayoutNode): boolean {
-    const hasSpace = !node.isDiskFull || this.table.replicas === "all";
-    return hasSpace && !node.shards.has(shard);
+    if (node.shards.has(shard)) return false;
+    if (this.table.replicas === "all") return true;
+    const hasSpace = shard.holders.includes(node) || node.spareBytes >= shard.bytes;
+    return hasSpace && !node.isDiskFull && !shard.avoided.has(node.storeId);
+  }
+
+  private noteUnfit(shard: LayoutShard): void {
+    const others = this.active.filter((node) => !node.shards.has(shard));
+    if (!others.some((node) => this.fits(shard, node))) shard.unfit = others;
   }
 
   private balanceVoters(movable: readonly LayoutShard[]): void {
@@ -197,7 +240,9 @@ export class ShardLayout {
           if (!node.shards.has(shard)) shard.learners.push(node);
         }
       } else {
-        const standby = minBy(held.length > 0 || !canReceive ? held : movable, (shard) =>
+        const kept = held.filter(({ refusing }) => !refusing.includes(node.storeId));
+        const fitting = movable.filter((shard) => canReceive && this.fits(shard, node));
+        const standby = minBy(kept.length > 0 ? kept : fitting, (shard) =>
           rank(!shards[shard.id]?.learners.includes(node.storeId), shard.learners.length),
         );
         standby?.learners.push(node);
@@ -233,6 +278,8 @@ export class ShardLayout {
 function setVoter(shard: LayoutShard, from: LayoutNode | null, to: LayoutNode | null): void {
   if (from) shard.voters.splice(shard.voters.indexOf(from), 1);
   if (to) shard.voters.push(to);
+  if (from && !shard.holders.includes(from)) from.spareBytes += shard.bytes;
+  if (to && !shard.holders.includes(to)) to.spareBytes -= shard.bytes;
   from?.shards.delete(shard);
   for (const node of shard.voters) {
     // The shard goes to the end, so that the next change prefers another one.

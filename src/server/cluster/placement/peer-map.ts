@@ -4,10 +4,19 @@
  * costs one copy per node.
  */
 import type { StoreId } from "../../../common/base/brand.ts";
-import { decodeWith, encodeRow, field, listOf, recordOf } from "../../../common/base/codec.ts";
+import {
+  type Codec,
+  decodeWith,
+  encodeRow,
+  field,
+  listOf,
+  optional,
+  recordOf,
+} from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Logger, Timers } from "../../../common/base/effects.ts";
 import { nodeFrames } from "../../../engine/shard/replication/replica-frames.ts";
+import type { CopyRefusal } from "../../../engine/shard/replication/snapshot-sender.ts";
 import type { Files } from "../../../engine/storage/files.ts";
 import { StorageError } from "../../../engine/storage/kv.ts";
 import { readSealedFile, writeSealedFile } from "../../../engine/storage/sealed-file.ts";
@@ -171,12 +180,26 @@ export class PeerMap implements ClusterMap {
   }
 }
 
+const refusalCodec = recordOf<CopyRefusal>({
+  storeId: field.u64 as Codec<StoreId>,
+  reason: field.utf8,
+});
+
 const announcementCodec = recordOf<NodeAnnouncement>({
   tableVersion: field.varint,
   zone: field.utf8,
   isDiskFull: field.bool,
+  spareBytes: optional(field.u64),
   led: listOf(
-    recordOf<LedShard>({ shard: field.varint, term: field.varint, reachedVersion: field.varint }),
+    recordOf<LedShard>({
+      shard: field.varint,
+      term: field.varint,
+      reachedVersion: field.varint,
+      bytes: optional(field.u64),
+      transfer: optional(recordOf({ sentBytes: field.u64, totalBytes: field.u64 })),
+      refusals: optional(listOf(refusalCodec)),
+      obstacle: optional(field.utf8),
+    }),
   ),
 });
 

@@ -17,7 +17,7 @@ export type NewNode = GroupMember & Partial<PlacementNode>;
 
 /**
  * Why a shard moves, most urgent first.
- * - repair, remove, drain: a member is dead, is being removed, or is draining
+ * - repair, remove, drain: a member is dead or refuses its copy, is being removed, or is draining
  * - join: a node gets its first replicas
  * - replicas: the number of voters changes
  * - zone: a zone holds a majority
@@ -85,7 +85,9 @@ function movesOf(table: PlacementTable, layout: ShardLayout): PlannedMove[] {
     const [add, remove] = [without(after, before), without(before, after)];
     const removed = remove.map(layout.node);
     const applies: Record<MoveReason, boolean> = {
-      repair: removed.some((node) => node.isDead && node.state !== "removing"),
+      repair:
+        removed.some((node) => node.isDead && node.state !== "removing") ||
+        remove.some((id) => goal.refusing.includes(id)),
       remove: removed.some((node) => node.state === "removing"),
       drain: removed.some((node) => node.state === "draining"),
       join: add.some((id) => !holding.has(id)),
@@ -117,7 +119,13 @@ export function advanceTable(
     for (const { shard, reachedVersion } of peers.announcementOf(storeId)?.led ?? []) {
       const current = shards[shard];
       if (!current?.isMoving || current.version !== reachedVersion) continue;
-      shards[shard] = { ...current, joining: [], leaving: [], isMoving: false };
+      shards[shard] = {
+        ...current,
+        joining: [],
+        leaving: [],
+        isMoving: false,
+        startedAtMs: undefined,
+      };
     }
   }
   const layout = new ShardLayout({ ...table, shards }, peers);
@@ -143,10 +151,13 @@ function startMoves(
   const { shards } = table;
   const isUp = (id: StoreId) => layout.node(id).isConnected;
   // A move that is stuck copies nothing, and must not block the others.
+  const cannotReceive = (id: StoreId, shard: number) =>
+    layout.cannotReceive(layout.shards[shard] as LayoutShard, layout.node(id));
   const isCopying = ({ joining = [] }: ShardAssignment, id: number) =>
     joining.length > 0 &&
-    joining.every((one) => isUp(one) && !layout.node(one).isDiskFull) &&
-    !layout.shards[id]?.isStalled;
+    joining.every((one) => isUp(one) && !layout.node(one).isDiskFull && !cannotReceive(one, id)) &&
+    !layout.shards[id]?.isStalled &&
+    !layout.shards[id]?.hasObstacle;
   const copying = new Map([...shards.entries()].filter(([id, shard]) => isCopying(shard, id)));
   const isBusy = (id: StoreId, others: readonly ShardAssignment[]) =>
     others.filter(({ joining }) => joining?.includes(id)).length >= constants.movesPerNode;
@@ -161,7 +172,9 @@ function startMoves(
   for (const { shard, reason, voters, learners: standbys, remove } of movesOf(table, layout)) {
     const current = shards[shard] as ShardAssignment;
     // A node keeps its last replica as a standby until the next one is complete.
-    const last = remove.filter((id) => layout.node(id).isActive && !holdsAnother(id, current));
+    const last = remove.filter(
+      (id) => layout.node(id).isActive && !cannotReceive(id, shard) && !holdsAnother(id, current),
+    );
     const learners = [...standbys, ...without(last, current.joining ?? [])];
     if (hasMembers(current, voters, learners)) continue;
     if (
@@ -175,7 +188,9 @@ function startMoves(
     const next = reassign(current, voters, learners, table.version + 1);
     // With `all`, a node joins or leaves every shard at once.
     const isImmediate = table.replicas === "all" && reason !== "replicas";
-    const isRetarget = remove.some((id) => !layout.node(id).isActive || layout.node(id).isDiskFull);
+    const isRetarget = remove.some(
+      (id) => !layout.node(id).isActive || layout.node(id).isDiskFull || cannotReceive(id, shard),
+    );
     if (current.isMoving && !isImmediate && !isRetarget && table.replicas !== "all") continue;
     const others = [...copying].flatMap(([id, other]) => (id === shard ? [] : [other]));
     const isFull =
@@ -199,7 +214,7 @@ function reassign(
   const leaving = without(holdersOf(current), members);
   const leader = voters.includes(current.leader) ? current.leader : (voters[0] as StoreId);
   const joining = members.filter(isJoining);
-  return { version, voters, learners, joining, leaving, isMoving: true, leader };
+  return { ...current, version, voters, learners, joining, leaving, isMoving: true, leader };
 }
 
 function hasMembers(

@@ -14,7 +14,7 @@ import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { GroupMembers } from "../../../engine/shard/replication/members.ts";
 import type { Shard, ShardGroup } from "../../../engine/shard/shard-port.ts";
-import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
+import type { ClusterMap, LedShard, PlacementStore } from "./cluster-map.ts";
 import { type LedGroup, nextStep } from "./membership-step.ts";
 import { isListed, type PlacementTable, type ShardAssignment } from "./table.ts";
 
@@ -37,6 +37,10 @@ interface Leadership {
   /** The member list at that time. Every membership change replaces this object. */
   reachedMembers: GroupMembers | null;
   isBusy: boolean;
+  /** For how long each learner has been silent although its node is connected, in ms. */
+  silentMs: ReadonlyMap<StoreId, number>;
+  /** Whether the move is complete, except that none of the new voters may lead. */
+  lacksSuccessor: boolean;
 }
 
 export class Reconciler {
@@ -55,6 +59,16 @@ export class Reconciler {
     return shard?.leads ? this.leadershipOf(shard).reachedVersion : 0;
   }
 
+  /** Returns what keeps a shard that this node leads from its assignment. */
+  obstaclesOf(shard: Shard): Pick<LedShard, "refusals" | "obstacle"> {
+    const { silentMs, lacksSuccessor } = this.leadershipOf(shard);
+    const refusals = [...silentMs]
+      .filter(([, ms]) => ms >= constants.silentReplicaMs)
+      .map(([storeId]) => ({ storeId, reason: "its replica does not respond" }));
+    const obstacle = "no new voter may lead, because of its disk, clock or load";
+    return { refusals, obstacle: lacksSuccessor ? obstacle : undefined };
+  }
+
   stop(): void {
     this.timer.cancel();
   }
@@ -69,6 +83,8 @@ export class Reconciler {
       reachedVersion: 0,
       reachedMembers: null,
       isBusy: false,
+      silentMs: new Map(),
+      lacksSuccessor: false,
     };
     this.led.set(shard, created);
     return created;
@@ -109,7 +125,17 @@ export class Reconciler {
     const { map, store, logger, onReached } = this.deps;
     const { group, id } = shard;
     const assignment = table.shards[id] as ShardAssignment;
-    const step = nextStep(this.viewOf(group, assignment), assignment);
+    const view = this.viewOf(group, assignment);
+    const step = nextStep(view, assignment);
+    const awaited = step.kind === "wait" ? assignment.voters : [];
+    const isReady = (one: StoreId) => view.voters.includes(one) && view.caughtUp.includes(one);
+    state.lacksSuccessor = awaited.length > 0 && awaited.every(isReady);
+    const silent = awaited.filter(
+      (one) => view.learners.includes(one) && map.announcementOf(one) && group.isInactive(one),
+    );
+    state.silentMs = new Map(
+      silent.map((one) => [one, (state.silentMs.get(one) ?? 0) + constants.reconcileMs]),
+    );
     if (step.kind === "transfer") group.transferLeadership(step.to);
     else if (step.kind === "reached") {
       const { members } = group;

@@ -28,6 +28,7 @@ export function invalidFieldOf(table: PlacementTable): string | null {
   if (!isVersion(table.version)) return "version";
   if (![1, 3, 5, "all"].includes(table.replicas)) return "replicas";
   if (typeof table.isPaused !== "boolean") return "isPaused";
+  if (!isVersion(table.bytesPerSecond ?? 0)) return "bytesPerSecond";
   const ids = new Set(nodes.map(({ storeId }) => storeId));
   if (ids.size !== nodes.length || !nodes.every(isValidNode)) return "nodes";
   if (shards.length === 0 || shards.length > constants.shards) return "shards";
@@ -36,7 +37,7 @@ export function invalidFieldOf(table: PlacementTable): string | null {
     return !(
       isVersion(shard.version) &&
       typeof shard.isMoving === "boolean" &&
-      [shard.voters, shard.learners, shard.leaving].every(Array.isArray) &&
+      [shard.voters, shard.learners, shard.leaving, shard.refusals ?? []].every(Array.isArray) &&
       shard.voters.includes(shard.leader) &&
       new Set(holders).size === holders.length &&
       [...holders, ...(shard.joining ?? [])].every((id) => ids.has(id))

@@ -11,6 +11,7 @@
  */
 import type { StoreId } from "../../../common/base/brand.ts";
 import type { GroupMember } from "../../../engine/shard/replication/members.ts";
+import type { CopyRefusal } from "../../../engine/shard/replication/snapshot-sender.ts";
 
 /** The number of voters of each shard. With "all", every node holds every shard. */
 export type ReplicaCount = 1 | 3 | 5 | "all";
@@ -43,6 +44,10 @@ export interface ShardAssignment {
   readonly joining?: readonly StoreId[];
   /** Whether the group's membership may still differ from `voters` and `learners`. */
   readonly isMoving: boolean;
+  /** When the move in progress began, by the controller's wall clock. A new target does not reset it. */
+  readonly startedAtMs?: number | undefined;
+  /** The nodes that have refused a copy, which are avoided until a wall time (refusals.ts). */
+  readonly refusals?: readonly (CopyRefusal & { readonly untilMs: number })[] | undefined;
   /** The preferred leader, which is one of `voters`. */
   readonly leader: StoreId;
 }
@@ -61,6 +66,8 @@ export interface PlacementTable {
    * Moves in progress finish.
    */
   readonly isPaused: boolean;
+  /** Replaces every node's `placement.bytesPerSecond`, once an operator has set it. */
+  readonly bytesPerSecond?: number;
   /** Ordered by node id. An id occurs twice while a node replaces its store. */
   readonly nodes: readonly PlacementNode[];
   /** By shard number. */

@@ -104,6 +104,7 @@ function applyChange(current: PlacementTable, change: PlacementChange, peers: An
   let table = current;
   if (replicas !== undefined) table = edits.setReplicas(table, replicas);
   if (paused !== undefined) table = edits.setPaused(table, paused);
+  if (change.bytesPerSecond !== undefined) table = edits.setMoveRate(table, change.bytesPerSecond);
   if (add !== undefined) table = edits.addNode(table, { ...placeholder, nodeId: add, zone });
   if (undrain !== undefined) table = edits.undrainNode(table, undrain);
   if (drain !== undefined) table = edits.drainNode(table, drain);

@@ -7,6 +7,8 @@ import type { Job } from "../../router/periodic-job.ts";
 import type { FeatureContext } from "../feature.ts";
 import { describePlacement, type PlacementReport } from "./report.ts";
 
+type ShardMove = PlacementReport["moves"][number];
+
 /** The time after which a move is reported. At the default rate, it copies over 100 GiB. */
 const stuckMoveMs = 1_800_000;
 
@@ -24,25 +26,33 @@ export function startPlacementMonitor(context: FeatureContext): Job {
   };
   metrics.gaugeFrom("quorumq_placement_moves", "Moves of shards", () => {
     const { moves = [], plan = [] } = report() ?? {};
-    return samplesOf("state", { running: moves.length, planned: plan.length });
+    const blocked = moves.filter(({ blockedBy }) => blockedBy).length;
+    return samplesOf("state", { running: moves.length - blocked, blocked, planned: plan.length });
   });
   registerMarginMetrics(context);
 
-  /** When this node first saw each move, by its description. */
-  let movingSince = new Map<string, number>();
+  const ageMsOf = ({ shard }: ShardMove) => {
+    const nowMs = clock.wallMs();
+    return Math.max(0, nowMs - (placement?.map.table?.shards[shard]?.startedAtMs ?? nowMs));
+  };
+  metrics.gaugeFrom("quorumq_placement_move_bytes", "Bytes of the copies in progress", () => {
+    const sumOf = (key: "sentBytes" | "totalBytes") =>
+      (report()?.moves ?? []).reduce((sum, move) => sum + (move[key] ?? 0), 0);
+    return samplesOf("part", { sent: sumOf("sentBytes"), total: sumOf("totalBytes") });
+  });
+  metrics.gaugeFrom("quorumq_placement_move_age_seconds", "Age of the oldest move", () => [
+    { value: Math.max(0, ...(report()?.moves ?? []).map(ageMsOf)) / 1000, labels: {} },
+  ]);
+
   function checkHealth(): HealthWarning[] {
     if (!placement?.map.table?.version) return [];
     const { moves = [], problems = [] } = report() ?? {};
-    const nowMs = clock.monotonicMs();
-    const keys = moves.map((move) => JSON.stringify(move));
-    movingSince = new Map(keys.map((key) => [key, movingSince.get(key) ?? nowMs]));
-    const sinceMs = [...movingSince.values()];
-    const stuck = moves.filter((_, i) => nowMs - (sinceMs[i] ?? nowMs) >= stuckMoveMs);
+    const stuck = moves.filter((move) => ageMsOf(move) >= stuckMoveMs);
     const warnings = problems.flatMap(({ kind, text }): HealthWarning[] =>
-      kind === "dead_node" ? [{ kind, about: "placement", text }] : [],
+      kind === "dead_node" || kind === "stuck_move" ? [{ kind, about: "placement", text }] : [],
     );
-    if (stuck.length === 0) return warnings;
-    const text = `the move of ${shardsText(stuck.map(({ shard }) => shard))} has not finished within ${formatAge(stuckMoveMs)}: check the nodes that quorumq placement names, and placement.bytesPerSecond`;
+    if (stuck.length === 0 || warnings.some(({ kind }) => kind === "stuck_move")) return warnings;
+    const text = `the move of ${shardsText(stuck.map(({ shard }) => shard))} has not finished within ${formatAge(stuckMoveMs)}: see quorumq placement, and raise its rate with quorumq placement set --bytes-per-second`;
     return [...warnings, { kind: "stuck_move", about: "placement", text }];
   }
   return { stop: () => unsubscribe?.(), checkHealth };

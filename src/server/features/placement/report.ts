@@ -1,5 +1,6 @@
 /** Describes the placement table for operators: by node name, with the plan and what blocks it. */
 import type { StoreId } from "../../../common/base/brand.ts";
+import { leadersOf } from "../../cluster/placement/cluster-map.ts";
 import { shardsAwaiting } from "../../cluster/placement/edits.ts";
 import type { Announcements } from "../../cluster/placement/layout.ts";
 import {
@@ -12,6 +13,7 @@ import { lowestOf, marginProblems, shardsText } from "../../cluster/placement/ma
 import { planMoves } from "../../cluster/placement/planner.ts";
 import { holdersOf, type PlacementTable } from "../../cluster/placement/table.ts";
 import type { ResponseOf } from "../../edge/http/route.ts";
+import { describeMoves } from "./moves.ts";
 import type { placementSchema } from "./schema.ts";
 
 export type PlacementReport = ResponseOf<typeof placementSchema>;
@@ -25,35 +27,25 @@ export function describePlacement(
 ): PlacementReport {
   const nameOf = new Map(table.nodes.map(({ storeId, nodeId }) => [storeId, nodeId]));
   const names = (ids: readonly StoreId[]) => ids.map((id) => nameOf.get(id) ?? `${id}`).sort();
-  // A deposed leader may not have withdrawn its announcement yet, so the highest term wins.
-  const leaders = new Map(
-    table.nodes
-      .flatMap(({ storeId }) =>
-        (peers.announcementOf(storeId)?.led ?? []).map((led) => ({ ...led, storeId })),
-      )
-      .sort((a, b) => a.term - b.term)
-      .map(({ shard, storeId }) => [shard, storeId]),
-  );
+  const leaders = leadersOf(table, peers);
   const holders = table.shards.flatMap(holdersOf);
   const nodes = table.nodes.map((node) => {
     const { storeId, nodeId: id, zone, state, isDead } = node;
     const announced = peers.announcementOf(storeId);
     const [isConnected, isDiskFull] = [announced !== null, announced?.isDiskFull === true];
     const replicas = holders.filter((holder) => holder === storeId).length;
-    const led = [...leaders.values()].filter((leader) => leader === storeId).length;
+    const led = [...leaders.values()].filter((leader) => leader.storeId === storeId).length;
     const awaitedBy = shardsAwaiting(table, node, peers);
     const placed = { id, zone, state, isConnected, isDead, isDiskFull, replicas, leaders: led };
     return { ...placed, ...(awaitedBy.length > 0 && { awaitedBy }) };
   });
   nodes.sort((a, b) => a.id.localeCompare(b.id, "en", { numeric: true }));
   const shards = table.shards.map(({ voters, learners }, shard) => {
-    const leader = nameOf.get(leaders.get(shard) as StoreId) ?? "";
+    const leader = nameOf.get(leaders.get(shard)?.storeId as StoreId) ?? "";
     const margin = lowestOf(margins, [shard]);
     return { shard, leader, voters: names(voters), learners: names(learners), margin };
   });
-  const moves = table.shards.flatMap(({ isMoving, joining = [], leaving }, shard) =>
-    isMoving ? [{ shard, add: names(joining), remove: names(leaving) }] : [],
-  );
+  const { moves, problems: blocked } = describeMoves(table, peers);
   // Version 0 may be incomplete, and nothing moves before it is stored.
   const plan = (table.version === 0 ? [] : planMoves(table, peers)).map((move) => {
     const promoted = move.voters.filter((id) => table.shards[move.shard]?.learners.includes(id));
@@ -66,8 +58,13 @@ export function describePlacement(
   const { version, replicas, isPaused: paused } = table;
   const safety = { isSafe, margin: lowestOf(margins), intendedMargin: margins.intended };
   const overview = { version, replicas, paused, isSettled, ...safety, nodes, shards, moves, plan };
-  const problems = [...marginProblems(table, margins), ...findProblems(overview, margins)];
-  return { ...overview, problems };
+  const problems = [
+    ...marginProblems(table, margins),
+    ...findProblems(overview, margins),
+    ...blocked,
+  ];
+  const rate = table.bytesPerSecond !== undefined && { bytesPerSecond: table.bytesPerSecond };
+  return { ...overview, ...rate, problems };
 }
 
 function findProblems(overview: Overview, margins: Margins): PlacementReport["problems"] {
@@ -86,12 +83,6 @@ function findProblems(overview: Overview, margins: Margins): PlacementReport["pr
   const deadText =
     "unreachable for longer than placement.repairSeconds: start it, or run quorumq member remove";
   add("dead_node", dead.length > 0, `node ${dead.join(", ")}: ${deadText}`);
-  const full = idsOf((node) => node.isDiskFull && node.state === "active");
-  add(
-    "no_space",
-    full.length > 0,
-    `a full disk gets no new replicas: free space on ${full.join(", ")}`,
-  );
   // With too few zones, surviving one is not part of the intent, but the operator may expect it.
   const { intended } = margins;
   const hasZones = new Set(nodes.map(({ zone }) => zone).filter(Boolean)).size > 1;

@@ -36,7 +36,7 @@ export const placementRoutes = [
   route({
     id: "updatePlacement",
     endpoint: "POST /admin/placement",
-    summary: "Change the number of replicas, drain or remove a node, or pause moves",
+    summary: "Change the number of replicas, drain or remove a node, or pause or pace moves",
     role: "operator",
     body: updatePlacementBody,
     example: { replicas: 3 },

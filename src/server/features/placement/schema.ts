@@ -9,13 +9,19 @@ import {
   strictObject,
 } from "../../../common/api/schemas/common.ts";
 
-const { boolean, count, list, oneOf, string } = apiField;
+const { boolean, count, list, oneOf, string, time } = apiField;
 
 const replicas = Type.Unsafe<1 | 3 | 5 | "all">({
   enum: [1, 3, 5, "all"],
   description: "Number of voters per shard; with all, every node holds every shard",
 });
 const paused = boolean("True if shards move only to add or remove a node");
+const bytesPerSecond = Optional(
+  apiField.integer(
+    "Rate at which each node sends copies of shards, in place of its setting; 0 for no limit",
+    { minimum: 0, maximum: 10 ** 12 },
+  ),
+);
 const nodeField = (description: string) =>
   Optional(naming("node", Type.String({ pattern: nodeIdPattern, description })));
 const change = {
@@ -28,6 +34,7 @@ export const updatePlacementBody = strictObject({
   ...change,
   undrain: nodeField("Node whose drain or unfinished removal is canceled"),
   paused: Optional(paused),
+  bytesPerSecond,
   force: Optional(plain(boolean("Removes the node even if shards lose their intended margin"))),
 });
 
@@ -69,6 +76,7 @@ export const placementSchema = namedObject("Placement", {
   version: count("Version of the placement table; 0 until the cluster has stored one"),
   replicas,
   paused,
+  bytesPerSecond,
   isSettled: boolean("True if it is safe, and no move is running, planned or held back"),
   isSafe: boolean("True if every shard has the intended margin of nodes and of zones"),
   margin,
@@ -99,7 +107,16 @@ export const placementSchema = namedObject("Placement", {
     }),
     "All shards",
   ),
-  moves: list(namedObject("ShardMove", move), "The moves in progress"),
+  moves: list(
+    namedObject("ShardMove", {
+      ...move,
+      startedAt: Optional(time("When the move began")),
+      sentBytes: Optional(count("Bytes sent of the copy in progress")),
+      totalBytes: Optional(count("Size of that copy")),
+      blockedBy: Optional(string("What keeps the move from finishing")),
+    }),
+    "The moves in progress",
+  ),
   plan: list(
     Type.Object({
       ...move,
@@ -120,6 +137,7 @@ export const placementSchema = namedObject("Placement", {
           "dead_node",
           "under_replicated",
           "no_space",
+          "stuck_move",
           "zone_majority",
           "lower_margin",
         ],

@@ -66,6 +66,28 @@ test("an offer without a response is soon canceled: the member's replica may hav
   assert.equal(offers.length, 2);
 });
 
+test("repeated failures are a refusal, which slows the attempts and ends with an acceptance", () => {
+  const respond = (kind: "rejected" | "progress") => {
+    assert.ok(sender.send(member));
+    sender.onResponse(member, {
+      transfer: offers.at(-1)?.transfer ?? 0,
+      kind,
+      chunks: 0,
+      reason: "no",
+    });
+    return sender.status().refusals;
+  };
+  const refusals = [{ storeId: member, reason: "no" }];
+  assert.deepEqual(
+    [1, 2, 3].map(() => respond("rejected")),
+    [[], [], refusals],
+  );
+  assert.equal(sender.send(member), false);
+  effects.advance(constants.snapshotRetryMs);
+  assert.deepEqual(respond("progress"), []);
+  assert.deepEqual(sender.status().transfer, { sentBytes: 0, totalBytes: 4 });
+});
+
 test("an accepted transfer is canceled only after a long timeout", () => {
   sender.send(member);
   const transfer = offers[0]?.transfer ?? 0;
@@ -77,7 +99,7 @@ test("an accepted transfer is canceled only after a long timeout", () => {
 });
 
 test("the chunks of all transfers share one rate, and an idle period earns no burst", () => {
-  const pacer = new SnapshotPacer(effects, 1_000);
+  const pacer = new SnapshotPacer(effects, () => 1_000);
   effects.advance(10_000);
   let sent = 0;
   for (let i = 0; i < 3; i++) pacer.schedule(500, () => sent++);

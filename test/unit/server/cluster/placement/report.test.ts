@@ -65,11 +65,13 @@ test("a drain that no disk has space for is not settled", () => {
 test("a move is reported as stuck after half an hour", async () => {
   const before = tableOf("abcd", { 4: { state: "draining" } });
   const peers = peersOf(before);
-  const map = { ...peers, table: advanceTable(before, peers, 4), onChange: () => undefined };
-  let nowMs = 0;
+  const moving = advanceTable(before, peers, 4);
+  let nowMs = 1_000;
+  const shards = moving.shards.map((shard) => ({ ...shard, startedAtMs: nowMs }));
+  const map = { ...peers, table: { ...moving, shards }, onChange: () => undefined };
   const { checkHealth } = startPlacementMonitor({
     placement: { map },
-    clock: { monotonicMs: () => nowMs },
+    clock: { wallMs: () => nowMs },
     metrics: { gaugeFrom: () => undefined },
   } as unknown as FeatureContext);
   assert.deepEqual(await checkHealth?.(), []);
