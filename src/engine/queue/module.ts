@@ -215,13 +215,15 @@ export interface QueueModule {
   /** Called after the settings of a queue have been replaced. */
   settingsChanged?(state: State, queue: Queue): void;
   /**
-   * Called offline after a restore or a recovery (engine/shard/rebuild/resume.ts). Invalidates whatever
+   * Called on a stopped store after a restore or a recovery (engine/shard/rebuild/resume.ts). Invalidates whatever
    * clients may have seen replaced in the lost history. The token at `at` is higher than all of it.
+   * @param nowMs - the wall clock
    */
-  historyLost?(state: State, at: LogPosition): void;
+  historyLost?(state: State, at: LogPosition, nowMs: number): void;
   /**
    * Called after `historyLost`. Yields the commands that give all shards the settings of `source`.
-   * Each is applied before the next one is requested.
+   * Each is applied before the next one is requested. If a shard is recovered on its own, `all` is only
+   * that shard and `source`, which may be a copy with the shard number -1 (rebuild/settings-copy.ts).
    */
   alignSettings?(source: State, all: readonly State[]): Iterable<ShardChange>;
   /**

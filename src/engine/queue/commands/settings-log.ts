@@ -192,19 +192,23 @@ function publish(
   { type, command }: DecodedChange,
   at: LogPosition,
 ): number {
-  const log = logOf(state);
   const etag = precondition.length > 0 ? type.etagOf?.(state, command) : undefined;
   if (!satisfies(etag ?? absentETag, precondition)) return errorCodes.precondition_failed.number;
   const { code = 0 }: Kinded & { code?: number } = type.apply(state, command, at);
-  if (code !== 0 || !isShared) return code;
+  if (code === 0 && isShared) appendChange(state, command.tenant ?? "", change);
+  return code;
+}
+
+/** Appends a change that shard 0 has applied to the log, with a new version. */
+export function appendChange(state: State, tenant: string, change: Buffer): void {
+  const log = logOf(state);
   // Based on the time, so that versions increase even if shard 0 has lost its data.
   const { timeMs } = state.counters;
   const version = Math.max(log.version + 1, timeMs * 1000);
-  const entry = { atMs: timeMs, change, tenant: command.tenant ?? "" };
+  const entry = { atMs: timeMs, change, tenant };
   log.add(version, entry);
   state.overlay.put(entryPrefix + u64String(version), encodeRow(entryRow, entry));
   setSettingsVersion(state, version);
-  return 0;
 }
 
 function adopt(state: State, { type, command }: DecodedChange, ageMs: number, at: LogPosition) {

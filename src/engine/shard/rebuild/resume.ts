@@ -21,7 +21,11 @@ import { type AppliedPoint, putCheckpoint, readState } from "../checkpoint.ts";
 import { defaultReadAhead, prefetchRows } from "../prefetch.ts";
 import { type LogStart, LogStore } from "../replication/log-store.ts";
 import { entriesAfter } from "./force-group.ts";
+import { adoptSettings, type SettingsCopy } from "./settings-copy.ts";
 import { isAboveLine, resumePosition, type TokenBounds } from "./token-floor.ts";
+
+/** A quarter of the numbers that tell the derived block keys of one millisecond apart. */
+const derivedBlocksSkipped = 2 ** 25;
 
 /** An open store of one shard. */
 export interface ResumedStore {
@@ -50,6 +54,7 @@ export interface HistoryEnd {
 /**
  * Safe to repeat.
  * @param first - the log start of a store that has never been written to
+ * @param cluster - given for a single shard whose cluster keeps running; see `adoptSettings`
  * @throws StorageError corrupt, io
  */
 export async function resumeStores(
@@ -57,11 +62,17 @@ export async function resumeStores(
   stores: readonly ResumedStore[],
   first: LogStart,
   bounds: TokenBounds,
+  cluster?: { readonly settings: SettingsCopy | null },
 ): Promise<HistoryEnd> {
   const shards: ResumedShard[] = [];
   for (const store of stores) shards.push(await replay(registry, store, first));
   const end = resumeShards(registry, shards, bounds);
   for (const [i, { state, applied }] of shards.entries()) {
+    if (cluster) {
+      adoptSettings(registry, state, cluster.settings, { index: applied.index, position: 0 });
+      // A former group that is cut off may still derive keys, in the same milliseconds.
+      state.counters.derivedBlocks += derivedBlocksSkipped;
+    }
     const batch = present(stores[i], "a shard's store").kv.batch();
     putCheckpoint(state, batch, applied, 1, new ByteWriter(4096));
     await batch.write();
@@ -117,7 +128,7 @@ export function resumeShards(
     counters.tokenOffset = resumePosition(last, bounds) - applied.index;
     state.limiters.invalidateAllocations();
     for (const module of registry.modules) {
-      module.historyLost?.(state, { index: applied.index, position: 0 });
+      module.historyLost?.(state, { index: applied.index, position: 0 }, bounds.nowMs);
     }
     state.endCommand();
   }

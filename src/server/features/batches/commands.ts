@@ -90,6 +90,8 @@ export interface SyncBatchCommand extends BatchName {
   readonly directive: BatchDirective;
   /** The home's revision when the directive was read. */
   readonly revision: number;
+  /** The wall time at which the batch was created; 0 if it has no record. */
+  readonly createdMs: number;
 }
 
 /** `running`: a task runs again. `dropped`: no part of the deleted batch is left. */
@@ -256,13 +258,14 @@ const syncBatch: CommandType<SyncBatchCommand, BatchChangeResult> = {
     ...nameFields,
     directive: directiveCodec,
     revision: field.varint,
+    createdMs: field.u48,
   }),
   number: 63,
   result,
   // The create has been admitted with all parts.
   admission: "settle",
-  apply(state, { tenant, id, directive, revision }) {
-    batchesOf(state).adopt(namedKey(tenant, id), directive, revision);
+  apply(state, { tenant, id, directive, revision, createdMs }) {
+    batchesOf(state).adopt(namedKey(tenant, id), directive, revision, createdMs);
     return changed;
   },
 };
@@ -467,7 +470,7 @@ export const batchModule = {
   },
   createOwners: (state) => new ShardBatches(state),
   createRebuilder: (put) => new BatchRebuilder(put),
-  historyLost: (state) => batchesOf(state).historyLost(),
+  historyLost: (state, _at, nowMs) => batchesOf(state).historyLost(nowMs),
   check: checkBatches,
 } as const satisfies QueueModule;
 

@@ -136,8 +136,8 @@ function nextSteps(snapshot: BatchSnapshot, home: number): Step[] {
   if (lagging.length > 0) {
     const to = Math.max(...lagging.map((shard) => byShard.get(shard)?.fence ?? 0));
     if (to > revision) return [[home, { kind: "raiseBatchRevision", tenant, to }]];
-    const directive = directiveOf(record);
-    return lagging.map((shard) => [shard, { kind: "syncBatch", tenant, id, directive, revision }]);
+    const fields = { directive: directiveOf(record), revision, createdMs: record?.createdMs ?? 0 };
+    return lagging.map((shard) => [shard, { kind: "syncBatch", tenant, id, ...fields }]);
   }
   const observed = observe(snapshot);
   if (!record || !observed) return [];

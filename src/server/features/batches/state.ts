@@ -201,9 +201,11 @@ export function emptyBatchCounts(): BatchCounts {
 export const batchRevisionsCodec = recordOf<{
   revision: number;
   droppedRevisions: readonly number[];
+  lostUntilMs: number;
 }>({
   revision: field.varint,
   droppedRevisions: numbersCodec,
+  lostUntilMs: field.u48,
 });
 
 export const batchQueuesCodec = listOf(field.latin1);
@@ -315,6 +317,8 @@ export class ShardBatches implements Owners {
   revision = 0;
   /** By home shard, the revision of the last dropped part. No older directive may create a part. */
   droppedRevisions: number[] = [];
+  /** The wall time of the shard's last restore or recovery; 0 if there was none. */
+  lostUntilMs = 0;
   /** The queues of future follow-up tasks. */
   readonly heldQueues = new Map<string, QueueNames>();
   private readonly state: State;
@@ -407,13 +411,16 @@ export class ShardBatches implements Owners {
   }
 
   /** Makes the part follow a directive, unless it has seen a later state of the home. */
-  adopt(key: string, { phase, action, actionId }: BatchDirective, revision: number): void {
+  adopt(key: string, directive: BatchDirective, revision: number, createdMs: number): void {
+    const { phase, action, actionId } = directive;
     const isNew = !this.parts.has(key);
     if (revision < this.fenceOf(key) || (phase === "deleted" && isNew)) return;
     const part = this.part(key);
     const { row } = part;
+    // A loss that lies in the future was timed by a wrong clock.
+    const isOlderThanLoss = createdMs < this.lostUntilMs && this.lostUntilMs <= this.state.wallMs;
     // A batch is closed only once all its parts exist, so this shard has lost an earlier part.
-    if (isNew) row.mayLackTasks = phase === "closed";
+    if (isNew) row.mayLackTasks = phase === "closed" || isOlderThanLoss;
     if (phase === "deleted" || actionId > row.actionId) this.startSweep(part, action);
     // The home was restored to a state before the action.
     else if (actionId < row.actionId || row.phase === "deleted") this.startSweep(part, "none");
@@ -423,7 +430,9 @@ export class ShardBatches implements Owners {
   }
 
   /** Marks the open parts: tasks may have joined them in the history that the shard has lost. */
-  historyLost(): void {
+  historyLost(nowMs: number): void {
+    this.lostUntilMs = nowMs;
+    this.raiseRevision(0);
     for (const part of this.parts.values()) {
       if (part.row.phase !== "open") continue;
       part.row.mayLackTasks = true;
@@ -508,7 +517,7 @@ export class ShardBatches implements Owners {
     row.version = this.revision;
     this.state.overlay.replace(batchPrefixes.record + key, encodeRow(batchRecordCodec, row));
     this.schedule(record);
-    this.adopt(key, directiveOf(row), this.revision);
+    this.adopt(key, directiveOf(row), this.revision, this.state.wall.of(row.createdMs));
     this.state.events.changed(batchTopicPrefix + key);
   }
 
@@ -536,7 +545,8 @@ export class ShardBatches implements Owners {
     const [prefix, key, input] = [rowKey.slice(0, 2), rowKey.slice(2), new ByteReader(value)];
     if (prefix === batchPrefixes.record) this.addRecord(key, batchRecordCodec.read(input));
     else if (prefix === batchPrefixes.revisions) {
-      const { revision, droppedRevisions } = batchRevisionsCodec.read(input);
+      const { revision, droppedRevisions, lostUntilMs } = batchRevisionsCodec.read(input);
+      this.lostUntilMs = lostUntilMs;
       [this.revision, this.droppedRevisions] = [revision, [...droppedRevisions]];
     } else {
       const part = this.part(key);

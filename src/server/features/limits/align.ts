@@ -32,9 +32,12 @@ function* alignDefinition(
   limit: LimitName,
 ): Iterable<ShardChange> {
   const idIn = (state: State) => limitIn(state, limit)?.allocation?.id ?? 0;
-  const shards = all.length;
-  const home = all[homeOfLimit(limit.tenant, limit.name, shards)] ?? source;
-  if (all.every((state) => idIn(state) === idIn(home))) return;
+  const { shards } = source.home;
+  const homeShard = homeOfLimit(limit.tenant, limit.name, shards);
+  const home = all.find((state) => state.home.shard === homeShard) ?? source;
+  // A copy does not show which ids the other shards have from the home's lost history.
+  const isHomeAlone = source.home.shard < 0 && home !== source;
+  if (!isHomeAlone && all.every((state) => idIn(state) === idIn(home))) return;
   // A definition changes in its home shard before it enters the settings log.
   const isHomeCurrent = settingsVersionOf(home) >= settingsVersionOf(source);
   const settings = limitIn(isHomeCurrent ? home : source, limit)?.settings ?? null;

@@ -3,11 +3,13 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { isClosed } from "../../../../src/engine/queue/commands/closed-queues.ts";
 import {
+  changesAfter,
   setSettingsVersion,
   settingsVersionOf,
 } from "../../../../src/engine/queue/commands/settings-log.ts";
 import { pauseEndOf } from "../../../../src/engine/queue/commands/timed-pause.ts";
 import { resumeShards } from "../../../../src/engine/shard/rebuild/resume.ts";
+import { adoptSettings, copySettings } from "../../../../src/engine/shard/rebuild/settings-copy.ts";
 import { minTokenMax, resumePosition } from "../../../../src/engine/shard/rebuild/token-floor.ts";
 import { findElection } from "../../../../src/server/features/elections/state.ts";
 import { layersOf } from "../../../../src/server/features/limits/key-override.ts";
@@ -211,5 +213,40 @@ describe("shards that stopped at different changes", () => {
     await engines[1]?.run(t0, [setQueue("a", { deadLetterQueue: "b" })]);
     await resume(engines, 0);
     equal(engines[0]?.state.findQueue(tenant, "a")?.settings?.deadLetterQueue, "b");
+  });
+});
+
+describe("a shard that is recovered on its own", () => {
+  const at = { index: 9, position: 0 };
+
+  /** Returns shards of which each has closed its own queue, with these settings versions. */
+  async function shardsAt(...versions: number[]) {
+    const states = (await createShards(versions.length)).map(({ state }) => state);
+    for (const [i, state] of states.entries()) {
+      const command = { kind: "closeQueue", tenant, queue: `q${i}`, closed: true };
+      moduleRegistry.commandType(command.kind)?.apply(state, command, at);
+      setSettingsVersion(state, versions[i] ?? 0);
+    }
+    return states as [Engine["state"], Engine["state"]];
+  }
+  const closedIn = (state: Engine["state"]) =>
+    ["q0", "q1"].filter((queue) => isClosed(state, tenant, queue));
+
+  test("gets the settings of shard 0, even if its own are newer", async () => {
+    const [first, own] = await shardsAt(5, 7);
+    adoptSettings(moduleRegistry, own, copySettings(moduleRegistry, first), at);
+    deepEqual([closedIn(own), settingsVersionOf(own), closedIn(first)], [["q0"], 5, ["q0"]]);
+  });
+
+  test("keeps its settings if it is shard 0 and no other has newer ones", async () => {
+    const [own, other] = await shardsAt(7, 5);
+    adoptSettings(moduleRegistry, own, copySettings(moduleRegistry, other), at);
+    deepEqual([closedIn(own), changesAfter(own, 0, t0)], [["q0"], []]);
+  });
+
+  test("logs the changes that it had lost if it is shard 0, for the shards that lack them too", async () => {
+    const [own, other] = await shardsAt(5, 7);
+    adoptSettings(moduleRegistry, own, copySettings(moduleRegistry, other), at);
+    deepEqual([closedIn(own), changesAfter(own, 7, t0).length], [["q1"], 2]);
   });
 });

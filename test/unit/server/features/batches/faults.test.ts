@@ -8,6 +8,8 @@ import { ShardClient } from "../../../../../src/server/router/shard-client.ts";
 import { specTenant as tenant } from "../../../../spec/product/http-api.ts";
 import { BatchNode } from "./node.ts";
 
+const lastEntry = { index: 0, position: 0 };
+
 const key = namedKey(tenant, "b");
 const noFollowUps = { onSuccess: undefined, onFinish: undefined };
 const queueParams = { queue: "q" };
@@ -47,7 +49,7 @@ describe("after a loss of history", () => {
   const losses: Record<string, (shard: Shard) => void> = {
     "was copied before the close"(shard) {
       Object.assign(partOf(shard).row, { phase: "open", revision: 1 });
-      batchModule.historyLost(shard.state);
+      batchModule.historyLost(shard.state, lastEntry, shard.state.wallMs);
     },
     "was copied before the create": ({ state }) => void batchesOf(state).parts.delete(key),
     "has lost the row of its part"(shard) {
@@ -78,7 +80,7 @@ describe("after a loss of history", () => {
 
   test("a batch completes if all shards had closed it", async () => {
     const { node } = await closedBatch();
-    for (const { state } of node.shards) batchModule.historyLost(state);
+    for (const { state } of node.shards) batchModule.historyLost(state, lastEntry, state.wallMs);
     await node.work();
     deepEqual(await outcomeOf(node), ["completed", [1, 1]]);
   });
@@ -87,7 +89,7 @@ describe("after a loss of history", () => {
     test(`an open batch ${isRetried ? "completes after" : "fails without"} a retry`, async () => {
       const node = await BatchNode.start();
       await node.open();
-      for (const { state } of node.shards) batchModule.historyLost(state);
+      for (const { state } of node.shards) batchModule.historyLost(state, lastEntry, state.wallMs);
       if (isRetried) await node.ok("POST /batches/:id/retry");
       equal((await node.ok("POST /batches/:id/close")).state, isRetried ? "completed" : "failed");
       await node.check();

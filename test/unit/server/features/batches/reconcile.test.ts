@@ -129,7 +129,14 @@ test("a batch does not finish on parts that were idle at different times", async
 
 describe("a late command", () => {
   function sync(node: BatchNode, shard: number, directive: BatchDirective, revision: number) {
-    const command = { kind: "syncBatch", tenant, id: "b", directive, revision } as const;
+    const command = {
+      kind: "syncBatch",
+      tenant,
+      id: "b",
+      directive,
+      revision,
+      createdMs: 0,
+    } as const;
     return node.loop.finish(node.client.submit(shard, command));
   }
   const phasesAfter = async (node: BatchNode, directive: BatchDirective, revision: number) => {
