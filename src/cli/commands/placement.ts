@@ -10,6 +10,7 @@ import type { Cell } from "../output.ts";
 import type { Registry } from "../registry.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
+import { registerPlacementRecover } from "./placement-recover.ts";
 
 export interface PlacementFlags {
   readonly shards?: boolean;
@@ -71,6 +72,7 @@ export function registerPlacement({ program, act }: Registry): void {
     .command("resume")
     .description("resume paused moves")
     .action(act((session) => runPlacementUpdate(session, { paused: false })));
+  registerPlacementRecover(group, act);
 }
 
 export async function runPlacementUpdate(

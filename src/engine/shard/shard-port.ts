@@ -205,6 +205,8 @@ export interface ShardOptions {
   readonly bootstrap?: LogStart;
   /** Of the previous replica of this shard with the same store id, if there was one. */
   readonly tombstone?: Tombstone | null;
+  /** The replica exchanges frames only with those of the same incarnation of the shard. Default: 0. */
+  readonly incarnation?: number;
   readonly settings: Settings;
   readonly durability: Durability;
   /** The length of a tick, which is the Raft heartbeat interval, in ms. */

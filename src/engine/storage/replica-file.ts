@@ -27,10 +27,15 @@ export interface Tombstone {
   readonly last: { readonly index: number; readonly term: number };
 }
 
+/** Stands for a replica whose promises were made to an earlier incarnation of its shard. */
+export const noTombstone: Tombstone = { term: 0, vote: 0, last: { index: 0, term: 0 } };
+
 export interface ReplicaRecord {
   readonly isHeld: boolean;
   /** Null if no replica of the shard was ever dropped. */
   readonly tombstone: Tombstone | null;
+  /** Identifies the recovery that began the group of the replica or tombstone; absent if none did. */
+  readonly incarnation?: number;
 }
 
 /** Durably records that a new directory has no shards. @throws StorageError io */
@@ -83,11 +88,12 @@ export function recordedIdentities(files: Files, root: string): Map<string, Stor
 function readRecord(files: Files, root: string, name: string) {
   const content = readSealedFile(files, root, name, formatVersion);
   const identity = parseIdentity(content);
-  const { isHeld, tombstone } = (content ?? {}) as Partial<ReplicaRecord>;
+  const { isHeld, tombstone, incarnation = 0 } = (content ?? {}) as Partial<ReplicaRecord>;
   const { term, vote, last } = tombstone ?? {};
-  const isValid = !tombstone || [term, vote, last?.index, last?.term].every(Number.isSafeInteger);
+  const numbers = [incarnation, ...(tombstone ? [term, vote, last?.index, last?.term] : [])];
+  const isValid = numbers.every(Number.isSafeInteger);
   if (!identity || typeof isHeld !== "boolean" || tombstone === undefined || !isValid) {
     throw new StorageError("corrupt", `${root}/${name}: a field is missing or malformed`);
   }
-  return { identity, isHeld, tombstone };
+  return { identity, isHeld, tombstone, incarnation };
 }

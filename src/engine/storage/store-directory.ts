@@ -27,6 +27,7 @@ import { readHeader, type ShardHeader, type StoreIdentity, writeHeader } from ".
 import { type Kv, StorageError } from "./kv.ts";
 import {
   heldShards,
+  noTombstone,
   readReplicaRecord,
   recordedIdentities,
   type Tombstone,
@@ -83,6 +84,8 @@ export interface ShardDirectory {
   readonly kvPath: string;
   /** Of the shard's previous replica in this directory; null if there was none. */
   readonly tombstone: Tombstone | null;
+  /** See `ReplicaRecord.incarnation`; 0 until the shard is recovered. */
+  readonly incarnation: number;
 }
 
 export type ReplicaDirectories = ReturnType<typeof replicaDirectories>;
@@ -137,8 +140,8 @@ export function openShardDirectory(
   checkSame(path, header, identity);
   const kvPath = generationPath(path, readCurrent(files, path));
   if (!files.existsSync(kvPath)) throw new StorageError("missing", `${kvPath} is gone`);
-  const { tombstone } = readReplicaRecord(files, root, identity, shard);
-  return { shard, identity, path, kvPath, tombstone };
+  const { tombstone, incarnation = 0 } = readReplicaRecord(files, root, identity, shard);
+  return { shard, identity, path, kvPath, tombstone, incarnation };
 }
 
 /** Returns access to the replicas of a directory that this node has opened. Methods throw StorageError. */
@@ -155,21 +158,23 @@ export function replicaDirectories(
       recordOf(shard).isHeld ? openShardDirectory(files, root, shard, identity) : null,
     tombstoneOf: (shard: ShardId) => recordOf(shard).tombstone,
     /** Creates an empty replica of a shard that is not held. */
-    async create(shard: ShardId) {
-      const { tombstone } = recordOf(shard);
+    async create(shard: ShardId, incarnation = 0) {
+      const { tombstone: former, incarnation: ofFormer = 0 } = recordOf(shard);
+      const tombstone = ofFormer === incarnation ? former : noTombstone;
       await createShardDirectory(
         deps,
         newShardPath(root, shard),
         { ...identity, shard },
         tombstone,
       );
-      writeReplicaFile(files, root, shard, { ...identity, isHeld: true, tombstone });
+      writeReplicaFile(files, root, shard, { ...identity, isHeld: true, tombstone, incarnation });
       finishRenames(files, root, [shard], identity);
       return openShardDirectory(files, root, shard, identity);
     },
     /** Deletes a closed replica. */
     async remove(shard: ShardId, tombstone: Tombstone) {
-      writeReplicaFile(files, root, shard, { ...identity, isHeld: false, tombstone });
+      const { incarnation = 0 } = recordOf(shard);
+      writeReplicaFile(files, root, shard, { ...identity, isHeld: false, tombstone, incarnation });
       await files.remove(shardPath(root, shard));
       files.syncDirectorySync(root);
     },

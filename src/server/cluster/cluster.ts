@@ -108,6 +108,8 @@ export class ClusterMembership implements NodeReceiver {
   private readonly discovered = new Map<string, NodeAddress>();
   /** The addresses that an operator has given for members, by node id. */
   private readonly suggested = new Map<string, string>();
+  /** The table version with which each fenced store was last seen; see `PlacementTable.fenced`. */
+  private readonly informed = new Map<StoreId, number>();
   private dialedPeers = "";
   /** Consecutive ticks at which some local shard had no leader among its known members. */
   private leaderlessTicks = 0;
@@ -328,6 +330,7 @@ export class ClusterMembership implements NodeReceiver {
       return version > 0 && version < this.map.version;
     });
     const known: NodeAddress[] = [
+      ...this.uninformed(),
       ...outdated,
       ...[...this.candidates.values()].map(({ node }) => node),
       ...(isAlone ? this.options.peers : this.splitBrain.awaited()),
@@ -351,6 +354,17 @@ export class ClusterMembership implements NodeReceiver {
     if (serialized === this.dialedPeers) return;
     this.dialedPeers = serialized;
     this.deps.transport.setPeers(list);
+  }
+
+  /** Returns the fenced stores that may not know of the last recovery. */
+  private uninformed(): GroupMembers {
+    const { fenced = [], incarnations = [] } = this.map.table ?? {};
+    const needed = Math.max(...incarnations.map(({ id }) => id));
+    return fenced.filter(({ storeId }) => {
+      const announced = this.map.announcementOf(storeId);
+      if (announced) this.informed.set(storeId, announced.tableVersion);
+      return (this.informed.get(storeId) ?? 0) < needed;
+    });
   }
 
   /** Also dials a member at this address from now on. This needs no leader. */

@@ -34,6 +34,7 @@ import { Reconciler } from "./placement/reconciler.ts";
 import type { ReplicaHost } from "./placement/replica-host.ts";
 import type { ProcessLink } from "./processes/link.ts";
 import { ProcessPeers } from "./processes/peers.ts";
+import { StartupCheck } from "./recovery/startup-check.ts";
 import { recordDamage, removedReason, startRejoin } from "./rejoin.ts";
 import { ShardLeaders } from "./shard-leaders.ts";
 import type { SplitBrainGuard } from "./split-brain.ts";
@@ -86,6 +87,7 @@ export class Network {
   readonly link: PeerLink;
   readonly cluster: ClusterMembership;
   readonly splitBrain: SplitBrainGuard;
+  readonly startupCheck: StartupCheck;
   readonly map: PeerMap;
   readonly store: PlacementStore;
   readonly peers: ProcessPeers;
@@ -136,6 +138,7 @@ export class Network {
     );
     this.cluster = cluster;
     this.splitBrain = cluster.splitBrain;
+    this.startupCheck = new StartupCheck({ ...deps, cluster }, isPrimary && !options.stored);
     this.map = cluster.map;
     this.levels = memberLevels(cluster, options.levels);
     this.store = {
@@ -164,6 +167,11 @@ export class Network {
 
   private get isPrimary(): boolean {
     return !this.deps.process?.link.process;
+  }
+
+  /** Returns why this node must not serve; "" if it may. */
+  suspension(): string {
+    return this.splitBrain.suspension() || this.startupCheck.suspension();
   }
 
   /** Returns the cluster id for clients; "" until the node has joined, and while it is a stray. */
@@ -214,6 +222,7 @@ export class Network {
     }
     await this.transport.start(this.link);
     cluster.run();
+    this.startupCheck.start();
     const isEligible = (storeId: StoreId) => cluster.isEligible(storeId);
     const onReached = () => map.refresh();
     this.reconciler = new Reconciler({ ...deps, map, store, isEligible, onReached });
@@ -237,9 +246,9 @@ export class Network {
   private async openReplicas(): Promise<void> {
     const { replicas } = this.deps;
     this.map.update(true);
+    replicas.follow(this.map);
     await replicas.open((shard) => this.cluster.startOf(shard));
     this.cluster.membersChanged();
-    replicas.follow(this.map);
   }
 
   /** Returns the shards that this process leads. */
@@ -253,6 +262,7 @@ export class Network {
       return {
         shard,
         term,
+        incarnation: replica.incarnation || undefined,
         reachedVersion: this.reconciler?.reachedVersion(shard) ?? 0,
         bytes: coarseBytes(replica.storeBytes(), Math.ceil),
         transfer,

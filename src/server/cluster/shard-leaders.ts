@@ -5,7 +5,7 @@ import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { NodeIdentity } from "../../engine/transport/transport.ts";
 import type { RemoteLeader } from "../router/shard-routes.ts";
 import type { ClusterMap } from "./placement/cluster-map.ts";
-import { isListed, isSoleHolder } from "./placement/table.ts";
+import { incarnationOf, isListed, isSoleHolder } from "./placement/table.ts";
 
 export interface ShardLeadersDeps {
   /** This node, if its other processes may lead shards. */
@@ -62,7 +62,9 @@ export class ShardLeaders {
     for (const peer of connected.values()) {
       const led = map.announcementOf(peer.storeId)?.led ?? [];
       const isMember = isListed(table, peer.storeId);
-      for (const { shard, term } of led) {
+      for (const { shard, term, incarnation = 0 } of led) {
+        // The peer has yet to learn that the shard was recovered without it.
+        if (isMember && incarnation < (incarnationOf(table, shard)?.id ?? 0)) continue;
         // A store that is not listed may have created an empty shard in place of one that exists.
         if (!isMember && !isSoleHolder(table, shard, peer.nodeId)) continue;
         if (term > (leaders[shard]?.hint.term ?? -1)) leaders[shard] = leaderAt(peer, shard, term);

@@ -9,6 +9,7 @@ import type { Query } from "../../engine/shard/queries/query.ts";
 import type { ShardHooks } from "../../engine/shard/shard-port.ts";
 import type { ClusterMap, PlacementStore } from "../cluster/placement/cluster-map.ts";
 import type { MarginMonitor } from "../cluster/placement/margin-monitor.ts";
+import type { RecoveryService } from "../cluster/recovery/service.ts";
 import type { Config, ConfigFiles } from "../config/config.ts";
 import type { HttpRoute } from "../edge/http/route.ts";
 import type { Admin, QueueSettingsCheck } from "../router/admin/admin.ts";
@@ -35,6 +36,8 @@ export interface FeatureContext extends Pick<Effects, "clock" | "timers" | "logg
     readonly store: PlacementStore;
     readonly margins: Pick<MarginMonitor, "last" | "measure">;
   } | null;
+  /** Recovers lost shards; absent on a standalone node. */
+  readonly recovery?: Pick<RecoveryService, "recover"> | undefined;
 }
 
 export interface Feature<Service = unknown> {

@@ -8,6 +8,7 @@ import type { StorageEngine } from "../../engine/storage/engine.ts";
 import type { Files } from "../../engine/storage/files.ts";
 import type { TransportFactory } from "../cluster/create-network.ts";
 import type { GrpcServer, GrpcServerDeps, GrpcServerOptions } from "../edge/grpc/server.ts";
+import type { BackupUnpacker } from "../ops/backup/restore.ts";
 import type { HttpEdgeNode, HttpEdgeParts, HttpListeners } from "./http-edge.ts";
 
 export interface NodeHost {
@@ -18,6 +19,8 @@ export interface NodeHost {
   readonly createGrpcServer?: (deps: GrpcServerDeps, options: GrpcServerOptions) => GrpcServer;
   /** If absent, nodes connect over TCP. */
   readonly createTransport?: TransportFactory;
+  /** If absent, no shard can be recovered from a backup. */
+  readonly unpackBackup?: BackupUnpacker;
   /** Absent if the process is not the node's own. */
   readonly startProcessMetrics?: (metrics: Metrics) => ProcessMetrics;
   /** Called just before the node listens (reserved-ports.ts). */

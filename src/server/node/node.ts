@@ -106,6 +106,7 @@ import type { NodeHost } from "./node-host.ts";
 import { createNodeTls, type NodeTls } from "./node-tls.ts";
 import { openReplica } from "./open-replica.ts";
 import { createPorts } from "./ports.ts";
+import { createShardRecovery } from "./shard-recovery.ts";
 
 const drainPollMs = 5;
 
@@ -141,6 +142,7 @@ export class QueueNode implements ManagedNode {
   private jobs: readonly Job[] = [];
   private scrub: Scrub | null = null;
   private network: Network | null = null;
+  private recovery: ReturnType<typeof createShardRecovery> | null = null;
   /** The handlers of peer requests about this node, by `rpcKinds`. */
   private readonly peerHandlers = new Map<number, { handleRequest(request: PeerRequest): void }>();
   private leaderHealth: LeaderHealth | null = null;
@@ -222,7 +224,12 @@ export class QueueNode implements ManagedNode {
     const self = describeNode(this.config, this.calendar.rules);
     this.replicas = this.createReplicaHost(this.directory);
     this.network = this.createNetwork(this.directory, this.replicas, self);
-    const { role, directory } = this;
+    const { role, directory, network, replicas, host } = this;
+    if (network) {
+      const { identity } = directory;
+      this.recovery = createShardRecovery({ config, effects, host, identity, network, replicas });
+      this.peerHandlers.set(rpcKinds.recovery, this.recovery.agent);
+    }
     const cluster =
       this.network?.view ?? role?.link.standaloneView(directory.identity.storeId, role.owners);
     const { tenants } = config;
@@ -239,7 +246,7 @@ export class QueueNode implements ManagedNode {
       nodeBudget: this.budget,
       queries: featureQueries,
       ...(cluster && { cluster }),
-      suspension: () => this.network?.splitBrain.suspension() ?? "",
+      suspension: () => this.network?.suspension() ?? "",
       unreadyReason: () => (this.isPrimary && this.network?.margins.unreadyReason()) || "",
       otherProcesses: () => this.otherStatuses(),
       otherRequests: (request) => this.handlePeerRequest(request),
@@ -348,7 +355,7 @@ export class QueueNode implements ManagedNode {
         const rate = this.network?.map.table?.bytesPerSecond ?? config.placement.bytesPerSecond;
         return Math.ceil(rate / processCountOf(config));
       }),
-      suspension: () => this.network?.splitBrain.suspension() ?? "",
+      suspension: () => this.network?.suspension() ?? "",
       joinerClocks: () => clocks.aheadOf(this.network?.splitBrain.joiners() ?? []),
       latestQueueMs: () => Math.max(...shards.map((shard) => shard?.state.counters.timeMs ?? 0)),
       onFatal: (error: unknown) => this.fatal(error),
@@ -359,6 +366,7 @@ export class QueueNode implements ManagedNode {
       ...effects,
       shards,
       storeId: identity.storeId,
+      former: { nodeId: this.nodeId, replicas: () => present(this.recovery, "a cluster").agent },
       runs: (shard) => this.role?.runs(shard) ?? true,
       directories: replicaDirectories(disk, config.storage.path, identity),
       open: async (directory, start, changed) => {
@@ -454,15 +462,13 @@ export class QueueNode implements ManagedNode {
     const others = part?.others;
     const otherGroups = () => this.otherStatuses().flatMap(({ groups }) => groups);
     const base = {
-      clock,
-      timers,
-      logger,
-      metrics,
+      ...effects,
       calendar,
       self,
       config,
       budget: this.budget,
       placement: network,
+      recovery: this.recovery?.service,
     };
     const ports = createPorts(router, { ...base, network, otherGroups });
     const context = { ...base, router, admin: ports.admin, shards: new ShardClient(router) };

@@ -122,7 +122,7 @@ function journalOptions({ config, effects, localShards }: OpenReplicaDeps): Jour
 
 function shardOptions(
   config: Config,
-  { shard, identity, tombstone }: ShardDirectory,
+  { shard, identity, tombstone, incarnation }: ShardDirectory,
   bootstrap: LogStart | null,
 ): ShardOptions {
   const { storage, raft, tenants } = config;
@@ -131,6 +131,7 @@ function shardOptions(
     shardCount: identity.shardCount,
     storeId: identity.storeId,
     tombstone,
+    incarnation,
     settings: settingsOf(config),
     tenants,
     durability:

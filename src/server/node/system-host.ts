@@ -2,6 +2,8 @@ import { startProcessMetrics } from "../../common/platform/process-metrics.ts";
 import { createStorageEngine } from "../../engine/storage/default-engine.ts";
 import { createNodeFiles } from "../../engine/storage/node-files.ts";
 import { GrpcServer } from "../edge/grpc/server.ts";
+import { createBackupUnpacker } from "../ops/backup/restore.ts";
+import { readBackupSource } from "../ops/backup/restore-command.ts";
 import { HttpEdge } from "./http-edge.ts";
 import type { NodeHost } from "./node-host.ts";
 
@@ -14,5 +16,6 @@ export function createSystemHost(): NodeHost {
     createHttpEdge: (parts, node) => new HttpEdge(parts, node),
     createGrpcServer: (deps, options) => new GrpcServer(deps, options),
     startProcessMetrics,
+    unpackBackup: createBackupUnpacker((backup) => readBackupSource(files, backup)),
   };
 }

@@ -35,6 +35,7 @@ async function callCluster({ cluster }: Client): Promise<void> {
   assert.equal((await cluster.getPlacement()).nodes[0]?.leaders, 1);
   await rejected(cluster.updatePlacement({ replicas: 3 }), ...codes);
   await rejected(cluster.planPlacement({ add: "n", zone: "a" }), ...codes);
+  await rejected(cluster.recoverShards({ shards: [0] }), ...codes);
   await rejected(cluster.transferLeader({ to: "n" }), ...codes);
 }
 

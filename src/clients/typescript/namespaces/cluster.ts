@@ -97,6 +97,13 @@ export interface ClusterCalls {
    */
   planPlacement(change: types.PlanPlacementRequest & CallOptions): Promise<types.PlacementRecord>;
   /**
+   * Reports which shards have lost their majority, and what a recovery may lose. With `acceptLoss`, it
+   * recovers them while the other shards serve. Safe to repeat.
+   * @throws QuorumQError invalid_argument if a named shard has a majority, or if no copy of a shard
+   *   is left and `allowEmpty` is not set
+   */
+  recoverShards(options?: types.RecoverShardsRequest & CallOptions): Promise<types.RecoveryRecord>;
+  /**
    * Transfers leadership. The request is not retried, because writes pause during a transfer and a
    * second request without a target would move leadership again.
    * @throws QuorumQError invalid_argument if the target is unreachable, or timeout if it did not
@@ -130,6 +137,7 @@ export interface ClusterCalls {
 export function createClusterCalls(api: Api): ClusterCalls {
   // A node waits this long for another one before it reports the reason.
   const waiting = { serverMs: constants.memberActionMs };
+  const readingBackup = { serverMs: 3_600_000 };
   const open = async (id: "getMetrics" | "backup", options: CallOptions | undefined) => {
     const { fields, call } = inputOf(id, options);
     const path = withQuery(operationPath(id, []), fields);
@@ -156,6 +164,8 @@ export function createClusterCalls(api: Api): ClusterCalls {
     getPlacement: (options) => api.call("getPlacement", [], options),
     updatePlacement: (change) => api.call("updatePlacement", [], change),
     planPlacement: (change) => api.call("planPlacement", [], change),
+    recoverShards: (options) =>
+      api.call("recoverShards", [], options, options?.backup ? readingBackup : waiting),
     transferLeader: (options) => api.call("transferLeader", [], options, { isRepeatable: false }),
     async repairClock(options) {
       await api.call("repairClock", [], options);

@@ -37,6 +37,8 @@ export const placementConstants = {
   storeMeasureMs: 10_000,
   /** The lowest rate of snapshots that an operator can set. Below it, transfers would time out. */
   moveBytesPerSecondMin: 1024,
+  /** How long a restarted node waits for the tables of peers that neither connect nor refuse. */
+  startupCheckMs: 3_000,
   /** The minimum interval between a node's notices of activity in its shards. */
   activityNoticeMs: 1_000,
   /** The time without a notice after which jobs stop polling. It exceeds the longest job interval. */

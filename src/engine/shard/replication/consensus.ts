@@ -341,11 +341,15 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
     return this.deps.log.snapshotMeta();
   }
 
+  get lastEntry(): AppliedPoint {
+    const index = this.deps.log.lastIndex();
+    return { index, term: this.deps.log.term(index) };
+  }
+
   /** Returns what this replica has promised to its group. Call it after `stop`. */
   tombstone(): Tombstone {
     const { term, vote } = this.raft.status();
-    const index = this.deps.log.lastIndex();
-    const own = { index, term: this.deps.log.term(index) };
+    const own = this.lastEntry;
     const inherited = this.options.tombstone?.last ?? own;
     const isBehind = (inherited.term - own.term || inherited.index - own.index) > 0;
     return { term, vote, last: isBehind ? inherited : own };

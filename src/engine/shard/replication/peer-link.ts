@@ -47,6 +47,8 @@ export interface KeepaliveReceiver {
 
 /** Receives a shard's incoming messages. */
 export interface GroupReceiver {
+  /** It gets only the frames of this incarnation of the shard. */
+  readonly incarnation: number;
   /** Null while the replica is closed. */
   readonly keepalives: KeepaliveReceiver | null;
   message(received: ReplicaMessage): void;
@@ -100,19 +102,27 @@ export class PeerLink implements TransportListener {
     if (this.groups.get(group) === receiver) this.groups.delete(group);
   }
 
-  group(group: number): GroupLink {
+  group(group: number, incarnation = 0): GroupLink {
     const { transport } = this;
+    const send = (to: StoreId, channel: Channel, type: number, parts: readonly Uint8Array[]) => {
+      if (incarnation === 0) return transport.send(to, channel, group, type, parts);
+      const head = new ByteWriter(7);
+      head.u48(incarnation);
+      head.u8(type);
+      return transport.send(to, channel, group, shardFrames.recovered, [head.finish(), ...parts]);
+    };
     return {
       send: (message, timeMs, keptFrom) => {
         const parts = encodeReplicaMessage({ message, timeMs, keptFrom });
-        if (message.kind === "heartbeat" || message.kind === "heartbeatResponse") {
+        const isHeartbeat = message.kind === "heartbeat" || message.kind === "heartbeatResponse";
+        if (isHeartbeat && incarnation === 0) {
           this.queueHeartbeat(message.to, { group, parts });
           return true;
         }
-        return transport.send(message.to, channelOf(message), group, shardFrames.raft, parts);
+        return send(message.to, channelOf(message), shardFrames.raft, parts);
       },
       sendKeepalives: (members) => this.queueKeepalives(members, group),
-      sendBulk: (to, type, parts) => transport.send(to, "bulk", group, type, parts),
+      sendBulk: (to, type, parts) => send(to, "bulk", type, parts),
       whenBulkBelow: (to, bytes, callback) => transport.whenBelow(to, "bulk", bytes, callback),
     };
   }
@@ -166,12 +176,25 @@ export class PeerLink implements TransportListener {
   frame(from: StoreId, channel: Channel, group: number, type: number, body: Buffer): void {
     try {
       if (group === nodeGroup) this.nodeFrame(from, type, body);
-      else if (type === shardFrames.raft) this.deliver(from, group, body);
-      else if (channel === "bulk") this.groups.get(group)?.bulk(from, type, body);
+      else this.shardFrame(from, channel, group, type, body);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
       this.transport.reject(from, `group ${group}: ${error.message}`);
     }
+  }
+
+  private shardFrame(from: StoreId, channel: Channel, group: number, outer: number, frame: Buffer) {
+    const input = outer === shardFrames.recovered ? new ByteReader(frame) : null;
+    const incarnation = input?.u48() ?? 0;
+    const type = input?.u8() ?? outer;
+    const body = input?.bytes(input.left) ?? frame;
+    if (type === shardFrames.raft) this.deliver(from, group, body, incarnation);
+    else if (channel === "bulk") this.receiverOf(group, incarnation)?.bulk(from, type, body);
+  }
+
+  private receiverOf(group: number, incarnation: number): GroupReceiver | undefined {
+    const receiver = this.groups.get(group);
+    return receiver?.incarnation === incarnation ? receiver : undefined;
   }
 
   private nodeFrame(from: StoreId, type: number, body: Buffer): void {
@@ -207,11 +230,11 @@ export class PeerLink implements TransportListener {
     }
   }
 
-  private deliver(from: StoreId, group: number, body: Buffer): void {
+  private deliver(from: StoreId, group: number, body: Buffer, incarnation = 0): void {
     const received = decodeReplicaMessage(body);
     if (received.message.from !== from)
       throw new DecodeError("the message's sender is not the peer");
-    this.groups.get(group)?.message(received);
+    this.receiverOf(group, incarnation)?.message(received);
   }
 
   connected(peer: NodeIdentity): void {

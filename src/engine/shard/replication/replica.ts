@@ -52,6 +52,7 @@ interface SnapshotEndpoints {
 
 export class Replica implements GroupReceiver {
   readonly id: ShardId;
+  readonly incarnation: number;
   private readonly deps: ReplicaDeps;
   private readonly options: ShardOptions;
   private current: { readonly shard: LiveShard; readonly store: ReplicaStore } | null = null;
@@ -64,6 +65,7 @@ export class Replica implements GroupReceiver {
 
   private constructor(deps: ReplicaDeps, options: ShardOptions) {
     this.id = options.shard;
+    this.incarnation = options.incarnation ?? 0;
     this.deps = deps;
     this.options = options;
   }
@@ -78,6 +80,11 @@ export class Replica implements GroupReceiver {
   get shard(): Shard {
     assert(this.current !== null, "an open replica", this.id);
     return this.current.shard;
+  }
+
+  get lastEntry(): AppliedPoint {
+    assert(this.current !== null, "an open replica", this.id);
+    return this.current.shard.consensus.lastEntry;
   }
 
   snapshotStatus(): SnapshotStatus {
@@ -102,7 +109,7 @@ export class Replica implements GroupReceiver {
   private async openShard(): Promise<void> {
     const { deps, options } = this;
     const store = await deps.stores.open();
-    const link = deps.peers?.group(this.id);
+    const link = deps.peers?.group(this.id, this.incarnation);
     const sendSnapshot = (to: StoreId) => this.snapshots?.sender.send(to) ?? false;
     const own = { link, sendSnapshot, membersChanged: deps.changed };
     const shard = await LiveShard.open({ ...deps, ...store, ...own }, options);

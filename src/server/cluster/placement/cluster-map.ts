@@ -19,6 +19,8 @@ export interface LedShard {
   readonly refusals?: readonly CopyRefusal[] | undefined;
   /** What else keeps the leader from finishing a move. */
   readonly obstacle?: string | undefined;
+  /** See `Incarnation.id`; absent for 0. */
+  readonly incarnation?: number | undefined;
 }
 
 /** What a node announces to its peers, when they connect and whenever it changes. */

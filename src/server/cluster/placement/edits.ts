@@ -12,6 +12,7 @@ import { type NewNode, toPlacementNodes } from "./planner.ts";
 import {
   formerVotersOf,
   holdersOf,
+  incarnationOf,
   type PlacementNode,
   type PlacementTable,
   type ReplicaCount,
@@ -75,17 +76,23 @@ export function replaceStore(table: PlacementTable, node: NewNode, ownShard = -1
   const isFormer = (other: PlacementNode) => other.nodeId === nodeId && other.storeId !== storeId;
   const former = table.nodes.filter(isFormer).map((other) => other.storeId);
   if (former.length === 0) return addNode(table, node);
+  const version = table.version + 1;
+  // The new store has no incarnation, so in a shard that has been recovered it begins another one.
+  const isMoving = incarnationOf(table, ownShard) !== undefined;
   const shards = table.shards.map((shard, id) => {
     const isLost = !shard.isMoving && shard.voters.every((voter) => former.includes(voter));
     if (!isLost) return shard;
     if (id !== ownShard) {
       throw refusal(`the former store of ${nodeId} has the only copy of shard ${id}; restore it`);
     }
-    const version = table.version + 1;
-    return { ...shard, version, voters: [storeId], learners: [], leader: storeId };
+    return { ...shard, version, voters: [storeId], learners: [], leader: storeId, isMoving };
   });
   const isSame = shards.every((shard, id) => shard === table.shards[id]);
-  const taken = isSame ? table : { ...table, shards };
+  const begun = { id: version, firstVoter: storeId, nodeId, source: "replica" } as const;
+  const incarnations = table.incarnations?.map((one) =>
+    one.shard === ownShard ? { ...one, ...begun, lastIndex: 0, completeMs: 0 } : one,
+  );
+  const taken = isSame ? table : { ...table, shards, ...(incarnations && { incarnations }) };
   return addNode(changeNodes(taken, isFormer, { state: "removing" }), node);
 }
 
@@ -138,7 +145,7 @@ export function removeNode(
   });
   if (lost >= 0) {
     throw refusal(
-      `${nodeId} cannot be reached, and no other copy of shard ${lost} can; start it, or restore a backup`,
+      `${nodeId} cannot be reached, and no other copy of shard ${lost} can; start it, or run quorumq placement recover`,
     );
   }
   return changeNodes(table, (node) => node.nodeId === nodeId, { state: "removing" });

@@ -199,6 +199,7 @@ const announcementCodec = recordOf<NodeAnnouncement>({
       transfer: optional(recordOf({ sentBytes: field.u64, totalBytes: field.u64 })),
       refusals: optional(listOf(refusalCodec)),
       obstacle: optional(field.utf8),
+      incarnation: optional(field.varint),
     }),
   ),
 });

@@ -6,6 +6,7 @@ import { blankAnnouncement } from "./cluster-map.ts";
 import { type Announcements, type LayoutNode, type LayoutShard, ShardLayout } from "./layout.ts";
 import {
   holdersOf,
+  isBeginning,
   type PlacementNode,
   type PlacementTable,
   type ReplicaCount,
@@ -170,6 +171,7 @@ function startMoves(
     );
 
   for (const { shard, reason, voters, learners: standbys, remove } of movesOf(table, layout)) {
+    if (isBeginning(table, shard)) continue;
     const current = shards[shard] as ShardAssignment;
     // A node keeps its last replica as a standby until the next one is complete.
     const last = remove.filter(

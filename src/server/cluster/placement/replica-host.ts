@@ -4,29 +4,48 @@
  *
  *   absent → open (waits for a snapshot) ⇄ usable (a member of its group) → dropped → absent
  *
- * Only usable replicas are in `shards`, from which requests are served.
+ * Only usable replicas are in `shards`, from which requests are served. A replica of an earlier
+ * incarnation than the table's never runs; see server/cluster/recovery/service.ts.
  */
 import { type ShardId, type StoreId, toShardId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
 import { isSingleMember, memberIds } from "../../../engine/raft/conf-change.ts";
 import { emptyLogStart } from "../../../engine/shard/recovery.ts";
 import type { LogStart } from "../../../engine/shard/replication/log-store.ts";
 import type { Replica } from "../../../engine/shard/replication/replica.ts";
 import type { Shard, ShardListener } from "../../../engine/shard/shard-port.ts";
 import { StorageError } from "../../../engine/storage/kv.ts";
+import type { Tombstone } from "../../../engine/storage/replica-file.ts";
 import type {
   ReplicaDirectories,
   ShardDirectory,
 } from "../../../engine/storage/store-directory.ts";
 import type { ClusterMap } from "./cluster-map.ts";
-import { holdersOf, isListed } from "./table.ts";
+import {
+  holdersOf,
+  type Incarnation,
+  incarnationOf,
+  isBeginning,
+  isListed,
+  isSoleHolder,
+} from "./table.ts";
 
 /** Returns the initial log state of a shard that a node holds from the start, and otherwise null. */
 export type InitialLogs = (shard: ShardId) => LogStart | null;
 
+/** What happens to the stopped replicas of recovered shards. Methods reject with StorageError. */
+export interface FormerReplicas {
+  /** Prepares the first replica of an incarnation. @throws QueueError if it must be repeated later */
+  continueAlone(incarnation: Incarnation): Promise<void>;
+  discard(shard: ShardId): Promise<void>;
+}
+
 export interface ReplicaHostDeps extends Pick<Effects, "timers" | "logger"> {
   readonly storeId: StoreId;
+  /** Absent where no shard can be recovered. */
+  readonly former?: { readonly nodeId: string; readonly replicas: () => FormerReplicas };
   /** The usable replicas by shard number. Only the host writes to it. */
   readonly shards: (Shard | null)[];
   /**
@@ -52,6 +71,8 @@ export class ReplicaHost {
   private readonly replicas = new Map<number, Replica>();
   /** The shards that are being created or dropped. */
   private readonly pending = new Map<ShardId, Promise<void>>();
+  /** The shards whose replicas no longer run, but still have their stores open. */
+  private readonly closing = new Set<number>();
   private startOf: InitialLogs = () => null;
   private map: ClusterMap | null = null;
   /** Null until the replicas on disk have started. */
@@ -82,7 +103,7 @@ export class ReplicaHost {
       if (runs?.(shard) === false) continue;
       const isInitial = !directories.tombstoneOf(shard) && this.startOf(shard) !== null;
       const directory = directories.find(shard) ?? (isInitial && (await directories.create(shard)));
-      if (directory) await this.openReplica(directory);
+      if (directory && !this.isFenced(shard, directory)) await this.openReplica(directory);
     }
     if (this.closed) return;
     for (const { id } of this.replicas.values()) this.publish(id);
@@ -130,6 +151,24 @@ export class ReplicaHost {
     return (this.deps.shards[shard] && this.replicas.get(shard)) ?? null;
   }
 
+  /** Returns a shard's replica, even if it is not usable. */
+  openReplicaOf(shard: number): Replica | null {
+    return this.replicas.get(shard) ?? null;
+  }
+
+  isClosing(shard: number): boolean {
+    return this.closing.has(shard);
+  }
+
+  /** Returns whether a replica belongs to a group that a recovery has replaced. */
+  private isFenced(shard: ShardId, { incarnation }: { readonly incarnation: number }): boolean {
+    const { storeId, former } = this.deps;
+    const table = this.map?.table;
+    if (!table || !former || incarnation >= (incarnationOf(table, shard)?.id ?? 0)) return false;
+    // The new store of a hash-routed node is about to take over its shard.
+    return isListed(table, storeId) || !isSoleHolder(table, shard, former.nodeId);
+  }
+
   private publish(id: ShardId): void {
     const { shards, storeId } = this.deps;
     const shard = this.replicas.get(id)?.shard;
@@ -169,13 +208,22 @@ export class ReplicaHost {
     const { storeId, runs, directories } = this.deps;
     const replica = this.replicas.get(shard);
     if (runs?.(shard) === false) return replica ? () => this.release(replica).close() : null;
-    const assignment = this.map?.table?.shards[shard];
+    if (replica && this.isFenced(shard, replica))
+      return async () => void (await this.stop(replica));
+    const table = this.map?.table;
+    const assignment = table?.shards[shard];
     const isAssigned = assignment !== undefined && holdersOf(assignment).includes(storeId);
     if (replica) return !isAssigned && this.mayDrop(replica) ? () => this.drop(replica) : null;
     const found = directories.find(shard);
+    const current = table ? incarnationOf(table, shard) : undefined;
+    const isFenced = found !== null && this.isFenced(shard, found);
+    // Until the first voter serves, another recovery may need the other replicas.
+    if (table && current && isBeginning(table, shard) && (isFenced || !found))
+      return current.firstVoter === storeId ? () => this.continueAlone(current) : null;
+    if (isFenced) return async () => this.deps.former?.replicas().discard(shard);
     if (!found && !isAssigned) return null;
     return async () => {
-      const directory = found ?? (await this.create(shard));
+      const directory = found ?? (await this.create(shard, current?.id ?? 0));
       const opened = directory && (await this.openReplica(directory));
       if (!opened || this.closed) return;
       this.publish(shard);
@@ -196,16 +244,32 @@ export class ReplicaHost {
   }
 
   /** Resolves with null, after a pause, if the disk has failed. The other replicas keep serving. */
-  private async create(shard: ShardId): Promise<ShardDirectory | null> {
+  private async create(shard: ShardId, incarnation: number): Promise<ShardDirectory | null> {
     const { directories, logger } = this.deps;
     logger.info("creating a replica", { shard });
     try {
-      return await directories.create(shard);
+      return await directories.create(shard, incarnation);
     } catch (error) {
       if (!(error instanceof StorageError) || error.code !== "io") throw error;
       logger.warn("could not create a replica", { shard, reason: error.message });
       await this.sleep(constants.createRetryMs);
       return null;
+    }
+  }
+
+  /** Pauses after a failure that may pass, as while shard 0 has no leader or the disk is full. */
+  private async continueAlone(incarnation: Incarnation): Promise<void> {
+    const { former, logger } = this.deps;
+    try {
+      await former?.replicas().continueAlone(incarnation);
+    } catch (error) {
+      const isDiskError = error instanceof StorageError && error.code === "io";
+      if (!isDiskError && !(error instanceof QueueError)) throw error;
+      logger.warn("cannot recover a shard yet", {
+        shard: incarnation.shard,
+        reason: error.message,
+      });
+      await this.sleep(constants.createRetryMs);
     }
   }
 
@@ -223,12 +287,19 @@ export class ReplicaHost {
     const { directories, logger } = this.deps;
     const { id: shard } = replica;
     logger.info("dropping a replica", { shard });
+    await directories.remove(shard, await this.stop(replica));
+  }
+
+  /** Stops a replica at once, and closes it when its readers are done. */
+  private async stop(replica: Replica): Promise<Tombstone> {
+    this.closing.add(replica.id);
     const tombstone = await this.release(replica).abandon();
     let polls = constants.dropBackupWaitMs / constants.dropDelayMs;
     do await this.sleep(constants.dropDelayMs);
     while (replica.hasOpenCopy && !this.closed && --polls > 0);
     await replica.close();
-    await directories.remove(shard, tombstone);
+    this.closing.delete(replica.id);
+    return tombstone;
   }
 
   /** Closes all replicas cleanly. */

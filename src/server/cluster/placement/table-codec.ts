@@ -32,6 +32,8 @@ export function invalidFieldOf(table: PlacementTable): string | null {
   const ids = new Set(nodes.map(({ storeId }) => storeId));
   if (ids.size !== nodes.length || !nodes.every(isValidNode)) return "nodes";
   if (shards.length === 0 || shards.length > constants.shards) return "shards";
+  if (table.incarnations?.some(({ id, shard }) => !isVersion(id) || !shards[shard]))
+    return "incarnations";
   const index = shards.findIndex((shard) => {
     const holders = holdersOf(shard);
     return !(

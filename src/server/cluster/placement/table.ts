@@ -52,6 +52,24 @@ export interface ShardAssignment {
   readonly leader: StoreId;
 }
 
+/** The Raft group with which a shard continues after a recovery (server/cluster/recovery/). */
+export interface Incarnation {
+  /** The table version that began it. A shard's original group has the id 0. */
+  readonly id: number;
+  readonly shard: number;
+  readonly source: "replica" | "backup" | "empty";
+  /** The store that begins the group, and its node. */
+  readonly firstVoter: StoreId;
+  readonly nodeId: string;
+  /** The last log index of the source. */
+  readonly lastIndex: number;
+  /** The source has every write that was acknowledged before this time, Unix ms. */
+  readonly completeMs: number;
+  readonly beganMs: number;
+  /** See `TokenBounds.minToken`. */
+  readonly minToken: number;
+}
+
 export interface PlacementTable {
   /** A table of another cluster, as in a restored store, is ignored. */
   readonly clusterId: string;
@@ -72,6 +90,23 @@ export interface PlacementTable {
   readonly nodes: readonly PlacementNode[];
   /** By shard number. */
   readonly shards: readonly ShardAssignment[];
+  /** The current ones of the shards that have been recovered. */
+  readonly incarnations?: readonly Incarnation[];
+  /**
+   * The stores that were unreachable when a shard of theirs was recovered. They get the table even
+   * after their removal, so that they stop their replicas.
+   */
+  readonly fenced?: readonly GroupMember[];
+}
+
+export function incarnationOf(table: PlacementTable, shard: number): Incarnation | undefined {
+  return table.incarnations?.find((one) => one.shard === shard);
+}
+
+/** Returns whether a shard is being recovered, and its first voter has yet to report that it serves. */
+export function isBeginning(table: PlacementTable, shard: number): boolean {
+  const { isMoving = false, version } = table.shards[shard] ?? {};
+  return isMoving && version === incarnationOf(table, shard)?.id;
 }
 
 /**

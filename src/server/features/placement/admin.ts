@@ -1,7 +1,9 @@
 /** The operator's view of the placement table, and the changes that an operator makes to it. */
 import type { Static } from "typebox";
+import { present } from "../../../common/base/assert.ts";
 import { toStoreId } from "../../../common/base/brand.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import { minTokenMax } from "../../../engine/shard/rebuild/token-floor.ts";
 import { blankAnnouncement } from "../../cluster/placement/cluster-map.ts";
 import * as edits from "../../cluster/placement/edits.ts";
 import type { Announcements } from "../../cluster/placement/layout.ts";
@@ -15,6 +17,8 @@ import {
 import { initialTable } from "../../cluster/placement/planner.ts";
 import type { PlacementTable } from "../../cluster/placement/table.ts";
 import type { FeatureContext } from "../feature.ts";
+import { describeRecovery, type RecoveryReport } from "./recovery-report.ts";
+import type { recoverShardsBody } from "./recovery-schema.ts";
 import { describePlacement, type PlacementReport } from "./report.ts";
 import type { planPlacementBody, updatePlacementBody } from "./schema.ts";
 
@@ -90,6 +94,19 @@ export class PlacementAdmin {
     if (loss === "") return report;
     const problem = { kind: "lower_margin", text: `after this change, ${loss}` } as const;
     return { ...report, problems: [problem, ...report.problems] };
+  }
+
+  /** @throws QueueError as `RecoveryService.recover` does */
+  async recover(request: Static<typeof recoverShardsBody>): Promise<RecoveryReport> {
+    const { map } = this.cluster();
+    const minToken = Number(request.minToken ?? 0);
+    if (minToken > minTokenMax) {
+      const text = `minToken: must be at most ${minTokenMax}`;
+      throw new QueueError("invalid_argument", text, { field: "minToken" });
+    }
+    const recovery = present(this.context.recovery, "a member of a cluster can recover shards");
+    const outcome = await recovery.recover({ ...request, minToken });
+    return describeRecovery(outcome, map, !request.acceptLoss);
   }
 
   private cluster() {

@@ -4,6 +4,7 @@ import { pathParameter } from "../../edge/http/fields.ts";
 import { audited } from "../../edge/http/handler-tools.ts";
 import { routeFactory, routeTags } from "../../edge/http/route.ts";
 import type { PlacementAdmin } from "./admin.ts";
+import { recoverShardsBody, recoverySchema } from "./recovery-schema.ts";
 import {
   placementSchema,
   planPlacementBody,
@@ -52,5 +53,27 @@ export const placementRoutes = [
     example: { drain: "n4" },
     response: [200, placementSchema, "The placement as it would be after the change"],
     handle: ({ service, body }) => service.preview(body),
+  }),
+  route({
+    id: "recoverShards",
+    endpoint: "POST /admin/placement/recover",
+    summary: "Recover shards that have lost their majority, or get what that would lose",
+    role: "operator",
+    body: recoverShardsBody,
+    example: { shards: [3] },
+    response: [200, recoverySchema, "What each shard continues from, and what it may lose"],
+    handle(call) {
+      const { service, body, request } = call;
+      // Reading a backup takes as long as its size requires, so it never counts as slow.
+      request.waitMs = Number.MAX_SAFE_INTEGER;
+      const { shards, ...flags } = body;
+      return audited(
+        call,
+        "recover",
+        { ...flags, ...(shards && { shards: shards.join() }) },
+        () => service.recover(body),
+        (report) => ({ shards: report.shards.map(({ shard }) => shard).join() }),
+      );
+    },
   }),
 ];

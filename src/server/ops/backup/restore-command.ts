@@ -161,13 +161,7 @@ async function restore(
     },
   };
   const sources: RestoreSource[] = [];
-  for (const path of paths) {
-    sources.push(
-      isDirectory(path)
-        ? readDataDirectory(files, path)
-        : await readArchive(await openBackup(path), path),
-    );
-  }
+  for (const path of paths) sources.push(await readBackupSource(files, path));
   const into = async (to: string): Promise<number> => {
     const config = { ...parsed.config, storage: { ...storage, path: to } };
     const restored = await restoreDirectory(deps, config, sources, isKept);
@@ -244,6 +238,12 @@ async function warnAboutPeers(config: Config, effects: NodeEffects): Promise<voi
       ? `nodes in raft.peers are running in another cluster (${running.join(", ")}), and the restored node will not serve beside them: to replace this node's disk, start it with an empty data directory and --rejoin instead; to go back to the backup, stop them and empty their data directories`
       : "the restored node starts a new cluster: restore only this one, and start the other nodes in raft.peers with empty data directories and --rejoin",
   );
+}
+
+/** Opens a backup or a copy of a data directory. @throws ConfigError, StorageError */
+export async function readBackupSource(files: Files, path: string): Promise<RestoreSource> {
+  if (isDirectory(path)) return readDataDirectory(files, path);
+  return readArchive(await openBackup(path), path);
 }
 
 /** @throws ConfigError */
@@ -331,7 +331,9 @@ async function* filesOf(
     const store = generationPath(path, readCurrent(files, path));
     for (const name of files.listSync(store)) {
       if (!isStoreFile(name)) continue;
-      const chunks = createReadStream(`${store}/${name}`) as AsyncIterable<Buffer>;
+      // A file that the reader skips must not be opened.
+      const open = () => createReadStream(`${store}/${name}`)[Symbol.asyncIterator]();
+      const chunks: AsyncIterable<Buffer> = { [Symbol.asyncIterator]: open };
       yield { shard, file: { name, bytes: files.sizeSync(`${store}/${name}`) }, chunks };
     }
   }

@@ -20,6 +20,7 @@ import type { Shard } from "../../../engine/shard/shard-port.ts";
 import { removeClusterFile } from "../../../engine/storage/cluster-file.ts";
 import { generationPath } from "../../../engine/storage/current-file.ts";
 import type { StoreIdentity } from "../../../engine/storage/header-file.ts";
+import { StorageError } from "../../../engine/storage/kv.ts";
 import type { StoreInstall } from "../../../engine/storage/store-copy.ts";
 import {
   createIdentity,
@@ -33,6 +34,7 @@ import { standaloneLevels } from "../../cluster/feature-levels.ts";
 import { expectedIdentityOf, localShardsOf, shardCountOf } from "../../cluster/hash-layout.ts";
 import { writeTableFile } from "../../cluster/placement/peer-map.ts";
 import { initialTable } from "../../cluster/placement/planner.ts";
+import type { UnpackedShard } from "../../cluster/recovery/service.ts";
 import { type Config, ConfigError } from "../../config/config.ts";
 import type { NodeEffects } from "../../config/node-environment.ts";
 import { forceLock, type StoreAccess } from "../recover/recover.ts";
@@ -101,6 +103,39 @@ export async function restoreDirectory(
   }
 }
 
+/**
+ * Unpacks those of the shards that a backup has, beside the stores of a running node. They are verified,
+ * their leases are released, and they exist until `use` resolves.
+ * @throws ConfigError, StorageError; whatever `checkSpace` throws for the size of a file
+ */
+export type BackupUnpacker = <T>(
+  deps: RestoreDeps & { checkSpace(bytes: number): void },
+  config: Config,
+  wanted: { readonly backup: string; readonly shards: readonly number[] },
+  use: (unpacked: readonly UnpackedShard[]) => Promise<T>,
+) => Promise<T>;
+
+export function createBackupUnpacker(
+  open: (backup: string) => Promise<RestoreSource>,
+): BackupUnpacker {
+  return async (deps, config, wanted, use) => {
+    const { manifest, files } = await open(wanted.backup);
+    const shards = manifest.shards.filter((shard) => wanted.shards.includes(shard));
+    const own = shardCountOf(config);
+    // An error within the loop closes the backup.
+    async function* checked(): AsyncGenerator<ArchivedFile> {
+      for await (const one of files) {
+        if (manifest.shardCount !== own)
+          throw new ConfigError([`it has ${manifest.shardCount} shards, and the cluster ${own}`]);
+        if (shards.includes(one.shard)) deps.checkSpace(one.file.bytes);
+        yield one;
+      }
+    }
+    const source = { manifest: { ...manifest, shards }, files: checked() };
+    return new Restore(deps, config, [source], false).unpack(use);
+  };
+}
+
 class Restore {
   private readonly deps: RestoreDeps;
   private readonly config: Config;
@@ -148,6 +183,30 @@ class Restore {
       return { damages, shards, shardCount, timeMs, end };
     } finally {
       files.removeSync(stagingPath);
+    }
+  }
+
+  async unpack<T>(use: (unpacked: readonly UnpackedShard[]) => Promise<T>): Promise<T> {
+    const { files } = this.deps;
+    const { stagingPath } = this;
+    await files.remove(stagingPath);
+    files.makeDirectorySync(stagingPath);
+    try {
+      const identity = this.identity();
+      await this.installLongest(identity);
+      const groups = await this.bootstrapGroups(identity);
+      const damages = await this.check(identity);
+      if (damages.length > 0) throw new StorageError("corrupt", damages.join("; "));
+      const unpacked: UnpackedShard[] = [];
+      for (const [i, shard] of this.shards.entries()) {
+        const { last, wallMs } = groups[i] as GroupState;
+        await this.release(shard, identity);
+        const { kvPath } = openShardDirectory(files, stagingPath, shard, identity);
+        unpacked.push({ shard, kvPath, lastIndex: last.index, wallMs });
+      }
+      return await use(unpacked);
+    } finally {
+      await files.remove(stagingPath);
     }
   }
 

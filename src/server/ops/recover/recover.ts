@@ -22,7 +22,13 @@ import type { StorageEngine } from "../../../engine/storage/engine.ts";
 import type { Files } from "../../../engine/storage/files.ts";
 import { readHeader, type StoreIdentity } from "../../../engine/storage/header-file.ts";
 import { StorageError } from "../../../engine/storage/kv.ts";
-import { heldShards, recordedIdentities } from "../../../engine/storage/replica-file.ts";
+import {
+  heldShards,
+  noTombstone,
+  readReplicaRecord,
+  recordedIdentities,
+  writeReplicaFile,
+} from "../../../engine/storage/replica-file.ts";
 import {
   createIdentity,
   damagedName,
@@ -276,6 +282,14 @@ class Recovery {
         await shard.withStore((kv, vote) =>
           forceGroup(kv, vote, first, identity.storeId, registry),
         );
+        // The table of the new cluster knows of no recovery.
+        const record = readReplicaRecord(files, root, identity, shard.shard);
+        if (record.incarnation)
+          writeReplicaFile(files, root, shard.shard, {
+            ...identity,
+            isHeld: true,
+            tombstone: noTombstone,
+          });
       }
       writeClusterFile(files, root, newCluster(random, this.selfOf(identity, shards)));
     }

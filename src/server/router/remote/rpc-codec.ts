@@ -42,6 +42,8 @@ export const rpcKinds = {
   copy: 17,
   /** The state of the process's replicas (server/cluster/placement/margin-monitor.ts). */
   survey: 18,
+  /** The node's replica of a shard that may be lost (server/cluster/recovery/agent.ts). */
+  recovery: 21,
 } as const;
 
 /** The kinds of request that concern the node or the cluster membership instead of a shard. */
@@ -56,6 +58,7 @@ export const nodeRpcKinds: readonly number[] = [
   rpcKinds.memory,
   rpcKinds.rates,
   rpcKinds.copy,
+  rpcKinds.recovery,
 ];
 
 export function encodeCommand(

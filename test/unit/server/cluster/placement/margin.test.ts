@@ -86,7 +86,10 @@ test("no node may stop while a shard's leader or the table is unknown", () => {
   assert.deepEqual(verdictOf(three, newer), [1, ""]);
   assert.equal(hasIntendedMargins(marginsOf(three, newer)), false);
   const [problem] = marginProblems(three, marginsOf(three, surveyOf("1", ["123"])));
-  assert.match(problem?.text ?? "", /^shard 0 has no leader with a majority: .* start n2, n3$/u);
+  assert.match(
+    problem?.text ?? "",
+    /^shard 0 has no leader with a majority: .* start n2, n3, or .* placement recover$/u,
+  );
 });
 
 test("both halves of a joint configuration count, and so does one that a follower has not left", () => {

@@ -12,4 +12,5 @@ export const fakePlacement = {
   checkStop: async () => ({ mayStop: true, reasons: [] }),
   update: async () => report(),
   preview: async () => report(),
+  recover: async () => ({ shards: [], earlier: [], unreachable: [] }),
 };

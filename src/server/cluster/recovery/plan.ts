@@ -1,0 +1,132 @@
+/**
+ * Decides whether a shard is lost and from which replica it continues, and writes a recovery into the
+ * placement table. It is pure.
+ */
+import type { StoreId } from "../../../common/base/brand.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import type { AppliedPoint } from "../../../engine/shard/checkpoint.ts";
+import type { Announcements } from "../placement/layout.ts";
+import {
+  holdersOf,
+  type Incarnation,
+  incarnationOf,
+  type PlacementTable,
+  type ShardAssignment,
+  without,
+} from "../placement/table.ts";
+
+/** Serialized as JSON. */
+export interface ReplicaReport {
+  /** See `Incarnation.id`. */
+  readonly incarnation: number;
+  /** Its last log entry; index 0 if it still waits for a snapshot. */
+  readonly last: AppliedPoint;
+  /** The wall time of the last entry that it knows to be committed; 0 if none has a time. */
+  readonly wallMs: number;
+  /** The sets of which a leader needs a majority: two during a change of voters. */
+  readonly quorums: readonly (readonly StoreId[])[];
+}
+
+/** What one node knows about a shard. Serialized as JSON. */
+export interface ShardInspection {
+  readonly replica: ReplicaReport | null;
+  /** The nodes that it is connected to. */
+  readonly connected: readonly StoreId[];
+  readonly isLed: boolean;
+  /** The highest table version that a recovery of shard 0 has reserved there. */
+  readonly reserved: number;
+}
+
+export type Inspections = ReadonlyMap<StoreId, ShardInspection>;
+
+/** Returns whether a connected node leads the shard's current incarnation. */
+export function isLed(table: PlacementTable, peers: Announcements, shard: number): boolean {
+  const current = incarnationOf(table, shard)?.id ?? 0;
+  return table.nodes.some(({ storeId }) =>
+    peers
+      .announcementOf(storeId)
+      ?.led.some((led) => led.shard === shard && (led.incarnation ?? 0) >= current),
+  );
+}
+
+/** Returns the replica with the most advanced log, which has every committed entry of the others. */
+export function bestReplicaOf(
+  inspections: Inspections,
+): (ReplicaReport & { storeId: StoreId }) | null {
+  const replicas = [...inspections].flatMap(([storeId, { replica }]) =>
+    replica && replica.last.index > 0 ? [{ ...replica, storeId }] : [],
+  );
+  replicas.sort(
+    (a, b) =>
+      b.incarnation - a.incarnation || b.last.term - a.last.term || b.last.index - a.last.index,
+  );
+  return replicas[0] ?? null;
+}
+
+/** Returns why a shard needs no recovery, or "" if it is lost. */
+export function whyNotLost(table: PlacementTable, shard: number, inspections: Inspections): string {
+  const all = [...inspections.values()];
+  if (all.some((inspection) => inspection.isLed)) return "has a leader";
+  const current = incarnationOf(table, shard)?.id ?? 0;
+  const holders = holdersOf(table.shards[shard] as ShardAssignment);
+  const canVote = (id: StoreId) => {
+    const inspection = inspections.get(id);
+    if (inspection) return inspection.replica?.incarnation === current;
+    return holders.includes(id) && all.some(({ connected }) => connected.includes(id));
+  };
+  const best = bestReplicaOf(inspections);
+  const hasMajority =
+    best?.incarnation === current &&
+    best.quorums.every((voters) => 2 * voters.filter(canVote).length > voters.length);
+  return hasMajority ? "has a majority, and will elect a leader" : "";
+}
+
+/**
+ * Makes each shard's first voter its only one. The other holders are leaving, so they keep their
+ * stopped replicas until it serves.
+ * @param version - that of the resulting table
+ * @param peers - by which the unreachable holders are found
+ */
+export function beginIncarnations(
+  table: PlacementTable,
+  version: number,
+  begun: readonly Omit<Incarnation, "id">[],
+  peers: Announcements,
+): PlacementTable {
+  const shards = [...table.shards];
+  const former = new Set<StoreId>();
+  for (const { shard, firstVoter: leader } of begun) {
+    const voters = [leader];
+    const leaving = without(holdersOf(shards[shard] as ShardAssignment), voters);
+    for (const id of leaving) if (!peers.announcementOf(id)) former.add(id);
+    shards[shard] = { version, voters, learners: [], leaving, isMoving: true, leader };
+  }
+  const kept = (table.incarnations ?? []).filter(
+    (old) => !begun.some((one) => one.shard === old.shard),
+  );
+  const incarnations = [...kept, ...begun.map((one) => ({ ...one, id: version }))];
+  const added = table.nodes
+    .filter(({ storeId }) => former.has(storeId))
+    .map(({ storeId, nodeId, raft, http, grpc }) => ({ storeId, nodeId, raft, http, grpc }));
+  const earlier = (table.fenced ?? []).filter(({ storeId }) => !former.has(storeId));
+  const fenced = [...earlier, ...added].slice(-constants.peers);
+  return { ...table, version, shards, incarnations, fenced };
+}
+
+/** More changes than a lost group of shard 0 can have made to the table. */
+const versionsPerNode = 1e7;
+const versionsPerRound = 1000 * versionsPerNode;
+
+/**
+ * Returns the table version for a recovery of shard 0, which no log can order. Like a ballot in Paxos,
+ * it exceeds every version that the nodes have seen or reserved, and no other node chooses it.
+ */
+export function versionAfterLoss(
+  table: PlacementTable,
+  inspections: Inspections,
+  self: StoreId,
+): number {
+  const highest = Math.max(table.version, ...[...inspections.values()].map((one) => one.reserved));
+  const index = table.nodes.findIndex(({ storeId }) => storeId === self);
+  return (Math.floor(highest / versionsPerRound) + 1) * versionsPerRound + index * versionsPerNode;
+}

@@ -1,0 +1,262 @@
+/**
+ * Recovers shards that have lost their majority, while the others serve.
+ *
+ * 1. This node inspects the reachable holders of each shard, and chooses a source (plan.ts).
+ * 2. One change of the placement table begins a new *incarnation* of each shard. Nothing has changed
+ *    before it, and everything after it is derived from the table, so a recovery resumes after any crash.
+ * 3. Every node stops its replica of an earlier incarnation. The first voter makes its store a group of
+ *    one (stopped-stores.ts), and serves.
+ * 4. The others delete their replicas, and the planner adds voters as for any other shard.
+ *
+ * Replicas of different incarnations ignore each other's frames, and no request is routed to an earlier one.
+ */
+import type { StoreId } from "../../../common/base/brand.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import type { Effects } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import type { Network } from "../network.ts";
+import { editTable } from "../placement/edits.ts";
+import {
+  holdersOf,
+  type Incarnation,
+  incarnationOf,
+  isBeginning,
+  isListed,
+  type PlacementTable,
+  type ShardAssignment,
+} from "../placement/table.ts";
+import type { RecoveryAgent } from "./agent.ts";
+import {
+  beginIncarnations,
+  bestReplicaOf,
+  type Inspections,
+  isLed,
+  versionAfterLoss,
+  whyNotLost,
+} from "./plan.ts";
+import type { StoppedStores } from "./stopped-stores.ts";
+
+export interface RecoveryOrder {
+  /** Defaults to all that are lost. */
+  readonly shards?: readonly number[] | undefined;
+  /** A location that this node can read. */
+  readonly backup?: string | undefined;
+  readonly allowEmpty?: boolean | undefined;
+  /** Without it, nothing changes. */
+  readonly acceptLoss?: boolean | undefined;
+  readonly minToken: number;
+}
+
+export interface RecoveryOutcome {
+  /** This node's table afterwards. */
+  readonly table: PlacementTable;
+  /** The incarnations that the order has begun, or would begin. */
+  readonly begun: readonly Omit<Incarnation, "id">[];
+}
+
+/** A verified store from a backup. */
+export interface UnpackedShard {
+  readonly shard: number;
+  readonly kvPath: string;
+  readonly lastIndex: number;
+  readonly wallMs: number;
+}
+
+export interface RecoveryServiceDeps extends Pick<Effects, "clock" | "timers" | "logger"> {
+  readonly network: Pick<Network, "cluster" | "map" | "store" | "startupCheck">;
+  readonly agent: Pick<RecoveryAgent, "ask">;
+  readonly stores: Pick<StoppedStores, "stage">;
+  /** Unpacks those of the shards that a backup has. Their stores exist until `use` resolves. */
+  unpack<T>(
+    backup: string,
+    shards: readonly number[],
+    use: (unpacked: readonly UnpackedShard[]) => Promise<T>,
+  ): Promise<T>;
+}
+
+/** The lost shards, as of one table. */
+interface Losses {
+  readonly table: PlacementTable;
+  readonly byShard: ReadonlyMap<number, Inspections>;
+}
+
+const pollMs = 50;
+
+export class RecoveryService {
+  private readonly deps: RecoveryServiceDeps;
+  private isRunning = false;
+
+  constructor(deps: RecoveryServiceDeps) {
+    this.deps = deps;
+  }
+
+  private get self(): StoreId {
+    return this.deps.network.cluster.self.storeId;
+  }
+
+  /**
+   * Resolves when the shards serve, or after `constants.memberActionMs`. It is safe to repeat.
+   * @throws QueueError invalid_argument for a refusal; no_leader, overloaded, unknown_outcome
+   */
+  async recover(order: RecoveryOrder): Promise<RecoveryOutcome> {
+    if (this.isRunning) throw busy("this node is already preparing a recovery");
+    this.isRunning = true;
+    const begun = await this.prepare(order).finally(() => {
+      this.isRunning = false;
+    });
+    if (order.acceptLoss) await this.waitUntilServed();
+    return { table: this.deps.network.map.table as PlacementTable, begun };
+  }
+
+  private async prepare(order: RecoveryOrder): Promise<RecoveryOutcome["begun"]> {
+    const losses = await this.findLosses(order.shards);
+    const lost = [...losses.byShard.keys()];
+    if (order.backup === undefined || lost.length === 0) return this.begin(order, losses, []);
+    // Nodes may return while the backup is read.
+    return this.deps.unpack(order.backup, lost, async (unpacked) =>
+      this.begin(order, await this.findLosses(lost), unpacked),
+    );
+  }
+
+  /** Returns the newest table that this node can get. */
+  private async currentTable(): Promise<PlacementTable> {
+    const { map, store, startupCheck } = this.deps.network;
+    const stored = map.table && isLed(map.table, map, 0) ? await store.read() : null;
+    if (stored) map.adopt(stored);
+    const { table } = map;
+    if (!table?.version || !isListed(table, this.self)) {
+      throw new QueueError("no_leader", "this node does not belong to the cluster: use a member");
+    }
+    const isBehind = table.nodes.some(
+      ({ storeId }) => (map.announcementOf(storeId)?.tableVersion ?? 0) > table.version,
+    );
+    if (isBehind || startupCheck.suspension() !== "") throw busy("this node is catching up");
+    return table;
+  }
+
+  /** @param named - shards that must be lost, unless they are being recovered already */
+  private async findLosses(named: readonly number[] | undefined): Promise<Losses> {
+    const { map } = this.deps.network;
+    const table = await this.currentTable();
+    const byShard = new Map<number, Inspections>();
+    for (const shard of named?.toSorted((a, b) => a - b) ?? table.shards.keys()) {
+      if (!table.shards[shard]) throw refusal("shards", `must be below ${table.shards.length}`);
+      const firstVoter = incarnationOf(table, shard)?.firstVoter;
+      if (firstVoter && isBeginning(table, shard) && map.announcementOf(firstVoter)) continue;
+      const inspections = isLed(table, map, shard) ? null : await this.inspect(table, shard);
+      const reason = inspections ? whyNotLost(table, shard, inspections) : "has a leader";
+      if (inspections && reason === "") byShard.set(shard, inspections);
+      else if (named) throw refusal("shards", `shard ${shard} ${reason}, so it is not recovered`);
+    }
+    return { table, byShard };
+  }
+
+  /** Asks the reachable holders. For shard 0 it asks all nodes, since any may have a reservation. */
+  private async inspect(table: PlacementTable, shard: number): Promise<Inspections> {
+    const { network, agent } = this.deps;
+    const holders = holdersOf(table.shards[shard] as ShardAssignment);
+    const asked = (shard === 0 ? table.nodes.map(({ storeId }) => storeId) : holders).filter((id) =>
+      network.map.announcementOf(id),
+    );
+    const ask = async (id: StoreId) =>
+      [id, await agent.ask(id, shard, { kind: "inspect" })] as const;
+    return new Map(await Promise.all(asked.map(ask)));
+  }
+
+  private async begin(order: RecoveryOrder, losses: Losses, unpacked: readonly UnpackedShard[]) {
+    const { stores, logger } = this.deps;
+    const begun = [...losses.byShard].map(([shard, inspections]) => {
+      const backup = unpacked.find((one) => one.shard === shard);
+      return this.chooseSource(losses.table, shard, inspections, backup, order.minToken);
+    });
+    if (!order.acceptLoss || begun.length === 0) return begun;
+    const empty = begun.filter(({ source }) => source === "empty").map(({ shard }) => shard);
+    if (empty.length > 0 && !order.allowEmpty) {
+      const reason = `no copy of shard ${empty.join(", ")} is left: name a backup that has one, or allow that it continues empty`;
+      throw refusal("allowEmpty", reason);
+    }
+    for (const { shard, kvPath } of unpacked) {
+      if (begun.some((one) => one.shard === shard && one.source === "backup"))
+        stores.stage(shard, kvPath);
+    }
+    await this.commit(losses, begun);
+    for (const { shard, source, nodeId: node, lastIndex, completeMs } of begun) {
+      const fields = { shard, source, node, lastIndex, completeMs };
+      logger.warn("recovering a shard: its later writes are lost", fields);
+    }
+    return begun;
+  }
+
+  /** The positions of a backup and a replica may be of different incarnations, so time decides. */
+  private chooseSource(
+    { nodes }: PlacementTable,
+    shard: number,
+    inspections: Inspections,
+    backup: UnpackedShard | undefined,
+    minToken: number,
+  ): Omit<Incarnation, "id"> {
+    const best = bestReplicaOf(inspections);
+    const replica = best && best.wallMs >= (backup?.wallMs ?? 0) ? best : null;
+    const firstVoter = replica?.storeId ?? this.self;
+    return {
+      shard,
+      source: replica ? "replica" : backup ? "backup" : "empty",
+      firstVoter,
+      nodeId: nodes.find(({ storeId }) => storeId === firstVoter)?.nodeId ?? "",
+      lastIndex: replica?.last.index ?? backup?.lastIndex ?? 0,
+      completeMs: (replica ?? backup)?.wallMs ?? 0,
+      beganMs: this.deps.clock.wallMs(),
+      minToken,
+    };
+  }
+
+  private async commit({ table, byShard }: Losses, begun: RecoveryOutcome["begun"]): Promise<void> {
+    const { network, agent } = this.deps;
+    const { map, store } = network;
+    const edit = (current: PlacementTable, version: number) => {
+      const isUnchanged = begun.every(
+        ({ shard, firstVoter }) =>
+          current.shards[shard]?.version === table.shards[shard]?.version &&
+          isListed(current, firstVoter),
+      );
+      if (!isUnchanged || current.version >= version) throw busy("the placement has changed");
+      return beginIncarnations(current, version, begun, map);
+    };
+    const inspections = byShard.get(0);
+    if (!inspections) {
+      if (!isLed(table, map, 0)) {
+        const text =
+          "shard 0, which stores the placement, has no leader: if it is lost, recover it too";
+        throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
+      }
+      await editTable(store, map, (current) => edit(current, current.version + 1));
+      return;
+    }
+    // If this node stopped with a table that no other has seen, it must not supersede a later attempt.
+    const version = versionAfterLoss(table, inspections, this.self);
+    const reserve = (id: StoreId) => agent.ask(id, 0, { kind: "reserve", version });
+    if ((await Promise.all([...inspections.keys()].map(reserve))).includes(false))
+      throw busy("another node is recovering shard 0");
+    // The nodes pass it on, and the next leader of shard 0 stores it.
+    map.adopt(edit(map.table ?? table, version));
+  }
+
+  private async waitUntilServed(): Promise<void> {
+    const { network, clock, timers } = this.deps;
+    const untilMs = clock.monotonicMs() + constants.memberActionMs;
+    const isPending = () => {
+      const { table } = network.map;
+      return table?.incarnations?.some(({ shard }) => isBeginning(table, shard));
+    };
+    while (isPending() && clock.monotonicMs() < untilMs)
+      await new Promise<void>((resolve) => timers.after(pollMs, resolve));
+  }
+}
+
+function refusal(field: string, reason: string): QueueError {
+  return new QueueError("invalid_argument", `${field}: ${reason}`, { field });
+}
+
+function busy(reason: string): QueueError {
+  return new QueueError("overloaded", reason, { retryAfterSeconds: 1 });
+}

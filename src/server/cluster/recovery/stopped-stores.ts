@@ -1,0 +1,191 @@
+/**
+ * Works on the stores of this node that belong to an earlier incarnation of their shard, and that no
+ * replica runs any more. The files in the data directory are:
+ *
+ *     staged-<n>/   the store from a backup with which shard n is about to continue
+ *     reserved      see `versionAfterLoss` (plan.ts)
+ */
+import { type ShardId, toShardId, toStoreId, toTerm } from "../../../common/base/brand.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import { readState } from "../../../engine/shard/checkpoint.ts";
+import { forceGroup, inspectGroup } from "../../../engine/shard/rebuild/force-group.ts";
+import { resumeStores } from "../../../engine/shard/rebuild/resume.ts";
+import { copySettings, type SettingsCopy } from "../../../engine/shard/rebuild/settings-copy.ts";
+import { bootstrapLogStart, emptyLogStart } from "../../../engine/shard/recovery.ts";
+import { generationPath, writeCurrent } from "../../../engine/storage/current-file.ts";
+import { formatVersion } from "../../../engine/storage/directory-format.ts";
+import type { StoreIdentity } from "../../../engine/storage/header-file.ts";
+import { type Kv, StorageError } from "../../../engine/storage/kv.ts";
+import { noTombstone, writeReplicaFile } from "../../../engine/storage/replica-file.ts";
+import { readSealedFile, writeSealedFile } from "../../../engine/storage/sealed-file.ts";
+import {
+  type ReplicaDirectories,
+  replicaDirectories,
+  type ShardDirectory,
+  shardPath,
+} from "../../../engine/storage/store-directory.ts";
+import { createVoteFile, type Vote } from "../../../engine/storage/vote-file.ts";
+import type { StoreAccess } from "../../ops/recover/recover.ts";
+import type { Incarnation } from "../placement/table.ts";
+import type { ReplicaReport } from "./plan.ts";
+
+export interface StoppedStoresDeps extends StoreAccess {
+  readonly root: string;
+  readonly identity: StoreIdentity;
+}
+
+const reservedName = "reserved";
+/** 2025-01-01; see `raiseTerm`. */
+const termsStartMs = 1_735_689_600_000;
+
+/** Its methods throw StorageError. */
+export class StoppedStores {
+  readonly directories: ReplicaDirectories;
+  private readonly deps: StoppedStoresDeps;
+  /** The end of the last operation. A store can be open only once. */
+  private last: Promise<unknown> = Promise.resolve();
+
+  constructor(deps: StoppedStoresDeps) {
+    const { files, engine, root, identity } = deps;
+    this.deps = deps;
+    this.directories = replicaDirectories({ files, openStore: engine.open }, root, identity);
+  }
+
+  private inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.last.then(work);
+    this.last = result.catch(() => undefined);
+    return result;
+  }
+
+  private async withStore<T>(
+    { path, kvPath }: ShardDirectory,
+    work: (kv: Kv, vote: Vote) => Promise<T>,
+  ): Promise<T> {
+    const voteFile = createVoteFile(this.deps.files, path);
+    const vote = voteFile.load();
+    voteFile.closeSync();
+    const kv = await this.deps.engine.open(kvPath, { createIfMissing: false });
+    try {
+      return await work(kv, vote);
+    } finally {
+      await kv.close();
+    }
+  }
+
+  /**
+   * Reads the last checkpoint and the log of a replica. Resolves with null if there is none.
+   * @param current - the id of the shard's current incarnation, whose replica is about to run
+   */
+  read(
+    shard: ShardId,
+    current: number,
+  ): Promise<{ report: ReplicaReport; settings: SettingsCopy } | null> {
+    const { registry, identity } = this.deps;
+    return this.inTurn(async () => {
+      const directory = this.directories.find(shard);
+      if (!directory) return null;
+      const { incarnation } = directory;
+      if (incarnation >= current) throw new StorageError("locked", `shard ${shard} is opening`);
+      return this.withStore(directory, async (kv, vote) => {
+        const { last } = await inspectGroup(kv, vote, emptyLogStart, registry);
+        const home = { shard, shards: identity.shardCount };
+        const { state } = await readState(kv, emptyLogStart, registry, home);
+        const report = { incarnation, last, wallMs: state.wallMs, quorums: [] };
+        return { report, settings: copySettings(registry, state) };
+      });
+    });
+  }
+
+  /** Deletes a replica. What it has promised to its group does not bind the next incarnation. */
+  discard(shard: ShardId): Promise<void> {
+    return this.inTurn(() => this.directories.remove(shard, noTombstone));
+  }
+
+  private stagedPath(shard: number): string {
+    return `${this.deps.root}/staged-${shard}`;
+  }
+
+  /** Moves a closed store to where `continueAlone` finds it. */
+  stage(shard: number, kvPath: string): void {
+    const { files, root } = this.deps;
+    files.removeSync(this.stagedPath(shard));
+    files.renameSync(kvPath, this.stagedPath(shard));
+    files.syncDirectorySync(root);
+  }
+
+  /**
+   * Makes this store the only member of a new incarnation, as `recover --force-new-cluster` does for a
+   * whole node. Every step can be repeated, and the last one records the incarnation.
+   */
+  continueAlone(
+    { id, shard: number, source, minToken }: Incarnation,
+    settings: SettingsCopy | null,
+    nowMs: number,
+  ): Promise<void> {
+    const { files, root, registry, identity } = this.deps;
+    const shard = toShardId(number);
+    return this.inTurn(async () => {
+      if (source === "empty") await this.createEmpty(shard);
+      if (source === "backup") await this.installStaged(shard);
+      const directory = this.directories.find(shard);
+      if (!directory) throw new StorageError("missing", `${shardPath(root, shard)} is gone`);
+      const first = bootstrapLogStart([identity.storeId], []);
+      const home = { shard, shards: identity.shardCount };
+      await this.withStore(directory, async (kv, vote) => {
+        await forceGroup(kv, vote, first, identity.storeId, registry);
+        const stores = [{ home, kv, vote, isRebuilt: false }];
+        await resumeStores(registry, stores, first, { nowMs, minToken }, { settings });
+      });
+      await this.raiseTerm(directory, nowMs);
+      files.removeSync(this.stagedPath(shard));
+      const record = { isHeld: true, tombstone: noTombstone, incarnation: id };
+      writeReplicaFile(files, root, shard, { ...identity, ...record });
+    });
+  }
+
+  /**
+   * Continues with the minutes since 2025, which outgrow the elections of earlier groups. Clients and
+   * `restore` know no incarnations, and take the higher term for the newer one.
+   */
+  private async raiseTerm({ path }: ShardDirectory, nowMs: number): Promise<void> {
+    const minutes = Math.floor((nowMs - termsStartMs) / 60_000);
+    const term = toTerm(Math.max(0, Math.min(minutes, constants.raftTermStep / 2)));
+    const voteFile = createVoteFile(this.deps.files, path);
+    try {
+      if (term > voteFile.load().term) await voteFile.save(term, toStoreId(0));
+    } finally {
+      voteFile.closeSync();
+    }
+  }
+
+  private async createEmpty(shard: ShardId): Promise<void> {
+    await this.directories.remove(shard, noTombstone);
+    await this.directories.create(shard);
+  }
+
+  /** Makes the staged store the second generation of an empty replica. */
+  private async installStaged(shard: ShardId): Promise<void> {
+    const { files, root } = this.deps;
+    const path = shardPath(root, shard);
+    const installed = generationPath(path, 2);
+    if (files.existsSync(this.stagedPath(shard))) {
+      await this.createEmpty(shard);
+      files.renameSync(this.stagedPath(shard), installed);
+    }
+    for (const directory of [installed, path, root]) files.syncDirectorySync(directory);
+    writeCurrent(files, path, 2);
+  }
+
+  get reserved(): number {
+    const { files, root } = this.deps;
+    if (!files.existsSync(`${root}/${reservedName}`)) return 0;
+    return Number(readSealedFile(files, root, reservedName, formatVersion));
+  }
+
+  /** Records a table version durably. Returns false if a higher or equal one is reserved. */
+  reserve(version: number): boolean {
+    if (version <= this.reserved) return false;
+    writeSealedFile(this.deps.files, this.deps.root, reservedName, formatVersion, version);
+    return true;
+  }
+}
