@@ -41,6 +41,7 @@ const nightlyOnly = [
   "bullmq/nestjs.",
   "cli/bad-command.",
   "cli/placement.",
+  "cli/recovery.",
   "cli/retry-hint.",
   "cluster/clock.",
   "cluster/disk-space.",

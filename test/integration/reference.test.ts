@@ -24,6 +24,7 @@ const testedElsewhere = Object.values({
   "testing/runners.test.ts": /\/reference\/testing\.md$/,
   "operations.test.ts and long/containers.test.ts": /\/(running|backup|upgrading)\.md$/,
   "cli/placement.test.ts": /\/placement\.md$/,
+  "cli/recovery.test.ts": /\/recovery\.md$/,
   "cli/event-log.test.ts": /\/event-log\.md$/,
   "client/transactions.test.ts": /\/transactions\.md$/,
   "unit/testing/middleware.test.ts": /\/middleware\.md$/,

@@ -1,7 +1,8 @@
-/** Bugs that show after a restore or a change of addresses. Tests with real processes detect them. */
+/** Bugs that show after a restore, a recovery or a change of addresses. Tests of whole nodes detect them. */
 import type { Planted } from "./planted.ts";
 
 const test = "test/integration/cluster/restore.test.ts";
+const simulated = "test/sim/nodes/recovery.test.ts";
 
 export const recoveryBugs: readonly Planted[] = [
   {
@@ -48,5 +49,41 @@ export const recoveryBugs: readonly Planted[] = [
     put: "const sources = members;",
     test: "test/integration/cluster/addresses.test.ts",
     testName: "all nodes move",
+  },
+  {
+    id: "RC1",
+    what: "the former majority of a recovered shard keeps its replicas, and returns as a second group",
+    file: "src/server/cluster/placement/replica-host.ts",
+    find: "return isListed(table, storeId) || !isSoleHolder(table, shard, former.nodeId);",
+    put: "return incarnationOf(table, shard)?.firstVoter === storeId;",
+    test: simulated,
+    testName: "former majority",
+  },
+  {
+    id: "RC2",
+    what: "a restarted majority serves before it has asked its peers for the table",
+    file: "src/server/cluster/network.ts",
+    find: "this.splitBrain.suspension() || this.startupCheck.suspension()",
+    put: "this.splitBrain.suspension()",
+    test: simulated,
+    testName: "former majority",
+  },
+  {
+    id: "RC3",
+    what: "a majority that was removed after the recovery never learns of it",
+    file: "src/server/cluster/cluster.ts",
+    find: "      ...this.uninformed(),\n",
+    put: "      ...this.uninformed().slice(0, 0),\n",
+    test: simulated,
+    testName: "former majority",
+  },
+  {
+    id: "RC4",
+    what: "a recovered shard keeps the settings of its source",
+    file: "src/engine/shard/rebuild/settings-copy.ts",
+    find: "  align(registry, source, state, at);\n",
+    put: "  align(registry, state, state, at);\n",
+    test: simulated,
+    testName: "from a backup",
   },
 ];

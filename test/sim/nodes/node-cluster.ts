@@ -15,6 +15,10 @@ import { features } from "../../../src/server/node/features.ts";
 import { createHttpDeps, httpOptionsOf } from "../../../src/server/node/http-edge.ts";
 import { QueueNode } from "../../../src/server/node/node.ts";
 import type { NodeHost } from "../../../src/server/node/node-host.ts";
+import {
+  createBackupUnpacker,
+  type RestoreSource,
+} from "../../../src/server/ops/backup/restore.ts";
 import { DirectApi } from "../../../src/testing/node/direct-api.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "../clock.ts";
 import { SimNet } from "../cluster/net.ts";
@@ -137,6 +141,9 @@ export class ClusterNode {
     return {
       files: createMemoryFiles(disk),
       engine,
+      unpackBackup: createBackupUnpacker(async (path) =>
+        present(this.cluster.backups.get(path), "a backup")(),
+      ),
       createTransport: (_, { identity }) => {
         this.transport = this.cluster.net.transport(identity, proc);
         return this.transport;
@@ -194,6 +201,8 @@ export class NodeCluster {
   readonly settings: NodeSettings;
   readonly seed: number;
   private realWork: Promise<unknown> | null = null;
+  /** Opens the backups that every node can read, by path. */
+  readonly backups = new Map<string, () => RestoreSource>();
   private failure: { readonly error: unknown } | null = null;
 
   private constructor(settings: NodeSettings, seed: number) {
