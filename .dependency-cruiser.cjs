@@ -149,7 +149,7 @@ const impureFeatureFiles = [
   "server/features/transactions/([^/]+-(queries|schema)|settings-rules)\\.ts",
   "server/features/batches/reconcile\\.ts",
   "server/features/definitions/apply\\.ts",
-  "server/features/placement/(admin|report)\\.ts",
+  "server/features/placement/(admin|moves|report|recovery-(report|schema))\\.ts",
   "server/features/unique/creates\\.ts",
   "server/features/steps/(items|json)\\.ts",
   "server/features/transactions/(calls|section-scan|request|submission)\\.ts",
@@ -241,8 +241,8 @@ module.exports = {
     restrict("folder-missing-from-layers", ".", [`(${Object.keys(layers).join("|")})/`, "main"]),
     rule(
       "simulator-does-no-io",
-      // These files ask git for the commit, or start the simulator.
-      { path: "^test/sim/", pathNot: "^test/sim/((cluster/)?main|commit-number|seeds)\\.ts$" },
+      // These files ask git for the commit, start the simulator, or give whole nodes their routes.
+      { path: "^test/sim/", pathNot: "^test/sim/((cluster/)?main|commit-number|seeds|nodes/node-cluster)\\.ts$" },
       { path: ["^src/(main|common/platform|server/edge)", "^(node:)?(fs|net|http|timers|child_process)"] },
     ),
     rule("src-does-not-import-tests", { path: "^src/" }, { path: "^(test|bench)/" }),
