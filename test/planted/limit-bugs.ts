@@ -130,8 +130,8 @@ export const limitBugs: readonly Planted[] = [
     id: "L17",
     what: "after a restart a shard has all permits of a key again",
     file: "src/server/features/limits/allocation/key-commands.ts",
-    find: "limit.keyAllocations.ledgers.set(key, new Ledger(row.entries));",
-    put: "new Ledger(row.entries);",
+    find: "limit.keyAllocations.ledgers.set(key, new KeyLedger(row.entries, row.rule));",
+    put: "new KeyLedger(row.entries, row.rule);",
     test: "test/unit/engine/queue/shared-keys.test.ts",
   },
   {
@@ -155,6 +155,14 @@ export const limitBugs: readonly Planted[] = [
     file: "src/server/features/limits/allocation/key-state.ts",
     find: "    if (!ledger) return null;\n",
     put: "    if (!ledger || ledger.entries.size > 0) return null;\n",
+    test: "test/unit/engine/queue/shared-keys.test.ts",
+  },
+  {
+    id: "L21",
+    what: "a shard accepts an allocation that was made before the key's rule was lowered",
+    file: "src/server/features/limits/allocation/key-commands.ts",
+    find: "...(isCurrent ? { tasks, permits } : noPermits)",
+    put: "...(isCurrent || rule ? { tasks, permits } : noPermits)",
     test: "test/unit/engine/queue/shared-keys.test.ts",
   },
 ];

@@ -1,6 +1,4 @@
 /** limits.md: named limits on concurrency and rate, overall and for each key. */
-import { homeShardOfQueue } from "../../../src/common/base/task/home-shard.ts";
-import { specTenant } from "../product/http-api.ts";
 import { type Call, type Feature, type Hold, type Model, mayWait, mustWait } from "./model.ts";
 import { Overrides } from "./overrides.ts";
 import { type LimitRule, RateWindow } from "./rates.ts";
@@ -23,8 +21,10 @@ const costOf = ({ fields }: Task) => fields.cost ?? 1;
 
 class Limit {
   fields: LimitFields = {};
-  /** When the limit, an override or the set of its queues last changed. */
-  changedAt = 0;
+  /** When a queue last joined the limit. */
+  joinedAt = 0;
+  /** By key, the last change before which it had no concurrency. */
+  private readonly unlimitedAt = new Map<string | undefined, number>();
   readonly overrides = new Map<string, Overrides>();
   private readonly model: Model;
   private readonly name: string;
@@ -68,28 +68,25 @@ class Limit {
     for (const key of this.windows.keys()) this.windowOf(key);
   }
 
-  /** queues.md: a task outside the home shard of a single-shard queue is counted separately. */
-  private hasMisplacedTask(key: string): boolean {
-    const { model } = this;
-    return [...model.named.values()].some((task) => {
-      const { queue, shard, fields } = task;
-      const isOutside = shard !== homeShardOfQueue(specTenant, queue, model.shards);
-      const isMisplaced = isOutside && model.settings(queue).singleShard === true;
-      return isMisplaced && fields.fairnessKey === key && this.covers(task);
-    });
+  /** Call it before a change. A rule that is only lowered has counted all running tasks already. */
+  beforeChange(): void {
+    const keys = [...this.model.named.values()].map(({ fields }) => fields.fairnessKey);
+    for (const key of new Set([undefined, ...keys])) {
+      if (this.ruleOf(key).concurrency === undefined) this.unlimitedAt.set(key, this.model.now);
+    }
   }
 
   holds(task: Task): Hold[] {
     const { model } = this;
-    const isCounted = model.shards === 1 || model.now >= this.changedAt + countingMs;
     return [...new Set([undefined, task.fields.fairnessKey])].flatMap((key) => {
       const what = key === undefined ? `limit ${this.name}` : `key ${key} of limit ${this.name}`;
-      if (key !== undefined && this.hasMisplacedTask(key)) return mayWait(`${what} is split`);
+      const sinceMs = Math.max(this.joinedAt, this.unlimitedAt.get(key) ?? 0);
+      const isCounted = model.shards === 1 || model.now >= sinceMs + countingMs;
       const shares = (other: Task) =>
         this.covers(other) && (key ?? other.fields.fairnessKey) === other.fields.fairnessKey;
       const { concurrency = Number.POSITIVE_INFINITY } = this.ruleOf(key);
       const all = running(model, shares);
-      const known = all.filter((lease) => isCounted || lease.startedAt >= this.changedAt);
+      const known = all.filter((lease) => isCounted || lease.startedAt >= sinceMs);
       if (known.length >= concurrency) return mustWait(`${what} has ${known.length} running`);
       if (all.length >= concurrency) return mayWait(`${what} is full`);
       const rivals = model.tasks.filter((other) => other.state === "ready" && shares(other));
@@ -108,8 +105,8 @@ export const limits: Feature = (model) => {
   function change({ params }: Call, act: (limit: Limit) => void) {
     const limit = all.get(params.name);
     if (!limit) return { code: "not_found" };
+    limit.beforeChange();
     act(limit);
-    limit.changedAt = model.now;
     return {};
   }
 
@@ -151,7 +148,7 @@ export const limits: Feature = (model) => {
     settingsChanged(queue, before) {
       for (const name of model.settings(queue).limits ?? []) {
         const limit = all.get(name);
-        if (limit && !before.limits?.includes(name)) limit.changedAt = model.now;
+        if (limit && !before.limits?.includes(name)) limit.joinedAt = model.now;
       }
     },
 

@@ -6,6 +6,7 @@
  */
 
 import { mapInSlices, scanInSlices } from "../../../common/base/fair-scheduler.ts";
+import type { LimitRule } from "../../../common/base/limit-rules.ts";
 import type { NonCreateCommand } from "../../../engine/queue/registry.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
 import type { DemandOf } from "../../router/claims/demand.ts";
@@ -18,13 +19,16 @@ import {
 import { activityTopics, type ClusterActivity } from "../../router/remote/activity.ts";
 import { ignoreQueueError } from "../../router/shard-client.ts";
 import { planKeyAllocations } from "./allocation/key-allocator.ts";
-import { noPermits, type QueueClaims } from "./allocation/key-state.ts";
+import type { KeyClaims } from "./allocation/key-planner.ts";
+import type { KeyView } from "./allocation/key-queries.ts";
+import { noPermits } from "./allocation/key-state.ts";
 import { planAllocations, type ShardLoad } from "./allocation/planner.ts";
 import {
   equalPermits,
   Ledger,
   maxPermits,
   type Permits,
+  type ShardDemand,
   type UsageReport,
 } from "./allocation/state.ts";
 import { homeOfLimit, limitKey, totalPermitsOf } from "./limiter.ts";
@@ -36,6 +40,7 @@ type ShardAllocations = ReadonlyMap<string, AllocationView> | null;
 
 type Views = readonly (AllocationView | null)[];
 type IsFull = (tenant: string, limit: string) => boolean;
+type HoldsKey = (tenant: string, limit: string, key: string) => boolean;
 
 export interface AllocatorDeps extends JobDeps {
   readonly demandOf: DemandOf;
@@ -66,7 +71,7 @@ export class Allocator {
     const own = await Promise.all(led.map((shard) => this.read(shard)));
     if (this.isQuiet(own) || own.every((seen) => !seen?.size)) return false;
     const all = await awaitIo(Promise.all(ids.map((i) => own[led.indexOf(i)] ?? this.read(i))));
-    const isFull = isFullIn(all);
+    const [isFull, holdsKey] = [isFullIn(all), holdsKeyIn(all)];
     const changes: Promise<void>[] = [];
     // The routine rotation of a contended key among shards does not speed up the next round.
     const routine: Promise<void>[] = [];
@@ -76,9 +81,7 @@ export class Allocator {
         const views = all.map((seen) => seen && (seen.get(key) ?? null));
         if (home === shard) changes.push(...this.allocate(shard, view, views, isFull));
         else if (all[home]?.has(key) === false) changes.push(this.removeStray(shard, home, view));
-        const { commands, isChanging } = planKeyAllocations(shard, views, () =>
-          this.claimsOf(view, views, isFull),
-        );
+        const { commands, isChanging } = planKeyAllocations(shard, views, this.claimsOf(view, views, holdsKey));
         const submitted = commands.map((one) => this.submit(one.shard, one.command));
         (isChanging ? changes : routine).push(...submitted);
       });
@@ -97,6 +100,7 @@ export class Allocator {
       for (const { allocation, waiting, used, keys } of seen?.values() ?? []) {
         tag += 1 + allocation.id;
         isUsed ||= waiting + used.tasks + keys.parts.length + keys.ledgers.length > 0;
+        isUsed ||= keys.isCounting;
       }
     }
     if (isUsed || tag !== this.tag) activity?.record(activityTopics.limits);
@@ -163,18 +167,14 @@ export class Allocator {
     return changes;
   }
 
-  /** Returns the queues of a limit that are being claimed. */
-  private claimsOf(view: AllocationView, views: Views, isFull: IsFull): QueueClaims {
-    const { tenant } = view;
-    const claims = new Map<string, number>();
-    for (const { keys } of views.filter((seen) => seen !== null)) {
-      for (const { name, limits } of keys.queues) {
-        const { waiting, idleMs } = this.deps.demandOf(tenant, name);
-        if (Number.isFinite(idleMs) && !limits.some((other) => isFull(tenant, other)))
-          claims.set(name, waiting);
-      }
-    }
-    return [...claims];
+  /** Returns the claims of the limit's queues, for the tasks of a key. */
+  private claimsOf({ tenant }: AllocationView, views: Views, holdsKey: HoldsKey) {
+    const queues = views.flatMap((seen) => seen?.keys.queues ?? []);
+    const others = new Map(queues.map(({ name, limits }) => [name, limits]));
+    return (queue: string, key: string): KeyClaims => ({
+      ...this.deps.demandOf(tenant, queue),
+      isHeld: others.get(queue)?.some((other) => holdsKey(tenant, other, key)) ?? false,
+    });
   }
 
   private loadsOf({ entries }: AllocationView, views: Views, isFull: IsFull): ShardLoad[] {
@@ -219,6 +219,36 @@ function isFullIn(all: readonly ShardAllocations[]): IsFull {
       (kind) => views.reduce((sum, { used }) => sum + used[kind], 0) >= total[kind],
     );
   };
+}
+
+/** Returns whether a limit, overall or for a key, has too few permits for its next task in any shard. */
+function holdsKeyIn(all: readonly ShardAllocations[]): HoldsKey {
+  const byLimit = new Map<string, (key: string) => boolean>();
+  return (tenant, name, key) => {
+    const id = limitKey(tenant, name);
+    const holds = byLimit.get(id) ?? heldKeys(all.flatMap((seen) => seen?.get(id) ?? []));
+    byLimit.set(id, holds);
+    return holds(key);
+  };
+}
+
+function heldKeys(views: readonly AllocationView[]): (key: string) => boolean {
+  const { settings = {} } = views[0] ?? {};
+  if (lacksPermits(settings, views)) return () => true;
+  const byKey = new Map<string, KeyView[]>();
+  for (const view of views.flatMap(({ keys }) => [...keys.parts, ...keys.ledgers]))
+    byKey.set(view.key, [...(byKey.get(view.key) ?? []), view]);
+  return (key) => {
+    const own = byKey.get(key) ?? [];
+    return lacksPermits(own[0]?.override ?? settings.perKey ?? {}, own);
+  };
+}
+
+function lacksPermits(rule: LimitRule, shards: readonly ShardDemand[]): boolean {
+  const total = totalPermitsOf(rule);
+  const usedOf = (kind: keyof Permits) => shards.reduce((sum, { used }) => sum + used[kind], 0);
+  const need = Math.max(1, ...shards.map((one) => one.need));
+  return usedOf("tasks") >= total.tasks || usedOf("permits") + need > total.permits;
 }
 
 function reportOf(shard: number, { allocation, used }: AllocationView): UsageReport {

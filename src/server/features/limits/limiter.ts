@@ -122,17 +122,17 @@ export class Limit {
   }
 }
 
-/** Returns what `KeyAllocations.isColocated` must be. */
-export function isColocated({ tenant, limiters, keyAllocations }: Limit): boolean {
+/** Returns what `KeyAllocations.queueHome` must be. */
+export function queueHomeOf({ tenant, limiters, keyAllocations }: Limit): number {
   const { shards } = keyAllocations.home;
   let home = -1;
   for (const { queue } of shards === 1 ? [] : limiters) {
-    if (!queue.settings?.singleShard) return false;
+    if (!queue.settings?.singleShard) return -1;
     const own = homeShardOfQueue(tenant, queue.name, shards);
-    if (home >= 0 && home !== own) return false;
+    if (home >= 0 && home !== own) return -1;
     home = own;
   }
-  return home >= 0;
+  return home;
 }
 
 /** Returns the permits that a rule allows; Infinity = unlimited. */
@@ -368,6 +368,9 @@ export class KeyQueue {
   lock: KeyLock<KeyQueue> | null = null;
   /** See `Limiter.lastToken`. */
   lastToken = 0;
+  /** For `KeyBacklog`, as queue time. Like `lastToken`, they are not stored. */
+  sinceMs = 0;
+  need = 1;
   packed = "";
   isSaved = false;
   private loaded: ReadyList | null = null;

@@ -66,7 +66,7 @@ export function* viewAllocations(state: State): Slices<AllocationView[]> {
     const used = { tasks: all.leased, permits: all.window.usedAt(counters.timeMs) };
     const entries = [...ledger.entries];
     const use = { used, waiting: waitingOf(limit), need: all.need };
-    const keys = viewKeys(limit, counters.timeMs);
+    const keys = viewKeys(state, limit);
     const queues = backlogsOf(state, limit);
     views.push({ tenant, name, settings, allocation, entries, keys, ...use, queues });
     yield;
@@ -195,11 +195,14 @@ export const allocationsQuery: Query<null, readonly AllocationView[]> = {
   name: "allocations",
   args: field.none,
   result: {
-    // Only the leader of a key's home shard needs the key's ledger, and it reads its own replica.
+    // Only the leader of a key's home shard needs the key's ledger entries, and it reads its own replica.
     write: (out, views) =>
       allocationsCodec.write(
         out,
-        views.map((view) => ({ ...view, keys: { ...view.keys, ledgers: [] } })),
+        views.map((view) => {
+          const ledgers = view.keys.ledgers.map((ledger) => ({ ...ledger, entries: [] }));
+          return { ...view, keys: { ...view.keys, ledgers } };
+        }),
       ),
     read: allocationsCodec.read,
   },

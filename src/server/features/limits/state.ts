@@ -35,7 +35,6 @@ import {
   chargeOf,
   compareKeyQueues,
   costOf,
-  isColocated,
   KeyQueue,
   keyQueueName,
   Limit,
@@ -45,6 +44,7 @@ import {
   limitKey,
   limitPool,
   PermitPool,
+  queueHomeOf,
   remoteKeyBytes,
 } from "./limiter.ts";
 import { EvictedPools } from "./parking/evicted-pools.ts";
@@ -167,6 +167,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       this.markChanged(unkeyed);
     }
     const keyQueue = new KeyQueue(limiter, priority, key, this.nextKeyQueueId());
+    keyQueue.sinceMs = this.host.counters.timeMs;
     roundRobin.users++;
     this.attach(keyQueue);
     this.parking.touch(keyQueue, true);
@@ -251,7 +252,11 @@ export class ShardLimiters implements Limiters, ActiveState {
       limiter.lastStartMs = timeMs;
       limiter.lastCost = costOf(block);
       const keyQueue = limiter.keyQueueOf(block.priority, key);
-      if (keyQueue) keyQueue.lastToken = leaseToken;
+      if (keyQueue) {
+        keyQueue.lastToken = leaseToken;
+        keyQueue.sinceMs = timeMs;
+        keyQueue.need = 1;
+      }
     }
     const charge = count * chargeOf(block, offset);
     if (charge === 0) return;
@@ -285,6 +290,11 @@ export class ShardLimiters implements Limiters, ActiveState {
     pool.need = need;
     for (const limiter of need > 1 ? pool.limit.limiters : [])
       if (limiter.queue.id === task.queueId) limiter.lastCost = need;
+    // The pool forgets its need once it has the permits, while the task may lack those of another.
+    for (const keyQueue of pool.keyQueues) {
+      if (keyQueue.limiter.queue.id === task.queueId && keyQueue.priority === task.priority)
+        keyQueue.need = Math.max(keyQueue.need, need);
+    }
     pool.savesFor = task;
     this.markPool(pool);
   }
@@ -292,6 +302,7 @@ export class ShardLimiters implements Limiters, ActiveState {
   /** Forgets the pool's costly task. If that task is still first, the next claim finds it again. */
   stopSaving(pool: PermitPool): void {
     pool.need = 1;
+    for (const keyQueue of pool.keyQueues) keyQueue.need = 1;
     pool.savesFor = null;
     this.markPool(pool);
   }
@@ -513,21 +524,31 @@ export class ShardLimiters implements Limiters, ActiveState {
     for (const limit of limiter.limits) limit.limiters.add(limiter);
     limiter.pools = limiter.limits.map(({ all }) => all).filter((pool) => pool.isBounded);
     for (const pool of limiter.pools) this.lease(pool, queue.occupied);
-    for (const limit of [...before, ...limiter.limits]) this.updateConfinement(limit);
+    for (const limit of [...before, ...limiter.limits]) {
+      const stays = before.includes(limit) && limit.limiters.has(limiter);
+      this.updateQueueHome(limit, stays || limit.limiters.size > Number(limit.limiters.has(limiter)));
+    }
     this.relink(limiter.keyQueues.values());
     for (const limit of before) this.dropLimitIfUnused(limit);
   }
 
-  /** Moves the permits of a limit's keys between their home shards and that of its queues. */
-  private updateConfinement(limit: Limit): void {
+  /**
+   * Moves the permits of a limit's keys between their home shards and that of its queues.
+   * @param keepsQueue - whether some queue was under the limit before, and still is
+   */
+  private updateQueueHome(limit: Limit, keepsQueue: boolean): void {
     const { keyAllocations, remotePools, memory, tenant } = limit;
-    if (keyAllocations.isColocated === isColocated(limit)) return;
+    const queueHome = queueHomeOf(limit);
+    if (keyAllocations.queueHome === queueHome) return;
     const { overlay, counters } = this.host;
     for (const pool of limit.keys.values()) pool.expire(counters.timeMs);
-    keyAllocations.isColocated = !keyAllocations.isColocated;
-    // At startup the queues are loaded first, and must not remove the rows that follow them.
-    const { parts, ledgers, floors } = keyAllocations;
-    if (parts.size + ledgers.size + floors.length > 0) dropKeys(overlay, limit);
+    keyAllocations.queueHome = queueHome;
+    // At startup the queues are loaded first, and must not change the rows that follow them.
+    if (limit.settings) dropKeys(overlay, limit);
+    if (limit.allocation && keepsQueue) {
+      keyAllocations.isCounting = true;
+      saveKey(overlay, limit, "");
+    }
     memory.charge(remoteKeyPool, tenant, -remoteKeyBytes * remotePools.size);
     remotePools.clear();
     for (const [key, pool] of limit.keys) {
@@ -536,10 +557,25 @@ export class ShardLimiters implements Limiters, ActiveState {
         keyAllocations.recordRunning(key);
         saveKey(overlay, limit, key);
       }
+    }
+    memory.charge(remoteKeyPool, tenant, remoteKeyBytes * remotePools.size);
+    this.keyPermitsChanged(limit);
+  }
+
+  /** Lets the keys of this shard use their permits again; see `KeyAllocations.isCounting`. */
+  endCounting(limit: Limit): void {
+    if (!limit.keyAllocations.isCounting) return;
+    for (const pool of limit.keys.values()) pool.expire(this.host.counters.timeMs);
+    limit.keyAllocations.isCounting = false;
+    saveKey(this.host.overlay, limit, "");
+    this.keyPermitsChanged(limit);
+  }
+
+  private keyPermitsChanged(limit: Limit): void {
+    for (const pool of limit.keys.values()) {
       pool.applyRule();
       this.markPool(pool);
     }
-    memory.charge(remoteKeyPool, tenant, remoteKeyBytes * remotePools.size);
     const limiters = [...limit.limiters].sort((a, b) => a.queue.id - b.queue.id);
     if (limit.settings) for (const limiter of limiters) this.parking.unblockAll(limiter);
   }

@@ -126,12 +126,12 @@ export class MultiShardEnv {
     }
   }
 
-  async create(shard: number, count: number, of = "", queue = "q", priority = 0): Promise<void> {
+  async create(shard: number, count: number, of = "", queue = "q", priority = 0, cost?: number): Promise<void> {
     const key = blockKeyOf(this.created % 4000, false);
     this.owners.set(key, of);
     const task = { payload: "1", max: 1, delayMs: 0, runAtMs: 0 };
     const tasks = Array.from({ length: count }, () => task);
-    const rules = of === "" ? null : { rules: { fairnessKey: of } };
+    const rules = of === "" ? null : { rules: { fairnessKey: of, ...(cost && { cost }) } };
     const what = { tenant, queue, priority, key, tasks, ...rules } as const;
     await this.run(shard, { kind: "create", ...what });
     this.created += count;

@@ -8,11 +8,13 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import type { LimitRule } from "../../../../src/common/base/limit-rules.ts";
 import { homeShardOfKey, homeShardOfQueue } from "../../../../src/common/base/task/home-shard.ts";
+import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
 import {
   KeyAllocations,
   noPermits,
+  ruleTagOf,
 } from "../../../../src/server/features/limits/allocation/key-state.ts";
-import { homeOfLimit, limitKey } from "../../../../src/server/features/limits/limiter.ts";
+import { homeOfLimit, limitKey, totalPermitsOf } from "../../../../src/server/features/limits/limiter.ts";
 import { limitersOf } from "../../../../src/server/features/limits/state.ts";
 import { iterations } from "../../../prerequisites.ts";
 import type { Engine } from "./engine.ts";
@@ -50,8 +52,8 @@ async function beginRemote(perKey: LimitRule): Promise<{ env: MultiShardEnv; key
   const settings = { limits: [name] };
   await env.run(1, { kind: "setQueue", tenant, queue: "q", settings });
   await env.run(1, { kind: "setLimit", tenant, name, settings: { perKey }, shards: 2 });
-  const part = { key, version: 9, tasks: 1, permits: 1 };
-  await env.run(1, { kind: "setKeyAllocations", tenant, name, keys: [part] });
+  const part = { key, rule: ruleTagOf(totalPermitsOf(perKey)), version: 9, tasks: 1, permits: 1 };
+  await env.run(1, { kind: "setKeyAllocations", tenant, name, queueHome: -1, keys: [part] });
   await env.create(1, 4, key);
   return { env, key };
 }
@@ -88,13 +90,9 @@ test("a deleted limit blocks no key, and leaves no rows", async () => {
 
 /** Sets up a single-shard queue "q" with a per-key limit. Returns its home shard. */
 async function beginSingleShard(env: MultiShardEnv, perKey: LimitRule): Promise<number> {
-  const shards = env.engines.length;
-  const settings = { limits: [name], singleShard: true };
-  for (let shard = 0; shard < shards; shard++) {
-    await env.run(shard, { kind: "setQueue", tenant, queue: "q", settings });
-    await env.run(shard, { kind: "setLimit", tenant, name, settings: { perKey }, shards });
-  }
-  return homeShardOfQueue(tenant, "q", shards);
+  await setQueue(env, "q", { limits: [name], singleShard: true });
+  await setLimit(env, name, perKey);
+  return homeShardOfQueue(tenant, "q", env.engines.length);
 }
 
 for (const shards of [4, 12]) {
@@ -120,10 +118,6 @@ test("a key's running tasks still count when another queue joins a single-shard 
   const home = await beginSingleShard(env, { concurrency: 1 });
   const key = keys.find((one) => homeShardOfKey(one, 4) !== home) ?? "";
   const keyHome = homeShardOfKey(key, 4);
-  const setOther = async (settings: { limits: string[] } | null) => {
-    for (const shard of env.engines.keys())
-      await env.run(shard, { kind: "setQueue", tenant, queue: "other", settings });
-  };
   const settleDown = async () => {
     for (let round = 0; round < 5; round++) await env.allocate();
     for (const engine of env.engines) {
@@ -134,11 +128,11 @@ test("a key's running tasks still count when another queue joins a single-shard 
   };
   await env.create(home, 2, key);
   deepEqual(await env.claim(home, 2), [key]);
-  await setOther({ limits: [name] });
+  await setQueue(env, "other", { limits: [name] });
   await env.create(keyHome, 1, key, "other");
   await settleDown();
   deepEqual(await env.claim(keyHome, 1), []);
-  await setOther(null);
+  await setQueue(env, "other", null);
   await settleDown();
   deepEqual(await env.claim(home, 1), []);
   await env.settle(home, 1);
@@ -147,6 +141,119 @@ test("a key's running tasks still count when another queue joins a single-shard 
     const shares = limitersOf(state).limits.get(limitKey(tenant, name))?.keyAllocations;
     deepEqual([shares?.parts.size, shares?.ledgers.size], [0, 0]);
   }
+});
+
+/** Sets a limit in its home shard and then in the others. */
+async function setLimit(
+  env: MultiShardEnv,
+  limit: string,
+  perKey: LimitRule,
+): Promise<void> {
+  const shards = env.engines.length;
+  const home = homeOfLimit(tenant, limit, shards);
+  const set = { kind: "setLimit", tenant, name: limit, settings: { perKey }, shards } as const;
+  await env.run(home, set);
+  const { limits } = limitersOf((env.engines[home] as Engine).state);
+  const id = limits.get(limitKey(tenant, limit))?.allocation?.id ?? 0;
+  for (const shard of env.engines.keys()) {
+    if (shard !== home) await env.run(shard, { ...set, id });
+  }
+}
+
+async function setQueue(env: MultiShardEnv, queue: string, settings: QueueSettings | null) {
+  for (const shard of env.engines.keys())
+    await env.run(shard, { kind: "setQueue", tenant, queue, settings });
+}
+
+/** Runs the allocator, and then claims in every shard. Returns the number of tasks that start. */
+async function claimAll(env: MultiShardEnv, count = 10): Promise<number> {
+  env.now += 50;
+  await env.allocate();
+  let started = 0;
+  for (const shard of env.engines.keys()) started += (await env.claim(shard, count)).length;
+  return started;
+}
+
+test("no task starts while a key runs more tasks than its lowered concurrency", async () => {
+  for (let seed = 1; seed <= iterations(10); seed++) {
+    const env = new MultiShardEnv(seed, 3);
+    const key = keys[seed % keys.length] as string;
+    await setQueue(env, "q", { limits: [name] });
+    await setLimit(env, name, { concurrency: 9 });
+    for (const shard of env.engines.keys()) await env.create(shard, 20, key);
+    while (env.running(key) < 9) await claimAll(env);
+    const lower = async (shard: number) => {
+      const rule = { concurrency: 3 };
+      await env.run(shard, { kind: "setLimitKey", tenant, name, key, rule, forMs: 0 });
+      for (let round = env.below(4); round > 0; round--) await env.allocate();
+    };
+    for (const shard of env.engines.keys()) await lower((shard + seed) % 3);
+    for (let step = 0; env.ended < 12; step++) {
+      ok(step < 500, `seed ${seed}: tasks wait for ever`);
+      if (step % 3 === 0) await env.settle(env.below(3), 2);
+      const started = await claimAll(env);
+      ok(started === 0 || env.running(key) <= 3, `seed ${seed}: ${env.running(key)} at a time`);
+    }
+  }
+});
+
+for (const costs of [
+  [4, 4, 4],
+  [1, 4, 3],
+]) {
+  test(`tasks that cost ${costs.join(", ")} start under two rates of 4 per key`, async () => {
+    const env = new MultiShardEnv(1, 3);
+    env.isGood = true;
+    await setQueue(env, "q", { limits: [name, "other"] });
+    await setLimit(env, name, { rate: 4 });
+    await setLimit(env, "other", { rate: 4, periodSeconds: 2 });
+    for (const [shard, cost] of costs.entries())
+      await env.create(shard, cost === 1 ? 200 : 3, "ann", "q", 0, cost);
+    for (let step = 0; env.held.some(({ length }) => length < 3); step++) {
+      ok(step < 600, `only ${env.held.map(({ length }) => length).join(", ")} have started`);
+      await claimAll(env, 1);
+    }
+  });
+}
+
+test("a key's permits are not kept for tasks that another limit holds back", async () => {
+  const env = new MultiShardEnv(1, 3);
+  env.isGood = true;
+  await setQueue(env, "q", { limits: [name, "other"] });
+  await setQueue(env, "free", { limits: [name] });
+  await setLimit(env, name, { concurrency: 1 });
+  await setLimit(env, "other", { rate: 1, periodSeconds: 3600 });
+  for (const shard of [0, 1]) await env.create(shard, 2, "ann");
+  await env.create(2, 20, "ann", "free");
+  for (let step = 0; env.ended < 21; step++) {
+    ok(step < 60, `only ${env.ended} tasks have run`);
+    await claimAll(env);
+    for (const shard of env.engines.keys()) await env.settle(shard, 1);
+  }
+});
+
+test("misplaced tasks of a single-shard queue count toward their key, also while queues join and leave", async () => {
+  const env = new MultiShardEnv(1, 4);
+  env.isGood = true;
+  const home = homeShardOfQueue(tenant, "q", 4);
+  const key = keys.find((one) => homeShardOfKey(one, 4) !== home) ?? "";
+  for (const shard of env.engines.keys()) await env.create(shard, 3, key);
+  await beginSingleShard(env, { concurrency: 1 });
+  for (let step = 0; env.ended < env.created; step++) {
+    ok(step < 400, `${env.created - env.ended} tasks wait for ever`);
+    if (step % 7 === 6) await setQueue(env, "other", step % 2 === 0 ? { limits: [name] } : null);
+    for (const [shard, engine] of env.engines.entries()) {
+      if (step % 21 === 6) {
+        engine.checkpoint();
+        await engine.crash(true);
+      }
+      await env.claim(shard, 10);
+    }
+    await claimAll(env);
+    ok(env.running(key) <= 1, `${env.running(key)} at a time`);
+    if (step % 5 === 4) for (const shard of env.engines.keys()) await env.settle(shard, 1);
+  }
+  for (const engine of env.engines) engine.check();
 });
 
 async function claim(
@@ -166,18 +273,9 @@ async function runScenario(seed: number): Promise<void> {
   const shards = 2 + (seed % 3);
   const env = new MultiShardEnv(seed, shards);
   const all = env.engines.map((_, i) => i);
-  const home = homeOfLimit(tenant, name, shards);
   const perKey = rules[seed % rules.length] as LimitRule;
-  for (const shard of all) {
-    const settings = { limits: [name] };
-    await env.run(shard, { kind: "setQueue", tenant, queue: "q", settings });
-  }
-  const set = { kind: "setLimit", tenant, name, settings: { perKey }, shards } as const;
-  await env.run(home, set);
-  const id =
-    limitersOf((env.engines[home] as Engine).state).limits.get(limitKey(tenant, name))?.allocation
-      ?.id ?? 0;
-  for (const shard of all) if (shard !== home) await env.run(shard, { ...set, id });
+  await setQueue(env, "q", { limits: [name] });
+  await setLimit(env, name, perKey);
   for (let step = 0; step < 300; step++) {
     env.now += env.below(60);
     const shard = env.below(shards);

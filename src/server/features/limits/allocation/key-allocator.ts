@@ -4,15 +4,17 @@
  */
 
 import { constants } from "../../../../common/base/constants/index.ts";
-import { homeShardOfKey } from "../../../../common/base/task/home-shard.ts";
 import type { NonCreateCommand } from "../../../../engine/queue/registry.ts";
 import type { AllocationView } from "../queries.ts";
+import type { KeyUpdate } from "./key-commands.ts";
+import { type KeyClaims, planTurns } from "./key-planner.ts";
 import type { KeyLedgerView, KeyPartView } from "./key-queries.ts";
 import {
+  homeOfKey,
   type KeyAllocation,
+  type KeyReallocation,
   type KeyUsageReport,
   noPermits,
-  type QueueClaims,
 } from "./key-state.ts";
 import { equalPermits, type LedgerEntry, maxPermits } from "./state.ts";
 
@@ -23,72 +25,83 @@ export interface KeyCommands {
 }
 
 type Views = readonly (AllocationView | null)[];
-type Named = { readonly key: string };
 
+const noCommands: KeyCommands = { commands: [], isChanging: false };
 const emptyEntry: LedgerEntry = { version: 0, target: noPermits, reserved: noPermits };
 
 /**
  * Plans the commands for the keys of one home shard.
  * @param views - by shard; null if the shard lacks the limit or did not respond
- * @param claimsOf - see `AllocateKeysCommand.claims`
  */
 export function planKeyAllocations(
   home: number,
   views: Views,
-  claimsOf: () => QueueClaims,
+  claimsOf: (queue: string, key: string) => KeyClaims,
 ): KeyCommands {
   const view = views[home];
-  const others = views.map((seen, shard) => (shard === home ? null : partsOfHome(home, seen)));
+  if (!view) return noCommands;
+  const { queueHome, isCounting } = view.keys;
+  const others = views.map((seen, shard) =>
+    shard !== home && seen?.keys.queueHome === queueHome ? partsOfHome(home, seen) : null,
+  );
   const keys = new Map<string, KeyLedgerView | null>();
-  for (const ledger of view?.keys.ledgers ?? []) keys.set(ledger.key, ledger);
+  for (const ledger of view.keys.ledgers) keys.set(ledger.key, ledger);
   for (const parts of others) {
     for (const key of parts?.keys() ?? []) if (!keys.has(key)) keys.set(key, null);
   }
-  if (!view || keys.size === 0) return { commands: [], isChanging: false };
-  const reallocate: (Named & { readonly reports: readonly KeyUsageReport[] })[] = [];
-  const updates = views.map((): (Named & KeyAllocation)[] => []);
+  if (keys.size === 0 && !isCounting) return noCommands;
+  const reallocate: KeyReallocation[] = [];
+  const updates = views.map((): KeyUpdate[] => []);
   let isChanging = false;
   for (const [key, ledger] of keys) {
     const plan = new KeyPlan(ledger);
     for (const [shard, parts] of others.entries()) {
       if (!parts) continue;
       const allocation = plan.add(shard, parts.get(key), views[shard]?.keys.floors[home] ?? 0);
-      if (allocation) updates[shard]?.push({ key, ...allocation });
+      if (allocation) updates[shard]?.push({ key, rule: ledger?.rule ?? "", ...allocation });
     }
     isChanging ||= plan.isChanging;
-    if (plan.needsReallocation && reallocate.length < constants.allocationKeys)
-      reallocate.push({ key, reports: plan.reports });
+    const isDue = isCounting ? plan.isUncounted : plan.needsReallocation;
+    if (!isDue || reallocate.length === constants.allocationKeys) continue;
+    const backlogs = others.map(
+      (parts, shard) => (shard === home ? ledger : parts?.get(key))?.backlogs ?? [],
+    );
+    const turns = planTurns(home, backlogs, (queue) => claimsOf(queue, key));
+    reallocate.push({ key, reports: plan.reports, ...turns });
   }
-  const { tenant, name } = view;
+  const limit = { tenant: view.tenant, name: view.name, queueHome };
   const commands: { readonly shard: number; readonly command: NonCreateCommand }[] = [];
   for (const [shard, parts] of updates.entries()) {
     if (parts.length === 0) continue;
     // Send allocations before returns: a return voids later allocations of the same version.
     parts.sort((a, b) => Number(equalPermits(a, noPermits)) - Number(equalPermits(b, noPermits)));
     const some = parts.slice(0, constants.allocationKeys);
-    commands.push({ shard, command: { kind: "setKeyAllocations", tenant, name, keys: some } });
+    commands.push({ shard, command: { kind: "setKeyAllocations", ...limit, keys: some } });
   }
-  if (reallocate.length > 0) {
-    const claims = claimsOf();
-    const command = { kind: "allocateKeys", tenant, name, keys: reallocate, claims } as const;
+  const hasAll = others.every((parts, shard) => parts !== null || shard === home);
+  const isCounted = isCounting && hasAll && reallocate.length === 0;
+  if (reallocate.length > 0 || isCounted) {
+    const command = { kind: "allocateKeys", ...limit, keys: reallocate, isCounted } as const;
     commands.push({ shard: home, command });
   }
-  return { commands, isChanging };
+  return { commands, isChanging: isChanging || isCounted };
 }
 
-/** Returns a shard's allocations of the keys with this home, or null if it did not respond. */
-function partsOfHome(home: number, seen: AllocationView | null): Map<string, KeyPartView> | null {
-  if (!seen) return null;
+/** Returns a shard's allocations of the keys with this home. */
+function partsOfHome(home: number, seen: AllocationView): Map<string, KeyPartView> {
   const { shards } = seen.allocation;
-  const own = seen.keys.parts.filter(({ key }) => homeShardOfKey(key, shards) === home);
+  const { parts, queueHome } = seen.keys;
+  const own = parts.filter(({ key }) => homeOfKey(key, queueHome, shards) === home);
   return new Map(own.map((part) => [part.key, part]));
 }
 
-const unused = { ...noPermits, used: noPermits, waiting: 0, need: 1, isShort: false };
+const unused = { ...noPermits, used: noPermits, waiting: 0, isShort: false };
 
 /** Compares one key's ledger with its state in all shards. */
 class KeyPlan {
   readonly reports: KeyUsageReport[] = [];
+  /** Whether a shard uses more than the ledger has reserved for it. */
+  isUncounted = false;
   private readonly ledger: KeyLedgerView | null;
   private readonly entries: ReadonlyMap<number, LedgerEntry>;
   /** Whether a shard has yet to apply a change of its allocation. */
@@ -110,7 +123,7 @@ class KeyPlan {
    */
   add(shard: number, seen: KeyPartView | undefined, floor: number): KeyAllocation | null {
     const own = seen ?? { ...unused, version: floor };
-    const { version, tasks, permits, used, waiting, need, isShort } = own;
+    const { version, tasks, permits, used, waiting, isShort } = own;
     const entry = this.entries.get(shard) ?? emptyEntry;
     if (version < entry.version) {
       this.isMoving = true;
@@ -120,8 +133,8 @@ class KeyPlan {
     const reserved = maxPermits(target, used);
     const isNew = !equalPermits(entry.target, target) || !equalPermits(entry.reserved, reserved);
     // Most shards do not use the key, and the ledger already knows that.
-    const backlogs = seen?.backlogs ?? [];
-    if (seen || isNew) this.reports.push({ shard, version, target, used, waiting, need, backlogs });
+    if (seen || isNew) this.reports.push({ shard, version, target, used, waiting });
+    this.isUncounted ||= !equalPermits(maxPermits(reserved, entry.reserved), entry.reserved);
     this.isChanged ||= isNew;
     this.isShort ||= isShort;
     const isIdle = equalPermits(used, noPermits) && waiting === 0;

@@ -2,15 +2,13 @@
 import { assert } from "../../../../common/base/assert.ts";
 import { decodeJson } from "../../../../common/base/codec.ts";
 import { errorCodes } from "../../../../common/base/errors.ts";
-import { windowMsOf } from "../../../../common/base/limit-rules.ts";
 import type { CommandType, QueueModule } from "../../../../engine/queue/module.ts";
 import type { State } from "../../../../engine/queue/state/state.ts";
 import type { LimitResult } from "../commands.ts";
 import { type Limit, limitKey, totalPermitsOf } from "../limiter.ts";
 import { limitersOf } from "../state.ts";
 import { jsonCommand } from "./commands.ts";
-import { keyBacklogsOf } from "./key-queries.ts";
-import type { KeyAllocation, KeyUsageReport, QueueClaims } from "./key-state.ts";
+import { type KeyAllocation, KeyLedger, type KeyReallocation, noPermits, ruleTagOf } from "./key-state.ts";
 import {
   type KeyAllocationRow,
   keyAllocationPrefix,
@@ -18,24 +16,32 @@ import {
   keyAllocationRowKey,
   saveKey,
 } from "./rows.ts";
-import { Ledger } from "./state.ts";
 
 interface LimitRef {
   readonly tenant: string;
   readonly name: string;
+  /** `KeyAllocations.queueHome`. A command for another home of the keys has no effect. */
+  readonly queueHome: number;
 }
 
 /** Sent to the keys' home shard, which records the usage reports and reallocates. */
 export interface AllocateKeysCommand extends LimitRef {
   readonly kind: "allocateKeys";
-  readonly keys: readonly { readonly key: string; readonly reports: readonly KeyUsageReport[] }[];
-  readonly claims: QueueClaims;
+  readonly keys: readonly KeyReallocation[];
+  /** Whether the ledgers have the usage of all shards; see `KeyAllocations.isCounting`. */
+  readonly isCounted: boolean;
+}
+
+/** An allocation, with the `ruleTagOf` the rule under which it was made. */
+export interface KeyUpdate extends KeyAllocation {
+  readonly key: string;
+  readonly rule: string;
 }
 
 /** Sent to any other shard, to set its allocations for the keys. */
 export interface SetKeyAllocationsCommand extends LimitRef {
   readonly kind: "setKeyAllocations";
-  readonly keys: readonly (KeyAllocation & { readonly key: string })[];
+  readonly keys: readonly KeyUpdate[];
 }
 
 function keyCommand<C extends LimitRef & { readonly kind: string }>(
@@ -45,7 +51,7 @@ function keyCommand<C extends LimitRef & { readonly kind: string }>(
 ): CommandType<C, LimitResult> {
   return jsonCommand<C>(kind, number, (state, command, at) => {
     const limit = limitersOf(state).limits.get(limitKey(command.tenant, command.name));
-    const isSet = limit?.settings != null;
+    const isSet = limit?.settings != null && limit.keyAllocations.queueHome === command.queueHome;
     if (isSet) apply(state, limit, command, state.tokenAt(at.index, at.position));
     return { kind: "limitSet", code: isSet ? 0 : errorCodes.not_found.number };
   });
@@ -54,22 +60,21 @@ function keyCommand<C extends LimitRef & { readonly kind: string }>(
 const allocateKeys = keyCommand<AllocateKeysCommand>(
   "allocateKeys",
   33,
-  (state, limit, { keys, claims: claimed }, version) => {
-    const claims = new Map(claimed);
-    const { timeMs: nowMs } = state.counters;
-    for (const { key, reports } of keys) {
-      if (limit.keyAllocations.isColocated || limit.keyAllocations.isRemote(key)) continue;
+  (state, limit, { keys, isCounted }, version) => {
+    const { timeMs } = state.counters;
+    for (const reallocation of keys) {
+      const { key } = reallocation;
+      if (limit.keyAllocations.isRemote(key)) continue;
       const pool = limitersOf(state).findPool(limit, key);
-      const rule = limit.keyRule(key);
-      const used = { tasks: pool?.leased ?? 0, permits: pool?.window.usedAt(nowMs) ?? 0 };
-      const backlogs = keyBacklogsOf(pool);
-      const own = { used, waiting: pool?.waiting ?? 0, need: pool?.need ?? 1, backlogs };
+      const used = { tasks: pool?.leased ?? 0, permits: pool?.window.usedAt(timeMs) ?? 0 };
+      const own = { used, waiting: pool?.waiting ?? 0, need: pool?.need ?? 1 };
+      const total = totalPermitsOf(limit.keyRule(key));
       limitersOf(state).reallocate(pool, () => {
-        const how = { total: totalPermitsOf(rule), windowMs: windowMsOf(rule), nowMs, claims };
-        limit.keyAllocations.allocate(key, reports, own, version, how);
+        limit.keyAllocations.allocate(reallocation, own, version, total);
       });
       saveKey(state.overlay, limit, key);
     }
+    if (isCounted) limitersOf(state).endCounting(limit);
   },
 );
 
@@ -78,12 +83,14 @@ const setKeyAllocations = keyCommand<SetKeyAllocationsCommand>(
   34,
   (state, limit, { keys }) => {
     const { timeMs } = state.counters;
-    for (const { key, version, tasks, permits } of keys) {
+    for (const { key, rule, version, tasks, permits } of keys) {
       if (!limit.keyAllocations.isRemote(key)) continue;
       const pool = limit.keys.get(key);
       const isUsed = pool !== undefined && pool.leased + pool.window.usedAt(timeMs) > 0;
+      const isCurrent = rule === ruleTagOf(totalPermitsOf(limit.keyRule(key)));
+      const part = { version, ...(isCurrent ? { tasks, permits } : noPermits) };
       limitersOf(state).reallocate(pool, () => {
-        limit.keyAllocations.accept(key, { version, tasks, permits }, isUsed);
+        limit.keyAllocations.accept(key, part, isUsed);
       });
       saveKey(state.overlay, limit, key);
     }
@@ -104,9 +111,12 @@ export const keyAllocationModule = {
         const row = decodeJson<KeyAllocationRow>(value);
         if ("part" in row) limit.keyAllocations.parts.set(key, row.part);
         else if ("entries" in row) {
-          limit.keyAllocations.ledgers.set(key, new Ledger(row.entries));
-          if (row.turn) limit.keyAllocations.turns.set(key, row.turn);
-        } else limit.keyAllocations.floors.push(...row.floors);
+          limit.keyAllocations.ledgers.set(key, new KeyLedger(row.entries, row.rule));
+        } else {
+          limit.keyAllocations.floors.push(...row.floors);
+          limit.keyAllocations.isCounting = row.isCounting;
+          if (row.isCounting) for (const pool of limit.keys.values()) pool.applyRule();
+        }
         // Do not use `reallocate`. The pool appears to have no permits yet, so it would discard its
         // recently expired ones. Replicas that did not restart keep them, and would start tasks at
         // different times.

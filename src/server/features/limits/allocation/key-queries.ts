@@ -3,26 +3,37 @@
  * JSON, so property names are wire names.
  */
 import { constants } from "../../../../common/base/constants/index.ts";
+import type { LimitRule } from "../../../../common/base/limit-rules.ts";
+import type { State } from "../../../../engine/queue/state/state.ts";
 import type { Limit, PermitPool } from "../limiter.ts";
-import { type KeyAllocation, type KeyBacklog, noPermits } from "./key-state.ts";
+import type { KeyBacklog } from "./key-planner.ts";
+import { type KeyAllocation, noPermits } from "./key-state.ts";
 import type { LedgerEntry, ShardDemand } from "./state.ts";
 
-/** The state of a key in a shard other than its home shard. */
-export interface KeyPartView extends KeyAllocation, ShardDemand {
+/** The usage and demand of a key in one shard. */
+export interface KeyView extends ShardDemand {
   readonly key: string;
+  /** The key's rule, if it has an override. */
+  readonly override?: LimitRule | undefined;
   /** Whether ready tasks are waiting for the key's permits. */
   readonly isShort: boolean;
-  readonly backlogs?: readonly KeyBacklog[];
+  readonly backlogs: readonly KeyBacklog[];
 }
 
+/** The state of a key in a shard other than its home shard. */
+export interface KeyPartView extends KeyView, KeyAllocation {}
+
 /** The state of a key in its home shard. */
-export interface KeyLedgerView {
-  readonly key: string;
-  readonly isShort: boolean;
+export interface KeyLedgerView extends KeyView {
   readonly entries: readonly (readonly [number, LedgerEntry])[];
+  /** See `KeyLedger.rule`. */
+  readonly rule: string;
 }
 
 export interface KeyAllocationsView {
+  /** See `KeyAllocations`. */
+  readonly queueHome: number;
+  readonly isCounting: boolean;
   /** The allocation versions of the keys that are not in `parts`, by home shard. */
   readonly floors: readonly number[];
   /** Every key that has an allocation, and some that wait for one. */
@@ -32,28 +43,23 @@ export interface KeyAllocationsView {
   readonly queues: readonly { readonly name: string; readonly limits: readonly string[] }[];
 }
 
-const noKeys: KeyAllocationsView = { floors: [], parts: [], ledgers: [], queues: [] };
-
-export function viewKeys(limit: Limit, timeMs: number): KeyAllocationsView {
+export function viewKeys(state: State, limit: Limit): KeyAllocationsView {
   const { keyAllocations, keys, remotePools } = limit;
-  if (remotePools.size + keyAllocations.parts.size + keyAllocations.ledgers.size === 0) {
-    return keyAllocations.floors.length === 0
-      ? noKeys
-      : { ...noKeys, floors: [...keyAllocations.floors] };
-  }
-  const views = [...keyAllocations.parts.keys()].map((key) => partView(limit, key, timeMs));
-  for (const key of keysThatWait(remotePools, timeMs)) {
-    if (!keyAllocations.parts.has(key)) views.push(partView(limit, key, timeMs));
-  }
-  const ledgers = [...keyAllocations.ledgers].map(([key, { entries }]) => {
-    return { key, isShort: isShort(keys.get(key)), entries: [...entries] };
+  const { queueHome, isCounting, floors } = keyAllocations;
+  const waiting = keysThatWait(remotePools, state.counters.timeMs);
+  const parts = [...new Set([...keyAllocations.parts.keys(), ...waiting])].map((key) => {
+    const none = { version: keyAllocations.floorOf(key), ...noPermits };
+    return { ...viewKey(state, key, keys.get(key)), ...(keyAllocations.parts.get(key) ?? none) };
   });
-  const keyQueues = [...views, ...ledgers].flatMap(({ key }) => keys.get(key)?.keyQueues ?? []);
+  const ledgers = [...keyAllocations.ledgers].map(([key, { entries, rule }]) => {
+    return { ...viewKey(state, key, keys.get(key)), entries: [...entries], rule };
+  });
+  const keyQueues = [...parts, ...ledgers].flatMap(({ key }) => keys.get(key)?.keyQueues ?? []);
   const queues = [...new Set(keyQueues.map(({ limiter }) => limiter))].map(({ queue, limits }) => {
     const others = limits.filter((other) => other !== limit);
     return { name: queue.name, limits: others.map(({ name }) => name) };
   });
-  return { floors: [...keyAllocations.floors], parts: views, ledgers, queues };
+  return { queueHome, isCounting, floors: [...floors], parts, ledgers, queues };
 }
 
 /**
@@ -74,23 +80,28 @@ function isShort(pool: PermitPool | undefined): boolean {
   return pool?.isBlocked === true && pool.waiting > 0;
 }
 
-function partView({ keys, keyAllocations }: Limit, key: string, timeMs: number): KeyPartView {
-  const pool = keys.get(key);
-  const part = keyAllocations.parts.get(key) ?? {
-    version: keyAllocations.floorOf(key),
-    ...noPermits,
+function viewKey(state: State, key: string, pool: PermitPool | undefined): KeyView {
+  return {
+    key,
+    override: pool?.override ? pool.rule : undefined,
+    used: { tasks: pool?.leased ?? 0, permits: pool?.window.usedAt(state.counters.timeMs) ?? 0 },
+    waiting: pool?.waiting ?? 0,
+    need: pool?.need ?? 1,
+    isShort: isShort(pool),
+    backlogs: pool ? backlogsOf(state, pool) : [],
   };
-  const used = { tasks: pool?.leased ?? 0, permits: pool?.window.usedAt(timeMs) ?? 0 };
-  const use = { used, waiting: pool?.waiting ?? 0, need: pool?.need ?? 1 };
-  return { key, ...part, ...use, isShort: isShort(pool), backlogs: keyBacklogsOf(pool) };
 }
 
-/** Returns a key's ready tasks that no pause, breaker or earlier task holds back. */
-export function keyBacklogsOf(pool: PermitPool | undefined): KeyBacklog[] {
-  return (pool?.keyQueues ?? []).flatMap(({ limiter, priority, ready, weight, breaker, lock }) => {
+/** Returns a key's ready tasks, except those that something within this shard holds back. */
+function backlogsOf({ wall }: State, pool: PermitPool): KeyBacklog[] {
+  return pool.keyQueues.flatMap((keyQueue) => {
+    const { limiter, priority, ready, weight, breaker, lock, pools } = keyQueue;
     const isOpen = breaker?.isBlocked || limiter.breakers.get("")?.isBlocked;
-    const isBlocked =
-      ready === 0 || weight === 0 || limiter.queue.paused || isOpen || lock?.isBlocked;
-    return isBlocked ? [] : [{ queue: limiter.queue.name, priority, ready }];
+    const isHeld = lock?.isBlocked || pools.some((other) => other.isBlocked && !other.isShared);
+    if (ready === 0 || weight === 0 || limiter.queue.paused || isOpen || isHeld) return [];
+    const need = Math.max(keyQueue.need, pool.need);
+    // The queue times of two shards may differ.
+    const sinceMs = keyQueue.sinceMs + wall.offsetMs;
+    return [{ queue: limiter.queue.name, priority, ready, need, sinceMs }];
   });
 }

@@ -6,13 +6,18 @@
  *
  * The home shard decides the allocations itself, in the command that records the other shards'
  * usage and demand. key-allocator.ts only relays messages, so it may be late, wrong or duplicated.
+ *
+ * The shards apply a change of the key's rule at different times, so an allocation holds only under the
+ * rule under which it was made. A shard gives up its allocation when its rule changes, and accepts none
+ * from another rule. The home shard revokes all allocations before it makes one under a new rule.
  */
 import { homeShardOfKey } from "../../../../common/base/task/home-shard.ts";
+import { divideKey, type KeyTurns } from "./key-planner.ts";
 import {
   equalPermits,
-  fairShares,
   Ledger,
   type LedgerEntry,
+  minPermits,
   type Permits,
   type ShardDemand,
   type UsageReport,
@@ -30,42 +35,47 @@ export interface KeyAllocation extends Permits {
   readonly version: number;
 }
 
-/** A key's ready tasks in one queue and priority. Serialized as JSON. */
-export interface KeyBacklog {
-  readonly queue: string;
-  readonly priority: number;
-  readonly ready: number;
+/** The usage and ready tasks of a key in a shard other than its home. Serialized as JSON. */
+export interface KeyUsageReport extends UsageReport {
+  readonly waiting: number;
 }
 
-/** The queues that were claimed lately, each with the number of tasks that claims wait for. */
-export type QueueClaims = readonly (readonly [queue: string, waiting: number])[];
-
-interface KeyDemand extends ShardDemand {
-  readonly backlogs?: readonly KeyBacklog[];
-}
-
-/** The usage and demand of a key in a shard other than its home. Serialized as JSON. */
-export interface KeyUsageReport extends UsageReport, KeyDemand {}
-
-/** The permits of a key that are to be divided. */
-export interface KeyRule {
-  /** From the key's rule; Infinity = unlimited. */
-  readonly total: Permits;
-  readonly windowMs: number;
-  /** See `QueueClaims`. */
-  readonly claims: ReadonlyMap<string, number>;
+/** What a key's home shard needs to divide its permits again. Serialized as JSON. */
+export interface KeyReallocation extends KeyTurns {
+  readonly key: string;
+  readonly reports: readonly KeyUsageReport[];
 }
 
 export const noPermits: Permits = { tasks: 0, permits: 0 };
 
-/** How long a shard keeps a permit that others wait for, in ms from when it receives it. */
-const turnMs = 500;
+/** Identifies a key's rule, given the permits that it allows. */
+export function ruleTagOf({ tasks, permits }: Permits): string {
+  return `${tasks}/${permits}`;
+}
 
-/** The shard that is served when there are too few permits for all. Serialized as JSON. */
-export interface KeyTurn {
-  readonly shard: number;
-  /** When the shard received the permits for its next task; 0 = not yet. */
-  readonly sinceMs: number;
+export class KeyLedger extends Ledger {
+  /** The `ruleTagOf` the rule under which the targets were set. */
+  rule: string;
+
+  constructor(entries: Iterable<readonly [number, LedgerEntry]>, rule: string) {
+    super(entries);
+    this.rule = rule;
+  }
+
+  /** Revokes the targets that were set under another rule. Their permits stay reserved. */
+  adoptRule(rule: string, version: number): void {
+    if (rule === this.rule) return;
+    this.rule = rule;
+    for (const [shard, { target, reserved }] of this.entries) {
+      if (equalPermits(target, noPermits)) continue;
+      this.entries.set(shard, { version, target: noPermits, reserved });
+    }
+  }
+}
+
+/** Returns the shard that has a key's permits. @param queueHome - see `KeyAllocations` */
+export function homeOfKey(key: string, queueHome: number, shards: number): number {
+  return queueHome >= 0 ? queueHome : homeShardOfKey(key, shards);
 }
 
 /** The per-key allocations of one limit in one shard. */
@@ -74,28 +84,31 @@ export class KeyAllocations {
   /** Remote keys that have an allocation, or whose revoked permits are still in use here. */
   readonly parts = new Map<string, KeyAllocation>();
   /** Local keys for which other shards hold permits or wait for them. */
-  readonly ledgers = new Map<string, Ledger>();
-  /** For the keys in `ledgers` that have waiting tasks. */
-  readonly turns = new Map<string, KeyTurn>();
+  readonly ledgers = new Map<string, KeyLedger>();
   /** By home shard: allocations up to this version are obsolete, unless they are in `parts`. */
   readonly floors: number[] = [];
   /**
-   * Whether the limit applies only to single-shard queues with the same home. That shard then has the
-   * permits of all keys, and nothing is allocated. Derived from the queues' settings.
+   * If the limit applies only to single-shard queues with the same home: that shard, which is then the
+   * home of all keys. Otherwise -1. Derived from the queues' settings.
    */
-  isColocated = false;
+  queueHome = -1;
+  /** Whether `queueHome` has changed, and the ledgers may still lack the usage of other shards. */
+  isCounting = false;
 
   constructor(home: ShardPosition) {
     this.home = home;
   }
 
+  private homeOf(key: string): number {
+    return homeOfKey(key, this.queueHome, this.home.shards);
+  }
+
   isRemote(key: string): boolean {
-    const { shard, shards } = this.home;
-    return shards > 1 && !this.isColocated && homeShardOfKey(key, shards) !== shard;
+    return this.home.shards > 1 && this.homeOf(key) !== this.home.shard;
   }
 
   floorOf(key: string): number {
-    return this.floors[homeShardOfKey(key, this.home.shards)] ?? 0;
+    return this.floors[this.homeOf(key)] ?? 0;
   }
 
   /** Returns this shard's permits for a key; null if it has all of them. */
@@ -109,6 +122,7 @@ export class KeyAllocations {
   }
 
   private homePermits(key: string, total: Permits): Permits | null {
+    if (this.isCounting) return noPermits;
     const ledger = this.ledgers.get(key);
     if (!ledger) return null;
     let { tasks, permits } = total;
@@ -128,30 +142,26 @@ export class KeyAllocations {
    * @param version - for the new allocations; higher than all earlier ones
    */
   allocate(
-    key: string,
-    reports: readonly KeyUsageReport[],
-    own: KeyDemand,
+    { key, reports, ...turns }: KeyReallocation,
+    own: ShardDemand,
     version: number,
-    { total, windowMs, nowMs, claims }: KeyRule & { readonly nowMs: number },
+    total: Permits,
   ): void {
     const { shard: home, shards } = this.home;
-    const ledger = this.ledgers.get(key) ?? new Ledger(initialEntries(this.home, total));
-    for (const report of reports) ledger.record(report);
-    const demands = Array.from({ length: shards }, (_, shard): KeyDemand => {
-      if (shard === home) return own;
-      const { reserved } = ledger.entries.get(shard) as LedgerEntry;
-      const report = reports.find((item) => item.shard === shard);
-      return report ?? { used: reserved, waiting: 0, need: 1 };
-    });
+    const known = this.ledgers.get(key);
+    const ledger = known ?? new KeyLedger(initialEntries(this.home, total), ruleTagOf(total));
     this.ledgers.set(key, ledger);
-    const claimed = mostUrgent(demands, claims);
-    const turn = this.turnOf(key, claimed, nowMs, (shard) => {
-      const report = reports.find((item) => item.shard === shard);
-      return (shard === home ? this.homePermits(key, total) : report?.target) ?? noPermits;
+    for (const report of reports) ledger.record(report);
+    if (this.isCounting) return;
+    ledger.adoptRule(ruleTagOf(total), version);
+    const used = Array.from({ length: shards }, (_, shard) => {
+      const report = shard === home ? own : reports.find((item) => item.shard === shard);
+      return report?.used ?? (ledger.entries.get(shard) as LedgerEntry).reserved;
     });
-    // Spare permits must not go to a shard that has just been passed over.
-    const spareTo = claimed[home] === passedOver ? (turn ?? home) : home;
-    const parts = fairShares(total, claimed, { windowMs, nowMs, spareTo, turn });
+    // The allocator sees the home shard's demand only once the key has a ledger.
+    const others = turns.demands.filter(({ shard }) => shard !== home);
+    const homeFirst = { demands: [{ ...own, shard: home }, ...others], spareTo: home };
+    const parts = divideKey(total, used, known || own.waiting === 0 ? turns : homeFirst);
     // Two passes, because permits that the home shard gives up are free immediately.
     for (let pass = 0; pass < 2; pass++) {
       const { version: before, target } = ledger.entries.get(home) as LedgerEntry;
@@ -160,38 +170,10 @@ export class KeyAllocations {
         ledger.allocate(item, version, total, shards);
       }
     }
-    const isAllReturned = [...ledger.entries].every(([shard, { target, reserved }]) => {
-      const isFree = equalPermits(target, noPermits) && equalPermits(reserved, noPermits);
-      return shard === home || (isFree && demands[shard]?.waiting === 0);
-    });
-    if (!isAllReturned) return;
-    this.ledgers.delete(key);
-    this.turns.delete(key);
-  }
-
-  /**
-   * Returns the shard whose turn it is. A turn starts when the shard has received the permit. If
-   * turns followed the clock alone, every permit could arrive too late, and no task would start.
-   */
-  private turnOf(
-    key: string,
-    demands: readonly ShardDemand[],
-    nowMs: number,
-    has: (shard: number) => Permits,
-  ): number | undefined {
-    const waiting = demands.flatMap((use, shard) => (use.waiting > 0 ? [shard] : []));
-    const before = this.turns.get(key);
-    const isCurrent = before !== undefined && waiting.includes(before.shard);
-    if (isCurrent) {
-      const { tasks, permits } = has(before.shard);
-      const sinceMs = before.sinceMs || (tasks + permits > 0 ? nowMs : 0);
-      this.turns.set(key, { shard: before.shard, sinceMs });
-      if (sinceMs === 0 || nowMs < sinceMs + turnMs) return before.shard;
-    }
-    const next = waiting.find((shard) => shard > (before?.shard ?? -1)) ?? waiting[0];
-    if (next === undefined) this.turns.delete(key);
-    else this.turns.set(key, { shard: next, sinceMs: 0 });
-    return next;
+    const isAllReturned = [...ledger.entries].every(
+      ([shard, { reserved }]) => shard === home || equalPermits(reserved, noPermits),
+    );
+    if (isAllReturned && reports.every(({ waiting }) => waiting === 0)) this.ledgers.delete(key);
   }
 
   /**
@@ -205,7 +187,7 @@ export class KeyAllocations {
     if (known?.version === part.version && !isReturned) return;
     if (isReturned && !isUsed) {
       this.parts.delete(key);
-      const home = homeShardOfKey(key, this.home.shards);
+      const home = this.homeOf(key);
       while (this.floors.length <= home) this.floors.push(0);
       this.floors[home] = Math.max(this.floorOf(key), part.version);
     } else this.parts.set(key, part);
@@ -225,30 +207,9 @@ export class KeyAllocations {
   clear(): void {
     this.parts.clear();
     this.ledgers.clear();
-    this.turns.clear();
     this.floors.length = 0;
+    this.isCounting = false;
   }
-}
-
-const passedOver: ShardDemand = { used: noPermits, waiting: 0, need: 1 };
-
-/**
- * Keeps the demand of the shards whose tasks should start first: those for which claims wait, by
- * priority; otherwise those in queues that were claimed lately; otherwise any.
- */
-function mostUrgent(
-  demands: readonly KeyDemand[],
-  claims: ReadonlyMap<string, number>,
-): readonly ShardDemand[] {
-  const rankOf = ({ queue, priority }: KeyBacklog) =>
-    claims.get(queue) ? 2 + priority : Number(claims.has(queue));
-  const top = Math.max(-1, ...demands.flatMap(({ backlogs = [] }) => backlogs.map(rankOf)));
-  return demands.map(({ used, need, backlogs = [] }) => {
-    let waiting = 0;
-    for (const backlog of backlogs.filter((one) => rankOf(one) === top))
-      waiting += Math.min(backlog.ready, claims.get(backlog.queue) || backlog.ready);
-    return waiting === 0 && top >= 2 ? passedOver : { used, need, waiting };
-  });
 }
 
 /**
@@ -265,8 +226,4 @@ function* initialEntries(
     const target = i === shard ? all : noPermits;
     yield [i, { version: 0, target, reserved: target }];
   }
-}
-
-function minPermits(a: Permits, b: Permits): Permits {
-  return { tasks: Math.min(a.tasks, b.tasks), permits: Math.min(a.permits, b.permits) };
 }

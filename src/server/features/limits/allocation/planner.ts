@@ -102,7 +102,7 @@ function inTurnOrder(loads: readonly ShardLoad[]): Entry[][] {
 }
 
 /** Whoever started a task in an earlier turn is first. Within a turn, the latest starter stays. */
-function compareTurns(aMs: number, bMs: number, turnMs: number): number {
+export function compareTurns(aMs: number, bMs: number, turnMs: number): number {
   return Math.floor(aMs / turnMs) - Math.floor(bMs / turnMs) || bMs - aMs;
 }
 
@@ -290,7 +290,7 @@ function divideInOrder(
   });
   const order = wants.map((_, i) => i).sort((a, b) => (ranks[a] as number) - (ranks[b] as number));
   const unmet = order.map((i) => (wants[i] as number) - (parts[i] as number));
-  const rest = dividePermits(Math.min(left, sum(unmet)), unmet, 0);
+  const rest = dividePermits(Math.min(left, sum(unmet)), unmet);
   for (const [at, i] of order.entries()) (parts[i] as number) += rest[at] as number;
   return parts;
 }

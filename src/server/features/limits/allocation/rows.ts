@@ -1,7 +1,6 @@
 /** Rows that store the allocations of limits (state.ts) and of single keys (key-state.ts). */
 import type { Overlay } from "../../../../engine/queue/state/overlay.ts";
 import { type KeyQueue, type Limit, limitKey } from "../limiter.ts";
-import type { KeyTurn } from "./key-state.ts";
 import type { Allocation, LedgerEntry } from "./state.ts";
 
 /** Followed by tenant, 0, name. */
@@ -39,9 +38,9 @@ export type KeyAllocationRow =
     }
   | {
       readonly entries: readonly (readonly [number, LedgerEntry])[];
-      readonly turn?: KeyTurn | undefined;
+      readonly rule: string;
     }
-  | { readonly floors: readonly number[] };
+  | { readonly floors: readonly number[]; readonly isCounting: boolean };
 
 /** @param key - "" for the version floors */
 export function keyAllocationRowKey({ tenant, name }: Limit, key: string): string {
@@ -50,12 +49,12 @@ export function keyAllocationRowKey({ tenant, name }: Limit, key: string): strin
 
 /** Returns the row to store for a key; null if there is nothing to store. */
 export function keyAllocationRow({ keyAllocations }: Limit, key: string): KeyAllocationRow | null {
-  const { floors, parts, ledgers } = keyAllocations;
-  if (key === "") return floors.length > 0 ? { floors } : null;
+  const { floors, isCounting, parts, ledgers } = keyAllocations;
+  if (key === "") return floors.length > 0 || isCounting ? { floors, isCounting } : null;
   const part = parts.get(key);
   if (part) return { part };
   const ledger = ledgers.get(key);
-  return ledger ? { entries: [...ledger.entries], turn: keyAllocations.turns.get(key) } : null;
+  return ledger ? { entries: [...ledger.entries], rule: ledger.rule } : null;
 }
 
 /** Writes or removes the key's row. Call it after the key's allocation or ledger has changed. */

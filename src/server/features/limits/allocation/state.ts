@@ -64,6 +64,10 @@ export function maxPermits(a: Permits, b: Permits): Permits {
   return { tasks: Math.max(a.tasks, b.tasks), permits: Math.max(a.permits, b.permits) };
 }
 
+export function minPermits(a: Permits, b: Permits): Permits {
+  return { tasks: Math.min(a.tasks, b.tasks), permits: Math.min(a.permits, b.permits) };
+}
+
 export function equalPermits(a: Permits, b: Permits): boolean {
   return a.tasks === b.tasks && a.permits === b.permits;
 }
@@ -79,7 +83,9 @@ export class Ledger {
   record({ shard, version, target, used }: UsageReport): void {
     const known = this.entries.get(shard);
     if (known && version < known.version) return;
-    this.entries.set(shard, { version, target, reserved: maxPermits(target, used) });
+    // A shard may give up its target within a version, and an older report must not restore it.
+    const kept = version === known?.version ? minPermits(known.target, target) : target;
+    this.entries.set(shard, { version, target: kept, reserved: maxPermits(target, used) });
   }
 
   /**
@@ -137,14 +143,12 @@ export class Ledger {
 /**
  * Divides permits by max-min fairness: each shard gets its demand, or an equal share if there are
  * too few. Spare permits are distributed too, so that a new task need not wait for an allocation.
- * @param wants - the demand of each shard
- * @param first - the shard that is served first if there are fewer permits than shards
+ * @param wants - the demand of each shard; the first are served if there are fewer permits than shards
  * @param spareTo - the shard that gets all spare permits; by default they are spread evenly
  */
 export function dividePermits(
   total: number,
   wants: readonly number[],
-  first: number,
   spareTo?: number,
 ): number[] {
   const parts = wants.map(() => 0);
@@ -157,7 +161,7 @@ export function dividePermits(
       left -= more;
     }
   };
-  const order = wants.map((_, i) => (i + first) % wants.length);
+  const order = [...wants.keys()];
   const unmet = (shard: number) => (wants[shard] as number) - (parts[shard] as number);
   for (let open = order; left > 0; ) {
     open = open.filter((shard) => unmet(shard) > 0);
@@ -176,60 +180,4 @@ export interface ShardDemand {
   readonly waiting: number;
   /** The rate permits that the next task needs. */
   readonly need: number;
-}
-
-/**
- * Returns the permits of a key that each shard should have.
- * @param windowMs - the length of the rate's sliding window
- * @param nowMs - any clock; shards take turns by it if there are too few permits for all
- * @param spareTo - see `dividePermits`
- * @param turn - the shard whose turn it is; by default the clock decides
- */
-export function fairShares(
-  total: Permits,
-  demands: readonly ShardDemand[],
-  { windowMs, nowMs, spareTo, turn }: ShareOptions,
-): Permits[] {
-  const partsFor = (kind: keyof Permits, turnMs: number) => {
-    const all = total[kind];
-    if (all === Number.POSITIVE_INFINITY) return demands.map(() => 0);
-    const minimums = demands.map(({ waiting, need }) => {
-      return waiting === 0 ? 0 : Math.min(all, kind === "tasks" ? 1 : need);
-    });
-    const wants = demands.map(({ used, waiting }, i) => {
-      const want = used[kind] + Math.max(waiting, minimums[i] as number);
-      // Demand is rounded up only for rate permits that tasks wait for.
-      return kind === "tasks" || waiting === 0 ? want : nextPowerOfTwo(want);
-    });
-    const parts = dividePermits(all, wants, 0, spareTo);
-    const starved = minimums.flatMap((minimum, i) => (minimum > (parts[i] as number) ? [i] : []));
-    if (starved.length === 0) return parts;
-    // One shard at a time gets all the permits that its next task needs.
-    const first = turn ?? (starved[Math.floor(nowMs / turnMs) % starved.length] as number);
-    const minimum = minimums[first] as number;
-    const others = wants.map((want, i) => (i === first ? 0 : want));
-    return dividePermits(all - minimum, others, first, spareTo).map(
-      (part, i) => part + (i === first ? minimum : 0),
-    );
-  };
-  const tasks = partsFor("tasks", turnMs);
-  const permits = partsFor("permits", turnMs + 2 * windowMs);
-  return demands.map((_, i) => ({ tasks: tasks[i] as number, permits: permits[i] as number }));
-}
-
-interface ShareOptions {
-  readonly windowMs: number;
-  readonly nowMs: number;
-  readonly spareTo?: number;
-  readonly turn?: number | undefined;
-}
-
-/** How long a shard keeps a permit that others wait for, in ms. Moving it can take half of that. */
-const turnMs = 1000;
-
-/** Rounds up to a power of two, so that a shard's demand rarely changes. */
-function nextPowerOfTwo(count: number): number {
-  let free = Math.min(1, count);
-  while (free < count) free *= 2;
-  return free;
 }
