@@ -86,7 +86,7 @@ export interface WorkerEvents extends ConnectionEvents {
    * error is `unknown_outcome` if the outcome may have been stored without an acknowledgement.
    */
   lost: TaskEvent & { readonly error: QuorumQError };
-  /** Emitted when a task that the worker holds is canceled. */
+  /** Emitted when a task that the worker holds is canceled, also in place of a retry if it was superseded. */
   canceled: TaskEvent;
   /** Emitted once per idle period, when the worker holds no task and none has arrived for 0.1 s. */
   drained: Record<never, never>;

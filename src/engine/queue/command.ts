@@ -246,8 +246,8 @@ export interface SettleResult {
    * time.
    */
   readonly times: Float64Array;
-  /** For a nack, 1 if the task had no attempts left and has failed. */
-  readonly exhausted: Uint8Array;
+  /** For a nack, postpone or abandon, one of `settleEndings`. */
+  readonly endings: Uint8Array;
 }
 
 /**

@@ -194,8 +194,8 @@ export interface SettleResults {
    * complete and fail, the finish time.
    */
   readonly times: Float64Array;
-  /** For nack, 1 if the task had no attempts left and has failed. */
-  readonly exhausted: Uint8Array;
+  /** For nack, postpone and abandon, one of `settleEndings`. */
+  readonly endings: Uint8Array;
   error(i: number): QueueError | undefined;
 }
 

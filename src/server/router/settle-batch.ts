@@ -312,13 +312,13 @@ class SliceCallback implements CommandCallback {
   done(result: CommandResult): void {
     assert(result.kind === "settled", "result of a settle", result.kind);
     const { items } = this;
-    const { codes, times, exhausted } = this.results;
+    const { codes, times, endings } = this.results;
     for (let i = 0; i < items.length; i++) {
       const item = items[i] as number;
       codes[item] = result.codes[i] as number;
       if (result.codes[i] === 0) this.results.accepted++;
       times[item] = result.times[i] as number;
-      exhausted[item] = result.exhausted[i] as number;
+      endings[item] = result.endings[i] as number;
     }
     this.wait.completeOne();
   }
@@ -345,12 +345,12 @@ const errorMessages = {
 
 class SettleResultColumns extends ItemResults implements SettleResults {
   readonly times: Float64Array;
-  readonly exhausted: Uint8Array;
+  readonly endings: Uint8Array;
 
   constructor(count: number, rejected: RejectedItems | null) {
     super(count, rejected);
     this.times = new Float64Array(count);
-    this.exhausted = new Uint8Array(count);
+    this.endings = new Uint8Array(count);
   }
 
   error(i: number): QueueError | undefined {

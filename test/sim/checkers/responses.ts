@@ -195,16 +195,16 @@ export function checkSettled(
   positions.forEach((i, index) => {
     const item = items[i] as SentSettle;
     const want = logged.items[index];
-    const got = [results.codes[i], results.times[i], results.exhausted[i]].join(" ");
+    const got = [results.codes[i], results.times[i], results.endings[i]].join(" ");
     must(want !== undefined, "a logged settle contains every item", workerId, i);
-    const wanted = [want.code, want.time, want.exhausted].join(" ");
+    const wanted = [want.code, want.time, want.ending].join(" ");
     must(got === wanted, "a settle response matches the log", workerId, item.op, got, wanted);
     // `not_found` also counts: the task finished and was removed.
     const lost = want.code === errorCodes.lease_lost.number;
     const isRejected = lost || want.code === errorCodes.not_found.number;
     must(!item.isStale || isRejected, "a stale token is rejected", workerId, item.op, want.code);
     if (want.code !== 0) return;
-    const finishes = item.op === "complete" || item.op === "fail" || want.exhausted === 1;
+    const finishes = item.op === "complete" || item.op === "fail" || want.ending === 1;
     if (finishes && item.token > 0) {
       env.history.finished(formatTaskId(item.id), item.token, item.op === "complete");
     }

@@ -1,4 +1,5 @@
 /** tasks.md: what a worker can do with its lease, and retries after a nack or a lease expiry. */
+import { cancel } from "./admin.ts";
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
 import { fatalCrashes } from "./poison-tasks.ts";
 import {
@@ -105,7 +106,13 @@ export const leases: Feature = (model) => {
   function handBack(task: Task, delayMs: number): Expected {
     task.attempts--;
     model.enqueue(task, "handBack", model.now + delayMs);
-    return {};
+    return requeued(task);
+  }
+
+  /** unique-tasks.md: a superseded task is canceled instead. */
+  function requeued(task: Task): Expected {
+    if (task.isSuperseded) cancel(model, task);
+    return { state: task.state };
   }
 
   return {
@@ -121,15 +128,13 @@ export const leases: Feature = (model) => {
         if (postpone) return handBack(task, toMs(delaySeconds));
         const isLast = task.attempts >= task.maxAttempts;
         endAttempt(model, task, "nack", delaySeconds);
-        if (isLast) return { state: "failed" };
-        // unique-tasks.md: the response names the retry that a superseded task does not get.
-        return task.isSuperseded ? {} : { state: task.state };
+        return isLast ? { state: "failed" } : requeued(task);
       }),
       "POST /tasks/:id/abandon": forHolder(model, (task) => {
         const count = (abandons.get(task) ?? 0) + 1;
-        handBack(task, count <= 10 ? 0 : Math.min(10 * 2 ** (count - 11), 60_000));
+        const response = handBack(task, count <= 10 ? 0 : Math.min(10 * 2 ** (count - 11), 60_000));
         abandons.set(task, count);
-        return {};
+        return response;
       }),
       "POST /tasks/:id/heartbeat": forHolder<Holder & { extendSeconds?: number }>(
         model,

@@ -231,9 +231,10 @@ export class HttpTransport implements WorkerTransport {
         if (isCanceled) return () => this.events.canceled(claim.id, claim.leaseToken);
       }
       const timeMs = Math.round(Number(jsonField(response, "delaySeconds") ?? 0) * 1000);
-      const isFailed = jsonField(response, "state") === "failed";
+      const state = jsonField(response, "state");
+      const finishedAs = state === "failed" || state === "canceled" ? state : null;
       const acks = acksOf(`${action}_ack`, [claim], [failure]);
-      return () => this.events.ack({ ...acks, timeMs, isFailed });
+      return () => this.events.ack({ ...acks, timeMs, finishedAs });
     });
   }
 
@@ -337,5 +338,5 @@ function acksOf(
 ): SettleAcks {
   const taskIds = claims.map(({ id }) => id);
   const leaseTokens = claims.map(({ leaseToken }) => leaseToken);
-  return { kind, count: claims.length, taskIds, leaseTokens, failures, timeMs: 0, isFailed: false };
+  return { kind, count: claims.length, taskIds, leaseTokens, failures, timeMs: 0, finishedAs: null };
 }

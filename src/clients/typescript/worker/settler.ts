@@ -23,8 +23,8 @@ export interface SettlementResult {
   readonly error: QuorumQError | null;
   /** For a nack, the delay in ms until the task is ready again. */
   readonly delayMs: number;
-  /** For a nack, whether it was the last attempt. */
-  readonly isFailed: boolean;
+  /** For a nack, the state in which the task has finished; null if it will run again. */
+  readonly finishedAs: SettleAcks["finishedAs"];
 }
 
 export interface SettlerEvents {
@@ -102,7 +102,7 @@ export class Settler {
       held.outcome = error;
     }
     if (error !== null || this.stream.protocol === "grpc") this.enqueue(held);
-    else this.finish(held, { error: null, delayMs: 0, isFailed: false });
+    else this.finish(held, { error: null, delayMs: 0, finishedAs: null });
   }
 
   /**
@@ -117,7 +117,7 @@ export class Settler {
     const { kind } = held.settlement ?? { kind: "abandon" };
     // After a failure, a task with steps is delivered again for its cleanup.
     if (kind !== "complete" && (kind !== "fail" || held.steps !== null)) {
-      this.finish(held, { error: null, delayMs: 0, isFailed: false });
+      this.finish(held, { error: null, delayMs: 0, finishedAs: null });
       return false;
     }
     held.adoptClaim(claim, lease);
@@ -144,8 +144,8 @@ export class Settler {
       const held = this.settling.get(acks.taskIds[i] ?? "");
       if (!held?.isSent || !held.matchesToken(acks.leaseTokens[i])) continue;
       const failure = acks.failures[i];
-      const { timeMs: delayMs, isFailed } = acks;
-      if (failure === undefined) this.finish(held, { error: null, delayMs, isFailed });
+      const { timeMs: delayMs, finishedAs } = acks;
+      if (failure === undefined) this.finish(held, { error: null, delayMs, finishedAs });
       else this.onRejected(held, failure);
     }
   }
@@ -175,7 +175,7 @@ export class Settler {
   }
 
   private fail(held: LeasedTask, error: QuorumQError): void {
-    this.finish(held, { error, delayMs: 0, isFailed: false });
+    this.finish(held, { error, delayMs: 0, finishedAs: null });
   }
 
   private finish(held: LeasedTask, finish: SettlementResult): void {

@@ -820,7 +820,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   }
 
   /** Emits the event for a task's outcome. */
-  private emitOutcome(held: LeasedTask, { delayMs, isFailed }: SettlementResult): void {
+  private emitOutcome(held: LeasedTask, { delayMs, finishedAs }: SettlementResult): void {
     const kind = isSuspended(held.settlement) ? "suspend" : held.settlement?.kind;
     const hasRun = kind !== "abandon" && held.startedMs > 0;
     const durationMs = hasRun ? this.effects.clock.monotonicMs() - held.startedMs : 0;
@@ -844,8 +844,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       case "nack": {
         const end = { task: held.workerTask, error: outcome, durationMs };
         const isPostponed = held.settlement?.kind === "nack" && held.settlement.postpone;
-        if (isPostponed) this.emit("postponed", { ...end, delayMs });
-        else if (isFailed) this.emit("failed", { ...end, failureReason: "out_of_attempts" });
+        if (finishedAs === "canceled") this.emit("canceled", { task: held.workerTask });
+        else if (isPostponed) this.emit("postponed", { ...end, delayMs });
+        else if (finishedAs === "failed") this.emit("failed", { ...end, failureReason: "out_of_attempts" });
         else this.emit("retried", { ...end, delayMs });
         return;
       }

@@ -3,6 +3,7 @@
  * one buffer. Sequence numbers and ids are echoed byte for byte.
  */
 
+import { settleEndings } from "../../base/task/state.ts";
 import type { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { QueueError } from "../../base/errors.ts";
@@ -37,8 +38,8 @@ export interface SettleColumns {
   readonly codes: Uint8Array;
   /** For a nack, the delay in ms until the task is ready; for a heartbeat, the new lease expiry. */
   readonly times: Float64Array;
-  /** For a nack, 1 if the task had no attempts left and has failed. */
-  readonly exhausted: Uint8Array;
+  /** For a nack, postpone or abandon, one of `settleEndings`. */
+  readonly endings: Uint8Array;
   error(i: number): QueueError | undefined;
 }
 
@@ -212,8 +213,9 @@ export class SettleAckWriter extends AckWriter<SettleFrame, SettleColumns> {
     if (frame.kind === "heartbeat") putNumberField(writer, 22, time);
     if (frame.kind !== "nack") return;
     putNumberField(writer, 4, Math.ceil(time / 1000));
-    putNumberField(writer, 5, columns.exhausted[at] as number);
+    putNumberField(writer, 5, Number(columns.endings[at] === settleEndings.failed));
     putNumberField(writer, 22, time);
+    putNumberField(writer, 24, Number(columns.endings[at] === settleEndings.canceled));
   }
 }
 

@@ -18,6 +18,7 @@ const outcomeTag = sizedTag(23);
 /** Tags of NackAck; the last one is also that of HeartbeatAck.lease_until_ms. */
 const delaySecondsTag = varintTag(4);
 const dlqTag = varintTag(5);
+const canceledTag = varintTag(24);
 const timeMsTag = varintTag(22);
 /** Tag shared by all settle acks. */
 const leaseTokenTag = varintTag(23);
@@ -68,8 +69,8 @@ export interface SettleAcks {
    * expiry as Unix time in ms. Otherwise 0.
    */
   readonly timeMs: number;
-  /** For `nack_ack`, whether the task had no attempts left and has failed. */
-  readonly isFailed: boolean;
+  /** For `nack_ack`, the state in which the task has finished; null if it will run again. */
+  readonly finishedAs: "failed" | "canceled" | null;
 }
 
 /** @throws DecodeError if the event is malformed */
@@ -96,17 +97,18 @@ export function decodeSettleAcks(buffer: Buffer, arm: Arm): SettleAcks {
   const tokens: number[] = [];
   let timeMs = 0;
   let seconds = 0;
-  let isFailed = false;
+  let finishedAs: SettleAcks["finishedAs"] = null;
   const { taskIds, failures } = readAcks(buffer, arm, { isBatch, idField: 1 }, (reader, tag, i) => {
     if (kind === "nack_ack" && tag === delaySecondsTag) seconds = reader.int32();
-    else if (kind === "nack_ack" && tag === dlqTag) isFailed = reader.bool();
+    else if (kind === "nack_ack" && tag === dlqTag) finishedAs = reader.bool() ? "failed" : finishedAs;
+    else if (kind === "nack_ack" && tag === canceledTag) finishedAs = reader.bool() ? "canceled" : finishedAs;
     else if (tag === timeMsTag) timeMs = reader.varint();
     else if (tag === leaseTokenTag) tokens[i] = reader.varint();
     else reader.skip(tag);
   });
   const leaseTokens = taskIds.map((_, i) => tokens[i] ?? 0);
   if (timeMs === 0) timeMs = seconds * 1000;
-  return { kind, count: taskIds.length, taskIds, leaseTokens, failures, timeMs, isFailed };
+  return { kind, count: taskIds.length, taskIds, leaseTokens, failures, timeMs, finishedAs };
 }
 
 /**

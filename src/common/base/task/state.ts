@@ -37,3 +37,6 @@ export function failureReasonNumber(reason: FailureReason | undefined): number {
 
 /** The `waitsFor` of a task that an ordered queue holds back. No limit can have this name. */
 export const waitsForEarlierTask = "earlier task";
+
+/** What became of a task that its worker wanted to return to the queue. A superseded one is canceled. */
+export const settleEndings = { requeued: 0, failed: 1, canceled: 2 } as const;

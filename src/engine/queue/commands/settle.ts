@@ -9,6 +9,7 @@ import { assert, unreachable } from "../../../common/base/assert.ts";
 import { asBuffer, DecodeError } from "../../../common/base/bytes.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { decodeProgressReport } from "../../../common/base/task/progress.ts";
+import { settleEndings } from "../../../common/base/task/state.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import { type SettleCommand, type SettleResult, settleOps } from "../command.ts";
 import type { ResultCodec } from "../module.ts";
@@ -139,7 +140,7 @@ function settleResultOf(count: number): SettleResult {
     kind: "settled",
     codes: new Uint8Array(count),
     times: new Float64Array(count),
-    exhausted: new Uint8Array(count),
+    endings: new Uint8Array(count),
   };
 }
 
@@ -337,11 +338,11 @@ class GroupSettler {
         // A reason replaces the previous attempt's error. Without one, that error is kept.
         if (reader.errorTo > reader.errorFrom) this.storeResult(offset, index, true);
         transition.enqueue(operations.handBack, offset, this.options?.dueMs ?? now + reader.ms);
-        result.times[item] = reader.ms;
+        this.reportRequeue(item, offset, reader.ms);
         return;
       case settleOps.abandon:
         transition.enqueue(operations.handBack, offset, now + abandonBackoffMs(abandons));
-        result.times[item] = abandonBackoffMs(abandons);
+        this.reportRequeue(item, offset, abandonBackoffMs(abandons));
         return;
       default:
         unreachable(op as never);
@@ -366,7 +367,7 @@ class GroupSettler {
     }
     if (attempts >= block.get(col.MAX_ATTEMPTS, offset)) {
       transition.move(operations.nack, offset, taskState.failed);
-      result.exhausted[item] = 1;
+      result.endings[item] = settleEndings.failed;
       return;
     }
     const delayMs =
@@ -378,7 +379,15 @@ class GroupSettler {
           )
         : reader.ms;
     transition.enqueue(operations.nack, offset, state.counters.timeMs + delayMs);
-    result.times[item] = delayMs;
+    this.reportRequeue(item, offset, delayMs);
+  }
+
+  /** A superseded task is not delayed: it is canceled, or ready for its cleanup. */
+  private reportRequeue(item: number, offset: number, delayMs: number): void {
+    const now = this.block.get(col.STATE, offset);
+    this.result.times[item] = now === taskState.delayed ? delayMs : 0;
+    this.result.endings[item] =
+      now === taskState.canceled ? settleEndings.canceled : settleEndings.requeued;
   }
 
   /** Points the task at its result or error. The group gets a row if any of its items has one. */
@@ -437,18 +446,18 @@ function storeReports(state: State, command: SettleCommand, blocks: GroupBlocks)
 
 export const settledCodec: ResultCodec<SettleResult> = {
   kind: "settled",
-  encode(out, { codes, exhausted, times }) {
+  encode(out, { codes, endings, times }) {
     out.varint(codes.length);
     out.bytes(codes);
-    out.bytes(exhausted);
+    out.bytes(endings);
     for (const time of times) out.u64(time);
   },
   decode(input) {
     const count = input.varint();
     if (count * 10 > input.left) throw new DecodeError(`${count} settles`);
     const codes = Uint8Array.from(input.bytes(count));
-    const exhausted = Uint8Array.from(input.bytes(count));
+    const endings = Uint8Array.from(input.bytes(count));
     const times = Float64Array.from({ length: count }, () => input.u64());
-    return { kind: "settled", codes, exhausted, times };
+    return { kind: "settled", codes, endings, times };
   },
 };

@@ -56,7 +56,7 @@ export interface SettleQueueDeps {
 const noResults = {
   codes: new Uint8Array(0),
   times: new Float64Array(0),
-  exhausted: new Uint8Array(0),
+  endings: new Uint8Array(0),
   error: () => undefined,
 };
 

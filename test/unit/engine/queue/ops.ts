@@ -366,7 +366,7 @@ export type Outcome =
   | { readonly kind: "claimed"; readonly grants: readonly Grant[] }
   | {
       readonly kind: "settled";
-      readonly items: readonly { code: number; time: number; exhausted: number }[];
+      readonly items: readonly { code: number; time: number; ending: number }[];
     }
   | {
       readonly kind: "canceled";
@@ -527,11 +527,11 @@ export function toOutcome(result: CommandResult): Outcome {
       return { kind: "claimed", grants };
     }
     case "settled": {
-      const { codes, times, exhausted } = result;
+      const { codes, times, endings } = result;
       const items = [...codes].map((code, i) => ({
         code,
         time: times[i] as number,
-        exhausted: exhausted[i] as number,
+        ending: endings[i] as number,
       }));
       return { kind: "settled", items };
     }

@@ -267,7 +267,7 @@ export class TableRunner {
       }
       case "settled":
         return outcome.items
-          .map(({ code, time, exhausted }) => settled(row.verb, code, time, exhausted))
+          .map(({ code, time, ending }) => settled(row.verb, code, time, ending))
           .join(", ");
       case "canceled": {
         if (outcome.code !== 0) return codeName(outcome.code);
@@ -331,9 +331,9 @@ function limitOf(options: ReadonlyMap<string, string>): LimitSettings {
   };
 }
 
-function settled(op: string, code: number, time: number, exhausted: number): string {
+function settled(op: string, code: number, time: number, ending: number): string {
   if (code !== 0) return codeName(code);
-  if (exhausted === 1) return "failed";
+  if (ending === 1) return "failed";
   if (op === "nack" || op === "postpone" || (op === "abandon" && time > 0)) return `delay ${time}`;
   if (op === "heartbeat") return `until ${time - epochMs}`;
   return time === 0 ? "ok" : `ok ${time - epochMs}`;

@@ -171,7 +171,7 @@ class Scenario {
     const item = { key: task.id, offset: 0, op, token: task.token, ms: 0 };
     const items = [{ ...item, result: null, error: op === "complete" ? "" : "no" }];
     const outcome = await this.run({ kind: "settle", tenant, worker: "w", items });
-    const isExhausted = outcome.kind === "settled" && outcome.items[0]?.exhausted === 1;
+    const isExhausted = outcome.kind === "settled" && outcome.items[0]?.ending === 1;
     task.state = op === "nack" && !isExhausted && !task.isSuperseded ? "retry" : "ended";
     task.isCompleted = op === "complete";
   }

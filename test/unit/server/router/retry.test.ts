@@ -87,6 +87,22 @@ describe("a retried unique task", () => {
   });
 });
 
+test("the response to a nack or abandon of a superseded task says that it is canceled", async () => {
+  const node = await StepNode.start();
+  const unique = { uniqueKey: "k", uniqueFor: "waiting", onDuplicate: "replace" };
+  await node.create(unique);
+  const canceled = { state: "canceled", delaySeconds: 0 };
+  for (const [action, body, response] of [
+    ["nack", { delaySeconds: 5 }, canceled],
+    ["nack", { delaySeconds: 5, postpone: true }, canceled],
+    ["abandon", {}, { state: "canceled" }],
+  ] as const) {
+    const { id, leaseToken } = await node.claim();
+    await node.create(unique);
+    assertHas(await node.must(`POST /tasks/:id/${action}`, id, { leaseToken, ...body }), response);
+  }
+});
+
 describe("a bulk retry keeps the order of an ordered key", () => {
   /** Creates tasks whose ids are hashes, in one instant, and cancels them. Returns their ids. */
   async function canceledTasks(node: StepNode, count: number, fields: object = {}) {

@@ -1,5 +1,6 @@
 /** Routes that extend or settle a lease. They are hot, so they use callbacks instead of promises. */
 
+import { settleEndings } from "../../../../common/base/task/state.ts";
 import type Type from "typebox";
 import { apiField, naming } from "../../../../common/api/schemas/common.ts";
 import { exampleTask, resultSchema } from "../../../../common/api/schemas/tasks.ts";
@@ -196,9 +197,10 @@ function abandonJson(results: SettleResults): string {
   return `{"state":"${requeuedState(results)}"}`;
 }
 
-/** Returns the state of a task whose lease has ended without finishing it. */
-function requeuedState({ exhausted, times }: SettleResults): TaskState {
-  if (exhausted[0] === 1) return "failed";
+/** Returns the state of a task that its worker wanted to return to the queue. */
+function requeuedState({ endings, times }: SettleResults): TaskState {
+  if (endings[0] === settleEndings.failed) return "failed";
+  if (endings[0] === settleEndings.canceled) return "canceled";
   return (times[0] ?? 0) > 0 ? "delayed" : "ready";
 }
 

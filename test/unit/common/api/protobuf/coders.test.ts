@@ -422,7 +422,7 @@ test("writes settle acks that protobufjs and the client read", () => {
       const response = encodeSettleAcks(frame, {
         codes: Uint8Array.of(error === undefined ? 0 : 1),
         times: Float64Array.of(time),
-        exhausted: Uint8Array.of(isFailed ? 1 : 0),
+        endings: Uint8Array.of(isFailed ? 1 : 0),
         error: () => error,
       });
       const ack = theirs(name, response, `${kind}_ack`);
@@ -438,7 +438,7 @@ test("writes settle acks that protobufjs and the client read", () => {
       if (kind === "nack") {
         assert.equal(ack["applied_delay_ms"], time);
         assert.equal(ack["dlq"], isFailed);
-        assert.deepEqual([mine.timeMs, mine.isFailed], [time, isFailed]);
+        assert.deepEqual([mine.timeMs, mine.finishedAs], [time, isFailed ? "failed" : null]);
       }
       if (kind === "heartbeat") assert.equal(mine.timeMs, time);
     }),
@@ -453,7 +453,7 @@ test("rounds the delay in a nack's ack up to whole seconds", () => {
   const response = encodeSettleAcks(frame, {
     codes: Uint8Array.of(0),
     times: Float64Array.of(1001),
-    exhausted: Uint8Array.of(0),
+    endings: Uint8Array.of(0),
     error: () => undefined,
   });
   const ack = theirs("workerpb.WorkerServerEvent", response, "nack_ack");

@@ -508,14 +508,14 @@ export class Model {
   private settleOne(op: SettleItems, item: SettleItem, order: number) {
     const task = this.task(item);
     if (!task || task.block.queue.tenant !== op.tenant)
-      return { code: notFound, time: 0, exhausted: 0 };
+      return { code: notFound, time: 0, ending: 0 };
     const holds = item.token === 0 ? task.worker === op.worker : task.token === item.token;
     if (task.state !== leased || !holds) {
       const again = repeatsResult(task, item);
       return {
         code: again ? 0 : leaseLost,
         time: again ? this.wall(task.updated) : 0,
-        exhausted: 0,
+        ending: 0,
       };
     }
     return { code: 0, ...this.settleHeld(task, item, order) };
@@ -535,38 +535,38 @@ export class Model {
         task.trace = op === "complete" && result === null ? null : { op, result, error };
         if (op === "complete") this.end(task, completed);
         else this.end(task, failed, failureReason.permanent);
-        return { time: this.wall(this.now), exhausted: 0 };
+        return { time: this.wall(this.now), ending: 0 };
       case "nack": {
         task.trace = error === "" ? null : { op, result: null, error };
         if (task.attempts >= task.max) {
           this.end(task, failed, failureReason.out_of_attempts);
-          return { time: 0, exhausted: 1 };
+          return { time: 0, ending: 1 };
         }
         task.abandons = 0;
         const wait = item.ms < 0 ? backoffOf(this.settings, task) : item.ms;
         this.comeBack(task, wait, order);
-        return { time: wait, exhausted: 0 };
+        return { time: wait, ending: 0 };
       }
       case "postpone":
         if (error !== "") task.trace = { op, result: null, error };
         task.attempts--;
         task.abandons = 0;
         this.comeBack(task, item.ms, order);
-        return { time: item.ms, exhausted: 0 };
+        return { time: item.ms, ending: 0 };
       case "abandon": {
         task.attempts--;
         const wait = abandonWait(++task.abandons);
         this.comeBack(task, wait, order);
-        return { time: wait, exhausted: 0 };
+        return { time: wait, ending: 0 };
       }
       case "release":
         this.limits.corrected(task, 0);
         this.release(task, order);
-        return { time: 0, exhausted: 0 };
+        return { time: 0, ending: 0 };
       case "heartbeat":
         task.isRenewed = true;
         task.due = this.now + (item.ms || task.leaseMs);
-        return { time: this.wall(task.due), exhausted: 0 };
+        return { time: this.wall(task.due), ending: 0 };
     }
   }
 

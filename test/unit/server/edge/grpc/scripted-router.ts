@@ -274,7 +274,7 @@ export class ScriptedRouter implements Router {
       count: errors.length,
       codes: codesOf(errors),
       times: new Float64Array(errors.length).fill(1500),
-      exhausted: new Uint8Array(errors.length),
+      endings: new Uint8Array(errors.length),
       error: (i) => errors[i],
     };
   }

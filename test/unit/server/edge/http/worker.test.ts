@@ -175,7 +175,7 @@ test("heartbeat, abandon and nack return the documented responses", async () => 
   );
   await settle("nack", { delaySeconds: 0 });
   assert.equal(http.router.settled.at(-1)?.detail, 0);
-  http.router.stubSettle = () => ({ exhausted: true });
+  http.router.stubSettle = () => ({ ending: 1 });
   assert.deepEqual((await settle("nack")).body, { state: "failed", delaySeconds: 0 });
 });
 

@@ -51,7 +51,7 @@ export interface ItemResult {
   readonly duplicate?: boolean;
   readonly runAtMs?: number;
   readonly timeMs?: number;
-  readonly exhausted?: boolean;
+  readonly ending?: number;
 }
 
 export class FakeRouter implements Router {
@@ -261,7 +261,7 @@ export class FakeRouter implements Router {
       count: items.length,
       codes: new Uint8Array(items.length),
       times: new Float64Array(items.length),
-      exhausted: new Uint8Array(items.length),
+      endings: new Uint8Array(items.length),
       error: (i: number) => errors[i],
     };
     for (const [i, item] of items.entries()) {
@@ -272,7 +272,7 @@ export class FakeRouter implements Router {
         const response = this.stubSettle(item);
         errors[i] = response.error;
         results.times[i] = response.timeMs ?? 0;
-        results.exhausted[i] = response.exhausted ? 1 : 0;
+        results.endings[i] = response.ending ?? 0;
       }
       results.codes[i] = numberOf(errors[i]);
     }
