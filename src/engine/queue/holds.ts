@@ -10,6 +10,13 @@ export interface TaskHolds {
   /** The number of task keys that it always keeps in memory. */
   readonly residentCount: number;
   /**
+   * The prefix of its position rows, or null. A queue id u32 follows it, and the rows of one key sort by
+   * position. The value is a block key.
+   */
+  readonly positionPrefix: string | null;
+  /** Returns the offsets of the block's tasks that have the position of a row, in their order. */
+  offsetsAt(rowKey: string, block: TaskBlock): number[];
+  /**
    * Assigns or clears the POSITION of a task that is about to move to the state `to`.
    * @returns whether the task is held instead of becoming ready
    */
@@ -23,6 +30,8 @@ export interface TaskHolds {
 /** Stands in if no module holds tasks. */
 export const noHolds: TaskHolds = {
   residentCount: 0,
+  positionPrefix: null,
+  offsetsAt: () => [],
   beforeMove: () => false,
   blockedKeys: () => [],
   countKey: () => undefined,

@@ -15,7 +15,6 @@ import {
   readU48,
   readU64,
   readyPrefix,
-  u32String,
   u48String,
   u64String,
 } from "./state/keys.ts";
@@ -25,7 +24,7 @@ import { readyByPriority } from "./state/ready-rows.ts";
 import { resultKey, type State } from "./state/state.ts";
 import { historyKeys } from "./state/task-history.ts";
 import { RecordCursor } from "./state/task-record.ts";
-import { diagnosticCountsOf, failureKeys } from "./state/time-indexes.ts";
+import { creationKey, diagnosticCountsOf, failedBlockKeys, failureKeys } from "./state/time-indexes.ts";
 
 /** Rows by key, as latin1 strings. */
 export type Rows = ReadonlyMap<string, Uint8Array>;
@@ -42,6 +41,7 @@ const ownPrefixes: ReadonlySet<string> = new Set([
   prefixes.history,
   prefixes.failure,
   prefixes.index,
+  prefixes.creation,
 ]);
 
 /**
@@ -178,8 +178,8 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
     if (block.waitsForStart(i)) {
       wanted.add(prefixes.due + u48String(block.getOptional(col.START_BY, i)) + block.key);
     }
-    if (current === taskState.failed)
-      wanted.add(prefixes.failed + u32String(block.queue.id) + block.key);
+    if (current === taskState.failed) for (const key of failedBlockKeys(block)) wanted.add(key);
+    if (block.arrival > 0) wanted.add(creationKey("ordered", block));
     for (const key of [...historyKeys(block, i), ...failureKeys(block, i)]) wanted.add(key);
     const isIndexed = block.getOptional(col.INDEX_POSITION, i) > 0;
     assert(!isIndexed || block.queue.index !== null, "an indexed task's queue has an index", i);

@@ -50,6 +50,8 @@ export interface Owners {
   beforeMove?(block: TaskBlock, offset: number, from: number, to: number): void;
   /** Called after the columns of the tasks have changed. */
   tasksMoved?(block: TaskBlock, series: MoveSeries): void;
+  /** Returns whether the owner is canceling all its tasks, over several commands. */
+  isCanceling?(block: TaskBlock): boolean;
   /** Returns whether tasks of the block that finish now are retained until the owner releases them. */
   retains?(block: TaskBlock): boolean;
 }

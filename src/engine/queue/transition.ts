@@ -34,7 +34,7 @@ import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
-import { indexFailure, isIndexedByCreation, unindexFailure } from "./state/time-indexes.ts";
+import { failedChanged, indexFailure, unindexCreation, unindexFailure } from "./state/time-indexes.ts";
 import { wallDueBase } from "./state/wall-time.ts";
 import type { TaskIndex } from "./task-index.ts";
 
@@ -510,7 +510,7 @@ export class Transition {
     if (this.placed !== null) {
       for (const offset of this.placed) state.enterReady(block, offset, 1);
     }
-    if (this.failedChange !== 0) state.failedChanged(block, this.failedChange);
+    if (this.failedChange !== 0) failedChanged(state, block, this.failedChange);
     if (this.hasFinished) state.events.finished(block);
     if (block.live === 0) state.dropBlock(block);
     else state.touch(block);
@@ -578,7 +578,7 @@ export class Transition {
 
   private remove(offset: number): void {
     const { block, state } = this;
-    if (--block.live === 0 && !isIndexedByCreation(block)) block.queue.addUnindexed(-1);
+    if (--block.live === 0) unindexCreation(state, block);
     this.hasRemoved = true;
     if (block.ids !== null) state.ids.remove(block, offset);
     dropHistory(state, block, offset);

@@ -152,8 +152,6 @@ export const constants = {
   queuesPerIteration: 200,
   /** Tasks that one logged slice of an operation may touch. Limits the duration of one apply. */
   sliceTasks: 1000,
-  /** Tasks that a retry in an ordered queue selects with one scan. Limits its memory to about 10 MB. */
-  orderedRetryTasks: 20_000,
   /** Commands per log entry. The lease token has 12 bits for the position. */
   entryCommands: 4096,
   /** Bytes of one log entry, unless one command is larger. */

@@ -53,7 +53,7 @@ import type { Queue } from "../state/queue.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, fairnessKeysIn, RecordCursor } from "../state/task-record.ts";
 import { readRules, type TaskRules } from "../state/task-rules.ts";
-import { isIndexedByCreation } from "../state/time-indexes.ts";
+import { indexCreation } from "../state/time-indexes.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
 import { checkQueueAccepts } from "./queue-checks.ts";
 
@@ -398,7 +398,7 @@ function emptyBlock(
   });
   state.addBlock(block);
   state.ownersOf(block)?.blockAdded?.(block);
-  if (!isIndexedByCreation(block)) queue.addUnindexed(1, block.createdAt);
+  indexCreation(state, block);
   return block;
 }
 

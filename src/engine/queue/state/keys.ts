@@ -18,6 +18,7 @@
  * | B      | queue id u32, block key                     | empty: the block has failed tasks    |
  * | j      | block key, offset u8, slot u8               | task history (task-history.ts)       |
  * | f      | tenant, 0, queue id u32, time u48…           | empty: failures (time-indexes.ts)   |
+ * | ^      | section u8, queue id u32, creation order…   | empty: blocks (time-indexes.ts)      |
  * | !      | queue id u32, section u8, sort key          | see task-index.ts                    |
  *
  * The ready rows of tasks with a key have the id of their key queue in place of the queue id.
@@ -44,6 +45,7 @@ export const prefixes = {
   history: "j",
   failure: "f",
   index: "!",
+  creation: "^",
 } as const;
 
 /**

@@ -679,15 +679,6 @@ export class State {
     if (this.blocks.has(block.key)) this.blockBytes += block.memoryBytes - memoryBytes;
   }
 
-  /** Records that tasks have failed (change > 0) or left that state. Their STATE is set. */
-  failedChanged(block: TaskBlock, change: number): void {
-    block.queue.failed += change;
-    if (block.countState(taskState.failed) !== Math.max(change, 0)) return;
-    const key = prefixes.failed + u32String(block.queue.id) + block.key;
-    if (change > 0) this.overlay.put(key, noValue);
-    else this.overlay.remove(key);
-  }
-
   /**
    * Sets a task's RESULT, and removes the result row that it referred to unless another task still
    * does. The following tasks are checked first, since the next one usually shares the row.
@@ -729,7 +720,6 @@ export class State {
   }
 }
 
-const noValue = Buffer.alloc(0);
 
 export function resultKey(row: number): string {
   return prefixes.result + u64String(row);

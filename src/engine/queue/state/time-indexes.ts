@@ -4,8 +4,12 @@
  * - By creation: the key of a block starts with its time. `Queue.unindexed` counts the blocks whose
  *   client put a time far in the future there, which a list must scan for.
  * - By failure: a failed task has two rows, one for its queue and one for its tenant.
+ *
+ * A retry takes blocks in the order of their creation, which their keys do not have exactly
+ * (engine/shard/queries/key-order.ts). That index has two sections: the blocks with tasks of an
+ * ordered key, and those with failed tasks.
  */
-import { col, type TaskBlock, taskState } from "./block.ts";
+import { col, creationOrderOf, type TaskBlock, taskState } from "./block.ts";
 import { prefixes, readU48, u32String, u48String } from "./keys.ts";
 import type { State } from "./state.ts";
 
@@ -42,6 +46,40 @@ export function indexFailure(state: State, block: TaskBlock, offset: number): vo
 /** Call it when a task stops being failed, before its columns change. */
 export function unindexFailure(state: State, block: TaskBlock, offset: number): void {
   for (const key of failureKeys(block, offset)) state.overlay.remove(key);
+}
+
+export const creationSections = { ordered: `${prefixes.creation}o`, failed: `${prefixes.creation}f` } as const;
+
+/** Returns the key of a block's row in a section of the index by creation order. */
+export function creationKey(section: keyof typeof creationSections, block: TaskBlock): string {
+  return creationSections[section] + u32String(block.queue.id) + creationOrderOf(block) + block.key;
+}
+
+/** Returns the keys of the index rows that a block has while it has failed tasks. */
+export function failedBlockKeys(block: TaskBlock): string[] {
+  return [prefixes.failed + u32String(block.queue.id) + block.key, creationKey("failed", block)];
+}
+
+/** Call it for a new block. */
+export function indexCreation(state: State, block: TaskBlock): void {
+  if (block.arrival > 0) state.overlay.put(creationKey("ordered", block), noValue);
+  if (!isIndexedByCreation(block)) block.queue.addUnindexed(1, block.createdAt);
+}
+
+/** Call it when a block has lost its last task. */
+export function unindexCreation(state: State, block: TaskBlock): void {
+  if (block.arrival > 0) state.overlay.remove(creationKey("ordered", block));
+  if (!isIndexedByCreation(block)) block.queue.addUnindexed(-1);
+}
+
+/** Counts failed tasks, and keeps the indexes of the blocks that have some. */
+export function failedChanged(state: State, block: TaskBlock, change: number): void {
+  block.queue.failed += change;
+  if (block.countState(taskState.failed) !== Math.max(change, 0)) return;
+  for (const key of failedBlockKeys(block)) {
+    if (change > 0) state.overlay.put(key, noValue);
+    else state.overlay.remove(key);
+  }
 }
 
 /** Returns what a block adds to the counts in its queue's row. */

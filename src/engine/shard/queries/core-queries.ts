@@ -1,5 +1,6 @@
 /** The queries on tasks and queues. Features declare theirs in server/features/<name>/queries.ts. */
 
+import { scanInKeyOrder } from "./key-order.ts";
 import {
   enumOf,
   field,
@@ -14,7 +15,6 @@ import { firstByName } from "../../../common/base/fair-scheduler.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import { addressOfId } from "../../../common/base/task/id.ts";
 import type { TaskOwner } from "../../../common/base/task/owner.ts";
-import { holdsTasks } from "../../../common/base/task/queue-settings.ts";
 import { failureReasons, taskEndings, taskStates } from "../../../common/base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import { createdTasksQuery } from "./created-tasks.ts";
@@ -79,7 +79,7 @@ export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> 
     },
   },
   result: recordOf<Scan>({ end: nullable(latin1), refs: refsCodec }),
-  run: (shard, { filter, bounds }) => scanTasks(shard, filter, bounds),
+  run: (shard, { filter, bounds }) => (filter.action ? scanInKeyOrder : scanTasks)(shard, filter, bounds),
 };
 
 export const taskReadCodec = recordOf<TaskRead>({
@@ -155,16 +155,6 @@ export const queueNamesQuery: Query<PageArgs, readonly string[]> = {
   result: listOf(latin1),
   run: ({ state }, page) =>
     firstByName(state.tenants.get(page.tenant)?.queues.keys() ?? [], String, page),
-};
-
-/** Returns the names of the ordered queues among those that a filter covers. */
-export const orderedQueuesQuery: Query<{ tenant: string; queue: string | null }, string[]> = {
-  name: "orderedQueues",
-  run({ state }, { tenant, queue }) {
-    const all = state.tenants.get(tenant)?.queues;
-    const queues = queue === null ? [...(all?.values() ?? [])] : [all?.get(queue)];
-    return queues.flatMap((one) => (one && holdsTasks(one.settings) ? one.name : []));
-  },
 };
 
 /** Counts a queue's tasks. The result is null if the shard does not know the queue. */
@@ -286,7 +276,6 @@ export const coreQueries: readonly Query[] = [
   scanQuery,
   tasksQuery,
   queueNamesQuery,
-  orderedQueuesQuery,
   queueCountsQuery,
   retainedQuery,
   totalsQuery,

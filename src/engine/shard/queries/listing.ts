@@ -16,7 +16,6 @@ import { hasTag } from "../../../common/base/task/metadata.ts";
 import type { FailureReason } from "../../../common/base/task/state.ts";
 import {
   col,
-  creationOrderOf,
   failureReasonOf,
   type TaskBlock,
   taskState,
@@ -61,8 +60,8 @@ export interface ScanFilter {
   /** If not null, only tasks with this tag match, which requires reading each block's records. */
   readonly tag: string | null;
   readonly more?: SearchFilter;
-  /** Whether the tasks' positions start with `creationOrderOf`. The scan's order and end stay the same. */
-  readonly withCreationOrder?: boolean;
+  /** The action for which the tasks of ordered keys need a certain order (key-order.ts). */
+  readonly action?: "retry" | "remove";
 }
 
 export interface SearchFilter {
@@ -111,11 +110,15 @@ export interface Scan {
   readonly end: string | null;
 }
 
-/** Returns the first tasks that match the filter, oldest block first. */
+/**
+ * Returns the first tasks that match the filter, oldest block first.
+ * @param skips - leaves out further tasks
+ */
 export async function scanTasks(
   shard: ShardData,
   filter: ScanFilter,
   bounds: ScanBounds,
+  skips?: (block: TaskBlock, offset: number) => boolean,
 ): Promise<Scan> {
   const wanted = blockFilterOf(shard.state, filter);
   if (!wanted) return { refs: [], end: null };
@@ -143,12 +146,9 @@ export async function scanTasks(
         ? keys.flatMap((key) => readBlock(shard, key, wanted) ?? [])
         : keys.flatMap((key) => openBlock(shard.state, key, window.rows.get(key), wanted) ?? []);
     for (const block of blocks) {
-      const candidates = () => refsOf(shard, block, wanted, after);
+      const candidates = () => refsOf(shard, block, wanted, after).filter(({ offset }) => !skips?.(block, offset));
       for (const ref of matcher ? await matcher.select(block, candidates) : candidates()) {
-        const found = filter.withCreationOrder
-          ? { ...ref, position: creationOrderOf(block) + ref.position }
-          : ref;
-        if (refs.push(found) === bounds.limit) return { refs, end: ref.position as string };
+        if (refs.push(ref) === bounds.limit) return { refs, end: ref.position as string };
       }
       if (matcher?.isSpent) return { refs, end: positionAfter(block.key) };
     }

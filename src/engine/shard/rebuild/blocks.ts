@@ -36,7 +36,7 @@ import { readyByPriority } from "../../queue/state/ready-rows.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
-import { addDiagnosticCounts, failureKeys } from "../../queue/state/time-indexes.ts";
+import { addDiagnosticCounts, creationKey, failedBlockKeys, failureKeys } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
 
@@ -84,6 +84,7 @@ const indexPrefixes = [
   prefixes.failed,
   prefixes.failure,
   prefixes.index,
+  prefixes.creation,
 ] as const;
 
 export async function rebuildBlocks(
@@ -320,13 +321,13 @@ class BlocksRebuild {
       if (block.waitsForStart(i)) {
         keys.add(prefixes.due + u48String(block.getOptional(col.START_BY, i)) + block.key);
       }
-      if (state === taskState.failed)
-        keys.add(prefixes.failed + u32String(block.queue.id) + block.key);
+      if (state === taskState.failed) for (const key of failedBlockKeys(block)) keys.add(key);
       for (const key of failureKeys(block, i)) keys.add(key);
       await this.putInTaskIndex(block, i);
       if (block.ids !== null && state !== taskState.removed)
         await this.putIndex(...idRowOf(block, i));
     }
+    if (block.arrival > 0) keys.add(creationKey("ordered", block));
     if (block.eraseAt > 0) keys.add(prefixes.retention + u48String(block.eraseAt) + block.key);
     for (const key of keys) await this.putIndex(key, noValue);
     this.keyQueues.count(block);

@@ -333,6 +333,10 @@ export class ShardBatches implements Owners {
     return phase === "closed" ? errorCodes.batch_closed.number : errorCodes.not_found.number;
   }
 
+  isCanceling(block: TaskBlock): boolean {
+    return this.parts.get(batchKeyOf(block))?.row.sweep === "cancel";
+  }
+
   blockDropped(block: TaskBlock): void {
     const part = this.changedPart(block);
     part.counts.blocks--;

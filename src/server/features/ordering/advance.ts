@@ -11,6 +11,7 @@ import {
   col,
   isFinished,
   isHeld,
+  isQueued,
   type TaskBlock,
   taskState,
 } from "../../../engine/queue/state/block.ts";
@@ -55,13 +56,29 @@ export function releaseTask(
   transition.commit();
 }
 
+/**
+ * Cancels a task that the cancel of its owner has yet to reach. As the head, it would run although the
+ * tasks before it were skipped. Returns whether it has left the order.
+ */
+function cancelWithOwner(state: State, ordered: OrderedKey, block: TaskBlock, offset: number): boolean {
+  if (!state.ownersOf(block)?.isCanceling?.(block)) return false;
+  if (!isQueued(block.get(col.STATE, offset))) return false;
+  const cleanup = state.attachmentsOf(block, offset)?.cleanupOf(block, offset, taskState.canceled);
+  const leaves = cleanup !== "due" && cleanup !== "running";
+  // The move would otherwise schedule another search, whatever work this one has done.
+  if (leaves) keyOrderOf(state).clearPosition(ordered, block, offset);
+  moveTask(state, operations.cancel, block, offset, taskState.canceled);
+  return leaves;
+}
+
 /** Returns the offset of the head among the tasks of the first position; -1 if none is left. */
 function findHead(state: State, ordered: OrderedKey, block: TaskBlock): number {
   const { queue } = block;
   for (let i = firstOf(block, ordered); i >= 0; i = firstOf(block, ordered)) {
     const hasFinished = isFinished(block.get(col.STATE, i));
-    if (hasFinished ? blocksOnFailure(queue) : queue.settings?.ordered === true) return i;
-    releaseTask(state, ordered, block, i);
+    const stays = hasFinished ? blocksOnFailure(queue) : queue.settings?.ordered === true;
+    if (!stays) releaseTask(state, ordered, block, i);
+    else if (!cancelWithOwner(state, ordered, block, i)) return i;
     ordered.steps++;
   }
   return -1;

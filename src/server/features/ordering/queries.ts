@@ -7,7 +7,7 @@ import {
   isQueued,
   type TaskBlock,
 } from "../../../engine/queue/state/block.ts";
-import { keyBytes, readU64, u32String } from "../../../engine/queue/state/keys.ts";
+import { keyBytes, u32String } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import { rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import { readRange, type Scan, type TaskRef } from "../../../engine/shard/queries/listing.ts";
@@ -117,17 +117,12 @@ export const unpositionedTasksQuery: Query<{ refs: readonly TaskRef[] }, TaskRef
 
 function waitingAt(shard: ShardData, rowKey: string): TaskRef[] {
   const block = blockAt(shard, rowKey);
-  const position = readU64(rowKey, rowKey.length - 8);
-  const key = rowKey.slice(orderPrefixes.position.length + 4, -9);
-  const refs: TaskRef[] = [];
-  for (let offset = 0; block && offset < block.count; offset++) {
-    if (!isQueued(block.get(col.STATE, offset))) continue;
-    if (block.getOptional(col.POSITION, offset) !== position) continue;
-    if (block.fairnessKeyOf(offset) !== key) continue;
-    const id = block.idOf(offset, shard.state.home).toString("latin1");
-    refs.push({ id, blockKey: block.key, offset });
-  }
-  return refs;
+  if (!block) return [];
+  const { holds, home } = shard.state;
+  return holds
+    .offsetsAt(rowKey, block)
+    .filter((offset) => isQueued(block.get(col.STATE, offset)))
+    .map((offset) => ({ id: block.idOf(offset, home).toString("latin1"), blockKey: block.key, offset }));
 }
 
 /** Returns the block that a position row refers to. */

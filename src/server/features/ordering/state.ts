@@ -25,7 +25,7 @@ import type { ActiveState } from "../../../engine/queue/active-state.ts";
 import type { TaskHolds } from "../../../engine/queue/holds.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
-import { readU32, u32String, u64String } from "../../../engine/queue/state/keys.ts";
+import { readU32, readU64, u32String, u64String } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 
@@ -156,6 +156,7 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
   /** The number of keys whose tasks have positions. */
   keyCount = 0;
   residentCount = 0;
+  readonly positionPrefix = orderPrefixes.position;
   /** The queues for which the leader job must make stored keys resident. Derived like `pending`. */
   readonly toLoad = new Set<number>();
   /** The last key that was loaded, from which the leader job continues. Not replicated. */
@@ -211,6 +212,16 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
 
   findById(id: string): OrderedKey | undefined {
     return this.find(readU32(id, 0), id.slice(4));
+  }
+
+  offsetsAt(rowKey: string, block: TaskBlock): number[] {
+    const position = readU64(rowKey, rowKey.length - 8);
+    const key = rowKey.slice(orderPrefixes.position.length + 4, -9);
+    const offsets: number[] = [];
+    for (let i = 0; i < block.count; i++) {
+      if (block.getOptional(col.POSITION, i) === position && block.fairnessKeyOf(i) === key) offsets.push(i);
+    }
+    return offsets;
   }
 
   beforeMove(block: TaskBlock, offset: number, to: number): boolean {

@@ -24,7 +24,6 @@ import { anyFinishTime } from "../../../engine/queue/command.ts";
 import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
 import {
   compactionQuery,
-  orderedQueuesQuery,
   queueCountsQuery,
   queueNamesQuery,
   retainedQuery,
@@ -46,6 +45,7 @@ import {
   isCreatedWithin,
   rowsPerShard,
   type Scan,
+  type ScanFilter,
   type SearchFilter,
   type TaskRef,
 } from "../../../engine/shard/queries/listing.ts";
@@ -97,7 +97,6 @@ import {
   type PlacementView,
   type StatusInputs,
 } from "./cluster-status.ts";
-import { scanOldest } from "./creation-order.ts";
 
 export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly shards: ShardClient;
@@ -122,8 +121,7 @@ interface Sweep {
   readonly queue: string;
   readonly selection: TaskSelection;
   readonly finished?: SearchFilter["finished"];
-  /** Whether the tasks of an ordered queue must be taken in the order of their creation. */
-  readonly keepsOrder?: boolean;
+  readonly action: NonNullable<ScanFilter["action"]>;
   readonly command: (ids: Buffer) => NonCreateCommand;
   readonly onResult?: ResultListener;
 }
@@ -352,15 +350,15 @@ export class AdminRouter implements Admin {
         others.push({ ...task, ...(isRejected && { rejected: true }), ...(heldBy && { heldBy }) });
       }
     };
-    const sweep = { tenant, queue, selection, finished, keepsOrder: true, command, onResult };
-    const count = await this.sweep(sweep);
+    const sweep = { tenant, queue, selection, finished, command, onResult };
+    const count = await this.sweep({ ...sweep, action: "retry" });
     return { count, rejected, others };
   }
 
   purge(tenant: string, queue: string, selection: TaskSelection): Promise<number> {
     const filter = { tenant, queue, ...filterOf(selection) };
     const command = (ids: Buffer): NonCreateCommand => ({ kind: "purge", ...filter, ids });
-    return this.sweep({ tenant, queue, selection, command });
+    return this.sweep({ tenant, queue, selection, action: "remove", command });
   }
 
   /** Applies an action to the selected tasks, and returns the number that it changed. */
@@ -375,31 +373,20 @@ export class AdminRouter implements Admin {
   }
 
   private async sweepShard(sweep: Sweep, source: ShardReads, limit: number): Promise<number> {
-    const { tenant, queue, selection, finished, keepsOrder, command, onResult } = sweep;
+    const { tenant, queue, selection, finished, action, command, onResult } = sweep;
     const { states, failureReason: reason, signal } = selection;
     const more = { ...(reason && { failureReason: reason }), ...(finished && { finished }) };
-    const filter = { tenant, queue, states: maskOf(states), tag: null, more };
+    const filter = { tenant, queue, states: maskOf(states), tag: null, more, action };
     // Stop at the initial count. Tasks created meanwhile may or may not be affected.
     const tasks = (await source.query(queueCountsQuery, { tenant, queue }))?.tasks ?? 0;
     const max = Math.min(limit, tasks);
-    const ordered = keepsOrder ? await source.query(orderedQueuesQuery, { tenant, queue }) : [];
-    const scanNext = (after: string, left: number): Promise<Scan> => {
-      if (ordered.length > 0)
-        return scanOldest(source, filter, ordered, { after, limit: constants.orderedRetryTasks });
-      const limit = Math.min(left, constants.sliceTasks);
-      const bounds = { after, limit, rows: constants.listRowsExamined };
-      return source.query(scanQuery, { filter, bounds });
-    };
     let count = 0;
     for (let after: string | null = ""; after !== null && count < max && !signal.aborted; ) {
-      const scan: Scan = await scanNext(after, max - count);
-      const found = scan.refs.map((ref) => Buffer.from(ref.id, "latin1"));
-      // At least one slice follows a scan, so that a request makes progress however long that took.
-      while (found.length > 0 && count < max) {
-        const ids = found.splice(0, Math.min(max - count, constants.sliceTasks));
-        count += await this.submitIds(source.id, ids, command, onResult);
-        if (signal.aborted) break;
-      }
+      const left = Math.min(max - count, constants.sliceTasks);
+      const bounds = { after, limit: left, rows: constants.listRowsExamined };
+      const scan: Scan = await source.query(scanQuery, { filter, bounds });
+      const ids = scan.refs.map((ref) => Buffer.from(ref.id, "latin1"));
+      if (ids.length > 0) count += await this.submitIds(source.id, ids, command, onResult);
       after = scan.end;
     }
     return count;

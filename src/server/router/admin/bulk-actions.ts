@@ -11,7 +11,6 @@ import { failureReasonNumber } from "../../../common/base/task/state.ts";
 import { anyFinishTime, type SkippedTask } from "../../../engine/queue/command.ts";
 import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
 import {
-  orderedQueuesQuery,
   scanQuery,
   tasksQuery,
 } from "../../../engine/shard/queries/core-queries.ts";
@@ -26,13 +25,16 @@ import { maskOf } from "../../../engine/shard/queries/task-reads.ts";
 import type { ShardClient } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import { locateTask } from "../task-reads.ts";
-import { scanOldest } from "./creation-order.ts";
 
 /** The time after which a slice ends even if it has not reached its limit, in ms. */
 const sliceMs = 1_000;
 
-/** The passes over a shard, as numbered in a cursor. */
-const passes = { byId: 0, byCreation: 1 } as const;
+/** The actions whose order matters to ordered keys. The others leave every task at its position. */
+const scanActions: Partial<Record<BulkAction["kind"], Pick<ScanFilter, "action">>> = {
+  retry: { action: "retry" },
+  cancel: { action: "remove" },
+  delete: { action: "remove" },
+};
 
 export interface BulkFilter {
   readonly queue: string | null;
@@ -80,8 +82,6 @@ interface Tally {
 interface Selection {
   readonly shard: number;
   readonly refs: readonly TaskRef[];
-  /** The queues whose tasks are left to a later pass. */
-  readonly deferred?: readonly string[];
   readonly next: Buffer | null;
 }
 
@@ -152,12 +152,11 @@ export class BulkRouter {
     chosen: readonly Omit<Selection, "next">[],
     tally: Tally,
   ): Promise<void> {
-    for (const { shard, refs, deferred } of chosen) {
+    for (const { shard, refs } of chosen) {
       const byQueue = await this.byQueue(tenant, shard, refs);
       for (const [queue, some] of byQueue) {
         const { allowed, queue: only } = filter;
         if (allowed?.has(queue) === false || (only !== null && only !== queue)) continue;
-        if (deferred?.includes(queue)) continue;
         const done = await this.act(tenant, action, filter, { shard, queue, refs: some });
         tally.changed += done.changed;
         tally.rejected += done.rejected;
@@ -170,32 +169,18 @@ export class BulkRouter {
     return reads.query(scanQuery, { filter, bounds });
   }
 
-  /**
-   * Finds the next matching tasks of one shard. A cursor has the shard number, the pass and the
-   * position. A retry leaves the ordered queues to a second pass, which takes their oldest tasks first.
-   */
+  /** Finds the next matching tasks of one shard. A cursor has the shard number and the position. */
   private async findNext(tenant: string, slice: BulkSlice): Promise<Selection> {
     const { action, after, limit } = slice;
     const { routes } = this;
-    const [shard = 0, pass = passes.byId] = after ?? [];
-    const from = after?.toString("latin1", 2) ?? "";
+    const shard = after?.[0] ?? 0;
     const reads = routes.reads(shard);
     await reads.barrier();
-    const filter = scanFilterOf(tenant, slice.filter);
-    const { queue } = filter;
-    const ordered =
-      action.kind === "retry" ? await reads.query(orderedQueuesQuery, { tenant, queue }) : [];
-    const cursor = (ofPass: number, position: string) =>
-      Buffer.from(String.fromCharCode(shard, ofPass) + position, "latin1");
+    const filter = { ...scanFilterOf(tenant, slice.filter), ...scanActions[action.kind] };
+    const { refs, end } = await this.scan(filter, reads, after?.toString("latin1", 1) ?? "", limit);
     const nextShard = shard + 1 < routes.shardCount ? Buffer.of(shard + 1) : null;
-    if (pass === passes.byCreation) {
-      const { refs, end } = await scanOldest(reads, filter, ordered, { after: from, limit });
-      return { shard, refs, next: end === null ? nextShard : cursor(pass, end) };
-    }
-    const nextPass = ordered.length > 0 ? cursor(passes.byCreation, "") : nextShard;
-    if (queue !== null && ordered.length > 0) return { shard, refs: [], next: nextPass };
-    const { refs, end } = await this.scan(filter, reads, from, limit);
-    return { shard, refs, deferred: ordered, next: end === null ? nextPass : cursor(pass, end) };
+    const next = end === null ? nextShard : Buffer.from(String.fromCharCode(shard) + end, "latin1");
+    return { shard, refs, next };
   }
 
   private groupByShard(ids: readonly Buffer[]): readonly Selection[] {

@@ -77,6 +77,9 @@ test("each outcome has its event, with the error that the handler threw", async 
   server.nackAck = { dlq: true };
   server.addTask("mail", "3");
   await until(() => reported.filter(([name]) => name === "failed").length === 2);
+  server.nackAck = { canceled: true };
+  server.addTask("mail", "4");
+  await until(() => reported.some(([name]) => name === "canceled"));
   assert.deepEqual(ends, [
     "FailTask: for good",
     "permanent",

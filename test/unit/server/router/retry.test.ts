@@ -1,8 +1,10 @@
 /** Retries together with unique keys, ordered queues and rights, through the HTTP API of a node. */
 
-import { deepEqual, equal, match } from "node:assert/strict";
+import { deepEqual, equal, match, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
+import { TaskBlock } from "../../../../src/engine/queue/state/block.ts";
+import { operations, Transition } from "../../../../src/engine/queue/transition.ts";
 import { batchConstants } from "../../../../src/server/features/batches/constants.ts";
 import { restrictedTo } from "../features/batches/node.ts";
 import { assertHas, type Body, StepNode } from "../features/steps/harness.ts";
@@ -177,12 +179,80 @@ describe("a bulk retry keeps the order of an ordered key", () => {
     await assertRunInOrder(node, ids.slice(0, 40));
   });
 
+  test("of completed tasks in a period", async () => {
+    const node = await StepNode.start(4);
+    const ids = await canceledTasks(node, 12);
+    await node.must(retryQueue, "q", { states });
+    await assertRunInOrder(node, ids);
+    await node.must(retryQueue, "q", { states: ["completed"], from: "2000-01-01T00:00:00Z" });
+    await assertRunInOrder(node, ids);
+  });
+
+  test("and reads only the blocks of its page", async (t) => {
+    const node = await StepNode.start();
+    await node.must("PUT /queues/:queue", "q", { ordered: true });
+    for (let i = 0; i < 100; i++) await node.create({ fairnessKey: "a" });
+    await changeAll(node, { action: "cancel", queue: "q" });
+    const examined = t.mock.method(TaskBlock.prototype, "idOf");
+    await changeAll(node, { ...change, queue: "q" });
+    ok(examined.mock.callCount() < 300, `${examined.mock.callCount()} ids were read`);
+  });
+
   test("in a batch", async () => {
     const node = await StepNode.start();
     await node.must("POST /batches", "", { id: "b" });
     const ids = await canceledTasks(node, 2 * batchConstants.batchWindowBlocks, { batchId: "b" });
     await node.must("POST /batches/:id/retry", "b");
     await assertRunInOrder(node, ids.slice(0, 40));
+  });
+});
+
+describe("no task of an ordered key starts after an earlier one was skipped", () => {
+  async function create(node: StepNode, count: number, fields: object = {}): Promise<string[]> {
+    const tasks = Array.from({ length: count }, (_, payload) => {
+      return { queue: "q", payload, fairnessKey: "a", ...fields };
+    });
+    const { results } = await node.must("POST /tasks/bulk", "", { tasks });
+    return results.map(({ task }) => (task as Body).id);
+  }
+
+  const actions = [
+    ["POST /tasks/change", "", { action: "cancel", queue: "q" }],
+    ["POST /tasks/change", "", { action: "delete", state: "delayed" }],
+    ["POST /queues/:queue/purge", "q", { states: ["ready", "delayed"] }],
+  ] as const;
+  for (const [route, name, body] of actions) {
+    test(`by a part of ${JSON.stringify(body)}`, async () => {
+      const node = await StepNode.start(4);
+      await node.must("PUT /queues/:queue", "q", { ordered: true });
+      const [retried = "", ...ids] = [...(await create(node, 4)), ...(await create(node, 4))];
+      await node.change("cancel", retried);
+      await node.must(retryOne, retried);
+      await node.restart();
+      const { cursor } = await node.must(route, name, { ...body, limit: 2 });
+      await node.must(route, name, { ...body, limit: 3, cursor });
+      for (const id of ids.slice(0, 3)) {
+        const lease = await node.claim();
+        equal(lease.id, id);
+        await node.finish(lease);
+      }
+      assertHas(await node.must("GET /queues/:queue/stats", "q"), { ready: 0, delayed: 0 });
+      await node.check();
+    });
+  }
+
+  test("by the cancel of a large batch", async (t) => {
+    const node = await StepNode.start();
+    await node.must("PUT /queues/:queue", "q", { ordered: true });
+    await node.must("POST /batches", "", { id: "b" });
+    for (let i = 0; i < 3; i++) await create(node, constants.sliceTasks / 2, { batchId: "b" });
+    const [later] = await create(node, 1);
+    const moves = t.mock.method(Transition.prototype, "move");
+    await node.must("POST /batches/:id/cancel", "b");
+    const turns = moves.mock.calls.filter(({ arguments: [one] }) => one === operations.takeTurn);
+    equal(turns.length, 1);
+    equal((await node.claim()).id, later);
+    await node.check();
   });
 });
 

@@ -1,0 +1,142 @@
+/**
+ * Finds tasks for an action that takes several commands, in an order that keeps that of ordered keys.
+ * Workers run between the commands.
+ *
+ * - A retried task takes the last position of its key, so a retry takes the oldest tasks first.
+ * - When a task is canceled or purged, the next one of its key may run. So these take the last
+ *   positions first, and no task starts whose predecessors were skipped.
+ *
+ * A scan has up to two passes, one of them for the tasks without an order. Its position is the number of
+ * the pass, followed by the position within it.
+ */
+
+import { asBuffer } from "../../../common/base/bytes.ts";
+import { blockKeyBytes } from "../../../common/base/task/id.ts";
+import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import { endOfPrefix, u32String } from "../../queue/state/keys.ts";
+import { creationSections } from "../../queue/state/time-indexes.ts";
+import {
+  blockFilterOf,
+  readBlock,
+  readKeys,
+  refOf,
+  type Scan,
+  type ScanBounds,
+  type ScanFilter,
+  scanTasks,
+  selects,
+  TaskMatcher,
+  type TaskRef,
+} from "./listing.ts";
+import { keysDescending } from "./newest-sources.ts";
+import type { ShardData } from "./query.ts";
+
+/** Rows that each name some tasks of a block. A queue id u32 follows their prefix. */
+interface BlockIndex {
+  readonly prefix: string;
+  readonly isDescending: boolean;
+  /** Returns undefined if the row is gone. */
+  blockKeyOf(rowKey: string): string | undefined;
+  /** In ascending order. */
+  offsetsOf(rowKey: string, block: TaskBlock): number[];
+}
+
+type Pass = (bounds: ScanBounds) => Promise<Scan>;
+
+/** Returns the first tasks that match the filter, in the order that its action needs. */
+export async function scanInKeyOrder(
+  shard: ShardData,
+  filter: ScanFilter,
+  bounds: ScanBounds,
+): Promise<Scan> {
+  const refs: TaskRef[] = [];
+  const first = bounds.after.charCodeAt(0) || 0;
+  for (const [number, pass] of passesOf(shard, filter).entries()) {
+    if (number < first) continue;
+    const after = number === first ? bounds.after.slice(1) : "";
+    const scan = await pass({ ...bounds, after, limit: bounds.limit - refs.length });
+    refs.push(...scan.refs);
+    if (scan.end !== null) return { refs, end: String.fromCharCode(number) + scan.end };
+  }
+  return { refs, end: null };
+}
+
+function passesOf(shard: ShardData, filter: ScanFilter): Pass[] {
+  const { state } = shard;
+  const byBlock = (skips?: (block: TaskBlock, offset: number) => boolean): Pass => (bounds) =>
+    scanTasks(shard, filter, bounds, skips);
+  const byIndex = (index: BlockIndex): Pass => (bounds) => scanIndex(shard, filter, bounds, index);
+  if (filter.action === "retry") {
+    const isFailedOnly = blockFilterOf(state, filter)?.states === 1 << taskState.failed;
+    if (isFailedOnly) return [byIndex(creationIndex(creationSections.failed))];
+    return [byBlock(({ arrival }) => arrival > 0), byIndex(creationIndex(creationSections.ordered))];
+  }
+  const prefix = state.holds.positionPrefix;
+  // Only the head of a key can be in a state other than delayed.
+  if (prefix === null || (filter.states & (1 << taskState.delayed)) === 0) return [byBlock()];
+  const positions: BlockIndex = {
+    prefix,
+    isDescending: true,
+    blockKeyOf(rowKey) {
+      const row = state.readRow(rowKey);
+      return row && asBuffer(row).toString("latin1");
+    },
+    offsetsOf: (rowKey, block) => state.holds.offsetsAt(rowKey, block),
+  };
+  return [byIndex(positions), byBlock((block, i) => block.getOptional(col.POSITION, i) > 0)];
+}
+
+function creationIndex(prefix: string): BlockIndex {
+  return {
+    prefix,
+    isDescending: false,
+    blockKeyOf: (rowKey) => rowKey.slice(-blockKeyBytes),
+    offsetsOf: (_, { count }) => Array.from({ length: count }, (__, offset) => offset),
+  };
+}
+
+/** A position is the key of a row, followed by the last offset that has been examined. */
+async function scanIndex(
+  shard: ShardData,
+  filter: ScanFilter,
+  { after, limit, rows }: ScanBounds,
+  index: BlockIndex,
+): Promise<Scan> {
+  const refs: TaskRef[] = [];
+  const wanted = blockFilterOf(shard.state, filter);
+  if (!wanted) return { refs, end: null };
+  const matcher = TaskMatcher.of(shard, filter);
+  const { isDescending } = index;
+  const prefix = index.prefix + (wanted.queue ? u32String(wanted.queue.id) : "");
+  const rowKeys = isDescending
+    ? keysDescending(shard, prefix, after || endOfPrefix(prefix))
+    : keysAscending(shard, after.slice(0, -1) || prefix, endOfPrefix(prefix));
+  const isNew = (position: string) => after === "" || (isDescending ? position < after : position > after);
+  let rowsLeft = rows;
+  for await (const rowKey of rowKeys) {
+    const blockKey = index.blockKeyOf(rowKey);
+    const block = blockKey === undefined ? undefined : readBlock(shard, blockKey, wanted);
+    if (block) {
+      const candidates = () =>
+        index
+          .offsetsOf(rowKey, block)
+          .filter((offset) => selects(shard.state, wanted, block, offset))
+          .map((offset) => refOf(shard, block, offset, rowKey + String.fromCharCode(offset)))
+          .filter(({ position }) => isNew(position as string));
+      const found = matcher ? await matcher.select(block, candidates) : candidates();
+      for (const ref of isDescending ? found.toReversed() : found) {
+        if (refs.push(ref) === limit) return { refs, end: ref.position as string };
+      }
+    }
+    if (rowsLeft-- <= 0 || matcher?.isSpent) return { refs, end: rowKey + (isDescending ? "\0" : "\xff") };
+  }
+  return { refs, end: null };
+}
+
+async function* keysAscending(shard: ShardData, from: string, lt: string): AsyncIterable<string> {
+  for (let gte = from; gte < lt; ) {
+    const { keys, end } = await readKeys(shard, gte, lt);
+    yield* [...keys].sort();
+    gte = end;
+  }
+}
