@@ -112,6 +112,20 @@ test("a task that is delayed, and older than the order, does not hold back its k
   assert.deepEqual(await drain(queue, 2), { a: [0, 1] });
 });
 
+test("a task that the server rejects is not overtaken by the later ones of its key", async () => {
+  const queue = "rejecting";
+  const set = (...flags: string[]) => quorumq("queue", "set", queue, ...flags, "--url", server.url);
+  await set("--ordered");
+  for (const payload of range(3))
+    await call("/tasks", { queue, fairnessKey: "a", payload, priority: payload % 2 });
+  await backUpAndPurge(queue);
+  await set("--priorities", "0");
+  assert.equal((await restore(queue)).code, 78);
+  await set("--priorities", "0,1");
+  assert.equal((await restore(queue)).code, 0);
+  assert.deepEqual(await drain(queue, 3), { a: range(3) });
+});
+
 test("tasks that fall due during the restore are not missed", async () => {
   const queue = "due";
   await call(`/queues/${queue}/declare`, {});

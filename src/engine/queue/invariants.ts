@@ -24,7 +24,12 @@ import { readyByPriority } from "./state/ready-rows.ts";
 import { resultKey, type State } from "./state/state.ts";
 import { historyKeys } from "./state/task-history.ts";
 import { RecordCursor } from "./state/task-record.ts";
-import { creationKey, diagnosticCountsOf, failedBlockKeys, failureKeys } from "./state/time-indexes.ts";
+import {
+  creationKey,
+  diagnosticCountsOf,
+  failedBlockKeys,
+  failureKeys,
+} from "./state/time-indexes.ts";
 
 /** Rows by key, as latin1 strings. */
 export type Rows = ReadonlyMap<string, Uint8Array>;

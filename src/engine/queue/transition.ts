@@ -34,7 +34,12 @@ import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
-import { failedChanged, indexFailure, unindexCreation, unindexFailure } from "./state/time-indexes.ts";
+import {
+  failedChanged,
+  indexFailure,
+  unindexCreation,
+  unindexFailure,
+} from "./state/time-indexes.ts";
 import { wallDueBase } from "./state/wall-time.ts";
 import type { TaskIndex } from "./task-index.ts";
 

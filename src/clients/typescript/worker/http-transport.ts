@@ -338,5 +338,13 @@ function acksOf(
 ): SettleAcks {
   const taskIds = claims.map(({ id }) => id);
   const leaseTokens = claims.map(({ leaseToken }) => leaseToken);
-  return { kind, count: claims.length, taskIds, leaseTokens, failures, timeMs: 0, finishedAs: null };
+  return {
+    kind,
+    count: claims.length,
+    taskIds,
+    leaseTokens,
+    failures,
+    timeMs: 0,
+    finishedAs: null,
+  };
 }

@@ -846,7 +846,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
         const isPostponed = held.settlement?.kind === "nack" && held.settlement.postpone;
         if (finishedAs === "canceled") this.emit("canceled", { task: held.workerTask });
         else if (isPostponed) this.emit("postponed", { ...end, delayMs });
-        else if (finishedAs === "failed") this.emit("failed", { ...end, failureReason: "out_of_attempts" });
+        else if (finishedAs === "failed")
+          this.emit("failed", { ...end, failureReason: "out_of_attempts" });
         else this.emit("retried", { ...end, delayMs });
         return;
       }

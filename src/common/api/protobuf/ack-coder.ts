@@ -3,10 +3,10 @@
  * one buffer. Sequence numbers and ids are echoed byte for byte.
  */
 
-import { settleEndings } from "../../base/task/state.ts";
 import type { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { QueueError } from "../../base/errors.ts";
+import { settleEndings } from "../../base/task/state.ts";
 import type { UniqueOutcome } from "../../base/task/unique.ts";
 import { grpcErrorText } from "../wire-errors.ts";
 import { putNotLeader } from "./control-messages.ts";

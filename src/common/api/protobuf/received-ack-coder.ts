@@ -100,8 +100,10 @@ export function decodeSettleAcks(buffer: Buffer, arm: Arm): SettleAcks {
   let finishedAs: SettleAcks["finishedAs"] = null;
   const { taskIds, failures } = readAcks(buffer, arm, { isBatch, idField: 1 }, (reader, tag, i) => {
     if (kind === "nack_ack" && tag === delaySecondsTag) seconds = reader.int32();
-    else if (kind === "nack_ack" && tag === dlqTag) finishedAs = reader.bool() ? "failed" : finishedAs;
-    else if (kind === "nack_ack" && tag === canceledTag) finishedAs = reader.bool() ? "canceled" : finishedAs;
+    else if (kind === "nack_ack" && tag === dlqTag)
+      finishedAs = reader.bool() ? "failed" : finishedAs;
+    else if (kind === "nack_ack" && tag === canceledTag)
+      finishedAs = reader.bool() ? "canceled" : finishedAs;
     else if (tag === timeMsTag) timeMs = reader.varint();
     else if (tag === leaseTokenTag) tokens[i] = reader.varint();
     else reader.skip(tag);

@@ -161,7 +161,12 @@ export const heartbeatSchema = namedObject(
 
 export const abandonedSchema = namedObject(
   "Abandoned",
-  { state: apiField.oneOf(["ready", "delayed", "canceled"], "delayed: the task was abandoned repeatedly; canceled: it was superseded") },
+  {
+    state: apiField.oneOf(
+      ["ready", "delayed", "canceled"],
+      "delayed: the task was abandoned repeatedly; canceled: it was superseded",
+    ),
+  },
   { state: "ready" },
 );
 
@@ -174,7 +179,10 @@ export const recoveredSchema = namedObject(
 export const nackedSchema = namedObject(
   "Nacked",
   {
-    state: apiField.oneOf(["ready", "delayed", "failed", "canceled"], "failed: no attempts are left; canceled: the task was superseded"),
+    state: apiField.oneOf(
+      ["ready", "delayed", "failed", "canceled"],
+      "failed: no attempts are left; canceled: the task was superseded",
+    ),
     delaySeconds: apiField.number("Seconds until the task is ready again"),
   },
   { state: "delayed", delaySeconds: 4.25 },

@@ -3,8 +3,21 @@
  * members survive, and the server never builds the object.
  */
 
+import { exceedsBytes } from "../bytes.ts";
+import { constants } from "../constants/index.ts";
+
 /** The attributes as an application sees them. */
 export type TaskAttributes = { readonly [name: string]: unknown };
+
+/** The member that `restore --queue` adds to a task, whose attributes may be full already. */
+const restoredFrom = /"restoredFrom":"[\w:.-]{1,32}"/;
+
+/** Returns whether attributes are larger than their limit, toward which `restoredFrom` does not count. */
+export function exceedsAttributeBytes(text: string): boolean {
+  if (!exceedsBytes(text, constants.attributesBytes)) return false;
+  const [member] = restoredFrom.exec(text) ?? [];
+  return member === undefined || exceedsBytes(text, constants.attributesBytes + member.length + 1);
+}
 
 /** Returns whether a text is a JSON object without surrounding whitespace. */
 export function isJsonObjectText(text: string): boolean {

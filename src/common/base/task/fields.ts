@@ -4,9 +4,8 @@
  * CLI need to know about a field: the edges iterate over the table, and the layers in between pass
  * the encoded metadata through (metadata.ts).
  */
-import { exceedsBytes } from "../bytes.ts";
 import { constants } from "../constants/index.ts";
-import { isJsonObjectText, type TaskAttributes } from "./attributes.ts";
+import { exceedsAttributeBytes, isJsonObjectText, type TaskAttributes } from "./attributes.ts";
 import { type BackoffPolicy, backoffPolicies } from "./backoff-policies.ts";
 import type { Reference } from "./references.ts";
 
@@ -523,9 +522,7 @@ function isValid(field: TaskField, value: unknown): boolean {
         value.every((item) => isValidString(field, item))
       );
     case "object":
-      return (
-        typeof value === "string" && !exceedsBytes(value, field.bytesMax) && isJsonObjectText(value)
-      );
+      return typeof value === "string" && !exceedsAttributeBytes(value) && isJsonObjectText(value);
     case "number":
       return (
         typeof value === "number" &&

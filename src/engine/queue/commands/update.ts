@@ -6,7 +6,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { finishSlices } from "../../../common/base/fair-scheduler.ts";
 import { payloadDigest } from "../../../common/base/json-hash.ts";
-import { mergeAttributes } from "../../../common/base/task/attributes.ts";
+import { exceedsAttributeBytes, mergeAttributes } from "../../../common/base/task/attributes.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { attributesIn, withAttributes } from "../../../common/base/task/metadata.ts";
 import { footprintOfBytes } from "../footprint.ts";
@@ -126,7 +126,7 @@ export function updatedRecords(records: Buffer, offset: number, update: RecordEd
   let metadata = cursor.metadata();
   if (update.attributes !== undefined) {
     const merged = mergeAttributes(attributesIn(metadata), update.attributes);
-    if (merged !== undefined && Buffer.byteLength(merged) > constants.attributesBytes) return null;
+    if (merged !== undefined && exceedsAttributeBytes(merged)) return null;
     metadata = withAttributes(metadata, merged);
   }
   const { maxAttempts, delayMs, runAtMs } = cursor;

@@ -720,7 +720,6 @@ export class State {
   }
 }
 
-
 export function resultKey(row: number): string {
   return prefixes.result + u64String(row);
 }

@@ -48,7 +48,10 @@ export function unindexFailure(state: State, block: TaskBlock, offset: number): 
   for (const key of failureKeys(block, offset)) state.overlay.remove(key);
 }
 
-export const creationSections = { ordered: `${prefixes.creation}o`, failed: `${prefixes.creation}f` } as const;
+export const creationSections = {
+  ordered: `${prefixes.creation}o`,
+  failed: `${prefixes.creation}f`,
+} as const;
 
 /** Returns the key of a block's row in a section of the index by creation order. */
 export function creationKey(section: keyof typeof creationSections, block: TaskBlock): string {

@@ -1,6 +1,5 @@
 /** The queries on tasks and queues. Features declare theirs in server/features/<name>/queries.ts. */
 
-import { scanInKeyOrder } from "./key-order.ts";
 import {
   enumOf,
   field,
@@ -20,6 +19,7 @@ import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-l
 import { createdTasksQuery } from "./created-tasks.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
 import { recentFailuresQuery } from "./failing-queues.ts";
+import { scanInKeyOrder } from "./key-order.ts";
 import { readWorkerLeases, type WorkerLease, type WorkerLeasesArgs } from "./leases.ts";
 import {
   readTasks,
@@ -79,7 +79,8 @@ export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> 
     },
   },
   result: recordOf<Scan>({ end: nullable(latin1), refs: refsCodec }),
-  run: (shard, { filter, bounds }) => (filter.action ? scanInKeyOrder : scanTasks)(shard, filter, bounds),
+  run: (shard, { filter, bounds }) =>
+    (filter.action ? scanInKeyOrder : scanTasks)(shard, filter, bounds),
 };
 
 export const taskReadCodec = recordOf<TaskRead>({

@@ -63,13 +63,21 @@ export async function scanInKeyOrder(
 
 function passesOf(shard: ShardData, filter: ScanFilter): Pass[] {
   const { state } = shard;
-  const byBlock = (skips?: (block: TaskBlock, offset: number) => boolean): Pass => (bounds) =>
-    scanTasks(shard, filter, bounds, skips);
-  const byIndex = (index: BlockIndex): Pass => (bounds) => scanIndex(shard, filter, bounds, index);
+  const byBlock =
+    (skips?: (block: TaskBlock, offset: number) => boolean): Pass =>
+    (bounds) =>
+      scanTasks(shard, filter, bounds, skips);
+  const byIndex =
+    (index: BlockIndex): Pass =>
+    (bounds) =>
+      scanIndex(shard, filter, bounds, index);
   if (filter.action === "retry") {
     const isFailedOnly = blockFilterOf(state, filter)?.states === 1 << taskState.failed;
     if (isFailedOnly) return [byIndex(creationIndex(creationSections.failed))];
-    return [byBlock(({ arrival }) => arrival > 0), byIndex(creationIndex(creationSections.ordered))];
+    return [
+      byBlock(({ arrival }) => arrival > 0),
+      byIndex(creationIndex(creationSections.ordered)),
+    ];
   }
   const prefix = state.holds.positionPrefix;
   // Only the head of a key can be in a state other than delayed.
@@ -111,7 +119,8 @@ async function scanIndex(
   const rowKeys = isDescending
     ? keysDescending(shard, prefix, after || endOfPrefix(prefix))
     : keysAscending(shard, after.slice(0, -1) || prefix, endOfPrefix(prefix));
-  const isNew = (position: string) => after === "" || (isDescending ? position < after : position > after);
+  const isNew = (position: string) =>
+    after === "" || (isDescending ? position < after : position > after);
   let rowsLeft = rows;
   for await (const rowKey of rowKeys) {
     const blockKey = index.blockKeyOf(rowKey);
@@ -128,7 +137,8 @@ async function scanIndex(
         if (refs.push(ref) === limit) return { refs, end: ref.position as string };
       }
     }
-    if (rowsLeft-- <= 0 || matcher?.isSpent) return { refs, end: rowKey + (isDescending ? "\0" : "\xff") };
+    if (rowsLeft-- <= 0 || matcher?.isSpent)
+      return { refs, end: rowKey + (isDescending ? "\0" : "\xff") };
   }
   return { refs, end: null };
 }

@@ -14,12 +14,7 @@ import { oneSlice, type Slices } from "../../../common/base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, type TaskAddress } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
 import type { FailureReason } from "../../../common/base/task/state.ts";
-import {
-  col,
-  failureReasonOf,
-  type TaskBlock,
-  taskState,
-} from "../../queue/state/block.ts";
+import { col, failureReasonOf, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { decodeBlock, statesInRow } from "../../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../../queue/state/keys.ts";
 import type { Queue, Tenant } from "../../queue/state/queue.ts";
@@ -146,7 +141,8 @@ export async function scanTasks(
         ? keys.flatMap((key) => readBlock(shard, key, wanted) ?? [])
         : keys.flatMap((key) => openBlock(shard.state, key, window.rows.get(key), wanted) ?? []);
     for (const block of blocks) {
-      const candidates = () => refsOf(shard, block, wanted, after).filter(({ offset }) => !skips?.(block, offset));
+      const candidates = () =>
+        refsOf(shard, block, wanted, after).filter(({ offset }) => !skips?.(block, offset));
       for (const ref of matcher ? await matcher.select(block, candidates) : candidates()) {
         if (refs.push(ref) === bounds.limit) return { refs, end: ref.position as string };
       }

@@ -136,7 +136,11 @@ async function* candidatesOf(
 }
 
 /** Yields the keys of a range within one prefix, from the store and the unsaved changes. */
-export async function* keysDescending(shard: ShardData, gte: string, end: string): AsyncIterable<string> {
+export async function* keysDescending(
+  shard: ShardData,
+  gte: string,
+  end: string,
+): AsyncIterable<string> {
   const { state } = shard;
   for (let lt = end; lt > gte; ) {
     const range = {

@@ -36,7 +36,12 @@ import { readyByPriority } from "../../queue/state/ready-rows.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
-import { addDiagnosticCounts, creationKey, failedBlockKeys, failureKeys } from "../../queue/state/time-indexes.ts";
+import {
+  addDiagnosticCounts,
+  creationKey,
+  failedBlockKeys,
+  failureKeys,
+} from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
 

@@ -2,10 +2,10 @@
 
 import type { RawJson } from "../../../common/api/json/reader.ts";
 import { apiField } from "../../../common/api/schemas/common.ts";
-import { exceedsBytes } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes, QueueError } from "../../../common/base/errors.ts";
 import { parseTime } from "../../../common/base/rfc3339.ts";
+import { exceedsAttributeBytes } from "../../../common/base/task/attributes.ts";
 import { homeShardSetting } from "../../../common/base/task/home-shard.ts";
 import { parseTaskId } from "../../../common/base/task/id.ts";
 import {
@@ -185,7 +185,7 @@ interface NewTaskBody {
 export function checkAttributes(text: string, path: string): void {
   const field = fieldPath(path, "attributes");
   if (!text.startsWith("{")) throw fieldError(field, "must be a JSON object");
-  if (exceedsBytes(text, constants.attributesBytes)) {
+  if (exceedsAttributeBytes(text)) {
     throw fieldTooLarge(field, constants.attributesBytes, "attributes");
   }
 }

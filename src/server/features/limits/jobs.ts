@@ -81,7 +81,11 @@ export class Allocator {
         const views = all.map((seen) => seen && (seen.get(key) ?? null));
         if (home === shard) changes.push(...this.allocate(shard, view, views, isFull));
         else if (all[home]?.has(key) === false) changes.push(this.removeStray(shard, home, view));
-        const { commands, isChanging } = planKeyAllocations(shard, views, this.claimsOf(view, views, holdsKey));
+        const { commands, isChanging } = planKeyAllocations(
+          shard,
+          views,
+          this.claimsOf(view, views, holdsKey),
+        );
         const submitted = commands.map((one) => this.submit(one.shard, one.command));
         (isChanging ? changes : routine).push(...submitted);
       });

@@ -526,7 +526,10 @@ export class ShardLimiters implements Limiters, ActiveState {
     for (const pool of limiter.pools) this.lease(pool, queue.occupied);
     for (const limit of [...before, ...limiter.limits]) {
       const stays = before.includes(limit) && limit.limiters.has(limiter);
-      this.updateQueueHome(limit, stays || limit.limiters.size > Number(limit.limiters.has(limiter)));
+      this.updateQueueHome(
+        limit,
+        stays || limit.limiters.size > Number(limit.limiters.has(limiter)),
+      );
     }
     this.relink(limiter.keyQueues.values());
     for (const limit of before) this.dropLimitIfUnused(limit);

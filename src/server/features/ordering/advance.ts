@@ -60,7 +60,12 @@ export function releaseTask(
  * Cancels a task that the cancel of its owner has yet to reach. As the head, it would run although the
  * tasks before it were skipped. Returns whether it has left the order.
  */
-function cancelWithOwner(state: State, ordered: OrderedKey, block: TaskBlock, offset: number): boolean {
+function cancelWithOwner(
+  state: State,
+  ordered: OrderedKey,
+  block: TaskBlock,
+  offset: number,
+): boolean {
   if (!state.ownersOf(block)?.isCanceling?.(block)) return false;
   if (!isQueued(block.get(col.STATE, offset))) return false;
   const cleanup = state.attachmentsOf(block, offset)?.cleanupOf(block, offset, taskState.canceled);

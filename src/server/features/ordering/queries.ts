@@ -122,7 +122,11 @@ function waitingAt(shard: ShardData, rowKey: string): TaskRef[] {
   return holds
     .offsetsAt(rowKey, block)
     .filter((offset) => isQueued(block.get(col.STATE, offset)))
-    .map((offset) => ({ id: block.idOf(offset, home).toString("latin1"), blockKey: block.key, offset }));
+    .map((offset) => ({
+      id: block.idOf(offset, home).toString("latin1"),
+      blockKey: block.key,
+      offset,
+    }));
 }
 
 /** Returns the block that a position row refers to. */

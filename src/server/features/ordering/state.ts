@@ -219,7 +219,8 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     const key = rowKey.slice(orderPrefixes.position.length + 4, -9);
     const offsets: number[] = [];
     for (let i = 0; i < block.count; i++) {
-      if (block.getOptional(col.POSITION, i) === position && block.fairnessKeyOf(i) === key) offsets.push(i);
+      if (block.getOptional(col.POSITION, i) === position && block.fairnessKeyOf(i) === key)
+        offsets.push(i);
     }
     return offsets;
   }

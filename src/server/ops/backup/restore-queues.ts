@@ -5,7 +5,6 @@
  * be repeated without creating duplicates.
  */
 
-import { constants } from "../../../common/base/constants/index.ts";
 import type { Timers } from "../../../common/base/effects.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { mergeAttributes, type TaskAttributes } from "../../../common/base/task/attributes.ts";
@@ -53,8 +52,9 @@ export interface RestoreCounts {
 
 interface RestorableTask {
   readonly id: string;
+  readonly fairnessKey: string | undefined;
   /** The external id and the `originOf` of a task that has one. */
-  readonly external: { readonly id: string; readonly origin: unknown } | null;
+  readonly external: { readonly id: string; readonly origin: string } | null;
   /** The JSON body for `POST /v1/tasks`, or with an external id, of the operation `create`. */
   readonly task: string;
 }
@@ -65,7 +65,10 @@ interface Created {
 }
 
 /** Returns when a task was first created, which distinguishes tasks that reuse an external id. */
-const originOf = (task: Created) => task.attributes?.["restoredFrom"] ?? task.createdAt;
+function originOf({ attributes, createdAt }: Created): string {
+  const origin = attributes?.["restoredFrom"];
+  return typeof origin === "string" ? origin : createdAt;
+}
 
 const queuePath = (queue: string) => `/v1/queues/${encodeURIComponent(queue)}`;
 
@@ -95,7 +98,8 @@ export class QueuesRestorer {
     for (const name of queues) {
       const queue = shard.state.findQueue(tenant, name);
       if (!queue) continue;
-      if (queue.settings?.ordered === true) await this.checkOrder(shard, name);
+      const isOrdered = queue.settings?.ordered === true;
+      if (isOrdered) await this.checkOrder(shard, name);
       this.seen.add(name);
       for await (const page of readTaskPages(shard, tenant, listQueued(shard, queue))) {
         const found: RestorableTask[] = [];
@@ -104,7 +108,7 @@ export class QueuesRestorer {
           if (restorable === null) this.counts.skipped++;
           else found.push(restorable);
         }
-        await this.send(name, found);
+        await this.send(name, found, isOrdered);
       }
     }
   }
@@ -153,7 +157,11 @@ export class QueuesRestorer {
     }
   }
 
-  private async send(queue: string, found: readonly RestorableTask[]): Promise<void> {
+  private async send(
+    queue: string,
+    found: readonly RestorableTask[],
+    isOrdered: boolean,
+  ): Promise<void> {
     const missing: RestorableTask[] = [];
     for (let at = 0; at < found.length; at += concurrentLookups) {
       const some = found.slice(at, at + concurrentLookups);
@@ -163,6 +171,11 @@ export class QueuesRestorer {
         else this.counts[outcome]++;
       }
     }
+    for (const round of isOrdered ? oneOfEachKey(missing) : [missing])
+      await this.create(queue, round);
+  }
+
+  private async create(queue: string, missing: RestorableTask[]): Promise<void> {
     // Tasks with and without external ids need different requests, which must keep their order.
     while (missing[0]) {
       const isExternal = missing[0].external !== null;
@@ -261,6 +274,23 @@ export class QueuesRestorer {
   }
 }
 
+/**
+ * Splits tasks into rounds with at most one task of each key. The server may reject a task of a request
+ * and accept the next, which would then overtake it.
+ */
+function oneOfEachKey(tasks: readonly RestorableTask[]): RestorableTask[][] {
+  const rounds: RestorableTask[][] = [];
+  const counts = new Map<string, number>();
+  for (const task of tasks) {
+    const { fairnessKey: key = "" } = task;
+    const round = counts.get(key) ?? 0;
+    if (key !== "") counts.set(key, round + 1);
+    rounds[round] ??= [];
+    rounds[round].push(task);
+  }
+  return rounds;
+}
+
 /** Yields a queue's ready, delayed and waiting tasks, in the order in which they must be created again. */
 async function* listQueued(shard: Shard, queue: Queue) {
   const [tenant, name] = [queue.tenant.name, queue.name];
@@ -348,12 +378,11 @@ function restorableOf(task: TaskRead, id: string): RestorableTask | null {
     attributes: JSON.parse(attributes ?? "{}"),
   };
   const external = externalId === undefined ? null : { id: externalId, origin: originOf(created) };
-  const marked =
-    external && mergeAttributes(attributes, JSON.stringify({ restoredFrom: external.origin }));
-  const kept =
-    marked && Buffer.byteLength(marked) <= constants.attributesBytes ? marked : attributes;
+  const kept = external
+    ? mergeAttributes(attributes, JSON.stringify({ restoredFrom: external.origin }))
+    : attributes;
   // Insert the texts verbatim: parsing them would round long numbers.
   const more = kept === undefined ? "" : `,"attributes":${kept}`;
   const body = `${members.slice(0, -1)}${more},"payload":${payload}}`;
-  return { id, external, task: body };
+  return { id, fairnessKey: fields.fairnessKey, external, task: body };
 }

@@ -10,10 +10,7 @@ import type { TaskState } from "../../../common/base/task/state.ts";
 import { failureReasonNumber } from "../../../common/base/task/state.ts";
 import { anyFinishTime, type SkippedTask } from "../../../engine/queue/command.ts";
 import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
-import {
-  scanQuery,
-  tasksQuery,
-} from "../../../engine/shard/queries/core-queries.ts";
+import { scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
 import type {
   Scan,
   ScanFilter,

@@ -126,7 +126,14 @@ export class MultiShardEnv {
     }
   }
 
-  async create(shard: number, count: number, of = "", queue = "q", priority = 0, cost?: number): Promise<void> {
+  async create(
+    shard: number,
+    count: number,
+    of = "",
+    queue = "q",
+    priority = 0,
+    cost?: number,
+  ): Promise<void> {
     const key = blockKeyOf(this.created % 4000, false);
     this.owners.set(key, of);
     const task = { payload: "1", max: 1, delayMs: 0, runAtMs: 0 };

@@ -14,7 +14,11 @@ import {
   noPermits,
   ruleTagOf,
 } from "../../../../src/server/features/limits/allocation/key-state.ts";
-import { homeOfLimit, limitKey, totalPermitsOf } from "../../../../src/server/features/limits/limiter.ts";
+import {
+  homeOfLimit,
+  limitKey,
+  totalPermitsOf,
+} from "../../../../src/server/features/limits/limiter.ts";
 import { limitersOf } from "../../../../src/server/features/limits/state.ts";
 import { iterations } from "../../../prerequisites.ts";
 import type { Engine } from "./engine.ts";
@@ -144,11 +148,7 @@ test("a key's running tasks still count when another queue joins a single-shard 
 });
 
 /** Sets a limit in its home shard and then in the others. */
-async function setLimit(
-  env: MultiShardEnv,
-  limit: string,
-  perKey: LimitRule,
-): Promise<void> {
+async function setLimit(env: MultiShardEnv, limit: string, perKey: LimitRule): Promise<void> {
   const shards = env.engines.length;
   const home = homeOfLimit(tenant, limit, shards);
   const set = { kind: "setLimit", tenant, name: limit, settings: { perKey }, shards } as const;

@@ -1,6 +1,5 @@
 /** Routes that extend or settle a lease. They are hot, so they use callbacks instead of promises. */
 
-import { settleEndings } from "../../../../common/base/task/state.ts";
 import type Type from "typebox";
 import { apiField, naming } from "../../../../common/api/schemas/common.ts";
 import { exampleTask, resultSchema } from "../../../../common/api/schemas/tasks.ts";
@@ -25,6 +24,7 @@ import { formatTime } from "../../../../common/base/rfc3339.ts";
 import { withArtifacts } from "../../../../common/base/task/artifacts.ts";
 import { parseTaskId } from "../../../../common/base/task/id.ts";
 import type { TaskState } from "../../../../common/base/task/state.ts";
+import { settleEndings } from "../../../../common/base/task/state.ts";
 import { checkWorkerKey, endLeases } from "../../../router/admin/dead-workers.ts";
 import type { SettleBatch, SettleResults } from "../../../router/router.ts";
 import { originOfRequest, sendError, sendJson } from "../context.ts";

@@ -8,7 +8,13 @@ import type { LimitResult } from "../commands.ts";
 import { type Limit, limitKey, totalPermitsOf } from "../limiter.ts";
 import { limitersOf } from "../state.ts";
 import { jsonCommand } from "./commands.ts";
-import { type KeyAllocation, KeyLedger, type KeyReallocation, noPermits, ruleTagOf } from "./key-state.ts";
+import {
+  type KeyAllocation,
+  KeyLedger,
+  type KeyReallocation,
+  noPermits,
+  ruleTagOf,
+} from "./key-state.ts";
 import {
   type KeyAllocationRow,
   keyAllocationPrefix,

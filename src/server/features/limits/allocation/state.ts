@@ -146,11 +146,7 @@ export class Ledger {
  * @param wants - the demand of each shard; the first are served if there are fewer permits than shards
  * @param spareTo - the shard that gets all spare permits; by default they are spread evenly
  */
-export function dividePermits(
-  total: number,
-  wants: readonly number[],
-  spareTo?: number,
-): number[] {
+export function dividePermits(total: number, wants: readonly number[], spareTo?: number): number[] {
   const parts = wants.map(() => 0);
   let left = total;
   const give = (shards: readonly number[], safeTarget: (shard: number) => number) => {

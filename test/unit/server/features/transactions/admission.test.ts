@@ -170,3 +170,17 @@ test("a restored task keeps its external id, its rank and a null payload", async
   const [restored] = (await client.queues.read(queue, { tasks: [{ externalId: "a" }] })).tasks;
   deepEqual([restored?.rank, restored?.payload], [7, null]);
 });
+
+test("a repeated restore recognizes a task whose attributes were full", async (t) => {
+  const { home, run } = await start(t);
+  const attributes = JSON.stringify({ a: "x".repeat(constants.attributesBytes - 8) });
+  await run(create({ attributes }));
+  const { url, client, close } = await createTestServer();
+  t.after(close);
+  await client.queues.declare(queue, {});
+  const target = { url, token: "", tenant, queues: new Set([queue]) };
+  const restorer = new QueuesRestorer(target, createTimers(), fail);
+  await restorer.restoreShard(home);
+  await restorer.restoreShard(home);
+  deepEqual(restorer.counts, { restored: 1, known: 1, conflicting: 0, skipped: 0 });
+});
