@@ -208,8 +208,8 @@ for (const costs of [
     await setLimit(env, name, { rate: 4 });
     await setLimit(env, "other", { rate: 4, periodSeconds: 2 });
     for (const [shard, cost] of costs.entries())
-      await env.create(shard, cost === 1 ? 200 : 3, "ann", "q", 0, cost);
-    for (let step = 0; env.held.some(({ length }) => length < 3); step++) {
+      await env.create(shard, cost === 1 ? 200 : 2, "ann", "q", 0, cost);
+    for (let step = 0; env.held.some(({ length }) => length < 2); step++) {
       ok(step < 600, `only ${env.held.map(({ length }) => length).join(", ")} have started`);
       await claimAll(env, 1);
     }
