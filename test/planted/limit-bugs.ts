@@ -76,8 +76,8 @@ export const limitBugs: readonly Planted[] = [
     id: "L10",
     what: "permits that a shard still uses are allocated to another one",
     file: "src/server/features/limits/allocation/state.ts",
-    find: "    this.entries.set(shard, { version, target, reserved: maxPermits(target, used) });\n",
-    put: "    this.entries.set(shard, { version, target, reserved: used.tasks < 0 ? used : target });\n",
+    find: "    this.entries.set(shard, { version, target: kept, reserved: maxPermits(target, used) });\n",
+    put: "    this.entries.set(shard, { version, target: kept, reserved: used.tasks < 0 ? used : target });\n",
     test: "test/unit/engine/queue/shared-limits.test.ts",
   },
   {
