@@ -32,6 +32,7 @@ export async function runSeed(seed: number, features = allFeatures): Promise<Fai
       steps.push(step);
       await trial.run(step);
     }
+    await trial.finish();
     return null;
   } catch (error) {
     return { sequence: { ...setup, steps }, difference: toDifference(error) };
@@ -50,6 +51,7 @@ export async function replay(
       count++;
       await trial.run(step);
     }
+    await trial.finish();
     return null;
   } catch (error) {
     const steps = sequence.steps.slice(0, count);

@@ -43,6 +43,11 @@ export class Trial {
     return trial;
   }
 
+  /** Checks what the responses do not show. Call it after the last step. */
+  finish(): Promise<void> {
+    return this.product.checkRows();
+  }
+
   /** Runs a step, which takes at least 1 ms. @throws Difference */
   async run(step: Step): Promise<void> {
     const { product } = this;

@@ -6,6 +6,7 @@ import type {
   PlacementRecord,
   RaftGroupRecord,
   RaftStatusRecord,
+  UsageRecord,
 } from "../../common/api/generated/types.ts";
 import { formatAge } from "../../common/base/age.ts";
 import {
@@ -61,6 +62,7 @@ export async function runStatus(session: CliSession): Promise<number> {
     placement,
     ...level,
     tasks: work?.tasks,
+    usage: work?.usage,
     queueProblems,
   };
   output.print(value, () => [
@@ -78,7 +80,7 @@ export async function runStatus(session: CliSession): Promise<number> {
         ]
       : []),
     ...(zones.length === 0 ? [] : [`time-zone rules ${zones.join(", ")}`]),
-    ...(work === undefined ? [] : ["", tasksLine(work.tasks)]),
+    ...(work === undefined ? [] : ["", tasksLine(work.tasks), ...quotaLines(work.usage)]),
     "",
     ...(problems.length === 0 ? [verdict] : []),
     ...problems.map((problem) => terminal.style("red", problem)),
@@ -108,7 +110,15 @@ async function queryWork({ cluster }: Client) {
   if (overview === undefined) return undefined;
   const { ready, delayed, waiting, leased, completed, failed } = overview;
   const problems = overview.problems.filter((problem) => problem.startsWith("queue "));
-  return { tasks: { ready, delayed, waiting, leased, completed, failed }, problems };
+  const usage = await cluster.getUsage().catch(() => undefined);
+  return { tasks: { ready, delayed, waiting, leased, completed, failed }, usage, problems };
+}
+
+/** Returns a line for each quota that is set. */
+function quotaLines(usage: UsageRecord | undefined): string[] {
+  return Object.entries(usage ?? {}).flatMap(([name, { used, max }]) =>
+    max === null ? [] : `quota tenants.${name}: ${used} of ${max}`,
+  );
 }
 
 function tasksLine(counts: Readonly<Record<string, number>>): string {

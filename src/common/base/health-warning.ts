@@ -9,6 +9,7 @@ const queueKinds = [
   "failing_webhooks",
   "late_schedule",
   "full_pool",
+  "full_quota",
   "blocked_schedule",
 ] as const;
 

@@ -87,6 +87,7 @@ export class Applier {
   apply(command: Command, index: LogIndex, position: number): CommandResult {
     assert(this.planned === command, "apply follows prefetch", command.kind);
     this.planned = null;
+    this.state.meter?.begin(command);
     const result = this.execute(command, index, position);
     if (this.settleBlocks.length > 0) this.settleBlocks.length = 0;
     this.release();
@@ -100,7 +101,13 @@ export class Applier {
    */
   runFollowUps(): Prefetch[] | null {
     const { state } = this;
-    if (state.pendingFollowUps.size === 0) return null;
+    const prefetch = state.pendingFollowUps.size === 0 ? null : this.applyFollowUps();
+    if (prefetch === null) state.meter?.end();
+    return prefetch;
+  }
+
+  private applyFollowUps(): Prefetch[] | null {
+    const { state } = this;
     for (const row of state.pendingFollowUps) {
       const followUp = this.registry.followUps.get(row.charAt(0));
       const prefetch = followUp?.prefetch(state, row.slice(1));

@@ -1,6 +1,8 @@
 /**
  * What a command may add to a shard. Commands and leader jobs declare it (module.ts), and the
- * shard's leader admits or rejects it before logging (server/router/admission.ts).
+ * shard's leader admits or rejects it before logging (server/router/admission.ts). That rejects new
+ * work early and with a precise error. A footprint that is too small is caught by measuring
+ * (server/router/overdrafts.ts).
  */
 
 import type { QueueError } from "../../common/base/errors.ts";
@@ -14,7 +16,10 @@ export interface Footprint {
   readonly tasks: number;
   /** The queues that it creates unless they exist. They count against `tenants.queues`. */
   readonly queues: readonly string[];
-  /** The approximate bytes that it stores. More than 0 needs free disk space and memory. */
+  /**
+   * More than 0 if it stores data, which needs free disk space, memory and `tenants.storedBytes`. Until
+   * it is applied, it counts with this or its size in the log, whichever is larger.
+   */
   readonly bytes: number;
   /**
    * Whether one free task of the quota admits all `tasks`. Only for a single block, or for as
@@ -23,7 +28,8 @@ export interface Footprint {
   readonly mayExceed?: boolean;
   /**
    * Whether started tasks need `tasks` in order to finish. They may then exceed the quota up to
-   * `startedWorkQuota`, or tasks that fill it would wait for each other for ever.
+   * `startedWorkQuota`, or tasks that fill it would wait for each other for ever. Its `bytes` may
+   * exceed `tenants.storedBytes`.
    */
   readonly isForStartedWork?: boolean;
   /**
@@ -38,10 +44,11 @@ export type { StoreReader };
 
 export const noFootprint: Footprint = { tasks: 0, queues: [], bytes: 0 };
 
-/** Returns the footprint of a command that stores an object, such as a schedule, but no task. */
-export function footprintOfBytes(bytes: number): Footprint {
-  return { tasks: 0, queues: [], bytes: Math.max(1, bytes) };
-}
+/** The footprint of a command whose purpose is to store something other than a task. */
+export const footprintOfData: Footprint = { tasks: 0, queues: [], bytes: 1 };
+
+/** The same, if started tasks need it in order to finish. */
+export const footprintOfStartedWork: Footprint = { ...footprintOfData, isForStartedWork: true };
 
 /** Returns the footprint of a command that names queues, and so creates them. */
 export function footprintOfQueues(queues: readonly string[]): Footprint {

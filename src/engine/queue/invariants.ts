@@ -3,8 +3,9 @@
  * everything, so only tests and the simulator run them.
  */
 
-import { assert } from "../../common/base/assert.ts";
+import { assert, present } from "../../common/base/assert.ts";
 import { asBuffer, ByteWriter } from "../../common/base/bytes.ts";
+import { TenantCounts } from "./pools.ts";
 import type { ModuleRegistry } from "./registry.ts";
 import { col, doneStates, isPending, type TaskBlock, taskState } from "./state/block.ts";
 import { decodeBlock, encodeBlock } from "./state/block-codec.ts";
@@ -22,6 +23,7 @@ import type { Queue } from "./state/queue.ts";
 import { isResumedSeq, ReadyList, ReadyWindows } from "./state/ready-list.ts";
 import { readyByPriority } from "./state/ready-rows.ts";
 import { resultKey, type State } from "./state/state.ts";
+import { payerOf, sizeOfRow, taskOverheadBytes } from "./state/stored-bytes.ts";
 import { historyKeys } from "./state/task-history.ts";
 import { RecordCursor } from "./state/task-record.ts";
 import {
@@ -95,6 +97,7 @@ function encodedBlock(block: TaskBlock): Buffer {
 /** @throws InvariantError for the first invariant that is violated */
 export function checkInvariants(state: State, rows: Rows, registry: ModuleRegistry): void {
   const wanted = new Set<string>();
+  const blocks: TaskBlock[] = [];
   const counts = new Map<number, Counts>();
   for (const queue of state.queues.values()) counts.set(queue.id, new Counts());
   for (const [key, value] of rows) {
@@ -102,6 +105,7 @@ export function checkInvariants(state: State, rows: Rows, registry: ModuleRegist
     const row = asBuffer(value);
     const block = decodeBlock(key.slice(1), row, (id) => state.queues.get(id));
     assert(block.live > 0, "a stored block has live tasks", key.length);
+    blocks.push(block);
     wanted.add(key);
     wantRows(state, block, wanted);
     checkRecordsAndIds(block, rows, wanted);
@@ -121,6 +125,42 @@ export function checkInvariants(state: State, rows: Rows, registry: ModuleRegist
   }
   checkDue(state, rows);
   for (const module of registry.modules) module.check?.(state, rows);
+  checkStoredBytes(state, rows, blocks);
+}
+
+/** Checks each tenant's stored bytes against a recount of the rows. */
+function checkStoredBytes({ stored }: State, rows: Rows, blocks: readonly TaskBlock[]): void {
+  const counts = new TenantCounts();
+  for (const block of blocks) counts.add(payerOf(block.queue), recountBlock(block, rows));
+  const read = (key: string) => rows.get(key);
+  for (const [key, row] of rows) {
+    const owner = stored.owners[key.charCodeAt(0)]?.(key, read) ?? null;
+    const tenant = owner === null ? undefined : stored.tenantOf(owner);
+    if (tenant !== undefined) counts.add(tenant, sizeOfRow(key, row));
+  }
+  const tenants = stored.tenants();
+  for (const name of tenants) {
+    const bytes = stored.of(name);
+    assert(bytes === counts.of(name), "stored bytes", name, bytes, counts.of(name));
+  }
+  assert(tenants.length === counts.tenants, "tenants with stored bytes", counts.tenants);
+}
+
+function recountBlock(block: TaskBlock, rows: Rows): number {
+  const sizeOf = (key: string) => sizeOfRow(key, present(rows.get(key), "a task's row"));
+  const results = new Map<number, number>();
+  let bytes = sizeOf(block.payloadKey) + block.live * taskOverheadBytes;
+  for (let i = 0; i < block.count; i++) {
+    const number = Math.floor(block.get(col.RESULT, i) / 256);
+    if (number > 0 && !results.has(number)) results.set(number, sizeOf(resultKey(number)));
+    const result = results.get(number) ?? 0;
+    assert(block.get(col.RESULT_BYTES, i) === result, "the size of a result row", i);
+    const history = historyKeys(block, i).reduce((sum, key) => sum + sizeOf(key), 0);
+    assert(block.getOptional(col.HISTORY_BYTES, i) === history, "the size of a history", i);
+    bytes += history;
+  }
+  for (const size of results.values()) bytes += size;
+  return bytes;
 }
 
 const diagnosticCounts = ["completed", "unindexed"] as const;

@@ -24,6 +24,7 @@ import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { Queue } from "./state/queue.ts";
 import type { State, WallPositions } from "./state/state.ts";
+import type { RowOwner } from "./state/stored-bytes.ts";
 import type { TaskIndex } from "./task-index.ts";
 
 /** Any command or result. */
@@ -60,10 +61,11 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
    * Who may submit the command, and what it needs to be admitted (server/router/admission.ts):
    * - A function: clients. It returns what the command may add to the leader's state, and the
    *   command is rejected unless the node and the tenant's quotas have capacity for that.
-   * - `settle`: clients, even while the disk is almost full. The command adds nothing.
+   * - `settle`: clients, even while the disk is almost full. The command adds little or nothing.
    * - `always`: any node, whatever the condition of the leader. The command is rare and bounded.
    * - `leader`: only the leader itself; see `LeaderJob.admission`.
    *
+   * Whatever it declares, what it really writes is measured and bounded (server/router/overdrafts.ts).
    * A command that clients submit must have a `tenant` field.
    */
   readonly admission: FootprintRule<C> | "settle" | "always" | "leader";
@@ -87,6 +89,11 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
    * forwarded, the leader checks them against its own disk, as it does the results of a settle.
    */
   resultBytes?(command: C): number;
+  /**
+   * Returns whether the command lets admitted tasks finish, or removes something. It may then write
+   * more at the disk reserve and above a quota than other commands.
+   */
+  purpose?(command: C): "finish" | "remove" | null;
   /** Returns what must be loaded first. Called repeatedly until it returns null. */
   prefetch?(state: State, command: C): Prefetch[] | null;
   /** Executes the command. Everything that `prefetch` requested is in memory. */
@@ -96,10 +103,19 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
 }
 
 /** A module's rows, which `apply` writes through `state.overlay`. */
-export type RowType = StoredRows & (ResidentRows | { readonly load?: undefined });
+export type RowType = StoredRows & (ResidentRows | RowsOnDisk);
 
-/** Rows that are always in memory. Commands must prefetch all others. */
+/** Rows that commands must prefetch. */
+interface RowsOnDisk {
+  /** Who pays for them (state/stored-bytes.ts), or else what bounds them. */
+  readonly storage: RowOwner | { readonly boundedBy: string };
+  readonly load?: undefined;
+}
+
+/** Rows that are always in memory. */
 interface ResidentRows {
+  /** Who pays for them, if they hold a tenant's data and not just bookkeeping. */
+  readonly storage?: RowOwner;
   /** The pool that they are charged to, or what else bounds them (pools.ts). */
   readonly memory: MemoryUse;
   /** Loads a row when the store is opened. */

@@ -39,6 +39,7 @@ import { isPool, type Pool, queuePool } from "./pools.ts";
 import { progressPool } from "./state/activity.ts";
 import { prefixes } from "./state/keys.ts";
 import { State } from "./state/state.ts";
+import type { RowOwner } from "./state/stored-bytes.ts";
 
 const coreModules = [
   adminModule,
@@ -125,6 +126,8 @@ export class ModuleRegistry {
   readonly followUps: ReadonlyMap<string, FollowUp>;
   /** The newest feature level whose commands and rows these modules read. */
   readonly newestLevel: number;
+  /** By the code of a row prefix. */
+  private readonly rowOwners: RowOwner[] = [];
   private readonly byKind = new Map<string, CommandType>();
   private readonly byNumber: CommandType[] = [];
   private readonly createLimiters: (host: LimiterHost) => Limiters;
@@ -154,9 +157,11 @@ export class ModuleRegistry {
       assert(admission === "create" || admission === "settle", "a job declares its admission");
     }
     const taken = new Set<string>(Object.values(prefixes));
-    for (const { prefix } of this.rows) {
+    for (const { prefix, storage, load } of this.rows) {
       assert(prefix.length === 1 && !taken.has(prefix), "row prefixes are unique", prefix);
       taken.add(prefix);
+      assert(!!load || storage !== undefined, "rows on disk declare their storage", prefix);
+      if (typeof storage === "function") this.rowOwners[prefix.charCodeAt(0)] = storage;
     }
     const [factory, ...others] = modules.flatMap(({ createLimiters }) => createLimiters ?? []);
     assert(factory !== undefined && others.length === 0, "exactly one module provides limiters");
@@ -166,6 +171,7 @@ export class ModuleRegistry {
   /** Creates a shard's state. @param isEmpty - true for a new shard, whose store has no rows */
   createState(isEmpty: boolean): State {
     const state = new State(isEmpty, this.createLimiters);
+    state.stored.owners = this.rowOwners;
     state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
     state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
     state.observers = this.modules.flatMap(({ createObserver }) => createObserver?.(state) ?? []);

@@ -33,6 +33,7 @@ import {
 import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import type { State } from "./state/state.ts";
+import { taskOverheadBytes } from "./state/stored-bytes.ts";
 import { dropHistory } from "./state/task-history.ts";
 import {
   failedChanged,
@@ -586,6 +587,7 @@ export class Transition {
     if (--block.live === 0) unindexCreation(state, block);
     this.hasRemoved = true;
     if (block.ids !== null) state.ids.remove(block, offset);
+    state.stored.chargeQueue(block.queue, -taskOverheadBytes);
     dropHistory(state, block, offset);
     state.setResult(block, offset, 0);
     state.blockBytes += block.clear(offset);

@@ -89,6 +89,7 @@ export function putCheckpoint(
     batch.put(keyBytes(prefixes.tenant + tenant.name), cursor);
   }
   state.dirtyTenants.clear();
+  state.stored.save((key, row) => (row ? batch.put(keyBytes(key), row) : batch.del(keyBytes(key))));
   putStateRow(batch, state, applied);
 }
 
@@ -173,6 +174,9 @@ export async function readState(
   });
   await forEachRow(kv, prefixes.tenant, (key, value) => {
     state.tenant(key.toString("latin1", 1)).cursor = value.readUInt32BE(0);
+  });
+  await forEachRow(kv, prefixes.storedBytes, (key, value) => {
+    state.stored.load(key.toString("latin1"), value);
   });
   for (const { prefix, load } of registry.rows) {
     if (!load) continue;

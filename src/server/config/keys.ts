@@ -385,6 +385,11 @@ export const configKeys = {
     0,
     "maximum unfinished and failed tasks per tenant, including webhook calls; excess creates fail with rate_limited, and schedules wait; 0: unlimited",
   ),
+  "tenants.storedBytes": key(
+    integer(0, 10 ** 15),
+    0,
+    "maximum stored bytes per tenant, including finished tasks, results, steps, values and events; excess writes fail with rate_limited, and schedules wait; 0: unlimited",
+  ),
   "tenants.requestsPerSecond": key(
     integer(0, 10_000_000),
     0,

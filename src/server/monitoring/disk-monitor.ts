@@ -18,7 +18,7 @@ export interface DiskMonitorDeps extends Pick<Effects, "logger" | "timers"> {
   readonly isImpaired: () => boolean;
   /** @returns whether another node can take over leadership */
   readonly setEligibility: (condition: Eligibility) => boolean;
-  readonly setLevel: (level: SpaceLevel, isTransferring: boolean) => void;
+  readonly setLevel: (level: SpaceLevel, isTransferring: boolean, reserveBytes: number) => void;
 }
 
 export interface DiskMonitor extends TimerHandle {
@@ -32,7 +32,7 @@ export function startDiskMonitor(deps: DiskMonitorDeps): DiskMonitor {
   let goodSamples = recoverySamples;
   let timer: TimerHandle;
   const check = (): void => {
-    const { level, freeBytes } = deps.sample();
+    const { level, freeBytes, reserveBytes } = deps.sample();
     goodSamples = level === "ok" ? goodSamples + 1 : 0;
     const eligibility =
       goodSamples < recoverySamples || deps.isImpaired()
@@ -42,7 +42,7 @@ export function startDiskMonitor(deps: DiskMonitorDeps): DiskMonitor {
     // Keep accepting creates until another node has taken over, and if this one is briefly
     // re-elected.
     const acceptsAll = isTransferring && level === "no_creates";
-    deps.setLevel(acceptsAll ? "ok" : level, isTransferring);
+    deps.setLevel(acceptsAll ? "ok" : level, isTransferring, reserveBytes);
     if (level !== lastLevel)
       deps.logger.warn("free space of the data directory", { room: level, freeBytes });
     lastLevel = level;

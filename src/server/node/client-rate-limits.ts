@@ -1,4 +1,4 @@
-/** Creates the client rate limiter, and registers the metrics of rate limits and tenant quotas. */
+/** Creates the client rate limiter, and registers its metrics. */
 import { ClientRateLimiter, type RateLimitScope } from "../../common/base/client-rate-limiter.ts";
 import { decodeJson, encodeJson } from "../../common/base/codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
@@ -14,7 +14,6 @@ import type { ShardRouter } from "../router/shard-router.ts";
 export function createRateLimiter(
   { tenants, addresses }: Config,
   { clock, metrics }: NodeEffects,
-  router: ShardRouter,
 ): ClientRateLimiter {
   const rates = new ClientRateLimiter(clock, {
     tenant: { requests: tenants.requestsPerSecond, bytes: tenants.bytesPerSecond },
@@ -28,19 +27,6 @@ export function createRateLimiter(
         return { value: rates.rejected[by], labels: { by } };
       }),
   );
-  metrics.gaugeFrom("quorumq_tenant_tasks", "Stored tasks by tenant, and the quota", () => {
-    const quota = { value: tenants.tasks, labels: { tenant: "", kind: "max" } };
-    if (tenants.tasks === 0) return [quota];
-    const { usage } = router.admission;
-    const counts = [...usage.tenants()]
-      .map((tenant) => [tenant, usage.tasks(tenant)] as const)
-      .sort((a, b) => b[1] - a[1])
-      .slice(0, constants.metricQueues);
-    return [
-      quota,
-      ...counts.map(([tenant, value]) => ({ value, labels: { tenant, kind: "stored" } })),
-    ];
-  });
   return rates;
 }
 

@@ -17,6 +17,7 @@ import { stepsFeature } from "../features/steps/index.ts";
 import { topicsFeature } from "../features/topics/index.ts";
 import { transactionsFeature } from "../features/transactions/index.ts";
 import { uniqueFeature } from "../features/unique/index.ts";
+import { usageFeature } from "../features/usage/index.ts";
 import { webhooksFeature } from "../features/webhooks/index.ts";
 import { workflowsFeature } from "../features/workflows/index.ts";
 
@@ -40,6 +41,7 @@ export const features: readonly Feature[] = [
   transactionsFeature,
   topicsFeature,
   definitionsFeature,
+  usageFeature,
   clockFeature,
   placementFeature,
 ];

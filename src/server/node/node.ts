@@ -430,8 +430,8 @@ export class QueueNode implements ManagedNode {
       },
       isImpaired: () => this.leaderHealth?.isHealthy === false,
       setEligibility: (condition) => this.network?.setEligibility(condition) ?? false,
-      setLevel: (level, isTransferring) =>
-        this.router?.admission.setSpaceLevel(level, isTransferring),
+      setLevel: (level, isTransferring, reserveBytes) =>
+        this.router?.admission.setSpaceLevel(level, isTransferring, reserveBytes),
     });
     this.spaceWatch = monitor;
     if (this.router) this.router.admission.sampleSpace = monitor.sampleNow;
@@ -475,7 +475,7 @@ export class QueueNode implements ManagedNode {
     for (const feature of features) feature.registerMetrics?.(context);
     const warnings = () =>
       mergeWarnings([this.health ?? { warnings: [] }, ...this.otherStatuses()]);
-    const rates = createRateLimiter(config, effects, router);
+    const rates = createRateLimiter(config, effects);
     if (part) this.peerHandlers.set(rpcKinds.rates, shareRates(rates, part.link, router, timers));
     const common = {
       authenticator,

@@ -5,7 +5,8 @@
  * A command that adds nothing needs only capacity in the proposer and a disk that is not completely
  * full. A command that declares a `Footprint` (engine/queue/footprint.ts) also needs a node that is not
  * draining or short of memory, a disk above its reserve, and capacity in its tenant's quotas.
- * Whatever stays in memory needs capacity in a pool (pool-guard.ts).
+ * Whatever stays in memory needs capacity in a pool (pool-guard.ts). At the reserve and above a quota,
+ * what any command really writes is measured and bounded (overdrafts.ts).
  *
  * The shard's leader decides, with its own disk and its own replicas. A node that forwards a
  * command checks that it is not draining or short of memory itself. For creates it also checks the
@@ -13,7 +14,7 @@
  */
 
 import { constants } from "../../common/base/constants/index.ts";
-import { startedWorkQuota, type TenantQuotas } from "../../common/base/constants/tenancy.ts";
+import type { TenantQuotas } from "../../common/base/constants/tenancy.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { systemTenant } from "../../common/base/webhooks.ts";
 import type { CreateGroup, NewTasks } from "../../engine/queue/command.ts";
@@ -28,10 +29,11 @@ import type { State } from "../../engine/queue/state/state.ts";
 import type { CommandCallback } from "../../engine/shard/proposer.ts";
 import type { JobTicket, Shard } from "../../engine/shard/shard-port.ts";
 import type { SpaceLevel } from "../../engine/storage/free-space.ts";
+import { Overdrafts, startedWorkQuota } from "./overdrafts.ts";
 import { PoolGuard } from "./pool-guard.ts";
 import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
 import { noReplica } from "./shard-routes.ts";
-import { type Reservation, TenantUsage } from "./tenant-usage.ts";
+import { combined, type Reservation, TenantUsage } from "./tenant-usage.ts";
 
 export interface AdmissionDeps {
   readonly registry: ModuleRegistry;
@@ -57,14 +59,19 @@ interface SharedReservation extends Reservation {
 }
 
 export class Admission {
+  readonly quotas: TenantQuotas;
   readonly usage: TenantUsage;
   readonly pools: PoolGuard;
+  private readonly overdrafts: Overdrafts;
   /** Samples the free space now, and calls `setSpaceLevel` if its level has changed. */
   sampleSpace: (() => void) | null = null;
   private readonly deps: AdmissionDeps;
   /** `tenants.tasks`; 0 = unlimited. */
   private readonly tasksMax: number;
+  /** `tenants.storedBytes`; 0 = unlimited. */
+  private readonly bytesMax: number;
   private readonly tooManyTasks: QueueError;
+  private readonly tooManyBytes: QueueError;
   private readonly tooManyQueues: QueueError;
   /** Under a task quota, the reservations of the creates in flight that have an id. */
   private readonly creates = new Map<string, SharedReservation>();
@@ -78,8 +85,9 @@ export class Admission {
   private drainError: QueueError | null = null;
 
   constructor(deps: AdmissionDeps) {
-    const { tasks = 0, queues } = deps.quotas;
+    const { tasks = 0, storedBytes = 0, queues } = deps.quotas;
     this.deps = deps;
+    this.quotas = deps.quotas;
     this.usage = new TenantUsage(deps.shards);
     this.pools = new PoolGuard({
       shards: deps.shards,
@@ -88,6 +96,19 @@ export class Admission {
     });
     this.tasksMax = tasks;
     this.tooManyTasks = quotaError(`the tenant has ${tasks} unfinished tasks (tenants.tasks)`);
+    this.bytesMax = storedBytes;
+    this.tooManyBytes = quotaError(
+      `the tenant has reached its quota of ${storedBytes} stored bytes (tenants.storedBytes): ` +
+        "delete finished tasks, values or events, or wait until they expire",
+    );
+    this.overdrafts = new Overdrafts({
+      registry: deps.registry,
+      shards: deps.shards,
+      usage: this.usage,
+      pools: this.pools,
+      tasks: { max: tasks, error: this.tooManyTasks },
+      bytes: { max: storedBytes, error: this.tooManyBytes },
+    });
     this.tooManyQueues = new QueueError(
       "overloaded",
       `a tenant has at most ${queues} queues (tenants.queues): ` +
@@ -99,11 +120,19 @@ export class Admission {
   // The node's condition
 
   /** @param isTransferring - whether nodes with free space are about to take over leadership */
-  setSpaceLevel(level: SpaceLevel, isTransferring = false): void {
+  setSpaceLevel(
+    level: SpaceLevel,
+    isTransferring = false,
+    reserveBytes: number = constants.freeReserveBytes,
+  ): void {
     this.spaceLevel = level;
     this.isTransferring = isTransferring;
     this.unsampledBytes = 0;
     this.reserveError = level === "ok" ? null : this.diskError("the disk reserve is reached");
+    const text = "the disk reserve is reached, and the tenant has used its part of it";
+    // Claims end for everybody at half of the reserve, and one tenant may use half of the way there.
+    const max = level === "last" ? constants.overdraftBytes : reserveBytes / 4;
+    this.overdrafts.setReserve(level === "ok" ? null : { max, error: this.diskError(text) });
   }
 
   /**
@@ -183,7 +212,7 @@ export class Admission {
   }
 
   /**
-   * Admits a command according to its type's declaration.
+   * Admits a command by what its kind has written, and by its type's declaration.
    * @param bytes - the approximate size of the command in the log
    * @param isInternal - true for the node's own commands, which needs no capacity unless it grows
    * @returns the reservation to release when the command has ended; see `releasing`
@@ -194,6 +223,24 @@ export class Admission {
     command: NonCreateCommand,
     bytes: number,
     isInternal = false,
+  ): Reservation | null {
+    const { tenant = "" } = command as { tenant?: string };
+    const rule = this.deps.registry.commandType(command.kind)?.admission;
+    const isMeasured = rule !== undefined && rule !== "always" && this.leaderOf(target) !== null;
+    const measured = isMeasured ? this.overdrafts.admit(tenant, command, bytes, isInternal) : null;
+    try {
+      return combined(measured, this.admitDeclared(target, command, bytes, isInternal));
+    } catch (error) {
+      measured?.release();
+      throw error;
+    }
+  }
+
+  private admitDeclared(
+    target: ShardTarget,
+    command: NonCreateCommand,
+    bytes: number,
+    isInternal: boolean,
   ): Reservation | null {
     const { tenant = "" } = command as { tenant?: string };
     const shard = this.leaderOf(target);
@@ -226,15 +273,22 @@ export class Admission {
     if (this.isDiskFull && this.leaderOf(target)) throw this.diskError("the disk is full");
     const error = capacityError(target, tenant, bytes);
     if (error) throw error;
+    this.overdrafts.watch(tenant);
   }
 
   /** Returns why a settle with a result of `bytes` is rejected now, or null. */
-  checkResultSize(bytes: number): QueueError | null {
+  checkResultSize(tenant: string, bytes: number): QueueError | null {
     const level = this.spaceLevel;
-    if (level === "ok" || bytes <= 0 || !this.leadsAny) return null;
+    if (level === "ok" || bytes <= 0 || !this.leadsAny)
+      return bytes > constants.reserveResultBytes ? this.overdrafts.checkLeases(tenant) : null;
     if (level !== "last" && bytes <= constants.reserveResultBytes) return null;
     if (this.isTransferring) return this.reserveError;
     return level === "last" ? noSpaceForResults : resultTooLargeForDisk;
+  }
+
+  /** Returns whether a progress report of `bytes` is stored now. Unlike a result, it can be repeated. */
+  acceptsReport(tenant: string, bytes: number): boolean {
+    return !this.checkResultSize(tenant, bytes) && !this.overdrafts.checkLeases(tenant);
   }
 
   /** Returns why the claim of a local worker is rejected now, or null. */
@@ -248,7 +302,10 @@ export class Admission {
       : (this.leaseError(tenant) ?? capacityError(led, tenant, 0));
   }
 
-  /** Admits a claim that another node has forwarded. @throws QueueError overloaded */
+  /**
+   * Admits a claim that another node has forwarded.
+   * @throws QueueError insufficient_storage, overloaded, rate_limited
+   */
   admitForwardedClaim(shard: Shard, tenant: string): void {
     const error = this.leaseError(tenant) ?? capacityError(shard, tenant, 0);
     if (error) throw error;
@@ -294,7 +351,8 @@ export class Admission {
 
   /** A leased task stays in memory, so claims from a backlog on disk could fill the heap. */
   private leaseError(tenant: string): QueueError | null {
-    if (!this.memoryError) return null;
+    const spent = this.overdrafts.checkLeases(tenant);
+    if (spent || !this.memoryError) return spent;
     let leased = 0;
     for (const shard of this.deps.shards) leased += shard?.state.tenants.get(tenant)?.leased ?? 0;
     return leased < constants.pressureLeases ? null : tooManyLeases;
@@ -306,13 +364,13 @@ export class Admission {
   }
 
   /**
-   * A shortcut for the usual create, which allocates nothing: the node is healthy, there is no task
+   * A shortcut for the usual create, which allocates nothing: the node is healthy, there is no
    * quota, and the tasks add no queue, copy or permit pool. Returns false in any other case.
    */
   private admitUnrestricted(shard: Shard, { tenant, queue, records }: NewTasks): boolean {
     const isHealthy = (this.drainError ?? this.reserveError ?? this.memoryError) === null;
     const isSampled = this.unsampledBytes < constants.admissionSampleBytes;
-    if (!isHealthy || !isSampled || this.tasksMax > 0) return false;
+    if (!isHealthy || !isSampled || this.tasksMax > 0 || this.bytesMax > 0) return false;
     const settings = shard.state.findQueue(tenant, queue)?.settings;
     if (settings === undefined || settings?.copyTo) return false;
     if (settings?.limits && shard.state.home.shards > 1) return false;
@@ -373,7 +431,7 @@ export class Admission {
     const knowsQueues = replica || quotas.queues <= constants.usageReportQueues;
     const queues = knowsQueues ? this.newQueues(tenant, footprint) : noFootprint.queues;
     const error = this.checkQuotas(tenant, footprint, queues);
-    if (!error) return this.reserve(tenant, footprint.tasks, queues, true);
+    if (!error) return this.reserve(tenant, footprint, queues, true);
     // Without a replica, only the leader can recognize a repeated request.
     if (footprint.refine && (!replica || footprint.refine(replica.store).tasks === 0)) return null;
     throw error;
@@ -393,7 +451,8 @@ export class Admission {
     const { footprint, error } = this.checkRefined(shard, tenant, own, records);
     if (error) throw error;
     this.admitSettle(shard, owner.tenant, bytes);
-    return this.accept(shard, tenant, footprint, records);
+    const isLarger = footprint.bytes > 0 && bytes > footprint.bytes;
+    return this.accept(shard, tenant, isLarger ? { ...footprint, bytes } : footprint, records);
   }
 
   /** Like `check`, but refines the footprint before rejecting it. Returns the one that counts. */
@@ -446,8 +505,10 @@ export class Admission {
     footprint: Footprint,
     queues: readonly string[],
   ): QueueError | null {
-    const { tasks } = footprint;
-    const max = footprint.isForStartedWork ? startedWorkQuota(this.tasksMax) : this.tasksMax;
+    const { tasks, bytes, isForStartedWork } = footprint;
+    const needsBytes = this.bytesMax > 0 && bytes + tasks > 0 && !isForStartedWork;
+    if (needsBytes && this.usage.bytes(tenant) >= this.bytesMax) return this.tooManyBytes;
+    const max = isForStartedWork ? startedWorkQuota(this.tasksMax) : this.tasksMax;
     const free =
       tasks > 0 ? this.freeTasks(tenant) + max - this.tasksMax : Number.POSITIVE_INFINITY;
     if (free <= 0) return this.tooManyTasks;
@@ -469,27 +530,21 @@ export class Admission {
     records?: Records,
   ): Reservation | null {
     this.unsampledBytes += footprint.bytes;
-    const quota = this.reserve(tenant, footprint.tasks, this.newQueues(tenant, footprint), false);
+    const quota = this.reserve(tenant, footprint, this.newQueues(tenant, footprint), false);
     const request = this.poolRequest(shard, tenant, footprint, records);
-    if (!request) return quota;
-    const memory = this.pools.reserve(tenant, request);
-    return {
-      release() {
-        quota?.release();
-        memory.release();
-      },
-    };
+    return combined(quota, request && this.pools.reserve(tenant, request));
   }
 
   private reserve(
     tenant: string,
-    count: number,
+    footprint: Footprint,
     queues: readonly string[],
     isForwarded: boolean,
   ): Reservation | null {
-    const tasks = this.tasksMax > 0 ? count : 0;
-    if (tasks === 0 && queues.length === 0) return null;
-    return this.usage.reserve(tenant, tasks, queues, isForwarded);
+    const tasks = this.tasksMax > 0 ? footprint.tasks : 0;
+    const bytes = this.bytesMax > 0 ? footprint.bytes : 0;
+    if (tasks === 0 && bytes === 0 && queues.length === 0) return null;
+    return this.usage.reserve(tenant, tasks, queues, isForwarded, bytes);
   }
 
   private newQueues(tenant: string, { queues }: Footprint): readonly string[] {

@@ -14,6 +14,7 @@ import type { SettleCommand } from "../../engine/queue/command.ts";
 import { SettleGroupWriter } from "../../engine/queue/commands/settle-groups.ts";
 import type { CommandResult } from "../../engine/queue/registry.ts";
 import { encodeException } from "../../engine/queue/state/task-exceptions.ts";
+import { truncatedLength } from "../../engine/queue/state/task-history.ts";
 import type { CommandCallback } from "../../engine/shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import { Countdown, errorOfCode } from "./create-batch.ts";
@@ -136,13 +137,25 @@ export class SettleBatchBuilder implements SettleBatch {
   nextException(given: TaskException): void {
     const exception = boundException(given);
     const bytes = exception ? encodeException(exception) : null;
-    this.exception = bytes && !this.deps.admission.checkResultSize(bytes.length) ? bytes : null;
+    this.exception = bytes && !this.checkSize(bytes.length) ? bytes : null;
   }
 
   complete(id: Uint8Array, at: number, leaseToken: number, result: Uint8Array | null): void {
-    const rejected = result && this.deps.admission.checkResultSize(result.length);
+    const rejected = result && this.checkSize(result.length);
     if (rejected) this.addRejected(rejected);
     else this.writerForResult(id, at)?.complete(id, at, leaseToken, result);
+  }
+
+  private checkSize(bytes: number): QueueError | null {
+    return this.deps.admission.checkResultSize(this.by.tenant, bytes);
+  }
+
+  /** Encodes a reason. One that would be rejected as a result is truncated, so that the lease ends. */
+  private reasonBytes(reason: string): Buffer {
+    if (reason === "") return noBytes;
+    const bytes = Buffer.from(reason);
+    if (!this.checkSize(bytes.length)) return bytes;
+    return bytes.subarray(0, truncatedLength(bytes, constants.reserveResultBytes));
   }
 
   private writerForResult(id: Uint8Array, at: number): SettleGroupWriter | null {
@@ -164,18 +177,18 @@ export class SettleBatchBuilder implements SettleBatch {
     error: Uint8Array,
     result: Uint8Array | null,
   ): void {
-    const rejected = this.deps.admission.checkResultSize(error.length + (result?.length ?? 0));
+    const rejected = this.checkSize(error.length + (result?.length ?? 0));
     if (rejected) this.addRejected(rejected);
     else this.writerForResult(id, at)?.fail(id, at, leaseToken, error, result);
   }
 
   nack(id: Uint8Array, at: number, leaseToken: number, delayMs: number, reason: string): void {
-    const bytes = reason === "" ? noBytes : Buffer.from(reason);
+    const bytes = this.reasonBytes(reason);
     this.writerForResult(id, at)?.nack(id, at, leaseToken, delayMs, bytes);
   }
 
   postpone(id: Uint8Array, at: number, leaseToken: number, delayMs: number, reason: string): void {
-    const bytes = reason === "" ? noBytes : Buffer.from(reason);
+    const bytes = this.reasonBytes(reason);
     this.traceSettle(id, at);
     this.sliceFor(id, at)?.writer.postpone(id, at, leaseToken, delayMs, bytes);
   }
@@ -195,7 +208,7 @@ export class SettleBatchBuilder implements SettleBatch {
     const slice = this.sliceFor(id, at);
     slice?.writer.heartbeat(id, at, leaseToken, extendMs);
     // When the disk is nearly full, drop the report and only renew the lease.
-    if (report !== null && !this.deps.admission.checkResultSize(report.length)) {
+    if (report !== null && this.deps.admission.acceptsReport(this.by.tenant, report.length)) {
       slice?.addReport(this.count - 1, report);
     }
   }

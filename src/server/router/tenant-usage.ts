@@ -1,5 +1,5 @@
 /**
- * Counts each tenant's tasks and queue names for its quotas: those in the local replicas, those of
+ * Counts each tenant's tasks, stored bytes and queue names for its quotas: those in the local replicas, those of
  * the commands that this node has admitted and not yet applied, and those that the leaders of other
  * shards have reported (usage-exchange.ts). A shard counts once: by its replica if there is one.
  */
@@ -13,12 +13,25 @@ export interface Reservation {
   release(): void;
 }
 
+/** Returns a reservation that releases both. */
+export function combined(a: Reservation | null, b: Reservation | null): Reservation | null {
+  if (!a || !b) return a ?? b;
+  return {
+    release() {
+      a.release();
+      b.release();
+    },
+  };
+}
+
 /** What a tenant's commands in flight will add. */
 interface Reserved {
   commands: number;
   tasks: number;
   /** The tasks of commands that were forwarded, which their leader counts too. */
   forwardedTasks: number;
+  bytes: number;
+  forwardedBytes: number;
   /** The number of reservations for each name that is not in use. */
   readonly queues: Map<string, number>;
 }
@@ -39,6 +52,7 @@ interface NameCount {
 
 interface ReportedUsage {
   readonly tasks: number;
+  readonly bytes: number;
   readonly queues: ReadonlySet<string> | undefined;
 }
 
@@ -53,9 +67,9 @@ interface ReportedShard {
 const noReports: readonly ReportedShard[] = [];
 
 /** Returns the tenant's unfinished and failed tasks in a shard, including its webhook calls. */
-export function tasksIn({ state }: Shard, tenant: string): number {
+export function tasksIn({ state }: Pick<Shard, "state">, tenant: string): number {
   const calls = state.findQueue(systemTenant, tenant)?.storedTasks ?? 0;
-  return (state.tenants.get(tenant)?.tasks ?? 0) + calls;
+  return (state.tenants.get(tenant)?.tasks ?? 0) + calls + state.heldTasks.of(tenant);
 }
 
 /** Returns the sets of queue names that the tenant uses in a shard. */
@@ -64,10 +78,13 @@ export function queueNamesIn({ state }: Shard, tenant: string) {
   return parts.filter((names) => names !== undefined);
 }
 
-/** Returns the tenants that have queues or webhook calls in a shard, possibly with repeats. */
-export function tenantsIn({ state: { tenants, heldQueues } }: Shard): string[] {
-  const callers = tenants.get(systemTenant)?.queues.keys() ?? [];
-  const names = [...tenants.keys(), ...heldQueues.flatMap((of) => [...of.keys()]), ...callers];
+/** Returns the tenants that have queues or store anything in a shard, possibly with repeats. */
+export function tenantsIn({ state: { tenants, heldQueues, stored } }: Shard): string[] {
+  const names = [
+    ...tenants.keys(),
+    ...heldQueues.flatMap((of) => [...of.keys()]),
+    ...stored.tenants(),
+  ];
   return names.filter((name) => name !== systemTenant);
 }
 
@@ -75,7 +92,7 @@ export class TenantUsage {
   /** By shard number. It includes shards with a local replica, which may be dropped at any time. */
   readonly reported = new Map<number, ReportedShard>();
   readonly reserved = new Map<string, Reserved>();
-  /** Called after a command has reserved or released tasks, and perhaps queue names. */
+  /** Called after a command has reserved or released tasks or bytes, and perhaps queue names. */
   onReserved: ((tenant: string, hasQueues: boolean) => void) | null = null;
   /** By shard number, with null where this node has no replica. */
   private readonly shards: readonly (Shard | null)[];
@@ -95,6 +112,15 @@ export class TenantUsage {
     return tasks;
   }
 
+  /** Returns the bytes that the tenant stores. */
+  bytes(tenant: string): number {
+    const reserved = this.reserved.get(tenant);
+    let bytes = (reserved?.bytes ?? 0) + (reserved?.forwardedBytes ?? 0);
+    for (const shard of this.shards) if (shard) bytes += shard.state.stored.of(tenant);
+    for (const { tenants } of this.remoteShards()) bytes += tenants.get(tenant)?.bytes ?? 0;
+    return bytes;
+  }
+
   /** Returns the reports that count. Only a leader gets any, so those of other nodes are outdated. */
   private remoteShards(): readonly ReportedShard[] {
     const { shards, reported } = this;
@@ -104,7 +130,7 @@ export class TenantUsage {
     return remote;
   }
 
-  /** Returns the tenants that have queues or webhook calls. */
+  /** Returns the tenants that have queues or store anything. */
   tenants(): Set<string> {
     return new Set([
       ...this.reserved.keys(),
@@ -169,17 +195,21 @@ export class TenantUsage {
     tasks: number,
     queues: readonly string[],
     isForwarded: boolean,
+    bytes = 0,
   ): Reservation {
     const own = this.reserved.get(tenant) ?? {
       commands: 0,
       tasks: 0,
       forwardedTasks: 0,
+      bytes: 0,
+      forwardedBytes: 0,
       queues: new Map(),
     };
     this.reserved.set(tenant, own);
     const add = (sign: number) => {
       own.commands += sign;
       own[isForwarded ? "forwardedTasks" : "tasks"] += sign * tasks;
+      own[isForwarded ? "forwardedBytes" : "bytes"] += sign * bytes;
       for (const name of queues) {
         const count = (own.queues.get(name) ?? 0) + sign;
         if (count > 0) own.queues.set(name, count);

@@ -27,7 +27,7 @@ export interface UsageExchangeDeps extends Pick<Effects, "clock" | "timers"> {
 /** A tenant's queue names are omitted unless they may have changed. */
 interface ShardReport {
   readonly shard: number;
-  readonly tenants: (readonly [tenant: string, tasks: number, queues?: string[]])[];
+  readonly tenants: (readonly [tenant: string, tasks: number, bytes: number, queues?: string[]])[];
 }
 
 /** The JSON body of a request. */
@@ -55,7 +55,7 @@ export class UsageExchange {
   /** The sum of the applied indexes of `led` at the last scan. */
   private applied = -1;
   /** Version tags of what the last scan found, by tenant. */
-  private scanned = new Map<string, { readonly tasks: string; readonly queues: string }>();
+  private scanned = new Map<string, { readonly counts: string; readonly queues: string }>();
   private sentAtMs = Number.NEGATIVE_INFINITY;
   private timer: TimerHandle | null = null;
   private job: Job | null = null;
@@ -63,7 +63,7 @@ export class UsageExchange {
   constructor(deps: UsageExchangeDeps) {
     this.deps = deps;
     this.sharesQueues = deps.quotas.queues <= constants.usageReportQueues;
-    if (!deps.quotas.tasks && !this.sharesQueues) return;
+    if (!deps.quotas.tasks && !deps.quotas.storedBytes && !this.sharesQueues) return;
     deps.usage.onReserved = (tenant, hasQueues) => this.markChanged(tenant, hasQueues);
     const timing = { busyMs: constants.usageScanMs, idleMs: constants.usageScanMs };
     this.job = startPeriodicJob(deps, timing, async () => this.scan());
@@ -88,10 +88,10 @@ export class UsageExchange {
         }
         const known = reported.get(shard);
         isComplete &&= known?.from === from;
-        for (const [tenant, tasks, names] of known?.from === from ? rows : []) {
+        for (const [tenant, tasks, bytes, names] of known?.from === from ? rows : []) {
           const queues = names ? new Set(names) : known?.tenants.get(tenant)?.queues;
-          if (tasks === 0 && !queues?.size) known?.tenants.delete(tenant);
-          else known?.tenants.set(tenant, { tasks, queues });
+          if (tasks === 0 && bytes === 0 && !queues?.size) known?.tenants.delete(tenant);
+          else known?.tenants.set(tenant, { tasks, bytes, queues });
         }
       }
     } catch {
@@ -139,17 +139,24 @@ export class UsageExchange {
     this.applied = applied;
     this.scanned = new Map();
     for (const tenant of new Set(led.flatMap(tenantsIn))) {
-      const tasks = led.map((shard) => tasksIn(shard, tenant)).join();
+      const counts = led
+        .map((shard) => [tasksIn(shard, tenant), this.bytesIn(shard, tenant)])
+        .join();
       const queues = led
         .flatMap((shard) => queueNamesIn(shard, tenant).map((one) => one.version))
         .join();
       const last = before.get(tenant);
       before.delete(tenant);
-      this.scanned.set(tenant, { tasks, queues });
+      this.scanned.set(tenant, { counts, queues });
       const hasQueues = queues !== last?.queues;
-      if (hasQueues || tasks !== last?.tasks) this.markChanged(tenant, hasQueues);
+      if (hasQueues || counts !== last?.counts) this.markChanged(tenant, hasQueues);
     }
     for (const tenant of before.keys()) this.markChanged(tenant, true);
+  }
+
+  /** Without a quota, changes of the bytes cause no reports. */
+  private bytesIn({ state }: Shard, tenant: string): number {
+    return this.deps.quotas.storedBytes ? state.stored.of(tenant) : 0;
   }
 
   private markChanged(tenant: string, hasQueues: boolean): void {
@@ -201,12 +208,13 @@ export class UsageExchange {
       for (const [i, shard] of this.led.entries()) {
         const reserved = shard === carrier ? this.deps.usage.reserved.get(tenant) : undefined;
         const tasks = tasksIn(shard, tenant) + (reserved?.tasks ?? 0);
+        const bytes = this.bytesIn(shard, tenant) + (reserved?.bytes ?? 0);
         const queues = hasQueues && this.sharesQueues ? new Set(reserved?.queues.keys()) : null;
         for (const part of queues ? queueNamesIn(shard, tenant) : [])
           part.forEach((name) => void queues?.add(name));
         // A tenant may have more names than its quota, if that was lowered.
         const names = queues && [...queues].slice(0, constants.usageReportQueues);
-        reports[i]?.tenants.push(names ? [tenant, tasks, names] : [tenant, tasks]);
+        reports[i]?.tenants.push(names ? [tenant, tasks, bytes, names] : [tenant, tasks, bytes]);
         items += 1 + (names?.length ?? 0);
       }
       if (items >= constants.usageReportQueues) break;

@@ -20,6 +20,7 @@ const withoutCall = {
 
 async function callCluster({ cluster }: Client): Promise<void> {
   assert.ok((await cluster.getOverview()).queues > 0);
+  assert.ok((await cluster.getUsage()).storedBytes.used > 0);
   assert.equal((await cluster.getIdentity()).tenant, "default");
   assert.equal((await cluster.getNodes()).nodes.length, 1);
   assert.ok((await cluster.getHealth()).status === "ok" && (await cluster.getReadiness()).isReady);

@@ -38,7 +38,7 @@ export const specIdentity: Identity = {
   mayUse: () => true,
 };
 
-const routes = new Map<string, { readonly feature: string; readonly route: HttpRoute }>(
+export const routes = new Map<string, { readonly feature: string; readonly route: HttpRoute }>(
   [coreRoutes, ...features].flatMap(({ name, routes = [] }) =>
     routes.map((route) => [route.endpoint, { feature: name, route }] as const),
   ),

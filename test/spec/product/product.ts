@@ -3,9 +3,12 @@
  * handlers, on virtual time and an in-memory disk. The disk is infinitely fast, so a request and
  * all that follows from it happen at one instant.
  */
+
 import { present } from "../../../src/common/base/assert.ts";
+import { defaultTenantQuotas } from "../../../src/common/base/constants/tenancy.ts";
 import type { Effects } from "../../../src/common/base/effects.ts";
 import { localLevels } from "../../../src/common/base/feature-level.ts";
+import { checkInvariants, exportRows, type Rows } from "../../../src/engine/queue/invariants.ts";
 import { defaultSettings } from "../../../src/engine/queue/state/state.ts";
 import { LiveShard } from "../../../src/engine/shard/shard.ts";
 import { createFenceFile } from "../../../src/engine/storage/fence-file.ts";
@@ -53,6 +56,9 @@ export class Product {
   /** By shard: its tasks, and the applied index at which they were read. */
   private lists: { readonly applied: number; readonly tasks: readonly ListedTask[] }[] = [];
 
+  /** The quotas from the next start on. */
+  tenants = defaultTenantQuotas;
+
   /** @param diskMs - makes each disk operation take this long */
   constructor(shardCount: number, seed: number, diskMs = 0) {
     const { loop } = this;
@@ -70,7 +76,13 @@ export class Product {
     const { loop, effects } = this;
     const shards = await loop.finish(this.openShards());
     const deps = { clock: loop, timers: loop, registry: moduleRegistry, queries: featureQueries };
-    const router = new ShardRouter({ ...deps, createHandler, shards, nodeId: self.id });
+    const router = new ShardRouter({
+      ...deps,
+      createHandler,
+      shards,
+      tenants: this.tenants,
+      nodeId: self.id,
+    });
     const { http, jobs } = createContexts(router, effects);
     for (const shard of shards) shard.start(router);
     await loop.runUntil(() => shards.every((shard) => shard.leads));
@@ -126,6 +138,23 @@ export class Product {
       admin: present(this.context, "the product runs").deps.admin,
       router: present(this.router, "a router"),
     };
+  }
+
+  /** Returns a shard's rows as the next checkpoint will store them. */
+  async rowsOf({ state, kv }: Pick<LiveShard, "state" | "kv">): Promise<Rows> {
+    const all = { gte: Buffer.of(1), lt: Buffer.of(255), limit: 1e6 };
+    const { thaws } = state.overlay;
+    const stored = await this.loop.finish(kv.range(all));
+    // A checkpoint has ended during the read.
+    if (state.overlay.thaws !== thaws) return this.rowsOf({ state, kv });
+    const rows = stored.map(({ key, value }) => [key.toString("latin1"), value] as const);
+    return exportRows(state, rows, moduleRegistry);
+  }
+
+  /** Checks the rows of all shards, and each tenant's stored bytes. @throws InvariantError */
+  async checkRows(): Promise<void> {
+    for (const shard of this.shards)
+      checkInvariants(shard.state, await this.rowsOf(shard), moduleRegistry);
   }
 
   /** Cuts the power. */

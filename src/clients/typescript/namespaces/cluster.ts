@@ -23,6 +23,8 @@ export interface NodeOptions extends CallOptions {
 export interface ClusterCalls {
   /** Returns the tenant's totals, the nodes and the current problems. Requires the role `admin`. */
   getOverview(options?: CallOptions): Promise<types.OverviewRecord>;
+  /** Returns the tenant's tasks and stored bytes, and their quotas. */
+  getUsage(options?: CallOptions): Promise<types.UsageRecord>;
   /** Returns the tenant, roles and queues of the client's token or certificate. */
   getIdentity(options?: CallOptions): Promise<types.IdentityRecord>;
   /** Returns the nodes as seen by the responding node. */
@@ -145,6 +147,7 @@ export function createClusterCalls(api: Api): ClusterCalls {
   };
   return {
     getOverview: (options) => api.call("getOverview", [], options),
+    getUsage: (options) => api.call("getUsage", [], options),
     getIdentity: (options) => api.call("getIdentity", [], options),
     getNodes: (options) => api.call("getNodes", [], options),
     getRaftStatus: (options) => api.call("getRaftStatus", [], options),

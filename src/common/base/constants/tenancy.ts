@@ -90,6 +90,18 @@ export const tenancyConstants = {
   admissionRetryMs: 1000,
   /** Admitted bytes after which free space is sampled at once, and not only every second. */
   admissionSampleBytes: 4 * MiB,
+  /**
+   * What one kind of command may still write for a tenant that has reached a bound
+   * (server/router/overdrafts.ts). Commands that finish or remove tasks may add `overdraftTaskBytes` for
+   * each task: a small result, a few attempts, and their events.
+   */
+  overdraftBytes: 1 * MiB,
+  overdraftTaskBytes: 4 * KiB,
+  overdraftTasks: 256,
+  /** The fixed part of `startedWorkQuota`. */
+  startedWorkTasks: 1_000,
+  /** The least that a command in flight is assumed to write. */
+  overdraftCommandBytes: 2 * KiB,
   /** A tenant with fewer unfinished tasks and pool bytes cannot have caused memory pressure. */
   smallTenantTasks: 1_000,
   smallTenantPoolBytes: 1 * MiB,
@@ -127,6 +139,8 @@ export interface TenantQuotas {
   readonly concurrentLists: number;
   /** Unfinished and failed tasks; absent or 0 means unlimited. */
   readonly tasks?: number;
+  /** Bytes of everything that it stores; absent or 0 means unlimited. */
+  readonly storedBytes?: number;
   /** Bytes in all memory pools together; absent or 0 means only the tenant's share. */
   readonly poolBytes?: number;
 }
@@ -137,12 +151,3 @@ export const defaultTenantQuotas: TenantQuotas = {
   queues: tenancyConstants.queuesPerTenant,
   concurrentLists: tenancyConstants.listsPerTenant,
 };
-
-/**
- * Returns how many tasks a tenant with this task quota may have once its started tasks have added
- * their children. It fits three levels of children below every task, or one wide fan-out under a
- * small quota, and still bounds a recursion.
- */
-export function startedWorkQuota(tasks: number): number {
-  return 4 * tasks + 1_000;
-}

@@ -51,6 +51,7 @@ import {
 import { idRowKey } from "../state/id-index.ts";
 import type { Queue } from "../state/queue.ts";
 import type { State } from "../state/state.ts";
+import { sizeOfRow, taskOverheadBytes } from "../state/stored-bytes.ts";
 import { encodeTaskRecord, fairnessKeysIn, RecordCursor } from "../state/task-record.ts";
 import { readRules, type TaskRules } from "../state/task-rules.ts";
 import { indexCreation } from "../state/time-indexes.ts";
@@ -462,8 +463,11 @@ class Appender {
     const all = tasks.records;
     const records = to - from === all.length ? all : all.subarray(from, to);
     const count = block.count - firstOffset;
-    if (firstOffset === 0) state.overlay.put(block.payloadKey, records);
-    else state.overlay.append(block.payloadKey, records, state.requireRow);
+    const { payloadKey } = block;
+    if (firstOffset === 0) state.overlay.put(payloadKey, records);
+    else state.overlay.append(payloadKey, records, state.requireRow);
+    const rowBytes = firstOffset === 0 ? sizeOfRow(payloadKey, records) : records.length;
+    state.stored.chargeQueue(block.queue, rowBytes + count * taskOverheadBytes);
     if (block.dirty) state.dirtyTasks += count;
     this.transition.commit();
     if (!block.queue.settings?.copyTo || how.isCopy) return;

@@ -18,7 +18,7 @@ import {
 } from "../../../common/base/task/fields.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
 import { decodeMetadata, encodeMetadata } from "../../../common/base/task/metadata.ts";
-import { footprintOfBytes } from "../footprint.ts";
+import { footprintOfData } from "../footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -170,7 +170,7 @@ const leaderJob: LeaderJob<CopyDeadLettersCommand> = {
   watches: pendingDeadLetters,
   wait(state, { admission }) {
     if (pendingDeadLetters(state).count === 0) return Number.POSITIVE_INFINITY;
-    return admission?.check("", footprintOfBytes(1)) ? constants.admissionRetryMs : 0;
+    return admission?.check("", footprintOfData) ? constants.admissionRetryMs : 0;
   },
   command(state, { admission }) {
     const keys: string[] = [];
@@ -182,7 +182,7 @@ const leaderJob: LeaderJob<CopyDeadLettersCommand> = {
       if (keys.length > 0 && isFull) break;
       keys.push(key);
     }
-    admission?.admit("", footprintOfBytes(bytes));
+    admission?.admit("", { ...footprintOfData, bytes: Math.max(1, bytes) });
     return { kind: "copyDeadLetters", keys };
   },
 };

@@ -201,8 +201,7 @@ export function storeOutcome(state: State, block: TaskBlock, offset: number, gro
   const reader = new SettleGroupReader(group);
   reader.nextGroup();
   const row = state.nextSeq();
-  state.overlay.put(resultKey(row), reader.resultRow());
-  state.setResult(block, offset, row * 256);
+  state.setResult(block, offset, row * 256, state.putResults(block, row, reader.resultRow()));
 }
 
 /** Settles one group, whose tasks belong to one block. */
@@ -216,6 +215,7 @@ class GroupSettler {
   private readonly transition: Transition;
   /** The number of this group's result row; 0 = none written yet. */
   private resultRow = 0;
+  private resultRowBytes = 0;
 
   constructor(
     state: State,
@@ -392,12 +392,13 @@ class GroupSettler {
 
   /** Points the task at its result or error. The group gets a row if any of its items has one. */
   private storeResult(offset: number, index: number, has: boolean): void {
-    const { state } = this;
+    const { state, block } = this;
     if (has && this.resultRow === 0) {
       this.resultRow = state.nextSeq();
-      state.overlay.put(resultKey(this.resultRow), this.reader.resultRow());
+      this.resultRowBytes = state.putResults(block, this.resultRow, this.reader.resultRow());
     }
-    state.setResult(this.block, offset, has ? this.resultRow * 256 + index : 0);
+    if (has) state.setResult(block, offset, this.resultRow * 256 + index, this.resultRowBytes);
+    else state.setResult(block, offset, 0);
   }
 }
 

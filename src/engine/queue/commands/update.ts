@@ -9,10 +9,11 @@ import { payloadDigest } from "../../../common/base/json-hash.ts";
 import { exceedsAttributeBytes, mergeAttributes } from "../../../common/base/task/attributes.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { attributesIn, withAttributes } from "../../../common/base/task/metadata.ts";
-import { footprintOfBytes } from "../footprint.ts";
+import { footprintOfData } from "../footprint.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
 import { resultKey, type State } from "../state/state.ts";
+import { sizeOfRow } from "../state/stored-bytes.ts";
 import {
   encodeRecordHeader,
   encodeTaskRecord,
@@ -80,7 +81,7 @@ export function eraseRemoved(state: State, block: TaskBlock, bytesMax: number): 
     if (bytes >= bytesMax) return bytes;
     const before = state.requireRow(resultKey(number));
     const row = withOnlyItems(before, indexes);
-    if (row.length < before.length) state.overlay.replace(resultKey(number), row);
+    if (row.length < before.length) shrinkResults(state, block, number, row, before);
     block.erasedResultRow = number;
     bytes += before.length;
   }
@@ -88,6 +89,22 @@ export function eraseRemoved(state: State, block: TaskBlock, bytesMax: number): 
   transition.endErasure();
   transition.commit();
   return bytes;
+}
+
+function shrinkResults(
+  state: State,
+  block: TaskBlock,
+  number: number,
+  row: Buffer,
+  before: Buffer,
+): void {
+  const key = resultKey(number);
+  state.overlay.replace(key, row);
+  state.stored.chargeQueue(block.queue, row.length - before.length);
+  for (let i = 0; i < block.count; i++) {
+    if (Math.floor(block.get(col.RESULT, i) / 256) === number)
+      block.set(col.RESULT_BYTES, i, sizeOfRow(key, row));
+  }
 }
 
 function eraseRecords(state: State, block: TaskBlock): void {
@@ -103,6 +120,7 @@ function eraseRecords(state: State, block: TaskBlock): void {
 
 function replaceRecords(state: State, block: TaskBlock, records: Buffer): void {
   state.overlay.replace(block.payloadKey, records);
+  state.stored.chargeQueue(block.queue, records.length - block.recordBytes);
   block.recordBytes = records.length;
   block.recordOffset = 0;
   block.recordAt = 0;
@@ -163,10 +181,10 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
     attributes: nullable(field.utf8),
   }),
   number: 10,
+  // The block's old records stay on disk until a compaction, which no measurement of rows shows.
   admission(state, command) {
-    const { payload, attributes } = command;
     const rewritten = prefetchedTask(state, command)?.block.recordBytes ?? 0;
-    return footprintOfBytes(rewritten + (payload?.length ?? 0) + (attributes?.length ?? 0));
+    return { ...footprintOfData, bytes: 1 + rewritten };
   },
   prefetch: (state, command) => prefetchTask(state, command, null),
   apply(state, command) {

@@ -79,40 +79,44 @@ export const col = {
   ABANDONS: 10,
   /** The claimed lease length, in ms. */
   LEASE: 11,
+  /** The size of the result row to which RESULT refers (stored-bytes.ts); 0 = none. */
+  RESULT_BYTES: 12,
   /** The time at which the task expires unless a worker has started it; 0 = never. */
-  START_BY: 12,
+  START_BY: 13,
   /** Consecutive expired leases (suspects.ts). */
-  CRASHES: 13,
+  CRASHES: 14,
   /** Which history rows the task has (task-history.ts); 0 = none. */
-  HISTORY: 14,
+  HISTORY: 15,
   /** 1 + the priority that an operator gave this task; 0 = the block's priority. */
-  PRIORITY: 15,
+  PRIORITY: 16,
   /** 1 if a worker has started the task, but handed it back so that no attempt is counted. */
-  STARTED: 16,
+  STARTED: 17,
   /** 1 if a newer task has taken the task's unique key, so that it must not run again. */
-  SUPERSEDED: 17,
+  SUPERSEDED: 18,
   /** The task's position among the tasks that take turns with it (holds.ts); 0 = none. */
-  POSITION: 18,
+  POSITION: 19,
   /** The flags of the module that keeps rows for the task (attachments.ts); 0 = it has none. */
-  ATTACHMENT: 19,
+  ATTACHMENT: 20,
   /** For an indexed task: the task's rank within its priority, smallest first. */
-  RANK: 20,
+  RANK: 21,
   /** For an indexed task: the queue time of the last claim; 0 = none since the last retry. */
-  STARTED_AT: 21,
+  STARTED_AT: 22,
   /** For an indexed task: the leases that have expired since the last retry. */
-  EXPIRED_LEASES: 22,
+  EXPIRED_LEASES: 23,
   /** The task's position in the index of its queue (task-index.ts); 0 = none. */
-  INDEX_POSITION: 23,
+  INDEX_POSITION: 24,
   /** Why a failed task has failed (`failureReason`); 0 in every other state. */
-  FAILURE_REASON: 24,
+  FAILURE_REASON: 25,
   /** The `payloadDigest` that the task was created with; 0 = its payload was never replaced. */
-  CREATED_DIGEST: 25,
+  CREATED_DIGEST: 26,
   /** The token of the last lease whose heartbeat set DUE to the claimed end; see `isLeaseRenewed`. */
-  RENEWED_TOKEN: 26,
+  RENEWED_TOKEN: 27,
   /** 1 from a suspension until the execution that resumes it has ended; see `isResumed`. */
-  RESUMED: 27,
+  RESUMED: 28,
   /** The number in the keys of the rows that a module keeps for the task; 0 = none. */
-  ATTACHED_ROWS: 28,
+  ATTACHED_ROWS: 29,
+  /** The size of the task's history rows (stored-bytes.ts). */
+  HISTORY_BYTES: 30,
 } as const;
 
 /** A task, by its block and its offset there. */
@@ -122,8 +126,8 @@ export interface TaskPlace {
 }
 
 /** The number of columns that every block has. The optional ones are added on first use. */
-export const columnCount = 12;
-export const columnCountMax = 29;
+export const columnCount = 13;
+export const columnCountMax = 31;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;

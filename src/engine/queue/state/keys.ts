@@ -20,6 +20,7 @@
  * | f      | tenant, 0, queue id u32, time u48…           | empty: failures (time-indexes.ts)   |
  * | ^      | section u8, queue id u32, creation order…   | empty: blocks (time-indexes.ts)      |
  * | !      | queue id u32, section u8, sort key          | see task-index.ts                    |
+ * | =      | t and a tenant, or q and a queue id u32     | see stored-bytes.ts                  |
  *
  * The ready rows of tasks with a key have the id of their key queue in place of the queue id.
  * Modules declare their own prefixes.
@@ -46,6 +47,7 @@ export const prefixes = {
   failure: "f",
   index: "!",
   creation: "^",
+  storedBytes: "=",
 } as const;
 
 /**

@@ -72,7 +72,15 @@ export interface DeferredRows {
   putDeferred(overlay: Overlay): void;
 }
 
+/** Sees each put, replacement and removal of a row, but no append. */
+export interface RowObserver {
+  /** Called before a row that may exist is replaced or removed. */
+  rowChanging(key: string): void;
+  rowWritten(key: string, row: Uint8Array): void;
+}
+
 export class Overlay {
+  private readonly observer: RowObserver | null;
   private active = new Changes<Change>();
   private frozen: Changes<Change> | null = null;
   private changeBytes = 0;
@@ -83,6 +91,10 @@ export class Overlay {
   private isThawPending = false;
   /** Counts durable checkpoints. Rows that were read from the store before it changed are stale. */
   thaws = 0;
+
+  constructor(observer: RowObserver | null = null) {
+    this.observer = observer;
+  }
 
   /** The number of changes that are not in a checkpoint yet. */
   get ops(): number {
@@ -103,16 +115,19 @@ export class Overlay {
   put(key: string, value: Uint8Array): void {
     this.changeBytes += key.length + value.length + rowOverheadBytes;
     this.active.set(key, this.active.get(key) === null ? new Overwrite(value) : value);
+    this.observer?.rowWritten(key, value);
   }
 
   /** Puts a row that may replace one in the store. */
   replace(key: string, value: Uint8Array): void {
+    this.observer?.rowChanging(key);
     this.changeBytes += key.length + value.length + rowOverheadBytes;
     const before = this.active.get(key);
     this.active.set(key, isNewRow(before) ? value : new Overwrite(value));
+    this.observer?.rowWritten(key, value);
   }
 
-  /** Appends to an existing row. @param read - returns the row's value */
+  /** Appends to an existing row of records. @param read - returns the row's value */
   append(key: string, part: Uint8Array, read: (key: string) => Uint8Array): void {
     const before = this.active.get(key);
     const row = before instanceof GrowingRow ? before : new GrowingRow(read(key), isNewRow(before));
@@ -136,6 +151,7 @@ export class Overlay {
   }
 
   remove(key: string): void {
+    this.observer?.rowChanging(key);
     const change = this.active.get(key);
     if (isNewRow(change)) {
       this.changeBytes -= key.length + change.length + rowOverheadBytes;

@@ -27,7 +27,7 @@ import { noHolds, type TaskHolds } from "../holds.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
 import type { TaskObserver } from "../observer.ts";
 import type { Owners } from "../owners.ts";
-import { type ModuleState, PoolLedger, queuePool } from "../pools.ts";
+import { type ModuleState, PoolLedger, queuePool, TenantCounts } from "../pools.ts";
 import { effectiveSettings } from "../rules.ts";
 import type { TaskIndex } from "../task-index.ts";
 import { Activities } from "./activity.ts";
@@ -55,6 +55,7 @@ import { firstRegularSeq, isResumedSeq, ReadyList, ReadyWindows } from "./ready-
 import { enterLists } from "./ready-rows.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
+import { StoredBytes, sizeOfRow } from "./stored-bytes.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
 
 /** The wall times up to which a module has done its work. */
@@ -97,6 +98,14 @@ export const silentEvents: ApplyEvents = {
   leaseCanceled: () => undefined,
   changed: () => undefined,
 };
+
+/** Measures what commands write (server/router/overdrafts.ts). */
+export interface CommandMeter {
+  /** Called before a command is applied. */
+  begin(command: { readonly kind: string }): void;
+  /** Called after its follow-ups, possibly more than once. */
+  end(): void;
+}
 
 /** The counters that are stored together in one row. */
 export interface StateCounters {
@@ -154,7 +163,11 @@ export class State {
   readonly memory = new PoolLedger();
   /** The bound of each kind of `TenantSlots` (commands/shared-slots.ts). */
   slotsMax: number = constants.sharedSlots;
-  readonly overlay = new Overlay();
+  /** The bytes that tenants store. `apply` must not read it. */
+  readonly stored: StoredBytes = new StoredBytes(this);
+  /** Set by admission once a tenant has reached a bound. Not replicated. */
+  meter: CommandMeter | null = null;
+  readonly overlay = new Overlay(this.stored);
   readonly columns = new ColumnAllocator();
   readonly kept = new Slab();
   readonly ids: IdIndex = new IdIndex(this);
@@ -193,6 +206,8 @@ export class State {
   readonly owners = new Map<OwnerKind, Owners>();
   /** Their `heldQueues`. */
   readonly heldQueues: NonNullable<Owners["heldQueues"]>[] = [];
+  /** The tasks that they have admitted and will create. These count against `tenants.tasks`. */
+  readonly heldTasks = new TenantCounts();
   /**
    * The names of closed queues (commands/closed-queues.ts); null if there are none, so that a
    * create pays only one comparison.
@@ -235,6 +250,8 @@ export class State {
   /** See `activate`. */
   readonly active: ActiveState[] = [];
   private readonly parts = new Map<ModuleState<unknown, State>, unknown>();
+  /** The last row that `readRow` took from the store, and `Overlay.thaws` at that time. */
+  private readonly lastRead = { key: "", row: undefined as Uint8Array | undefined, thaws: -1 };
 
   /** @param empty - true for a new shard, whose store has no rows */
   constructor(empty: boolean, createLimiters: (host: LimiterHost) => Limiters) {
@@ -322,8 +339,21 @@ export class State {
    */
   readRow(key: string): Uint8Array | undefined {
     const unsaved = this.overlay.get(key);
-    return unsaved === undefined ? this.readStored(key) : (unsaved ?? undefined);
+    if (unsaved !== undefined) return unsaved ?? undefined;
+    const { lastRead } = this;
+    lastRead.row = this.readStored(key);
+    lastRead.key = key;
+    lastRead.thaws = this.overlay.thaws;
+    return lastRead.row;
   }
+
+  /** Like `readRow`, for a row that the command has probably just read or prefetched. */
+  readonly currentRow = (key: string): Uint8Array | undefined => {
+    if (this.isRowLoaded(key)) return this.loadedRow(key) ?? undefined;
+    const { lastRead } = this;
+    const isKnown = lastRead.key === key && lastRead.thaws === this.overlay.thaws;
+    return isKnown ? lastRead.row : this.readRow(key);
+  };
 
   /** Like `readRow`, for a row that must exist. */
   readonly requireRow = (key: string): Buffer => {
@@ -400,7 +430,9 @@ export class State {
     // A block that was never saved has no row. The next checkpoint skips it because it has no
     // tasks.
     if (block.saved) this.overlay.remove(prefixes.block + block.key);
-    this.overlay.remove(block.payloadKey);
+    const { payloadKey } = block;
+    this.overlay.remove(payloadKey);
+    this.stored.chargeQueue(block.queue, -payloadKey.length - block.recordBytes);
   }
 
   findQueue(tenant: string, name: string): Queue | undefined {
@@ -679,12 +711,24 @@ export class State {
     if (this.blocks.has(block.key)) this.blockBytes += block.memoryBytes - memoryBytes;
   }
 
+  /** Writes a result row for tasks of a block, and returns its size for `setResult`. */
+  putResults(block: TaskBlock, number: number, row: Uint8Array): number {
+    const key = resultKey(number);
+    const bytes = sizeOfRow(key, row);
+    this.overlay.put(key, row);
+    this.stored.chargeQueue(block.queue, bytes);
+    return bytes;
+  }
+
   /**
    * Sets a task's RESULT, and removes the result row that it referred to unless another task still
    * does. The following tasks are checked first, since the next one usually shares the row.
+   * @param rowBytes - the size of the row to which `reference` refers, if any
    */
-  setResult(block: TaskBlock, offset: number, reference: number): void {
+  setResult(block: TaskBlock, offset: number, reference: number, rowBytes = 0): void {
     const before = block.get(col.RESULT, offset);
+    const bytesBefore = block.get(col.RESULT_BYTES, offset);
+    block.set(col.RESULT_BYTES, offset, rowBytes);
     block.set(col.RESULT, offset, reference);
     if (before < 256) return;
     const row = Math.floor(before / 256);
@@ -692,6 +736,7 @@ export class State {
       if (Math.floor(block.get(col.RESULT, (offset + i) % block.count) / 256) === row) return;
     }
     this.overlay.remove(resultKey(row));
+    this.stored.chargeQueue(block.queue, -bytesBefore);
   }
 
   /**

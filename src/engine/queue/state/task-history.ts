@@ -20,9 +20,10 @@ import { field, optional, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { DecodedProgress, LogLines } from "../../../common/base/task/progress.ts";
 import type { FailedStep } from "../../../common/base/task/steps.ts";
-import { col, type TaskBlock } from "./block.ts";
+import { col, type TaskBlock, type TaskPlace } from "./block.ts";
 import { prefixes } from "./keys.ts";
 import type { State } from "./state.ts";
+import { sizeOfRow } from "./stored-bytes.ts";
 import { addException } from "./task-exceptions.ts";
 
 /** How an attempt ended. Append-only: they are stored. */
@@ -79,6 +80,26 @@ function rowKey(block: TaskBlock, offset: number, slot: number): string {
   return prefixes.history + block.key + String.fromCharCode(offset, slot);
 }
 
+/** Writes one of the task's rows. The caller records a new one in the HISTORY column. */
+function writeRow(
+  state: State,
+  { block, offset }: TaskPlace,
+  slot: number,
+  row: Buffer,
+  isNew: boolean,
+): void {
+  const key = rowKey(block, offset, slot);
+  const before = isNew ? undefined : state.currentRow(key);
+  if (isNew) state.overlay.put(key, row);
+  else state.overlay.replace(key, row);
+  const change = sizeOfRow(key, row) - (before ? sizeOfRow(key, before) : 0);
+  if (change === 0) return;
+  const bytes = block.getOptional(col.HISTORY_BYTES, offset) + change;
+  state.setOptional(block, col.HISTORY_BYTES, offset, bytes);
+  state.stored.chargeQueue(block.queue, change);
+  state.touch(block);
+}
+
 function historyOf(block: TaskBlock, offset: number): number {
   return block.getOptional(col.HISTORY, offset);
 }
@@ -131,13 +152,10 @@ export function appendOutput(state: State, block: TaskBlock, offset: number, byt
   let pages = keys.length;
   for (let at = 0; at < tail.length; at += outputPageBytes) {
     const page = tail.subarray(at, at + outputPageBytes);
-    state.overlay.replace(rowKey(block, offset, outputSlot + pages++), page);
+    writeRow(state, { block, offset }, outputSlot + pages++, page, at > 0 || last === undefined);
   }
   const before = historyOf(block, offset);
-  const after = (before % oneOutputPage) + pages * oneOutputPage;
-  if (after === before) return;
-  state.setOptional(block, col.HISTORY, offset, after);
-  state.touch(block);
+  state.setOptional(block, col.HISTORY, offset, (before % oneOutputPage) + pages * oneOutputPage);
 }
 
 /** Returns the keys of all history rows of the task. */
@@ -151,6 +169,8 @@ export function historyKeys(block: TaskBlock, offset: number): string[] {
 /** Removes the task's history rows. Call it before the task's columns are cleared. */
 export function dropHistory(state: State, block: TaskBlock, offset: number): void {
   for (const key of historyKeys(block, offset)) state.overlay.remove(key);
+  const bytes = block.getOptional(col.HISTORY_BYTES, offset);
+  if (bytes > 0) state.stored.chargeQueue(block.queue, -bytes);
 }
 
 /** Returns whether an attempt was recorded. All later ones are then recorded too. */
@@ -186,9 +206,8 @@ export function recordAttempt(
   out.sized(error.subarray(0, truncatedLength(error, constants.attemptErrorBytes)));
   exceptionNumberCodec.write(out, exception && recordException(state, block, offset, exception));
   stepCodec.write(out, step ?? undefined);
-  const key = rowKey(block, offset, attemptSlot + (written % constants.attemptsKept));
-  if (written < constants.attemptsKept) state.overlay.put(key, out.finish());
-  else state.overlay.replace(key, out.finish());
+  const slot = attemptSlot + (written % constants.attemptsKept);
+  writeRow(state, { block, offset }, slot, out.finish(), written < constants.attemptsKept);
   state.setOptional(block, col.HISTORY, offset, historyOf(block, offset) + oneAttempt);
 }
 
@@ -203,16 +222,14 @@ function recordException(
   const before = key === null ? undefined : state.readRow(key);
   const { number, row } = addException(before, exception, recordedAttempts(block, offset));
   if (row === null) return number;
-  if (key !== null) state.overlay.replace(key, row);
-  else {
-    state.overlay.put(rowKey(block, offset, exceptionsSlot), row);
+  writeRow(state, { block, offset }, exceptionsSlot, row, key === null);
+  if (key === null)
     state.setOptional(block, col.HISTORY, offset, historyOf(block, offset) + hasExceptions);
-  }
   return number;
 }
 
 /** Returns where to truncate UTF-8 to at most `max` bytes without splitting a character. */
-function truncatedLength(text: Uint8Array, max: number): number {
+export function truncatedLength(text: Uint8Array, max: number): number {
   if (text.length <= max) return text.length;
   let end = max;
   while (end > 0 && ((text[end] as number) & 0xc0) === 0x80) end--;
@@ -263,12 +280,10 @@ export function appendLog(
 const noLines: LogLines = { count: 0, bytes: Buffer.alloc(0), dropped: 0 };
 
 function putRow(state: State, block: TaskBlock, offset: number, flag: number, row: Buffer): void {
-  const key = rowKey(block, offset, flag === hasLog ? logSlot : progressSlot);
   const before = historyOf(block, offset);
-  state.overlay.replace(key, row);
-  if ((before & flag) !== 0) return;
-  state.setOptional(block, col.HISTORY, offset, before + flag);
-  state.touch(block);
+  const isNew = (before & flag) === 0;
+  writeRow(state, { block, offset }, flag === hasLog ? logSlot : progressSlot, row, isNew);
+  if (isNew) state.setOptional(block, col.HISTORY, offset, before + flag);
 }
 
 /** Appends lines to a log row, and drops the oldest ones if it gets too large. */

@@ -2,6 +2,7 @@
  * Rebuilds the task rows of a damaged store for `recover`. Intact blocks are kept, and all index
  * rows are regenerated from their columns (engine/queue/state/block.ts).
  */
+
 import { ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
@@ -34,6 +35,7 @@ import type { Queue } from "../../queue/state/queue.ts";
 import { firstRegularSeq } from "../../queue/state/ready-list.ts";
 import { readyByPriority } from "../../queue/state/ready-rows.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
+import { type StoredBytes, sizeOfRow, taskOverheadBytes } from "../../queue/state/stored-bytes.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
 import {
@@ -53,6 +55,12 @@ export interface RebuildWriter extends Pick<KvBatch, "put"> {
 
 /** Receives a row that cannot be kept, so that it can be saved for manual inspection. */
 export type RowQuarantine = (reason: string, key: Buffer, value: Buffer) => void;
+
+/** The tenants' stored bytes in the rebuilt store, and its queues by id. */
+export interface Recount {
+  readonly stored: StoredBytes;
+  readonly queues: Map<number, Queue>;
+}
 
 export interface BlocksReport {
   queues: number;
@@ -97,8 +105,9 @@ export async function rebuildBlocks(
   writer: RebuildWriter,
   quarantine: RowQuarantine,
   registry: ModuleRegistry,
+  recount: Recount,
 ): Promise<BlocksReport> {
-  const work = new BlocksRebuild(source, writer, quarantine, registry);
+  const work = new BlocksRebuild(source, writer, quarantine, registry, recount);
   await work.readQueues();
   await work.findDisputedIds();
   await work.keepBlocks();
@@ -129,7 +138,8 @@ class BlocksRebuild {
   private readonly writer: RebuildWriter;
   private readonly quarantine: RowQuarantine;
   private readonly state: State;
-  private readonly queues = new Map<number, Queue>();
+  private readonly recount: Recount;
+  private readonly queues: Map<number, Queue>;
   private readonly keyQueues: KeyQueueRebuilder;
   private readonly rebuilders: readonly BlockRebuilder[];
   private readonly scratch = new ByteWriter(4096);
@@ -144,7 +154,10 @@ class BlocksRebuild {
     writer: RebuildWriter,
     quarantine: RowQuarantine,
     registry: ModuleRegistry,
+    recount: Recount,
   ) {
+    this.recount = recount;
+    this.queues = recount.queues;
     this.state = registry.createState(false);
     this.keyQueues = this.state.limiters.createRebuilder();
     const put: PutRow = (key, row) => writer.put(keyBytes(key), row);
@@ -240,8 +253,9 @@ class BlocksRebuild {
       if (block.live === 0) return;
     }
     this.writer.put(keyBytes(block.payloadKey), records);
-    await this.keepResults(block);
-    await this.keepHistory(block);
+    const bytes = (await this.keepResults(block)) + (await this.keepHistory(block));
+    const ownBytes = sizeOfRow(block.payloadKey, records) + block.live * taskOverheadBytes;
+    this.recount.stored.chargeQueue(block.queue, ownBytes + bytes);
     await this.keepAttachments(block);
     await this.putIndexes(block);
     this.count(block);
@@ -267,9 +281,10 @@ class BlocksRebuild {
     return block.live < live;
   }
 
-  /** Copies a block's results and clears references to missing ones. */
-  private async keepResults(block: TaskBlock): Promise<void> {
+  /** Copies a block's results and clears references to missing ones. Returns their size. */
+  private async keepResults(block: TaskBlock): Promise<number> {
     const kept = new Map<number, Buffer | null>();
+    const sizes = new Map<number, number>();
     for (let i = 0; i < block.count; i++) {
       const reference = block.get(col.RESULT, i);
       if (reference < 256) continue;
@@ -283,21 +298,32 @@ class BlocksRebuild {
       const row = kept.get(number);
       if (row && tryDecode(() => readResultRow(row, reference % 256))) {
         this.writer.put(keyBytes(resultKey(number)), row);
+        const bytes = sizeOfRow(resultKey(number), row);
+        block.set(col.RESULT_BYTES, i, bytes);
+        sizes.set(number, bytes);
         continue;
       }
       block.set(col.RESULT, i, 0);
+      block.set(col.RESULT_BYTES, i, 0);
       this.report.withoutResult++;
     }
+    return [...sizes.values()].reduce((sum, bytes) => sum + bytes, 0);
   }
 
-  /** Copies a block's task history, replacing missing rows with empty ones. */
-  private async keepHistory(block: TaskBlock): Promise<void> {
+  /** Copies a block's task history, replacing missing rows with empty ones. Returns its size. */
+  private async keepHistory(block: TaskBlock): Promise<number> {
+    let total = 0;
     for (let i = 0; i < block.count; i++) {
+      let bytes = 0;
       for (const key of historyKeys(block, i)) {
-        const row = await this.source.get(keyBytes(key));
-        this.writer.put(keyBytes(key), row ?? noValue);
+        const row = (await this.source.get(keyBytes(key))) ?? noValue;
+        this.writer.put(keyBytes(key), row);
+        bytes += sizeOfRow(key, row);
       }
+      this.state.setOptional(block, col.HISTORY_BYTES, i, bytes);
+      total += bytes;
     }
+    return total;
   }
 
   /** Copies the rows attached to its tasks, replacing a missing first row with an empty one. */

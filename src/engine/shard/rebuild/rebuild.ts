@@ -3,7 +3,9 @@
  * indexes, the log up to the first gap, and a lease token offset that was never used. Only `recover
  * --accept-loss` calls this; a serving node never does.
  */
+
 import { toLogIndex, toTerm } from "../../../common/base/brand.ts";
+import { asBuffer } from "../../../common/base/bytes.ts";
 import { EntryReader, EntryWriter, entryTimeMs } from "../../queue/command-codec.ts";
 import { wallClockModule } from "../../queue/commands/wall-clock.ts";
 import type { ModuleRegistry } from "../../queue/registry.ts";
@@ -75,8 +77,7 @@ export async function rebuildShard(
   writer: RebuildWriter,
   options: RebuildOptions,
 ): Promise<RebuildReport> {
-  const blocks = await rebuildBlocks(source, writer, options.quarantine, options.registry);
-  const others = await rebuildOtherRows(source, writer, options.quarantine, options.registry);
+  const blocks = await rebuildRows(source, writer, options.quarantine, options.registry);
   const state = options.registry.createState(false);
   await loadWallTime(source, state);
   const found = await readLog(source, options);
@@ -90,7 +91,6 @@ export async function rebuildShard(
   const last = putLog(writer, log, options);
   return {
     ...blocks,
-    ...others,
     isPointLost: point === null,
     applied: log.applied,
     last,
@@ -98,6 +98,28 @@ export async function rebuildShard(
     gaps: gapsOf(found),
     wallMs: state.wall.of(Math.max(state.counters.timeMs, log.timeMs)),
   };
+}
+
+/** Rebuilds the rows of the blocks and of the modules, and recounts the tenants' stored bytes. */
+export async function rebuildRows(
+  source: Kv,
+  writer: RebuildWriter,
+  quarantine: RowQuarantine,
+  registry: ModuleRegistry,
+): Promise<BlocksReport & OtherRowsReport> {
+  const recount = registry.createState(false);
+  recount.readStored = (key) => source.getSync(keyBytes(key));
+  const counting: RebuildWriter = {
+    put(key, row) {
+      writer.put(key, row);
+      recount.stored.rowWritten(asBuffer(key).toString("latin1"), row);
+    },
+    maybeFlush: () => writer.maybeFlush(),
+  };
+  const blocks = await rebuildBlocks(source, counting, quarantine, registry, recount);
+  const others = await rebuildOtherRows(source, counting, quarantine, registry);
+  recount.stored.save((key, row) => row && writer.put(keyBytes(key), row));
+  return { ...blocks, ...others };
 }
 
 /** Loads the steps of the wall clock, unless their row is lost. */

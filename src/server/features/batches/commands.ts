@@ -15,7 +15,11 @@ import { confinedToQueues } from "../../../engine/queue/allowed-queues.ts";
 import { createBlock } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
 import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
-import { footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
+import {
+  footprintOfData,
+  footprintOfStartedWork,
+  noFootprint,
+} from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -29,6 +33,7 @@ import { namedKey } from "../../../engine/queue/named-objects.ts";
 import type { Prefetch } from "../../../engine/queue/prefetch.ts";
 import { col } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { tenantInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import { batchConstants } from "./constants.ts";
 import { BatchRebuilder, checkBatches, recoverResidentRow } from "./rebuild.ts";
@@ -156,12 +161,12 @@ const createBatch: CommandType<CreateBatchCommand, BatchChangeResult> = {
   }),
   number: 61,
   result,
-  // The follow-up tasks are admitted now, so that a full quota cannot keep a batch from finishing.
+  // The follow-up tasks are admitted and counted now, so that a full quota cannot keep a batch from finishing.
   admission(state, command) {
     if (recordIn(state, command)) return noFootprint;
     const tasks = followUpList(command);
-    const bytes = tasks.reduce((sum, { record }) => sum + record.length, 1);
-    return { tasks: tasks.length, queues: [...new Set(tasks.map(({ queue }) => queue))], bytes };
+    const queues = [...new Set(tasks.map(({ queue }) => queue))];
+    return { ...footprintOfData, tasks: tasks.length, queues };
   },
   growth(state, { tenant, id }) {
     const [batches, key] = [batchesOf(state), namedKey(tenant, id)];
@@ -242,7 +247,8 @@ const changeBatch = confinedToQueues<ChangeBatchCommand, BatchChangeResult>(
     number: 62,
     result,
     // The sweep of a retry is admitted in chunks.
-    admission: (_, { action }) => (action === "retry" ? footprintOfBytes(1) : noFootprint),
+    admission: (_, { action }) => (action === "retry" ? footprintOfData : noFootprint),
+    purpose: ({ action }) => (action === "cancel" || action === "delete" ? "remove" : null),
     apply(state, command) {
       const record = recordIn(state, command);
       if (!record || record.row.state === "deleted") return rejected("not_found");
@@ -291,7 +297,8 @@ const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
   number: 64,
   result,
   admission: (state, command) =>
-    createsFollowUps(state, command) ? footprintOfBytes(1) : noFootprint,
+    createsFollowUps(state, command) ? footprintOfStartedWork : noFootprint,
+  purpose: () => "finish",
   prefetch(state, command) {
     const key = batchPrefixes.followUps + namedKey(command.tenant, command.id);
     return createsFollowUps(state, command) && !state.isRowLoaded(key)
@@ -453,6 +460,9 @@ export const batchModule = {
     },
     {
       prefix: batchPrefixes.stored,
+      // The other rows are indexes of its blocks and queues.
+      storage: (key, read) =>
+        key.startsWith(batchPrefixes.followUps) ? tenantInKey(key.slice(1), read) : null,
       recover(key, row, put) {
         if (key.startsWith(batchPrefixes.followUps)) recoverFollowUps(key, row, put);
         else if (key.startsWith(batchPrefixes.queues)) recoverQueues(key, row, put);

@@ -508,6 +508,7 @@ export class ShardBatches implements Owners {
   }
 
   private holdQueues({ tenant, row }: StoredBatch, change: 1 | -1): void {
+    this.state.heldTasks.add(tenant, change * row.followUpQueues.length);
     const names = this.heldQueues.get(tenant) ?? new QueueNames(new Map());
     for (const queue of row.followUpQueues) names.countTarget(queue, change);
     if (names.size > 0) this.heldQueues.set(tenant, names);

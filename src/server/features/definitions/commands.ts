@@ -1,4 +1,5 @@
 /** The replicated commands of definitions. */
+
 import { assert } from "../../../common/base/assert.ts";
 import {
   decodeWith,
@@ -9,7 +10,7 @@ import {
   recordOf,
   structCodec,
 } from "../../../common/base/codec.ts";
-import { footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
+import { footprintOfData, noFootprint } from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -21,6 +22,7 @@ import {
 import { namedKey, parseNamedKey } from "../../../engine/queue/named-objects.ts";
 import { sumGrowth } from "../../../engine/queue/pools.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { tenantInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import {
   type DefinitionState,
   definitionPool,
@@ -89,7 +91,7 @@ function keep(state: State, key: string, own: DefinitionState | null): void {
 
 function store(state: State, key: string, own: DefinitionState | null): void {
   keep(state, key, own);
-  if (own) state.overlay.put(prefix + key, encodeRow(rowCodec, own));
+  if (own) state.overlay.replace(prefix + key, encodeRow(rowCodec, own));
   else state.overlay.remove(prefix + key);
 }
 
@@ -114,7 +116,7 @@ const publishDefinitions: CommandType<PublishCommand, DoneResult> = {
   admission(_, { items }) {
     const bytes = items.reduce((sum, { content }) => sum + content.length, 0);
     // The workers that free a full disk must be able to start. The pool bounds what they add.
-    return bytes <= exemptBytes ? noFootprint : footprintOfBytes(bytes);
+    return bytes <= exemptBytes ? noFootprint : footprintOfData;
   },
   growth(state, command) {
     const bytes = sumGrowth(command.items, (item) => {
@@ -158,6 +160,7 @@ export const definitionModule = {
   rows: [
     {
       prefix,
+      storage: tenantInKey,
       memory: definitionPool,
       load: (state, key, row) => keep(state, key.slice(1), decodeWith(rowCodec, row)),
       recover: recoverIfValid((_, row) => decodeWith(rowCodec, row)),

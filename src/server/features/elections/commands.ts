@@ -1,10 +1,12 @@
 /** The queue module for elections. */
+
 import { assert } from "../../../common/base/assert.ts";
 import { ByteReader, DecodeError } from "../../../common/base/bytes.ts";
 import { type QueueModule, recoverIfValid } from "../../../engine/queue/module.ts";
 import { decodeChildId, splitChildKey } from "../../../engine/queue/named-objects.ts";
 import { readU48 } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { tenantInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import {
   addNotification,
   notifyType,
@@ -86,6 +88,7 @@ export const electionModule = {
     },
     {
       prefix: electionPrefixes.notification,
+      storage: tenantInKey,
       memory: notificationPool,
       load(state, key, row) {
         const { election, notification } = notificationOf(key, row);

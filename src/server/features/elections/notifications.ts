@@ -7,7 +7,7 @@
 import { field, listOf, recordOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
-import { footprintOfBytes } from "../../../engine/queue/footprint.ts";
+import { footprintOfData } from "../../../engine/queue/footprint.ts";
 import type { CommandType } from "../../../engine/queue/module.ts";
 import { stringBytes, sumGrowth } from "../../../engine/queue/pools.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
@@ -188,7 +188,7 @@ export const notifyType: CommandType<NotifyCommand, NotificationsResult> = {
     isEphemeral: field.bool,
   }),
   number: 42,
-  admission: (_, { payload }) => footprintOfBytes(payload.length),
+  admission: () => footprintOfData,
   result: resultCodec,
   growth(state, { tenant, election: name, id, channel, payload, isEphemeral }) {
     const election = findElection(state, tenant, name);

@@ -5,7 +5,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { prefetchedTask, prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
-import { footprintOfBytes } from "../../../engine/queue/footprint.ts";
+import { footprintOfStartedWork } from "../../../engine/queue/footprint.ts";
 import type { CommandType, QueueModule } from "../../../engine/queue/module.ts";
 import { col, taskState } from "../../../engine/queue/state/block.ts";
 import { appendOutput, outputLength } from "../../../engine/queue/state/task-history.ts";
@@ -42,7 +42,8 @@ const appendOutputCommand: CommandType<AppendOutputCommand, OutputAppendedResult
     line: field.sized,
   }),
   number: 95,
-  admission: (_, { line }) => footprintOfBytes(line.length),
+  admission: () => footprintOfStartedWork,
+  purpose: () => "finish",
   prefetch: (state, command) => prefetchTask(state, command, null),
   apply(state, command) {
     const task = prefetchedTask(state, command);

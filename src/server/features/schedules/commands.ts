@@ -22,6 +22,7 @@ import {
 } from "../../../engine/queue/module.ts";
 import type { Prefetch } from "../../../engine/queue/prefetch.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { tenantInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import { RunAdmission } from "./blocking.ts";
 import { continueAfterEdit, continueAfterPause, holdDueRuns } from "./edit.ts";
 import {
@@ -419,6 +420,7 @@ export const scheduleModule = {
   rows: [
     {
       prefix: scheduleRowPrefix,
+      storage: tenantInKey,
       memory: schedulePool,
       load(state, _key, row) {
         const schedule = new Schedule(definitionCodec.read(new ByteReader(row)));

@@ -14,7 +14,11 @@ import {
   withAllowedCodec,
 } from "../../../engine/queue/allowed-queues.ts";
 import { prefetchedTask, prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
-import { type Footprint, footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
+import {
+  type Footprint,
+  footprintOfStartedWork,
+  noFootprint,
+} from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -51,6 +55,7 @@ import {
   stepWorkPrefixes,
   suspendedFlags,
 } from "./column.ts";
+import { queueOfStepRow } from "./directory.ts";
 import { createStepsRebuilder, processStepBacklog, stepsFollowUp } from "./effects.ts";
 import { stepsGuard } from "./ending.ts";
 import { entryCodec, type StepEntry } from "./entry.ts";
@@ -120,8 +125,7 @@ export function needsAdmission({ op, value }: StepChange): boolean {
 
 function footprintOfChanges(changes: readonly StepChange[]): Footprint {
   const queues = changes.filter(({ op }) => op === "invoke").map(({ subject }) => subject);
-  const bytes = changes.reduce((sum, { value }) => sum + value.length, 0);
-  return { tasks: queues.length, queues: [...new Set(queues)], bytes, isForStartedWork: true };
+  return { ...footprintOfStartedWork, tasks: queues.length, queues: [...new Set(queues)] };
 }
 
 const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSteps", {
@@ -133,6 +137,7 @@ const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSte
 const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
   ...changesCodec,
   number: 70,
+  purpose: () => "finish",
   admission(state, { tenant, changes }) {
     const growing = changes.filter(needsAdmission);
     if (growing.length === 0) return noFootprint;
@@ -272,7 +277,8 @@ const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
     payload: field.sized,
   }),
   number: 71,
-  admission: (_, { payload }) => footprintOfBytes(payload.length),
+  admission: () => footprintOfStartedWork,
+  purpose: () => "finish",
   result: actionCodec,
   prefetch: (state, command) => prefetchTask(state, command, null),
   apply(state, command) {
@@ -404,6 +410,7 @@ const endWaitsForBatch: CommandType<EndBatchWaitsCommand, DoneResult> = {
     summary: field.sized,
   }),
   number: 87,
+  purpose: () => "finish",
   admission: "settle",
   result: doneCodec,
   prefetch: prefetchBatchWaits,
@@ -433,8 +440,8 @@ export const stepsModule = {
   ],
   // `recover` keeps the rows of the tasks that it keeps (engine/shard/rebuild/blocks.ts).
   rows: [
-    { prefix: stepRowsPrefix },
-    { prefix: remoteLinksPrefix },
+    { prefix: stepRowsPrefix, storage: queueOfStepRow },
+    { prefix: remoteLinksPrefix, storage: { boundedBy: "one per task" } },
     { prefix: stepWorkPrefixes.all, memory: fixedSize, load: loadWorkRow },
   ],
   leaderJob: {

@@ -9,6 +9,7 @@ import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts"
 import { constants } from "../../../common/base/constants/index.ts";
 import { u48String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import type { RowOwner } from "../../../engine/queue/state/stored-bytes.ts";
 import { stepDirectoryKey, stepFlags } from "./column.ts";
 import {
   type EntryTest,
@@ -38,11 +39,14 @@ const headerFields = {
   coalesceUntil: 36,
   /** How long a worker waits for the handler's next new step before it suspends the task, in ms. */
   graceMs: 42,
+  /** The task's queue, which pays for its rows. */
+  queueId: 48,
 } as const;
 
 export type DirectoryHeader = Record<keyof typeof headerFields, number>;
 
 const headerBytes = 6 * Object.keys(headerFields).length;
+const directoryKeyChars = stepDirectoryKey(0).length;
 const emptyRow = Buffer.alloc(headerBytes);
 /** An upper bound of an entry's size without its texts and value. */
 const entryOverheadBytes = 72;
@@ -73,6 +77,7 @@ function readHeader(row: Buffer): DirectoryHeader {
     generation: readField(row, headerFields.generation),
     coalesceUntil: readField(row, headerFields.coalesceUntil),
     graceMs: readField(row, headerFields.graceMs),
+    queueId: readField(row, headerFields.queueId),
   };
 }
 
@@ -85,7 +90,14 @@ function writeHeader(row: Buffer, header: DirectoryHeader): void {
   writeField(row, headerFields.generation, header.generation);
   writeField(row, headerFields.coalesceUntil, header.coalesceUntil);
   writeField(row, headerFields.graceMs, header.graceMs);
+  writeField(row, headerFields.queueId, header.queueId);
 }
+
+/** Returns the id of the queue of a directory or a part. A part exists only with its directory. */
+export const queueOfStepRow: RowOwner = (key, read) => {
+  const row = read(key.slice(0, directoryKeyChars));
+  return row && row.length >= headerBytes ? readField(asBuffer(row), headerFields.queueId) : null;
+};
 
 /** Changes an entry in place. Returns false to drop it. */
 type EntryChange = (entry: StepEntry) => boolean | undefined;
@@ -257,8 +269,10 @@ export class StepDirectory {
     const isInline =
       bytes <= constants.stepInlineBytes && otherBytes < constants.stepInlineRowBytes;
     const needsRow = bytes > 0 && !isInline;
-    if (needsRow || (entry.valueBytes > 0 && entry.value === null))
-      this.setPart(u48String(entry.sequence), needsRow ? value : null);
+    const hasRow = entry.valueBytes > 0 && entry.value === null;
+    if (needsRow || hasRow) this.setPart(u48String(entry.sequence), needsRow ? value : null);
+    // The old row is read for its size.
+    if (hasRow) this.work += entry.valueBytes;
     this.header.valueBytes += bytes - entry.valueBytes;
     entry.valueBytes = bytes;
     entry.value = bytes > 0 && isInline ? value : null;

@@ -54,6 +54,7 @@ export class TaskSteps extends StepDirectory {
     super(state, stepNumberOf(block, offset), stepFlagsOf(block, offset));
     this.block = block;
     this.offset = offset;
+    this.header.queueId = block.queue.id;
     if (this.flags & stepFlags.isRetried) this.reopenFailures();
     if (this.flags & stepFlags.skipsBackoff) this.skipBackoff();
     this.endOverdueSteps();

@@ -223,6 +223,18 @@ function resultBytesOf({ transactions }: TransactCommand): number {
   return Math.max(0, ...sizes.map(({ grows, storedBytes }) => (grows ? 0 : storedBytes)));
 }
 
+function removes({ operations }: LoggedTransaction): boolean {
+  return operations.some(
+    ({ kind }) => kind === "remove" || kind === "delete" || kind === "trimEvents",
+  );
+}
+
+function purposeOfTransact({ transactions }: TransactCommand) {
+  if (transactions.some(({ operations }) => operations.some(({ kind }) => kind === "settle")))
+    return "finish";
+  return transactions.length > 0 && transactions.every(removes) ? "remove" : null;
+}
+
 /** Returns the memory of the keys that the creates add to limits whose home is another shard. */
 function growthOfTransact(state: State, command: TransactCommand): Growth | null {
   if (state.home.shards === 1) return null;
@@ -247,6 +259,7 @@ const transactCommand: CommandType<TransactCommand, RequestResult> = {
   admission: footprintOfTransact,
   growth: growthOfTransact,
   resultBytes: resultBytesOf,
+  purpose: purposeOfTransact,
   result: resultCodec,
   /** Blocks are read without a prefetch, because most of them are in memory or do not exist. */
   prefetch(state, command) {
@@ -357,6 +370,7 @@ const claimCommand: CommandType<ClaimInQueueCommand, RequestResult> = {
   }),
   number: 77,
   admission: "settle",
+  purpose: () => "finish",
   claims: ({ count }) => count > 0,
   result: resultCodec,
   prefetch: prefetchClaim,

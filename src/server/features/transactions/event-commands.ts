@@ -13,6 +13,7 @@ import {
 } from "../../../engine/queue/module.ts";
 import { readU32 } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { queueInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import { transactionConstants } from "./constants.ts";
 import { decodeEvent } from "./event-codec.ts";
 import {
@@ -63,7 +64,7 @@ export const eventLogModule = {
       memory: { boundedBy: "one per queue with settings, whose charge includes it" },
       load: (state, key, row) => eventLogsOf(state).load(readU32(key, 1), row),
     },
-    { prefix: eventLogPrefixes.chunk },
+    { prefix: eventLogPrefixes.chunk, storage: queueInKey },
   ],
   leaderJob,
   createObserver: createEventObserver,

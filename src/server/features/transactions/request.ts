@@ -140,7 +140,7 @@ export class RequestConverter {
       const { loggedBytes, storedBytes, grows } = sizeOfTransaction(transaction);
       if (loggedBytes > transactionConstants.transactionBytes)
         throw fieldTooLarge(path, transactionConstants.transactionBytes);
-      const noSpace = !grows && this.call.service.checkResultSize(storedBytes);
+      const noSpace = !grows && this.call.service.checkResultSize(this.name.tenant, storedBytes);
       return noSpace ? rejectedTransaction(noSpace) : transaction;
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;

@@ -26,8 +26,8 @@ export class TransactionService {
   }
 
   /** Returns why a settle that stores this many bytes is rejected now, or null. */
-  checkResultSize(bytes: number): QueueError | null {
-    return this.context.router.admission.checkResultSize(bytes);
+  checkResultSize(tenant: string, bytes: number): QueueError | null {
+    return this.context.router.admission.checkResultSize(tenant, bytes);
   }
 
   /** Runs a linearizable query on the queue's home shard. */

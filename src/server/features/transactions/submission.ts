@@ -45,7 +45,7 @@ const grows: SizeTest = (size) => size.grows;
  * transactions that can cause it, in the order in which they are given up.
  */
 const causesOf: Readonly<Record<string, readonly SizeTest[]>> = {
-  rate_limited: [addsTasks],
+  rate_limited: [addsTasks, grows],
   overloaded: [grows],
   insufficient_storage: [
     grows,

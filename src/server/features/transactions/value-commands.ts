@@ -17,6 +17,7 @@ import type { DueNode } from "../../../engine/queue/state/due-index.ts";
 import { readU32, u32String, u48String } from "../../../engine/queue/state/keys.ts";
 import { type RowRange, rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { queueInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import { transactionConstants } from "./constants.ts";
 import {
   decodeStoredValue,
@@ -177,8 +178,8 @@ function checkValues(state: State, rows: ReadonlyMap<string, Uint8Array>): void 
 export const valuesModule = {
   commands: [expireValues, sweepValues],
   rows: [
-    { prefix: valuePrefixes.value, recover: recoverValue },
-    { prefix: valuePrefixes.timer },
+    { prefix: valuePrefixes.value, storage: queueInKey, recover: recoverValue },
+    { prefix: valuePrefixes.timer, storage: { boundedBy: "one per value" } },
     {
       prefix: valuePrefixes.summary,
       memory: valuesState.memory,

@@ -464,6 +464,7 @@ export const uniqueModule = {
   rows: [
     {
       prefix: holderPrefix,
+      storage: { boundedBy: "one per task" },
       recover: recoverIfValid((_key, row) => decodeHolder(row)),
     },
   ],

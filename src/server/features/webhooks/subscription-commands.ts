@@ -8,7 +8,7 @@ import { type Codec, field, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { confinedToQueues } from "../../../engine/queue/allowed-queues.ts";
-import { footprintOfBytes, noFootprint } from "../../../engine/queue/footprint.ts";
+import { footprintOfData, noFootprint } from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -30,6 +30,7 @@ import {
   valueBytes,
 } from "../../../engine/queue/pools.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { tenantInKey } from "../../../engine/queue/state/stored-bytes.ts";
 
 /**
  * Which subscriptions are called when a queue has work:
@@ -144,9 +145,7 @@ const subscribe: CommandType<SubscribeCommand, SubscribeResult> = {
   number: 74,
   // A subscription can always be renewed or ended.
   admission: (state, { tenant, id, terms }) =>
-    terms && !subscriptionsOf(state).find(tenant, id)
-      ? footprintOfBytes(terms.url.length)
-      : noFootprint,
+    terms && !subscriptionsOf(state).find(tenant, id) ? footprintOfData : noFootprint,
   growth(state, { tenant, id, terms, ttlMs }) {
     if (terms === null || ttlMs === 0) return null;
     const existing = subscriptionsOf(state).find(tenant, id);
@@ -228,6 +227,7 @@ export const subscriptionModule = {
   rows: [
     {
       prefix,
+      storage: tenantInKey,
       memory: subscriptionPool,
       load: (state, key, row) => subscriptionsOf(state).put(readRow(key, row)),
       recover: recoverIfValid(readRow),

@@ -19,6 +19,7 @@ import {
   recoverIfValid,
 } from "../../../engine/queue/module.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { tenantInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import { accessCodec, findDenial, type WorkflowAccess } from "./access.ts";
 import { setDeadline, WorkflowAdvancer } from "./advance.ts";
 import { createWorkflowTasks } from "./create-tasks.ts";
@@ -219,6 +220,7 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
   number: 60,
   admission: (_, { tenant, key, action }) =>
     action === "retry" ? footprintOfRetry(workflowId(tenant, key)) : noFootprint,
+  purpose: ({ action }) => (action === "retry" ? null : "remove"),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflow(state, workflowId(tenant, key)),
   apply(state, { tenant, key, action }) {
@@ -280,10 +282,12 @@ export const workflowModule = {
   rows: [
     {
       prefix: definitionPrefix,
+      storage: tenantInKey,
       recover: recoverIfValid((_key, row) => decodeWorkflow(new ByteReader(row))),
     },
     {
       prefix: progressPrefix,
+      storage: tenantInKey,
       recover: (key, row, put) => put(key, row),
     },
     {

@@ -6,7 +6,7 @@ import { encodeWith } from "../../../common/base/codec.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Grant } from "../../../common/base/task/grant.ts";
 import { UnsupportedFormatError } from "../../../common/base/unsupported-format.ts";
-import type { ClaimCommand } from "../../../engine/queue/command.ts";
+import type { ClaimCommand, SettleCommand } from "../../../engine/queue/command.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../../engine/queue/registry.ts";
 import type { CommandCallback } from "../../../engine/shard/proposer.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
@@ -90,7 +90,8 @@ function submit(deps: PeerRequestDeps, request: PeerRequest): void {
     command.kind === "settle"
       ? command.groups.length / command.count - settleItemBytes
       : (type?.resultBytes?.(command) ?? 0);
-  const rejected = deps.admission.checkResultSize(resultBytes);
+  const rejected =
+    "tenant" in command && deps.admission.checkResultSize(command.tenant, resultBytes);
   if (rejected) throw rejected;
   if (type?.claims?.(command) && "tenant" in command)
     deps.admission.admitForwardedClaim(shard, command.tenant);
@@ -99,7 +100,9 @@ function submit(deps: PeerRequestDeps, request: PeerRequest): void {
     failed: (error) => request.reject(error),
   };
   if (command.kind !== "create") {
-    deps.admission.submit(shard, command, length, callback);
+    const admitted =
+      command.kind === "settle" ? withStorableReports(deps.admission, command) : command;
+    deps.admission.submit(shard, admitted, length, callback);
     return;
   }
   const refused = new RefusedKeys(
@@ -108,6 +111,13 @@ function submit(deps: PeerRequestDeps, request: PeerRequest): void {
   const submission = new CreateSubmission(deps.admission, shard, refused, callback);
   for (const group of command.groups) submission.add(group);
   submission.submit();
+}
+
+/** Returns a settle without its progress reports, unless they can all be stored. */
+function withStorableReports(admission: Admission, command: SettleCommand): SettleCommand {
+  const { reports, ...rest } = command;
+  const isStored = reports?.every(({ length }) => admission.acceptsReport(command.tenant, length));
+  return isStored === false ? rest : command;
 }
 
 /** Only a tenant's commands may be forwarded. Claims have their own kind of request. */

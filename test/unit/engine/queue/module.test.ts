@@ -170,7 +170,7 @@ describe("a queue module", () => {
       () => new ModuleRegistry([remindersModule, remindersModule]),
       /command kinds are unique/,
     );
-    const rows = [{ prefix: "R" }];
+    const rows = [{ prefix: "R", storage: { boundedBy: "nothing" } }];
     assert.throws(() => new ModuleRegistry([{ commands: [], rows }]), /row prefixes are unique/);
   });
 });

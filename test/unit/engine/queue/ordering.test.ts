@@ -10,7 +10,7 @@ import { col, isFinished, taskState } from "../../../../src/engine/queue/state/b
 import { keyBytes, prefixes } from "../../../../src/engine/queue/state/keys.ts";
 import { isSuspect } from "../../../../src/engine/queue/suspects.ts";
 import { maskOf } from "../../../../src/engine/shard/queries/task-reads.ts";
-import { rebuildBlocks } from "../../../../src/engine/shard/rebuild/blocks.ts";
+import { rebuildRows } from "../../../../src/engine/shard/rebuild/rebuild.ts";
 import { orderingModule } from "../../../../src/server/features/ordering/commands.ts";
 import { findMisplacedKeys } from "../../../../src/server/features/ordering/health.ts";
 import { keyOrderOf } from "../../../../src/server/features/ordering/state.ts";
@@ -153,7 +153,7 @@ class Ledger extends RandomScenario {
     const put = (key: Uint8Array, row: Uint8Array) =>
       void rebuilt.set(Buffer.from(key).toString("latin1"), Buffer.from(row));
     const writer = { put, maybeFlush: () => Promise.resolve() };
-    await rebuildBlocks(engine.kv, writer, () => undefined, moduleRegistry);
+    await rebuildRows(engine.kv, writer, () => undefined, moduleRegistry);
     const batch = engine.kv.batch();
     for (let i = 0; i < rows.size; i++) {
       if (!rows.keyAt(i).startsWith(prefixes.meta)) batch.del(keyBytes(rows.keyAt(i)));

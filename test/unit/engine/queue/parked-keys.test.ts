@@ -10,8 +10,7 @@ import { keyBytes } from "../../../../src/engine/queue/state/keys.ts";
 import { stateKey } from "../../../../src/engine/shard/checkpoint.ts";
 import { runQuery, type ShardData } from "../../../../src/engine/shard/queries/query.ts";
 import { maskOf } from "../../../../src/engine/shard/queries/task-reads.ts";
-import { rebuildBlocks } from "../../../../src/engine/shard/rebuild/blocks.ts";
-import { rebuildOtherRows } from "../../../../src/engine/shard/rebuild/rows.ts";
+import { rebuildRows } from "../../../../src/engine/shard/rebuild/rebuild.ts";
 import { parkingModule } from "../../../../src/server/features/limits/parking/commands.ts";
 import { limitersOf } from "../../../../src/server/features/limits/state.ts";
 import { orderingModule } from "../../../../src/server/features/ordering/commands.ts";
@@ -113,8 +112,7 @@ class Mailing extends Driver {
     for (const key of rowKeys.filter(isLost)) kv.rows.del(key);
     const put = batch.put.bind(batch);
     const writer = { put, maybeFlush: async () => undefined };
-    for (const rebuild of [rebuildBlocks, rebuildOtherRows])
-      await rebuild(kv, writer, () => undefined, moduleRegistry);
+    await rebuildRows(kv, writer, () => undefined, moduleRegistry);
     batch.land();
     await engine.crash(true);
     engine.check();

@@ -5,7 +5,7 @@
 
 import { ByteReader, ByteWriter } from "../../../../src/common/base/bytes.ts";
 import { createBlock } from "../../../../src/engine/queue/commands/create.ts";
-import { footprintOfBytes } from "../../../../src/engine/queue/footprint.ts";
+import { footprintOfData } from "../../../../src/engine/queue/footprint.ts";
 import {
   type CommandType,
   doneCodec,
@@ -50,7 +50,7 @@ const remind: CommandType<Remind, Done> = {
   kind: "remind",
   number: 200,
   level: 2,
-  admission: (_, { name }) => footprintOfBytes(name.length),
+  admission: () => footprintOfData,
   result: doneCodec,
   encode(out, command) {
     out.latin1(command.name);

@@ -4,8 +4,7 @@ import type { QueueTaskRecord } from "../../../../src/common/api/generated/types
 import type { Slices } from "../../../../src/common/base/fair-scheduler.ts";
 import { keyBytes, prefixes } from "../../../../src/engine/queue/state/keys.ts";
 import { runQuery, type ShardData } from "../../../../src/engine/shard/queries/query.ts";
-import { rebuildBlocks } from "../../../../src/engine/shard/rebuild/blocks.ts";
-import { rebuildOtherRows } from "../../../../src/engine/shard/rebuild/rows.ts";
+import { rebuildRows } from "../../../../src/engine/shard/rebuild/rebuild.ts";
 import {
   type SectionCursor,
   type SectionPageArgs,
@@ -58,8 +57,7 @@ export async function recover(engine: Engine): Promise<void> {
   const put = (key: Uint8Array, row: Uint8Array) =>
     void rebuilt.set(Buffer.from(key).toString("latin1"), Buffer.from(row));
   const writer = { put, maybeFlush: () => Promise.resolve() };
-  for (const rebuild of [rebuildBlocks, rebuildOtherRows])
-    await rebuild(engine.kv, writer, () => undefined, moduleRegistry);
+  await rebuildRows(engine.kv, writer, () => undefined, moduleRegistry);
   const { rows } = engine.kv;
   const batch = engine.kv.batch();
   for (let i = 0; i < rows.size; i++) {

@@ -5,7 +5,6 @@ import { type TestContext, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import {
   defaultTenantQuotas,
-  startedWorkQuota,
   type TenantQuotas,
 } from "../../../../src/common/base/constants/tenancy.ts";
 import { QueueError } from "../../../../src/common/base/errors.ts";
@@ -21,6 +20,7 @@ import type { Overlap } from "../../../../src/server/features/schedules/state.ts
 import type { StepChange } from "../../../../src/server/features/steps/change.ts";
 import { WorkflowService } from "../../../../src/server/features/workflows/service.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
+import { startedWorkQuota } from "../../../../src/server/router/overdrafts.ts";
 import { RemoteShard } from "../../../../src/server/router/remote/remote-shard.ts";
 import type { CreateResults, TaskToCreate } from "../../../../src/server/router/router.ts";
 import { ShardClient } from "../../../../src/server/router/shard-client.ts";

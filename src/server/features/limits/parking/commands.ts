@@ -176,8 +176,11 @@ export const parkingModule = {
         }
       },
     },
-    { prefix: parkingPrefixes.timer },
+    { prefix: parkingPrefixes.timer, storage: { boundedBy: "one per parked key or evicted pool" } },
     {
+      storage: {
+        boundedBy: "the keys of tasks, and the permits that they used in a rate's period",
+      },
       prefix: parkingPrefixes.key.charAt(0),
       recover(rowKey, row, put) {
         if (!rowKey.startsWith(parkingPrefixes.pool)) return;

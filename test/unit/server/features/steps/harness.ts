@@ -3,9 +3,8 @@ import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
 import { present } from "../../../../../src/common/base/assert.ts";
 import { constants } from "../../../../../src/common/base/constants/index.ts";
-import { checkInvariants, exportRows } from "../../../../../src/engine/queue/invariants.ts";
+import type { TenantQuotas } from "../../../../../src/common/base/constants/tenancy.ts";
 import { stepBacklogOf } from "../../../../../src/server/features/steps/backlog.ts";
-import { moduleRegistry } from "../../../../../src/server/node/features.ts";
 import { specIdentity } from "../../../../spec/product/http-api.ts";
 import { Product } from "../../../../spec/product/product.ts";
 
@@ -59,8 +58,9 @@ export class StepNode {
     this.product = new Product(shards, 1);
   }
 
-  static async start(shards = 1): Promise<StepNode> {
+  static async start(shards = 1, quotas: Partial<TenantQuotas> = {}): Promise<StepNode> {
     const node = new StepNode(shards);
+    node.product.tenants = { ...node.product.tenants, ...quotas };
     await node.product.start();
     return node;
   }
@@ -178,12 +178,7 @@ export class StepNode {
     const { loop, shards } = this.product;
     await loop.runUntil(() => shards.every(({ state }) => stepBacklogOf(state).next === 0));
     await this.wait(1);
-    for (const { state, kv } of shards) {
-      const all = { gte: Buffer.of(1), lt: Buffer.of(255), limit: 1e6 };
-      const stored = await loop.finish(kv.range(all));
-      const rows = stored.map(({ key, value }) => [key.toString("latin1"), value] as const);
-      checkInvariants(state, exportRows(state, rows, moduleRegistry), moduleRegistry);
-    }
+    await this.product.checkRows();
   }
 }
 

@@ -6,8 +6,7 @@ import { stepStates } from "../../../../../src/common/base/task/steps.ts";
 import { keyBytes, prefixes, u48String } from "../../../../../src/engine/queue/state/keys.ts";
 import type { State } from "../../../../../src/engine/queue/state/state.ts";
 import { encodeTaskRecord } from "../../../../../src/engine/queue/state/task-record.ts";
-import { rebuildBlocks } from "../../../../../src/engine/shard/rebuild/blocks.ts";
-import { rebuildOtherRows } from "../../../../../src/engine/shard/rebuild/rows.ts";
+import { rebuildRows } from "../../../../../src/engine/shard/rebuild/rebuild.ts";
 import { stepBacklogOf } from "../../../../../src/server/features/steps/backlog.ts";
 import { changeFlags, type StepChange } from "../../../../../src/server/features/steps/change.ts";
 import { stepDirectoryKey } from "../../../../../src/server/features/steps/column.ts";
@@ -175,9 +174,7 @@ describe("recover", () => {
     }
     const put = (key: Uint8Array, row: Uint8Array) => batch.put(Buffer.from(key), Buffer.from(row));
     const writer = { put, maybeFlush: () => Promise.resolve() };
-    for (const rebuild of [rebuildBlocks, rebuildOtherRows]) {
-      await rebuild(engine.kv, writer, () => undefined, moduleRegistry);
-    }
+    await rebuildRows(engine.kv, writer, () => undefined, moduleRegistry);
     batch.land();
     await engine.crash(false);
     await drain(driver);

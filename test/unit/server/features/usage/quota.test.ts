@@ -1,0 +1,198 @@
+/** The quota of stored bytes, and what a tenant can still write once it has reached a bound. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { KiB, MiB } from "../../../../../src/common/base/constants/index.ts";
+import { findFullQuotas } from "../../../../../src/server/features/usage/health.ts";
+import { specIdentity } from "../../../../spec/product/http-api.ts";
+import { assertHas, type Body, StepNode, setConstants, times } from "../steps/harness.ts";
+
+const text = (bytes: number) => "x".repeat(bytes);
+
+async function used(node: StepNode, quota = "storedBytes"): Promise<number> {
+  return ((await node.must("GET /admin/usage"))[quota] as { used: number }).used;
+}
+
+function transact(node: StepNode, operations: readonly object[], more = {}): Promise<Body> {
+  const transactions = operations.map((one) => ({ operations: [one] }));
+  return node.send("POST /queues/:queue/transactions", "log", { transactions, ...more });
+}
+
+const declare = (node: StepNode) =>
+  node.must("POST /queues/:queue/declare", "log", { eventLogSize: 1_000_000 });
+
+const reachReserve = ({ product }: StepNode) =>
+  product.services.router.admission.setSpaceLevel("no_creates");
+
+function assertOverQuota(response: Body | undefined): void {
+  assertHas(response, { code: "rate_limited" });
+  assert.match(String(response?.["error"]), /tenants\.storedBytes/u);
+}
+
+for (const shards of [1, 4]) {
+  test(`the stored bytes cover every kind of data, and return to zero (${shards} shards)`, async () => {
+    const node = await StepNode.start(shards);
+    const data = text(2000);
+    await declare(node);
+    const lease = await node.open({ doneRetentionSeconds: 50 });
+    const { id, leaseToken } = lease;
+    const writes: Record<string, () => Promise<unknown>> = {
+      payload: () => node.create({ queue: "other", payload: data }),
+      step: () => node.op(lease, "save", "a", { result: data }),
+      signal: () => node.signal(lease, "s", { payload: data }),
+      output: () => node.must("POST /tasks/:id/output", id, { leaseToken, text: data }),
+      log: () =>
+        node.must("POST /tasks/:id/heartbeat", id, { leaseToken, log: times(4, () => text(500)) }),
+      result: () => node.finish(lease, { state: "completed", result: data }),
+      value: () => transact(node, [{ op: "put", key: "k", value: data }]),
+      event: () => transact(node, [{ op: "publish", data: { data } }]),
+      schedule: () =>
+        node.must("PUT /schedules/:name", "s", { queue: "q", payload: data, cron: "@yearly" }),
+    };
+    for (const [name, write] of Object.entries(writes)) {
+      const before = await used(node);
+      const response = JSON.stringify(await write());
+      // The end of an event log is counted by the next checkpoint.
+      if (name === "event") await node.wait(5000);
+      assert.ok((await used(node)) >= before + data.length, `${name}: ${response}`);
+    }
+    const all = await used(node);
+    await node.restart();
+    assert.equal(await used(node), all);
+    await node.check();
+
+    await node.must("POST /queues/:queue/purge", "other", { states: ["ready"] });
+    await node.must("DELETE /schedules/:name", "s");
+    await transact(node, [
+      { op: "delete", key: "k" },
+      { op: "trimEvents", keep: 0 },
+    ]);
+    await node.wait(50_000);
+    assert.equal(await used(node), 0);
+    await node.restart();
+    assert.equal(await used(node), 0);
+  });
+
+  test(`the quota rejects new data, but not started work or other tenants (${shards} shards)`, async () => {
+    const node = await StepNode.start(shards, { storedBytes: 100 * KiB });
+    await declare(node);
+    for (let i = 0; i < 10; i++) await node.create({ payload: text(10 * KiB) });
+    assertHas(await node.must("GET /admin/usage"), { tasks: { used: 10, max: null } });
+    assertOverQuota(await node.send("POST /tasks", "", { queue: "q", payload: 1 }));
+    assertOverQuota((await transact(node, [{ op: "put", key: "k", value: "1" }])).results[0]);
+    const warnings = findFullQuotas(node.product.services).map(({ kind, about }) => [kind, about]);
+    assert.deepEqual(warnings, [["full_quota", "acme/(stored bytes)"]]);
+
+    node.identity = { ...specIdentity, tenant: "other" };
+    await node.create();
+    node.identity = specIdentity;
+    for (let i = 0; i < 10; i++) {
+      const lease = await node.claim();
+      assertHas(await node.op(lease, "save", "a", { result: text(KiB) }), { code: undefined });
+      await node.must("POST /tasks/:id/signals", lease.id, { name: "s" });
+      await node.finish(lease, { state: "completed", result: text(KiB) });
+    }
+    await node.must("POST /queues/:queue/purge", "q", { states: ["completed"] });
+    await node.create();
+  });
+}
+
+test("results cannot exceed the quota without bound, and the leases still end", async (t) => {
+  setConstants(t, { overdraftBytes: KiB, overdraftTaskBytes: 0 });
+  const node = await StepNode.start(1, { storedBytes: 10 * KiB });
+  const leases: Body[] = [];
+  for (let i = 0; i < 10; i++) leases.push(await node.lease());
+  await node.create({ payload: text(10 * KiB) });
+  const codes: unknown[] = [];
+  for (const lease of leases) {
+    const body = { leaseToken: lease.leaseToken, state: "completed", result: text(6 * KiB) };
+    const { code } = await node.send("POST /tasks/:id/result", lease.id, body);
+    if (code) await node.finish(lease, { state: "completed", result: "small" });
+    codes.push(code);
+  }
+  assert.deepEqual(codes, [undefined, undefined, ...times(8, () => "rate_limited")]);
+  assertOverQuota(await node.send("POST /tasks/claim", "", { queues: ["q"] }));
+  await node.must("POST /queues/:queue/purge", "q", { states: ["completed"] });
+  assertHas(await node.claim(), { state: "leased" });
+});
+
+const externalIds = times(20, (i) => `${i}${text(500)}`);
+const floods: Record<string, (node: StepNode, number: number) => Promise<unknown>> = {
+  "events of transactions": (node, number) =>
+    transact(
+      node,
+      times(100, (i) => ({
+        op: "reschedule",
+        externalId: externalIds[i % 20],
+        delaySeconds: 1000 + number + i,
+      })),
+    ),
+  "results of sessions": (node, number) =>
+    transact(
+      node,
+      times(100, () => ({ op: "delete", key: "k", [text(200)]: 1 })),
+      { session: `s${number}`, sequence: 1 },
+    ),
+};
+
+for (const [name, flood] of Object.entries(floods)) {
+  test(`the ${name} cannot use up the disk reserve, or keep workers from finishing`, async (t) => {
+    setConstants(t, { overdraftBytes: 64 * KiB });
+    const node = await StepNode.start();
+    await declare(node);
+    await transact(
+      node,
+      externalIds.map((externalId) => ({ op: "create", externalId, payload: 1 })),
+    );
+    await node.create();
+    reachReserve(node);
+    await Promise.all(times(40, (i) => flood(node, i)));
+    for (let i = 40; i < 50; i++) await flood(node, i);
+    assertHas((await flood(node, 50)) as Body, { code: "insufficient_storage" });
+    assert.ok((await used(node)) < MiB, `${await used(node)}`);
+
+    await node.finish(await node.claim(), { state: "completed", result: 1 });
+    await node.must("POST /queues/:queue/pause", "log");
+    const removed = await transact(node, [{ op: "remove", externalId: externalIds[0] }]);
+    assert.deepEqual(removed.results, [{}]);
+  });
+}
+
+test("at the disk reserve, a worker that only returns its task cannot fill an event log", async (t) => {
+  setConstants(t, { overdraftBytes: 4 * KiB });
+  const node = await StepNode.start();
+  await declare(node);
+  await transact(node, [{ op: "create", externalId: text(500), payload: 1 }]);
+  reachReserve(node);
+  let claimed = await node.claim("log");
+  for (let i = 0; i < 20 && claimed.code === undefined; i++) {
+    await node.must("POST /tasks/:id/abandon", claimed.id, { leaseToken: claimed.leaseToken });
+    await node.wait(60_000);
+    claimed = await node.send("POST /tasks/claim", "", { queues: ["log"] });
+  }
+  assertHas(claimed, { code: "insufficient_storage" });
+});
+
+test("at the disk reserve, a nack keeps the start of a long error", async () => {
+  const node = await StepNode.start();
+  const { id, leaseToken } = await node.lease();
+  reachReserve(node);
+  await node.must("POST /tasks/:id/nack", id, { leaseToken, error: "€".repeat(300) });
+  assertHas(await node.task(id), { error: "€".repeat(85) });
+});
+
+test("follow-up tasks count against tenants.tasks from the creation of their batch", async () => {
+  const node = await StepNode.start(4, { tasks: 10 });
+  const task = { queue: "q", payload: 1 };
+  const codes: unknown[] = [];
+  for (let i = 0; i < 7; i++)
+    codes.push(
+      (await node.send("POST /batches", "", { id: `b${i}`, onSuccess: task, onFinish: task })).code,
+    );
+  assert.deepEqual(codes, [...times(5, () => undefined), "rate_limited", "rate_limited"]);
+  await node.restart();
+  assert.equal(await used(node, "tasks"), 10);
+  for (let i = 0; i < 5; i++) await node.must("POST /batches/:id/close", `b${i}`);
+  await node.wait(5000);
+  assert.equal((await node.product.listTasks()).length, 10);
+  assert.equal(await used(node, "tasks"), 10);
+});
