@@ -7,6 +7,7 @@ import { clockBugs } from "./clock-bugs.ts";
 import { electionBugs } from "./election-bugs.ts";
 import { limitBugs } from "./limit-bugs.ts";
 import { longRunningBugs } from "./long-running-bugs.ts";
+import { marginBugs } from "./margin-bugs.ts";
 import { placementBugs } from "./placement-bugs.ts";
 import type { Planted } from "./planted.ts";
 import { programBugs } from "./program-bugs.ts";
@@ -418,6 +419,7 @@ export const planted: readonly Planted[] = [
   ...wakeupBugs,
   ...recoveryBugs,
   ...placementBugs,
+  ...marginBugs,
   ...specBugs,
   ...programBugs,
   ...longRunningBugs,

@@ -1,11 +1,12 @@
-/** Runs one seed in one environment: a node, a cluster, a large one, or a long-running one. */
+/** Runs one seed in one environment: a node, a cluster, a large one, whole nodes, or a long run. */
 import { simulateCluster } from "./cluster/cluster-sim.ts";
 import { clusterScenario, longScenario } from "./cluster/scenario.ts";
+import { MarginWorld } from "./nodes/margin-world.ts";
 import { PlacementWorld } from "./placement/world.ts";
 import { createScenario } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
 
-export const worlds = ["node", "cluster", "placement", "long"] as const;
+export const worlds = ["node", "cluster", "placement", "margin", "long"] as const;
 export type WorldName = (typeof worlds)[number];
 
 export interface Job {
@@ -30,6 +31,8 @@ export interface Figures {
   readonly snapshots: number;
   readonly memberChanges: number;
   readonly leaders: number;
+  /** Nodes that were stopped because the cluster said that they may. */
+  readonly stops?: number;
 }
 
 export type Outcome =
@@ -70,6 +73,8 @@ function run({ world, seed }: Job, log: ((line: string) => void) | null) {
       return simulateCluster(clusterScenario(seed), log);
     case "placement":
       return new PlacementWorld(seed, log).run();
+    case "margin":
+      return new MarginWorld(seed, log).run();
     case "long":
       return simulateCluster(longScenario(seed), log);
   }

@@ -24,6 +24,7 @@ const names: Readonly<Record<keyof Figures, string>> = {
   snapshots: "snapshot installs",
   memberChanges: "membership changes",
   leaders: "leaders",
+  stops: "permitted stops",
 };
 
 export function summaryOf({ passed, failures, figures }: Totals, cpuSeconds: number): string {
@@ -40,7 +41,7 @@ export function summaryOf({ passed, failures, figures }: Totals, cpuSeconds: num
 /** Returns one line for each minimum that was missed. */
 export function missedBars({ figures }: Totals, bars: Bars): string[] {
   return Object.entries(bars).flatMap(([name, bar]) => {
-    const count = figures[name as keyof Figures];
+    const count = figures[name as keyof Figures] ?? 0;
     return count < bar ? [`too few ${names[name as keyof Figures]}: ${count} of ${bar}`] : [];
   });
 }

@@ -38,13 +38,18 @@ export interface NodeResponse<Body> {
   readonly body: Body;
 }
 
+interface ClusterSetup extends Partial<Pick<NodeCluster, "settingsOf" | "seed">> {
+  readonly nodes: number;
+  readonly settings: NodeSettings;
+}
+
 const pollMs = 100;
 const scriptMsMax = 300_000;
 const noFiles = { read: () => "", mode: () => 0o600, exists: () => false };
 
 export class ClusterNode {
   readonly id: string;
-  readonly disk: VirtualDisk;
+  disk: VirtualDisk;
   metrics = createMetrics();
   /** Whether every snapshot that it receives fails at the end. */
   failsInstalls = false;
@@ -55,6 +60,8 @@ export class ClusterNode {
   private readonly random: Stream;
   private proc: ProcessTime;
   private transport: SimTransport | null = null;
+  private node: QueueNode | null = null;
+  private stalledUntilUs = 0;
   private edge: { readonly deps: HttpDeps; readonly api: DirectApi } | null = null;
 
   constructor(cluster: NodeCluster, id: string) {
@@ -63,9 +70,14 @@ export class ClusterNode {
     this.random = new Stream(cluster.seed, `node ${id}`);
     this.machine = new MachineClock(cluster.time, epochMs, 1);
     this.proc = new ProcessTime(this.machine);
-    this.disk = new VirtualDisk({
+    this.disk = this.createDisk();
+  }
+
+  private createDisk(): VirtualDisk {
+    const delayUs = () => Math.max(300, this.stalledUntilUs - this.cluster.time.nowUs);
+    return new VirtualDisk({
       unit: () => this.random.unit(),
-      schedule: (callback) => void this.proc.schedule(300, callback),
+      schedule: (callback) => void this.proc.schedule(delayUs(), callback),
     });
   }
 
@@ -98,6 +110,7 @@ export class ClusterNode {
       "raft.electionMs": 1200,
       routing: "forward",
       ...cluster.settings,
+      ...cluster.settingsOf(id),
       ...own,
     };
     const argv = Object.entries(settings).map(([key, value]) => `--${key}=${value}`);
@@ -112,7 +125,8 @@ export class ClusterNode {
     };
     const effects = { clock: proc, timers: proc, random: this.random.source, logger };
     const all = { ...effects, metrics: this.metrics, configFiles: noFiles };
-    await new QueueNode(config, all, this.hostOf(proc, disk)).start();
+    this.node = new QueueNode(config, all, this.hostOf(proc, disk));
+    await this.node.start();
   }
 
   private hostOf(proc: ProcessTime, disk: VirtualDisk): NodeHost {
@@ -166,6 +180,28 @@ export class ClusterNode {
     this.transport = null;
   }
 
+  /** Shuts the process down, as SIGTERM does. */
+  async stop(): Promise<void> {
+    this.edge = null;
+    await this.node?.stop();
+    this.kill();
+  }
+
+  /** Replaces the disk of a node that is down by an empty one. */
+  wipe(): void {
+    this.disk = this.createDisk();
+  }
+
+  pause(ms: number): void {
+    this.machine.pause(ms);
+    this.cluster.net.paused(this.id, this.machine.pausedUntilUs);
+  }
+
+  /** Delays every operation of the disk until some time has passed. */
+  stall(ms: number): void {
+    this.stalledUntilUs = this.cluster.time.nowUs + ms * 1000;
+  }
+
   /** @param endpoint - a method and a path, such as `GET /v1/queues` */
   async send<Body = Record<string, unknown>>(
     endpoint: string,
@@ -203,6 +239,8 @@ export class NodeCluster {
   private realWork: Promise<unknown> | null = null;
   /** Opens the backups that every node can read, by path. */
   readonly backups = new Map<string, () => RestoreSource>();
+  /** Returns the settings that differ between nodes. */
+  settingsOf: (id: string) => NodeSettings = () => ({});
   private failure: { readonly error: unknown } | null = null;
 
   private constructor(settings: NodeSettings, seed: number) {
@@ -215,10 +253,11 @@ export class NodeCluster {
 
   /** Starts the nodes n1, n2 and so on, and runs a script once the placement has settled. */
   static async run(
-    { nodes, settings, seed = 1 }: { nodes: number; settings: NodeSettings; seed?: number },
+    { nodes, settings, settingsOf, seed = 1 }: ClusterSetup,
     script: (cluster: NodeCluster) => Promise<void>,
   ): Promise<void> {
     const cluster = new NodeCluster(settings, seed);
+    if (settingsOf) cluster.settingsOf = settingsOf;
     let isOver = false;
     const play = async () => {
       for (let i = 0; i < nodes; i++) cluster.createNode();

@@ -12,7 +12,7 @@ export const placementConstants = {
   surveyMs: 5_000,
   surveyShortMs: 1_000,
   surveyJoiningMs: 250,
-  /** How long a follower may take to store the committed entries. It is below `nodeReportMs`. */
+  /** How long a voter may take to store the leader's log. It is below `nodeReportMs`. */
   surveySyncMs: 500,
   /** The pause before a survey that has met a change of leader is repeated. */
   surveyRepeatMs: 250,

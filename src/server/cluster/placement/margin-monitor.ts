@@ -165,25 +165,26 @@ export class MarginMonitor {
   }
 
   /**
-   * Returns, for each shard that this process leads, the members that have the entries that are
-   * committed now. Connected voters get `constants.surveySyncMs` to store them.
+   * Returns, for each shard that this process leads, the members that have stored the entries that
+   * are in its log now. Connected voters get `constants.surveySyncMs` for that. Committed entries
+   * would not do: a shard whose disks have stalled commits none.
    */
   private async waitForFollowers(): Promise<ReadonlyMap<Shard, readonly StoreId[]>> {
     const { cluster, shards, clock } = this.deps;
     const untilMs = clock.monotonicMs() + constants.surveySyncMs;
     const led = shards.flatMap((shard) => (shard?.leads ? shard : []));
-    const pending = new Map(led.map((shard) => [shard, shard.group.commitIndex]));
+    const pending = new Map(led.map((shard) => [shard, shard.stats().lastIndex]));
     const inSync = new Map<Shard, readonly StoreId[]>();
     for (;;) {
-      for (const [shard, commitIndex] of pending) {
+      for (const [shard, lastIndex] of pending) {
         const { group } = shard;
         const { progress } = group.status();
         const ids = progress.flatMap(({ id, match }) =>
-          id === group.selfId || (match >= commitIndex && !group.isInactive(id)) ? id : [],
+          match >= lastIndex && (id === group.selfId || !group.isInactive(id)) ? id : [],
         );
         inSync.set(shard, ids);
         const awaited = progress.filter(({ id, isLearner }) => !isLearner && !ids.includes(id));
-        if (!awaited.some(({ id }) => cluster.isConnected(id))) pending.delete(shard);
+        if (!awaited.some(({ id }) => id === group.selfId || cluster.isConnected(id))) pending.delete(shard);
       }
       if (pending.size === 0 || clock.monotonicMs() >= untilMs) return inSync;
       await this.sleep(syncPollMs);

@@ -67,13 +67,11 @@ function missingOf({ nodes }: PlacementTable, margins: Margins, shards: readonly
 }
 
 function lostText(table: PlacementTable, margins: Margins, shards: readonly number[]): string {
-  const { down } = missingOf(table, margins, shards);
+  const { down, behind } = missingOf(table, margins, shards);
   const rule = "more than half of a shard's voters must run and reach each other";
-  const remedy =
-    down.length > 0
-      ? `; start ${down.join(", ")}, or after a permanent loss run quorumq placement recover`
-      : "";
-  return `${have(shards)} no leader with a majority: ${rule}${remedy}`;
+  const start = down.length > 0 ? `; start ${down.join(", ")}` : "";
+  const check = down.length === 0 && behind.length > 0 ? `; check the disks and the network of ${behind.join(", ")}` : "";
+  return `${have(shards)} no leader with a majority: ${rule}${start}${check}`;
 }
 
 function remedyOf(table: PlacementTable, margins: Margins, shards: readonly number[]): string {

@@ -3,8 +3,8 @@
  * about the cluster's safety derives from `marginsOf`, which is pure.
  *
  * Its input is a survey (margin-monitor.ts), in which each node describes its own replicas. A voter
- * counts only if it has responded, follows the leader's term, and has every entry that was committed
- * when the survey began. So whatever is unknown counts as failed, and no shard depends on another.
+ * counts only if it has responded, follows the leader's term, and has stored every entry that the
+ * leader had when the survey began. So whatever is unknown counts as failed, and no shard depends on another.
  */
 import type { StoreId } from "../../../common/base/brand.ts";
 import type { Announcements } from "./layout.ts";
@@ -26,7 +26,7 @@ export interface SurveyedReplica {
   readonly term: number;
   /** The sets of voters of which it needs a majority: two in a joint configuration. */
   readonly quorums: readonly Voters[];
-  /** Only on the leader: the members that have every committed entry. */
+  /** Only on the leader: the members that have stored its log. */
   readonly inSync?: Voters;
 }
 
@@ -113,7 +113,8 @@ function shardMargin(
     leader,
     ...inSync.filter((one) => one !== leader && isVoter(one)),
   ]);
-  const up = counted.map(({ node }) => node.storeId);
+  // The leader itself is not in sync if its disk has stalled.
+  const up = counted.map(({ node }) => node.storeId).filter((id) => leader.inSync?.includes(id));
   // A follower that has not applied a change yet would hold an election among the former voters.
   const quorums = counted.flatMap((replica) => replica.quorums);
   const voters = [...new Set(leader.quorums.flat())];

@@ -76,6 +76,8 @@ test("a voter counts only if it responds, holds the replica, follows the leader 
     surveyOf("1234", ["123"], { 3: { unreachable: ids("2") } }),
   ];
   for (const survey of without3) assert.deepEqual(verdictOf(three, survey), [0, "34"]);
+  const stalled = surveyOf("123", ["123"], { 1: { inSync: ids("23") } });
+  assert.deepEqual(verdictOf(three, stalled), [0, "14"]);
 });
 
 test("no node may stop while a shard's leader or the table is unknown", () => {

@@ -1,0 +1,47 @@
+/** Bugs by which a cluster reports itself safe when it is not, or the reverse. */
+import type { Planted } from "./planted.ts";
+
+const file = "src/server/cluster/placement/margin.ts";
+
+export const marginBugs: readonly Planted[] = [
+  {
+    id: "MG1",
+    what: "a node with a new disk is ready with its first replica",
+    world: "margin",
+    file: "src/server/cluster/placement/margin-monitor.ts",
+    find: "if (shards.length === 0) cluster.recordRebuilt();",
+    put: "if (shards.length >= 0) cluster.recordRebuilt();",
+  },
+  {
+    id: "MG2",
+    what: "a voter that the table lists counts as soon as its node runs, with or without the replica",
+    world: "margin",
+    file,
+    find: "  const up = counted.map(({ node }) => node.storeId).filter((id) => leader.inSync?.includes(id));\n",
+    put: "  const up = holdersOf(assignment).filter((id) => !leader.node.unreachable.includes(id));\n",
+  },
+  {
+    id: "MG3",
+    what: "the placement has settled when nothing can be planned, however few copies there are",
+    world: "margin",
+    file: "src/server/features/placement/report.ts",
+    find: "const isSettled = isSafe && ",
+    put: "const isSettled = ",
+  },
+  {
+    id: "MG4",
+    what: "two followers that cannot reach each other both count",
+    world: "margin",
+    file,
+    find: "if (!kept.some((one) => isCut(one, replica))) kept",
+    put: "if (!kept.slice(0, 1).some((one) => isCut(one, replica))) kept",
+  },
+  {
+    id: "MG5",
+    what: "an election makes the surviving nodes unready",
+    world: "margin",
+    file: "src/server/router/router-health.ts",
+    find: "nowMs - sinceMs < constants.electionGraceMs",
+    put: "nowMs - sinceMs > constants.electionGraceMs",
+  },
+];
