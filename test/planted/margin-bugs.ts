@@ -41,7 +41,7 @@ export const marginBugs: readonly Planted[] = [
     what: "an election makes the surviving nodes unready",
     world: "margin",
     file: "src/server/router/router-health.ts",
-    find: "nowMs - sinceMs < constants.electionGraceMs",
-    put: "nowMs - sinceMs > constants.electionGraceMs",
+    find: "return isRecent && caughtUp.had(shard);",
+    put: "return false;",
   },
 ];

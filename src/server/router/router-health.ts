@@ -90,7 +90,10 @@ function isExcused({ routes, caughtUp, cluster, clock }: HealthSources, shard: S
   const { selfId } = shard.group;
   const { voters } = shard.group.reportedMembers();
   const reached = voters.filter((id) => id === selfId || cluster?.peers?.addressOf(id, shard.id));
-  if (2 * reached.length > voters.length) return caughtUp.isElecting(shard, clock.monotonicMs());
+  const isRecent = caughtUp.leaderlessMs(shard, clock.monotonicMs()) < constants.electionGraceMs;
+  if (2 * reached.length > voters.length) return isRecent && caughtUp.had(shard);
+  // A node that has just started may not have connected to the other voters yet.
+  if (isRecent && !caughtUp.had(shard)) return false;
   const shards = Array.from({ length: routes.shardCount }, (_, id) => id);
   return routes.leadsAny || shards.some((id) => cluster?.leaderOf(id));
 }
@@ -106,11 +109,16 @@ export class CatchUpTracker {
   private readonly pending = new WeakSet<Shard>();
   private readonly leaderlessSinceMs = new WeakMap<Shard, number>();
 
-  /** Returns whether a replica has caught up before, and has only just lost its leader. */
-  isElecting(shard: Shard, nowMs: number): boolean {
+  /** Returns for how long a replica has been seen without a leader. `has` ends that period. */
+  leaderlessMs(shard: Shard, nowMs: number): number {
     const sinceMs = this.leaderlessSinceMs.get(shard) ?? nowMs;
     this.leaderlessSinceMs.set(shard, sinceMs);
-    return this.ready.has(shard) && nowMs - sinceMs < constants.electionGraceMs;
+    return nowMs - sinceMs;
+  }
+
+  /** Returns whether the replica is known to have caught up, without finding out. */
+  had(shard: Shard): boolean {
+    return this.ready.has(shard);
   }
 
   /** Returns whether the replica has ever caught up. If not, starts a read barrier to find out. */

@@ -2,6 +2,8 @@
 import { renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { present } from "../../../src/common/base/assert.ts";
+import { parseTaskId, shardOfTask } from "../../../src/common/base/task/id.ts";
 import { libfaketime } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode, type GroupStatus } from "../cluster/cluster.ts";
 import { healAll, part, silence } from "../cluster/network.ts";
@@ -34,6 +36,21 @@ export interface NemesisSetup {
 function settingsOf({ routing, replicas }: NemesisSetup): Env {
   const placement = replicas ? { QUORUMQ_REPLICAS: String(replicas) } : {};
   return { ...settings, ...placement, QUORUMQ_ROUTING: routing };
+}
+
+function shardCountOf(replicas: number | undefined): number {
+  return replicas ? 6 : 4;
+}
+
+/** Returns the body of a response that is a success or `not_found`, and otherwise null. */
+async function get<Body = object>({ url }: ClusterNode, path: string): Promise<Body | null> {
+  try {
+    const response = await fetch(`${url}/v1${path}`, { signal: AbortSignal.timeout(5_000) });
+    const body = (await response.json()) as Body;
+    return response.ok || response.status === 404 ? body : null;
+  } catch {
+    return null;
+  }
 }
 
 /** Sets the offset of a node's wall clock, which libfaketime reads once per second. */
@@ -69,7 +86,7 @@ export class Nemesis {
         FAKETIME_DONT_FAKE_MONOTONIC: "1",
       };
     };
-    const size = replicas ? { nodes: placedNodes, shards: 6 } : { shards: 4 };
+    const size = { shards: shardCountOf(replicas), ...(replicas && { nodes: placedNodes }) };
     const env = settingsOf(setup);
     const cluster = await Cluster.start({ ...size, proxies: true, env, envOf });
     return new Nemesis(cluster, setup);
@@ -83,15 +100,17 @@ export class Nemesis {
     if (step.kind === "faults") await this.inject(step);
     else if (step.kind === "restore") await this.restore(this.cluster.node(step.node), step.order);
     else if (step.kind === "replicas") await this.place({ replicas: step.count });
+    else if (step.kind === "restart")
+      await this.restart(this.cluster.node(step.node), step.losesDisk);
     else if (step.kind === "add") await this.add(step.node);
     else if (step.kind === "drain" || step.kind === "undrain") {
       this.drained = step.kind === "drain" ? step.node : "";
       await this.place({ [step.kind]: step.node });
-    } else await this[step.kind](this.cluster.node(step.node));
+    } else await this.backup(this.cluster.node(step.node));
     record.endMs = recorder.now();
   }
 
-  /** Waits until no shard is moving or about to move. */
+  /** Waits until no shard is moving or about to move, and each has its intended margin. */
   async untilSettled(): Promise<void> {
     const { recorder } = this.setup;
     await recorder.eventually("the placement settles", async () => {
@@ -138,6 +157,7 @@ export class Nemesis {
     if (jump) setClock(folder, jump.node, seconds);
     for (const fault of step.faults) await this.begin(fault);
     await sleep(step.durationMs);
+    await this.stopOneIfPermitted(step.faults);
     for (const node of cluster.nodes) {
       if (node.isUp) node.server?.signal("SIGCONT");
       else await this.launch(node);
@@ -163,9 +183,65 @@ export class Nemesis {
     if (kind === "cutLink") part(cluster, ...(others.slice(0, 2) as [ClusterNode, ClusterNode]));
   }
 
-  private async restart(node: ClusterNode): Promise<void> {
+  /** During the faults, kills the first node that the cluster says may stop. */
+  private async stopOneIfPermitted(faults: readonly Fault[]): Promise<void> {
+    const { cluster } = this;
+    const isPaused = (id: string) => faults.some((one) => one.kind === "pause" && one.node === id);
+    const running = cluster.up.filter(({ id }) => !isPaused(id));
+    // Nobody can know of a broken link between two followers before it has timed out.
+    const cut = faults.find(({ kind }) => kind === "cutLink");
+    const [one, other] = cluster.nodes.filter(({ id }) => id !== cut?.node);
+    if (cut && one && running.includes(one)) {
+      await this.setup.recorder.eventually("the broken link is noticed", async () => {
+        const view = await get<{ nodes: { id: string; reachable: boolean }[] }>(
+          one,
+          "/cluster/nodes",
+        );
+        return view?.nodes.some(({ id, reachable }) => id === other?.id && !reachable) === true;
+      });
+    }
+    const permits = await Promise.all(running.map((node) => this.mayStop(node, running)));
+    const node = running[permits.indexOf(true)];
+    if (!node) return;
+    await node.kill();
+    await this.checkAvailable(node);
+  }
+
+  /** Returns whether any of the asked nodes says that a node may stop. */
+  private async mayStop({ id }: ClusterNode, asked: readonly ClusterNode[]): Promise<boolean> {
+    const path = `/admin/members/${id}/may-stop`;
+    const checks = await Promise.all(asked.map((node) => get<{ mayStop: boolean }>(node, path)));
+    return checks.some((check) => check?.mayStop);
+  }
+
+  /** Reads a task of each shard, which takes a leader and a majority, while a node is stopped. */
+  private async checkAvailable(stopped: ClusterNode): Promise<void> {
+    const { recorder, replicas } = this.setup;
+    const tasks = new Map<number, string>();
+    const bytes = Buffer.alloc(16);
+    for (const { id } of recorder.history.creates) {
+      if (id && parseTaskId(id, bytes))
+        tasks.set(shardOfTask(bytes, 0, shardCountOf(replicas)), id);
+    }
+    const startMs = recorder.now();
+    const check = ([shard, id]: [number, string]) =>
+      recorder.eventually(`shard ${shard} serves after ${stopped.id} was allowed to stop`, () => {
+        const read = async (node: ClusterNode) =>
+          present(await get(node, `/tasks/${id}`), "a task");
+        return Promise.any(this.cluster.up.map(read)).then(Boolean, () => false);
+      });
+    await Promise.all([...tasks].map(check));
+    const text = `permitted stop of ${stopped.id}`;
+    recorder.history.faults.push({ text, startMs, endMs: recorder.now() });
+  }
+
+  /** Follows the documented rolling upgrade. */
+  private async restart(node: ClusterNode, losesDisk: boolean): Promise<void> {
+    await this.setup.recorder.eventually(`${node.id} may stop`, () => this.mayStop(node, [node]));
     await node.end("SIGTERM");
-    await this.launch(node);
+    await this.checkAvailable(node);
+    if (losesDisk) node.wipe();
+    await this.launch(node, losesDisk ? { QUORUMQ_REJOIN: "true" } : {});
     await this.ready();
   }
 

@@ -52,7 +52,8 @@ export type Step =
       /** The size of a clock jump. */
       readonly jumpSeconds: number;
     }
-  | { readonly kind: "restart" | "backup"; readonly node: string }
+  | { readonly kind: "restart"; readonly node: string; readonly losesDisk: boolean }
+  | { readonly kind: "backup"; readonly node: string }
   /** Starts a change of the placement, whose moves coincide with the faults of the next step. */
   | { readonly kind: "drain" | "undrain" | "add"; readonly node: string }
   | { readonly kind: "replicas"; readonly count: number }
@@ -72,7 +73,7 @@ export const calmMs = 700;
 
 /**
  * Returns steps that take about `seconds` on an idle machine. Every plan restarts each node
- * gracefully, contains every kind of fault, and restores a backup once or twice. Clocks jump only on
+ * gracefully, the first with an empty disk, contains every kind of fault, and restores a backup once or twice. Clocks jump only on
  * one node at a time, because a cluster rightly believes a majority.
  */
 export function planFaults(seed: number, seconds: number): readonly Step[] {
@@ -89,7 +90,9 @@ export function planFaults(seed: number, seconds: number): readonly Step[] {
     order: dice.shuffle(nodes),
   });
 
-  const restarts = dice.shuffle(nodes).map((node): Step => ({ kind: "restart", node }));
+  const restarts = dice
+    .shuffle(nodes)
+    .map((node, i): Step => ({ kind: "restart", node, losesDisk: i === 0 }));
   restarts.splice(dice.between(1, 2), 0, randomStep([groups.process, groups.network]));
 
   const columns = Object.values(groups).map((group) => dice.shuffle<FaultKind>(group));
@@ -151,6 +154,7 @@ export function describeStep(step: Step): string {
     const faults = step.faults.map(({ kind, node }) => `${kind} ${node}`);
     return `${faults.join(" + ")} for ${step.durationMs} ms`;
   }
+  if (step.kind === "restart" && step.losesDisk) return `restart ${step.node} with an empty disk`;
   const order = step.kind === "restore" ? `, start ${step.order.join(" ")}` : "";
   return `${step.kind} ${step.node}${order}`;
 }

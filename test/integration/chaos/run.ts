@@ -70,9 +70,11 @@ export async function runChaos(options: RunOptions): Promise<RunResult> {
 }
 
 function summary({ faults, listed, deliveries, creates, terms }: History): string {
+  const stops = faults.filter(({ text }) => text.startsWith("permitted stop")).length;
   const failed = creates.filter(({ outcome, code }) => outcome !== "ok" && code !== "kept");
   return [
-    `${faults.length} steps`,
+    `${faults.length - stops} steps`,
+    `${stops} permitted stops`,
     `${listed?.length ?? 0} tasks`,
     `${deliveries.length} deliveries`,
     `${failed.length} failed creates`,
@@ -110,7 +112,7 @@ class Run {
       await sleep(calmMs);
       await nemesis.perform(step);
     }
-    if (replicas) await nemesis.untilSettled();
+    await nemesis.untilSettled();
     history.healedMs = recorder.now();
 
     await producers.stop();

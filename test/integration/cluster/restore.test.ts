@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createClient } from "../../../src/clients/typescript/index.ts";
+import type { PlacementRecord } from "../../../src/common/api/generated/types.ts";
 import { isNightly } from "../../prerequisites.ts";
 import { runQuorumq } from "../process.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
@@ -58,6 +59,7 @@ test("restored nodes do not serve beside another cluster, and the others join on
   cluster = await Cluster.start({ shards: 2, env });
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
   const { id } = await call<{ id: string }>(n1, "/v1/tasks", { queue: "mail", payload: 1 });
+  await call(n1, "/v1/admin/placement", { replicas: 3 });
   await backUp(n1);
 
   const { stderr } = await restore(n3);
@@ -100,10 +102,10 @@ test("restored nodes do not serve beside another cluster, and the others join on
   await n3.start();
   // The bootstrap node comes last, when the second node is already a member.
   n1.wipe();
+  assert.match((await runQuorumq(["status", "--url", n2.url])).stdout, /1 of 3 voters/);
   await n1.start();
-  await cluster.until("three voters", async () =>
-    (await n2.groups()).every(({ voters }) => voters.length === 3) ? true : null,
-  );
+  const { replicas, margin } = await call<PlacementRecord>(n2, "/v1/admin/placement");
+  assert.deepEqual([replicas, margin.voters], [3, 3], "the last node is ready only when it votes");
   assert.ok((await claimToken(n1)) > before);
 });
 

@@ -65,7 +65,8 @@ export class MarginWorld {
       replicas: this.replicas,
       rejoin: true,
     };
-    const settingsOf = (id: string) => (zones ? { zone: zones.charAt(Number(id.slice(1)) - 1) } : {});
+    const settingsOf = (id: string) =>
+      zones ? { zone: zones.charAt(Number(id.slice(1)) - 1) } : {};
     await NodeCluster.run({ nodes: this.size, settings, settingsOf, seed }, async (cluster) => {
       this.cluster = cluster;
       this.trace(`${this.size} nodes, zones "${zones}": ${JSON.stringify(settings)}`);
@@ -266,7 +267,9 @@ export class MarginWorld {
     this.hung.clear();
     for (const change of [{ replicas }, ...[...this.drained].map((undrain) => ({ undrain }))]) {
       await this.until("the table can be changed", async () => {
-        const { status, body } = await this.random.pick(cluster.nodes).send("POST /v1/admin/placement", change);
+        const { status, body } = await this.random
+          .pick(cluster.nodes)
+          .send("POST /v1/admin/placement", change);
         return status === 200 ? "" : JSON.stringify(body);
       });
     }

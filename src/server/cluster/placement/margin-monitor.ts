@@ -184,7 +184,8 @@ export class MarginMonitor {
         );
         inSync.set(shard, ids);
         const awaited = progress.filter(({ id, isLearner }) => !isLearner && !ids.includes(id));
-        if (!awaited.some(({ id }) => id === group.selfId || cluster.isConnected(id))) pending.delete(shard);
+        if (!awaited.some(({ id }) => id === group.selfId || cluster.isConnected(id)))
+          pending.delete(shard);
       }
       if (pending.size === 0 || clock.monotonicMs() >= untilMs) return inSync;
       await this.sleep(syncPollMs);

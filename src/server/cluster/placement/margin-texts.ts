@@ -70,7 +70,10 @@ function lostText(table: PlacementTable, margins: Margins, shards: readonly numb
   const { down, behind } = missingOf(table, margins, shards);
   const rule = "more than half of a shard's voters must run and reach each other";
   const start = down.length > 0 ? `; start ${down.join(", ")}` : "";
-  const check = down.length === 0 && behind.length > 0 ? `; check the disks and the network of ${behind.join(", ")}` : "";
+  const check =
+    down.length === 0 && behind.length > 0
+      ? `; check the disks and the network of ${behind.join(", ")}`
+      : "";
   return `${have(shards)} no leader with a majority: ${rule}${start}${check}`;
 }
 
