@@ -21,7 +21,8 @@ test("a removal below the replicas needs force, and shows at once in every repor
     assert.deepEqual([isSettled, margin.nodes, intendedMargin.nodes], [false, 0, 1]);
     assert.match(JSON.stringify(await live.call("GET /v1/health")), /under_replicated/u);
     assert.match(JSON.stringify(await live.call("GET /v1/admin/overview")), /2 of 3 voters/u);
-    assert.match(await live.metrics.render(), /^quorumq_placement_margin\{failures="nodes"\} 0$/mu);
+    const metrics = await cluster.inRealTime(live.metrics.render());
+    assert.match(metrics, /^quorumq_placement_margin\{failures="nodes"\} 0$/mu);
   }));
 
 test("the loss of some shards leaves the other nodes ready, also after a restart", () =>

@@ -67,7 +67,8 @@ export class MarginWorld {
     };
     const settingsOf = (id: string) =>
       zones ? { zone: zones.charAt(Number(id.slice(1)) - 1) } : {};
-    await NodeCluster.run({ nodes: this.size, settings, settingsOf, seed }, async (cluster) => {
+    const setup = { nodes: this.size, settings, settingsOf, seed, scriptMsMax: 3 * runMs };
+    await NodeCluster.run(setup, async (cluster) => {
       this.cluster = cluster;
       this.trace(`${this.size} nodes, zones "${zones}": ${JSON.stringify(settings)}`);
       await this.createTasks();

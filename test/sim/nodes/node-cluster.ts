@@ -41,10 +41,11 @@ export interface NodeResponse<Body> {
 interface ClusterSetup extends Partial<Pick<NodeCluster, "settingsOf" | "seed">> {
   readonly nodes: number;
   readonly settings: NodeSettings;
+  /** The virtual time after which the script counts as hung. */
+  readonly scriptMsMax?: number;
 }
 
 const pollMs = 100;
-const scriptMsMax = 300_000;
 const noFiles = { read: () => "", mode: () => 0o600, exists: () => false };
 
 export class ClusterNode {
@@ -253,7 +254,7 @@ export class NodeCluster {
 
   /** Starts the nodes n1, n2 and so on, and runs a script once the placement has settled. */
   static async run(
-    { nodes, settings, settingsOf, seed = 1 }: ClusterSetup,
+    { nodes, settings, settingsOf, seed = 1, scriptMsMax = 300_000 }: ClusterSetup,
     script: (cluster: NodeCluster) => Promise<void>,
   ): Promise<void> {
     const cluster = new NodeCluster(settings, seed);
