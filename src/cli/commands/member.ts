@@ -17,7 +17,7 @@ import {
   runPlacementUpdate,
   updateAndWait,
   wait,
-  waitMsOf,
+  waitLimitMsOf,
 } from "./placement.ts";
 
 interface MemberFlags extends PlacementFlags {
@@ -136,7 +136,7 @@ async function runMemberMayStop(session: CliSession, [id = ""]: Args, flags: Mem
   const { cluster } = await session.client();
   const request = () => cluster.checkStop(id);
   const check = await (flags.wait
-    ? poll(session, waitMsOf(flags), request, ({ reasons }) => reasons)
+    ? poll(session, waitLimitMsOf(flags), request, ({ reasons }) => reasons)
     : request());
   const verdict = `${id} ${check.mayStop ? "may stop" : "must not stop now"}`;
   session.output.print(check, () => [verdict, ...check.reasons.map((text) => printable(text))]);

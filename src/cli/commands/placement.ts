@@ -53,7 +53,10 @@ export function registerPlacement({ program, act }: Registry): void {
     .option(...wait)
     .action(
       act<PlacementFlags>(async (session, _, flags) => {
-        printPlacement(session, await waitFor(session, waitMsOf(flags), (now) => now.isSettled));
+        printPlacement(
+          session,
+          await waitFor(session, waitLimitMsOf(flags), (now) => now.isSettled),
+        );
       }),
     );
   group
@@ -116,14 +119,14 @@ export async function updateAndWait(
   change: types.UpdatePlacementRequest,
   isDone: (placement: types.PlacementRecord) => boolean,
 ): Promise<types.PlacementRecord> {
-  const waitMs = waitMsOf(flags);
+  const waitMs = waitLimitMsOf(flags);
   const changed = await (await session.client()).cluster.updatePlacement(change);
   if (flags.wait === false) return changed;
   // Another node may respond from now on, and may not have the change yet.
   return waitFor(session, waitMs, (now) => now.version >= changed.version && isDone(now));
 }
 
-export function waitMsOf(flags: PlacementFlags): number {
+export function waitLimitMsOf(flags: PlacementFlags): number {
   return 1000 * parseSeconds("--wait", flags.wait || "1h", { min: 0, max: waitSecondsMax });
 }
 

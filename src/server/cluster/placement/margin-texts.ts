@@ -69,7 +69,10 @@ function missingOf({ nodes }: PlacementTable, margins: Margins, shards: readonly
 function lostText(table: PlacementTable, margins: Margins, shards: readonly number[]): string {
   const { down, behind } = missingOf(table, margins, shards);
   const rule = "more than half of a shard's voters must run and reach each other";
-  const start = down.length > 0 ? `; start ${down.join(", ")}, or after a permanent loss run quorumq placement recover` : "";
+  const start =
+    down.length > 0
+      ? `; start ${down.join(", ")}, or after a permanent loss run quorumq placement recover`
+      : "";
   const check =
     down.length === 0 && behind.length > 0
       ? `; check the disks and the network of ${behind.join(", ")}`
