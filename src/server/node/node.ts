@@ -90,6 +90,7 @@ import { broadcast } from "../router/remote/broadcast.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import { startSettingsDelivery } from "../router/settings-delivery.ts";
+import { startSettingsMirror } from "../router/settings-mirror.ts";
 import { ShardClient } from "../router/shard-client.ts";
 import { ShardRouter } from "../router/shard-router.ts";
 import { createRateLimiter, shareRates } from "./client-rate-limits.ts";
@@ -505,7 +506,7 @@ export class QueueNode implements ManagedNode {
       },
     });
     const jobs = features.flatMap((feature) => feature.startJobs?.(context) ?? []);
-    this.jobs = [startSettingsDelivery(context), ...jobs];
+    this.jobs = [startSettingsDelivery(context), startSettingsMirror(context), ...jobs];
     this.addHealthChecks(context);
     registerNodeInfo(metrics, this.nodeId, self.version);
     if (grpc) registerStreamMetrics(metrics, grpc);

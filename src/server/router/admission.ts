@@ -42,6 +42,8 @@ export interface AdmissionDeps {
   readonly quotas: TenantQuotas;
   /** The budget of the memory pools. */
   readonly poolBytes: number;
+  /** Returns whether the router has the queue settings although it has no replica. */
+  readonly knowsSettings?: () => boolean;
 }
 
 /** The records of new tasks, which hold their fairness keys; null = none, undefined = unknown. */
@@ -83,6 +85,7 @@ export class Admission {
   private memoryError: QueueError | null = null;
   private exemptsSmallTenants = false;
   private drainError: QueueError | null = null;
+  private emptyState: State | undefined;
 
   constructor(deps: AdmissionDeps) {
     const { tasks = 0, storedBytes = 0, queues } = deps.quotas;
@@ -559,10 +562,16 @@ export class Admission {
     return target instanceof RemoteShard ? null : (target as Shard);
   }
 
-  /** Returns the state of the target's replica, or else of another: every shard stores the settings. */
+  /**
+   * Returns the state of the target's replica, or else of another: every shard stores the settings.
+   * Without any it is an empty one, which leaves what depends on the state to the leader.
+   */
   private stateFor({ id }: ShardTarget): State | undefined {
-    const { shards } = this.deps;
-    return (shards[id] ?? shards.find((shard) => shard !== null))?.state;
+    const { shards, registry, knowsSettings } = this.deps;
+    const replica = shards[id] ?? shards.find((shard) => shard !== null);
+    if (replica || !knowsSettings?.()) return replica?.state;
+    this.emptyState ??= registry.createState(true);
+    return this.emptyState;
   }
 
   private get leadsAny(): boolean {

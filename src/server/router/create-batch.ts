@@ -30,7 +30,6 @@ import { ownerErrorMessages, ownerIn } from "../../common/base/task/owner.ts";
 import { keepsKeyOrder, type QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { UniqueOutcome } from "../../common/base/task/unique.ts";
 import { type CreateResult, type NewTasks, taskExists } from "../../engine/queue/command.ts";
-import { fanOutOf } from "../../engine/queue/footprint.ts";
 import {
   encodeTaskRecord,
   fairnessKeysIn,
@@ -519,9 +518,8 @@ export class CreateBatchBuilder implements CreateBatch {
     const free = deps.admission.freeTasks(tenant);
     if (free === Number.POSITIVE_INFINITY || free <= 0) return;
     const group = groups[index] as Group;
-    // Every shard stores the settings.
-    const state = deps.routes.any()?.state;
-    const count = Math.ceil(free / (state ? fanOutOf(state, { tenant, queue: group.queue }) : 1));
+    const copies = deps.queueSettings(tenant, group.queue)?.copyTo?.length ?? 0;
+    const count = Math.ceil(free / (1 + copies));
     if (count < group.items.length) groups.splice(index, 1, ...group.split((i) => i < count));
   }
 

@@ -103,7 +103,7 @@ export class IdempotentIds {
   }
 
   private isMarked(tenant: string): boolean {
-    return this.routes.any()?.state.displacingTenants.has(tenant) === true;
+    return this.routes.settings()?.state.displacingTenants.has(tenant) === true;
   }
 
   private mark(tenant: string): Promise<QueueError | null> {

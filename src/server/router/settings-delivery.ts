@@ -36,7 +36,21 @@ export async function changeAllShards(
   command: SettingsCommand,
   options: SettingsChangeOptions,
 ): Promise<void> {
-  if (shards.ids.length === 1) return changeOneShard(shards, logShard, command, options);
+  try {
+    if (shards.ids.length === 1) await changeOneShard(shards, logShard, command, options);
+    else await changeThroughLog(shards, command, options);
+  } finally {
+    // The caller's next request must be routed by the change.
+    const { routes } = shards;
+    if (!routes.withLeader()) await routes.mirror.refresh(routes).catch(ignoreQueueError);
+  }
+}
+
+async function changeThroughLog(
+  shards: ShardClient,
+  command: SettingsCommand,
+  options: SettingsChangeOptions,
+): Promise<void> {
   const { version } = await publish(shards, logShard, command, { ...options, isShared: true });
   const isDelivered = await deliver(shards, version).catch(ignoreQueueError);
   if (isDelivered) return;

@@ -13,7 +13,7 @@ import {
 } from "../../engine/shard/queries/query.ts";
 import type { Admission } from "./admission.ts";
 import { errorOfCode } from "./create-batch.ts";
-import { remoteReads, waitRemotely } from "./remote/remote-queries.ts";
+import { waitRemotely } from "./remote/remote-queries.ts";
 import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
 import type { TopicWatch, TopicWatches, WaitOptions } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
@@ -186,10 +186,8 @@ export class ShardClient {
     args: NoInfer<Args>,
   ): Promise<Result> {
     const { routes } = this;
-    if (routes.leads(shard)) return routes.reads(shard).query(query, args);
-    const remote = routes.remote(shard);
-    if (!remote) throw routes.notLeader(shard);
-    return remoteReads(remote, this.inSlices.bind(this)).query(query, args);
+    const reads = routes.leads(shard) ? routes.reads(shard) : routes.remoteReads(shard);
+    return reads.query(query, args);
   }
 
   /** Runs a linearizable query on every shard, and returns the results by shard number. */

@@ -61,6 +61,7 @@ import { CatchUpTracker, healthOf, leaderName } from "./router-health.ts";
 import { type RouterMetrics, silentRouterMetrics } from "./router-metrics.ts";
 import { runSliced, type SliceRunner } from "./scheduled-work.ts";
 import { changeAllShards } from "./settings-delivery.ts";
+import { SettingsMirror } from "./settings-mirror.ts";
 import { SettleBatchBuilder } from "./settle-batch.ts";
 import { QueueFinder } from "./settle-guard.ts";
 import { ShardClient } from "./shard-client.ts";
@@ -155,12 +156,14 @@ export class ShardRouter implements Router, ShardListener {
       shards,
       quotas,
       poolBytes: this.nodeBudget.poolBytes,
+      knowsSettings: () => this.routes.settings() !== null,
     });
     this.shardCount = deps.shards.length;
     this.metrics = deps.metrics ?? silentRouterMetrics;
     const inSlices: SliceRunner = (tenant, slices) => runSliced(this.scheduler, tenant, slices);
     this.routes = new ShardRoutes({
       inSlices,
+      mirror: new SettingsMirror(),
       registry: deps.registry,
       shards: deps.shards,
       cluster: deps.cluster ?? null,
@@ -202,7 +205,7 @@ export class ShardRouter implements Router, ShardListener {
       release: (grants) => this.release(grants),
       hasLimits: (tenant, queue) =>
         queue === anyQueue
-          ? this.routes.any()?.tenant(tenant)?.hasSettings === true
+          ? this.routes.settings()?.tenant(tenant)?.hasSettings === true
           : this.queueSettings(tenant, queue)?.limits !== undefined,
       remoteWork: () => (this.exchange?.routes.lacksShards ? this.exchange.subscriber : null),
       reportSurplus: (shard, queue) => this.exchange?.reportSurplus(shard, queue),
@@ -236,7 +239,7 @@ export class ShardRouter implements Router, ShardListener {
   private readRemote(shard: number, args: TaskReadArgs): Promise<TaskRead> {
     const remote = this.routes.remote(shard);
     if (!remote) return Promise.reject<TaskRead>(this.routes.notLeader(shard));
-    return readRemoteTask(remote, args);
+    return this.routes.order.remote(shard, readRemoteTask(remote, args));
   }
 
   // Creates and settles
@@ -261,8 +264,7 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   queueSettings(tenant: string, queue: string): QueueSettings | null {
-    // Every shard stores the settings.
-    const queues = this.routes.any()?.tenant(tenant);
+    const queues = this.routes.settings()?.tenant(tenant);
     if (!queues?.hasSettings) return null;
     return queues.queues.get(queue)?.settings ?? null;
   }
@@ -288,7 +290,7 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   private get servesClaims(): boolean {
-    return this.routes.leadsAny || (this.forwardsClaims && this.routes.any() !== null);
+    return this.routes.leadsAny || (this.forwardsClaims && this.routes.settings() !== null);
   }
 
   private sources(tenant: string): readonly WorkSource[] {
@@ -330,7 +332,8 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   pausedQueues(tenant: string, queues: readonly string[] | null): readonly string[] {
-    const found = new Set<string>();
+    const mirrored = this.routes.mirror.tenants.get(tenant)?.queues;
+    const found = new Set(mirrored && queues?.filter((name) => mirrored.get(name)?.paused));
     for (const shard of this.routes.replicas()) {
       const known = shard.tenant(tenant)?.queues;
       if (known === undefined) continue;
@@ -345,7 +348,7 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   mayPrefetch(tenant: string, name: string): boolean {
-    const queue = this.routes.any()?.state.findQueue(tenant, name);
+    const queue = this.routes.settings()?.tenant(tenant)?.queues.get(name);
     return !queue || !(queue.paused || queue.isLimited);
   }
 
@@ -364,7 +367,7 @@ export class ShardRouter implements Router, ShardListener {
       return new Set(all.flatMap((one) => (one && one !== cluster.peers?.self ? one : [])));
     };
     // The processes of one node have the same node id, and different shards.
-    const sender = `${nodeId} ${this.routes.any()?.id}`;
+    const sender = `${nodeId} ${this.routes.any()?.id ?? cluster.peers?.self}`;
     yield* this.demand.publish(
       sender,
       queues,
@@ -404,7 +407,7 @@ export class ShardRouter implements Router, ShardListener {
     const command = { kind: "cancel", tenant, blockKey, offset, force } as const;
     const options = { forward: "ifConcerned", errors: cancelErrors } as const;
     // With `maxFailed: 0` the cancel removes the task, so that it can be read only beforehand.
-    const mayRemove = this.routes.any()?.tenant(tenant)?.hasMaxFailed === true;
+    const mayRemove = this.routes.settings()?.tenant(tenant)?.hasMaxFailed === true;
     const before =
       mayRemove && (await this.reads.task(tenant, id, "linearizable").catch(() => null));
     const { cleanup } = await new ShardClient(this).submit(shard, command, options);

@@ -9,10 +9,12 @@ import { type LeaderHint, QueueError } from "../../common/base/errors.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
 import type { ShardReads } from "../../engine/shard/queries/query.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
+import { ReadOrder } from "./read-order.ts";
 import { remoteReads } from "./remote/remote-queries.ts";
 import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
 import type { RpcCallback, RpcClient } from "./remote/rpc-client.ts";
 import type { SliceRunner } from "./scheduled-work.ts";
+import type { SettingsMirror, SharedSettings } from "./settings-mirror.ts";
 
 /** This node's view of the other nodes. */
 export interface ClusterView {
@@ -68,6 +70,7 @@ export interface RoutesDeps {
   /** Null on a standalone node. */
   readonly cluster: ClusterView | null;
   readonly inSlices: SliceRunner;
+  readonly mirror: SettingsMirror;
 }
 
 /** A busy shard's turn for new tasks ends after this many bytes, or after about 64 small creates. */
@@ -76,13 +79,17 @@ const createBytesMin = 2 * 1024;
 
 export class ShardRoutes {
   readonly shardCount: number;
+  readonly mirror: SettingsMirror;
+  readonly order: ReadOrder;
   private readonly deps: RoutesDeps;
   /** The shard that received the last new tasks. */
   private lastShard = -1;
   /** The bytes that it has received in a row. */
   private turnBytes = 0;
 
-  constructor(deps: RoutesDeps) {
+  constructor(deps: RoutesDeps, order = new ReadOrder()) {
+    this.mirror = deps.mirror;
+    this.order = order;
     this.deps = deps;
     this.shardCount = deps.shards.length;
   }
@@ -90,7 +97,10 @@ export class ShardRoutes {
   /** Returns routes to the same shards that always forward. */
   forwarding(): ShardRoutes {
     const { cluster } = this.deps;
-    return new ShardRoutes({ ...this.deps, cluster: cluster && { ...cluster, forward: true } });
+    return new ShardRoutes(
+      { ...this.deps, cluster: cluster && { ...cluster, forward: true } },
+      this.order,
+    );
   }
 
   /** Sends another node a request that does not concern a shard. */
@@ -121,6 +131,27 @@ export class ShardRoutes {
       if (shard && (!best || (best.group.leaderId === 0 && shard.group.leaderId))) best = shard;
     }
     return best;
+  }
+
+  /** Like `any`, but only a replica that leads or follows a leader. */
+  withLeader(): Shard | null {
+    const own = this.any();
+    return own && (own.leads || own.group.leaderId !== 0) ? own : null;
+  }
+
+  /** Returns the settings as far as this node knows them; null until it has joined its cluster. */
+  settings(): SharedSettings | null {
+    return this.withLeader() ?? this.mirror.settings ?? this.any();
+  }
+
+  /** Returns the settings with every acknowledged change. @throws QueueError no_leader */
+  async currentSettings(): Promise<SharedSettings> {
+    const hasRemoteLeader = this.deps.shards.some((_, shard) => this.leaderOf(shard));
+    // Without any leader, a barrier waits for an election.
+    const own = hasRemoteLeader ? this.withLeader() : this.any();
+    if (!own) return this.mirror.refresh(this);
+    await own.reads.barrier();
+    return own;
   }
 
   /** Whether every shard has a local replica, at the moment. */
@@ -250,14 +281,11 @@ export class ShardRoutes {
    */
   reads(shard: number): ShardReads {
     const replica = this.replica(shard);
-    if (!replica) {
-      const remote = this.remote(shard);
-      if (!remote) throw this.notLeader(shard);
-      return remoteReads(remote, this.deps.inSlices);
-    }
+    if (!replica) return this.remoteReads(shard);
     // A replica that is dropped or replaced closes its store, so its outcome means nothing.
     const run = async <Result>(call: (reads: ShardReads) => Promise<Result>): Promise<Result> => {
-      const outcome = call(replica.reads);
+      const outcome =
+        this.order.catchUp(replica)?.then(() => call(replica.reads)) ?? call(replica.reads);
       await outcome.catch(() => undefined);
       if (this.replica(shard) === replica) return outcome;
       const next = this.reads(shard);
@@ -271,11 +299,20 @@ export class ShardRoutes {
     };
   }
 
+  /** Returns the reads of the shard's remote leader. @throws QueueError no_leader */
+  remoteReads(shard: number): ShardReads {
+    const remote = this.remote(shard);
+    if (!remote) throw this.notLeader(shard);
+    const reads = remoteReads(remote, this.deps.inSlices);
+    if (this.replica(shard)) return reads;
+    return { ...reads, query: (query, args) => this.order.remote(shard, reads.query(query, args)) };
+  }
+
   /** Returns the error for a shard that this node does not lead. */
   notLeader(shard: number): QueueError {
     const hint = this.deps.cluster?.leaderOf(shard)?.hint;
     if (hint) return notLeader(hint);
-    return this.any() ? noLeader() : noReplica();
+    return this.settings() ? noLeader() : noReplica();
   }
 }
 
@@ -287,7 +324,7 @@ export function noLeader(): QueueError {
   return new QueueError("no_leader", "no leader is known at the moment", { retryAfterSeconds: 1 });
 }
 
-/** Returns the error of a node that is joining, drained or removed. */
+/** Returns the error of a node that has yet to join its cluster, or to read its settings. */
 export function noReplica(): QueueError {
   const text = "this node holds no shard: use another node";
   return new QueueError("no_leader", text, { retryAfterSeconds: 1 });

@@ -82,7 +82,8 @@ export class TaskReads {
     let read: TaskRead | null = null;
     try {
       if (consistency === "leader" && !shard.leads) throw routes.notLeader(shard.id);
-      if (consistency !== "stale") await shard.reads.barrier();
+      const barrier = consistency === "stale" ? routes.order.catchUp(shard) : shard.reads.barrier();
+      if (barrier) await barrier;
       read = await shard.readTask(tenant, at.blockKey, at.offset);
     } catch (error) {
       if (routes.replica(at.shard) === shard) throw error;

@@ -4,13 +4,13 @@ import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
+import { type Client, createClient, defineTask } from "../../../src/clients/typescript/index.ts";
 import { featureCalls } from "../client/feature-calls.ts";
 import { makeDirectory } from "../process.ts";
 import { Cluster } from "./cluster.ts";
 
 const shards = 6;
-const tenants = ["before", "during", "after", "drained"];
+const tenants = ["before", "during", "after", "drained", "forwarded", "streams"];
 const secret = randomBytes(24).toString("hex");
 const tokenOf = (tenant: string) => `${secret}-${tenant}`;
 const directory = makeDirectory();
@@ -106,3 +106,20 @@ test("every feature works through a node that has taken over shards", () =>
 
 test("every feature works through a node that holds no shard", () =>
   callEveryFeature("n3", "drained"));
+
+test("every feature works through a node that holds no shard and forwards, also over gRPC", async () => {
+  await send("/admin/placement", { drain: "n1" });
+  await cluster.until("n1 is empty", async () => {
+    return (await send<{ isSettled: boolean }>("/admin/placement")).isSettled || null;
+  });
+  await callEveryFeature("n1", "forwarded");
+  const client = createClient(cluster.node("n1").url, {
+    transport: "grpc",
+    token: tokenOf("streams"),
+  });
+  clients.push(client);
+  const double = defineTask({ name: "double", handler: (n: number) => 2 * n });
+  const handles = await Promise.all([1, 2, 3].map((n) => client.tasks.enqueue(double, n)));
+  await client.createWorker({ tasks: [double] }).start();
+  assert.deepEqual(await Promise.all(handles.map((handle) => handle.result())), [2, 4, 6]);
+});

@@ -52,6 +52,8 @@ export class ClusterNode {
   readonly id: string;
   disk: VirtualDisk;
   metrics = createMetrics();
+  /** The duration of a disk operation. */
+  diskUs = 300;
   /** Whether every snapshot that it receives fails at the end. */
   failsInstalls = false;
   /** Whether no store can be created. */
@@ -75,7 +77,7 @@ export class ClusterNode {
   }
 
   private createDisk(): VirtualDisk {
-    const delayUs = () => Math.max(300, this.stalledUntilUs - this.cluster.time.nowUs);
+    const delayUs = () => Math.max(this.diskUs, this.stalledUntilUs - this.cluster.time.nowUs);
     return new VirtualDisk({
       unit: () => this.random.unit(),
       schedule: (callback) => void this.proc.schedule(delayUs(), callback),

@@ -39,6 +39,8 @@ export const placementConstants = {
   moveBytesPerSecondMin: 1024,
   /** How long a restarted node waits for the tables of peers that neither connect nor refuse. */
   startupCheckMs: 3_000,
+  /** The pause after a node without replicas could not read the settings. */
+  settingsMirrorRetryMs: 200,
   /** The minimum interval between a node's notices of activity in its shards. */
   activityNoticeMs: 1_000,
   /** The time without a notice after which jobs stop polling. It exceeds the longest job interval. */

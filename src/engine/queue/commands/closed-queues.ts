@@ -70,6 +70,7 @@ const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
       state.overlay.remove(prefix + name);
     }
     state.closed = known.size === 0 ? null : known;
+    state.settingsChanged(tenant);
     return { kind: "queueClosed" };
   },
   result: structCodec<CloseQueueResult>("queueClosed", {}),

@@ -31,6 +31,7 @@ const markDisplacing: CommandType<MarkDisplacingCommand, DoneResult> = {
   apply(state, { tenant }) {
     state.displacingTenants.add(tenant);
     state.overlay.replace(prefix + tenant, Buffer.alloc(0));
+    state.settingsChanged(tenant);
     return doneResult;
   },
   result: doneCodec,

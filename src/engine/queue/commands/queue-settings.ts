@@ -78,6 +78,7 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
     state.limiters.settingsChanged(queue);
     for (const hook of state.settingsHooks) hook(state, queue);
     state.touchQueue(queue);
+    state.settingsChanged(tenant);
     return { kind: "queueSet", code: 0 };
   },
   etagOf: (state, { tenant, queue }) =>

@@ -41,6 +41,7 @@ export function setQueuePaused(state: State, queue: Queue, paused: boolean, forM
   if (queue.paused === paused) return;
   queue.paused = paused;
   state.touchQueue(queue);
+  state.settingsChanged(queue.tenant.name);
   state.limiters.pauseChanged(queue);
   for (let p = 0; p < 10; p++) {
     if (queue.limiter !== null || (queue.ready[p] as number) === 0) continue;

@@ -91,6 +91,9 @@ export interface ApplyEvents {
   changed(topic: string): void;
 }
 
+/** The topic of `ApplyEvents.changed` for `State.settingsChanged`. */
+export const settingsTopic = "\0settings";
+
 export const silentEvents: ApplyEvents = {
   readyAdded: () => undefined,
   claimedFrom: () => undefined,
@@ -215,6 +218,9 @@ export class State {
   closed: Set<string> | null = null;
   /** See commands/displacing-tenants.ts. */
   readonly displacingTenants = new Set<string>();
+  /** The number of calls of `settingsChanged`, and that of each tenant's last. Not replicated. */
+  lastSettingsChange = 0;
+  readonly settingsChanges = new Map<string, number>();
   /** Empty queues, with the queue time of their last change. Not replicated. */
   readonly emptySince = new Map<Queue, number>();
   /** Not replicated. */
@@ -306,6 +312,12 @@ export class State {
   /** Makes the active modules write their changed rows to the overlay. */
   saveActive(): void {
     for (const part of this.active) part.beforeCheckpoint?.();
+  }
+
+  /** Reports a change of what every shard stores for a tenant, to the nodes that mirror it. */
+  settingsChanged(tenant: string): void {
+    this.settingsChanges.set(tenant, ++this.lastSettingsChange);
+    this.events.changed(settingsTopic);
   }
 
   tally(what: string): void {

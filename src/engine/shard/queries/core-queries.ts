@@ -34,6 +34,7 @@ import type { PageArgs, Query } from "./query.ts";
 import { type QueueCountsArgs, type QueueSummary, summarizeQueue } from "./queue-counts.ts";
 import { queueLoadsQuery } from "./queue-loads.ts";
 import { findRetained, type Retained, type RetainedArgs } from "./retained.ts";
+import { changedSettingsQuery, missingLimitsQuery } from "./settings-queries.ts";
 import {
   readTaskHistory,
   readTaskOutput,
@@ -274,6 +275,8 @@ export const compactionQuery: Query<{ readonly start: boolean }, StoreCompaction
 export const coreQueries: readonly Query[] = [
   settingsVersionQuery,
   settingsChangesQuery,
+  changedSettingsQuery,
+  missingLimitsQuery,
   scanQuery,
   tasksQuery,
   queueNamesQuery,

@@ -6,6 +6,7 @@
  *
  * Only usable replicas are in `shards`, from which requests are served. A replica of an earlier
  * incarnation than the table's never runs; see server/cluster/recovery/service.ts.
+ * A learner may be far behind, so it becomes usable only after a read barrier.
  */
 import { type ShardId, type StoreId, toShardId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
@@ -22,6 +23,7 @@ import type {
   ReplicaDirectories,
   ShardDirectory,
 } from "../../../engine/storage/store-directory.ts";
+import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { ClusterMap } from "./cluster-map.ts";
 import {
   holdersOf,
@@ -73,6 +75,8 @@ export class ReplicaHost {
   private readonly pending = new Map<ShardId, Promise<void>>();
   /** The shards whose replicas no longer run, but still have their stores open. */
   private readonly closing = new Set<number>();
+  /** The learners whose read barrier has begun, and whether it has succeeded. */
+  private readonly hasCaughtUp = new WeakMap<Shard, boolean>();
   private startOf: InitialLogs = () => null;
   private map: ClusterMap | null = null;
   /** Null until the replicas on disk have started. */
@@ -170,14 +174,32 @@ export class ReplicaHost {
   }
 
   private publish(id: ShardId): void {
-    const { shards, storeId } = this.deps;
+    const { shards } = this.deps;
     const shard = this.replicas.get(id)?.shard;
-    const isMember = shard && memberIds(shard.group.status().membership).includes(storeId);
-    const usable = isMember ? shard : null;
+    const usable = shard && this.isUsable(shard) ? shard : null;
     const affected = usable ?? shards[id];
     if (!affected || shards[id] === usable) return;
     shards[id] = usable;
     this.listener?.leadership(affected, usable?.leads ?? false);
+  }
+
+  private isUsable(shard: Shard): boolean {
+    const { shards, storeId } = this.deps;
+    const { membership } = shard.group.status();
+    if (!memberIds(membership).includes(storeId)) return false;
+    if (shards[shard.id] === shard || !membership.learners.includes(storeId)) return true;
+    if (!this.hasCaughtUp.has(shard)) void this.catchUp(shard);
+    return this.hasCaughtUp.get(shard) === true;
+  }
+
+  private async catchUp(shard: Shard): Promise<void> {
+    const isOpen = () => !this.closed && this.replicas.get(shard.id)?.shard === shard;
+    this.hasCaughtUp.set(shard, false);
+    // The replica may be about to start.
+    do await this.sleep(constants.reconcileMs);
+    while (isOpen() && (await shard.reads.barrier().catch(ignoreQueueError)) === null);
+    this.hasCaughtUp.set(shard, true);
+    if (isOpen()) this.publish(shard.id);
   }
 
   private followTable(): void {

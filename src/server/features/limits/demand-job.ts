@@ -6,6 +6,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import type { DemandOf } from "../../router/claims/demand.ts";
 import { type Job, type JobDeps, startPeriodicJob } from "../../router/periodic-job.ts";
+import type { SettingsMirror } from "../../router/settings-mirror.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
 import { activeMs } from "./allocation/planner.ts";
 import type { StopSavingCommand } from "./commands.ts";
@@ -27,11 +28,11 @@ export function startDemandJob(deps: JobDeps & { readonly router: ShardRouter })
       const any = shards.routes.any();
       const replicas =
         any && limitersOf(any.state).limits.size === 0 ? [any] : shards.routes.replicas();
-      if (replicas[0]) {
-        const slices = router.publishDemand(limitedQueues(limitersOf(replicas[0].state)));
-        // Waiting for a time slice must not lengthen the pause, or reports would expire.
-        if (!slices.next().done) await awaitIo(shards.inSlices("", slices));
-      }
+      const slices = router.publishDemand(
+        any ? limitedQueues(limitersOf(any.state)) : mirroredLimitedQueues(shards.routes.mirror),
+      );
+      // Waiting for a time slice must not lengthen the pause, or reports would expire.
+      if (!slices.next().done) await awaitIo(shards.inSlices("", slices));
       for (const { id, leads, state } of replicas) {
         if (!leads || limitersOf(state).saving.size === 0 || busy.has(id)) continue;
         const commands = planStopSaving(limitersOf(state), router.demand.of);
@@ -59,6 +60,18 @@ function* limitedQueues({ limits }: ShardLimiters): Slices<Map<string, Set<strin
     if (names.size > 0) queues.set(tenant, names);
   }
   return queues;
+}
+
+function* mirroredLimitedQueues({ tenants }: SettingsMirror): Slices<Map<string, Set<string>>> {
+  const found = new Map<string, Set<string>>();
+  let visited = 0;
+  for (const [tenant, { queues }] of tenants) {
+    for (const [name, { settings }] of queues) {
+      if (settings?.limits) found.set(tenant, (found.get(tenant) ?? new Set<string>()).add(name));
+      if (++visited % constants.scanSliceItems === 0) yield;
+    }
+  }
+  return found;
 }
 
 /** Returns the commands for the pools that save up for a task that cannot start. */

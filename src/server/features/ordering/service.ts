@@ -38,7 +38,7 @@ export class OrderingService {
    */
   async skip(tenant: string, queue: string, key: string): Promise<string> {
     const { ids } = this.shards;
-    const isSingleShard = this.shards.routes.any()?.state.findQueue(tenant, queue)
+    const isSingleShard = this.shards.routes.settings()?.tenant(tenant)?.queues.get(queue)
       ?.settings?.singleShard;
     const home = isSingleShard
       ? this.shards.shardOf(tenant, queue)

@@ -59,8 +59,8 @@ import {
   suspendedKeysShown,
 } from "../../../engine/shard/queries/queue-counts.ts";
 import type { Retained } from "../../../engine/shard/queries/retained.ts";
+import { missingLimitsQuery } from "../../../engine/shard/queries/settings-queries.ts";
 import { maskOf, type TaskRead } from "../../../engine/shard/queries/task-reads.ts";
-import type { Shard } from "../../../engine/shard/shard-port.ts";
 import type { PeerState } from "../../../engine/transport/transport.ts";
 import type { ReadConsistency, TaskView } from "../router.ts";
 import { TenantSemaphore } from "../scheduled-work.ts";
@@ -307,7 +307,7 @@ export class AdminRouter implements Admin {
         known.map(({ outcomes }) => outcomes),
         ...outcomeNames,
       ),
-      closed: this.anyReplica().isClosed(tenant, name),
+      closed: this.routes.settings()?.isClosed(tenant, name) === true,
       ...sumFields(known, "createdPerSecond", "settledPerSecond"),
       ...(recent.claims > 0 && { meanWaitingMs: Math.round(recent.waitedMs / recent.claims) }),
       ...(recent.results > 0 && { meanDurationMs: Math.round(recent.workedMs / recent.results) }),
@@ -404,29 +404,14 @@ export class AdminRouter implements Admin {
   }
 
   async queueSettings(tenant: string, name: string): Promise<QueueSettings> {
-    return (await this.settingsReplica()).tenant(tenant)?.queues.get(name)?.settings ?? {};
+    return (await this.routes.currentSettings()).tenant(tenant)?.queues.get(name)?.settings ?? {};
   }
 
-  async missingLimits(tenant: string, name: string): Promise<readonly string[]> {
-    const missing: string[] = [];
-    for (const { queue, limit } of (await this.settingsReplica()).state.limiters.missingLimits()) {
-      if (queue.name === name && queue.tenant.name === tenant) missing.push(limit);
-    }
-    return missing.sort();
-  }
-
-  /** Returns an up-to-date replica. Every shard stores the settings, so any local one will do. */
-  private async settingsReplica(): Promise<Shard> {
-    const shard = this.anyReplica();
-    await shard.reads.barrier();
-    return shard;
-  }
-
-  /** @throws QueueError not_leader, no_leader on a node that holds no shard */
-  private anyReplica(): Shard {
-    const shard = this.routes.any();
-    if (!shard) throw this.routes.notLeader(0);
-    return shard;
+  async missingLimits(tenant: string, queue: string): Promise<readonly string[]> {
+    const { shards } = this.deps;
+    // Every shard stores the limits.
+    const shard = this.routes.withLeader()?.id ?? shards.ids.find((id) => this.routes.leaderOf(id));
+    return shards.query(shard ?? 0, missingLimitsQuery, { tenant, queue });
   }
 
   async setQueue(
@@ -437,7 +422,7 @@ export class AdminRouter implements Admin {
   ): Promise<void> {
     const facts: QueueFacts = {
       shardCount: this.routes.shardCount,
-      queues: async () => (await this.settingsReplica()).tenant(tenant)?.queues,
+      queues: async () => (await this.routes.currentSettings()).tenant(tenant)?.queues,
       countTasks: async () => {
         const counts = await this.countsOf(await this.linearizableReaders(), tenant, queue);
         return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
@@ -445,7 +430,7 @@ export class AdminRouter implements Admin {
     };
     const next = withDeclared(
       given,
-      this.routes.any()?.tenant(tenant)?.queues.get(queue)?.settings,
+      this.routes.settings()?.tenant(tenant)?.queues.get(queue)?.settings,
     );
     for (const check of this.deps.settingsChecks) await check(queue, next ?? {}, facts);
     const settings = pickQueueSettings(given);

@@ -38,8 +38,6 @@ export interface LiveListener {
   /** Returns false while the reader applies backpressure. */
   isReady(): boolean;
   send(event: LiveEvent, position: string): void;
-  /** Ends the stream, because this node can no longer serve it. */
-  end(): void;
 }
 
 export type LiveEvents = Pick<LiveEventPoller, "listen">;
@@ -103,13 +101,10 @@ export class LiveEventPoller {
   /**
    * Starts sending updates, beginning with the current state of the task or single queue.
    * @returns a promise that resolves after the first update, and a function that unsubscribes
-   * @throws QueueError overloaded if there are too many listeners; not_leader or no_leader for
-   *   queues on a node that holds no shard, and so does not know which are closed
+   * @throws QueueError overloaded if there are too many listeners
    */
   listen(listener: LiveListener): { readonly first: Promise<void>; stop(): void } {
     const { tenant } = listener;
-    const { routes } = this.deps;
-    if (!listener.task && !routes.any()) throw routes.notLeader(0);
     if (this.shares.of(tenant) >= constants.liveListenersPerTenant || !this.shares.tryAdd(tenant)) {
       throw new QueueError("overloaded", "too many event listeners", { retryAfterSeconds: 5 });
     }
@@ -141,7 +136,6 @@ export class LiveEventPoller {
 
   private async poll(tenant: string, own: TenantListeners): Promise<void> {
     const { clock, routes, router } = this.deps;
-    if (!routes.any()) for (const { listener } of own.all) if (!listener.task) listener.end();
     const replicas = routes.replicas();
     const committed = replicas.reduce((sum, { group }) => sum + group.commitIndex, 0);
     if (committed !== own.committed) own.pollsLeft = pollsAfterCommit;

@@ -39,7 +39,6 @@ function newsOf({ router, admin }: Shards, clock = createClock()): LiveEventPoll
 class Reader {
   readonly told: { news: LiveEvent; position: string }[] = [];
   isReady = true;
-  hasEnded = false;
   private wake: () => void = () => undefined;
 
   constructor(about: Partial<LiveListener>, from = live) {
@@ -48,10 +47,6 @@ class Reader {
       ...all,
       ...about,
       isReady: () => this.isReady,
-      end: () => {
-        this.hasEnded = true;
-        this.wake();
-      },
       send: (news, position) => {
         this.told.push({ news, position });
         this.wake();
@@ -134,7 +129,6 @@ test("a reader that is not ready gets a task's state later, without a further co
       after: null,
       isReady: () => ++polls > 9,
       send: () => resolve(listening),
-      end: () => undefined,
     });
   });
   stop();
@@ -195,15 +189,4 @@ test("a change during the long pause after a slow scan is sent", bounded, async 
     await node.create("t", [{ queue: "a" }]);
     await reader.until((texts) => texts.includes(`a ${ready}`));
   }
-});
-
-test("a node that has lost its last shard ends and refuses queue streams", bounded, async (t) => {
-  const reader = new Reader({ queue: "a" });
-  await reader.until((texts) => texts.length === 1);
-  t.mock.method(node.router.routes, "any", () => null);
-  assert.throws(() => new Reader({ queue: "a" }), {
-    code: "no_leader",
-    message: /holds no shard/u,
-  });
-  await reader.until(() => reader.hasEnded);
 });

@@ -264,3 +264,23 @@ test("the feed of queues notices changes in every shard without a local replica"
     assert.equal(feed.change, created);
   }
 });
+
+test("a stale read of an arrived replica waits for a barrier, if the node has read remotely", async (t) => {
+  const [[id] = []] = await createInEach(1);
+  const { router } = node(1);
+  const args = { tenant: "t", after: "", limit: 9 };
+  const reads = [
+    () => router.task("t", id as Buffer, "stale"),
+    () => router.routes.reads(0).query(queueNamesQuery, args),
+  ];
+  const { mock } = t.mock.method((store.shards[0] as Shard).reads, "barrier");
+  for (const read of reads) {
+    place(0, 0);
+    await read();
+    place(0, 0, 1);
+    mock.resetCalls();
+    await read();
+    await read();
+    assert.equal(mock.callCount(), 1);
+  }
+});

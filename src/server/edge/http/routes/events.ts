@@ -140,7 +140,6 @@ class EventStream {
       after: this.lastEventId,
       isReady: () => !this.isFull && !out.destroyed,
       send: (event, id) => this.send(event, id),
-      end: () => closing.abort(),
     });
     request.waitMs = Number.MAX_SAFE_INTEGER;
     context.waits.add(closing);
