@@ -128,7 +128,10 @@ export async function call<T>(path: string, options: FetchOptions = {}): Promise
   }
   if (response.ok) {
     options.onETag?.(response.headers.get("etag"));
-    return (options.isRaw ? text : parseBody(text)) as T;
+    if (options.isRaw) return text as T;
+    const parsed = parseBody(text);
+    recordMissingShards(path, parsed);
+    return parsed as T;
   }
   const failure = toApiError(response.status, parseBody(text));
   if (failure.code !== "unauthenticated" || link.value !== null) throw failure;
@@ -142,6 +145,24 @@ export async function call<T>(path: string, options: FetchOptions = {}): Promise
     notice.value = "Your session has expired. Sign in again to continue.";
   identity.value = null;
   throw failure;
+}
+
+/** The shards that the latest response of any path lacks. */
+export const missingShards = signal<readonly number[]>([]);
+/** A path that is no longer polled counts for this long. */
+const missingShardsMs = 15_000;
+const partialResponses = new Map<string, { readonly shards: number[]; readonly atMs: number }>();
+
+function recordMissingShards(path: string, body: unknown): void {
+  const shards = (body as { readonly missingShards?: number[] } | null)?.missingShards;
+  if (shards) partialResponses.set(path, { shards, atMs: Date.now() });
+  else partialResponses.delete(path);
+  for (const [other, { atMs }] of partialResponses) {
+    if (Date.now() - atMs > missingShardsMs) partialResponses.delete(other);
+  }
+  const all = new Set([...partialResponses.values()].flatMap((one) => one.shards));
+  const sorted = [...all].sort((a, b) => a - b);
+  if (sorted.join() !== missingShards.value.join()) missingShards.value = sorted;
 }
 
 /**

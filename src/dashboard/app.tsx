@@ -1,8 +1,10 @@
 /** The root component: sign-in, layout and routing. */
+
 import { signal } from "@preact/signals";
-import { CircleHelp, LogOut, Search, WifiOff } from "lucide-preact";
+import { CircleHelp, LogOut, Search, TriangleAlert, WifiOff } from "lucide-preact";
 import { useLayoutEffect } from "preact/hooks";
-import { hasRole, hasToken, identity, link, signIn, signOut } from "./api.ts";
+import { missingShardsText } from "../common/base/missing-shards.ts";
+import { hasRole, hasToken, identity, link, missingShards, signIn, signOut } from "./api.ts";
 import { ApiError } from "./api-error.ts";
 import { Jump, openJump } from "./jump.tsx";
 import { LazyPage, MissingPage, preloadPages } from "./lazy-pages.tsx";
@@ -63,6 +65,7 @@ export function App() {
       <div class="page">
         <Top />
         {pollError.value && <ConnectionBanner error={pollError.value} />}
+        {missingShards.value.length > 0 && <MissingShardsBanner shards={missingShards.value} />}
         <main id="content" tabIndex={-1}>
           <Page />
         </main>
@@ -151,6 +154,15 @@ function Top() {
         {hasToken() && <IconButton icon={LogOut} label="Sign out" onClick={signOut} />}
       </span>
     </header>
+  );
+}
+
+function MissingShardsBanner({ shards }: { readonly shards: readonly number[] }) {
+  return (
+    <p class="lost" role="alert">
+      <TriangleAlert size={16} aria-hidden="true" />
+      <span>{`Counts and lists are incomplete: ${missingShardsText(shards)}.`}</span>
+    </p>
   );
 }
 

@@ -79,7 +79,7 @@ export function changeMatches(change: Change, match: Match, onDone: () => void):
       "tasks/count",
       match,
     );
-    if (count === 0) return "No task matches any more";
+    if (count === 0 && isExact) return "No task matches any more";
     const found = `${isExact ? "" : "over "}${plural(count, "task")}`;
     const { title, text, done, button } = changes[change];
     openDialog({

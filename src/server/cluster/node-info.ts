@@ -18,12 +18,14 @@ export interface NodeInfoDeps {
 
 export function nodeInfoOf({ nodeId, network, ownId, router, admin }: NodeInfoDeps): NodeInfo {
   const nodes: NodeInfo["nodes"] = () =>
-    admin.clusterNodes().nodes.map(({ id, grpc: grpcAddr, http: httpAddr, shardsLed }) => {
-      // Clients generate ids for the shards listed here. A shard of another process would cost
-      // their tasks an extra hop.
-      const isDirect = (shard: number) => id !== nodeId || router.routes.replica(shard) !== null;
-      return { id, grpcAddr, httpAddr, shardsLed: shardsLed.filter(isDirect) };
-    });
+    admin
+      .clusterNodes()
+      .nodes.map(({ id, grpc: grpcAddr, http: httpAddr, shardsLed, reachable }) => {
+        // Clients generate ids for the shards listed here. A shard of another process would cost
+        // their tasks an extra hop.
+        const isDirect = (shard: number) => id !== nodeId || router.routes.replica(shard) !== null;
+        return { id, grpcAddr, httpAddr, shardsLed: reachable ? shardsLed.filter(isDirect) : [] };
+      });
   return {
     nodeId,
     clusterId: () => publicId(network?.clusterId() ?? ownId),

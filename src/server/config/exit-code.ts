@@ -15,6 +15,8 @@ export const exitCodes = {
   ok: 0,
   /** `recover` printed its plan and changed nothing. */
   planned: 3,
+  /** A verified backup lacks the shards that were unavailable. */
+  incomplete: 6,
   usage: 64,
   /** Another server cannot be reached. */
   unavailable: 69,

@@ -82,6 +82,10 @@ export function startShardMetrics(
   const { metrics } = effects;
   const shards = () => router.routes.replicas();
   gaugePerShard(metrics, shards);
+  metrics.gaugeFrom("quorumq_missing_shards", "Shards whose leader this node does not know", () => {
+    const all = Array.from({ length: router.shardCount }, (_, shard) => shard);
+    return [{ value: all.filter((shard) => !router.routes.hasLeader(shard)).length }];
+  });
   const queryClock: HealthMonitorDeps["queryClock"] = (to, onResponse) =>
     router.routes.callNode(to, rpcKinds.clock, onResponse);
   const monitor = new HealthMonitor({ ...node, effects, shards, queryClock });

@@ -41,7 +41,7 @@ import { type CreateCallback, CreateSubmission, RefusedKeys } from "./create-sub
 import type { DeferredSends } from "./deferred-sends.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemResults, RejectedItems } from "./item-errors.ts";
-import { idPrefixOfRun, keyedTaskId } from "./keyed-ids.ts";
+import { baseIdOf, idPrefixOfRun } from "./keyed-ids.ts";
 import { OwnerAccess } from "./owner-access.ts";
 import type { ShardTarget } from "./remote/remote-shard.ts";
 import { findConflicts, type RepeatDeps, type RepeatedCreate } from "./repeats.ts";
@@ -383,7 +383,7 @@ export class CreateBatchBuilder implements CreateBatch {
 
   private idempotentCreate(queue: string, idempotencyKey: string): IdempotentCreate {
     const { deps, tenant } = this;
-    const baseId = keyedTaskId(tenant, idempotencyKey);
+    const baseId = baseIdOf(tenant, idempotencyKey, deps.shardCount);
     const home = queueHomeOf(deps, tenant, queue);
     const key = home === null ? this.lastKey : "";
     const id =

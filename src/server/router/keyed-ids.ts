@@ -2,7 +2,8 @@
 
 import { hash } from "node:crypto";
 import { ByteWriter } from "../../common/base/bytes.ts";
-import { blockKeyBytes, taskIdBytes } from "../../common/base/task/id.ts";
+import { shardNamedBy } from "../../common/base/task/home-shard.ts";
+import { blockKeyBytes, keyedIdIn, taskIdBytes } from "../../common/base/task/id.ts";
 
 /** Collects the input of one digest. */
 const scratch = new ByteWriter(2048);
@@ -27,6 +28,13 @@ export function keyedTaskId(tenant: string, key: string): Buffer {
   putPart(tenant);
   putPart(key);
   return idOfScratch();
+}
+
+/** Like `keyedTaskId`, but a key that names a shard gets its id there. */
+export function baseIdOf(tenant: string, key: string, shardCount: number): Buffer {
+  const id = keyedTaskId(tenant, key);
+  const shard = shardNamedBy(key);
+  return shard === null ? id : keyedIdIn(id, shard % shardCount, shardCount);
 }
 
 /** Like `keyedTaskId`, with the queue and the external id in place of the key. */

@@ -15,6 +15,7 @@ import type { Admission } from "./admission.ts";
 import { errorOfCode } from "./create-batch.ts";
 import { waitRemotely } from "./remote/remote-queries.ts";
 import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
+import { type MissingShards, ShardSurvey } from "./shard-survey.ts";
 import type { TopicWatch, TopicWatches, WaitOptions } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
 
@@ -56,6 +57,8 @@ export interface PageBounds {
   readonly after: string;
   /** From 1 to `constants.listPage`. */
   readonly limit: number;
+  /** If present, the page omits unavailable shards, and they are added to it. */
+  readonly missing?: MissingShards | undefined;
 }
 
 export interface NamedPage<T> {
@@ -193,6 +196,15 @@ export class ShardClient {
   /** Runs a linearizable query on every shard, and returns the results by shard number. */
   queryAll<Args, Result>(query: Query<Args, Result>, args: NoInfer<Args>): Promise<Result[]> {
     return Promise.all(this.ids.map((shard) => this.query(shard, query, args)));
+  }
+
+  /** Like `queryAll`, but omits the unavailable shards if the page may. */
+  async queryAvailable<Args, Result>(
+    query: Query<Args, Result>,
+    args: NoInfer<Args>,
+    { missing }: Pick<PageBounds, "missing">,
+  ): Promise<Result[]> {
+    return (await ShardSurvey.open(this.routes, { missing })).results(query, args);
   }
 
   /** Runs `work` concurrently for each shard that stores some of the named items. */

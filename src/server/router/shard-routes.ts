@@ -199,6 +199,11 @@ export class ShardRoutes {
     return this.deps.shards[shard]?.leads === true;
   }
 
+  /** Returns whether this node leads the shard, or knows which node does. */
+  hasLeader(shard: number): boolean {
+    return this.leads(shard) || this.leaderOf(shard) !== null;
+  }
+
   /** Whether clients may be redirected to another node. */
   get redirects(): boolean {
     return this.deps.cluster?.forward !== true;
@@ -270,7 +275,10 @@ export class ShardRoutes {
       this.lastShard = at;
       return shard;
     }
-    this.lastShard = (this.lastShard + 1) % shards.length;
+    for (let i = 0; i < shards.length; i++) {
+      this.lastShard = (this.lastShard + 1) % shards.length;
+      if (this.hasLeader(this.lastShard)) break;
+    }
     return this.target(this.lastShard, !this.redirects);
   }
 
@@ -312,7 +320,7 @@ export class ShardRoutes {
   notLeader(shard: number): QueueError {
     const hint = this.deps.cluster?.leaderOf(shard)?.hint;
     if (hint) return notLeader(hint);
-    return this.settings() ? noLeader() : noReplica();
+    return this.settings() ? noLeader(shard) : noReplica();
   }
 }
 
@@ -320,8 +328,9 @@ export function notLeader(leader: LeaderHint): QueueError {
   return new QueueError("not_leader", `${leader.leaderId} leads shard ${leader.shard}`, { leader });
 }
 
-export function noLeader(): QueueError {
-  return new QueueError("no_leader", "no leader is known at the moment", { retryAfterSeconds: 1 });
+export function noLeader(shard?: number): QueueError {
+  const text = `no leader is known at the moment${shard === undefined ? "" : ` for shard ${shard}`}`;
+  return new QueueError("no_leader", text, { retryAfterSeconds: 1 });
 }
 
 /** Returns the error of a node that has yet to join its cluster, or to read its settings. */

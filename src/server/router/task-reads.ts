@@ -15,6 +15,7 @@ import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { TaskReadArgs } from "./remote/remote-queries.ts";
 import type { ReadConsistency, ResultOptions, TaskResultView, TaskView } from "./router.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
+import { isUnavailable } from "./shard-survey.ts";
 import { TenantShares } from "./tenant-shares.ts";
 
 export interface TaskReadsDeps extends Pick<Effects, "clock" | "timers"> {
@@ -229,8 +230,7 @@ function viewOf(id: Uint8Array, read: TaskRead): TaskView {
 
 /** Returns null for an error that the shard's next leader will not repeat, and rethrows any other. */
 function ifMoved(error: unknown): null {
-  const codes = ["not_leader", "no_leader", "unknown_outcome"];
-  if (error instanceof QueueError && codes.includes(error.code)) return null;
+  if (isUnavailable(error)) return null;
   throw error;
 }
 

@@ -2,7 +2,7 @@
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
 import { healthWarningKinds } from "../../base/health-warning.ts";
-import { apiField, namedObject, naming, strictObject } from "./common.ts";
+import { apiField, missingShardsField, namedObject, naming, strictObject } from "./common.ts";
 import { taskCountFields } from "./queues.ts";
 
 const { boolean, count, list, number, oneOf, string, time } = apiField;
@@ -165,6 +165,7 @@ export const overviewSchema = namedObject("Overview", {
   node: string("ID of the responding node"),
   ok: boolean("True if there are no problems"),
   problems: list(Type.String(), "Current problems, each with the recommended action"),
+  missingShards: missingShardsField,
   queues: count("Number of the tenant's queues"),
   paused: count("Number of paused queues"),
   ...taskCountFields,
@@ -239,5 +240,6 @@ export const workersSchema = namedObject("Workers", {
     }),
     "Ordered by the age of each worker's oldest lease, oldest first; then the idle ones by name",
   ),
+  missingShards: missingShardsField,
   isComplete: boolean("False if the list was truncated"),
 });

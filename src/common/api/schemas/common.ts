@@ -170,6 +170,14 @@ export const nextCursorField = Optional(
   apiField.string("Cursor of the next page; absent on the last page"),
 );
 
+/** A route whose response has this field returns what is available (server/router/shard-survey.ts). */
+export const missingShardsField = Optional(
+  apiField.list(
+    apiField.count("Number of a shard"),
+    "The unavailable shards that this response, or an earlier page, lacks; absent if it is complete",
+  ),
+);
+
 export const errorCodeField = apiField.oneOf(
   Object.keys(errorCodes) as (keyof typeof errorCodes)[],
   "Stable error code for programs to match",

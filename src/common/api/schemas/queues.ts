@@ -16,6 +16,7 @@ import { finalStates } from "../../base/webhooks.ts";
 import {
   apiField,
   exampleTime,
+  missingShardsField,
   namedObject,
   naming,
   nextCursorField,
@@ -177,9 +178,10 @@ export const queueSchema = namedObject(
   "Queue",
   {
     ...queueStatsSchema.properties,
+    missingShards: missingShardsField,
     demand: Optional(
       apiField.count(
-        "Number of tasks that need a worker, for autoscalers: `leased`, plus `ready` unless the queue is paused",
+        "Number of tasks that need a worker, for autoscalers: `leased`, plus `ready` unless the queue is paused; absent if a shard is missing",
       ),
     ),
   },
@@ -191,6 +193,7 @@ export const queuePageSchema = namedObject(
   {
     queues: apiField.list(queueSchema, "Ordered by name, without `demand`"),
     cursor: nextCursorField,
+    missingShards: missingShardsField,
   },
   { queues: [exampleQueue] },
 );
@@ -345,7 +348,10 @@ export const taskCountSchema = namedObject(
   "TaskCount",
   {
     count: apiField.count("Number of matching tasks"),
-    isExact: apiField.boolean("False if counting timed out and more tasks may match"),
+    missingShards: missingShardsField,
+    isExact: apiField.boolean(
+      "False if more tasks may match: counting timed out, or a shard is missing",
+    ),
   },
   { count: 17, isExact: true },
 );

@@ -17,6 +17,7 @@ import {
   apiField,
   exampleTime,
   itemErrorSchema,
+  missingShardsField,
   namedObject,
   naming,
   nextCursorField,
@@ -376,6 +377,7 @@ export const taskPageSchema = namedObject(
   {
     tasks: apiField.list(taskSchema, "May be empty even if more pages follow"),
     cursor: nextCursorField,
+    missingShards: missingShardsField,
     isExact: Optional(
       apiField.boolean("With order=newest: false if a bounded scan may have missed tasks"),
     ),
@@ -399,6 +401,7 @@ export const errorGroupsSchema = namedObject(
   "ErrorGroups",
   {
     groups: apiField.list(errorGroupSchema, "The group that occurred last is first"),
+    missingShards: missingShardsField,
     isExact: apiField.boolean("False if older groups may be missing, and counts may be too low"),
   },
   {

@@ -504,6 +504,11 @@ export const constants = {
   caughtUpEntries: 200,
   /** ReadIndex attempts, one election timeout apart, before a read fails. */
   readIndexAttempts: 5,
+  /**
+   * After this many election timeouts without a leader, a shard's reads fail at once. Otherwise they
+   * would hold up the requests that also read other shards.
+   */
+  leaderlessElections: 3,
   /** Timeout for a replica to apply the entries that a read must see. */
   readApplyMs: 10_000,
   /** Forwarded requests per node that await a response. */

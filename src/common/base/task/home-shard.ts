@@ -29,3 +29,20 @@ export function requiredShardOf(
 ): number | null {
   return settings?.[homeShardSetting] ? homeShardOfQueue(tenant, queue, shards) : null;
 }
+
+const shardKeyPrefix = "quorumq-shard-";
+
+/**
+ * Returns an idempotency key whose task belongs to a given shard. With it, a client that generates its
+ * keys avoids the shards that have no leader.
+ */
+export function keyInShard(shard: number, key: string): string {
+  return `${shardKeyPrefix}${shard}:${key}`;
+}
+
+/** Returns the shard of a key from `keyInShard`, or null for any other key. */
+export function shardNamedBy(key: string): number | null {
+  if (!key.startsWith(shardKeyPrefix)) return null;
+  const digits = /^\d{1,3}(?=:)/u.exec(key.slice(shardKeyPrefix.length));
+  return digits && Number(digits[0]);
+}

@@ -8,9 +8,11 @@
  * the group for a proposal or a read, because the leader checks at its next tick whether it is idle.
  * Every two seconds, a *full tick* sends real heartbeats, which carry the clocks.
  */
+
 import type { LogIndex, StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Logger, TimerHandle } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
 import { isSingleMember, memberIds, reportedMembers } from "../../raft/conf-change.ts";
 import type { RaftNode } from "../../raft/raft.ts";
 import type { Entry, MemberChange, ProgressStatus, RaftNodeStatus } from "../../raft/types.ts";
@@ -57,6 +59,8 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   private readonly deps: ConsensusDeps;
   private readonly options: ShardOptions;
   private tickTimer: TimerHandle | null = null;
+  /** The consecutive ticks at which no leader was known. */
+  private leaderlessTicks = 0;
   private stopped = false;
   /** Leader only: the consecutive ticks at which it was idle, with `idleIndex` as its last index. */
   private idleTicks = 0;
@@ -158,8 +162,16 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
     this.transferIfRemoved();
     this.raft.tick();
     this.loop.pump();
+    this.leaderlessTicks = this.raft.leaderId === 0 ? this.leaderlessTicks + 1 : 0;
+    if (this.isDown) this.reads.failUnconfirmed();
     this.membership.confirm();
     this.deps.onTick();
+  }
+
+  /** Whether an election should have ended by now, so that reads no longer wait for it. */
+  private get isDown(): boolean {
+    const ticksMax = constants.leaderlessElections * this.options.electionTicks;
+    return this.raft.leaderId === 0 && this.leaderlessTicks >= ticksMax;
   }
 
   private trackFollowers(): void {
@@ -292,6 +304,10 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
 
   /** Resolves when a local read sees all acknowledged writes. @throws QueueError no_leader */
   readBarrier(): Promise<void> {
+    if (this.isDown) {
+      const error = new QueueError("no_leader", "no leader is known", { retryAfterSeconds: 1 });
+      return Promise.reject(error);
+    }
     const { voters, votersOutgoing } = this.raft.membership;
     const isSingleVoter = voters.length === 1 && votersOutgoing.length === 0;
     return isSingleVoter && this.deps.isServing() ? Promise.resolve() : this.reads.wait();

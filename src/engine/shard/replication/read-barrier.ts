@@ -131,12 +131,17 @@ export class ReadBarrier {
     }
   }
 
-  stop(): void {
+  /** Fails the reads that no leader has confirmed. */
+  failUnconfirmed(): void {
+    const reads = [...(this.round?.reads ?? []), ...this.waiting.splice(0)];
     this.timer?.cancel();
-    const rounds = [...this.applying.map(({ reads }) => reads), this.round?.reads ?? []];
-    this.applying = [];
     this.round = null;
-    for (const reads of [...rounds, this.waiting.splice(0)]) fail(reads);
+    if (reads.length > 0) fail(reads);
+  }
+
+  stop(): void {
+    for (const { reads } of this.applying.splice(0)) fail(reads);
+    this.failUnconfirmed();
   }
 }
 

@@ -35,6 +35,7 @@ import type { TaskHistories } from "../../router/admin/task-history.ts";
 import type { ConnectionTable } from "../../router/connection-table.ts";
 import type { Router } from "../../router/router.ts";
 import { TenantSemaphore } from "../../router/scheduled-work.ts";
+import type { MissingShards } from "../../router/shard-survey.ts";
 import { TenantShares } from "../../router/tenant-shares.ts";
 import type { WriteTracker } from "../../router/write-tracker.ts";
 import type { DashboardFiles } from "./dashboard-files.ts";
@@ -74,7 +75,10 @@ export interface HttpDeps extends RoutedServices, Effects {
    * Opens an archive of all shards, or of those that this node holds.
    * @throws QueueError no_leader, overloaded
    */
-  readonly openBackup: (scope: "cluster" | "node") => Promise<Readable & Recycler>;
+  readonly openBackup: (
+    scope: "cluster" | "node",
+    missing?: MissingShards,
+  ) => Promise<Readable & Recycler>;
   readonly authenticator: Authenticator;
   readonly connectionTable: ConnectionTable;
   /** If absent, clients are not rate-limited. */

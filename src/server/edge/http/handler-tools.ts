@@ -7,6 +7,7 @@ import type { LogFields } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { runSliced } from "../../router/scheduled-work.ts";
+import type { PageBounds } from "../../router/shard-client.ts";
 import { isDisconnected, tooManyBodies, tryHoldBody } from "./context.ts";
 import { clampOrDefault } from "./fields.ts";
 import { offHeap } from "./response-batch.ts";
@@ -109,14 +110,35 @@ export function limitOf({ route, query, dialect }: HttpCall<unknown, unknown, "l
  * @throws QueueError invalid_argument
  */
 export function cursorPosition(
-  { context }: HttpCall,
+  { context, missing }: HttpCall,
   scope: readonly string[],
   cursor: string | undefined,
 ): Buffer | null {
   if (cursor === undefined) return null;
-  const position = context.cursors.decode(scope, cursor);
-  if (position !== null) return position;
-  throw fieldError("cursor", "was not issued for this request; start again without a cursor");
+  const [encrypted = "", ...skipped] = cursor.split(".");
+  const position = context.cursors.decode(scope, encrypted);
+  if (position === null || !skipped.every((shard) => missing && /^\d{1,3}$/u.test(shard))) {
+    throw fieldError("cursor", "was not issued for this request; start again without a cursor");
+  }
+  for (const shard of skipped) missing?.add(Number(shard));
+  return position;
+}
+
+/**
+ * Returns the cursor of a position. It ends with the missing shards, so that the later pages name
+ * them too: a shard that returns meanwhile has lost its items before the position.
+ */
+export function cursorOf(
+  { context, missing = new Set() }: HttpCall,
+  scope: readonly string[],
+  position: Buffer,
+): string {
+  return [context.cursors.encode(scope, position), ...missing].join(".");
+}
+
+/** Returns the option with which a read omits unavailable shards, if the response can name them. */
+export function partialOptions({ missing }: HttpCall): Pick<PageBounds, "missing"> {
+  return missing ? { missing } : {};
 }
 
 /**
@@ -126,14 +148,14 @@ export function cursorPosition(
 export async function paginate<Page extends { readonly next: string | null }>(
   call: HttpCall<unknown, unknown, "limit" | "cursor">,
   list: string,
-  fetchPage: (range: { readonly after: string; readonly limit: number }) => Promise<Page>,
+  fetchPage: (range: PageBounds) => Promise<Page>,
 ): Promise<[Page, { readonly cursor?: string }]> {
   const limit = limitOf(call);
   const scope = [call.tenant, list];
   const after = cursorPosition(call, scope, call.query.cursor)?.toString("latin1") ?? "";
-  const page = await fetchPage({ after, limit });
+  const page = await fetchPage({ after, limit, ...partialOptions(call) });
   if (page.next === null) return [page, {}];
-  return [page, { cursor: call.context.cursors.encode(scope, Buffer.from(page.next, "latin1")) }];
+  return [page, { cursor: cursorOf(call, scope, Buffer.from(page.next, "latin1")) }];
 }
 
 /**

@@ -17,6 +17,7 @@ import { assert, present } from "../../../common/base/assert.ts";
 import type { QueueError } from "../../../common/base/errors.ts";
 import type { Identity, RequiredRole, Scope } from "../../auth/authenticator.ts";
 import type { TokenRole } from "../../auth/token-entries.ts";
+import type { MissingShards } from "../../router/shard-survey.ts";
 import type { WriteTracker } from "../../router/write-tracker.ts";
 import { codeqOperations, rootOperations } from "./codeq/operations.ts";
 import type { HttpContext, HttpDeps } from "./context.ts";
@@ -83,6 +84,12 @@ export interface HttpCall<Service = unknown, Body = unknown, Parameter extends s
 
   /** The commands that `deps` and `service` have submitted. Absent with GET and with `respond`. */
   readonly writes?: WriteTracker;
+
+  /**
+   * Collects the shards that the response lacks. Present if its schema has `missingShards`, except in
+   * codeQ's dialect, whose clients would take a partial response for a complete one.
+   */
+  readonly missing?: MissingShards;
 
   /** The declared query parameters, as they were sent. */
   readonly query: Readonly<Partial<Record<Parameter, string>>>;

@@ -18,6 +18,7 @@ import { constants, KiB } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { WorkSlice } from "../../../common/base/fair-scheduler.ts";
 import type { RequiredRole, Scope } from "../../auth/authenticator.ts";
+import { missingShardsOf } from "../../router/shard-survey.ts";
 import { WriteTracker } from "../../router/write-tracker.ts";
 import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
 import { withCodeqNames } from "./codeq/hooks.ts";
@@ -159,14 +160,15 @@ export async function handleCall(
   { endpoint, handle }: HttpRoute,
   feature: string,
 ): Promise<void> {
-  const call = endpoint.startsWith("GET ") ? plain : withTracking(plain, feature);
+  const tracked = endpoint.startsWith("GET ") ? plain : withTracking(plain, feature);
+  const call = mayBePartial(plain) ? { ...tracked, missing: new Set<number>() } : tracked;
   const { reply } = call;
   try {
     reply.code(call.route.response[0]);
     call.deps.router.scheduler.recordActivity(call.tenant);
     const body = (await handle?.(call)) as object | undefined;
     const isFinal = body === undefined || body instanceof JsonText;
-    const json = isFinal ? body : await inSlices(call, serializeBody(body));
+    const json = isFinal ? body : await inSlices(call, serializeBody(namingMissing(call, body)));
     if (isDisconnected(reply)) return;
     // The response to a write is not dropped.
     const droppableBytes = call.writes?.mayHaveWritten ? 0 : (json?.text.length ?? 0);
@@ -177,6 +179,15 @@ export async function handleCall(
     const error = toQueueError(thrown);
     if (error.code === "internal" || !isDisconnected(reply)) sendError(call.context, call, error);
   }
+}
+
+function mayBePartial({ route, dialect }: HttpCall): boolean {
+  const schema = route.response[1] as SchemaNode | null;
+  return dialect === "v1" && schema?.properties?.["missingShards"] !== undefined;
+}
+
+function namingMissing({ missing }: HttpCall, body: object): object {
+  return missing?.size ? { ...body, ...missingShardsOf(missing) } : body;
 }
 
 function withTracking(call: HttpCall, feature: string): HttpCall {

@@ -3,6 +3,7 @@ import Type, { Optional } from "typebox";
 import {
   apiField,
   exampleTime,
+  missingShardsField,
   namedObject,
   naming,
   nextCursorField,
@@ -92,6 +93,7 @@ export const batchSchema = namedObject(
 export const batchPageSchema = namedObject("BatchPage", {
   batches: list(batchSchema, "Ordered by ID; may be empty even if more pages follow"),
   cursor: nextCursorField,
+  missingShards: missingShardsField,
 });
 
 export const batchResultSchema = namedObject("BatchResult", {

@@ -13,6 +13,7 @@ import {
   type ShardClient,
 } from "../../router/shard-client.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
+import { isUnavailable } from "../../router/shard-survey.ts";
 import type { WaitOptions } from "../../router/watches.ts";
 import type { BatchAction, BatchChangeResult, CreateBatchCommand } from "./commands.ts";
 import {
@@ -126,11 +127,19 @@ export class BatchService {
 
   async list(caller: BatchCaller, state: BatchView["state"] | null, page: PageBounds) {
     const { tenant } = caller;
-    const found = await this.shards.queryAll(batchPageQuery, { ...pageArgs(tenant, page), state });
+    // Any part of a batch may have tasks of a queue that a restricted token must not learn of.
+    const missing = caller.allowed ? undefined : page.missing;
+    const args = { ...pageArgs(tenant, page), state };
+    const found = await this.shards.queryAvailable(batchPageQuery, args, { missing });
     const { items, next } = mergePage(found, page, ({ id }) => id);
     const keys = items.map(({ id }) => namedKey(tenant, id));
     const snapshots = await readBatches(this.shards, { ...caller, keys });
-    const views = snapshots.flatMap((snapshot) => viewOf(complete(snapshot)) ?? []);
+    const views = snapshots.flatMap((snapshot) => {
+      if (!missing || !isUnavailable(snapshot.error)) return viewOf(complete(snapshot)) ?? [];
+      for (const shard of this.shards.ids) if (!snapshot.byShard.has(shard)) missing.add(shard);
+      if (snapshot.record === undefined) throw snapshot.error;
+      return viewOf(snapshot) ?? [];
+    });
     return { batches: views.filter((view) => view.state === (state ?? view.state)), next };
   }
 

@@ -4,6 +4,7 @@ import {
   apiField,
   errorCodeField,
   exampleTime,
+  missingShardsField,
   namedObject,
   naming,
   nextCursorField,
@@ -166,7 +167,11 @@ export const electionSchema = namedObject(
 
 export const electionPageSchema = namedObject(
   "Elections",
-  { elections: list(electionSchema, "Ordered by name"), cursor: nextCursorField },
+  {
+    elections: list(electionSchema, "Ordered by name"),
+    cursor: nextCursorField,
+    missingShards: missingShardsField,
+  },
   { elections: [exampleElection] },
 );
 

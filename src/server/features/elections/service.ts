@@ -158,7 +158,7 @@ export class ElectionService {
   async list(tenant: string, page: PageBounds) {
     const args = { kind: "page", ...pageArgs(tenant, page) } as const;
     const { items, next } = mergePage(
-      await this.deps.shards.queryAll(electionsQuery, args),
+      await this.deps.shards.queryAvailable(electionsQuery, args, page),
       page,
       nameOf,
       electionViewBytes,

@@ -113,6 +113,8 @@ export class Allocator {
   }
 
   private async read(shard: number): Promise<ShardAllocations> {
+    // The backlog in its local replica would attract permits that it can neither use nor return.
+    if (!this.deps.shards.routes.hasLeader(shard)) return null;
     const views = await this.deps.shards
       .queryStale(shard, allocationsQuery, null)
       .catch(ignoreQueueError);

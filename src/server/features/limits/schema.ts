@@ -2,6 +2,7 @@
 import Type, { Optional } from "typebox";
 import {
   apiField,
+  missingShardsField,
   namedObject,
   nextCursorField,
   strictObject,
@@ -72,4 +73,5 @@ export const limitSchema = namedObject("Limit", {
 export const limitPageSchema = namedObject("LimitPage", {
   limits: list(limitSchema, "Ordered by name"),
   cursor: nextCursorField,
+  missingShards: missingShardsField,
 });

@@ -107,7 +107,7 @@ export class LimitService {
 
   async list(tenant: string, page: PageBounds) {
     // Every shard has every limit.
-    const all = await this.shards.queryAll(limitsQuery, pageArgs(tenant, page));
+    const all = await this.shards.queryAvailable(limitsQuery, pageArgs(tenant, page), page);
     const byName = all.map((views) => new Map(views.map((view) => [view.name, view])));
     const joining = mapInSlices(all[0] ?? [], (first) => {
       const views = byName.flatMap((own) => own.get(first.name) ?? []);

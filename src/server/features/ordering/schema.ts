@@ -2,6 +2,7 @@
 import Type from "typebox";
 import {
   apiField,
+  missingShardsField,
   namedObject,
   nextCursorField,
   plain,
@@ -29,6 +30,7 @@ const blockedKey = namedObject("BlockedKey", {
 export const blockedKeyPageSchema = namedObject("BlockedKeyPage", {
   keys: apiField.list(blockedKey, "Ordered by key"),
   cursor: nextCursorField,
+  missingShards: missingShardsField,
 });
 
 export const skipBody = strictObject({ fairnessKey });

@@ -24,10 +24,11 @@ export class OrderingService {
     queue: string,
     page: PageBounds,
   ): Promise<NamedPage<BlockedKeyView>> {
-    const parts = await this.shards.queryAll(blockedKeysQuery, {
-      ...pageArgs(tenant, page),
-      queue,
-    });
+    const parts = await this.shards.queryAvailable(
+      blockedKeysQuery,
+      { ...pageArgs(tenant, page), queue },
+      page,
+    );
     return mergePage(parts, page, ({ key }) => key);
   }
 

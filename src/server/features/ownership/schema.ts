@@ -4,6 +4,7 @@ import {
   apiField,
   errorCodeField,
   exampleTime,
+  missingShardsField,
   namedObject,
   naming,
   nextCursorField,
@@ -146,7 +147,11 @@ const groupSummarySchema = namedObject("GroupSummary", {
 
 export const groupPageSchema = namedObject(
   "Groups",
-  { groups: list(groupSummarySchema, "Ordered by name"), cursor: nextCursorField },
+  {
+    groups: list(groupSummarySchema, "Ordered by name"),
+    cursor: nextCursorField,
+    missingShards: missingShardsField,
+  },
   { groups: [exampleGroup] },
 );
 

@@ -122,7 +122,7 @@ export class OwnershipService {
   }
 
   async list(tenant: string, page: PageBounds) {
-    const parts = await this.shards.queryAll(groupsQuery, pageArgs(tenant, page));
+    const parts = await this.shards.queryAvailable(groupsQuery, pageArgs(tenant, page), page);
     const { items, next } = mergePage(parts, page, ({ group }) => group);
     return { groups: items, next };
   }

@@ -1,4 +1,5 @@
 /** HTTP routes of schedules, which create tasks at recurring or fixed times. */
+
 import type Type from "typebox";
 import { apiField, deletedSchema, emptyBody, naming } from "../../../common/api/schemas/common.ts";
 import { ByteWriter } from "../../../common/base/bytes.ts";
@@ -25,6 +26,7 @@ import {
 import { inSlices, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { fieldMembers } from "../../edge/http/task-json.ts";
+import { missingShardsOf } from "../../router/shard-survey.ts";
 import {
   backfillBody,
   backfilledSchema,
@@ -104,7 +106,10 @@ export const scheduleRoutes = [
         call,
         mapInSlices(allowed, (view) => scheduleJson(call, view)),
       );
-      return inSlices(call, serializeBody({ schedules, ...next }));
+      return inSlices(
+        call,
+        serializeBody({ schedules, ...next, ...missingShardsOf(call.missing) }),
+      );
     },
   }),
   route({

@@ -2,6 +2,7 @@
 import Type, { Optional } from "typebox";
 import {
   apiField,
+  missingShardsField,
   namedObject,
   nextCursorField,
   plain,
@@ -181,6 +182,7 @@ export const scheduleSchema = namedObject("Schedule", {
 export const schedulePageSchema = namedObject("SchedulePage", {
   schedules: list(scheduleSchema, "Ordered by name"),
   cursor: nextCursorField,
+  missingShards: missingShardsField,
 });
 
 export const runTimesSchema = namedObject("Times", {

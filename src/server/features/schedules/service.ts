@@ -26,6 +26,7 @@ import {
   type PageBounds,
   pageArgs,
 } from "../../router/shard-client.ts";
+import { ShardSurvey } from "../../router/shard-survey.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { ScheduleResult, scheduleActions } from "./commands.ts";
 import type { RequestedRun, RequestRunsCommand } from "./manual-runs.ts";
@@ -155,9 +156,10 @@ export class ScheduleService {
 
   async list(tenant: string, page: PageBounds) {
     const { shards } = this.deps;
-    const parts = await shards.queryAll(schedulesQuery, pageArgs(tenant, page));
+    const survey = await ShardSurvey.open(shards.routes, { missing: page.missing });
+    const parts = await survey.queryAll(schedulesQuery, pageArgs(tenant, page));
     const found = await Promise.all(
-      parts.map((part, shard) => {
+      parts.map(({ result: part, source: { id: shard } }) => {
         const named = (rows: ScheduleRows) => ({
           rows,
           shard,

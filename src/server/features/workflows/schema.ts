@@ -3,6 +3,7 @@
 import Type, { Optional } from "typebox";
 import {
   apiField,
+  missingShardsField,
   namedObject,
   naming,
   nextCursorField,
@@ -104,6 +105,7 @@ export const workflowSchema = namedObject("Workflow", {
 export const workflowPageSchema = namedObject("WorkflowPage", {
   workflows: list(workflowSummarySchema, "Ordered by ID, unless the request has an order"),
   cursor: nextCursorField,
+  missingShards: missingShardsField,
   isExact: Optional(
     boolean("With a filter or an order: false if a bounded scan may have missed workflows"),
   ),

@@ -104,17 +104,15 @@ export class WorkflowService {
   }
 
   async list(tenant: string, page: PageBounds) {
-    const parts = await this.shards.queryAll(workflowsQuery, pageArgs(tenant, page));
+    const parts = await this.shards.queryAvailable(workflowsQuery, pageArgs(tenant, page), page);
     const { items, next } = mergePage(parts, page, ({ key }) => key, workflowViewBytes);
     return { workflows: items, next };
   }
 
   /** Like `list`, with a filter or an order. */
   async find(tenant: string, filter: WorkflowFilter, page: PageBounds) {
-    const parts = await this.shards.queryAll(findWorkflowsQuery, {
-      ...pageArgs(tenant, page),
-      ...filter,
-    });
+    const args = { ...pageArgs(tenant, page), ...filter };
+    const parts = await this.shards.queryAvailable(findWorkflowsQuery, args, page);
     const { items, next } = mergePage(
       parts.map(({ found }) => found),
       page,

@@ -35,6 +35,8 @@ export interface BackupManifest {
   readonly shards: readonly number[];
   /** The number of replicas per shard, which a restore keeps. Absent if the cluster had no choice. */
   readonly replicas?: ReplicaCount | undefined;
+  /** Present in an incomplete backup: the shards that it should have, but that were unavailable. */
+  readonly missingShards?: readonly number[];
 }
 
 /**
@@ -221,12 +223,15 @@ function parseManifest(bytes: Buffer, path: string): BackupManifest {
       `${path}: backup format ${value.format}, supported: ${format}: restore it with the build that created it, version ${value.release}`,
     );
   }
-  const { release = "", nodeId = "", createdAtMs = 0, shardCount = 0, shards, replicas } = value;
-  const isComplete =
-    Array.isArray(shards) && shards.every(Number.isInteger) && Number.isInteger(shardCount);
+  const { release = "", nodeId = "", createdAtMs = 0, shardCount = 0, shards } = value;
+  const { replicas, missingShards } = value;
+  const isList = (list: unknown): list is number[] =>
+    Array.isArray(list) && list.every(Number.isInteger);
+  const isValid = isList(shards) && isList(missingShards ?? []) && Number.isInteger(shardCount);
   const hasValidReplicas = [undefined, 1, 3, 5, "all"].includes(replicas);
-  if (value.format !== format || !isComplete || !hasValidReplicas) {
+  if (value.format !== format || !isValid || !hasValidReplicas) {
     throw new StorageError("corrupt", `${path}: ${manifestName} is damaged`);
   }
-  return { release, nodeId, createdAtMs, shardCount, shards, ...(replicas && { replicas }) };
+  const optional = { ...(replicas && { replicas }), ...(missingShards && { missingShards }) };
+  return { release, nodeId, createdAtMs, shardCount, shards, ...optional };
 }

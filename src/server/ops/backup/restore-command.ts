@@ -6,6 +6,7 @@ import { join, resolve } from "node:path";
 import type { Readable } from "node:stream";
 import { formatAge } from "../../../common/base/age.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { missingShardsText } from "../../../common/base/missing-shards.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { explainError } from "../../../common/base/system-errors.ts";
 import { systemTenant } from "../../../common/base/webhooks.ts";
@@ -52,6 +53,8 @@ Creates the data directory of a stopped node. Takes the same file, environment a
              Name several if each has only some shards: the newest copy of each shard is used
   --check    verify the backup and list its contents without restoring it. Same as quorumq backup verify <backup>;
              needs as much space as the store, in --storage.path or the temporary directory
+  --accept-missing-shards <n,...>
+             restore although no backup has these shards. Their tasks, schedules and other objects are lost
   --min-token <token>
              make new fencing tokens higher than this one; needed after a wrong clock, or if a shard has
              averaged over 2,000 log writes per second since an earlier restore
@@ -81,7 +84,12 @@ export async function runRestore(argv: readonly string[], registry: ModuleRegist
   const isCheck = flags.includes("--check");
   const rest = flags.filter((flag) => flag !== "--check");
   try {
-    const options = { isCheck, target: extractTarget(rest), minToken: extractMinToken(rest) };
+    const options = {
+      isCheck,
+      target: extractTarget(rest),
+      minToken: extractMinToken(rest),
+      acceptedMissing: extractAcceptedMissing(rest),
+    };
     process.exitCode = await restore(paths, rest, options, registry);
   } catch (error) {
     process.exitCode = reportError(error, false);
@@ -104,6 +112,13 @@ function extractMinToken(flags: string[]): number {
   const [text = "0"] = take(flags, "--min-token");
   if (/^\d+$/.test(text) && Number(text) <= minTokenMax) return Number(text);
   throw new ConfigError([`--min-token: must be an integer from 0 to ${minTokenMax}`]);
+}
+
+/** @throws ConfigError */
+function extractAcceptedMissing(flags: string[]): number[] {
+  const texts = take(flags, "--accept-missing-shards").flatMap((list) => list.split(","));
+  if (texts.every((text) => /^\d{1,3}$/.test(text))) return texts.map(Number);
+  throw new ConfigError(["--accept-missing-shards: must be shard numbers, separated by commas"]);
 }
 
 /**
@@ -131,13 +146,14 @@ interface RestoreOptions {
   /** Null to restore a data directory. */
   readonly target: QueuesTarget | null;
   readonly minToken: number;
+  readonly acceptedMissing: readonly number[];
 }
 
 /** @returns the exit code */
 async function restore(
   paths: readonly string[],
   argv: readonly string[],
-  { isCheck, target, minToken }: RestoreOptions,
+  { isCheck, target, minToken, acceptedMissing }: RestoreOptions,
   registry: ModuleRegistry,
 ): Promise<number> {
   const parsed = parseConfig({ argv, env: process.env, files: createSystemFiles() });
@@ -151,6 +167,7 @@ async function restore(
     engine: createStorageEngine(files),
     registry,
     minToken,
+    acceptedMissing,
     effects: {
       clock: createClock(),
       timers: createTimers(),
@@ -170,7 +187,8 @@ async function restore(
     if (restored.end) reportClock(restored.end, deps.effects.clock.wallMs(), minToken);
     for (const line of lines) console.log(line);
     if (counts) restorer?.finish();
-    return restored.damages.length > 0 ? exitCodes.storage : exitCodes.ok;
+    if (restored.damages.length > 0) return exitCodes.storage;
+    return isCheck && restored.missingShards.length > 0 ? exitCodes.incomplete : exitCodes.ok;
   };
   if (isKept) {
     await warnAboutPeers(parsed.config, deps.effects);
@@ -280,7 +298,7 @@ function describeCounts({ restored, known, skipped }: RestoreCounts): readonly s
 }
 
 function describe(restored: RestoreResult, root: string, isCheck: boolean): readonly string[] {
-  const { damages, shards, shardCount, timeMs } = restored;
+  const { damages, shards, shardCount, missingShards, timeMs } = restored;
   if (damages.length > 0) return [...damages, "the backup is damaged: nothing was restored"];
   const queues = new Map<string, { unfinished: number; failed: number }>();
   for (const { tenant, name, unfinished, failed } of shards.flatMap((shard) => shard.queues)) {
@@ -296,7 +314,10 @@ function describe(restored: RestoreResult, root: string, isCheck: boolean): read
   const when = timeMs > 0 ? formatTime(timeMs) : "before the first task";
   if (shards.length < shardCount) lines.push(`only ${shards.length} of ${shardCount} shards`);
   lines.push(`as of ${when}; ${leases} leases released`);
-  lines.push(isCheck ? "the backup is intact" : `restored into ${root}: start the node`);
+  if (missingShards.length > 0)
+    lines.push(`the backup is INCOMPLETE: ${missingShardsText(missingShards)}`);
+  else if (isCheck) lines.push("the backup is intact");
+  if (!isCheck) lines.push(`restored into ${root}: start the node`);
   return lines;
 }
 

@@ -46,6 +46,8 @@ export interface RestoreDeps extends StoreAccess {
   readonly effects: NodeEffects;
   /** A fencing token that new ones must exceed, whatever the clock says. */
   readonly minToken?: number;
+  /** The shards that the operator gives up if no source has them. They start without tasks. */
+  readonly acceptedMissing?: readonly number[];
   /** Called with each shard after its leases have been released. */
   readonly visit?: (shard: Shard) => Promise<void>;
 }
@@ -61,6 +63,8 @@ export interface RestoreResult {
   readonly shards: readonly RestoredShard[];
   /** The number of shards of the cluster, which may be more than were restored. */
   readonly shardCount: number;
+  /** The shards that no source has, although they should. */
+  readonly missingShards: readonly number[];
   /** Time of the backup by its leader's clock, in Unix ms. */
   readonly timeMs: number;
   /** Absent unless a data directory was created. */
@@ -146,6 +150,7 @@ class Restore {
   /** The staging directory. */
   private readonly stagingPath: string;
   private readonly shards: readonly ShardId[];
+  private readonly missingShards: readonly number[];
 
   constructor(deps: RestoreDeps, config: Config, sources: readonly RestoreSource[], keep: boolean) {
     this.deps = deps;
@@ -160,11 +165,15 @@ class Restore {
     this.shards = (keep ? localShardsOf(config) : [...present].sort((a, b) => a - b)).map(
       toShardId,
     );
+    const expected = keep
+      ? this.shards
+      : sources.flatMap(({ manifest }) => manifest.missingShards ?? []);
+    this.missingShards = [...new Set(expected)].filter((shard) => !present.has(shard));
   }
 
   async run(): Promise<RestoreResult> {
     const { files } = this.deps;
-    const { stagingPath, shardCount } = this;
+    const { stagingPath, shardCount, missingShards } = this;
     this.validate();
     files.removeSync(stagingPath);
     files.makeDirectorySync(stagingPath);
@@ -174,13 +183,13 @@ class Restore {
       const groups = await this.bootstrapGroups(identity);
       const damages = await this.check(identity);
       const timeMs = Math.max(...groups.map((group) => group.wallMs));
-      if (damages.length > 0) return { damages, shards: [], shardCount, timeMs };
+      if (damages.length > 0) return { damages, shards: [], shardCount, missingShards, timeMs };
       const shards: RestoredShard[] = [];
       for (const shard of this.shards) shards.push(await this.release(shard, identity));
-      if (!this.keep) return { damages, shards, shardCount, timeMs };
+      if (!this.keep) return { damages, shards, shardCount, missingShards, timeMs };
       const end = await this.resume(identity);
       this.commit(identity);
-      return { damages, shards, shardCount, timeMs, end };
+      return { damages, shards, shardCount, missingShards, timeMs, end };
     } finally {
       files.removeSync(stagingPath);
     }
@@ -213,7 +222,7 @@ class Restore {
   /** @throws ConfigError */
   private validate(): void {
     const { files } = this.deps;
-    const { root, sources, shards, shardCount } = this;
+    const { root, sources, shardCount } = this;
     const marker = `${root}/${recoveringName}`;
     const wasInterrupted =
       files.existsSync(marker) && files.readSync(marker, 0, 64).equals(restoreMarker);
@@ -229,15 +238,18 @@ class Restore {
       const rule = `the backup has ${other.shardCount} shards, and their number cannot be changed`;
       throw new ConfigError([`storage.numShards: ${shardCount}, but ${rule}`]);
     }
-    const missing = shards.find((shard) => !manifests.some((one) => one.shards.includes(shard)));
-    if (missing !== undefined) throw this.missingShard(missing);
+    const { acceptedMissing = [], visit } = this.deps;
+    const isUsed = this.keep || visit !== undefined;
+    const refused = this.missingShards.find((shard) => !acceptedMissing.includes(shard));
+    if (isUsed && refused !== undefined) throw this.missingShard(refused);
   }
 
-  private missingShard(shard: ShardId): ConfigError {
+  private missingShard(shard: number): ConfigError {
     const nodes = this.sources.map(({ manifest }) => manifest.nodeId).join(", ");
     return new ConfigError([
       `shard ${shard}: not in this backup, which is from node ${nodes}`,
       "help: also name a backup or the data directory of a node that held this shard",
+      `help: to give up the tasks of the missing shards, add --accept-missing-shards ${[...new Set([...this.missingShards, shard])].join()}`,
     ]);
   }
 
@@ -273,8 +285,14 @@ class Restore {
       }
       files.removeSync(root);
     }
-    const missing = this.shards.find((shard) => !longest.has(shard));
-    if (missing !== undefined) throw this.missingShard(missing);
+    for (const shard of this.shards.filter((one) => !longest.has(one))) {
+      if (!this.deps.acceptedMissing?.includes(shard)) throw this.missingShard(shard);
+      const access = { files, openStore: this.deps.engine.open };
+      await createShardDirectory(access, shardPath(this.stagingPath, shard), {
+        ...identity,
+        shard,
+      });
+    }
   }
 
   private async install(

@@ -11,6 +11,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import type { Precondition } from "../../../common/base/settings-etag.ts";
 import { withDeclared } from "../../../common/base/task/declared-settings.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
+import { requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import { shardOfTask } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
 import {
@@ -49,7 +50,7 @@ import {
   type SearchFilter,
   type TaskRef,
 } from "../../../engine/shard/queries/listing.ts";
-import { type NewestScan, newestQuery } from "../../../engine/shard/queries/newest.ts";
+import { newestQuery } from "../../../engine/shard/queries/newest.ts";
 import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import {
   outcomeNames,
@@ -71,6 +72,7 @@ import {
 } from "../settings-delivery.ts";
 import type { ShardClient } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
+import { type MissingShards, type ShardResult, ShardSurvey } from "../shard-survey.ts";
 import type {
   Admin,
   CleanupSelection,
@@ -155,33 +157,30 @@ export class AdminRouter implements Admin {
 
   leasesOf(worker: WorkerLeasesArgs): Promise<readonly WorkerLease[]> {
     return this.lists.run(worker.tenant, async () => {
-      const readers = await this.linearizableReaders();
-      const parts = await Promise.all(readers.map((one) => one.query(workerLeasesQuery, worker)));
-      return parts.flat();
+      const survey = await ShardSurvey.open(this.routes);
+      return (await survey.results(workerLeasesQuery, worker)).flat();
     });
   }
 
   private async listNow(tenant: string, query: ListQuery): Promise<TaskViewPage> {
-    const readers = await this.readersAt(query.consistency);
+    const survey = await this.surveyOf(tenant, query);
     const { queue, tag, allowed = null, more = {} } = query;
     const states = maskOf(query.state && [query.state]);
     const filter = { tenant, queue, allowed, states, tag, more };
     const after = query.after?.toString("latin1") ?? "";
     // One extra row reveals whether another page follows.
-    const bounds = { after, limit: query.limit + 1, rows: rowsPerShard(readers.length) };
+    const bounds = { after, limit: query.limit + 1, rows: rowsPerShard(this.routes.shardCount) };
     if (query.order === "newest" && more.shortId === undefined) {
       const args = { ...filter, allowed: allowed && [...allowed], ...bounds };
-      const scans: NewestScan[] = [];
-      for (const source of readers) scans.push(await source.query(newestQuery, args));
+      const scans = await survey.queryEach(newestQuery, args);
       const { found, end } = mergeScans(scans, query.limit, (a, b) => a > b);
-      const page = await this.readPage(readers, tenant, query, found, end);
+      const page = await this.readPage(survey, tenant, query, found, end);
       const reached = page.next?.toString("latin1") ?? "";
-      return { ...page, isExact: scans.every(({ inexactBelow }) => reached >= inexactBelow) };
+      return { ...page, isExact: scans.every(({ result }) => reached >= result.inexactBelow) };
     }
-    const scans: Scan[] = [];
-    for (const source of readers) scans.push(await source.query(scanQuery, { filter, bounds }));
+    const scans = await survey.queryEach(scanQuery, { filter, bounds });
     const { found, end } = mergeScans(scans, query.limit, (a, b) => a < b);
-    const page = await this.readPage(readers, tenant, query, found, end);
+    const page = await this.readPage(survey, tenant, query, found, end);
     if (query.order !== "newest") return page;
     // Only the scan in block order is fast enough for a short id, which rarely has two tasks.
     const tasks = page.tasks.toSorted((a, b) => b.createdAtMs - a.createdAtMs);
@@ -190,15 +189,14 @@ export class AdminRouter implements Admin {
 
   errorGroups(tenant: string, query: ErrorGroupQuery): Promise<ErrorGroups> {
     return this.lists.run(tenant, async () => {
-      const readers = await this.readersAt(query.consistency);
+      const survey = await this.surveyOf(tenant, query);
       const { queue, state, allowed, limit } = query;
       const states = maskOf([state ?? "failed"]);
       const filter = { tenant, queue, states, tag: null, allowed: allowed ? [...allowed] : null };
-      const args = { ...filter, rows: rowsPerShard(readers.length) };
+      const args = { ...filter, rows: rowsPerShard(this.routes.shardCount) };
       const merged = new Map<string, ErrorGroupView>();
       let isExact = true;
-      for (const source of readers) {
-        const part = await source.query(errorGroupsQuery, args);
+      for (const { result: part } of await survey.queryEach(errorGroupsQuery, args)) {
         for (const group of part.groups) addToGroups(merged, group);
         isExact &&= part.isExact;
       }
@@ -209,7 +207,7 @@ export class AdminRouter implements Admin {
 
   /** Reads the matching tasks until the page reaches its maximum size. */
   private async readPage(
-    readers: readonly ShardReads[],
+    survey: ShardSurvey,
     tenant: string,
     query: ListQuery,
     found: readonly ScanMatch[],
@@ -218,15 +216,13 @@ export class AdminRouter implements Admin {
     const tasks: TaskView[] = [];
     let bytes = 0;
     for (let from = 0; from < found.length; ) {
-      const { shard, ref } = found[from] as ScanMatch;
+      const { source, ref } = found[from] as ScanMatch;
       let to = from + 1;
       // Blocks of different shards can have the same key if a run id names them.
-      while (found[to]?.shard === shard && found[to]?.ref.blockKey === ref.blockKey) to++;
+      while (found[to]?.source === source && found[to]?.ref.blockKey === ref.blockKey) to++;
       const refs = found.slice(from, to).map((one) => one.ref);
-      const reads = await (readers[shard] as ShardReads).query(tasksQuery, {
-        tenant,
-        refs,
-      });
+      const readTasks = () => source.query(tasksQuery, { tenant, refs });
+      const reads = (await survey.attempt(source.id, readTasks)) ?? refs.map(() => null);
       for (const [i, read] of reads.entries()) {
         const one = refs[i] as TaskRef;
         const id = formatRef(one);
@@ -250,15 +246,16 @@ export class AdminRouter implements Admin {
     const all = new Set<string>();
     // One extra row reveals whether another page follows.
     const bounds = { after: page.after, limit: page.limit + 1 };
-    const readers = await this.readersAt(page.consistency);
-    for (const source of readers) {
-      for (const name of await source.query(queueNamesQuery, { tenant, ...bounds })) all.add(name);
+    const survey = await this.surveyOf(tenant, page);
+    for (const { result } of await survey.queryEach(queueNamesQuery, { tenant, ...bounds })) {
+      for (const name of result) all.add(name);
     }
     const names = [...all].sort();
     const shown = names.slice(0, page.limit);
     const queues: QueueView[] = [];
     for (const [i, name] of shown.entries()) {
-      queues.push(this.viewOf(tenant, name, await this.countsOf(readers, tenant, name)));
+      const counts = await survey.results(queueCountsQuery, { tenant, queue: name });
+      queues.push(this.viewOf(tenant, name, counts));
       if (i % 100 === 99) await this.yieldToLoop();
     }
     return { queues, next: names.length > page.limit ? (shown.at(-1) ?? null) : null };
@@ -266,11 +263,11 @@ export class AdminRouter implements Admin {
 
   /** Lists the caller's allowed queues that exist. They are few enough to query one by one. */
   private async allowedQueues(tenant: string, page: QueuePageQuery, allowed: ReadonlySet<string>) {
-    const readers = await this.readersAt(page.consistency);
+    const survey = await this.surveyOf(tenant, page);
     const queues: QueueView[] = [];
     for (const name of [...allowed].sort()) {
       if (name <= page.after) continue;
-      const counts = await this.countsOf(readers, tenant, name);
+      const counts = await survey.results(queueCountsQuery, { tenant, queue: name });
       if (counts.every((one) => one === null)) continue;
       if (queues.length === page.limit) return { queues, next: queues.at(-1)?.queue ?? null };
       queues.push(this.viewOf(tenant, name, counts));
@@ -278,14 +275,14 @@ export class AdminRouter implements Admin {
     return { queues, next: null };
   }
 
-  async queue(tenant: string, name: string, consistency?: ReadConsistency): Promise<QueueView> {
-    const readers = await this.readersAt(consistency);
-    return this.viewOf(tenant, name, await this.countsOf(readers, tenant, name));
-  }
-
-  private countsOf(readers: readonly ShardReads[], tenant: string, queue: string) {
-    const args = { tenant, queue };
-    return Promise.all(readers.map((one) => one.query(queueCountsQuery, args)));
+  async queue(
+    tenant: string,
+    queue: string,
+    consistency: ReadConsistency = "linearizable",
+    missing?: MissingShards,
+  ): Promise<QueueView> {
+    const survey = await this.surveyOf(tenant, { queue, consistency, missing });
+    return this.viewOf(tenant, queue, await survey.results(queueCountsQuery, { tenant, queue }));
   }
 
   private viewOf(tenant: string, name: string, all: readonly (QueueSummary | null)[]): QueueView {
@@ -366,7 +363,7 @@ export class AdminRouter implements Admin {
     const { ids, limit } = sweep.selection;
     if (ids) return this.actOn(ids, sweep);
     let count = 0;
-    for (const source of await this.linearizableReaders()) {
+    for (const source of (await this.surveyOf(sweep.tenant, { queue: sweep.queue })).readers) {
       count += await this.sweepShard(sweep, source, limit - count);
     }
     return count;
@@ -424,7 +421,8 @@ export class AdminRouter implements Admin {
       shardCount: this.routes.shardCount,
       queues: async () => (await this.routes.currentSettings()).tenant(tenant)?.queues,
       countTasks: async () => {
-        const counts = await this.countsOf(await this.linearizableReaders(), tenant, queue);
+        const survey = await ShardSurvey.open(this.routes);
+        const counts = await survey.results(queueCountsQuery, { tenant, queue });
         return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
       },
     };
@@ -463,7 +461,7 @@ export class AdminRouter implements Admin {
   async cleanup(tenant: string, selection: CleanupSelection): Promise<number> {
     const states = maskOf(finalStates);
     let count = 0;
-    for (const source of await this.linearizableReaders()) {
+    for (const source of (await ShardSurvey.open(this.routes)).readers) {
       let from: string | null = "";
       while (from !== null && count < selection.limit && !selection.signal.aborted) {
         const limit = Math.min(selection.limit - count, constants.sliceTasks);
@@ -520,28 +518,24 @@ export class AdminRouter implements Admin {
     return changeAllShards(this.deps.shards, command, { ...options, forward: "ifLeading" });
   }
 
-  /** Returns readers for all shards, at the requested consistency. @throws QueueError not_leader */
-  private async readersAt(
-    consistency: ReadConsistency = "linearizable",
-  ): Promise<readonly ShardReads[]> {
+  /**
+   * Opens the shards that may have tasks of the queue, or else all, at the requested consistency.
+   * @throws QueueError not_leader
+   */
+  private async surveyOf(
+    tenant: string,
+    { queue, consistency, missing }: Partial<Pick<ListQuery, "queue" | "consistency" | "missing">>,
+  ): Promise<ShardSurvey> {
     const { routes } = this;
     if (consistency === "leader" && routes.redirects) {
       const leaders = new Set(this.deps.shards.ids.map((id) => routes.leaderOf(id)?.hint.leaderId));
       // With several leaders, redirects would loop.
       if (leaders.size === 1 && !routes.leadsAny) throw routes.notLeader(0);
     }
-    return consistency === "stale" ? this.readers() : this.linearizableReaders();
-  }
-
-  /** Returns readers for all shards that reflect every write acknowledged before this call. */
-  private async linearizableReaders(): Promise<readonly ShardReads[]> {
-    const readers = this.readers();
-    await Promise.all(readers.map((source) => source.barrier()));
-    return readers;
-  }
-
-  private readers(): readonly ShardReads[] {
-    return Array.from({ length: this.routes.shardCount }, (_, i) => this.routes.reads(i));
+    const settings = queue ? routes.any()?.state.findQueue(tenant, queue)?.settings : null;
+    const home = requiredShardOf(tenant, queue ?? "", settings, routes.shardCount);
+    const shards = home === null ? undefined : [home];
+    return ShardSurvey.open(routes, { missing, shards, isStale: consistency === "stale" });
   }
 
   private yieldToLoop(): Promise<void> {
@@ -581,7 +575,7 @@ function mergeSuspensions(all: readonly QueueSuspension[]): QueueSuspension {
 }
 
 interface ScanMatch {
-  readonly shard: number;
+  readonly source: ShardReads;
   readonly ref: TaskRef;
 }
 
@@ -589,18 +583,18 @@ const positionOf = ({ id, position = id }: TaskRef): string => position;
 
 /** Merges the scans of all shards, up to the position that every shard has examined. */
 function mergeScans(
-  scans: readonly Scan[],
+  scans: readonly ShardResult<Scan>[],
   limit: number,
   isBefore: (a: string, b: string) => boolean,
 ): { readonly found: readonly ScanMatch[]; readonly end: string | null } {
   let end: string | null = null;
-  for (const scan of scans) {
+  for (const { result: scan } of scans) {
     if (scan.end !== null && (end === null || isBefore(scan.end, end))) end = scan.end;
   }
   const found: ScanMatch[] = [];
-  for (const [shard, { refs }] of scans.entries()) {
-    for (const ref of refs)
-      if (end === null || !isBefore(end, positionOf(ref))) found.push({ shard, ref });
+  for (const { source, result } of scans) {
+    for (const ref of result.refs)
+      if (end === null || !isBefore(end, positionOf(ref))) found.push({ source, ref });
   }
   found.sort((a, b) => (isBefore(positionOf(a.ref), positionOf(b.ref)) ? -1 : 1));
   if (found.length <= limit) return { found, end };

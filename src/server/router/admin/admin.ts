@@ -13,6 +13,7 @@ import type { WorkerLease, WorkerLeasesArgs } from "../../../engine/shard/querie
 import type { SearchFilter } from "../../../engine/shard/queries/listing.ts";
 import type { QueueOutcomes, QueueSuspension } from "../../../engine/shard/queries/queue-counts.ts";
 import type { ReadConsistency, TaskState, TaskView } from "../router.ts";
+import type { MissingShards } from "../shard-survey.ts";
 
 export interface ListQuery {
   readonly state: TaskState | null;
@@ -30,6 +31,8 @@ export interface ListQuery {
   readonly after: Buffer | null;
   /** Defaults to `linearizable`. */
   readonly consistency?: ReadConsistency;
+  /** If present, the result omits unavailable shards, and they are added to it. */
+  readonly missing?: MissingShards | undefined;
 }
 
 export interface TaskViewPage {
@@ -42,7 +45,7 @@ export interface TaskViewPage {
 }
 
 export interface ErrorGroupQuery
-  extends Pick<ListQuery, "queue" | "allowed" | "limit" | "consistency"> {
+  extends Pick<ListQuery, "queue" | "allowed" | "limit" | "consistency" | "missing"> {
   /** Null means failed. */
   readonly state: TaskState | null;
 }
@@ -68,9 +71,12 @@ export interface QueueView extends Omit<QueueOutcomes, "failures" | "successes">
   readonly meanDurationMs?: number;
   /** Present if the queue has a timed pause or an open breaker. */
   readonly suspension?: QueueSuspension;
+  /** The shards that the counts lack. Whoever has accepted a partial result sets it. */
+  readonly missingShards?: number[];
 }
 
-export interface QueuePageQuery extends Pick<ListQuery, "limit" | "consistency" | "allowed"> {
+export interface QueuePageQuery
+  extends Pick<ListQuery, "limit" | "consistency" | "allowed" | "missing"> {
   /** The `next` of the previous page, or "" for the first page. */
   readonly after: string;
 }
@@ -195,7 +201,12 @@ export interface Admin {
   runAsList<Result>(tenant: string, scan: () => Promise<Result>): Promise<Result>;
   queues(tenant: string, page: QueuePageQuery): Promise<QueueViewPage>;
   /** Returns a queue's counts, which are zero if it is unused. */
-  queue(tenant: string, queue: string, consistency?: ReadConsistency): Promise<QueueView>;
+  queue(
+    tenant: string,
+    queue: string,
+    consistency?: ReadConsistency,
+    missing?: MissingShards,
+  ): Promise<QueueView>;
   /** Makes finished tasks ready again, as if they were new. */
   retry(tenant: string, queue: string, selection: RetrySelection): Promise<RetryOutcome>;
   /** Removes tasks with their records, and returns their number. */

@@ -21,6 +21,7 @@ import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import { maskOf } from "../../../engine/shard/queries/task-reads.ts";
 import type { ShardClient } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
+import { type MissingShards, ShardSurvey } from "../shard-survey.ts";
 import { locateTask } from "../task-reads.ts";
 
 /** The time after which a slice ends even if it has not reached its limit, in ms. */
@@ -95,32 +96,29 @@ export class BulkRouter {
     this.routes = deps.shards.routes;
   }
 
-  /** Counts the matching tasks. `isExact` is false if the count was cut short. */
-  async count(tenant: string, filter: BulkFilter, signal: AbortSignal) {
-    const { routes } = this;
+  /** Counts the matching tasks. `isExact` is false if the count was cut short, or lacks a shard. */
+  async count(tenant: string, filter: BulkFilter, signal: AbortSignal, missing?: MissingShards) {
     const { clock, timers } = this.deps;
+    const survey = await ShardSurvey.open(this.routes, { missing });
     const untilMs = clock.monotonicMs() + constants.countMs;
+    const { readers } = survey;
     let count = 0;
-    for (let shard = 0; shard < routes.shardCount; shard++) {
-      const reads = routes.reads(shard);
-      await reads.barrier();
+    for (const reads of readers) {
       for (let after: string | null = ""; after !== null; ) {
-        const scan: Scan = await this.scan(
-          scanFilterOf(tenant, filter),
-          reads,
-          after,
-          constants.listPage,
+        const from: string = after;
+        const scan: Scan | undefined = await survey.attempt(reads.id, () =>
+          this.scan(scanFilterOf(tenant, filter), reads, from, constants.listPage),
         );
-        count += scan.refs.length;
-        after = scan.end;
+        count += scan?.refs.length ?? 0;
+        after = scan?.end ?? null;
         const isOver = signal.aborted || clock.monotonicMs() > untilMs;
-        if (isOver && (after !== null || shard < routes.shardCount - 1)) {
+        if (isOver && (after !== null || reads !== readers.at(-1))) {
           return { count, isExact: false };
         }
         await new Promise<void>((resolve) => timers.soon(resolve));
       }
     }
-    return { count, isExact: true };
+    return { count, isExact: !missing?.size };
   }
 
   /** Runs one slice. `next` is the cursor of the following slice, or null after the last. */

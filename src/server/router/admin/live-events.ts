@@ -10,6 +10,7 @@ import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { activityTopics, type ClusterActivity } from "../remote/activity.ts";
 import type { Router, TaskView } from "../router.ts";
+import { isUnavailable, type MissingShards, missingShardsOf } from "../shard-survey.ts";
 import { TenantShares } from "../tenant-shares.ts";
 import type { Admin, QueueView } from "./admin.ts";
 import { type FeedDeps, QueueFeed } from "./queue-feed.ts";
@@ -146,7 +147,7 @@ export class LiveEventPoller {
     // The last poll must include a scan of the queues.
     if (own.pollsLeft > (isDue ? 0 : 1)) own.pollsLeft--;
     for (const subscriber of own.all)
-      if (subscriber.listener.task) await this.sendTask(subscriber, own);
+      if (subscriber.listener.task) await this.sendTask(subscriber, own).catch(ifUnavailable);
     if (!isDue) return;
     own.queuesAtMs = clock.monotonicMs();
     if ([...own.all].some(({ listener }) => !listener.task)) await this.sendQueues(tenant, own);
@@ -215,7 +216,7 @@ export class LiveEventPoller {
     const change = listener.after === null ? null : feed.changeAt(listener.after);
     subscriber.change = change ?? feed.change;
     if (listener.queue !== null && change === null) {
-      const queue = await this.deps.admin.queue(listener.tenant, listener.queue, "stale");
+      const queue = await this.readQueue(listener.tenant, listener.queue);
       listener.send({ kind: "queue", queue }, feed.positionAt(feed.change));
       return;
     }
@@ -224,9 +225,12 @@ export class LiveEventPoller {
     if (change !== null) await this.sendChanges(subscriber, feed, new Map());
   }
 
-  private async sendQueues(tenant: string, { all }: TenantListeners): Promise<void> {
+  private async sendQueues(tenant: string, own: TenantListeners): Promise<void> {
+    const { all } = own;
     const feed = this.feedOf(tenant);
     await feed.refresh();
+    // A shard may return without any commit.
+    if (feed.isPartial) own.pollsLeft = Math.max(own.pollsLeft, 1);
     const views = new Map<string, Promise<QueueView>>();
     for (const subscriber of all) {
       if (!subscriber.listener.task) await this.sendChanges(subscriber, feed, views);
@@ -247,13 +251,19 @@ export class LiveEventPoller {
     const event = await this.deps.router.inSlices(tenant, search);
     for (const [name, change] of event.changes) {
       if (!listener.isReady()) return;
-      const view = views.get(name) ?? this.deps.admin.queue(tenant, name, "stale");
+      const view = views.get(name) ?? this.readQueue(tenant, name);
       views.set(name, view);
       const queue = await view;
       subscriber.change = change;
       listener.send({ kind: "queue", queue }, feed.positionAt(change));
     }
     subscriber.change = event.until;
+  }
+
+  private async readQueue(tenant: string, name: string): Promise<QueueView> {
+    const missing: MissingShards = new Set();
+    const view = await this.deps.admin.queue(tenant, name, "stale", missing);
+    return { ...view, ...missingShardsOf(missing) };
   }
 
   private feedOf(tenant: string): QueueFeed {
@@ -283,6 +293,11 @@ function splitPosition(position: string): [tag: string, outputAt: number] {
 
 function joinPosition(tag: string, outputAt: number): string {
   return outputAt === 0 ? tag : `${tag}~${outputAt}`;
+}
+
+/** The task is polled again, and holds up no listener of another shard. */
+function ifUnavailable(error: unknown): void {
+  if (!isUnavailable(error)) throw error;
 }
 
 function ifGone(error: unknown): null {

@@ -45,6 +45,7 @@ import type { PeerRequest } from "../remote/rpc-client.ts";
 import { rpcKinds } from "../remote/rpc-codec.ts";
 import type { RouterHealth } from "../router.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
+import { type MissingShards, ShardSurvey } from "../shard-survey.ts";
 import type { Admin, ClusterNodesView, ClusterNodeView, RaftGroupView } from "./admin.ts";
 import { readRemoteLoads } from "./queue-feed.ts";
 
@@ -102,10 +103,14 @@ export class OverviewRouter {
     this.deps = deps;
   }
 
-  async overview(tenant: string, allowed: AllowedQueues): Promise<ClusterOverview> {
+  async overview(
+    tenant: string,
+    allowed: AllowedQueues,
+    missing?: MissingShards,
+  ): Promise<ClusterOverview> {
     const [reports, totals, margins = []] = await Promise.all([
       this.reports(),
-      this.totals(tenant, allowed),
+      this.totals(tenant, allowed, missing),
       this.deps.marginProblems?.(),
     ]);
     const { nodes, leader } = this.deps.admin.clusterNodes();
@@ -120,7 +125,7 @@ export class OverviewRouter {
         reports.flatMap(({ warnings }) => warnings.filter(mayKnow).map(({ text }) => text)),
       ),
       ...totals.unserved.map(unservedText),
-      ...(await this.failingProblems(tenant, totals.mostlyFailing)),
+      ...(await this.failingProblems(tenant, totals.mostlyFailing, missing)),
     ];
     const disks = reports.flatMap(({ id, disk }) =>
       disk ? [{ node: id, freeBytes: disk.freeBytes, totalBytes: disk.totalBytes }] : [],
@@ -129,11 +134,16 @@ export class OverviewRouter {
   }
 
   /** Evaluates the queues that fail in some shard by their outcomes in all shards. */
-  private async failingProblems(tenant: string, queues: readonly string[]): Promise<string[]> {
+  private async failingProblems(
+    tenant: string,
+    queues: readonly string[],
+    missing?: MissingShards,
+  ): Promise<string[]> {
+    const survey = await this.survey(missing);
     const problems: string[] = [];
     for (const queue of queues) {
       const args = { tenant, queue };
-      const all = await Promise.all(this.readers().map((one) => one.query(queueCountsQuery, args)));
+      const all = await survey.results(queueCountsQuery, args);
       const outcomes = sumFields(
         all.map((counts) => counts?.outcomes),
         ...outcomeNames,
@@ -142,13 +152,8 @@ export class OverviewRouter {
       );
       // Nothing is left to fix if the tasks that failed have since completed, or were deleted.
       if (sumFields(all, "tasks").tasks === outcomes.completed) continue;
-      const holders = this.readers().filter((_, shard) => all[shard]?.outcomes.failed);
       const recent =
-        failureKind(outcomes) === "tasks"
-          ? await Promise.all(
-              holders.map((one) => one.query(recentFailuresQuery, { tenant, queue })),
-            )
-          : [];
+        failureKind(outcomes) === "tasks" ? await survey.results(recentFailuresQuery, args) : [];
       const text = failingText(queue, {
         ...outcomes,
         failed: recent.reduce((sum, count) => sum + count, 0),
@@ -159,9 +164,14 @@ export class OverviewRouter {
   }
 
   /** Returns up to `limit` workers that hold tasks of the tenant, oldest lease first. */
-  async workers(tenant: string, allowed: AllowedQueues, limit: number): Promise<Workers> {
+  async workers(
+    tenant: string,
+    allowed: AllowedQueues,
+    limit: number,
+    missing?: MissingShards,
+  ): Promise<Workers> {
     const args = { tenant, allowed: allowed && [...allowed] };
-    const all = await Promise.all(this.readers().map((reader) => reader.query(workersQuery, args)));
+    const all = await (await this.survey(missing)).results(workersQuery, args);
     const byName = new Map<string, WorkerTasks>();
     for (const one of all.flatMap(({ workers }) => workers)) {
       const known = byName.get(one.worker);
@@ -169,7 +179,7 @@ export class OverviewRouter {
     }
     const since = ({ oldest: [first] }: WorkerTasks) => first?.sinceMs ?? 0;
     const workers = [...byName.values()].sort((a, b) => since(a) - since(b));
-    const isAll = workers.length <= limit && all.every((one) => one.isAll);
+    const isAll = workers.length <= limit && !missing?.size && all.every((one) => one.isAll);
     return { workers: workers.slice(0, limit), isAll };
   }
 
@@ -178,12 +188,16 @@ export class OverviewRouter {
     request.reply([encodeJson(this.report())]);
   }
 
-  async totals(tenant: string, allowed: AllowedQueues): Promise<TenantTotals> {
+  async totals(
+    tenant: string,
+    allowed: AllowedQueues,
+    missing?: MissingShards,
+  ): Promise<TenantTotals> {
     const args = { tenant, allowed: allowed && [...allowed] };
-    const all = await Promise.all(this.readers().map((reader) => reader.query(totalsQuery, args)));
+    const all = await (await this.survey(missing)).results(totalsQuery, args);
     const [only] = all;
     if (all.length === 1 && only) return only;
-    const { names, busy } = await this.findQueues(tenant, allowed);
+    const { names, busy } = await this.findQueues(tenant, allowed, missing);
     const totals = joinTotals(all, names.size);
     // A queue's workers may all be busy with tasks of other shards.
     return { ...totals, unserved: totals.unserved.filter(({ queue }) => !busy.has(queue)) };
@@ -193,7 +207,7 @@ export class OverviewRouter {
    * Finds the distinct names, because a queue exists in every shard that has had its tasks, and
    * those with leased tasks.
    */
-  private async findQueues(tenant: string, allowed: AllowedQueues) {
+  private async findQueues(tenant: string, allowed: AllowedQueues, missing?: MissingShards) {
     const { routes } = this.deps;
     const [names, busy] = [new Set<string>(), new Set<string>()];
     const add = (name: string, leased: number) => {
@@ -207,14 +221,16 @@ export class OverviewRouter {
         scanInSlices(queues, ({ name, leased }) => add(name, leased)),
       );
     }
-    for (const { queue, leased } of (await readRemoteLoads(routes, tenant)).flat())
+    for (const { queue, leased } of (await readRemoteLoads(routes, tenant, missing)).flat())
       add(queue, leased);
     return { names, busy };
   }
 
-  private readers() {
+  /** A local replica without a leader is read, but counts as missing, since it may be outdated. */
+  private survey(missing: MissingShards | undefined): Promise<ShardSurvey> {
     const { routes } = this.deps;
-    return Array.from({ length: routes.shardCount }, (_, shard) => routes.reads(shard));
+    for (const { id } of routes.replicas()) if (!routes.hasLeader(id)) missing?.add(id);
+    return ShardSurvey.open(routes, { missing, isStale: true });
   }
 
   private report(): NodeReport {

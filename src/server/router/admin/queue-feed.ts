@@ -8,12 +8,9 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { Random } from "../../../common/base/effects.ts";
 import { type Slices, scanInSlices } from "../../../common/base/fair-scheduler.ts";
 import type { ShardData } from "../../../engine/shard/queries/query.ts";
-import {
-  digestOf,
-  type QueueLoad,
-  queueLoadsQuery,
-} from "../../../engine/shard/queries/queue-loads.ts";
+import { digestOf, queueLoadsQuery } from "../../../engine/shard/queries/queue-loads.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
+import { type MissingShards, ShardSurvey } from "../shard-survey.ts";
 
 export interface FeedDeps {
   readonly routes: ShardRoutes;
@@ -30,6 +27,8 @@ interface Known {
 export class QueueFeed {
   /** The sequence number of the last change to any queue. */
   change = 0;
+  /** Whether the last scan lacked a shard. */
+  isPartial = false;
   private readonly tenant: string;
   private readonly deps: FeedDeps;
   /** A random prefix that invalidates the positions of other nodes and earlier processes. */
@@ -117,8 +116,15 @@ export class QueueFeed {
       const queues = shard.tenant(this.tenant)?.queues.values() ?? [];
       await this.visit(queues, (queue) => add(queue.name, digestOf(queue)));
     }
-    for (const loads of await readRemoteLoads(routes, this.tenant)) {
+    const missing: MissingShards = new Set();
+    for (const loads of await readRemoteLoads(routes, this.tenant, missing)) {
       await this.visit(loads, ({ queue, digest }) => add(queue, digest));
+    }
+    this.isPartial = missing.size > 0;
+    // Every queue changes when a shard goes missing or returns, because its counts name that shard.
+    if (this.isPartial) {
+      const names = new Set([...this.known.keys(), ...digests.keys()]);
+      await this.visit(names, (name) => add(name, missing.size / (routes.shardCount + 1)));
     }
     return digests;
   }
@@ -129,11 +135,12 @@ export class QueueFeed {
  * @param tenant - "" for the busiest queues of all tenants
  * @throws QueueError no_leader
  */
-export async function readRemoteLoads(routes: ShardRoutes, tenant: string) {
-  const reads: Promise<readonly QueueLoad[]>[] = [];
-  const read = async (shard: number) => routes.reads(shard).query(queueLoadsQuery, { tenant });
-  for (let shard = 0; shard < routes.shardCount; shard++) {
-    if (!routes.replica(shard)) reads.push(read(shard));
-  }
-  return Promise.all(reads);
+export async function readRemoteLoads(
+  routes: ShardRoutes,
+  tenant: string,
+  missing?: MissingShards,
+) {
+  const shards = [...Array(routes.shardCount).keys()].filter((shard) => !routes.replica(shard));
+  const survey = await ShardSurvey.open(routes, { missing, shards, isStale: true });
+  return survey.results(queueLoadsQuery, { tenant });
 }

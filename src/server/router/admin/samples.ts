@@ -178,7 +178,8 @@ export class LoadSampler {
   private async collectWork(sinceMs: number): Promise<readonly QueueWork[]> {
     const found = new Map<string, QueueWork>();
     const { routes, isQuiet } = this.deps;
-    const remote = isQuiet?.() ? null : await readRemoteLoads(routes, "").catch(ignoreQueueError);
+    const isRead = !isQuiet?.();
+    const remote = isRead ? await readRemoteLoads(routes, "").catch(ignoreQueueError) : null;
     this.remoteLoads = remote?.flat() ?? this.remoteLoads;
     for (const { tenant, queue, ready, leased, rates } of this.remoteLoads) {
       const count = (perSecond = 0) => (remote ? (perSecond * sinceMs) / 1_000 : 0);
@@ -217,7 +218,8 @@ export class LoadSampler {
         });
       }
     }
-    return [...found.values()];
+    // A gap in the chart is better than the load of some shards in place of all.
+    return isRead && !remote ? [] : [...found.values()];
   }
 
   /** Selects the queues that already have samples, and the busiest of the others. */

@@ -59,6 +59,7 @@ export class MultiShardEnv {
     this.held = this.engines.map(() => []);
     this.views = this.engines.map(() => []);
     const routes = {
+      hasLeader: () => true,
       shardCount: shards,
       leads: () => true,
       replicas: () => this.engines,

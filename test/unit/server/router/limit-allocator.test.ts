@@ -11,7 +11,12 @@ test("the allocator resumes soon after a round that waited for a dead node", asy
     return [];
   };
   const replica = { state: { limiters: { limits: new Map([["limit", {}]]) } } };
-  const routes = { shardCount: 2, leads: () => true, replicas: () => [replica] };
+  const routes = {
+    shardCount: 2,
+    leads: () => true,
+    hasLeader: () => true,
+    replicas: () => [replica],
+  };
   const allocator = startAllocator({
     shards: { routes, ids: [0, 1], queryStale: shares } as unknown as ShardClient,
     demandOf: () => assert.fail(),

@@ -139,7 +139,7 @@ export const bulkRoutes = [
     handle(call) {
       const filter = filterOf(call, null);
       return longPoll(call, constants.countMs, ({ signal }) =>
-        call.deps.bulk.count(call.tenant, filter, signal),
+        call.deps.bulk.count(call.tenant, filter, signal, call.missing),
       );
     },
   }),

@@ -19,10 +19,11 @@ import { toQueueError } from "../../../../common/api/wire-errors.ts";
 import type { Recycler } from "../../../../common/base/chunk-pool.ts";
 import type { LogFields } from "../../../../common/base/effects.ts";
 import { QueueError } from "../../../../common/base/errors.ts";
+import { missingShardsHeader } from "../../../../common/base/missing-shards.ts";
 import type { RaftGroupView } from "../../../router/admin/admin.ts";
 import type { MembersAdmin, MembershipView } from "../../../router/admin/members.ts";
 import { isDisconnected, sendError } from "../context.ts";
-import { pathParameter } from "../fields.ts";
+import { choiceOf, pathParameter } from "../fields.ts";
 import { audited } from "../handler-tools.ts";
 import { type HttpCall, type ResponseOf, routeFactory, routeTags } from "../route.ts";
 import { tryAuthenticate } from "../routing.ts";
@@ -113,6 +114,9 @@ export const clusterRoutes = [
         ["cluster", "node"],
         "cluster: all shards (the default); node: only those that the responding node holds",
       ),
+      allowIncomplete: apiField.boolean(
+        `Omit unavailable shards instead of failing; the header \`${missingShardsHeader}\` names them`,
+      ),
     },
     response: [200, "application/x-tar", "A tar archive; an error aborts the connection"],
     respond(call) {
@@ -124,8 +128,14 @@ export const clusterRoutes = [
           field: "scope",
         });
       }
-      audited(call, "backup", {}, () => call.deps.openBackup(scope)).then(
-        (archive) => (isDisconnected(call.reply) ? archive.destroy() : sendArchive(call, archive)),
+      const isAllowed = choiceOf("allowIncomplete", call.query.allowIncomplete, ["true", "false"]);
+      const missing = isAllowed === "true" ? new Set<number>() : undefined;
+      audited(call, "backup", {}, () => call.deps.openBackup(scope, missing)).then(
+        (archive) => {
+          if (missing?.size) call.reply.header(missingShardsHeader, [...missing].join());
+          if (isDisconnected(call.reply)) archive.destroy();
+          else sendArchive(call, archive);
+        },
         (thrown) => sendError(call.context, call, toQueueError(thrown)),
       );
     },

@@ -28,8 +28,8 @@ export const overviewRoutes = [
     role: "admin",
     queues: "allowed",
     response: [200, overviewSchema, "The combined view of all nodes that responded"],
-    async handle({ context, deps, tenant, identity }) {
-      const overview = await deps.overview.overview(tenant, identity.queues);
+    async handle({ context, deps, tenant, identity, missing }) {
+      const overview = await deps.overview.overview(tenant, identity.queues, missing);
       const { problems, nodes, leader, groups, disks } = overview;
       const { failing, mostlyFailing: _, unserved, oldest, ...sums } = overview.totals;
       return {
@@ -97,7 +97,7 @@ async function listWorkers(call: HttpCall<unknown, unknown, "limit">) {
   const { deps, tenant, identity } = call;
   const limit = limitOf(call);
   const [busy, connected] = await Promise.all([
-    deps.overview.workers(tenant, identity.queues, constants.listPage),
+    deps.overview.workers(tenant, identity.queues, constants.listPage, call.missing),
     deps.workers.list(tenant, identity.queues),
   ]);
   const holding = new Set(busy.workers.map(({ worker }) => worker));

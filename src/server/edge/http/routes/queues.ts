@@ -34,6 +34,7 @@ import {
 import type { TopicSettings } from "../../../../common/base/topics.ts";
 import type { WebhookQueueSettings } from "../../../../common/base/webhook-secrets.ts";
 import type { QueueView } from "../../../router/admin/admin.ts";
+import { missingShardsOf } from "../../../router/shard-survey.ts";
 import {
   consistencyOf,
   consistencyQuery,
@@ -76,10 +77,9 @@ export const queueRoutes = [
     response: [200, queueSchema, "The queue's statistics"],
     async handle(call) {
       const queue = requestedQueue(call);
-      return queueResponse(
-        call,
-        await call.deps.admin.queue(call.tenant, queue, consistencyOf(call)),
-      );
+      const { deps, tenant, missing } = call;
+      const view = await deps.admin.queue(tenant, queue, consistencyOf(call), missing);
+      return queueResponse(call, { ...view, ...missingShardsOf(missing) });
     },
   }),
   route({
@@ -258,6 +258,8 @@ function queueStats(call: HttpCall, view: QueueView) {
 
 /** Returns the statistics of a single queue. */
 export function queueResponse(call: HttpCall, view: QueueView): ResponseOf<typeof queueSchema> {
+  // An autoscaler reads only the demand, and keeps its workers while there is none to read.
+  if (view.missingShards) return queueStats(call, view);
   const demand = view.leased + (view.paused ? 0 : view.ready);
   return { ...queueStats(call, view), demand };
 }

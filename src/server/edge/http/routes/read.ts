@@ -25,6 +25,7 @@ import { failureReasons, taskStates } from "../../../../common/base/task/state.t
 import { systemTenant } from "../../../../common/base/webhooks.ts";
 import { keyedTaskId } from "../../../router/keyed-ids.ts";
 import type { ReadConsistency, TaskView } from "../../../router/router.ts";
+import { missingShardsOf } from "../../../router/shard-survey.ts";
 import { isTenantAdmin } from "../authorize.ts";
 import {
   checkAttributes,
@@ -42,6 +43,7 @@ import {
   waitSecondsParameter,
 } from "../fields.ts";
 import {
+  cursorOf,
   cursorPosition,
   heldJson,
   holdResponse,
@@ -50,6 +52,7 @@ import {
   limitParameter,
   longPoll,
   pageQuery,
+  partialOptions,
   serializeBody,
 } from "../handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory, routeTags } from "../route.ts";
@@ -357,12 +360,14 @@ async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery
     limit,
     after,
     consistency: consistencyOf(call),
+    ...partialOptions(call),
   });
 
   const toJson = (task: TaskView) => new JsonText(call.json.listed(task, Number(payloadBytes)));
   const tasks = await inSlices(call, mapInSlices(page.tasks, toJson));
-  const cursor = page.next ? call.context.cursors.encode(scope, page.next) : undefined;
-  return inSlices(call, serializeBody({ tasks, cursor, isExact: page.isExact }));
+  const cursor = page.next ? cursorOf(call, scope, page.next) : undefined;
+  const body = { tasks, cursor, isExact: page.isExact, ...missingShardsOf(call.missing) };
+  return inSlices(call, serializeBody(body));
 }
 
 async function listTaskErrors(call: HttpCall<unknown, unknown, keyof typeof errorsQuery>) {
@@ -373,6 +378,7 @@ async function listTaskErrors(call: HttpCall<unknown, unknown, keyof typeof erro
     ...queueRestriction(call),
     limit: limitOf(call),
     consistency: consistencyOf(call),
+    ...partialOptions(call),
   });
   const groups = found.groups.map((group) => ({
     fingerprint: group.fingerprint,
@@ -385,7 +391,7 @@ async function listTaskErrors(call: HttpCall<unknown, unknown, keyof typeof erro
     lastAt: formatTime(group.lastMs),
     taskId: group.taskId,
   }));
-  return { groups, isExact: found.isExact };
+  return { groups, isExact: found.isExact && !call.missing?.size };
 }
 
 /** Parses a task filter, except for its state. @throws QueueError invalid_argument */

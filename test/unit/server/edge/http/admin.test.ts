@@ -47,7 +47,14 @@ describe("GET /tasks", () => {
     const second = await http.get(path);
     assert.deepEqual(second.body, { tasks: [] });
     const consistency = "linearizable";
-    const query = { state: "ready", queue: "mail", tag: "a+b", limit: 2, consistency };
+    const query = {
+      state: "ready",
+      queue: "mail",
+      tag: "a+b",
+      limit: 2,
+      consistency,
+      missing: new Set(),
+    };
     assert.deepEqual(http.admin.calls, [
       ["list", "default", { ...query, after: null }],
       ["list", "default", { ...query, after: idBytes(2).toString("hex") }],
@@ -134,9 +141,10 @@ describe("GET /queues", () => {
     const cursor = String(first.body["cursor"]);
     const last = await http.get(`/v1/queues?cursor=${cursor}`);
     assert.deepEqual(last.body, { queues: [] });
+    const options = { consistency: "linearizable", missing: new Set() };
     assert.deepEqual(http.admin.calls, [
-      ["queues", "default", { after: "", limit: 2, consistency: "linearizable" }],
-      ["queues", "default", { after: "b", limit: 1000, consistency: "linearizable" }],
+      ["queues", "default", { after: "", limit: 2, ...options }],
+      ["queues", "default", { after: "b", limit: 1000, ...options }],
     ]);
     // a cursor of one list is invalid in another
     assertRejected(await http.get(`/v1/tasks?cursor=${cursor}`), 400, "invalid_argument", "cursor");
