@@ -71,9 +71,9 @@ function connect(runtime: ClientRuntime, settings: ClusterSettings): ClusterConn
 }
 
 function httpOptionsOf(runtime: ClientRuntime, settings: ClusterSettings) {
-  const { urls: endpoints, token, tls, timeoutMs, effects } = settings;
+  const { urls: endpoints, token, tls, timeoutMs, effects, onMissingShards } = settings;
   const discover = settings.discover ?? !runtime.isShortLived;
-  return { endpoints, token, tls, timeoutMs, effects, discover };
+  return { endpoints, token, tls, timeoutMs, effects, discover, onMissingShards };
 }
 
 function producerOf(runtime: ClientRuntime, connection: ClusterConnection): StreamProducer {

@@ -44,6 +44,11 @@ export interface ClientOptions {
   readonly grpc?: string | readonly string[] | undefined;
   /** Whether HTTP calls fail over to the other nodes that the cluster lists. Defaults to true. */
   readonly discover?: boolean | undefined;
+  /**
+   * Accepts lists and counts that lack unavailable shards. It is called with their numbers, which
+   * the result also has in `missingShards`. By default such a call waits for the shards, and times out.
+   */
+  readonly onMissingShards?: ((shards: readonly number[]) => void) | undefined;
   /** Receives log lines about connections and failed tasks. Defaults to no logging. */
   readonly logger?: ApplicationLogger | undefined;
   /**
@@ -94,6 +99,7 @@ const names = [
   "transport",
   "grpc",
   "discover",
+  "onMissingShards",
   "logger",
   "tracing",
   "middleware",

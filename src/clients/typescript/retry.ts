@@ -50,6 +50,11 @@ export function isAmbiguous(code: ClientErrorCode): boolean {
   return code === "unknown_outcome" || code === "timeout" || code === "internal";
 }
 
+/** Returns whether the last attempt found no leader, even if an earlier one may have taken effect. */
+export function isLeaderless({ code, cause }: QuorumQError): boolean {
+  return (isAmbiguous(code) && cause instanceof QuorumQError ? cause.code : code) === "no_leader";
+}
+
 /** Errors that an earlier attempt would have met too, or that its success would have prevented. */
 const conclusiveCodes: ReadonlySet<ClientErrorCode> = new Set([
   "invalid_argument",

@@ -9,7 +9,16 @@ from unittest import mock
 import httpx
 from support import DEADLINE, Case, until
 
-from quorumq import BulkError, Client, QuorumQError, RetryTask, TaskFailedError, _io, _transport
+from quorumq import (
+    BulkError,
+    Client,
+    QuorumQError,
+    RetryTask,
+    TaskFailedError,
+    _calls,
+    _io,
+    _transport,
+)
 
 upstream = httpx.Client(base_url=os.environ["QUORUMQ_URL"], trust_env=False, timeout=DEADLINE)
 
@@ -22,6 +31,8 @@ class Proxy(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.faults, self.route, self.cluster_id = list(faults), route, cluster_id
         self.members = [self]
+        self.node = {"shardsLed": []}
+        self.bodies = []
         self.tokens = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -32,8 +43,9 @@ class Forwarder(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         proxy.tokens += self.headers.get_all("authorization", [])
         if self.path == "/v1/cluster/nodes":
-            nodes = [{"http": one.url} for one in proxy.members]
+            nodes = [{"http": one.url, "reachable": True, **proxy.node} for one in proxy.members]
             return self.respond(200, {"clusterId": proxy.cluster_id, "nodes": nodes})
+        proxy.bodies.append(body)
         fault = proxy.faults.pop(0) if proxy.faults and self.path.endswith(proxy.route) else None
         if isinstance(fault, tuple):
             return self.respond(fault[0], {"code": fault[1], "error": "injected", **fault[2]})
@@ -165,6 +177,33 @@ class FaultTest(Case):
             self.through(proxy).tasks.enqueue(self.queue, 1)
         delays = [call.args[0] for call in sleep.call_args_list]
         self.assertEqual((delays[0], max(delays[1:]) < 7), (7, True))
+
+    def test_a_task_avoids_a_shard_without_a_leader_unless_it_may_exist_there(self):
+        no_leader = (503, "no_leader", {})
+        proxy = Proxy([no_leader, "drop", no_leader])
+        proxy.node = {"shardsLed": [2]}
+        self.through(proxy).tasks.enqueue(self.queue, 1)
+        first, *others = [json.loads(one)["idempotencyKey"] for one in proxy.bodies]
+        self.assertEqual((len(others), len(set(others))), (3, 1))
+        self.assertEqual([one.startswith("quorumq-shard-2:") for one in (first, others[0])], [0, 1])
+        self.assertEqual(len(self.stored()), 1)
+
+    @mock.patch.object(_calls, "_BATCH_TASKS", 1)
+    def test_later_batches_overtake_one_without_a_leader_except_for_its_key(self):
+        proxy = Proxy([(503, "no_leader", {})] * 2)
+        keys = enumerate("aab")
+        tasks = [{"queue": self.queue, "payload": i, "fairness_key": key} for i, key in keys]
+        handles = self.through(proxy).tasks.enqueue_many(tasks)
+        sent = [json.loads(one)["tasks"][0]["payload"] for one in proxy.bodies]
+        self.assertEqual(sent, [0, 0, 2, 0, 1])
+        self.assertEqual([one.get().payload for one in handles], [0, 1, 2])
+
+    def test_a_count_that_lacks_a_shard_is_returned_only_to_a_client_that_accepts_it(self):
+        faults, reported = [(200, "", {"ready": 0, "missingShards": [1]})], []
+        self.client.tasks.enqueue(self.queue, 1)
+        self.assertEqual(self.through(Proxy(faults)).queues.get(self.queue).ready, 1)
+        client = self.through(Proxy(faults), on_missing_shards=reported.append)
+        self.assertEqual((client.queues.get(self.queue).ready, reported), (0, [[1]]))
 
     def test_a_batch_that_is_too_large_is_split(self):
         tasks = self.through(Proxy([(413, "payload_too_large", {})])).tasks

@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 from urllib.parse import quote, urlencode
 
 from . import _kit
+from ._cluster import Cluster
 from ._codec import ValueKind
 from ._definition import NewTask, Signals, TaskDefinition
 from ._errors import QuorumQError, TaskFailedError
@@ -83,14 +84,22 @@ def new_task_of(task: TaskInput) -> NewTask[Any]:
 class _Create:
     """One task to create. A generated idempotency key makes it safe to send again."""
 
-    def __init__(self, task: NewTask[Any], sent: Json) -> None:
-        self._task, fields = task, dict(sent)
+    def __init__(self, cluster: Cluster, task: NewTask[Any], fields: Json) -> None:
+        self._cluster, self._task, self._fields = cluster, task, fields
+        key = fields.get("fairnessKey", fields.get("uniqueKey"))
+        self.order_key = None if key is None else (fields["queue"], key)
         # A unique key excludes an idempotency key, and its task may release it before a retry.
         self.is_repeatable = "uniqueKey" not in fields
         self._has_generated_key = self.is_repeatable and "idempotencyKey" not in fields
+        self.renew()
+
+    def renew(self) -> bytes:
+        """Generates another key, and thus chooses another shard. No attempt may be in doubt."""
+        fields = dict(self._fields)
         if self._has_generated_key:
-            fields["idempotencyKey"] = str(uuid.uuid4())
+            fields["idempotencyKey"] = self._cluster.new_idempotency_key()
         self.body = encode_json(fields)
+        return self.body
 
     def created(self, record: Json) -> Created:
         duplicate = record.get("duplicate", False) and not self._has_generated_key
@@ -121,9 +130,11 @@ class _Create:
 async def enqueue(transport: Transport, task: NewTask[Any]) -> Created:
     task.check_independent()
     with transport.pipeline.creating("enqueue", [task.fields]) as [fields]:
-        create = _Create(task, fields)
+        create = _Create(transport.cluster, task, fields)
         await ensure_order(transport, [task])
-        request = Request("POST", "/tasks", create.body, is_repeatable=create.is_repeatable)
+        request = Request(
+            "POST", "/tasks", create.body, create.is_repeatable, other_body=create.renew
+        )
         try:
             return create.created(await transport.request(request))
         except QuorumQError as error:
@@ -139,7 +150,7 @@ async def enqueue_many(
         task.check_independent()
     results: list[Created | QuorumQError] = []
     with transport.pipeline.creating("enqueue", [one.fields for one in tasks], results) as sent:
-        creates = list(map(_Create, tasks, sent))
+        creates = [_Create(transport.cluster, *pair) for pair in zip(tasks, sent, strict=True)]
         await ensure_order(transport, tasks)
         results += await _send_batches(transport, creates)
     return results
@@ -148,15 +159,24 @@ async def enqueue_many(
 async def _send_batches(
     transport: Transport, creates: Sequence[_Create]
 ) -> list[Created | QuorumQError]:
-    results: list[Created | QuorumQError] = []
-    for batch in _batches(creates):
-        deadline = time.monotonic() + transport.cluster.timeout_seconds
-        results += await _send_batch(transport, batch, deadline)
-        if all(isinstance(one, QuorumQError) and _is_outage(one) for one in results[-len(batch) :]):
-            # Each further batch would wait for its whole timeout too.
-            unsent = QuorumQError("unavailable", f"not sent after an earlier error: {results[-1]}")
-            return results + [unsent] * (len(creates) - len(results))
-    return results
+    """Tasks that find no leader are left to a second pass, with the later ones of their keys."""
+    results: dict[_Create, Created | QuorumQError] = {}
+    for may_defer in (True, False):
+        stalled: set[object] = set()
+        for whole in _batches([one for one in creates if one not in results]):
+            batch = [one for one in whole if one.order_key not in stalled]
+            deadline = time.monotonic() + transport.cluster.timeout_seconds
+            if not batch:
+                continue
+            results |= await _send_batch(transport, batch, deadline, may_defer=may_defer)
+            stalled |= {one.order_key for one in batch if one not in results} - {None}
+            outcomes = [results.get(one) for one in batch]
+            if all(isinstance(one, QuorumQError) and _is_outage(one) for one in outcomes):
+                # Each further batch would wait for its whole timeout too.
+                text = f"not sent after an earlier error: {outcomes[-1]}"
+                unsent = QuorumQError("unavailable", text)
+                return [results.get(one, unsent) for one in creates]
+    return [results[one] for one in creates]
 
 
 def _is_outage(error: QuorumQError) -> bool:
@@ -177,9 +197,12 @@ def _batches(creates: Sequence[_Create]) -> Iterator[list[_Create]]:
 
 
 async def _send_batch(
-    transport: Transport, batch: Sequence[_Create], deadline: float
-) -> list[Created | QuorumQError]:
-    """Each task has its own retries, because a batch can fail in part."""
+    transport: Transport, batch: Sequence[_Create], deadline: float, *, may_defer: bool
+) -> dict[_Create, Created | QuorumQError]:
+    """Each task has its own retries, because a batch can fail in part.
+
+    With `may_defer`, a task that has twice found no leader gets no result.
+    """
     results: dict[_Create, Created | QuorumQError] = {}
     pending = {
         one: Retries(deadline, is_repeatable=one.is_repeatable, reports_doubt=True) for one in batch
@@ -188,24 +211,30 @@ async def _send_batch(
     while pending:
         delay = 0.0
         items = await _attempt_batch(transport, list(pending), deadline, failures)
+        if any(isinstance(one, QuorumQError) and one.code == "no_leader" for one in items):
+            await transport.find_leaders(transport.cluster.current, failures)
         for (create, retries), item in zip(list(pending.items()), items, strict=True):
             try:
                 if isinstance(item, QuorumQError):
                     delay = max(delay, retries.delay_after(item))
+                    if retries.may_move(item):
+                        create.renew()
+                        if may_defer and failures > 0:
+                            del pending[create]
                     continue
                 results[create] = create.created(item)
             except QuorumQError as error:
                 results[create] = error.with_traceback(None)
             del pending[create]
         failures += 1
-        await transport.io.sleep(delay)
+        await transport.io.sleep(delay if pending else 0)
     for create, result in results.items():
         if isinstance(result, QuorumQError):
             try:
                 results[create] = await create.resolve(transport, result)
             except QuorumQError as error:
                 results[create] = error.with_traceback(None)
-    return [results[one] for one in batch]
+    return results
 
 
 async def _attempt_batch(

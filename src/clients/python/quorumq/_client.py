@@ -10,7 +10,7 @@ from typing_extensions import Self, Unpack
 from . import _calls
 from ._batches import AsyncBatches, Batches
 from ._calls import definition_of, known_task
-from ._cluster import Cluster, Token
+from ._cluster import Cluster, OnMissingShards, Token
 from ._codec import Codec
 from ._definition import NewTask, P, R, TaskDefinition
 from ._engine import Engine
@@ -204,6 +204,8 @@ class Client:
         timeout_seconds: The time limit of a call, including its retries.
         middleware: Surrounds the creation of tasks and their handlers. The first is outermost.
         codec: Transforms payloads, results, step results, signals and output. See `aes_gcm_codec`.
+        on_missing_shards: Accepts lists and counts that lack unavailable shards, and receives their
+            numbers. By default such a call waits for the shards, and fails with `no_leader`.
     """
 
     def __init__(
@@ -215,8 +217,10 @@ class Client:
         timeout_seconds: Duration = 30,
         middleware: Iterable[Middleware] = (),
         codec: Codec | None = None,
+        on_missing_shards: OnMissingShards | None = None,
     ) -> None:
         cluster = Cluster(url, token, tls, timeout_seconds)
+        cluster.on_missing_shards = on_missing_shards
         self._transport = Transport(cluster, BlockingIO(cluster.tls), Pipeline(middleware, codec))
         # A running engine is kept alive by its thread.
         self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
@@ -277,8 +281,10 @@ class AsyncClient:
         timeout_seconds: Duration = 30,
         middleware: Iterable[Middleware] = (),
         codec: Codec | None = None,
+        on_missing_shards: OnMissingShards | None = None,
     ) -> None:
         cluster = Cluster(url, token, tls, timeout_seconds)
+        cluster.on_missing_shards = on_missing_shards
         self._transport = Transport(cluster, AsyncIO(cluster.tls), Pipeline(middleware, codec))
         self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
         self.tasks = AsyncTasks(self._transport)

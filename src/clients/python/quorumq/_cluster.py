@@ -6,9 +6,11 @@ additional request.
 
 import math
 import os
+import random
 import re
 import ssl
 import time
+import uuid
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
@@ -21,9 +23,11 @@ from ._options import Duration, to_seconds
 from ._records import Json
 
 Token: TypeAlias = str | Callable[[], str]
+OnMissingShards: TypeAlias = Callable[[Sequence[int]], object]
 
 _DEFAULT_URL = "http://localhost:8080"
 _TOKEN_SECONDS = 5
+_LED_SHARDS_SECONDS = 60
 # Members may advertise addresses that only they can reach, where each attempt takes seconds.
 _AVOID_UNREACHED_SECONDS = 60
 
@@ -54,6 +58,12 @@ class Cluster:
         self.current = self.nodes[urls[0]]
         self.timeout_seconds = to_seconds("timeout_seconds", timeout_seconds, 0.001)
         self.was_reached = False
+        self.on_missing_shards: OnMissingShards | None = None
+        self.led_shards: Sequence[int] = ()
+        """The shards that had a leader when a call last found one without."""
+        self.leaders_read_at = self.others_asked_at = -math.inf
+        self.has_progress = True
+        """Whether any request has succeeded since the other nodes were asked."""
         self._id = ""
         if not isinstance(tls, Tls | ssl.SSLContext | None):
             raise TypeError(f"tls: must be a quorumq.Tls or an ssl.SSLContext, not {tls!r}")
@@ -104,6 +114,16 @@ class Cluster:
                 nodes[url] = self.nodes.get(url) or Node(url, is_configured=False)
                 nodes[url].is_member = True
         self.nodes = nodes
+
+    def new_idempotency_key(self) -> str:
+        """Returns a random key. While a shard has no leader, the key names another one."""
+        shards, key = self.led_shards, str(uuid.uuid4())
+        if not shards or time.monotonic() - self.leaders_read_at >= _LED_SHARDS_SECONDS:
+            return key
+        return f"quorumq-shard-{random.choice(shards)}:{key}"
+
+    def others(self, node: Node) -> list[Node]:
+        return sorted((one for one in self.nodes.values() if one is not node), key=_rank)
 
     def leave(self, node: Node) -> None:
         """Continues with the node whose last failure is the oldest."""

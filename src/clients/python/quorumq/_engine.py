@@ -182,7 +182,9 @@ class Engine:
         """Up to `concurrency` overrunning handlers are tolerated. Further ones occupy slots."""
         self._overrunning = [one for one in self._overrunning if not one.done.done()]
         excess = max(len(self._overrunning) - self._concurrency, 0)
-        return self._concurrency - len(self._leases) - excess
+        # Results for a shard that is down must not keep the worker from the other shards.
+        stalled = min(sum(one.is_stalled for one in self._leases), _CONCURRENCY_MAX)
+        return self._concurrency - len(self._leases) + stalled - excess
 
     async def _claim_forever(self) -> None:
         await self._publisher.start(lambda: not self._is_stopping)

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
@@ -30,6 +31,7 @@ _HEARTBEAT_SECONDS_MAX = 5
 _REPORT_SECONDS = 1
 _OUTPUT_SECONDS = 0.1
 _REQUEST_SECONDS_MIN = 5
+_STALL_SECONDS = 1
 # Half of the time after which the server ends a tentative suspension.
 _STAY_SECONDS = 30
 # Each parked handler may occupy threads.
@@ -78,6 +80,7 @@ class Lease:
         self.loop = asyncio.get_running_loop()
         # Resolved when the handler has ended, or is no longer waited for.
         self._over = asyncio.Event()
+        self._over_at = math.inf
         self._time_limit_timer: asyncio.TimerHandle | None = None
         # How the steps have given up the task. The handler's outcome is then ignored.
         self._departure: Settlement | None = None
@@ -88,6 +91,12 @@ class Lease:
         self._output = execution.state.output
         self._output.on_due = self._on_output
         self._output_jobs: set[asyncio.Task[None]] = set()
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether its handler has ended long ago, and it still waits for its shard."""
+        is_late = time.monotonic() - self._over_at > _STALL_SECONDS
+        return is_late and self._execution.done.done()
 
     def stop(self) -> None:
         self.is_stopping = True
@@ -247,6 +256,7 @@ class Lease:
         renewal = asyncio.create_task(self._renew())
         try:
             await self._over.wait()
+            self._over_at = time.monotonic()
             settlement = self._settlement()
             await renewal
         finally:

@@ -6,7 +6,7 @@ import ssl
 import time
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import httpx
@@ -27,6 +27,9 @@ _BACKOFF_SECONDS = 0.05
 _BACKOFF_SECONDS_MAX = 2
 # An election would have finished after this many attempts, so the node is probably partitioned.
 _NO_LEADER_ATTEMPTS = 4
+# How often, and how many, nodes are asked for the leaders.
+_SEARCH_SECONDS = 2
+_SEARCH_NODES = 4
 
 # The request may have taken effect.
 AMBIGUOUS = frozenset({"unknown_outcome", "timeout", "internal"})
@@ -77,6 +80,8 @@ class Request:
     headers: Mapping[str, str] | None = None
     reads_etag: bool = False
     """Whether the response is returned as a pair with its ETag."""
+    other_body: Callable[[], bytes] | None = None
+    """Returns a body for another shard, for a request that has found no leader."""
 
 
 def backoff_seconds(failures: int) -> float:
@@ -94,6 +99,10 @@ class Retries:
         self._reports_doubt = reports_doubt
         self._is_in_doubt = False
         self._had_internal = False
+
+    def may_move(self, error: QuorumQError) -> bool:
+        """Whether the shard has no leader, and no attempt can have taken effect there."""
+        return error.code == "no_leader" and not self._is_in_doubt
 
     def delay_after(self, error: QuorumQError) -> float:
         """Returns the seconds to wait before the next attempt, or raises the error to report."""
@@ -147,6 +156,9 @@ class Transport:
                 return await self.attempt(request, retries.deadline, retries.count)
             except QuorumQError as error:
                 delay = retries.delay_after(error)
+                if request.other_body is not None and retries.may_move(error):
+                    request = replace(request, body=request.other_body())
+                    delay = delay if retries.count > 1 else 0
             await self.io.sleep(delay)
         return None
 
@@ -172,17 +184,59 @@ class Transport:
             response = await self._send_with_token(node, request, seconds)
         body = _json_of(response)
         if response.is_success and (body is not None or not response.content):
+            cluster.has_progress = True
+            if body and "missingShards" in body:
+                self._accept_missing(body["missingShards"])
             if self.pipeline.codec is not None and not request.is_raw:
                 self.pipeline.decode_response(body)
             return (body, response.headers.get("etag")) if request.reads_etag else body
         error = _error_of_response(node, response, body)
         if error.code == "not_leader":
             self._follow(node, str((body or {}).get("leader", "")).rstrip("/"), error)
-        elif error.code in ("draining", "unknown_outcome") or (
-            error.code == "no_leader" and failures >= _NO_LEADER_ATTEMPTS
-        ):
+        elif error.code in ("draining", "unknown_outcome"):
             cluster.leave(node)
+        elif error.code == "no_leader":
+            await self.find_leaders(node, failures)
         raise error
+
+    def _accept_missing(self, shards: list[int]) -> None:
+        if self.cluster.on_missing_shards is None:
+            text = f"the shards {shards} are missing; a client with on_missing_shards accepts that"
+            raise QuorumQError("no_leader", text)
+        self.cluster.on_missing_shards(shards)
+
+    async def find_leaders(self, node: Node, failures: int) -> None:
+        """Learns which shards have a leader. After an election's time, looks for a better node.
+
+        If only some shards are down, leaving the node would disturb the calls for the others.
+        """
+        cluster, now = self.cluster, time.monotonic()
+        if now - cluster.leaders_read_at >= _SEARCH_SECONDS:
+            cluster.leaders_read_at = now
+            cluster.led_shards = await self._led_shards(node) or ()
+        if failures < _NO_LEADER_ATTEMPTS or now - cluster.others_asked_at < _SEARCH_SECONDS:
+            return
+        is_stuck = not (cluster.has_progress and cluster.led_shards)
+        cluster.others_asked_at, cluster.has_progress = now, False
+        for other in cluster.others(node)[:_SEARCH_NODES]:
+            shards = await self._led_shards(other)
+            if shards is not None and len(shards) + is_stuck > len(cluster.led_shards):
+                node.failed_at, cluster.current, cluster.led_shards = now, other, shards
+                return
+
+    async def _led_shards(self, node: Node) -> list[int] | None:
+        """Returns the shards whose leaders a node can reach, or None if it is of no use."""
+        try:
+            response = await self._send(node, Request("GET", "/cluster/nodes"), "", 1)
+            listing = _json_of(response)
+            if not response.is_success or listing is None:
+                return None
+            self.cluster.verify(node, listing)
+        except (httpx.TransportError, QuorumQError):
+            node.failed_at = time.monotonic()
+            return None
+        members = [one for one in listing.get("nodes", ()) if one.get("reachable")]
+        return [shard for one in members for shard in one["shardsLed"]]
 
     def _follow(self, node: Node, leader: str, error: QuorumQError) -> None:
         """Follows a redirect only to a member. Leaving a node reads the list of members again."""

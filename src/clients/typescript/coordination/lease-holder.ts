@@ -24,7 +24,7 @@ import { type ClockReading, LocalLease, marginOf } from "./local-lease.ts";
 export interface ElectorLogger extends Omit<ClientLogger, "child"> {}
 
 /** The options that `createLeaderElector` and `createOwner` share. */
-export interface LeaseOptions extends Omit<HttpClientOptions, "timeoutMs"> {
+export interface LeaseOptions extends Omit<HttpClientOptions, "timeoutMs" | "onMissingShards"> {
   /** How many seconds after this process dies others take over, 1..3600. Defaults to 5. */
   readonly ttlSeconds?: Duration | undefined;
   /**

@@ -51,7 +51,8 @@ export interface LeaseRoutes {
   readonly leave: string;
 }
 
-export interface LeaseSessionOptions extends Omit<HttpClientOptions, "timeoutMs"> {
+export interface LeaseSessionOptions
+  extends Omit<HttpClientOptions, "timeoutMs" | "onMissingShards"> {
   readonly effects: ClientEffects;
   readonly token: TokenSource;
   readonly routes: LeaseRoutes;

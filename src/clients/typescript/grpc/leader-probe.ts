@@ -1,6 +1,6 @@
 /**
- * Queries the other nodes of a cluster about one that does not respond. That node may be busy,
- * paused or partitioned, and the others elect a new leader only in the last two cases. The client
+ * Queries the other nodes of a cluster about one that does not respond, or lacks leaders. That
+ * node may be busy, paused or partitioned, and the others elect a new leader only in the last two cases. The client
  * therefore stays with a slow leader and switches only when there is a new one.
  */
 
@@ -21,11 +21,15 @@ export class LeaderProbe {
   /**
    * Queries the other nodes in parallel for a limited time. Does nothing while a probe is in
    * progress.
-   * @param suspectId - id of the unresponsive node
    * @param hello - the encoded hello message
-   * @param found - called at most once, if another node leads and the unresponsive one does not
+   * @param leaderIn - returns the node to switch to, if another node's event names one
+   * @param found - called at most once, with that node
    */
-  run(suspectId: string, hello: Buffer, found: (leader: LeaderHint) => void): void {
+  run(
+    hello: Buffer,
+    leaderIn: (event: ServerEvent) => LeaderHint | undefined,
+    found: (leader: LeaderHint) => void,
+  ): void {
     if (this.streams.size > 0) return;
     const { effects, endpoints, open } = this.deps;
     const end = (): void => {
@@ -37,7 +41,7 @@ export class LeaderProbe {
     for (const endpoint of endpoints.others.slice(0, constants.clientLeaderCheckNodes)) {
       const stream = open(endpoint, {
         event: (event) => {
-          const leader = this.streams.has(stream) ? otherLeader(suspectId, event) : undefined;
+          const leader = this.streams.has(stream) ? leaderIn(event) : undefined;
           if (leader === undefined) return;
           end();
           found(leader);
@@ -51,13 +55,28 @@ export class LeaderProbe {
   }
 }
 
-function otherLeader(suspectId: string, event: ServerEvent): LeaderHint | undefined {
+/** Finds a leader, unless the unresponsive node still leads. */
+export function otherLeader(suspectId: string, event: ServerEvent): LeaderHint | undefined {
   if (event.kind === "error")
     return event.leader?.leaderId === suspectId ? undefined : event.leader;
   if (event.kind !== "hello_ack" && event.kind !== "cluster") return undefined;
   const leads = ({ id, shardsLed }: WireNode) => id === suspectId && shardsLed.length > 0;
   if (event.nodes.some(leads)) return undefined;
-  const leader = event.nodes.find(({ shardsLed }) => shardsLed.length > 0);
+  return hintOf(event.nodes.find(({ shardsLed }) => shardsLed.length > 0));
+}
+
+/** Finds another node that leads a shard which is not in `known`. */
+export function unknownLeader(
+  ownId: string,
+  known: readonly number[],
+  event: ServerEvent,
+): LeaderHint | undefined {
+  if (event.kind !== "hello_ack" && event.kind !== "cluster") return undefined;
+  const isNew = (shard: number) => !known.includes(shard);
+  return hintOf(event.nodes.find(({ id, shardsLed }) => id !== ownId && shardsLed.some(isNew)));
+}
+
+function hintOf(leader: WireNode | undefined): LeaderHint | undefined {
   if (leader === undefined) return undefined;
   const { id: leaderId, grpcAddr: leaderGrpc, httpAddr: leaderHttp, shardsLed } = leader;
   return { shard: shardsLed[0] ?? 0, term: 0, leaderId, leaderGrpc, leaderHttp };

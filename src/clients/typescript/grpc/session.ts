@@ -24,7 +24,7 @@ import { type ClientErrorCode, QuorumQError } from "../errors.ts";
 import { backoffMs } from "../retry.ts";
 import { ClusterCheck } from "./cluster-check.ts";
 import type { GrpcSessionDeps } from "./connect.ts";
-import { LeaderProbe } from "./leader-probe.ts";
+import { LeaderProbe, otherLeader, unknownLeader } from "./leader-probe.ts";
 import { Outage } from "./outage.ts";
 import { diagnoseEndpoint } from "./probe.ts";
 import type { OpenStream, ServerEvent } from "./stream.ts";
@@ -66,6 +66,11 @@ const fatalCodes: ReadonlySet<ClientErrorCode> = new Set<ClientErrorCode>([
 ]);
 
 export class GrpcSession {
+  /** The shards whose leaders the connected node knows. */
+  ledShards: readonly number[] = [];
+  private shardCount = 1;
+  /** When the other nodes were last asked for the leaders that this one lacks, in monotonic ms. */
+  private searchedMs = Number.NEGATIVE_INFINITY;
   private readonly deps: GrpcSessionDeps;
   private readonly events: GrpcSessionEvents;
   private state: State = { kind: "idle" };
@@ -138,6 +143,27 @@ export class GrpcSession {
   }
 
   /**
+   * Like `move`, after the error of one request. If only some shards lack a leader, the stream serves
+   * the others, and is abandoned only when another node knows more leaders.
+   */
+  moveIfUseful(reason: QuorumQError): void {
+    const { state, ledShards, deps } = this;
+    const isPartial = ledShards.length > 0 && ledShards.length < this.shardCount;
+    if (reason.code !== "no_leader" || !isPartial) {
+      this.move(reason);
+      return;
+    }
+    const nowMs = deps.effects.clock.monotonicMs();
+    if (state.kind !== "open" || nowMs - this.searchedMs < constants.clientNoLeaderMs) return;
+    this.searchedMs = nowMs;
+    const leaderIn = (event: ServerEvent) => unknownLeader(state.nodeId, this.ledShards, event);
+    this.leaderProbe.run(deps.hello(this.token), leaderIn, (leader) => {
+      if (this.state === state)
+        this.move(new QuorumQError(reason.code, reason.message, { leader }));
+    });
+  }
+
+  /**
    * Moves to the node that discovery has chosen, if that has changed, and returns whether it does.
    * Call it when no response is outstanding that a move could lose.
    */
@@ -158,6 +184,7 @@ export class GrpcSession {
   private learn(nodes: readonly WireNode[]): void {
     const { discovery, endpoints } = this.deps;
     endpoints.learn(nodes);
+    this.ledShards = nodes.flatMap(({ shardsLed }) => shardsLed);
     const node = discovery?.homeOf(nodes);
     if (!node || node.id === this.home?.node.id) return;
     const home = { node, isDue: false };
@@ -347,6 +374,7 @@ export class GrpcSession {
     this.state = { kind: "open", stream, endpoint, sinceMs, nodeId: cluster.nodeId };
     this.outage.opened();
     this.deps.endpoints.reached(cluster.nodeId);
+    this.shardCount = cluster.shards;
     this.learn(cluster.nodes);
     this.renewLater();
     this.deps.logger.debug({ nodeId: cluster.nodeId }, "connected");
@@ -370,7 +398,8 @@ export class GrpcSession {
     const { state } = this;
     if (state.kind !== "open") return;
     const { nodeId, endpoint } = state;
-    this.leaderProbe.run(nodeId, this.deps.hello(this.token), (leader) => {
+    const leaderIn = (event: ServerEvent) => otherLeader(nodeId, event);
+    this.leaderProbe.run(this.deps.hello(this.token), leaderIn, (leader) => {
       if (this.state !== state) return;
       const text = `${endpoint} is unresponsive, and ${leader.leaderId} is the leader`;
       this.move(new QuorumQError("not_leader", text, { leader }));

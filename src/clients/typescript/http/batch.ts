@@ -21,6 +21,8 @@ export interface BatchRequest<T> {
   read(item: unknown): T;
   isRepeatable(index: number): boolean;
   readonly observer?: RequestObserver;
+  /** Whether items whose shard has no leader fail at once, so that the others need not wait. */
+  readonly reportsNoLeader?: boolean;
 }
 
 /** An item's result, or its error. */
@@ -41,7 +43,10 @@ export async function requestBatch<T>(
   do {
     const from = outcomes.length;
     const bodies = batch.bodies.slice(from, from + count);
-    const part = { ...batch, bodies, isRepeatable: (i: number) => batch.isRepeatable(from + i) };
+    const isRepeatable = (i: number) => batch.isRepeatable(from + i);
+    // A later part must not overtake the items of an earlier one.
+    const reportsNoLeader = batch.reportsNoLeader === true && count === batch.bodies.length;
+    const part = { ...batch, bodies, isRepeatable, reportsNoLeader };
     try {
       outcomes.push(...(await requestPart(requester, options, part, deadlineMs)));
       if (outcomes.length < batch.bodies.length)
@@ -71,12 +76,13 @@ async function requestPart<T>(
     const timeoutMs = deadlineMs - clock.monotonicMs();
     const sent = pending;
     pending = [];
-    const { results, wasResent } = await sendRound(
+    const { results, wasResent, base } = await sendRound(
       requester,
       requestOf(batch, sent),
       { ...options, timeoutMs },
       round,
     );
+    let lacksLeader = false;
     for (const [i, index] of sent.entries()) {
       const error = results instanceof QuorumQError ? results : errorOfItem(results[i]);
       if (error === null) {
@@ -88,8 +94,10 @@ async function requestPart<T>(
       outcomes[index] = isOpen ? errorAfterDoubt(error) : error;
       const isRepeatable = batch.isRepeatable(index);
       const next = requester.decideRetry({ code: error.code, attempts: round + 1, isRepeatable });
-      if (!(results instanceof QuorumQError) && next !== "give up") pending.push(index);
+      if (batch.reportsNoLeader && error.code === "no_leader") lacksLeader = true;
+      else if (!(results instanceof QuorumQError) && next !== "give up") pending.push(index);
     }
+    if (lacksLeader && base !== "") await requester.findLeaders(base);
     const pauseMs = backoffMs(round, random);
     const isUntouched = pending.length === batch.bodies.length && !outcomes.some(isInDoubt);
     const retried = outcomes[pending[0] ?? -1];
@@ -111,6 +119,7 @@ function requestOf<T>(batch: BatchRequest<T>, indexes: readonly number[]): Reque
     isRepeatable: indexes.every((index) => batch.isRepeatable(index)),
     changes: true,
     observer: batch.observer,
+    reportsNoLeader: batch.reportsNoLeader,
   };
 }
 
@@ -122,12 +131,17 @@ async function sendRound(
   request: RequestSpec,
   options: CallOptions,
   round: number,
-): Promise<{ readonly results: readonly unknown[] | QuorumQError; readonly wasResent: boolean }> {
+): Promise<{
+  readonly results: readonly unknown[] | QuorumQError;
+  readonly wasResent: boolean;
+  readonly base: string;
+}> {
   try {
-    const response = await requester.exchange(request, options);
-    return { results: requiredArray(response.body, "results"), wasResent: response.isInDoubt };
+    const { body, isInDoubt: wasResent, base } = await requester.exchange(request, options);
+    return { results: requiredArray(body, "results"), wasResent, base };
   } catch (error) {
-    if (round > 0 && error instanceof QuorumQError) return { results: error, wasResent: false };
+    if (round > 0 && error instanceof QuorumQError)
+      return { results: error, wasResent: false, base: "" };
     throw error;
   }
 }
@@ -141,6 +155,6 @@ function timeoutError(outcome: unknown): QuorumQError {
   return new QuorumQError("timeout", `timed out with no effect: ${reason}`, { cause: outcome });
 }
 
-function isInDoubt(outcome: unknown): boolean {
+export function isInDoubt(outcome: unknown): boolean {
   return outcome instanceof QuorumQError && isAmbiguous(outcome.code);
 }

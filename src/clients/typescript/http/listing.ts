@@ -6,6 +6,8 @@ export interface Page<Item> {
   readonly items: readonly Item[];
   /** The `cursor` option for the next page, or undefined on the last page. */
   readonly cursor: string | undefined;
+  /** The shards that this page or an earlier one lacks. Requires the option `onMissingShards`. */
+  readonly missingShards?: readonly number[];
 }
 
 /**

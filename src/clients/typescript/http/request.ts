@@ -2,6 +2,7 @@
 
 import { type Operations, operations } from "../../../common/api/generated/operations.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { missingShardsText } from "../../../common/base/missing-shards.ts";
 import { errorOfAck, isErrorCode, mixedClustersError, QuorumQError } from "../errors.ts";
 import {
   abortableSleep,
@@ -16,6 +17,7 @@ import {
 import { type ClientEffects, createClientEffects } from "../system.ts";
 import { jsonOfFields, operationPath, withQuery } from "./encode.ts";
 import { jsonField, optionalString } from "./json-source.ts";
+import { LeaderSearch } from "./leader-search.ts";
 import {
   type AttemptRequest,
   type HttpAttempt,
@@ -42,6 +44,10 @@ export interface RequestSpec {
   readonly changes: boolean;
   /** Whether a retry's `lease_lost` is reported as it is, because a first success cannot cause it. */
   readonly keepsLeaseLost?: boolean | undefined;
+  /** Whether `no_leader` is thrown at once, for a caller that would hold up other shards meanwhile. */
+  readonly reportsNoLeader?: boolean | undefined;
+  /** Whether a response with `missingShards` is returned even without `onMissingShards`. */
+  readonly acceptsPartial?: boolean | undefined;
   /** How long the server may wait before it responds, in ms. Defaults to 0. */
   readonly serverMs?: number | undefined;
   /**
@@ -61,7 +67,16 @@ export interface RequestObserver {
 }
 
 export type RequestOverrides = Partial<
-  Pick<RequestSpec, "body" | "isRepeatable" | "changes" | "keepsLeaseLost" | "serverMs" | "workMs">
+  Pick<
+    RequestSpec,
+    | "body"
+    | "isRepeatable"
+    | "changes"
+    | "keepsLeaseLost"
+    | "acceptsPartial"
+    | "serverMs"
+    | "workMs"
+  >
 >;
 
 export type OperationId = keyof Operations;
@@ -78,6 +93,8 @@ export interface CallInput<Fields = object> {
 /** Sends the requests of one client, preferring the node that responded last. */
 export class HttpRequester {
   readonly effects: ClientEffects;
+  readonly leaders: LeaderSearch;
+  readonly onMissingShards: HttpClientOptions["onMissingShards"];
   private readonly sender: HttpSender;
   private readonly timeoutMs: number;
   private readonly retryMs: number | undefined;
@@ -103,6 +120,8 @@ export class HttpRequester {
     );
     this.timeoutMs = options.timeoutMs ?? defaultCallTimeoutMs;
     this.retryMs = retryMs;
+    this.leaders = new LeaderSearch(this.effects.clock, this.sender);
+    this.onMissingShards = options.onMissingShards;
   }
 
   get clock(): ClientEffects["clock"] {
@@ -228,29 +247,48 @@ export class HttpRequester {
     if (mismatch !== null) throw mismatch;
     let last: QuorumQError | undefined;
     let isInDoubt = false;
+    /** The preferred node, once it has failed this request. It may still serve the others. */
+    let avoided: string | null = null;
     for (let attempts = 0; this.clock.monotonicMs() < deadlineMs; attempts++) {
       request.observer?.onAttempt();
-      const result = await this.attempt(attempts, request, {
-        deadlineMs: deadlineMs + workMs,
-        signal: options.abortSignal,
-      });
+      const preferred: string | null = this.preferred;
+      const base: string =
+        preferred === null || preferred === avoided ? this.sender.endpointOf(attempts) : preferred;
+      const bounds = { deadlineMs: deadlineMs + workMs, signal: options.abortSignal };
+      const result = this.rejectPartial(request, await this.attempt(base, request, bounds));
       options.abortSignal?.throwIfAborted();
       if (result.kind === "responded" && result.status >= 200 && result.status < 300) {
-        if (result.base !== "") this.preferred = result.base;
+        // A node that was chosen during this attempt stays.
+        if (result.base !== "" && (this.preferred ?? preferred) === preferred)
+          this.preferred = result.base;
+        this.leaders.hasProgress = true;
         const discovery = this.sender.discoverAt(result.base);
         if (discovery !== undefined) await discovery;
         return { ...result, isInDoubt };
       }
+      const earlier: QuorumQError | undefined = last;
       last = errorOfAttempt(result);
       isInDoubt ||= request.changes && isAmbiguous(last.code);
+      // An attempt that the deadline has cut short would hide which shard is unavailable.
+      if (
+        earlier?.code === "no_leader" &&
+        result.kind === "lost" &&
+        this.clock.monotonicMs() >= deadlineMs
+      ) {
+        last = earlier;
+        break;
+      }
       request.observer?.onFailure(last, isInDoubt);
       const { isRepeatable } = request;
       const next = this.decideRetry({ code: last.code, attempts: attempts + 1, isRepeatable });
-      if (next === "give up") {
+      const isReported = last.code === "no_leader" && request.reportsNoLeader;
+      if (isReported) await this.findLeaders(base);
+      if (next === "give up" || isReported) {
         const isKept = last.code === "lease_lost" && request.keepsLeaseLost;
         throw isInDoubt && !isKept ? errorAfterDoubt(last) : last;
       }
-      this.preferred = null;
+      if (base === this.preferred && last.code === "no_leader") avoided = base;
+      else if (base === this.preferred) this.preferred = null;
       const round = Math.floor(attempts / this.sender.endpoints.length);
       // A node that sends a request elsewhere means at once. A proxy means all that is behind it.
       const isLastEndpoint = (attempts + 1) % this.sender.endpoints.length === 0;
@@ -268,6 +306,24 @@ export class HttpRequester {
       throw new QuorumQError("unknown_outcome", message, cause);
     }
     throw new QuorumQError("timeout", `no response in time: ${last?.message ?? ""}`, cause);
+  }
+
+  /** Lets later requests go to the node that knows the most leaders. Never rejects. */
+  findLeaders(base: string): Promise<unknown> {
+    this.preferred ??= base;
+    return this.leaders.run(base, (better) => {
+      this.preferred = better;
+    });
+  }
+
+  /** Turns a response that lacks shards into `no_leader`, unless the application accepts it. */
+  private rejectPartial({ acceptsPartial }: RequestSpec, result: HttpAttempt): HttpAttempt {
+    const shards = result.kind === "responded" && jsonField(result.body, "missingShards");
+    if (result.kind !== "responded" || !Array.isArray(shards)) return result;
+    this.onMissingShards?.(shards);
+    if (this.onMissingShards || acceptsPartial) return result;
+    const error = `${missingShardsText(shards)}; a client with onMissingShards accepts a partial result`;
+    return { ...result, status: 503, body: { code: "no_leader", error } };
   }
 
   /** A test server's clock is paused, so a wait for a quota or a rate limit would never end. */
@@ -317,12 +373,11 @@ export class HttpRequester {
   }
 
   private attempt(
-    attempts: number,
+    base: string,
     request: RequestSpec,
     bounds: { readonly deadlineMs: number; readonly signal: AbortSignal | undefined },
   ): Promise<HttpAttempt> {
     const { sender } = this;
-    const base = this.preferred ?? sender.endpointOf(attempts);
     // If the request is safe to repeat, a hung node is abandoned in favor of another.
     const serverMs = (request.serverMs ?? 0) + (request.workMs ?? 0);
     const attemptMs = constants.clientAckMs + serverMs;

@@ -146,8 +146,8 @@ export function createClusterCalls(api: Api): ClusterCalls {
     return api.calls.run(() => api.http.open(path, call, { isSlow: true }));
   };
   return {
-    getOverview: (options) => api.call("getOverview", [], options),
     getUsage: (options) => api.call("getUsage", [], options),
+    getOverview: (options) => api.call("getOverview", [], options, { acceptsPartial: true }),
     getIdentity: (options) => api.call("getIdentity", [], options),
     getNodes: (options) => api.call("getNodes", [], options),
     getRaftStatus: (options) => api.call("getRaftStatus", [], options),

@@ -27,7 +27,8 @@ export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCall
   list(options?: types.ListQueuesRequest & CallOptions): Listing<types.QueueRecord>;
   /**
    * Yields the state of each queue now and after it changes, at most once a second per queue. After
-   * a broken connection it continues on any node, and yields every queue again.
+   * a broken connection it continues on any node, and yields every queue again. Counts that lack a
+   * shard are yielded only with `onMissingShards`.
    */
   events(
     options?: Omit<types.FollowQueuesRequest, "after" | "seconds"> & CallOptions,
@@ -114,7 +115,10 @@ export function createQueueCalls(api: Api): QueueCalls {
     async *events(options) {
       const input = inputOf("followQueues", options, ["after", "seconds"]);
       for await (const event of followEvents(api, operationPath("followQueues", []), input)) {
-        if (event.kind === "queue") yield event.data as types.QueueRecord;
+        if (event.kind !== "queue") continue;
+        const record = event.data as types.QueueRecord;
+        if (record.missingShards) api.http.onMissingShards?.(record.missingShards);
+        if (!record.missingShards || api.http.onMissingShards) yield record;
       }
     },
     getHistory: (options) => api.call("getHistory", [], options),

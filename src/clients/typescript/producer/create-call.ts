@@ -36,6 +36,8 @@ export abstract class CreateCall {
   waitingTasks = 0;
   waitingBytes = 0;
   isFinished = false;
+  /** Why a stream last returned one of its tasks. */
+  refusal: QuorumQError | undefined = undefined;
   /** Whether any of its tasks has an idempotency key or a unique key. */
   isKeyed = false;
   /** Its neighbors in `PendingCalls`. */
@@ -63,6 +65,11 @@ export abstract class CreateCall {
   fail(error: QuorumQError): void {
     this.isFinished = true;
     this.reject(error);
+  }
+
+  /** Gives this error to the tasks that have no outcome. If none has one, the whole call fails. */
+  rejectRest(error: QuorumQError): void {
+    this.fail(error);
   }
 }
 
@@ -126,7 +133,14 @@ export class CreateMany extends CreateCall {
     return this.record(index, { kind: "refused", error });
   }
 
+  override rejectRest(error: QuorumQError): void {
+    if (!this.hasOutcomes) this.fail(error);
+    for (let index = 0; !this.isFinished; index++) this.rejected(index, error);
+  }
+
   private record(index: number, outcome: EnqueueOutcome): boolean {
+    // A frame that is kept reports its tasks more than once.
+    if (this.outcomes[index] !== undefined) return false;
     this.outcomes[index] = outcome;
     if (--this.left > 0) return false;
     this.isFinished = true;
@@ -142,6 +156,7 @@ export class CallPart implements StreamPart {
   readonly fields: Uint8Array;
   readonly payloads: readonly Uint8Array[];
   readonly isJson: boolean;
+  refusals = 0;
   from = 0;
   count: number;
   /** Index of its first task within the call. */
@@ -163,10 +178,19 @@ export class CallPart implements StreamPart {
     this.index = index;
   }
 
+  /** Returns a part with which its tasks from..to are sent again. */
+  repeat(from: number, to: number): CallPart {
+    const payloads = this.payloads.slice(this.from + from, this.from + to);
+    const part = new CallPart(this.call, this.options, payloads, this.index + from, this.isJson);
+    part.refusals = this.refusals + 1;
+    return part;
+  }
+
   /** Splits off the first `count` tasks. Returns the part itself if that is all of them. */
   take(count: number): CallPart {
     if (count === this.count) return this;
     const taken = new CallPart(this.call, this.options, this.payloads, this.index, this.isJson);
+    taken.refusals = this.refusals;
     taken.from = this.from;
     taken.count = count;
     this.from += count;
@@ -182,6 +206,8 @@ export interface PendingFrame {
   /** Whether all of its tasks have an idempotency key. */
   readonly isKeyed: boolean;
   sent: SentFrame | null;
+  /** The task keys that are stalled until the frame ends, because the stream has kept it. */
+  stalledKeys: readonly string[] | null;
 }
 
 /** The most groups that are searched for one frame, which bounds the time that it takes. */
@@ -202,6 +228,7 @@ interface Round {
  * The tasks of one `key` are stored in call order, which ordered queues rely on. A part that cannot
  * join the group of its key's earlier parts starts a new round. And a key has only one frame in
  * flight, because a frame that is sent again would follow those that were accepted meanwhile.
+ * While its shard has no leader, a key is *stalled*: its parts step aside, and hold up no others.
  */
 export class WaitingParts {
   tasks = 0;
@@ -209,13 +236,39 @@ export class WaitingParts {
   private readonly rounds: Round[] = [];
   /** The frame in flight of each task key. */
   private readonly inFlight = new RenewedMap<string, PendingFrame>();
+  /** The parts that have stepped aside, by stalled key. */
+  private readonly stalled = new Map<string, CallPart[]>();
 
   add(part: CallPart): void {
-    const { call, options, payloads } = part;
+    this.place(part);
+    this.count(part);
+  }
+
+  stall(keys: readonly string[]): void {
+    for (const key of keys) if (!this.stalled.has(key)) this.stalled.set(key, []);
+  }
+
+  /** Queues parts that are already counted, and then those of stalled keys, ahead of all others. */
+  resume(parts: readonly CallPart[], keys: readonly string[]): void {
+    const later = this.rounds.splice(0);
+    for (const part of parts) this.place(part);
+    for (const key of keys) {
+      for (const part of this.stalled.get(key) ?? []) this.place(part);
+      this.stalled.delete(key);
+    }
+    for (const round of later) this.rounds.push(round);
+  }
+
+  private place(part: CallPart): void {
+    const { options } = part;
     const { groups } = this.roundFor(part);
     const group = groups.get(options.subgroup);
     if (group === undefined) groups.set(options.subgroup, [part]);
     else group.push(part);
+  }
+
+  /** Counts a part as waiting, until it is in a frame. */
+  count({ call, payloads }: CallPart): void {
     let bytes = 0;
     for (const payload of payloads) bytes += payload.length;
     this.tasks += payloads.length;
@@ -269,6 +322,8 @@ export class WaitingParts {
 
   /** Lets the next tasks of the frame's keys be sent, once it is acknowledged or abandoned. */
   frameEnded(frame: PendingFrame): void {
+    if (frame.stalledKeys !== null) this.resume([], frame.stalledKeys);
+    frame.stalledKeys = null;
     if (this.inFlight.size === 0) return;
     for (const { options } of frame.parts) {
       if (this.inFlight.get(options.orderKey) === frame) this.inFlight.delete(options.orderKey);
@@ -301,7 +356,12 @@ export class WaitingParts {
     let done = 0;
     for (const part of group) {
       const { orderKey } = part.options;
-      if (!part.call.isFinished) {
+      const aside = orderKey === "" ? undefined : this.stalled.get(orderKey);
+      if (aside) {
+        // Calls expire from the oldest, and must not pile up for as long as the shard is down.
+        while (aside[0]?.call.isFinished) aside.shift();
+        aside.push(part);
+      } else if (!part.call.isFinished) {
         if (orderKey !== "" && this.inFlight.get(orderKey)) break;
         const taken = this.takeFrom(part, draft);
         if (taken !== null) draft.parts.push(taken);
@@ -316,7 +376,7 @@ export class WaitingParts {
 
   private frameOf(parts: readonly CallPart[]): PendingFrame {
     const isKeyed = parts[0]?.options.group === keyedGroup;
-    const frame: PendingFrame = { parts, isKeyed, sent: null };
+    const frame: PendingFrame = { parts, isKeyed, sent: null, stalledKeys: null };
     // One array is shared by all calls that have no other frame, which is nearly all of them.
     const alone = [frame];
     for (const { call, options } of parts) {

@@ -7,16 +7,16 @@ import {
 } from "../../../common/api/protobuf/client-create-frame.ts";
 import type { CreateAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { errorOfAck, invalidArgument, QuorumQError } from "../errors.ts";
-import { decideRetry, isAmbiguous } from "../retry.ts";
+import { errorOfAck, invalidArgument, isErrorCode, QuorumQError } from "../errors.ts";
+import { decideRetry, isAmbiguous, isPermanent } from "../retry.ts";
 import { type EncodedOptions, keyedGroup, uniqueGroup } from "./create-input.ts";
 
 /** For each task of a frame, why it was rejected. */
-type Failures = CreateAcks["failures"];
+export type Failures = CreateAcks["failures"];
 
 export type FrameOutcome =
   | {
-      /** Every task has its final ack. Unless `acks.areAllOk`, some were rejected. */
+      /** Every task has its final ack, except for `open`. Unless `acks.areAllOk`, some were rejected. */
       readonly kind: "acked";
       readonly acks: Pick<CreateAckFrame, "count" | "areAllOk" | "decode">;
       /** The index of the frame's first ack. It is 0 unless the frame was sent within `combine`. */
@@ -25,17 +25,32 @@ export type FrameOutcome =
        * True if the frame was sent more than once; a duplicate may then be its own first attempt.
        */
       readonly isResent: boolean;
+      /** Present if a shard has no leader, and only for parts with `refusals`. */
+      readonly open?: OpenTasks | undefined;
     }
   /** The frame is too large to send, or its response was malformed. */
   | { readonly kind: "failed"; readonly error: QuorumQError }
   /** The server rejected this client: the token is invalid, or it is not a QuorumQ server. */
   | { readonly kind: "refused"; readonly error: QuorumQError };
 
+/** The tasks of a frame that must be sent again. They no longer take a slot of the window. */
+export interface OpenTasks {
+  /** By position in the frame. */
+  readonly isOpen: readonly boolean[];
+  /**
+   * If true, they may exist already. Only this frame can repeat them, so the stream keeps it and reports
+   * it again. Otherwise the frame has ended, and they are returned to the caller.
+   */
+  readonly isKept: boolean;
+}
+
 /** Tasks of a frame that share their options. */
 export interface StreamPart extends CreatePart {
   readonly options: EncodedOptions;
   /** True if the payloads are known to be JSON, because the SDK has encoded them. */
   readonly isJson?: boolean;
+  /** How often the tasks were returned. Absent if the caller does not take tasks back. */
+  readonly refusals?: number;
   /** The call that the tasks belong to, with its deadline in monotonic ms. */
   readonly call?: { readonly deadlineMs: number };
 }
@@ -64,6 +79,8 @@ export class OutboundFrame implements SentFrame {
   /** The random part of the run id. Null for keyed tasks, whose keys make them safe to resend. */
   readonly blockKey: Uint8Array | null;
   readonly isUnique: boolean;
+  /** The highest `refusals` of its parts; undefined if it cannot be returned. */
+  readonly refusals: number | undefined;
   /** When it was last sent while it certainly had had no effect, in monotonic ms. */
   certainUntilMs = 0;
   private readonly forgotten: (frame: OutboundFrame) => void;
@@ -95,6 +112,7 @@ export class OutboundFrame implements SentFrame {
     this.blockKey = blockKey;
     this.done = done;
     this.isUnique = parts[0]?.options.group === uniqueGroup;
+    this.refusals = refusalsOf(parts);
     this.count = countOf(parts);
     this.payloadBytes = payloadBytesOf(parts);
   }
@@ -121,6 +139,15 @@ export class OutboundFrame implements SentFrame {
     this.failures++;
     this.refusal = failures ? retryableError(failures, this.sends) : null;
     if (failures && this.refusal && mayHaveCreated(failures, this.refusal)) this.isUncertain = true;
+  }
+
+  /** Returns the tasks to send again, if the frame has found a shard without a leader. */
+  openTasks(failures: Failures): OpenTasks | null {
+    if (this.refusals === undefined || !failures.some((one) => one?.code === "no_leader"))
+      return null;
+    const codes = failures.map((one) => one && (isErrorCode(one.code) ? one.code : "internal"));
+    const isOpen = codes.map((code) => code !== undefined && !isPermanent({ code }));
+    return { isOpen, isKept: this.isUncertain || codes.some((code) => code && isAmbiguous(code)) };
   }
 
   /** Whether it was rejected, and must be resent to another node. */
@@ -178,6 +205,12 @@ function countOf(parts: readonly StreamPart[]): number {
   let count = 0;
   for (const part of parts) count += part.count;
   return count;
+}
+
+function refusalsOf(parts: readonly StreamPart[]): number | undefined {
+  let most = parts[0]?.refusals;
+  for (const { refusals = 0 } of parts) if (most !== undefined && refusals > most) most = refusals;
+  return most;
 }
 
 function payloadBytesOf(parts: readonly StreamPart[]): number {

@@ -1,23 +1,25 @@
 /**
  * Sends frames of creates as HTTP batches. A task without a key gets a random idempotency key, which
- * makes it as safe to resend as the run id does over gRPC.
+ * makes it as safe to resend as the run id does over gRPC. While a shard has no leader, the key names
+ * another one.
  */
 
 import type { CreateAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { fieldValuesOf } from "../../../common/base/task/fields.ts";
+import { keyInShard } from "../../../common/base/task/home-shard.ts";
 import type { UniqueOutcome } from "../../../common/base/task/unique.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { utf8Text } from "../host.ts";
-import { type BatchOutcome, requestBatch } from "../http/batch.ts";
+import { type BatchOutcome, isInDoubt, requestBatch } from "../http/batch.ts";
 import { jsonOfBytes, randomHex, withJsonField } from "../http/encode.ts";
 import { jsonField, optionalString } from "../http/json-source.ts";
 import type { HttpRequester, RequestObserver } from "../http/request.ts";
-import { isAmbiguous } from "../retry.ts";
+import { backoffMs, errorAfterDoubt, isAmbiguous, isLeaderless } from "../retry.ts";
 import type { Enqueued } from "./create-call.ts";
-import type { FrameOutcome, SentFrame, StreamPart } from "./create-frame.ts";
+import type { FrameOutcome, OpenTasks, SentFrame, StreamPart } from "./create-frame.ts";
 import { type CheckedTask, encodeOptions, type TaskOptions } from "./create-input.ts";
 import type { TaskStream } from "./task-stream.ts";
 
@@ -27,13 +29,15 @@ export class HttpTaskStream implements TaskStream {
   lastError = "";
   private readonly http: HttpRequester;
   private readonly frames = new Set<HttpFrame>();
+  /** Those that are kept for a shard without a leader. They take no slot. */
+  private readonly kept = new Set<HttpFrame>();
 
   constructor(http: HttpRequester) {
     this.http = http;
   }
 
   get hasCapacity(): boolean {
-    return this.frames.size < constants.clientHttpFrames;
+    return this.frames.size - this.kept.size < constants.clientHttpFrames;
   }
 
   encodeOptions(queue: string, options: TaskOptions, known?: ReadonlySet<string>) {
@@ -41,16 +45,23 @@ export class HttpTaskStream implements TaskStream {
   }
 
   send(parts: readonly StreamPart[], done: (outcome: FrameOutcome) => void): SentFrame {
-    const frame = new HttpFrame(this.http, () => this.frames.delete(frame));
+    const frame: HttpFrame = new HttpFrame(this.http, () => this.drop(frame));
     this.frames.add(frame);
-    void frame.send(parts).then((outcomes) => {
-      if (!this.frames.delete(frame)) return;
+    void frame.send(parts, (outcomes, open) => {
+      if (!this.frames.has(frame)) return;
+      if (open?.isKept) this.kept.add(frame);
+      else this.drop(frame);
       const decoded = acksOf(outcomes);
       const areAllOk = decoded.failures.every((failure) => failure === undefined);
       const acks = { count: decoded.count, areAllOk, decode: () => decoded };
-      done({ kind: "acked", acks, first: 0, isResent: false });
+      done({ kind: "acked", acks, first: 0, isResent: false, open });
     });
     return frame;
+  }
+
+  private drop(frame: HttpFrame): void {
+    this.frames.delete(frame);
+    this.kept.delete(frame);
   }
 
   combine(sendFrames: () => void): void {
@@ -106,10 +117,10 @@ class HttpFrame implements SentFrame, RequestObserver {
     this.isUnanswered = true;
   }
 
-  onFailure(error: QuorumQError, isInDoubt: boolean): void {
+  onFailure(error: QuorumQError, mayHaveHappened: boolean): void {
     this.refusal = error;
     this.isUnanswered = false;
-    this.isUncertain ||= isInDoubt;
+    this.isUncertain ||= mayHaveHappened;
   }
 
   forget(): void {
@@ -117,22 +128,47 @@ class HttpFrame implements SentFrame, RequestObserver {
     this.abort.abort();
   }
 
+  /** Reports one outcome per task, and again after each retry of a frame that is kept. Never rejects. */
+  async send(
+    parts: readonly StreamPart[],
+    report: (outcomes: Outcomes, open?: OpenTasks) => void,
+  ): Promise<void> {
+    const byPart = parts.map((part) => this.itemsOf(part));
+    const items = byPart.flat();
+    const outcomes = [...(await this.attempt(byPart))];
+    for (let round = 0; !this.abort.signal.aborted; round++) {
+      // From here on, each error says by itself whether its task may exist.
+      this.isUncertain = false;
+      this.isUnanswered = false;
+      const isOpen = outcomes.map((one) => one instanceof QuorumQError && isLeaderless(one));
+      const open = [...items.keys()].filter((i) => isOpen[i]);
+      const isKept = open.some((i) => isInDoubt(outcomes[i]));
+      if (!isKept) return report(outcomes, open.length > 0 ? { isOpen, isKept } : undefined);
+      report(outcomes, { isOpen, isKept });
+      this.isUncertain = true;
+      const pauseMs = backoffMs(round, this.http.effects.random);
+      await this.http.pause(pauseMs, this.abort.signal).catch(() => undefined);
+      const repeated = await this.attempt(open.map((i) => [items[i] as BatchItem]));
+      for (const [at, i] of open.entries()) {
+        const outcome = repeated[at] as BatchOutcome<Enqueued>;
+        const staysInDoubt = outcome instanceof QuorumQError && isInDoubt(outcomes[i]);
+        outcomes[i] = staysInDoubt ? errorAfterDoubt(outcome) : outcome;
+      }
+    }
+  }
+
   /** Returns one outcome per task. Never rejects. */
-  async send(parts: readonly StreamPart[]): Promise<Outcomes> {
-    const items = parts.map((part) => this.itemsOf(part));
-    const all = await this.request(items.flat()).catch(async (error: QuorumQError) => {
+  private attempt(byPart: readonly (readonly BatchItem[])[]): Promise<Outcomes> {
+    const items = byPart.flat();
+    return this.request(items, true).catch(async (error: QuorumQError) => {
       const isForOneCall = ["invalid_argument", "permission_denied"].includes(error.code);
-      if (!isForOneCall || parts.length === 1) return items.flat().map(() => error);
+      if (!isForOneCall || byPart.length === 1) return items.map(() => error);
       // One call's queue or options must not fail the other calls in the batch.
       const outcomes: BatchOutcome<Enqueued>[] = [];
-      for (const some of items)
-        outcomes.push(...(await this.request(some).catch((e) => some.map(() => e))));
+      for (const some of byPart)
+        outcomes.push(...(await this.request(some, false).catch((e) => some.map(() => e))));
       return outcomes;
     });
-    // From here on, each error says by itself whether its task may exist.
-    this.isUncertain = false;
-    this.isUnanswered = false;
-    return all;
   }
 
   private itemsOf({
@@ -143,10 +179,10 @@ class HttpFrame implements SentFrame, RequestObserver {
     call,
     isJson,
   }: StreamPart): readonly BatchItem[] {
-    const { clock, random } = this.http.effects;
+    const { clock } = this.http.effects;
     const { shared, unique } = options.task;
     const fields = fieldsOf(options.task);
-    const prefix = unique || shared.idempotencyKey !== undefined ? "" : randomHex(random, 16);
+    const prefix = unique || shared.idempotencyKey !== undefined ? "" : this.newKey();
     // A retry finds the unique task of the first attempt only if that is sure to hold the key still.
     const heldUntilMs = clock.monotonicMs() + (unique?.uniqueSeconds ?? 0) * 1000;
     const isHeld = heldUntilMs > (call?.deadlineMs ?? Number.POSITIVE_INFINITY);
@@ -158,8 +194,14 @@ class HttpFrame implements SentFrame, RequestObserver {
     });
   }
 
+  private newKey(): string {
+    const key = randomHex(this.http.effects.random, 16);
+    const shard = this.http.leaders.nextShard();
+    return shard === null ? key : keyInShard(shard, key);
+  }
+
   /** @throws QuorumQError if the whole batch has failed */
-  private async request(items: readonly BatchItem[]): Promise<Outcomes> {
+  private async request(items: readonly BatchItem[], reportsNoLeader: boolean): Promise<Outcomes> {
     const valid = items.filter(({ body }) => body !== null);
     const options = { timeoutMs: Number.POSITIVE_INFINITY, abortSignal: this.abort.signal };
     const batch = {
@@ -169,6 +211,7 @@ class HttpFrame implements SentFrame, RequestObserver {
       read: enqueuedOf,
       isRepeatable: (index: number) => valid[index]?.isRepeatable === true,
       observer: this,
+      reportsNoLeader,
     };
     try {
       const outcomes = valid.length === 0 ? [] : await requestBatch(this.http, options, batch);

@@ -6,7 +6,7 @@
  *
  * A frame is either waiting (for a stream, or after a retryable error) or unacknowledged on the
  * open stream. It is removed by its ack, by `forget`, by `close`, or when the server rejects this
- * client.
+ * client. If only some shards lack a leader, their tasks leave the window (`OpenTasks`).
  */
 
 import {
@@ -44,6 +44,7 @@ import { backoffMs } from "../retry.ts";
 import { createClientEffects } from "../system.ts";
 import {
   checkFrameParts,
+  type Failures,
   type FrameOutcome,
   frameError,
   OutboundFrame,
@@ -133,6 +134,8 @@ class RawProducerStream implements ProducerStream {
   /** Frames by their first sequence number, in send order. */
   private readonly frames = new RenewedMap<number, OutboundFrame>();
   private readonly messages = new SharedMessages((frames) => this.transmitShared(frames));
+  /** The frames that are kept for a shard without a leader. They take no part of the window. */
+  private readonly kept = new Set<OutboundFrame>();
   private isCombining = false;
   private bytesInFlight = 0;
   private nextSeq = 1;
@@ -144,7 +147,7 @@ class RawProducerStream implements ProducerStream {
   };
   private shardsLed: readonly number[] = [];
   private rotation = 0;
-  private retryTimer: TimerHandle | null = null;
+  private retry: { readonly round: number; readonly timer: TimerHandle } | null = null;
   private isClosed = false;
 
   constructor(
@@ -190,7 +193,7 @@ class RawProducerStream implements ProducerStream {
   }
 
   get hasCapacity(): boolean {
-    const slots = this.frames.size - this.messages.piggybacked;
+    const slots = this.frames.size - this.messages.piggybacked - this.kept.size;
     return slots < this.window && this.bytesInFlight < constants.clientWindowBytes;
   }
 
@@ -262,6 +265,7 @@ class RawProducerStream implements ProducerStream {
     this.isClosed = true;
     this.stopRetryTimer();
     this.frames.clear();
+    this.kept.clear();
     this.bytesInFlight = 0;
     return new Promise((resolve) => {
       this.session.close(resolve);
@@ -271,9 +275,13 @@ class RawProducerStream implements ProducerStream {
   private readonly drop = (frame: OutboundFrame): void => {
     if (this.frames.get(frame.seq) !== frame) return;
     this.frames.delete(frame.seq);
+    if (!this.kept.delete(frame)) this.leaveWindow(frame);
+  };
+
+  private leaveWindow(frame: OutboundFrame): void {
     this.messages.release(frame);
     this.bytesInFlight -= frame.payloadBytes;
-  };
+  }
 
   private nextBlockKey(): Uint8Array {
     const key = new Uint8Array(blockKeyBytes);
@@ -328,12 +336,12 @@ class RawProducerStream implements ProducerStream {
   /**
    * Builds the id of a block's first task, which selects the shard. Tasks with a `key` go to the
    * key's home shard, where its limits are cheapest to enforce. Other tasks go to a shard that the
-   * connected node leads, if any, which saves a hop.
+   * connected node leads, which saves a hop, or else to any that has a leader.
    */
   private runId({ parts }: OutboundFrame, blockKey: Uint8Array): Uint8Array {
     const key = parts[0]?.options.key ?? "";
     const shards = this.shardCount ?? 1;
-    const { shardsLed } = this;
+    const shardsLed = this.shardsLed.length > 0 ? this.shardsLed : this.session.ledShards;
     const rotation = this.rotation++;
     const next = shardsLed.length > 0 ? shardsLed[rotation % shardsLed.length] : rotation % shards;
     const shard = key === "" ? (next ?? 0) % shards : homeShardOfKey(key, shards);
@@ -362,28 +370,54 @@ class RawProducerStream implements ProducerStream {
         this.finish(frame, { kind: "failed", error: new QuorumQError("internal", text) });
         continue;
       }
-      frame.markAcked(failures?.slice(from, first));
-      if (frame.refusal === null) {
-        this.finish(frame, { kind: "acked", acks: event, first: from, isResent: frame.sends > 1 });
-      } else if (frame.mustMove) moveFor = frame.refusal;
-      else this.retryLater();
+      const own = failures?.slice(from, first);
+      const acked = { kind: "acked", acks: event, first: from, isResent: frame.sends > 1 } as const;
+      moveFor = this.acknowledge(frame, own, acked) ?? moveFor;
     }
-    if (moveFor !== null) this.session.move(moveFor);
+    if (moveFor !== null) this.session.moveIfUseful(moveFor);
     else if (this.frames.size === 0) this.session.moveHome();
   }
 
-  /** Resends the frames that got a retryable error, after a backoff. */
-  private retryLater(): void {
-    if (this.retryTimer !== null) return;
-    const { timers, random } = this.connection.effects;
-    let round = Number.POSITIVE_INFINITY;
-    for (const { refusal, failures } of this.frames.values()) {
-      if (refusal !== null) round = Math.min(round, failures - 1);
+  /** @returns the reason to try another node, or null */
+  private acknowledge(
+    frame: OutboundFrame,
+    failures: Failures | undefined,
+    acked: Extract<FrameOutcome, { kind: "acked" }>,
+  ): QuorumQError | null {
+    const servesOthers = (this.shardCount ?? 1) > 1 && this.session.ledShards.length > 0;
+    const open = failures && servesOthers ? frame.openTasks(failures) : null;
+    frame.markAcked(failures);
+    const { refusal, refusals = 0 } = frame;
+    if (refusal === null) {
+      this.finish(frame, acked);
+      return null;
     }
-    this.retryTimer = timers.after(backoffMs(round, random), () => {
-      this.retryTimer = null;
+    if (open?.isKept === false) {
+      // Its open tasks had no effect, whatever the others had.
+      frame.isUncertain = false;
+      this.finish(frame, { ...acked, open });
+      return (refusals + 1) % constants.clientNoLeaderAttempts === 0 ? refusal : null;
+    }
+    if (open) {
+      if (!this.kept.has(frame)) this.leaveWindow(frame);
+      this.kept.add(frame);
+      frame.done({ ...acked, open });
+    }
+    if (!frame.mustMove || refusal.code === "no_leader") this.retryLater(frame);
+    return frame.mustMove ? refusal : null;
+  }
+
+  /** Resends the frames that got a retryable error, after the shortest of their backoffs. */
+  private retryLater({ failures }: OutboundFrame): void {
+    const round = failures - 1;
+    if (this.retry !== null && this.retry.round <= round) return;
+    const { timers, random } = this.connection.effects;
+    this.stopRetryTimer();
+    const timer = timers.after(backoffMs(round, random), () => {
+      this.retry = null;
       for (const frame of this.frames.values()) if (frame.refusal !== null) this.transmit(frame);
     });
+    this.retry = { round, timer };
   }
 
   private lost(): void {
@@ -398,8 +432,8 @@ class RawProducerStream implements ProducerStream {
   }
 
   private stopRetryTimer(): void {
-    this.retryTimer?.cancel();
-    this.retryTimer = null;
+    this.retry?.timer.cancel();
+    this.retry = null;
   }
 
   private finish(frame: OutboundFrame, outcome: FrameOutcome): void {

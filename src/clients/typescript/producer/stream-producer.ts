@@ -6,6 +6,7 @@
  */
 
 import type { CreateAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
+import { present } from "../../../common/base/assert.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { keepsExisting } from "../../../common/base/task/unique.ts";
@@ -29,7 +30,7 @@ import {
   type PendingFrame,
   WaitingParts,
 } from "./create-call.ts";
-import type { FrameOutcome } from "./create-frame.ts";
+import type { Failures, FrameOutcome, OpenTasks } from "./create-frame.ts";
 import {
   type EncodedOptions,
   type EnqueueItem,
@@ -40,6 +41,7 @@ import {
   uniqueGroup,
 } from "./create-input.ts";
 import type { EnqueueCallOptions, ProducerDeps, TaskProducer } from "./options.ts";
+import { orderKeysOf, ReturnedParts } from "./returned-parts.ts";
 import { type SendSpan, SendSpans } from "./spans.ts";
 import type { TaskStream, TaskStreamEvents } from "./task-stream.ts";
 
@@ -59,6 +61,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
   private readonly spans: SendSpans | null;
   private readonly calls = new PendingCalls();
   private readonly waiting = new WaitingParts();
+  private readonly returned: ReturnedParts;
   /** Encoded default options, by queue. */
   private readonly plainOptions = new Map<string, EncodedOptions>();
   /** The encoded default options of definitions. */
@@ -82,6 +85,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     this.spans = tracing ? new SendSpans(new ClientTracer(tracing), effects.timers) : null;
     this.logger = deps.logger ?? silentLogger;
     this.timeoutMs = deps.timeoutMs ?? defaultCallTimeoutMs;
+    this.returned = new ReturnedParts(effects, this.waiting, () => this.schedulePump());
     this.stream = openStream({
       opened: ({ nodeId }) => this.emit("connected", { nodeId }),
       cluster: (nodes) => this.emit("cluster", { nodes }),
@@ -169,7 +173,8 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     // A call that stays keeps its frames, and thus the other calls in them.
     for (let size = -1; size !== calls.size; ) {
       size = calls.size;
-      for (const call of calls) if (isResentWithout(calls, call)) calls.delete(call);
+      for (const call of calls)
+        if (call.frames.some((frame) => isResentWithout(calls, frame))) calls.delete(call);
     }
     for (const call of calls) this.failCall(call, timeoutOf(call, this.stream.lastError, false));
     this.schedulePump();
@@ -287,7 +292,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     this.waiting.frameEnded(frame);
     switch (outcome.kind) {
       case "acked":
-        this.acked(frame, outcome.acks, outcome.first);
+        this.acked(frame, outcome.acks, outcome.first, outcome.open);
         break;
       case "failed":
         this.rejectFrame(frame, outcome.error);
@@ -301,7 +306,12 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     this.schedulePump();
   }
 
-  private acked(frame: PendingFrame, encoded: { decode(): CreateAcks }, first: number): void {
+  private acked(
+    frame: PendingFrame,
+    encoded: { decode(): CreateAcks },
+    first: number,
+    open?: OpenTasks,
+  ): void {
     let acks: CreateAcks;
     try {
       acks = encoded.decode();
@@ -315,7 +325,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     for (const part of frame.parts) {
       const { call, count, index } = part;
       for (let i = 0; i < count; i++, at++) {
-        if (call.isFinished) continue;
+        if (call.isFinished || open?.isOpen[at - first]) continue;
         const failure = failures[at];
         // Without the user's key, a duplicate can only be the SDK's own earlier attempt.
         const outcome = outcomes[at];
@@ -326,8 +336,32 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
           : call.created(index + i, taskId, duplicate, outcome);
         if (isLast) this.forgetCall(call, taskId);
       }
-      detachFrame(call, frame);
+      if (!open?.isKept) detachFrame(call, frame);
     }
+    if (open) this.repeatLater(frame, open, failures.slice(first));
+  }
+
+  private repeatLater(
+    frame: PendingFrame,
+    { isOpen, isKept }: OpenTasks,
+    failures: Failures,
+  ): void {
+    const parts = openParts(frame.parts, isOpen);
+    if (isKept) {
+      frame.stalledKeys = orderKeysOf(parts);
+      this.waiting.stall(frame.stalledKeys);
+      if (parts.length === 0) frame.sent?.forget();
+      return;
+    }
+    const error = errorOfAck(present(failures[isOpen.indexOf(true)], "an open task has failed"));
+    // The tasks of a shard that stays down must leave room for those of the others.
+    const isFull = !this.hasCapacity();
+    const isDropped = ({ refusals }: CallPart) =>
+      isFull && refusals >= constants.clientNoLeaderAttempts;
+    this.rejectParts(parts.filter(isDropped), error);
+    const repeated = parts.filter((part) => !isDropped(part));
+    for (const { call } of repeated) call.refusal = error;
+    if (repeated.length > 0) this.returned.add(repeated);
   }
 
   private rejectTask(call: CreateCall, index: number, error: QuorumQError): boolean {
@@ -336,16 +370,40 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
   }
 
   private rejectFrame(frame: PendingFrame, error: QuorumQError): void {
-    for (const { call, count, index } of frame.parts) {
+    this.rejectParts(frame.parts, error);
+    for (const { call } of frame.parts) detachFrame(call, frame);
+  }
+
+  private rejectParts(parts: readonly CallPart[], error: QuorumQError): void {
+    for (const { call, count, index } of parts) {
       for (let i = 0; i < count && !call.isFinished; i++) {
         if (this.rejectTask(call, index + i, error)) this.forgetCall(call);
       }
-      detachFrame(call, frame);
     }
   }
 
   private failCall(call: CreateCall, error: QuorumQError): void {
     call.fail(error);
+    this.abandonCall(call, error);
+  }
+
+  /** Times out a call. If some of its tasks have an outcome, each of the others gets its own. */
+  private expireCall(call: CreateCall, expired: ReadonlySet<CreateCall>): void {
+    const doubtful = call.frames.filter(
+      (one) => one.sent?.mayHaveHappened || isResentWithout(expired, one),
+    );
+    const errorOf = (isInDoubt: boolean) => timeoutOf(call, this.stream.lastError, isInDoubt);
+    const error = errorOf(doubtful.length > 0);
+    if (call.hasOutcomes) {
+      for (const { call: owner, index, count } of doubtful.flatMap(({ parts }) => parts)) {
+        for (let i = 0; owner === call && i < count; i++) call.rejected(index + i, error);
+      }
+    }
+    call.rejectRest(call.hasOutcomes ? errorOf(false) : error);
+    this.abandonCall(call, error);
+  }
+
+  private abandonCall(call: CreateCall, error: QuorumQError): void {
     this.spans?.failed(call, error);
     this.waiting.release(call);
     for (const frame of call.frames) {
@@ -364,6 +422,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     // The timer would keep the process alive.
     this.deadline?.timer.cancel();
     this.deadline = null;
+    this.returned.flush();
     for (const resolve of this.idleWaiters.splice(0)) resolve();
   }
 
@@ -391,8 +450,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     for (const call of expired) {
       const cutoffMs = nowMs - constants.clientAckMs;
       isStalled ||= call.frames.some(({ sent }) => (sent?.unansweredSinceMs ?? nowMs) < cutoffMs);
-      const isInDoubt = mayHaveEffect(call) || isResentWithout(expired, call);
-      this.failCall(call, timeoutOf(call, this.stream.lastError, isInDoubt));
+      this.expireCall(call, expired);
     }
     if (this.calls.size > 0) this.watchDeadline(earliest);
     // A stream without an ack for this long is presumed dead, so its frames are resent on a new
@@ -424,11 +482,23 @@ function mayHaveEffect({ hasOutcomes, frames }: CreateCall): boolean {
   return hasOutcomes || frames.some(({ sent }) => sent?.mayHaveHappened);
 }
 
-/** Returns whether another call still needs a frame with this call's tasks when `ending` have failed. */
-function isResentWithout(ending: ReadonlySet<CreateCall>, { frames }: CreateCall): boolean {
-  return frames.some(({ parts }) =>
-    parts.some(({ call }) => !call.isFinished && !ending.has(call)),
-  );
+/** Returns whether another call still needs the frame when `ending` have failed. */
+function isResentWithout(ending: ReadonlySet<CreateCall>, { parts }: PendingFrame): boolean {
+  return parts.some(({ call }) => !call.isFinished && !ending.has(call));
+}
+
+/** Returns a new part for each range of open tasks whose call still waits. */
+function openParts(parts: readonly CallPart[], isOpen: readonly boolean[]): CallPart[] {
+  const found: CallPart[] = [];
+  let at = 0;
+  for (const part of parts) {
+    for (let from = 0, to = 0; from < part.count && !part.call.isFinished; from = ++to) {
+      while (to < part.count && isOpen[at + to]) to++;
+      if (to > from) found.push(part.repeat(from, to));
+    }
+    at += part.count;
+  }
+  return found;
 }
 
 /** Returns when a call fails: at its deadline, or with the calls of its frames if they soon do. */
@@ -445,6 +515,7 @@ function timeoutOf(call: CreateCall, lastError: string, isInDoubt: boolean): Quo
   const why = lastError === "" ? "" : `: ${lastError}`;
   let cause: QuorumQError | undefined;
   for (const { sent } of call.frames) cause ??= sent?.refusal ?? undefined;
+  cause ??= call.refusal;
   const reason = cause === undefined ? why : `: ${cause.message}`;
   if (isInDoubt) {
     const text = `no response in time, the request may have taken effect${why || reason}`;

@@ -46,7 +46,8 @@ export interface TaskStream {
    * Sends up to 256 tasks as one frame. Either all have the same queue and priority and no
    * idempotency key, or each has such a key, or each is unique. The payloads must not be modified
    * until the ack.
-   * @param done - called once, asynchronously; not called after `forget` or `close`
+   * @param done - called asynchronously, once unless the frame is kept (`OpenTasks`); not called after
+   *   `forget` or `close`
    * @throws QuorumQError invalid_argument if the tasks cannot share a frame, payload_too_large,
    *   overloaded if the window is full, or closed
    */

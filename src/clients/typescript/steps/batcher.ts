@@ -125,7 +125,12 @@ export class StepBatcher {
   private async post(bodies: readonly string[]): Promise<readonly ItemResult[]> {
     const body = `{"items":[${bodies.join()}]}`;
     // Since every item is idempotent, an earlier attempt casts no doubt on an error.
-    const kind = { method: "POST", isRepeatable: true, changes: false } as const;
+    const kind = {
+      method: "POST",
+      isRepeatable: true,
+      changes: false,
+      reportsNoLeader: true,
+    } as const;
     try {
       const { signal } = this.closing;
       signal.throwIfAborted();

@@ -8,6 +8,7 @@
  * | open       | requests may be sent           | connecting (lost), idle (rejected)  |
  * | closed     | closed permanently by `close`  |                                     |
  */
+
 import type { AckFailure, SettleAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
 import type { ResultInput } from "../../../common/api/protobuf/settle-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
@@ -16,6 +17,7 @@ import { QuorumQError } from "../errors.ts";
 import { requestBatch } from "../http/batch.ts";
 import { jsonField } from "../http/json-source.ts";
 import type { HttpRequester, RequestSpec } from "../http/request.ts";
+import { isLeaderless } from "../retry.ts";
 import { createClientEffects } from "../system.ts";
 import { Connector } from "./connector.ts";
 import {
@@ -193,7 +195,12 @@ export class HttpTransport implements WorkerTransport {
     signal: AbortSignal,
   ): Promise<readonly (QuorumQError | undefined)[]> {
     const batch = { path: "/v1/tasks/bulk/results", name: "results", bodies };
-    const request = { ...batch, read: () => undefined, isRepeatable: () => true };
+    const request = {
+      ...batch,
+      read: () => undefined,
+      isRepeatable: () => true,
+      reportsNoLeader: true,
+    };
     try {
       return await requestBatch(this.http, { abortSignal: signal }, request);
     } catch (thrown) {
@@ -221,7 +228,13 @@ export class HttpTransport implements WorkerTransport {
     const path = `/v1/tasks/${encodeURIComponent(claim.id)}`;
     const body = JSON.stringify(fields);
     const isHeartbeat = action === "heartbeat";
-    const spec = { ...writing, path: `${path}/${action}`, body, keepsLeaseLost: isHeartbeat };
+    const spec = {
+      ...writing,
+      path: `${path}/${action}`,
+      body,
+      keepsLeaseLost: isHeartbeat,
+      reportsNoLeader: true,
+    };
     this.send([claim], async (signal) => {
       const response = await this.request(spec, signal).catch(rejectionOf);
       const failure = response instanceof QuorumQError ? response : undefined;
@@ -264,7 +277,8 @@ export class HttpTransport implements WorkerTransport {
   }
 
   move(reason: QuorumQError): void {
-    if (this.session !== null) this.drop(reason);
+    // After no_leader, the requester looks for a better node without aborting any request.
+    if (this.session !== null && reason.code !== "no_leader") this.drop(reason);
   }
 
   /** Ends the session after a failed request, and reconnects unless the error is permanent. */
@@ -319,6 +333,7 @@ function claimOf({ taskId, leaseToken }: ResultInput): Claim {
 /** Returns the error with which a node rejected one request. @throws a failure of the connection */
 function rejectionOf(thrown: unknown): QuorumQError {
   const error = asQuorumQError(thrown);
+  if (isLeaderless(error)) return error;
   if (["timeout", "unknown_outcome", "unauthenticated"].includes(error.code)) throw error;
   return error;
 }

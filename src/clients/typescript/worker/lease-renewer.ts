@@ -119,14 +119,11 @@ export class LeaseRenewer {
       lose(held, leaseLost(error));
       return;
     }
-    if (this.isPartitioned(error.code)) {
-      stream.move(error);
-    } else {
-      const isUrgent = held.isRenewalAwaited || held.firstEndsMs < Number.POSITIVE_INFINITY;
-      const delayMsMax = isUrgent ? constants.clientFirstHeartbeatMs : this.intervalMsMax;
-      held.renewAtMs = effects.clock.monotonicMs() + Math.min(held.leaseMs / 12, delayMsMax);
-      this.watch();
-    }
+    const isUrgent = held.isRenewalAwaited || held.firstEndsMs < Number.POSITIVE_INFINITY;
+    const delayMsMax = isUrgent ? constants.clientFirstHeartbeatMs : this.intervalMsMax;
+    held.renewAtMs = effects.clock.monotonicMs() + Math.min(held.leaseMs / 12, delayMsMax);
+    this.watch();
+    if (this.isPartitioned(error.code)) stream.move(error);
   }
 
   /**

@@ -41,6 +41,9 @@ export interface SettlerEvents {
   unstorable(error: QuorumQError, taskId: string): void;
 }
 
+/** Keeps the backoff below a second, since a shard that is down shares it with one in an election. */
+const leaderlessRoundMax = 3;
+
 export class Settler {
   private readonly effects: ClientEffects;
   private readonly stream: WorkerTransport;
@@ -54,6 +57,9 @@ export class Settler {
   /** Whether settlements will be written at the end of this event-loop iteration. */
   isFlushDue = false;
   private retryTimer: TimerHandle | null = null;
+  /** The tasks whose shard has no leader. They have their own backoff, and hold up no others. */
+  private leaderless: LeasedTask[] = [];
+  private leaderlessTimer: TimerHandle | null = null;
   /** The largest result that the connected node accepts. */
   private resultBytes = assumedSizeLimits.payloadBytes;
 
@@ -196,7 +202,13 @@ export class Settler {
       return;
     }
     const attempts = held.failures + 1;
-    switch (decideRetry({ code: error.code, attempts, isRepeatable: true })) {
+    const next = decideRetry({ code: error.code, attempts, isRepeatable: true });
+    if (error.code === "no_leader") {
+      this.awaitLeader(held);
+      if (next === "elsewhere") this.stream.move(error);
+      return;
+    }
+    switch (next) {
       case "elsewhere":
         this.unsent.push(held);
         this.stream.move(error);
@@ -216,6 +228,17 @@ export class Settler {
     this.retryTimer ??= this.effects.timers.after(backoffMs(round, this.effects.random), () => {
       this.retryTimer = null;
       this.flush();
+    });
+  }
+
+  private awaitLeader(held: LeasedTask): void {
+    const { timers, random } = this.effects;
+    const round = Math.min(held.failures++, leaderlessRoundMax);
+    this.leaderless.push(held);
+    this.leaderlessTimer ??= timers.after(backoffMs(round, random), () => {
+      this.leaderlessTimer = null;
+      this.unsent.push(...this.leaderless.splice(0));
+      if (this.retryTimer === null) this.flush();
     });
   }
 
@@ -316,6 +339,9 @@ export class Settler {
   private stopRetryTimer(): void {
     this.retryTimer?.cancel();
     this.retryTimer = null;
+    this.leaderlessTimer?.cancel();
+    this.leaderlessTimer = null;
+    this.leaderless = [];
   }
 }
 

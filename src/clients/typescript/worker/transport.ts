@@ -107,7 +107,10 @@ export interface WorkerTransport {
     options: { readonly extendSeconds: number; readonly note?: ProgressReport },
   ): void;
   abandon(claim: Claim): void;
-  /** Abandons the current stream and reconnects to the leader or the next endpoint. */
+  /**
+   * Abandons the current stream and reconnects to the leader or the next endpoint. After `no_leader`
+   * it may stay, because it serves the other shards.
+   */
   move(reason: QuorumQError): void;
   /** Reconnects with a short backoff from now on, because the process is about to end. */
   beginShutdown(): void;

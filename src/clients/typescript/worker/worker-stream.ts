@@ -136,7 +136,7 @@ export function createWorkerStream(
     nack: ({ id, leaseToken }, nack) => session.write(encodeNack(id, leaseToken, nack)),
     heartbeat: ({ id, leaseToken }, beat) => session.write(encodeHeartbeat(id, leaseToken, beat)),
     abandon: ({ id, leaseToken }) => session.write(encodeAbandon(id, leaseToken)),
-    move: (reason) => session.move(reason),
+    move: (reason) => session.moveIfUseful(reason),
     beginShutdown: () => session.beginShutdown(),
     close: () => new Promise((resolve) => session.close(resolve, encodeStop())),
   };

@@ -29,7 +29,11 @@ export function closeServers(): void {
   }
 }
 
-export async function listen(respond: Responder): Promise<ScriptedServer> {
+/** @param nodes - the list of nodes that it reports, if any */
+export async function listen(
+  respond: Responder,
+  nodes?: readonly object[],
+): Promise<ScriptedServer> {
   const seen: Seen[] = [];
   const server = createServer((request, response) => {
     let text = "";
@@ -39,7 +43,7 @@ export async function listen(respond: Responder): Promise<ScriptedServer> {
     request.on("end", () => {
       const { url = "", method = "", headers } = request;
       // A client with several endpoints first checks their cluster ids.
-      if (url === "/v1/cluster/nodes") return json(response, 404, {});
+      if (url === "/v1/cluster/nodes") return json(response, nodes ? 200 : 404, { nodes });
       const body: unknown = text === "" ? undefined : JSON.parse(text);
       seen.push({ method, path: url, authorization: headers.authorization, body });
       respond(request, response, body);

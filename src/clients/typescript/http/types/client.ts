@@ -26,4 +26,6 @@ export interface HttpClientOptions {
   readonly effects?: ClientEffects | undefined;
   /** Whether calls fail over to the other nodes that the cluster lists. Defaults to false. */
   readonly discover?: boolean | undefined;
+  /** Accepts lists and counts that lack unavailable shards, and receives the numbers of those. */
+  readonly onMissingShards?: ((shards: readonly number[]) => void) | undefined;
 }
