@@ -26,7 +26,7 @@ import type { CliSession } from "./session.ts";
 import type { Terminal } from "./terminal.ts";
 
 export interface BackupDestination {
-  /** Whether it holds several backups by name. Otherwise it holds one, and names are ignored. */
+  /** Whether it holds several backups by name. Otherwise it holds one; see `ownName`. */
   readonly isFolder: boolean;
   /** Returns the path or URL of a backup; "-" is standard output. */
   pathOf(name: string): string;
@@ -60,7 +60,17 @@ function stdoutDestination({ stdout }: Pick<Terminal, "stdout">): BackupDestinat
 }
 
 function fileDestination(file: string): BackupDestination {
-  return { ...noFolder, pathOf: () => file, save: (_name, archive) => saveFile(file, archive) };
+  const pathOf = (name: string) => ownName(file, name);
+  return { ...noFolder, pathOf, save: (name, archive) => saveFile(pathOf(name), archive) };
+}
+
+/** What the name of an incomplete backup has before its extension. */
+export const incompleteMark = ".INCOMPLETE";
+
+/** Returns the name that the operator has chosen. An incomplete backup must not replace that file. */
+function ownName(chosen: string, name: string): string {
+  if (!name.includes(incompleteMark)) return chosen;
+  return chosen.replace(/(?:\.tar\.gz|\.tgz)?$/u, `${incompleteMark}$&`);
 }
 
 function folderDestination(folder: string): BackupDestination {
@@ -106,7 +116,7 @@ function objectDestination(
   const { bucket, key } = placeOf(url);
   const store = new ObjectStore(settings, timers);
   const isFolder = key === "" || key.endsWith("/");
-  const at = (name: string) => ({ bucket, key: isFolder ? key + name : key });
+  const at = (name: string) => ({ bucket, key: isFolder ? key + name : ownName(key, name) });
   return {
     isFolder,
     pathOf: (name) => `s3://${bucket}/${at(name).key}`,

@@ -10,6 +10,8 @@ export const cliExitCodes = {
   notFound: 4,
   /** The request conflicts with the server's state, such as a reused key or a finished task. */
   conflict: 5,
+  /** A backup was written, but lacks the shards that were unavailable. */
+  incomplete: 6,
   usage: 64,
   /** Invalid input: not JSON, too large, or out of range. */
   data: 65,

@@ -2,9 +2,11 @@
  * Formats command output. With `--json`, results and errors are one JSON document on standard
  * output, or one per line for long-running commands. Otherwise they are tables and lines of text.
  */
+
 import Table from "cli-table3";
 import { QuorumQError } from "../clients/typescript/errors.ts";
 import { compactJson } from "../clients/typescript/http/json-source.ts";
+import { missingShardsText } from "../common/base/missing-shards.ts";
 import { CliError, cliExitCodes, environmentError, exitCodeOfCode } from "./exit-codes.ts";
 import { printable, printableJson, type Terminal } from "./terminal.ts";
 
@@ -13,6 +15,7 @@ export class Output {
   private readonly terminal: Terminal;
   /** Whether a JSON list is open. */
   private hasList = false;
+  private readonly missingShards = new Set<number>();
 
   constructor(terminal: Terminal, isJson: boolean) {
     this.terminal = terminal;
@@ -23,6 +26,13 @@ export class Output {
   print(value: unknown, lines: () => readonly string[]): void {
     if (this.isJson) this.line(value);
     else for (const line of lines()) this.terminal.out(line);
+  }
+
+  /** Warns once of each shard that the result lacks. A JSON list ends with their numbers. */
+  warnOfMissing(shards: readonly number[]): void {
+    if (shards.every((shard) => this.missingShards.has(shard))) return;
+    for (const shard of shards) this.missingShards.add(shard);
+    this.terminal.note(`quorumq: warning: the result is incomplete: ${missingShardsText(shards)}`);
   }
 
   /** Prints one JSON line of a long-running command. */
@@ -43,7 +53,9 @@ export class Output {
 
   /** Closes a streamed JSON list. @param name - the list's field name, needed if it was empty */
   endList(name: string): void {
-    this.terminal.out(this.hasList ? "\n]}" : `{${toJson(name)}:[]}`);
+    const missing = [...this.missingShards].sort((a, b) => a - b);
+    const end = missing.length > 0 ? `],"missingShards":${toJson(missing)}}` : "]}";
+    this.terminal.out(this.hasList ? `\n${end}` : `{${toJson(name)}:[${end}`);
     this.hasList = false;
   }
 

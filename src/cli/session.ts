@@ -30,6 +30,7 @@ interface ClientOverrides {
   readonly timeoutMs?: number;
   /** Whether to fail over to the cluster's other nodes, which costs a request. */
   readonly discover?: boolean;
+  readonly onMissingShards?: (shards: readonly number[]) => void;
 }
 
 export class CliSession {
@@ -121,8 +122,14 @@ export class CliSession {
       timeoutMs: own.timeoutMs ?? timeoutMs,
       transport: "http",
       discover: own.discover ?? false,
+      onMissingShards: own.onMissingShards,
       effects: this.effects,
     });
+  }
+
+  /** Like `client`, for a command that only shows a list or counts: they may lack shards. */
+  viewClient(): Promise<Client> {
+    return this.client({ onMissingShards: (shards) => this.output.warnOfMissing(shards) });
   }
 
   /**

@@ -1,12 +1,18 @@
 /** `quorumq backup`: backs up a running node or cluster. */
+
 import { Readable, Transform } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { constants, createGzip } from "node:zlib";
 import { fetchNode } from "../../clients/typescript/http/direct-fetch.ts";
 import { parseResponse } from "../../clients/typescript/http/json-source.ts";
 import { errorOfBody } from "../../clients/typescript/http/request.ts";
+import { missingShardsHeader, missingShardsText } from "../../common/base/missing-shards.ts";
 import { systemErrorOf } from "../../common/base/system-errors.ts";
-import { type BackupDestination, backupDestination } from "../backup-destinations.ts";
+import {
+  type BackupDestination,
+  backupDestination,
+  incompleteMark,
+} from "../backup-destinations.ts";
 import { tokenText } from "../connection.ts";
 import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseSeconds } from "../flags.ts";
@@ -23,13 +29,23 @@ interface Backup {
   readonly file: string;
   readonly bytes: number;
   readonly seconds: number;
+  /** Present if the backup is incomplete. */
+  readonly missingShards?: readonly number[];
 }
 
+interface Download {
+  readonly archive: Readable;
+  readonly missingShards: readonly number[];
+  readonly abort: AbortController;
+}
+
+/** How long an election may take. */
+const electionMs = 2_000;
 /** Minimum time without data after which a download has failed. */
 const stallMs = 30_000;
 const keepMax = 10_000;
 const everyRange = { min: 60, max: 31_536_000 };
-const backupName = /^quorumq-\d{8}T\d{6}Z\.tar\.gz$/u;
+const backupName = /^quorumq-\d{8}T\d{6}Z(?:\.INCOMPLETE)?\.tar\.gz$/u;
 
 export async function runBackup(
   session: CliSession,
@@ -47,11 +63,9 @@ export async function runBackup(
     const backup = await backUp(session, destination, flags.local === true);
     if (kept !== null) await removeOlder(destination, kept);
     print(session, backup);
+    return backup.missingShards ? cliExitCodes.incomplete : cliExitCodes.ok;
   };
-  if (every === undefined) {
-    await take();
-    return cliExitCodes.ok;
-  }
+  if (every === undefined) return take();
   return repeat(session, parseSeconds("--every", every, everyRange) * 1000, take);
 }
 
@@ -59,7 +73,7 @@ export async function runBackup(
 async function repeat(
   session: CliSession,
   everyMs: number,
-  take: () => Promise<void>,
+  take: () => Promise<unknown>,
 ): Promise<number> {
   const end = new AbortController();
   session.terminal.onSignal(() => end.abort());
@@ -82,8 +96,10 @@ async function backUp(
   isLocal: boolean,
 ): Promise<Backup> {
   const from = session.effects.clock.monotonicMs();
-  const archive = await open(session, isLocal ? "?scope=node" : "");
-  const name = nameOf(new Date(session.effects.clock.wallMs()));
+  const query = `?allowIncomplete=true${isLocal ? "&scope=node" : ""}`;
+  const { archive, missingShards } = await openMostComplete(session, query);
+  const isComplete = missingShards.length === 0;
+  const name = nameOf(new Date(session.effects.clock.wallMs()), isComplete);
   let bytes = 0;
   const count = new Transform({
     transform(chunk: Buffer, _, done) {
@@ -108,11 +124,25 @@ async function backUp(
     throw new CliError(cliExitCodes.unavailable, "unavailable", text);
   }
   const seconds = (session.effects.clock.monotonicMs() - from) / 1000;
-  return { file: destination.pathOf(name), bytes, seconds: Math.round(seconds * 10) / 10 };
+  return {
+    file: destination.pathOf(name),
+    bytes,
+    seconds: Math.round(seconds * 10) / 10,
+    ...(!isComplete && { missingShards }),
+  };
+}
+
+/** Asks again for shards that are missing, because they may only be electing a leader. */
+async function openMostComplete(session: CliSession, query: string): Promise<Download> {
+  const first = await open(session, query);
+  if (first.missingShards.length === 0) return first;
+  first.abort.abort();
+  await session.sleep(electionMs);
+  return open(session, query);
 }
 
 /** Opens the archive stream of the first address that provides one. */
-async function open(session: CliSession, query: string): Promise<Readable> {
+async function open(session: CliSession, query: string): Promise<Download> {
   const { url: urls, token: source } = await session.connection();
   const tls = await session.loadTls();
   const token = await tokenText(source);
@@ -128,7 +158,12 @@ async function open(session: CliSession, query: string): Promise<Readable> {
         fetchNode(url, { ...given, tls, timers: session.effects.timers }),
       );
       if (response.status === 200 && response.body !== null) {
-        return Readable.from(chunksOf(session, response.body, abort), { objectMode: false });
+        const archive = Readable.from(chunksOf(session, response.body, abort), {
+          objectMode: false,
+        });
+        const missingShards =
+          response.headers.get(missingShardsHeader)?.split(",").map(Number) ?? [];
+        return { archive, missingShards, abort };
       }
       failure = errorOfBody(
         response.status,
@@ -167,18 +202,33 @@ function unreachable(base: string, { message, cause }: TypeError): CliError {
   return new CliError(cliExitCodes.unavailable, "unavailable", `${base}: ${reason}`);
 }
 
-function nameOf(time: Date): string {
+function nameOf(time: Date, isComplete: boolean): string {
   const text = time.toISOString().replace(/[-:]|\.\d+/gu, "");
-  return `quorumq-${text}.tar.gz`;
+  return `quorumq-${text}${isComplete ? "" : incompleteMark}.tar.gz`;
 }
 
+/**
+ * Keeps the newest complete backups, and as many incomplete ones, which thus never displace a complete
+ * one. An incomplete backup that is older than all of those is of no use.
+ */
 async function removeOlder(destination: BackupDestination, kept: number): Promise<void> {
   const names = (await destination.names()).filter((name) => backupName.test(name));
-  for (const name of names.sort().slice(0, -kept)) await destination.remove(name);
+  const complete = names.filter((name) => !name.includes(incompleteMark)).sort();
+  const incomplete = names.filter((name) => name.includes(incompleteMark)).sort();
+  const oldestKept = complete.at(-kept) ?? "";
+  const outdated = incomplete.filter(
+    (name, i) => name < oldestKept || i < incomplete.length - kept,
+  );
+  for (const name of [...complete.slice(0, -kept), ...outdated]) await destination.remove(name);
 }
 
 function print(session: CliSession, backup: Backup): void {
-  const { file, bytes, seconds } = backup;
+  const { file, bytes, seconds, missingShards } = backup;
+  if (missingShards) {
+    session.terminal.note(
+      `quorumq: the backup is INCOMPLETE: ${missingShardsText(missingShards)}; keep the last complete one`,
+    );
+  }
   if (file === "-") return;
   session.output.print(backup, () => [
     `${file}: ${(bytes / 1024 ** 2).toFixed(1)} MiB in ${seconds} s`,

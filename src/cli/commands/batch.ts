@@ -41,7 +41,7 @@ export function registerBatches({ program, act }: Registry): void {
     .action(
       act(async (session, _, flags) => {
         const filter = { ...listFlags.read(flags), limit: pageItems };
-        const found = (await session.client()).batches.list(filter);
+        const found = (await session.viewClient()).batches.list(filter);
         await session.output.list("batches", found, columns, row);
       }),
     );

@@ -33,7 +33,7 @@ export function registerElections({ program, act }: Registry): void {
     .description("print all elections with holder, fencing token and candidates")
     .action(
       act(async (session) => {
-        const found = (await session.client()).elections.list();
+        const found = (await session.viewClient()).elections.list();
         await session.output.list("elections", found, columns, rowOf);
       }),
     );

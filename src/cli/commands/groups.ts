@@ -15,7 +15,7 @@ export function registerGroups({ program, act }: Registry): void {
     .description("print all groups with the number of their members and resources")
     .action(
       act(async (session) => {
-        const found = (await session.client()).groups.list();
+        const found = (await session.viewClient()).groups.list();
         const columns = ["GROUP", "MEMBERS", "RESOURCES", "UNOWNED"];
         const rowOf = (one: GroupSummaryRecord) => [
           one.group,

@@ -29,7 +29,12 @@ export function registerLimits({ program, act }: Registry): void {
     .description("print all limits and their usage")
     .action(
       act(async (session) => {
-        await session.output.list("limits", (await session.client()).limits.list(), columns, row);
+        await session.output.list(
+          "limits",
+          (await session.viewClient()).limits.list(),
+          columns,
+          row,
+        );
       }),
     );
   limit

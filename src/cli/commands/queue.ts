@@ -51,7 +51,7 @@ export function registerQueues({ program, act }: Registry): void {
     .description("print all queues with their task counts and rates")
     .action(
       act(async (session) => {
-        const { queues } = await session.client();
+        const { queues } = await session.viewClient();
         await session.output.list("queues", queues.list(), queueColumns, queueRow);
       }),
     );
@@ -134,7 +134,7 @@ type QueueAction<Flags> = (
 ) => Promise<void>;
 
 async function printQueue(session: CliSession, queue: string): Promise<void> {
-  const record = await (await session.client()).queues.get(queue);
+  const record = await (await session.viewClient()).queues.get(queue);
   session.output.print(record, () => [session.output.table(queueColumns, [queueRow(record)])]);
 }
 
@@ -173,7 +173,7 @@ function showSettings({ output, terminal }: CliSession, record: QueueSettingsRec
 }
 
 async function printBlockedKeys(session: CliSession, queue: string): Promise<void> {
-  const keys = (await session.client()).queues.listBlockedKeys(queue);
+  const keys = (await session.viewClient()).queues.listBlockedKeys(queue);
   const columns = ["FAIRNESS KEY", "TASK", "REASON", "SINCE", "WAITING"];
   await session.output.list("keys", keys, columns, (key) => {
     return [key.fairnessKey, key.taskId, key.failureReason, key.since, key.waiting];

@@ -42,7 +42,7 @@ export function registerSchedules({ program, act }: Registry): void {
     .description("print all schedules with their next run times")
     .action(
       act(async (session) => {
-        const { schedules } = await session.client();
+        const { schedules } = await session.viewClient();
         await session.output.list("schedules", schedules.list(), columns, row);
       }),
     );

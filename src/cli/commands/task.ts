@@ -191,7 +191,7 @@ async function runTaskList(session: CliSession, _: Args, flags: TaskFlags): Prom
     flags.all === true
       ? Number.POSITIVE_INFINITY
       : parseCount("--limit", flags.limit ?? "100", { min: 1, max: 1e9 });
-  const client = await session.client();
+  const client = await session.viewClient();
   const filter = {
     ...taskFlags.list.read(flags),
     order: parseChoice("--order", flags.order ?? "newest", ["newest", "oldest"]),
@@ -225,13 +225,14 @@ async function runTaskErrors(session: CliSession, _: Args, flags: TaskFlags): Pr
   const { output, terminal } = session;
   const filter = taskFlags.errors.read(flags);
   const { state } = filter;
-  const { items: groups, isExact } = await (await session.client()).tasks.listErrors(filter);
+  const { tasks } = await session.viewClient();
+  const { items: groups, isExact, missingShards } = await tasks.listErrors(filter);
   const rows = groups.map((group) => {
     const { fingerprint, queue, count, firstAt, lastAt, taskId, location = "" } = group;
     const error = [group.type, group.message].filter(Boolean).join(": ");
     return [fingerprint, queue, count, firstAt, lastAt, shortTaskId(taskId), error, location];
   });
-  output.print({ groups, isExact }, () =>
+  output.print({ groups, isExact, missingShards }, () =>
     rows.length === 0 ? [] : [output.table(errorColumns, rows)],
   );
   if (output.isJson) return;

@@ -5,6 +5,7 @@ import { QuorumQError } from "../../clients/typescript/errors.ts";
 import { fetchText } from "../../clients/typescript/http/direct-fetch.ts";
 import type { ClientTls } from "../../clients/typescript/tls.ts";
 import type { ClusterNodeRecord, QueueRecord } from "../../common/api/generated/types.ts";
+import { missingShardsText } from "../../common/base/missing-shards.ts";
 import { TopQueues } from "../../common/base/top-queues.ts";
 import { tokenText } from "../connection.ts";
 import { Exposition, quantileBetween } from "../exposition.ts";
@@ -58,6 +59,8 @@ interface Scrape {
 export class TopSampler {
   private readonly session: CliSession;
   private client: Client | null = null;
+  /** The shards that the counts of the current pass over the queues lack. */
+  private missingShards: readonly number[] = [];
   private token: string | null = null;
   private tls: ClientTls | undefined;
   private scrapes = new Map<string, Scrape>();
@@ -73,7 +76,10 @@ export class TopSampler {
 
   /** Takes one sample. @throws QuorumQError if no node responds */
   async sample(): Promise<TopSample> {
-    this.client ??= await this.session.client();
+    const onMissingShards = (shards: readonly number[]) => {
+      this.missingShards = shards;
+    };
+    this.client ??= await this.session.client({ onMissingShards });
     const { nodes } = await this.client.cluster.getNodes();
     const [loads, queues] = await Promise.all([this.loads(nodes), this.queues(this.client)]);
     const at = new Date(this.session.effects.clock.wallMs()).toISOString();
@@ -103,13 +109,19 @@ export class TopSampler {
     const { chosen, omitted } = notable.choose();
     const samples = Math.ceil(this.known.size / queuesPerSample);
     const rest = omitted > 0 ? `${omitted} queues are not shown; ` : "";
-    const note = samples > 1 ? `${rest}queue counts are up to ${samples} samples old` : undefined;
+    const age = samples > 1 ? `${rest}queue counts are up to ${samples} samples old` : undefined;
+    const { missingShards } = this;
+    const note =
+      missingShards.length > 0
+        ? `queue counts are incomplete: ${missingShardsText(missingShards)}`
+        : age;
     return { queues: chosen, note };
   }
 
   /** Reads the next page of queues. @returns whether it was the last one */
   private async readQueues(client: Client): Promise<boolean> {
     const { from, known } = this;
+    if (from === undefined) this.missingShards = [];
     const { items: queues, cursor } = await client.queues.list({
       limit: queuesPerSample,
       ...(from !== undefined && { cursor: from }),

@@ -4,7 +4,7 @@ import type { CliSession } from "../session.ts";
 const columns = ["WORKER", "QUEUES", "TASKS", "BUSY SINCE", "NODE", "ADDRESS", "CLIENT"];
 
 export async function runWorkerList(session: CliSession): Promise<void> {
-  const { workers } = await session.client();
+  const { workers } = await session.viewClient();
   await session.output.list("workers", workers.list(), columns, (worker) => {
     const { workerId, queues, tasks, oldest, node = "", address = "", client = "" } = worker;
     const since = oldest[0]?.since ?? "idle";

@@ -99,7 +99,7 @@ async function runWorkflowList(
     ...listFlags.read(flags),
     order: parseChoice("--order", flags.order ?? "newest", ["newest", "oldest"]),
   };
-  const { workflows } = await session.client();
+  const { workflows } = await session.viewClient();
   const found = scanPages(session.terminal, (cursor) => workflows.list({ ...filter, cursor }));
   return session.output.list("workflows", found, columns, row);
 }

@@ -137,6 +137,7 @@ class Run {
     let response: Body | null = null;
     await this.recorder.eventually(route, async () => {
       response = (await this.recorder.send<Body>(route, body)).body;
+      if ("missingShards" in Object(response)) response = null;
       return response !== null;
     });
     if (response === null) throw new Error(`${route} keeps failing`);

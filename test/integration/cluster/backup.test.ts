@@ -156,7 +156,7 @@ test("a cluster whose nodes hold only some shards is restored from a backup or i
   const compacted = await runQuorumq(["compact", "--url", first.url]);
   assert.match(compacted.stdout, /n1 .*\nn2 .*\nn3 /u);
   await third.kill();
-  assert.match((await backUp(part)).stderr, /shard \d cannot be copied/u);
+  assert.match((await backUp(part)).stderr, /INCOMPLETE: shard \d is missing/u);
   assert.equal((await backUp(part, "--local")).code, 0);
   await second.kill();
 

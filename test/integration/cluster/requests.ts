@@ -18,7 +18,7 @@ const servedWithinMs = 20_000;
 
 /** Returns whether the response tells the client to repeat an idempotent request. */
 export function isRetryable({ status, body }: Reply): boolean {
-  return status === 307 || retryableCodes.includes(String(body["code"]));
+  return status === 307 || "missingShards" in body || retryableCodes.includes(String(body["code"]));
 }
 
 /**
