@@ -208,6 +208,8 @@ export interface PendingFrame {
   sent: SentFrame | null;
   /** The task keys that are stalled until the frame ends, because the stream has kept it. */
   stalledKeys: readonly string[] | null;
+  /** If the stream has kept it: by position, whether the task has never had a final ack. */
+  isOpen: readonly boolean[] | null;
 }
 
 /** The most groups that are searched for one frame, which bounds the time that it takes. */
@@ -376,7 +378,7 @@ export class WaitingParts {
 
   private frameOf(parts: readonly CallPart[]): PendingFrame {
     const isKeyed = parts[0]?.options.group === keyedGroup;
-    const frame: PendingFrame = { parts, isKeyed, sent: null, stalledKeys: null };
+    const frame: PendingFrame = { parts, isKeyed, sent: null, stalledKeys: null, isOpen: null };
     // One array is shared by all calls that have no other frame, which is nearly all of them.
     const alone = [frame];
     for (const { call, options } of parts) {

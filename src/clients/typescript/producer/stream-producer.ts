@@ -346,13 +346,11 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     { isOpen, isKept }: OpenTasks,
     failures: Failures,
   ): void {
-    const parts = openParts(frame.parts, isOpen);
     if (isKept) {
-      frame.stalledKeys = orderKeysOf(parts);
-      this.waiting.stall(frame.stalledKeys);
-      if (parts.length === 0) frame.sent?.forget();
+      this.keep(frame, isOpen);
       return;
     }
+    const parts = openParts(frame.parts, isOpen).filter(isAwaited);
     const error = errorOfAck(present(failures[isOpen.indexOf(true)], "an open task has failed"));
     // The tasks of a shard that stays down must leave room for those of the others.
     const isFull = !this.hasCapacity();
@@ -362,6 +360,22 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     const repeated = parts.filter((part) => !isDropped(part));
     for (const { call } of repeated) call.refusal = error;
     if (repeated.length > 0) this.returned.add(repeated);
+  }
+
+  /**
+   * Stalls the keys of a kept frame's open tasks, or abandons it if no call waits for them. The frame
+   * also repeats the tasks of calls that have timed out, which later tasks of their keys must not overtake.
+   */
+  private keep(frame: PendingFrame, isOpen: readonly boolean[]): void {
+    // A task that was acknowledged once is stored, whatever a later attempt finds.
+    frame.isOpen = frame.isOpen?.map((was, i) => was && isOpen[i] === true) ?? isOpen;
+    const parts = openParts(frame.parts, frame.isOpen);
+    if (!parts.some(isAwaited)) {
+      frame.sent?.forget();
+      return;
+    }
+    frame.stalledKeys = orderKeysOf(parts);
+    this.waiting.stall(frame.stalledKeys);
   }
 
   private rejectTask(call: CreateCall, index: number, error: QuorumQError): boolean {
@@ -487,12 +501,16 @@ function isResentWithout(ending: ReadonlySet<CreateCall>, { parts }: PendingFram
   return parts.some(({ call }) => !call.isFinished && !ending.has(call));
 }
 
-/** Returns a new part for each range of open tasks whose call still waits. */
+function isAwaited({ call }: CallPart): boolean {
+  return !call.isFinished;
+}
+
+/** Returns a new part for each range of open tasks. */
 function openParts(parts: readonly CallPart[], isOpen: readonly boolean[]): CallPart[] {
   const found: CallPart[] = [];
   let at = 0;
   for (const part of parts) {
-    for (let from = 0, to = 0; from < part.count && !part.call.isFinished; from = ++to) {
+    for (let from = 0, to = 0; from < part.count; from = ++to) {
       while (to < part.count && isOpen[at + to]) to++;
       if (to > from) found.push(part.repeat(from, to));
     }

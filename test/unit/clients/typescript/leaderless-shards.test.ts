@@ -83,6 +83,25 @@ describe("over gRPC", () => {
     assert.equal(new Set(attempts.map(({ run_id }) => run_id.toString("hex"))).size, 1);
   });
 
+  test("a task that has timed out in a kept frame is not overtaken", async () => {
+    const create = (fairnessKey: string, i: number, timeoutMs?: number) =>
+      enqueue("down", i, { fairnessKey, idempotencyKey: `k${i}`, timeoutMs });
+    server.holdAcks = true;
+    const [first, other] = [create("k", 1, 500), create("other", 2)];
+    const timedOut = assert.rejects(first, codeIs("unknown_outcome"));
+    await server.until(() => server.frames.length === 2);
+    server.holdAcks = false;
+    server.reset();
+    await timedOut;
+    const later = create("k", 3);
+    const seen = server.frames.length;
+    await server.until(() => server.frames.length >= seen + 2);
+    server.rejectCreates = null;
+    await Promise.all([other, later]);
+    const sent = server.frames.flatMap(({ tasks }) => tasks.map((one) => one.idempotency_key));
+    assert.ok(sent.indexOf("k3") > sent.lastIndexOf("k1"), sent.join());
+  });
+
   test("a worker's results do not wait for the backoff of one that has found no leader", async () => {
     const effects = new ManualEffects();
     const client = createClient({ grpc: endpoint, effects });
@@ -142,6 +161,22 @@ describe("over HTTP", () => {
     await client.tasks.enqueue("mail", 2, { idempotencyKey: "up" });
     await assert.rejects(doubtful, codeIs("unknown_outcome"));
     assert.equal(new Set(keys).size, 2);
+  });
+
+  test("a task that has timed out in a kept frame is not overtaken", async () => {
+    let [isExpired, repeats] = [false, 0];
+    const { url, keys } = await serve((key, n) => {
+      if (isExpired && key === "first") repeats++;
+      return n <= 2 ? "unknown_outcome" : repeats < 2 ? "no_leader" : null;
+    });
+    const { tasks } = createClient(url, { transport: "http" });
+    const create = (idempotencyKey: string, fairnessKey: string, timeoutMs = 30_000) =>
+      tasks.enqueue("mail", 1, { idempotencyKey, fairnessKey, timeoutMs });
+    const [first, other] = [create("first", "k", 500), create("other", "other")];
+    await assert.rejects(first, codeIs("unknown_outcome"));
+    isExpired = true;
+    await Promise.all([other, create("later", "k")]);
+    assert.ok(keys.indexOf("later") > keys.lastIndexOf("first"), keys.join());
   });
 
   test("a count that lacks a shard is returned only to a client that accepts it", async () => {
