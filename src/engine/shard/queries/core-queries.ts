@@ -19,7 +19,7 @@ import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-l
 import { createdTasksQuery } from "./created-tasks.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
 import { recentFailuresQuery } from "./failing-queues.ts";
-import { scanInKeyOrder } from "./key-order.ts";
+import { inRemovalOrder, scanInKeyOrder } from "./key-order.ts";
 import { readWorkerLeases, type WorkerLease, type WorkerLeasesArgs } from "./leases.ts";
 import {
   readTasks,
@@ -82,6 +82,13 @@ export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> 
   result: recordOf<Scan>({ end: nullable(latin1), refs: refsCodec }),
   run: (shard, { filter, bounds }) =>
     (filter.action ? scanInKeyOrder : scanTasks)(shard, filter, bounds),
+};
+
+export const removalOrderQuery: Query<readonly TaskRef[], readonly TaskRef[]> = {
+  name: "removalOrder",
+  args: refsCodec,
+  result: refsCodec,
+  run: inRemovalOrder,
 };
 
 export const taskReadCodec = recordOf<TaskRead>({
@@ -278,6 +285,7 @@ export const coreQueries: readonly Query[] = [
   changedSettingsQuery,
   missingLimitsQuery,
   scanQuery,
+  removalOrderQuery,
   tasksQuery,
   queueNamesQuery,
   queueCountsQuery,

@@ -30,6 +30,7 @@ import {
 } from "./listing.ts";
 import { keysDescending } from "./newest-sources.ts";
 import type { ShardData } from "./query.ts";
+import { findBlock } from "./task-reads.ts";
 
 /** Rows that each name some tasks of a block. A queue id u32 follows their prefix. */
 interface BlockIndex {
@@ -59,6 +60,20 @@ export async function scanInKeyOrder(
     if (scan.end !== null) return { refs, end: String.fromCharCode(number) + scan.end };
   }
   return { refs, end: null };
+}
+
+/** Sorts tasks that a caller has named, as a scan for their removal would find them. */
+export function inRemovalOrder(shard: ShardData, refs: readonly TaskRef[]): TaskRef[] {
+  const blocks = new Map<string, TaskBlock | null>();
+  const found = refs.map((ref) => {
+    const { blockKey, offset } = shard.state.ids.locate(ref);
+    if (!blocks.has(blockKey)) blocks.set(blockKey, findBlock(shard, blockKey));
+    const block = blocks.get(blockKey);
+    const position = block && offset < block.count ? block.getOptional(col.POSITION, offset) : 0;
+    // Tasks that were created together share a position.
+    return { ref, position, offset: position > 0 ? offset : 0 };
+  });
+  return found.sort((a, b) => b.position - a.position || b.offset - a.offset).map(({ ref }) => ref);
 }
 
 function passesOf(shard: ShardData, filter: ScanFilter): Pass[] {

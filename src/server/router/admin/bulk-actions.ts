@@ -10,7 +10,11 @@ import type { TaskState } from "../../../common/base/task/state.ts";
 import { failureReasonNumber } from "../../../common/base/task/state.ts";
 import { anyFinishTime, type SkippedTask } from "../../../engine/queue/command.ts";
 import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
-import { scanQuery, tasksQuery } from "../../../engine/shard/queries/core-queries.ts";
+import {
+  removalOrderQuery,
+  scanQuery,
+  tasksQuery,
+} from "../../../engine/shard/queries/core-queries.ts";
 import type {
   Scan,
   ScanFilter,
@@ -143,7 +147,7 @@ export class BulkRouter {
 
   private async changeAll(
     tenant: string,
-    { action, filter }: BulkSlice,
+    { action, filter, ids }: BulkSlice,
     chosen: readonly Omit<Selection, "next">[],
     tally: Tally,
   ): Promise<void> {
@@ -152,7 +156,12 @@ export class BulkRouter {
       for (const [queue, some] of byQueue) {
         const { allowed, queue: only } = filter;
         if (allowed?.has(queue) === false || (only !== null && only !== queue)) continue;
-        const done = await this.act(tenant, action, filter, { shard, queue, refs: some });
+        // Each cancel is a command of its own, and workers run between the commands.
+        const needsSorting = action.kind === "cancel" && ids !== null && some.length > 1;
+        const sorted = needsSorting
+          ? await this.deps.shards.query(shard, removalOrderQuery, some)
+          : some;
+        const done = await this.act(tenant, action, filter, { shard, queue, refs: sorted });
         tally.changed += done.changed;
         tally.rejected += done.rejected;
       }

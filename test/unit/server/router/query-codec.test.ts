@@ -115,6 +115,7 @@ const cases: Record<string, [name: string, args: unknown, result: unknown]> = {
     { refs: [], end: "\xff" },
   ],
   tasks: ["tasks", { tenant, refs }, [listed, null, { ...listed, metadata: null }]],
+  removalOrder: ["removalOrder", refs, refs],
   queueNames: ["queueNames", page, ["a", "b"]],
   counts: ["queueCounts", { tenant, queue: "q" }, counts],
   suspendedCounts: ["queueCounts", { tenant, queue: "q" }, { ...counts, suspension }],

@@ -241,6 +241,23 @@ describe("no task of an ordered key starts after an earlier one was skipped", ()
     });
   }
 
+  test("by a cancel of ids", async (t) => {
+    const node = await StepNode.start(4);
+    await node.must("PUT /queues/:queue", "q", { ordered: true });
+    const keyed = await node.create({ fairnessKey: "a", idempotencyKey: "k" });
+    const [retried = "", ...others] = [...(await create(node, 3)), ...(await create(node, 3))];
+    await node.change("cancel", retried);
+    await node.must(retryOne, retried);
+    const [later] = await create(node, 1);
+    await node.restart();
+    const moves = t.mock.method(Transition.prototype, "move");
+    const ids = [keyed.id, ...others, retried];
+    assertHas(await node.must("POST /tasks/change", "", { action: "cancel", ids }), { changed: 7 });
+    const turns = moves.mock.calls.filter(({ arguments: [one] }) => one === operations.takeTurn);
+    equal(turns.length, 1);
+    equal((await node.claim()).id, later);
+  });
+
   test("by the cancel of a large batch", async (t) => {
     const node = await StepNode.start();
     await node.must("PUT /queues/:queue", "q", { ordered: true });
