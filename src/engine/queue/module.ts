@@ -237,7 +237,7 @@ export interface QueueModule {
    */
   historyLost?(state: State, at: LogPosition, nowMs: number): void;
   /**
-   * Called after `historyLost`. Yields the commands that give all shards the settings of `source`.
+   * Called before `historyLost`. Yields the commands that give all shards the settings of `source`.
    * Each is applied before the next one is requested. If a shard is recovered on its own, `all` is only
    * that shard and `source`, which may be a copy with the shard number -1 (rebuild/settings-copy.ts).
    */

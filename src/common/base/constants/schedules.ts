@@ -90,6 +90,8 @@ export const scheduleConstants = {
    */
   allocationMs: 20,
   allocationIdleMs: 100,
+  /** How long a recovered shard waits for the usage of one without a leader, in ms: a few elections. */
+  allocationLostMs: 5_000,
   /** Keys whose permits one command moves between shards; about 200 bytes and 20 µs each. */
   allocationKeys: 1000,
   /** Limits per queue. Every claim checks all of them. */

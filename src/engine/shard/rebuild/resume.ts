@@ -51,10 +51,14 @@ export interface HistoryEnd {
   readonly hasTokensAhead: boolean;
 }
 
+/** Given for a single shard whose cluster keeps running; see `adoptSettings`. */
+interface RunningCluster {
+  readonly settings: SettingsCopy | null;
+}
+
 /**
  * Safe to repeat.
  * @param first - the log start of a store that has never been written to
- * @param cluster - given for a single shard whose cluster keeps running; see `adoptSettings`
  * @throws StorageError corrupt, io
  */
 export async function resumeStores(
@@ -62,17 +66,12 @@ export async function resumeStores(
   stores: readonly ResumedStore[],
   first: LogStart,
   bounds: TokenBounds,
-  cluster?: { readonly settings: SettingsCopy | null },
+  cluster?: RunningCluster,
 ): Promise<HistoryEnd> {
   const shards: ResumedShard[] = [];
   for (const store of stores) shards.push(await replay(registry, store, first));
-  const end = resumeShards(registry, shards, bounds);
+  const end = resumeShards(registry, shards, bounds, cluster);
   for (const [i, { state, applied }] of shards.entries()) {
-    if (cluster) {
-      adoptSettings(registry, state, cluster.settings, { index: applied.index, position: 0 });
-      // A former group that is cut off may still derive keys, in the same milliseconds.
-      state.counters.derivedBlocks += derivedBlocksSkipped;
-    }
     const batch = present(stores[i], "a shard's store").kv.batch();
     putCheckpoint(state, batch, applied, 1, new ByteWriter(4096));
     await batch.write();
@@ -117,6 +116,7 @@ export function resumeShards(
   registry: ModuleRegistry,
   shards: readonly ResumedShard[],
   bounds: TokenBounds,
+  cluster?: RunningCluster,
 ): HistoryEnd {
   const end = { wallMs: 0, hasTokensAhead: false };
   for (const { state, applied } of shards) {
@@ -126,13 +126,20 @@ export function resumeShards(
     end.wallMs = Math.max(end.wallMs, wallMs);
     end.hasTokensAhead ||= isAboveLine(last.position, bounds.nowMs);
     counters.tokenOffset = resumePosition(last, bounds) - applied.index;
+    if (!cluster) continue;
+    adoptSettings(registry, state, cluster.settings, { index: applied.index, position: 0 });
+    // A former group that is cut off may still derive keys, in the same milliseconds.
+    counters.derivedBlocks += derivedBlocksSkipped;
+  }
+  if (shards.length > 1) alignSettings(registry, shards);
+  // The settings come first, because the lost history may have granted permits under any of them.
+  for (const { state, applied } of shards) {
     state.limiters.invalidateAllocations();
     for (const module of registry.modules) {
       module.historyLost?.(state, { index: applied.index, position: 0 }, bounds.nowMs);
     }
     state.endCommand();
   }
-  if (shards.length > 1) alignSettings(registry, shards);
   return end;
 }
 

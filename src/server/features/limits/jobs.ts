@@ -5,6 +5,7 @@
  * repeated: the next round starts from the actual state.
  */
 
+import { constants } from "../../../common/base/constants/index.ts";
 import { mapInSlices, scanInSlices } from "../../../common/base/fair-scheduler.ts";
 import type { LimitRule } from "../../../common/base/limit-rules.ts";
 import type { NonCreateCommand } from "../../../engine/queue/registry.ts";
@@ -57,6 +58,8 @@ export class Allocator {
   private readonly deps: AllocatorDeps;
   /** A version tag of the limits in the shards that this node leads. */
   private tag = 0;
+  /** By shard, since when it has had no leader, in monotonic ms. */
+  private readonly leaderlessSinceMs = new Map<number, number>();
 
   constructor(deps: AllocatorDeps) {
     this.deps = deps;
@@ -65,6 +68,7 @@ export class Allocator {
   /** Runs one round, and returns whether the next should follow soon. */
   async round(awaitIo: AwaitIo = (promise) => promise): Promise<boolean> {
     const { routes, ids } = this.deps.shards;
+    const lost = this.lostShards();
     const hasLimits = ({ state }: Shard) => limitersOf(state).limits.size > 0;
     if (!routes.replicas().some(hasLimits)) return false;
     const led = ids.filter((shard) => routes.leads(shard));
@@ -84,6 +88,7 @@ export class Allocator {
         const { commands, isChanging } = planKeyAllocations(
           shard,
           views,
+          lost,
           this.claimsOf(view, views, holdsKey),
         );
         const submitted = commands.map((one) => this.submit(one.shard, one.command));
@@ -96,6 +101,20 @@ export class Allocator {
     return changes.length > 0;
   }
 
+  /** Returns the shards that have had no leader for longer than an election takes. */
+  private lostShards(): number[] {
+    const { shards, clock } = this.deps;
+    const nowMs = clock.monotonicMs();
+    const lost: number[] = [];
+    for (const shard of shards.ids) {
+      const sinceMs = this.leaderlessSinceMs.get(shard) ?? nowMs;
+      if (shards.routes.hasLeader(shard)) this.leaderlessSinceMs.delete(shard);
+      else if (nowMs - sinceMs >= constants.allocationLostMs) lost.push(shard);
+      else this.leaderlessSinceMs.set(shard, sinceMs);
+    }
+    return lost;
+  }
+
   /** Reports any use or change of this node's allocations, and returns whether no node has one. */
   private isQuiet(own: readonly ShardAllocations[]): boolean {
     const { activity } = this.deps;
@@ -104,7 +123,7 @@ export class Allocator {
       for (const { allocation, waiting, used, keys } of seen?.values() ?? []) {
         tag += 1 + allocation.id;
         isUsed ||= waiting + used.tasks + keys.parts.length + keys.ledgers.length > 0;
-        isUsed ||= keys.isCounting;
+        isUsed ||= keys.counting !== null;
       }
     }
     if (isUsed || tag !== this.tag) activity?.record(activityTopics.limits);
@@ -187,7 +206,7 @@ export class Allocator {
     const byShard = new Map(entries);
     return views.map((view, shard) => {
       const { target = noPermits, reserved = noPermits } = byShard.get(shard) ?? {};
-      if (!view) return { used: reserved, target, need: 1, queues: [] };
+      if (!view) return { used: reserved, target, need: 1, queues: [], isMissing: true };
       const { tenant, used, need } = view;
       const queues = view.queues.map((queue) => ({
         ...queue,
@@ -220,10 +239,7 @@ export class Allocator {
 function isFullIn(all: readonly ShardAllocations[]): IsFull {
   return (tenant, name) => {
     const views = all.flatMap((seen) => seen?.get(limitKey(tenant, name)) ?? []);
-    const total = totalPermitsOf(views[0]?.settings ?? {});
-    return (["tasks", "permits"] as const).some(
-      (kind) => views.reduce((sum, { used }) => sum + used[kind], 0) >= total[kind],
-    );
+    return lacksPermits(views[0]?.settings ?? {}, views, 1);
   };
 }
 
@@ -250,10 +266,14 @@ function heldKeys(views: readonly AllocationView[]): (key: string) => boolean {
   };
 }
 
-function lacksPermits(rule: LimitRule, shards: readonly ShardDemand[]): boolean {
+/** @param need - the rate permits to start a task; by default those of the costliest next task */
+function lacksPermits(
+  rule: LimitRule,
+  shards: readonly ShardDemand[],
+  need = Math.max(1, ...shards.map((one) => one.need)),
+): boolean {
   const total = totalPermitsOf(rule);
   const usedOf = (kind: keyof Permits) => shards.reduce((sum, { used }) => sum + used[kind], 0);
-  const need = Math.max(1, ...shards.map((one) => one.need));
   return usedOf("tasks") >= total.tasks || usedOf("permits") + need > total.permits;
 }
 

@@ -122,11 +122,14 @@ export class Limit {
   }
 }
 
-/** Returns what `KeyAllocations.queueHome` must be. */
-export function queueHomeOf({ tenant, limiters, keyAllocations }: Limit): number {
-  const { shards } = keyAllocations.home;
+/** Returns what `KeyAllocations.queueHome` must be for a limit of these queues. */
+export function queueHomeOf(
+  tenant: string,
+  queues: readonly Pick<Queue, "name" | "settings">[],
+  shards: number,
+): number {
   let home = -1;
-  for (const { queue } of shards === 1 ? [] : limiters) {
+  for (const queue of shards === 1 ? [] : queues) {
     if (!queue.settings?.singleShard) return -1;
     const own = homeShardOfQueue(tenant, queue.name, shards);
     if (home >= 0 && home !== own) return -1;

@@ -25,6 +25,7 @@ import type { ReadyList } from "../../../engine/queue/state/ready-list.ts";
 import type { ClaimPlan, QueueWalker } from "../../../engine/queue/state/ready-walker.ts";
 import { breakerRuleOf } from "../breakers/breaker.ts";
 import { Breakers } from "../breakers/state.ts";
+import { type Counting, noPermits } from "./allocation/key-state.ts";
 import { dropKeys, recordRunningTasks, saveAllocation, saveKey } from "./allocation/rows.ts";
 import { type Allocation, Ledger } from "./allocation/state.ts";
 import { LimitedClaim } from "./claim-planner.ts";
@@ -35,6 +36,7 @@ import {
   chargeOf,
   compareKeyQueues,
   costOf,
+  homeOfLimit,
   KeyQueue,
   keyQueueName,
   Limit,
@@ -541,7 +543,8 @@ export class ShardLimiters implements Limiters, ActiveState {
    */
   private updateQueueHome(limit: Limit, keepsQueue: boolean): void {
     const { keyAllocations, remotePools, memory, tenant } = limit;
-    const queueHome = queueHomeOf(limit);
+    const queues = [...limit.limiters].map(({ queue }) => queue);
+    const queueHome = queueHomeOf(tenant, queues, keyAllocations.home.shards);
     if (keyAllocations.queueHome === queueHome) return;
     const { overlay, counters } = this.host;
     for (const pool of limit.keys.values()) pool.expire(counters.timeMs);
@@ -549,7 +552,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     // At startup the queues are loaded first, and must not change the rows that follow them.
     if (limit.settings) dropKeys(overlay, limit);
     if (limit.allocation && keepsQueue) {
-      keyAllocations.isCounting = true;
+      keyAllocations.counting = "allShards";
       saveKey(overlay, limit, "");
     }
     memory.charge(remoteKeyPool, tenant, -remoteKeyBytes * remotePools.size);
@@ -565,11 +568,31 @@ export class ShardLimiters implements Limiters, ActiveState {
     this.keyPermitsChanged(limit);
   }
 
-  /** Lets the keys of this shard use their permits again; see `KeyAllocations.isCounting`. */
-  endCounting(limit: Limit): void {
-    if (!limit.keyAllocations.isCounting) return;
+  /** Withholds the permits of this shard's keys, because its lost history may have allocated them. */
+  countAgain(): void {
+    for (const limit of this.host.home.shards > 1 ? this.limits.values() : []) {
+      if (limit.allocation) this.setCounting(limit, "survivingShards");
+    }
+  }
+
+  /**
+   * Lets the keys of this shard use their permits again; see `KeyAllocations.counting`.
+   * @param lost - the shards that were not counted
+   */
+  endCounting(limit: Limit, lost: readonly number[]): void {
+    const { counting, home } = limit.keyAllocations;
+    if (counting === null || (counting === "allShards" && lost.length > 0)) return;
+    this.setCounting(limit, null);
+    if (homeOfLimit(limit.tenant, limit.name, home.shards) !== home.shard) return;
+    // The ledger of the overall permits is lost too, and allocates none until it has every shard.
+    for (const shard of lost)
+      limit.ledger.record({ shard, version: 0, target: noPermits, used: noPermits });
+    saveAllocation(this.host.overlay, limit);
+  }
+
+  private setCounting(limit: Limit, counting: Counting | null): void {
     for (const pool of limit.keys.values()) pool.expire(this.host.counters.timeMs);
-    limit.keyAllocations.isCounting = false;
+    limit.keyAllocations.counting = counting;
     saveKey(this.host.overlay, limit, "");
     this.keyPermitsChanged(limit);
   }

@@ -33,6 +33,8 @@ export class MultiShardEnv {
   readonly engines: Engine[];
   readonly held: Held[][];
   readonly starts: { readonly atMs: number; readonly of: string }[] = [];
+  /** The shards without a leader. */
+  readonly down = new Set<number>();
   now = 1_000_000;
   isGood = false;
   created = 0;
@@ -59,9 +61,9 @@ export class MultiShardEnv {
     this.held = this.engines.map(() => []);
     this.views = this.engines.map(() => []);
     const routes = {
-      hasLeader: () => true,
+      hasLeader: (shard: number) => !this.down.has(shard),
       shardCount: shards,
-      leads: () => true,
+      leads: (shard: number) => !this.down.has(shard),
       replicas: () => this.engines,
       reads: (shard: number) => ({
         barrier: async () => undefined,
@@ -69,7 +71,7 @@ export class MultiShardEnv {
       }),
       target: (shard: number) => ({
         submit: (command: Command, _: number, sink: { failed(error: QueueError): void }) => {
-          this.wire.push({ shard, op: command as Op });
+          if (!this.down.has(shard)) this.wire.push({ shard, op: command as Op });
           sink.failed(new QueueError("unknown_outcome", "in flight"));
         },
       }),

@@ -32,15 +32,17 @@ const emptyEntry: LedgerEntry = { version: 0, target: noPermits, reserved: noPer
 /**
  * Plans the commands for the keys of one home shard.
  * @param views - by shard; null if the shard lacks the limit or did not respond
+ * @param lost - the shards that have long had no leader
  */
 export function planKeyAllocations(
   home: number,
   views: Views,
+  lost: readonly number[],
   claimsOf: (queue: string, key: string) => KeyClaims,
 ): KeyCommands {
   const view = views[home];
   if (!view) return noCommands;
-  const { queueHome, isCounting } = view.keys;
+  const { queueHome, counting } = view.keys;
   const others = views.map((seen, shard) =>
     shard !== home && seen?.keys.queueHome === queueHome ? partsOfHome(home, seen) : null,
   );
@@ -49,7 +51,7 @@ export function planKeyAllocations(
   for (const parts of others) {
     for (const key of parts?.keys() ?? []) if (!keys.has(key)) keys.set(key, null);
   }
-  if (keys.size === 0 && !isCounting) return noCommands;
+  if (keys.size === 0 && !counting) return noCommands;
   const reallocate: KeyReallocation[] = [];
   const updates = views.map((): KeyUpdate[] => []);
   let isChanging = false;
@@ -61,7 +63,7 @@ export function planKeyAllocations(
       if (allocation) updates[shard]?.push({ key, rule: ledger?.rule ?? "", ...allocation });
     }
     isChanging ||= plan.isChanging;
-    const isDue = isCounting ? plan.isUncounted : plan.needsReallocation;
+    const isDue = counting ? plan.isUncounted : plan.needsReallocation;
     if (!isDue || reallocate.length === constants.allocationKeys) continue;
     const backlogs = others.map(
       (parts, shard) => (shard === home ? ledger : parts?.get(key))?.backlogs ?? [],
@@ -78,10 +80,12 @@ export function planKeyAllocations(
     const some = parts.slice(0, constants.allocationKeys);
     commands.push({ shard, command: { kind: "setKeyAllocations", ...limit, keys: some } });
   }
-  const hasAll = others.every((parts, shard) => parts !== null || shard === home);
-  const isCounted = isCounting && hasAll && reallocate.length === 0;
+  const missing = [...others.keys()].filter((shard) => others[shard] === null && shard !== home);
+  const hasAll = missing.every((shard) => counting === "survivingShards" && lost.includes(shard));
+  const isCounted = counting !== null && hasAll && reallocate.length === 0;
   if (reallocate.length > 0 || isCounted) {
-    const command = { kind: "allocateKeys", ...limit, keys: reallocate, isCounted } as const;
+    const countedExcept = isCounted ? missing : null;
+    const command = { kind: "allocateKeys", ...limit, keys: reallocate, countedExcept } as const;
     commands.push({ shard: home, command });
   }
   return { commands, isChanging: isChanging || isCounted };

@@ -34,8 +34,8 @@ interface LimitRef {
 export interface AllocateKeysCommand extends LimitRef {
   readonly kind: "allocateKeys";
   readonly keys: readonly KeyReallocation[];
-  /** Whether the ledgers have the usage of all shards; see `KeyAllocations.isCounting`. */
-  readonly isCounted: boolean;
+  /** If set, the ledgers have the usage of all shards but these; see `KeyAllocations.counting`. */
+  readonly countedExcept: readonly number[] | null;
 }
 
 /** An allocation, with the `ruleTagOf` the rule under which it was made. */
@@ -66,7 +66,7 @@ function keyCommand<C extends LimitRef & { readonly kind: string }>(
 const allocateKeys = keyCommand<AllocateKeysCommand>(
   "allocateKeys",
   33,
-  (state, limit, { keys, isCounted }, version) => {
+  (state, limit, { keys, countedExcept }, version) => {
     const { timeMs } = state.counters;
     for (const reallocation of keys) {
       const { key } = reallocation;
@@ -80,7 +80,7 @@ const allocateKeys = keyCommand<AllocateKeysCommand>(
       });
       saveKey(state.overlay, limit, key);
     }
-    if (isCounted) limitersOf(state).endCounting(limit);
+    if (countedExcept) limitersOf(state).endCounting(limit, countedExcept);
   },
 );
 
@@ -108,7 +108,7 @@ export const keyAllocationModule = {
   commands: [allocateKeys, setKeyAllocations],
   rows: [
     {
-      // `recover` drops these rows, which returns all permits to the home shards.
+      // `recover` drops these rows, and the home shards then count the usage again.
       prefix: keyAllocationPrefix,
       memory: { boundedBy: "one per remote key, whose charge includes it" },
       load(state, rowKey, value) {
@@ -120,8 +120,8 @@ export const keyAllocationModule = {
           limit.keyAllocations.ledgers.set(key, new KeyLedger(row.entries, row.rule));
         } else {
           limit.keyAllocations.floors.push(...row.floors);
-          limit.keyAllocations.isCounting = row.isCounting;
-          if (row.isCounting) for (const pool of limit.keys.values()) pool.applyRule();
+          limit.keyAllocations.counting = row.counting;
+          if (row.counting) for (const pool of limit.keys.values()) pool.applyRule();
         }
         // Do not use `reallocate`. The pool appears to have no permits yet, so it would discard its
         // recently expired ones. Replicas that did not restart keep them, and would start tasks at
@@ -130,6 +130,7 @@ export const keyAllocationModule = {
       },
     },
   ],
+  historyLost: (state) => limitersOf(state).countAgain(),
   check(state, rows) {
     let stored = 0;
     for (const key of rows.keys()) if (key.startsWith(keyAllocationPrefix)) stored++;

@@ -7,7 +7,7 @@ import type { LimitRule } from "../../../../common/base/limit-rules.ts";
 import type { State } from "../../../../engine/queue/state/state.ts";
 import type { Limit, PermitPool } from "../limiter.ts";
 import type { KeyBacklog } from "./key-planner.ts";
-import { type KeyAllocation, noPermits } from "./key-state.ts";
+import { type Counting, type KeyAllocation, noPermits } from "./key-state.ts";
 import type { LedgerEntry, ShardDemand } from "./state.ts";
 
 /** The usage and demand of a key in one shard. */
@@ -33,7 +33,7 @@ export interface KeyLedgerView extends KeyView {
 export interface KeyAllocationsView {
   /** See `KeyAllocations`. */
   readonly queueHome: number;
-  readonly isCounting: boolean;
+  readonly counting: Counting | null;
   /** The allocation versions of the keys that are not in `parts`, by home shard. */
   readonly floors: readonly number[];
   /** Every key that has an allocation, and some that wait for one. */
@@ -45,7 +45,7 @@ export interface KeyAllocationsView {
 
 export function viewKeys(state: State, limit: Limit): KeyAllocationsView {
   const { keyAllocations, keys, remotePools } = limit;
-  const { queueHome, isCounting, floors } = keyAllocations;
+  const { queueHome, counting, floors } = keyAllocations;
   const waiting = keysThatWait(remotePools, state.counters.timeMs);
   const parts = [...new Set([...keyAllocations.parts.keys(), ...waiting])].map((key) => {
     const none = { version: keyAllocations.floorOf(key), ...noPermits };
@@ -59,7 +59,7 @@ export function viewKeys(state: State, limit: Limit): KeyAllocationsView {
     const others = limits.filter((other) => other !== limit);
     return { name: queue.name, limits: others.map(({ name }) => name) };
   });
-  return { queueHome, isCounting, floors: [...floors], parts, ledgers, queues };
+  return { queueHome, counting, floors: [...floors], parts, ledgers, queues };
 }
 
 /**

@@ -78,6 +78,13 @@ export function homeOfKey(key: string, queueHome: number, shards: number): numbe
   return queueHome >= 0 ? queueHome : homeShardOfKey(key, shards);
 }
 
+/**
+ * The shards whose usage a home shard must learn before its keys get permits:
+ * - `allShards` after `queueHome` has changed;
+ * - `survivingShards` after it has lost history. Other shards may be lost too, and must not stop it.
+ */
+export type Counting = "allShards" | "survivingShards";
+
 /** The per-key allocations of one limit in one shard. */
 export class KeyAllocations {
   readonly home: ShardPosition;
@@ -92,8 +99,8 @@ export class KeyAllocations {
    * home of all keys. Otherwise -1. Derived from the queues' settings.
    */
   queueHome = -1;
-  /** Whether `queueHome` has changed, and the ledgers may still lack the usage of other shards. */
-  isCounting = false;
+  /** Set while the ledgers may lack the usage of other shards. */
+  counting: Counting | null = null;
 
   constructor(home: ShardPosition) {
     this.home = home;
@@ -122,7 +129,7 @@ export class KeyAllocations {
   }
 
   private homePermits(key: string, total: Permits): Permits | null {
-    if (this.isCounting) return noPermits;
+    if (this.counting) return noPermits;
     const ledger = this.ledgers.get(key);
     if (!ledger) return null;
     let { tasks, permits } = total;
@@ -152,7 +159,7 @@ export class KeyAllocations {
     const ledger = known ?? new KeyLedger(initialEntries(this.home, total), ruleTagOf(total));
     this.ledgers.set(key, ledger);
     for (const report of reports) ledger.record(report);
-    if (this.isCounting) return;
+    if (this.counting) return;
     ledger.adoptRule(ruleTagOf(total), version);
     const used = Array.from({ length: shards }, (_, shard) => {
       const report = shard === home ? own : reports.find((item) => item.shard === shard);
@@ -208,7 +215,7 @@ export class KeyAllocations {
     this.parts.clear();
     this.ledgers.clear();
     this.floors.length = 0;
-    this.isCounting = false;
+    this.counting = null;
   }
 }
 

@@ -33,6 +33,8 @@ export interface ShardLoad {
   /** The rate permits that the next task needs. */
   readonly need: number;
   readonly queues: readonly (QueueBacklog & QueueDemand)[];
+  /** Whether the shard did not report. It gets no spare permits, because it could not return them. */
+  readonly isMissing?: boolean;
 }
 
 /** A queue keeps its share for this many ms after a claim, while its workers are busy. */
@@ -154,7 +156,7 @@ class Division {
       waiting,
       this.enoughFor(waiting, (entry) => Math.min(entry.ready, entry.waiting)),
     );
-    const shards = loads.map((_, shard) => shard);
+    const shards = loads.flatMap(({ isMissing }, shard) => (isMissing ? [] : shard));
     this.raise(shards, fairOf);
     if (shards.some((shard) => (parts[shard] as number) < fairOf(shard)))
       return parts.map((part, i) =>

@@ -1,6 +1,7 @@
 /** Rows that store the allocations of limits (state.ts) and of single keys (key-state.ts). */
 import type { Overlay } from "../../../../engine/queue/state/overlay.ts";
 import { type KeyQueue, type Limit, limitKey } from "../limiter.ts";
+import type { Counting } from "./key-state.ts";
 import type { Allocation, LedgerEntry } from "./state.ts";
 
 /** Followed by tenant, 0, name. */
@@ -40,7 +41,7 @@ export type KeyAllocationRow =
       readonly entries: readonly (readonly [number, LedgerEntry])[];
       readonly rule: string;
     }
-  | { readonly floors: readonly number[]; readonly isCounting: boolean };
+  | { readonly floors: readonly number[]; readonly counting: Counting | null };
 
 /** @param key - "" for the version floors */
 export function keyAllocationRowKey({ tenant, name }: Limit, key: string): string {
@@ -49,8 +50,8 @@ export function keyAllocationRowKey({ tenant, name }: Limit, key: string): strin
 
 /** Returns the row to store for a key; null if there is nothing to store. */
 export function keyAllocationRow({ keyAllocations }: Limit, key: string): KeyAllocationRow | null {
-  const { floors, isCounting, parts, ledgers } = keyAllocations;
-  if (key === "") return floors.length > 0 || isCounting ? { floors, isCounting } : null;
+  const { floors, counting, parts, ledgers } = keyAllocations;
+  if (key === "") return floors.length > 0 || counting ? { floors, counting } : null;
   const part = parts.get(key);
   if (part) return { part };
   const ledger = ledgers.get(key);
