@@ -9,6 +9,7 @@ import { parkingModule } from "./parking/commands.ts";
 import { allocationsQuery, limitsQuery } from "./queries.ts";
 import { limitRoutes } from "./routes.ts";
 import { LimitService } from "./service.ts";
+import { checkKeyHomes } from "./settings-rules.ts";
 
 /** Rate limits, concurrency limits and task keys. `PermitPool.fits` (limiter.ts) enforces them. */
 export const limitsFeature: Feature<LimitService> = {
@@ -17,6 +18,7 @@ export const limitsFeature: Feature<LimitService> = {
   queries: [limitsQuery, allocationsQuery],
   createService: ({ shards }) => new LimitService(shards),
   routes: limitRoutes,
+  checkQueueSettings: checkKeyHomes,
   startJobs: (context) => [
     startAllocator({
       ...context,

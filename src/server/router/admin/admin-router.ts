@@ -418,12 +418,18 @@ export class AdminRouter implements Admin {
     precondition: Precondition = [],
   ): Promise<void> {
     const facts: QueueFacts = {
+      tenant,
       shardCount: this.routes.shardCount,
       queues: async () => (await this.routes.currentSettings()).tenant(tenant)?.queues,
       countTasks: async () => {
         const survey = await ShardSurvey.open(this.routes);
         const counts = await survey.results(queueCountsQuery, { tenant, queue });
         return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
+      },
+      unavailableShards: async () => {
+        const missing: MissingShards = new Set();
+        await ShardSurvey.open(this.routes, { missing });
+        return [...missing].sort((a, b) => a - b);
       },
     };
     const next = withDeclared(

@@ -251,16 +251,19 @@ export interface Admin {
 
 /** What a `QueueSettingsCheck` may read. */
 export interface QueueFacts {
+  readonly tenant: string;
   readonly shardCount: number;
   /** Returns the tenant's queues, as of a read barrier. */
   queues(): Promise<ReadonlyMap<string, { readonly settings: QueueSettings | null }> | undefined>;
   /** Returns the number of the queue's tasks in all states and shards. */
   countTasks(): Promise<number>;
+  /** Returns the shards that cannot be read now, in order. */
+  unavailableShards(): Promise<readonly number[]>;
 }
 
 /**
  * A feature's rules for new settings of a queue, which depend on its tasks or on other queues.
- * @throws (rejects) QueueError invalid_argument
+ * @throws (rejects) QueueError invalid_argument, no_leader
  */
 export type QueueSettingsCheck = (
   queue: string,

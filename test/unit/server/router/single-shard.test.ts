@@ -2,6 +2,7 @@
 
 import { deepEqual, equal, match, rejects } from "node:assert/strict";
 import { after, before, test } from "node:test";
+import { QueueError } from "../../../../src/common/base/errors.ts";
 import { homeShardOfQueue } from "../../../../src/common/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask, writeTaskId } from "../../../../src/common/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
@@ -143,4 +144,28 @@ test("tasks outside the home shard raise a health warning", async () => {
   const warnings = shards.router.routes.replicas().flatMap(findMisplacedTasks);
   deepEqual([...new Set(warnings.map(({ about }) => about))], ["acme/strays"]);
   match(warnings[0]?.text ?? "", /outside its home shard/);
+});
+
+test("the permits of a limit's keys do not move while a shard is unavailable", async (t) => {
+  const { admin } = shards;
+  const limits = ["moving"];
+  await admin.setQueue(tenant, "first", { singleShard, limits });
+  await admin.setQueue(tenant, "second", { singleShard, limits: ["shared"] });
+  await admin.setQueue(tenant, "third", { limits: ["shared"] });
+  const { routes } = shards.router;
+  const reads = routes.reads.bind(routes);
+  const down = t.mock.method(routes, "reads", (shard: number) => {
+    if (shard === 3) throw new QueueError("no_leader", "down");
+    return reads(shard);
+  });
+  const refusal = { code: "no_leader", message: /moves the per-key permits.*: 3$/ };
+  await rejects(admin.setQueue(tenant, "joining", { limits }), refusal);
+  await rejects(admin.setQueue(tenant, "third", {}), refusal);
+  deepEqual(await admin.queueSettings(tenant, "joining"), {});
+  // A change that moves nothing is saved, and reaches the shard later.
+  await rejects(admin.setQueue(tenant, "fourth", { limits: ["shared"] }), {
+    code: "unknown_outcome",
+  });
+  down.mock.restore();
+  await admin.setQueue(tenant, "joining", { limits });
 });
