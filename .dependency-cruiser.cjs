@@ -242,7 +242,7 @@ module.exports = {
     rule(
       "simulator-does-no-io",
       // These files ask git for the commit, start the simulator, or give whole nodes their routes.
-      { path: "^test/sim/", pathNot: "^test/sim/((cluster/)?main|commit-number|seeds|nodes/node-cluster)\\.ts$" },
+      { path: "^test/sim/", pathNot: "^test/sim/((cluster/)?main|commit-number|seeds|nodes/(node-cluster|any-node\\.test))\\.ts$" },
       { path: ["^src/(main|common/platform|server/edge)", "^(node:)?(fs|net|http|timers|child_process)"] },
     ),
     rule("src-does-not-import-tests", { path: "^src/" }, { path: "^(test|bench)/" }),

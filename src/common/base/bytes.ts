@@ -298,3 +298,11 @@ export function randomBuffer(random: Pick<Random, "fill">, length: number): Buff
   random.fill(bytes);
   return bytes;
 }
+
+/** Returns where to truncate UTF-8 to at most `max` bytes without splitting a character. */
+export function truncatedLength(text: Uint8Array, max: number): number {
+  if (text.length <= max) return text.length;
+  let end = max;
+  while (end > 0 && ((text[end] as number) & 0xc0) === 0x80) end--;
+  return end;
+}

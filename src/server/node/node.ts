@@ -90,7 +90,7 @@ import { broadcast } from "../router/remote/broadcast.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import { startSettingsDelivery } from "../router/settings-delivery.ts";
-import { startSettingsMirror } from "../router/settings-mirror.ts";
+import { startSettingsMirror } from "../router/settings-mirror-job.ts";
 import { ShardClient } from "../router/shard-client.ts";
 import { ShardRouter } from "../router/shard-router.ts";
 import { createRateLimiter, shareRates } from "./client-rate-limits.ts";

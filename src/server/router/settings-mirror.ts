@@ -3,18 +3,15 @@
  * While it has none that follows a leader, as on a drained node, it mirrors them in memory from a
  * remote shard. A long poll keeps the mirror about as current as a follower.
  */
-import { constants } from "../../common/base/constants/index.ts";
-import type { TimerHandle } from "../../common/base/effects.ts";
+import type { LeaderHint } from "../../common/base/errors.ts";
+import type { ShardReads } from "../../engine/shard/queries/query.ts";
 import {
   type ChangedSettings,
   changedSettingsQuery,
   type QueueRules,
   type TenantRules,
 } from "../../engine/shard/queries/settings-queries.ts";
-import type { Job, JobDeps } from "./periodic-job.ts";
 import { waitRemotely } from "./remote/remote-queries.ts";
-import { ignoreQueueError } from "./shard-client.ts";
-import type { ShardRoutes } from "./shard-routes.ts";
 import type { WaitOptions } from "./watches.ts";
 
 interface TenantSettings {
@@ -28,6 +25,14 @@ export interface SharedSettings {
   tenant(name: string): TenantSettings | undefined;
   isClosed(tenant: string, queue: string): boolean;
   readonly state: { readonly displacingTenants: ReadonlySet<string> };
+}
+
+/** The part of `ShardRoutes` that finds a source. */
+interface MirrorRoutes {
+  readonly shardCount: number;
+  leaderOf(shard: number): { readonly storeId: unknown; readonly hint: LeaderHint } | null;
+  remoteReads(shard: number): ShardReads;
+  withLeader(): object | null;
 }
 
 interface MirroredTenant extends TenantSettings {
@@ -93,7 +98,7 @@ export class SettingsMirror {
    * Reads what has changed. The result has every change that was acknowledged before the call.
    * @throws QueueError no_leader
    */
-  async refresh(routes: ShardRoutes, wait?: WaitOptions): Promise<SharedSettings> {
+  async refresh(routes: MirrorRoutes, wait?: WaitOptions): Promise<SharedSettings> {
     const { shard, source } = sourceOf(routes);
     const reads = routes.remoteReads(shard);
     const known = this.mirrored?.source === source ? this.mirrored : null;
@@ -115,61 +120,13 @@ export class SettingsMirror {
 }
 
 /** Returns the first shard with a remote leader. Shard 0 has every change before the others. */
-function sourceOf(routes: ShardRoutes): { readonly shard: number; readonly source: string } {
+export function sourceOf(routes: MirrorRoutes): {
+  readonly shard: number;
+  readonly source: string;
+} {
   for (let shard = 0; shard < routes.shardCount; shard++) {
     const leader = routes.leaderOf(shard);
     if (leader) return { shard, source: `${shard} ${leader.storeId} ${leader.hint.term}` };
   }
   return { shard: 0, source: "" };
-}
-
-export interface SettingsMirrorDeps extends JobDeps {
-  readonly router: { onLeadership(listener: () => void): () => void };
-}
-
-/** Keeps the mirror current for as long as the router needs it. */
-export function startSettingsMirror({
-  shards: { routes },
-  router,
-  timers,
-}: SettingsMirrorDeps): Job {
-  let poll: { readonly source: string; readonly abort: AbortController } | null = null;
-  let retry: TimerHandle | null = null;
-  let isStopped = false;
-
-  function follow(): void {
-    const replica = routes.withLeader();
-    if (replica) routes.mirror.suspend(replica);
-    const source = replica || isStopped ? "" : sourceOf(routes).source;
-    if (source === (poll?.source ?? "")) return;
-    poll?.abort.abort();
-    retry?.cancel();
-    const own = source === "" ? null : { source, abort: new AbortController() };
-    poll = own;
-    if (!own) return;
-    const wait = { waitMs: constants.peerWaitMs, signal: own.abort.signal };
-    const again = () => {
-      poll = null;
-      follow();
-    };
-    void routes.mirror
-      .refresh(routes, wait)
-      .catch(ignoreQueueError)
-      .then((settings) => {
-        if (poll !== own) return;
-        if (settings) again();
-        else retry = timers.after(constants.settingsMirrorRetryMs, again);
-      });
-  }
-
-  const unsubscribe = router.onLeadership(follow);
-  follow();
-  return {
-    runsDuringDrain: true,
-    stop() {
-      isStopped = true;
-      unsubscribe();
-      follow();
-    },
-  };
 }

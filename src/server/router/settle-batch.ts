@@ -1,6 +1,7 @@
 /** Builds the settles of one frame, split by shard into commands of at most 1,000 tasks. */
 
 import { assert } from "../../common/base/assert.ts";
+import { truncatedLength } from "../../common/base/bytes.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { boundException, type TaskException } from "../../common/base/task/exception.ts";
@@ -14,7 +15,6 @@ import type { SettleCommand } from "../../engine/queue/command.ts";
 import { SettleGroupWriter } from "../../engine/queue/commands/settle-groups.ts";
 import type { CommandResult } from "../../engine/queue/registry.ts";
 import { encodeException } from "../../engine/queue/state/task-exceptions.ts";
-import { truncatedLength } from "../../engine/queue/state/task-history.ts";
 import type { CommandCallback } from "../../engine/shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import { Countdown, errorOfCode } from "./create-batch.ts";

@@ -66,7 +66,8 @@ async function cancelAll(client: Client, queue: string): Promise<number> {
 
 test("a retry of more tasks than the quota allows proceeds as they finish", async (t) => {
   const { client, drain, advance, double, report, seen } = await start(t, {
-    settings: { tenants: { tasks: 2 } },
+    // The follow-up task counts too.
+    settings: { tenants: { tasks: 3 } },
   });
   const batch = await client.batches.create({ onSuccess: report.with(1) });
   for (let n = 2; n < 7; n++) {

@@ -15,7 +15,7 @@
  * The attempt slots are a ring buffer: the 21st attempt replaces the first.
  */
 
-import { asBuffer, ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
+import { asBuffer, ByteReader, ByteWriter, truncatedLength } from "../../../common/base/bytes.ts";
 import { field, optional, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { DecodedProgress, LogLines } from "../../../common/base/task/progress.ts";
@@ -226,14 +226,6 @@ function recordException(
   if (key === null)
     state.setOptional(block, col.HISTORY, offset, historyOf(block, offset) + hasExceptions);
   return number;
-}
-
-/** Returns where to truncate UTF-8 to at most `max` bytes without splitting a character. */
-export function truncatedLength(text: Uint8Array, max: number): number {
-  if (text.length <= max) return text.length;
-  let end = max;
-  while (end > 0 && ((text[end] as number) & 0xc0) === 0x80) end--;
-  return end;
 }
 
 /** Records a worker's progress report. @param log - the task's current log row; null = none */

@@ -6,8 +6,6 @@
  * depend on the limit, so a task with several per-key limits gets all their permits in one shard. A
  * shard stays first until it has started a task, so a permit cannot arrive after its turn.
  */
-import type { QueueDemand } from "../../../router/claims/demand.ts";
-import { compareTurns } from "./planner.ts";
 import { dividePermits, type Permits } from "./state.ts";
 
 /** A key's ready tasks in one queue and priority. Serialized as JSON. */
@@ -22,7 +20,11 @@ export interface KeyBacklog {
 }
 
 /** The claims of a queue. */
-export interface KeyClaims extends QueueDemand {
+export interface KeyClaims {
+  /** The number of tasks that they wait for. */
+  readonly waiting: number;
+  /** The time since the last one, in ms; Infinity if there was none lately. */
+  readonly idleMs: number;
   /** Whether another limit of the queue has too few permits for the key in all shards together. */
   readonly isHeld: boolean;
 }
@@ -44,6 +46,11 @@ export interface KeyTurns {
 
 /** How long a shard that starts tasks keeps a permit that others wait for, in ms. */
 const turnMs = 500;
+
+/** Whoever started a task in an earlier turn is first. Within a turn, the latest starter stays. */
+export function compareTurns(aMs: number, bMs: number, turnMs: number): number {
+  return Math.floor(aMs / turnMs) - Math.floor(bMs / turnMs) || bMs - aMs;
+}
 
 /** Ranks tasks by whether they are claimed at all, can start, and have claims waiting; then by priority. */
 function rankOf(priority: number, { idleMs, isHeld, waiting }: KeyClaims): number {

@@ -8,7 +8,9 @@
  *    other ready tasks, and the rest is spread evenly. So no permit is idle while a claim waits.
  * 3. While a shard is below its fair share, the others may not reuse permits beyond theirs.
  */
+
 import type { QueueDemand } from "../../../router/claims/demand.ts";
+import { compareTurns } from "./key-planner.ts";
 import { dividePermits, type Permits } from "./state.ts";
 
 /** A queue's tasks in one shard. Serialized as JSON. */
@@ -101,11 +103,6 @@ function inTurnOrder(loads: readonly ShardLoad[]): Entry[][] {
     return order || (a.name < b.name ? -1 : 1);
   });
   return groups.map(({ entries }) => entries);
-}
-
-/** Whoever started a task in an earlier turn is first. Within a turn, the latest starter stays. */
-export function compareTurns(aMs: number, bMs: number, turnMs: number): number {
-  return Math.floor(aMs / turnMs) - Math.floor(bMs / turnMs) || bMs - aMs;
 }
 
 const sum = (counts: readonly number[]) => counts.reduce((all, count) => all + count, 0);
