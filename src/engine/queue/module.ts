@@ -90,10 +90,9 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
    */
   resultBytes?(command: C): number;
   /**
-   * Returns whether the command lets admitted tasks finish, or removes something. It may then write
-   * more at the disk reserve and above a quota than other commands.
+   * Returns why the command may write more at the disk reserve and above a quota than other commands.
    */
-  purpose?(command: C): "finish" | "remove" | null;
+  purpose?(command: C): Purpose;
   /** Returns what must be loaded first. Called repeatedly until it returns null. */
   prefetch?(state: State, command: C): Prefetch[] | null;
   /** Executes the command. Everything that `prefetch` requested is in memory. */
@@ -101,6 +100,14 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
   /** Returns the ETag (common/base/settings-etag.ts) of the settings that the command replaces. */
   etagOf?(state: State, command: C): string;
 }
+
+/**
+ * - finish: it lets admitted tasks finish, and is sent by workers or by the node
+ * - settle: the same, but it only settles or extends leases, and stores as little as any settle may
+ * - resume: a producer sends it to tasks that wait for it
+ * - remove: it removes something
+ */
+export type Purpose = "finish" | "settle" | "resume" | "remove" | null;
 
 /** A module's rows, which `apply` writes through `state.overlay`. */
 export type RowType = StoredRows & (ResidentRows | RowsOnDisk);

@@ -7,7 +7,9 @@
  * applies, and the difference is added to the command's *account*:
  *
  * - Claims, settles, leader jobs and the commands with the purpose `finish` share one account.
- * - Every other kind of command has its own, and a second one for the purpose `remove`.
+ * - So do those with the purpose `settle`, until it is spent. They then continue with their own, which
+ *   is bounded too, because they may write without ending a lease.
+ * - Every other kind of command has its own for each purpose.
  *
  * A command is rejected once both its account and the tenant's usage as a whole have grown by more than
  * the allowance. So a command that writes nothing is never rejected, a flood of one kind does not stop
@@ -19,7 +21,7 @@
 
 import { constants } from "../../common/base/constants/index.ts";
 import { QueueError } from "../../common/base/errors.ts";
-import type { Kinded } from "../../engine/queue/module.ts";
+import type { Kinded, Purpose } from "../../engine/queue/module.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
 import type { CommandMeter, State } from "../../engine/queue/state/state.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
@@ -41,8 +43,6 @@ export interface OverdraftDeps {
   readonly tasks: BoundSetting;
   readonly bytes: BoundSetting;
 }
-
-type Purpose = "finish" | "remove" | null;
 
 interface Account {
   /** What its commands have added, less what they have removed. */
@@ -144,7 +144,8 @@ export class Overdrafts {
       unit: "bytes",
       error: reserve.error,
       overdrafts: this.inReserve,
-      isReached: () => true,
+      // What a follower forwards is judged by the leader's disk.
+      isReached: () => this.deps.shards.some((shard) => shard?.leads),
       allowance: (purpose, tasks) => Math.min(allowedBytes(purpose, tasks), reserve.max),
     };
     this.bounds = [disk, ...this.quotas];
@@ -158,11 +159,11 @@ export class Overdrafts {
    */
   admit(tenant: string, command: Kinded, bytes: number, isInternal: boolean): Reservation | null {
     if (this.bounds.length === 0 || tenant === "") return null;
-    const purpose = this.purposeOf(command);
     const expected: (readonly [Account, number])[] = [];
     for (const bound of this.bounds) {
       const overdraft = this.overdraftOf(bound, tenant);
       if (!overdraft) continue;
+      const purpose = this.purposeOf(bound, tenant, overdraft, command);
       const account = overdraft.account(command.kind, purpose);
       const left = this.leftOf(bound, tenant, overdraft, account, purpose);
       if (left < 0) throw bound.error;
@@ -178,9 +179,7 @@ export class Overdrafts {
   checkLeases(tenant: string): QueueError | null {
     for (const bound of this.bounds) {
       const overdraft = bound.unit === "bytes" ? this.overdraftOf(bound, tenant) : null;
-      const account = overdraft?.account("", "finish");
-      if (overdraft && account && this.leftOf(bound, tenant, overdraft, account, "finish") < 0)
-        return bound.error;
+      if (overdraft && this.isFinishSpent(bound, tenant, overdraft)) return bound.error;
     }
     return null;
   }
@@ -190,10 +189,17 @@ export class Overdrafts {
     for (const bound of this.bounds) if (bound.unit === "bytes") this.overdraftOf(bound, tenant);
   }
 
-  purposeOf(command: Kinded): Purpose {
+  /** Returns the purpose whose account and allowance apply to a command now. */
+  purposeOf(bound: Bound, tenant: string, overdraft: Overdraft, command: Kinded): Purpose {
     const type = this.deps.registry.commandType(command.kind);
     if (!type) return command.kind === "create" ? null : "finish";
-    return type.admission === "leader" ? "finish" : (type.purpose?.(command) ?? null);
+    const purpose = type.admission === "leader" ? "finish" : (type.purpose?.(command) ?? null);
+    const isShared = purpose === "settle" && !this.isFinishSpent(bound, tenant, overdraft);
+    return isShared ? "finish" : purpose;
+  }
+
+  private isFinishSpent(bound: Bound, tenant: string, overdraft: Overdraft): boolean {
+    return this.leftOf(bound, tenant, overdraft, overdraft.account("", "finish"), "finish") < 0;
   }
 
   /** Opens or closes the tenant's overdraft, and returns it. */
@@ -260,13 +266,17 @@ class Meter implements CommandMeter {
 
   begin(command: Kinded): void {
     const { tenant: own = "" } = command as { tenant?: string };
-    for (const { unit, overdrafts } of this.overdrafts.bounds) {
+    for (const bound of this.overdrafts.bounds) {
+      const { unit, overdrafts } = bound;
       if (overdrafts.size === 0) continue;
       // The node's own commands may write for any tenant.
       for (const tenant of own === "" ? overdrafts.keys() : [own]) {
-        const purpose = own === "" ? "finish" : this.overdrafts.purposeOf(command);
-        const account = overdrafts.get(tenant)?.account(command.kind, purpose);
-        if (account) this.readings.push({ unit, tenant, account, before: this.read(unit, tenant) });
+        const overdraft = overdrafts.get(tenant);
+        if (!overdraft) continue;
+        const purpose =
+          own === "" ? "finish" : this.overdrafts.purposeOf(bound, tenant, overdraft, command);
+        const account = overdraft.account(command.kind, purpose);
+        this.readings.push({ unit, tenant, account, before: this.read(unit, tenant) });
       }
     }
   }

@@ -278,7 +278,7 @@ const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
   }),
   number: 71,
   admission: () => footprintOfStartedWork,
-  purpose: () => "finish",
+  purpose: () => "resume",
   result: actionCodec,
   prefetch: (state, command) => prefetchTask(state, command, null),
   apply(state, command) {

@@ -18,7 +18,12 @@ import { type ClaimCommand, settleOps } from "../../../engine/queue/command.ts";
 import { ClaimPlanner, claim } from "../../../engine/queue/commands/claim.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../../../engine/queue/footprint.ts";
 import type { TaskGroup } from "../../../engine/queue/guard.ts";
-import type { CommandType, LogPosition, QueueModule } from "../../../engine/queue/module.ts";
+import type {
+  CommandType,
+  LogPosition,
+  Purpose,
+  QueueModule,
+} from "../../../engine/queue/module.ts";
 import { type Growth, remoteKeyPool } from "../../../engine/queue/pools.ts";
 import { col, taskState } from "../../../engine/queue/state/block.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
@@ -229,9 +234,13 @@ function removes({ operations }: LoggedTransaction): boolean {
   );
 }
 
-function purposeOfTransact({ transactions }: TransactCommand) {
-  if (transactions.some(({ operations }) => operations.some(({ kind }) => kind === "settle")))
-    return "finish";
+function purposeOfTransact({ transactions }: TransactCommand): Purpose {
+  if (transactions.some(({ operations }) => operations.some(({ kind }) => kind === "settle"))) {
+    const sizes = transactions.map(sizeOfTransaction);
+    return sizes.every(({ isSmallSettle, isEmpty }) => isSmallSettle || isEmpty)
+      ? "settle"
+      : "finish";
+  }
   return transactions.length > 0 && transactions.every(removes) ? "remove" : null;
 }
 

@@ -1,4 +1,5 @@
 /** What transactions add to a shard, for admission and for the size of commands. */
+import { constants } from "../../../common/base/constants/index.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
 import type { LoggedCondition, LoggedOperation, LoggedTransaction } from "./operations.ts";
 
@@ -56,6 +57,10 @@ export interface TransactionSize {
    * counts as a task's result.
    */
   readonly grows: boolean;
+  /** Whether it has no operation, as after a rejection. */
+  readonly isEmpty: boolean;
+  /** Whether it settles or extends a lease, and stores no more than a settle always may. */
+  readonly isSmallSettle: boolean;
 }
 
 /** Returns the approximate size of conditions in the log, in bytes. */
@@ -70,7 +75,7 @@ export function sizeOfConditions(conditions: readonly LoggedCondition[]): number
 
 export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSize {
   const { rejection, conditions, operations } = transaction;
-  let [created, unfinished, storedBytes, frees] = [0, 0, 0, false];
+  let [created, unfinished, storedBytes, frees, settles] = [0, 0, 0, false, false];
   let otherBytes =
     (rejection?.length ?? 0) + sizeOfConditions(conditions) + overheadBytes * operations.length;
   for (const operation of operations) {
@@ -80,6 +85,7 @@ export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSi
       // A task that is created as failed counts against the quota too.
       if (operation.outcome?.[0] !== settleOps.complete) unfinished++;
     } else if (operation.kind === "settle") {
+      settles = true;
       frees ||= operation.op !== settleOps.heartbeat;
       otherBytes += operation.workerId.length;
     } else if (operation.kind === "delete") otherBytes += 3 * operation.key.length;
@@ -87,5 +93,8 @@ export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSi
     else if (operation.kind === "retry") unfinished++;
   }
   const grows = created + unfinished > 0 || (storedBytes > 0 && !frees);
-  return { created, unfinished, storedBytes, loggedBytes: storedBytes + otherBytes, frees, grows };
+  const isSmallSettle = settles && !grows && storedBytes <= constants.reserveResultBytes;
+  const isEmpty = operations.length === 0;
+  const loggedBytes = storedBytes + otherBytes;
+  return { created, unfinished, storedBytes, loggedBytes, frees, grows, isEmpty, isSmallSettle };
 }

@@ -35,21 +35,26 @@ export interface QueueResponse {
   readonly claim: ClaimedInQueue | QueueError | null;
 }
 
-type SizeTest = (size: TransactionSize) => boolean;
+/** @param hasSettles - whether small settles of the request have yet to run */
+type SizeTest = (size: TransactionSize, hasSettles: boolean) => boolean;
 
-const addsTasks: SizeTest = ({ unfinished }) => unfinished > 0;
+const addsTasks = ({ unfinished }: TransactionSize) => unfinished > 0;
 const grows: SizeTest = (size) => size.grows;
+/** Small settles have an allowance of their own, but only in a command without anything else. */
+const holdsBackSettles: SizeTest = ({ isSmallSettle, isEmpty }, hasSettles) =>
+  hasSettles && !isSmallSettle && !isEmpty;
 
 /**
  * The errors with which admission rejects a command, and which another node would repeat. Each has the
  * transactions that can cause it, in the order in which they are given up.
  */
 const causesOf: Readonly<Record<string, readonly SizeTest[]>> = {
-  rate_limited: [addsTasks, grows],
+  rate_limited: [addsTasks, grows, holdsBackSettles],
   overloaded: [grows],
   insufficient_storage: [
     grows,
     ({ storedBytes }) => storedBytes > constants.reserveResultBytes,
+    holdsBackSettles,
     ({ storedBytes }) => storedBytes > 0,
   ],
 };
@@ -167,12 +172,15 @@ export class Submission {
       claim === null &&
       sizes.some(addsTasks) &&
       !pending.some(({ frees }) => frees);
-    const isCause = causesOf[error.code]?.find((test) => sizes.some(test));
+    const hasSettles = pending.some(({ isSmallSettle }) => isSmallSettle);
+    const isCause = causesOf[error.code]?.find((test) =>
+      sizes.some((one) => test(one, hasSettles)),
+    );
     if (isRetried || !isCause) throw error;
     const rejected = rejectedTransaction(error);
     this.transactions = transactions.map((one, i) => {
       const size = sizes[i - position];
-      return size && isCause(size) ? rejected : one;
+      return size && isCause(size, hasSettles) ? rejected : one;
     });
   }
 

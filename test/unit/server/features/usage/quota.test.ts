@@ -1,6 +1,7 @@
 /** The quota of stored bytes, and what a tenant can still write once it has reached a bound. */
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { type TestContext, test } from "node:test";
+import { present } from "../../../../../src/common/base/assert.ts";
 import { KiB, MiB } from "../../../../../src/common/base/constants/index.ts";
 import { findFullQuotas } from "../../../../../src/server/features/usage/health.ts";
 import { specIdentity } from "../../../../spec/product/http-api.ts";
@@ -195,4 +196,69 @@ test("follow-up tasks count against tenants.tasks from the creation of their bat
   await node.wait(5000);
   assert.equal((await node.product.listTasks()).length, 10);
   assert.equal(await used(node, "tasks"), 10);
+});
+
+test("signals above the quota are bounded, and do not stop claims", async (t) => {
+  setConstants(t, { overdraftBytes: KiB, overdraftTaskBytes: 0 });
+  const node = await StepNode.start(1, { storedBytes: 10 * KiB });
+  const task = await node.create({ payload: text(10 * KiB) });
+  const signal = () =>
+    node.send("POST /tasks/:id/signals", task.id, { name: "s", payload: text(4 * KiB) });
+  assertHas(await signal(), { code: undefined });
+  for (let i = 0; i < 4; i++) await signal();
+  assertOverQuota(await signal());
+  assertHas(await node.claim(), { id: task.id });
+});
+
+/** Returns a node on which the allowance of claims and settles is spent, and three leases in "log". */
+async function spendOnResults(t: TestContext, bound: "quota" | "reserve") {
+  setConstants(t, { overdraftBytes: 2 * KiB, overdraftTaskBytes: 0 });
+  const node = await StepNode.start(1, bound === "quota" ? { storedBytes: 10 * KiB } : {});
+  await declare(node);
+  const leases: Body[] = [];
+  for (let i = 0; i < 3; i++) leases.push(await node.lease({ queue: "log" }));
+  const others: Body[] = [];
+  for (let i = 0; i < 12; i++) others.push(await node.lease());
+  await node.create({ payload: text(10 * KiB) });
+  if (bound === "reserve") reachReserve(node);
+  for (const [i, lease] of others.entries()) {
+    const result = text(bound === "quota" && i === 0 ? 20 * KiB : 250);
+    await node.finish(lease, { state: "completed", result });
+  }
+  const { code } = await node.send("POST /tasks/claim", "", { queues: ["q"] });
+  assert.equal(code, bound === "quota" ? "rate_limited" : "insufficient_storage");
+  return { node, leases, code };
+}
+
+for (const bound of ["quota", "reserve"] as const) {
+  test(`transactions settle after claims have stopped at the ${bound}, but not without bound`, async (t) => {
+    const { node, leases, code } = await spendOnResults(t, bound);
+    const completes = leases.map(({ id, leaseToken }) => {
+      return { op: "complete", id, leaseToken, result: "small" };
+    });
+    assert.deepEqual((await transact(node, completes.slice(0, 1))).results, [{}]);
+    const mixed = await transact(node, [{ op: "delete", key: "k" }, ...completes.slice(1)]);
+    assert.deepEqual(
+      mixed.results.map((one) => one.code),
+      [code, undefined, undefined],
+    );
+    // A settle without a lease still stores its result in the session.
+    const repeat = (i: number) => transact(node, completes, { session: `s${i}`, sequence: 1 });
+    for (let i = 0; i < 20; i++) await repeat(i);
+    const before = await used(node);
+    assert.match(JSON.stringify(await repeat(20)), new RegExp(`${code}`, "u"));
+    assert.equal(await used(node), before);
+  });
+}
+
+test("a node that leads no shard does not judge results or progress by its own disk", async (t) => {
+  const { node } = await spendOnResults(t, "reserve");
+  const { admission, routes } = node.product.services.router;
+  const verdicts = () => [
+    admission.checkResultSize("acme", KiB)?.code,
+    admission.acceptsReport("acme", 10),
+  ];
+  assert.deepEqual(verdicts(), ["insufficient_storage", false]);
+  t.mock.getter(present(routes.replica(0), "a replica"), "leads", () => false);
+  assert.deepEqual(verdicts(), [undefined, true]);
 });
