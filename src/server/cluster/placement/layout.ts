@@ -39,6 +39,8 @@ export interface LayoutShard {
   readonly hasObstacle: boolean;
   /** If it needs a replica that no node can take, the nodes that were passed over. */
   unfit: readonly LayoutNode[];
+  /** Whether it is to have fewer voters because of them; see `replicasOfShard`. */
+  isReduced: boolean;
   readonly voters: LayoutNode[];
   readonly learners: LayoutNode[];
   leader: LayoutNode;
@@ -89,6 +91,7 @@ export class ShardLayout {
         ),
         hasObstacle: obstacle !== undefined,
         unfit: [],
+        isReduced: false,
         voters: shard.voters.map(this.node),
         learners: [],
         leader: this.node(shard.leader),
@@ -114,14 +117,15 @@ export class ShardLayout {
     const { voters } = shard;
     const { joining = [], leaving = [] } = shards[shard.id] ?? {};
     const isRemoving = (node: LayoutNode) => node.state === "removing";
-    if (isPaused && !voters.some(isRemoving)) return;
     const isJoining = (node: LayoutNode) => joining.includes(node.storeId);
     const mustLeave = (node: LayoutNode) =>
       !node.isActive || (this.table.replicas !== "all" && this.cannotReceive(shard, node));
-    const replicas = replicasOfShard(this.table, shard.id, (storeId) => {
-      const node = this.node(storeId);
-      return voters.includes(node) ? !mustLeave(node) : this.fits(shard, node);
-    });
+    const canHold = (node: LayoutNode) =>
+      voters.includes(node) ? !mustLeave(node) : this.fits(shard, node);
+    const replicas = replicasOfShard(this.table, shard.id, (id) => canHold(this.node(id)));
+    shard.isReduced = replicas !== replicasOfShard(this.table, shard.id);
+    if (shard.isReduced) shard.unfit = this.active.filter((node) => !canHold(node));
+    if (isPaused && !voters.some(isRemoving)) return;
 
     // A voter that is dead or draining counts until another node can take its place.
     const staying = voters.filter((node) => !node.isActive && !isRemoving(node)).length;

@@ -19,6 +19,8 @@ type ShardMove = MovesReport["moves"][number];
 /** The number of shards whose obstacles a problem names. */
 const listedMax = 3;
 
+const reducedText = " gets three voters instead of five, so two failures can stop all repairs";
+
 export function describeMoves(table: PlacementTable, peers: Announcements): MovesReport {
   const nameOf = (id: StoreId) => table.nodes.find((n) => n.storeId === id)?.nodeId ?? `${id}`;
   const leaders = leadersOf(table, peers);
@@ -65,8 +67,9 @@ export function describeMoves(table: PlacementTable, peers: Announcements): Move
   // Version 0 may be incomplete, and nothing moves before it is stored.
   const goals = table.version === 0 ? [] : new ShardLayout(table, peers).shards;
   const blocked = goals.flatMap((goal) => {
-    const reasons = [...faultsOf(leaders.get(goal.id)), ...passedOver(goal)];
-    return reasons.length > 0 ? `shard ${goal.id}: ${reasons.join(", ")}` : [];
+    const reasons = new Set([...faultsOf(leaders.get(goal.id)), ...passedOver(goal)]);
+    const risk = goal.isReduced ? reducedText : "";
+    return reasons.size > 0 ? `shard ${goal.id}${risk}: ${[...reasons].join(", ")}` : [];
   });
   const moves = table.shards.flatMap((one, shard) => (one.isMoving ? describe(one, shard) : []));
   const problems: MovesReport["problems"][number][] = [];

@@ -62,6 +62,18 @@ test("a drain that no disk has space for is not settled", () => {
   assert.deepEqual([isSettled, plan, problems[0]?.kind], [false, [], "no_space"]);
 });
 
+test("a full disk that keeps shard 0 from having five voters is named", () => {
+  const four = tableOf("abcd");
+  const table = { ...four, nodes: tableOf("abcde").nodes };
+  assert.deepEqual(kindsOf(table), []);
+  const { problems } = describePlacement(table, peersOf(table, [], [5]));
+  assert.match(
+    problems.find(({ kind }) => kind === "stuck_move")?.text ?? "",
+    /shard 0 gets three voters instead of five, .*: the disk of n5 is full/u,
+  );
+  assert.deepEqual(kindsOf(four, [], [4]), ["no_space"]);
+});
+
 test("a move is reported as stuck after half an hour", async () => {
   const before = tableOf("abcd", { 4: { state: "draining" } });
   const peers = peersOf(before);
