@@ -4,8 +4,7 @@ import type { GroupMember } from "../../engine/shard/replication/members.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { NodeIdentity } from "../../engine/transport/transport.ts";
 import type { RemoteLeader } from "../router/shard-routes.ts";
-import type { ClusterMap } from "./placement/cluster-map.ts";
-import { incarnationOf, isListed, isSoleHolder } from "./placement/table.ts";
+import { type ClusterMap, leadersOf } from "./placement/cluster-map.ts";
 
 export interface ShardLeadersDeps {
   /** This node, if its other processes may lead shards. */
@@ -59,16 +58,9 @@ export class ShardLeaders {
     for (const { shard, term } of (self && map.announcementOf(self.storeId)?.led) ?? []) {
       if (self && !shards[shard]) leaders[shard] = leaderAt(self, shard, term);
     }
-    for (const peer of connected.values()) {
-      const led = map.announcementOf(peer.storeId)?.led ?? [];
-      const isMember = isListed(table, peer.storeId);
-      for (const { shard, term, incarnation = 0 } of led) {
-        // The peer has yet to learn that the shard was recovered without it.
-        if (isMember && incarnation < (incarnationOf(table, shard)?.id ?? 0)) continue;
-        // A store that is not listed may have created an empty shard in place of one that exists.
-        if (!isMember && !isSoleHolder(table, shard, peer.nodeId)) continue;
-        if (term > (leaders[shard]?.hint.term ?? -1)) leaders[shard] = leaderAt(peer, shard, term);
-      }
+    for (const [shard, { storeId, term }] of leadersOf(table, map, connected.values())) {
+      const peer = connected.get(storeId) as NodeIdentity;
+      if (term > (leaders[shard]?.hint.term ?? -1)) leaders[shard] = leaderAt(peer, shard, term);
     }
     return leaders;
   }

@@ -1,7 +1,9 @@
 /** The readiness of a node, and the progress of its shards. */
+import type { StoreId } from "../../common/base/brand.ts";
 import { noShardReason } from "../../common/base/cluster-problems.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { Clock } from "../../common/base/effects.ts";
+import { hasMajority } from "../../engine/raft/quorum.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { ReplicaHealth, RouterHealth } from "./router.ts";
 import type { ClusterView, ShardRoutes } from "./shard-routes.ts";
@@ -89,9 +91,9 @@ function notReady(sources: HealthSources): string {
 function isExcused({ routes, caughtUp, cluster, clock }: HealthSources, shard: Shard): boolean {
   const { selfId } = shard.group;
   const { voters } = shard.group.reportedMembers();
-  const reached = voters.filter((id) => id === selfId || cluster?.peers?.addressOf(id, shard.id));
+  const isReached = (id: StoreId) => id === selfId || !!cluster?.peers?.addressOf(id, shard.id);
   const isRecent = caughtUp.leaderlessMs(shard, clock.monotonicMs()) < constants.electionGraceMs;
-  if (2 * reached.length > voters.length) return isRecent && caughtUp.had(shard);
+  if (hasMajority(voters, isReached)) return isRecent && caughtUp.had(shard);
   // A node that has just started may not have connected to the other voters yet.
   if (isRecent && !caughtUp.had(shard)) return false;
   const shards = Array.from({ length: routes.shardCount }, (_, id) => id);

@@ -4,7 +4,13 @@ import type {
   CopyRefusal,
   SnapshotStatus,
 } from "../../../engine/shard/replication/snapshot-sender.ts";
-import type { PlacementTable } from "./table.ts";
+import {
+  incarnationOf,
+  isListed,
+  isSoleHolder,
+  type PlacementNode,
+  type PlacementTable,
+} from "./table.ts";
 
 /** A shard that a node leads. */
 export interface LedShard {
@@ -41,13 +47,25 @@ export function coarseBytes(bytes: number, round: (value: number) => number): nu
   return round(bytes / unit) * unit;
 }
 
-/** Returns by shard what its leader announces. A deposed one may still do so, so the highest term wins. */
-export function leadersOf({ nodes }: PlacementTable, peers: Pick<ClusterMap, "announcementOf">) {
+/**
+ * Returns by shard what its leader announces. A deposed one may still do so, so the highest term wins.
+ * @param nodes - the candidates, which may include stores that the table does not list
+ */
+export function leadersOf(
+  table: PlacementTable,
+  peers: Pick<ClusterMap, "announcementOf">,
+  nodes: Iterable<Pick<PlacementNode, "storeId" | "nodeId">> = table.nodes,
+) {
   const leaders = new Map<number, LedShard & { readonly storeId: StoreId }>();
-  for (const { storeId } of nodes) {
+  for (const { storeId, nodeId } of nodes) {
+    const isMember = isListed(table, storeId);
     for (const led of peers.announcementOf(storeId)?.led ?? []) {
-      if (led.term >= (leaders.get(led.shard)?.term ?? 0))
-        leaders.set(led.shard, { ...led, storeId });
+      const { shard, term, incarnation = 0 } = led;
+      // The node has yet to learn that the shard was recovered without it.
+      if (isMember && incarnation < (incarnationOf(table, shard)?.id ?? 0)) continue;
+      // A store that is not listed may have created an empty shard in place of one that exists.
+      if (!isMember && !isSoleHolder(table, shard, nodeId)) continue;
+      if (term > (leaders.get(shard)?.term ?? -1)) leaders.set(shard, { ...led, storeId });
     }
   }
   return leaders;

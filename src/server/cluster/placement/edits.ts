@@ -3,9 +3,11 @@
  * the controller derives the moves. Each is pure and idempotent, returns its argument if nothing
  * changes, and throws QueueError not_found for an unknown node or invalid_argument for a refusal.
  */
+
 import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import { hasMajority } from "../../../engine/raft/quorum.ts";
 import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
 import type { Announcements } from "./layout.ts";
 import { type NewNode, toPlacementNodes } from "./planner.ts";
@@ -163,9 +165,8 @@ export function shardsAwaiting(
 ): number[] {
   if (state !== "removing" || peers.announcementOf(storeId)) return [];
   const held = [...shards.entries()].filter(([, shard]) => holdersOf(shard).includes(storeId));
-  const lacksMajority = (voters: readonly StoreId[]) =>
-    2 * voters.filter((id) => peers.announcementOf(id)).length <= voters.length;
-  const areLost = held.every(([, shard]) => lacksMajority(formerVotersOf(shard)));
+  const isUp = (id: StoreId) => peers.announcementOf(id) !== null;
+  const areLost = held.every(([, shard]) => !hasMajority(formerVotersOf(shard), isUp));
   return areLost ? held.map(([id]) => id) : [];
 }
 

@@ -5,7 +5,9 @@
  *
  * Every step is derived from the current membership alone, so any leader can continue a move.
  */
+
 import type { StoreId } from "../../../common/base/brand.ts";
+import { hasMajority } from "../../../engine/raft/quorum.ts";
 import type { MemberChange } from "../../../engine/raft/types.ts";
 import { type ShardAssignment, without } from "./table.ts";
 
@@ -53,7 +55,7 @@ export function nextStep(
   const [promoted, retired] = [without(target, voters), without(voters, target)];
   if (promoted.length + retired.length === 0) return { kind: isLeaving ? "wait" : "reached" };
   // The joint configuration needs a quorum of the new voters at once.
-  const hasQuorum = 2 * without(target, caughtUp).length < target.length;
+  const hasQuorum = hasMajority(target, (id) => caughtUp.includes(id));
   if (!hasQuorum || without(promoted, caughtUp).length > 0) return { kind: "wait" };
   const changes = [
     ...promoted.map((id): MemberChange => ({ type: "addVoter", id })),

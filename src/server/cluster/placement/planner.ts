@@ -1,6 +1,8 @@
 /** Turns the difference between the table and its layout (layout.ts) into moves. It is pure. */
+
 import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { hasMajority } from "../../../engine/raft/quorum.ts";
 import type { GroupMember } from "../../../engine/shard/replication/members.ts";
 import { blankAnnouncement } from "./cluster-map.ts";
 import { type Announcements, type LayoutNode, type LayoutShard, ShardLayout } from "./layout.ts";
@@ -186,7 +188,7 @@ function startMoves(
     )
       continue;
     // New voters without a connected majority would stop the shard.
-    if (2 * voters.filter(isUp).length <= voters.length) continue;
+    if (!hasMajority(voters, isUp)) continue;
     const next = reassign(current, voters, learners, table.version + 1);
     // With `all`, a node joins or leaves every shard at once.
     const isImmediate = table.replicas === "all" && reason !== "replicas";

@@ -9,7 +9,10 @@ import {
 } from "../../../../src/engine/shard/replication/peer-link.ts";
 import { shardFrames } from "../../../../src/engine/shard/replication/replica-frames.ts";
 import type { Transport } from "../../../../src/engine/transport/transport.ts";
-import { blankAnnouncement } from "../../../../src/server/cluster/placement/cluster-map.ts";
+import {
+  blankAnnouncement,
+  leadersOf,
+} from "../../../../src/server/cluster/placement/cluster-map.ts";
 import { replaceStore } from "../../../../src/server/cluster/placement/edits.ts";
 import { advanceTable, initialTable } from "../../../../src/server/cluster/placement/planner.ts";
 import { incarnationOf, isBeginning } from "../../../../src/server/cluster/placement/table.ts";
@@ -92,7 +95,7 @@ test("a store that takes over a recovered shard begins another incarnation", () 
   assert.deepEqual([incarnationOf(taken, 0)?.firstVoter, isBeginning(taken, 0)], [11, true]);
 });
 
-test("no request is routed to the leader of an earlier incarnation, whatever its term", () => {
+test("the leader of an earlier incarnation is neither routed to nor reported, whatever its term", () => {
   const led = new Map([
     [a, [{ shard: 0, term: 3, reachedVersion: 0, incarnation: 5 }]],
     [b, [{ shard: 0, term: 8, reachedVersion: 0 }]],
@@ -106,6 +109,7 @@ test("no request is routed to the leader of an earlier incarnation, whatever its
   const leaders = new ShardLeaders({ shards: [null], map, connected });
   leaders.update();
   assert.equal(leaders.leaderOf(0)?.storeId, a);
+  assert.equal(leadersOf(map.table, map).get(0)?.storeId, a);
 });
 
 test("a replica receives only the frames of its own incarnation", () => {
