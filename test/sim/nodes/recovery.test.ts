@@ -93,6 +93,32 @@ for (const fate of ["members", "removed"] as const) {
     }));
 }
 
+test("a node that restarts during a recovery keeps its copies, with or without a dry run", () =>
+  NodeCluster.run({ nodes: 4, settings: settingsOf(4, 1) }, async (cluster) => {
+    const [via, gone, restarting, other] = cluster.nodes;
+    assert.ok(via && gone && restarting && other);
+    const order = { allowEmpty: true, acceptLoss: true };
+    gone.kill();
+    restarting.kill();
+    await cluster.sleep(500);
+    const unplanned = via.send(recoverRoute, order);
+    await cluster.sleep(3_000);
+    await restarting.start();
+    assert.match(String((await unplanned).body["error"]), /shard 2 has a leader/u);
+
+    await untilLost(cluster, via);
+    restarting.kill();
+    await cluster.sleep(30_000);
+    for (const node of [via, other]) {
+      const { body } = await node.send(recoverRoute, order);
+      assert.match(String(body["error"]), /n3 has become unreachable, .* shard 2/u);
+    }
+    await restarting.start();
+    await cluster.sleep(3_000);
+    const { shards, earlier } = await other.call<RecoveryReport>(recoverRoute, order);
+    assert.deepEqual([shards.map(({ shard }) => shard), earlier], [[1], []]);
+  }));
+
 for (const source of ["backup", "empty"] as const) {
   const title = source === "backup" ? "from a backup" : "empty";
   test(`a shard without a replica continues ${title}, and no feature waits for what it has lost`, () =>

@@ -101,8 +101,8 @@ export interface ClusterCalls {
   /**
    * Reports which shards have lost their majority, and what a recovery may lose. With `acceptLoss`, it
    * recovers them while the other shards serve. Safe to repeat.
-   * @throws QuorumQError invalid_argument if a named shard has a majority, or if no copy of a shard
-   *   is left and `allowEmpty` is not set
+   * @throws QuorumQError invalid_argument if a named shard has a majority, if a shard lacks a node
+   *   that the last report reached, or if no copy of a shard is left and `allowEmpty` is not set
    */
   recoverShards(options?: types.RecoverShardsRequest & CallOptions): Promise<types.RecoveryRecord>;
   /**

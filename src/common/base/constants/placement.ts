@@ -18,6 +18,10 @@ export const placementConstants = {
   surveyRepeatMs: 250,
   /** How long a ready node stays so while a shard whose majority it reaches has no leader. */
   electionGraceMs: 5_000,
+  /** How long the dry run of a recovery decides which nodes may count as lost. */
+  recoveryDryRunMs: 3_600_000,
+  /** How long a recovery without a dry run waits for nodes that are only restarting. */
+  recoveryWaitMs: 10_000,
   /** How long the store of a dropped replica stays open for the reads in progress. */
   dropDelayMs: 1_000,
   /** How long it stays at most for a backup that is reading it. The shard cannot return meanwhile. */

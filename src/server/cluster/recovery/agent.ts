@@ -4,6 +4,7 @@
  */
 import { type ShardId, type StoreId, toShardId } from "../../../common/base/brand.ts";
 import { decodeJson, encodeJson } from "../../../common/base/codec.ts";
+import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { copySettings, type SettingsCopy } from "../../../engine/shard/rebuild/settings-copy.ts";
@@ -13,6 +14,7 @@ import { catchDecodeError } from "../../router/remote/remote-shard.ts";
 import { type PeerRequest, replyWhenDone } from "../../router/remote/rpc-client.ts";
 import { rpcKinds } from "../../router/remote/rpc-codec.ts";
 import type { Network } from "../network.ts";
+import { leadersOf } from "../placement/cluster-map.ts";
 import type { FormerReplicas, ReplicaHost } from "../placement/replica-host.ts";
 import {
   holdersOf,
@@ -20,7 +22,7 @@ import {
   incarnationOf,
   type PlacementTable,
 } from "../placement/table.ts";
-import { isLed, type ReplicaReport, type ShardInspection } from "./plan.ts";
+import type { ReplicaReport, ShardInspection } from "./plan.ts";
 import type { StoppedStores } from "./stopped-stores.ts";
 
 export interface RecoveryAgentDeps
@@ -34,6 +36,9 @@ export interface RecoveryAgentDeps
 type AgentRequest =
   | { readonly kind: "inspect" }
   | { readonly kind: "reserve"; readonly version: number }
+  /** Records the nodes that a dry run found unreachable, or returns those of the last one. */
+  | { readonly kind: "saveDryRun"; readonly unreachable: readonly StoreId[] }
+  | { readonly kind: "lastDryRun" }
   /** The settings of the shard as of now, which needs a leader. */
   | { readonly kind: "settings" }
   /** The settings in the local replica, if their version is above `after`. */
@@ -42,12 +47,15 @@ type AgentRequest =
 interface AgentResponses {
   inspect: ShardInspection;
   reserve: boolean;
+  saveDryRun: null;
+  lastDryRun: readonly StoreId[];
   settings: SettingsCopy;
   newerSettings: SettingsCopy | null;
 }
 
 export class RecoveryAgent implements FormerReplicas {
   private readonly deps: RecoveryAgentDeps;
+  private dryRun = { unreachable: [] as readonly StoreId[], untilMs: 0 };
 
   constructor(deps: RecoveryAgentDeps) {
     this.deps = deps;
@@ -86,6 +94,8 @@ export class RecoveryAgent implements FormerReplicas {
     try {
       if (request.kind === "inspect") return await this.inspect(shard);
       if (request.kind === "reserve") return this.deps.stores.reserve(request.version);
+      if (request.kind === "saveDryRun") return this.saveDryRun(request.unreachable);
+      if (request.kind === "lastDryRun") return this.lastDryRun();
       if (request.kind === "settings") return await this.currentSettings(shard);
       const settings = await this.localSettings(shard);
       return settings && settings.version > request.after ? settings : null;
@@ -96,12 +106,23 @@ export class RecoveryAgent implements FormerReplicas {
     }
   }
 
+  private saveDryRun(unreachable: readonly StoreId[]): null {
+    const untilMs = this.deps.clock.monotonicMs() + constants.recoveryDryRunMs;
+    this.dryRun = { unreachable, untilMs };
+    return null;
+  }
+
+  private lastDryRun(): readonly StoreId[] {
+    const { unreachable, untilMs } = this.dryRun;
+    return this.deps.clock.monotonicMs() < untilMs ? unreachable : [];
+  }
+
   private async inspect(shard: ShardId): Promise<ShardInspection> {
     const { network, stores } = this.deps;
     return {
       replica: await this.reportOn(shard),
       connected: [...network.cluster.connected.keys()],
-      isLed: isLed(this.table, network.map, shard),
+      isLed: leadersOf(this.table, network.map).has(shard),
       reserved: stores.reserved,
     };
   }

@@ -2,8 +2,10 @@
  * Decides whether a shard is lost and from which replica it continues, and writes a recovery into the
  * placement table. It is pure.
  */
+
 import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { hasMajority } from "../../../engine/raft/quorum.ts";
 import type { AppliedPoint } from "../../../engine/shard/checkpoint.ts";
 import type { Announcements } from "../placement/layout.ts";
 import {
@@ -39,16 +41,6 @@ export interface ShardInspection {
 
 export type Inspections = ReadonlyMap<StoreId, ShardInspection>;
 
-/** Returns whether a connected node leads the shard's current incarnation. */
-export function isLed(table: PlacementTable, peers: Announcements, shard: number): boolean {
-  const current = incarnationOf(table, shard)?.id ?? 0;
-  return table.nodes.some(({ storeId }) =>
-    peers
-      .announcementOf(storeId)
-      ?.led.some((led) => led.shard === shard && (led.incarnation ?? 0) >= current),
-  );
-}
-
 /** Returns the replica with the most advanced log, which has every committed entry of the others. */
 export function bestReplicaOf(
   inspections: Inspections,
@@ -75,10 +67,9 @@ export function whyNotLost(table: PlacementTable, shard: number, inspections: In
     return holders.includes(id) && all.some(({ connected }) => connected.includes(id));
   };
   const best = bestReplicaOf(inspections);
-  const hasMajority =
-    best?.incarnation === current &&
-    best.quorums.every((voters) => 2 * voters.filter(canVote).length > voters.length);
-  return hasMajority ? "has a majority, and will elect a leader" : "";
+  const mayElect =
+    best?.incarnation === current && best.quorums.every((voters) => hasMajority(voters, canVote));
+  return mayElect ? "has a majority, and will elect a leader" : "";
 }
 
 /**

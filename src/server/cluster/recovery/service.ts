@@ -8,13 +8,18 @@
  *    one (stopped-stores.ts), and serves.
  * 4. The others delete their replicas, and the planner adds voters as for any other shard.
  *
+ * A node that is absent in step 1 loses its copy, however good. So every node remembers which ones the last
+ * dry run has shown to be unreachable, and the absence of any other holder refuses the recovery.
+ *
  * Replicas of different incarnations ignore each other's frames, and no request is routed to an earlier one.
  */
 import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { Network } from "../network.ts";
+import { leadersOf } from "../placement/cluster-map.ts";
 import { editTable } from "../placement/edits.ts";
 import {
   holdersOf,
@@ -24,13 +29,13 @@ import {
   isListed,
   type PlacementTable,
   type ShardAssignment,
+  without,
 } from "../placement/table.ts";
 import type { RecoveryAgent } from "./agent.ts";
 import {
   beginIncarnations,
   bestReplicaOf,
   type Inspections,
-  isLed,
   versionAfterLoss,
   whyNotLost,
 } from "./plan.ts";
@@ -78,6 +83,8 @@ export interface RecoveryServiceDeps extends Pick<Effects, "clock" | "timers" | 
 interface Losses {
   readonly table: PlacementTable;
   readonly byShard: ReadonlyMap<number, Inspections>;
+  /** The nodes that were unreachable before the first inspection. */
+  readonly unreachable: readonly StoreId[];
 }
 
 const pollMs = 50;
@@ -111,17 +118,51 @@ export class RecoveryService {
   private async prepare(order: RecoveryOrder): Promise<RecoveryOutcome["begun"]> {
     const losses = await this.findLosses(order.shards);
     const lost = [...losses.byShard.keys()];
-    if (order.backup === undefined || lost.length === 0) return this.begin(order, losses, []);
-    // Nodes may return while the backup is read.
-    return this.deps.unpack(order.backup, lost, async (unpacked) =>
-      this.begin(order, await this.findLosses(lost), unpacked),
-    );
+    if (!order.acceptLoss) await this.saveDryRun(losses);
+    if (lost.length === 0) return [];
+    const proceed = async (unpacked: readonly UnpackedShard[]) =>
+      order.acceptLoss
+        ? this.begin(order, await this.confirm(order, losses, unpacked), unpacked)
+        : this.chooseSources(order, losses, unpacked);
+    return order.backup === undefined ? proceed([]) : this.deps.unpack(order.backup, lost, proceed);
+  }
+
+  /** The order that follows may reach any node. */
+  private async saveDryRun({ table, unreachable }: Losses): Promise<void> {
+    const save = (id: StoreId) =>
+      this.deps.agent.ask(id, 0, { kind: "saveDryRun", unreachable }).catch(ignoreQueueError);
+    await Promise.all(without(storeIdsOf(table), unreachable).map(save));
+  }
+
+  /**
+   * Inspects the shards again, because nodes may have left or returned while a backup was read. Without a
+   * dry run, `first` takes its place, once restarting nodes have had time to return.
+   * @throws QueueError invalid_argument if a shard lacks a holder whose loss has not been accepted
+   */
+  private async confirm(order: RecoveryOrder, first: Losses, unpacked: readonly UnpackedShard[]) {
+    let accepted = await this.deps.agent.ask(this.self, 0, { kind: "lastDryRun" });
+    if (accepted.length === 0) {
+      // An order that is refused anyway does not wait.
+      this.chooseSources(order, first, unpacked);
+      await this.sleep(constants.recoveryWaitMs);
+      accepted = first.unreachable;
+    }
+    const losses = await this.findLosses([...first.byShard.keys()]);
+    const { nodes, shards } = losses.table;
+    for (const [shard, inspections] of losses.byShard) {
+      const absent = without(holdersOf(shards[shard] as ShardAssignment), [...inspections.keys()]);
+      const node = nodes.find(({ storeId }) => without(absent, accepted).includes(storeId));
+      if (!node) continue;
+      const reason = `${node.nodeId} has become unreachable, and may have the best copy of shard ${shard}: start it, or do a new dry run to see what its loss costs`;
+      throw refusal("acceptLoss", reason);
+    }
+    return losses;
   }
 
   /** Returns the newest table that this node can get. */
   private async currentTable(): Promise<PlacementTable> {
     const { map, store, startupCheck } = this.deps.network;
-    const stored = map.table && isLed(map.table, map, 0) ? await store.read() : null;
+    const stored = map.table && leadersOf(map.table, map).has(0) ? await store.read() : null;
     if (stored) map.adopt(stored);
     const { table } = map;
     if (!table?.version || !isListed(table, this.self)) {
@@ -138,24 +179,27 @@ export class RecoveryService {
   private async findLosses(named: readonly number[] | undefined): Promise<Losses> {
     const { map } = this.deps.network;
     const table = await this.currentTable();
+    const unreachable = storeIdsOf(table).filter((id) => !map.announcementOf(id));
     const byShard = new Map<number, Inspections>();
     for (const shard of named?.toSorted((a, b) => a - b) ?? table.shards.keys()) {
       if (!table.shards[shard]) throw refusal("shards", `must be below ${table.shards.length}`);
       const firstVoter = incarnationOf(table, shard)?.firstVoter;
       if (firstVoter && isBeginning(table, shard) && map.announcementOf(firstVoter)) continue;
-      const inspections = isLed(table, map, shard) ? null : await this.inspect(table, shard);
+      const inspections = leadersOf(table, map).has(shard)
+        ? null
+        : await this.inspect(table, shard);
       const reason = inspections ? whyNotLost(table, shard, inspections) : "has a leader";
       if (inspections && reason === "") byShard.set(shard, inspections);
       else if (named) throw refusal("shards", `shard ${shard} ${reason}, so it is not recovered`);
     }
-    return { table, byShard };
+    return { table, byShard, unreachable };
   }
 
   /** Asks the reachable holders. For shard 0 it asks all nodes, since any may have a reservation. */
   private async inspect(table: PlacementTable, shard: number): Promise<Inspections> {
     const { network, agent } = this.deps;
     const holders = holdersOf(table.shards[shard] as ShardAssignment);
-    const asked = (shard === 0 ? table.nodes.map(({ storeId }) => storeId) : holders).filter((id) =>
+    const asked = (shard === 0 ? storeIdsOf(table) : holders).filter((id) =>
       network.map.announcementOf(id),
     );
     const ask = async (id: StoreId) =>
@@ -163,18 +207,24 @@ export class RecoveryService {
     return new Map(await Promise.all(asked.map(ask)));
   }
 
-  private async begin(order: RecoveryOrder, losses: Losses, unpacked: readonly UnpackedShard[]) {
-    const { stores, logger } = this.deps;
+  /** @throws QueueError invalid_argument if the order would leave a shard empty without allowing that */
+  private chooseSources(order: RecoveryOrder, losses: Losses, unpacked: readonly UnpackedShard[]) {
     const begun = [...losses.byShard].map(([shard, inspections]) => {
       const backup = unpacked.find((one) => one.shard === shard);
       return this.chooseSource(losses.table, shard, inspections, backup, order.minToken);
     });
-    if (!order.acceptLoss || begun.length === 0) return begun;
     const empty = begun.filter(({ source }) => source === "empty").map(({ shard }) => shard);
-    if (empty.length > 0 && !order.allowEmpty) {
+    if (empty.length > 0 && order.acceptLoss && !order.allowEmpty) {
       const reason = `no copy of shard ${empty.join(", ")} is left: name a backup that has one, or allow that it continues empty`;
       throw refusal("allowEmpty", reason);
     }
+    return begun;
+  }
+
+  private async begin(order: RecoveryOrder, losses: Losses, unpacked: readonly UnpackedShard[]) {
+    const { stores, logger } = this.deps;
+    const begun = this.chooseSources(order, losses, unpacked);
+    if (begun.length === 0) return begun;
     for (const { shard, kvPath } of unpacked) {
       if (begun.some((one) => one.shard === shard && one.source === "backup"))
         stores.stage(shard, kvPath);
@@ -224,7 +274,7 @@ export class RecoveryService {
     };
     const inspections = byShard.get(0);
     if (!inspections) {
-      if (!isLed(table, map, 0)) {
+      if (!leadersOf(table, map).has(0)) {
         const text =
           "shard 0, which stores the placement, has no leader: if it is lost, recover it too";
         throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
@@ -242,15 +292,22 @@ export class RecoveryService {
   }
 
   private async waitUntilServed(): Promise<void> {
-    const { network, clock, timers } = this.deps;
+    const { network, clock } = this.deps;
     const untilMs = clock.monotonicMs() + constants.memberActionMs;
     const isPending = () => {
       const { table } = network.map;
       return table?.incarnations?.some(({ shard }) => isBeginning(table, shard));
     };
-    while (isPending() && clock.monotonicMs() < untilMs)
-      await new Promise<void>((resolve) => timers.after(pollMs, resolve));
+    while (isPending() && clock.monotonicMs() < untilMs) await this.sleep(pollMs);
   }
+
+  private sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.deps.timers.after(ms, resolve));
+  }
+}
+
+function storeIdsOf({ nodes }: PlacementTable): StoreId[] {
+  return nodes.map(({ storeId }) => storeId);
 }
 
 function refusal(field: string, reason: string): QueueError {
