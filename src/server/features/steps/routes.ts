@@ -13,7 +13,7 @@ import { audited, heldJson, inSlices } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { findByKeyedId, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
 import { fieldError } from "../../edge/http/validation.ts";
-import { keyedTaskId } from "../../router/keyed-ids.ts";
+import { baseIdOf } from "../../router/keyed-ids.ts";
 import { checkStepName, parseStepItems, rawBytesOf } from "./items.ts";
 import { loadedJson, signalJson, stepJson } from "./json.ts";
 import { encodeStepName } from "./names.ts";
@@ -165,8 +165,9 @@ async function findKeyedTask(call: StepCall, key: string): Promise<Buffer> {
     const { message } = fieldTooLarge("idempotencyKey", constants.idempotencyKeyBytes);
     throw new QueueError("invalid_argument", message, { field: "idempotencyKey" });
   }
-  const baseId = keyedTaskId(call.tenant, key);
-  if (call.deps.router.shardCount === 1) return baseId;
+  const { shardCount } = call.deps.router;
+  const baseId = baseIdOf(call.tenant, key, shardCount);
+  if (shardCount === 1) return baseId;
   return findByKeyedId(call, baseId, (id) => readVisibleTask(call, id).then(() => id));
 }
 

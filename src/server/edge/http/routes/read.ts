@@ -23,7 +23,7 @@ import { contentBytesOf } from "../../../../common/base/task/grant.ts";
 import { keyedIdIn, shardOfTaskId, shortIdDigits } from "../../../../common/base/task/id.ts";
 import { failureReasons, taskStates } from "../../../../common/base/task/state.ts";
 import { systemTenant } from "../../../../common/base/webhooks.ts";
-import { keyedTaskId } from "../../../router/keyed-ids.ts";
+import { baseIdOf } from "../../../router/keyed-ids.ts";
 import type { ReadConsistency, TaskView } from "../../../router/router.ts";
 import { missingShardsOf } from "../../../router/shard-survey.ts";
 import { isTenantAdmin } from "../authorize.ts";
@@ -155,7 +155,7 @@ export const readRoutes = [
       if (key === "" || Buffer.byteLength(key) > constants.idempotencyKeyBytes) {
         throw fieldError("idempotencyKey", `must have 1 to ${constants.idempotencyKeyBytes} bytes`);
       }
-      return taskByKey(call, consistency, keyedTaskId(call.tenant, key));
+      return taskByKey(call, consistency, baseIdOf(call.tenant, key, call.deps.router.shardCount));
     },
   }),
   route({
