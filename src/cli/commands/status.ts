@@ -30,12 +30,12 @@ import { marginText, movesText, placementCells, placementColumns } from "./place
  */
 export async function runStatus(session: CliSession): Promise<number> {
   const { output, terminal } = session;
-  const client = await session.client();
+  const client = await session.viewClient();
   // Find a responding node first; the client sends later requests to the same one.
   const { nodes, leader } = await client.cluster.getNodes();
   const { enabled, groups, notReady, views, warnings } = await queryNodes(session, nodes);
-  const hasLeaders = groups.every(({ leaderId }) => leaderId !== "");
-  const work = hasLeaders ? await queryWork(client) : undefined;
+  const hasLeader = groups.some(({ leaderId }) => leaderId !== "");
+  const work = hasLeader ? await queryWork(client) : undefined;
   // The placement is unavailable until the node has joined.
   const placement = await client.cluster.getPlacement().catch(() => undefined);
   const placed = (id: string) => placement?.nodes.findLast((node) => node.id === id);
@@ -63,6 +63,7 @@ export async function runStatus(session: CliSession): Promise<number> {
     ...level,
     tasks: work?.tasks,
     usage: work?.usage,
+    missingShards: work?.missingShards,
     queueProblems,
   };
   output.print(value, () => [
@@ -103,7 +104,7 @@ const recheckMs = 1000;
 
 /**
  * Returns the task counts of the token's tenant and the problems of its queues, which do not affect
- * the exit code. Returns undefined if the token may not see them, or a shard is unavailable.
+ * the exit code. Returns undefined if the token may not see them, or no shard is available.
  */
 async function queryWork({ cluster }: Client) {
   const overview = await cluster.getOverview().catch(() => undefined);
@@ -111,12 +112,15 @@ async function queryWork({ cluster }: Client) {
   const { ready, delayed, waiting, leased, completed, failed } = overview;
   const problems = overview.problems.filter((problem) => problem.startsWith("queue "));
   const usage = await cluster.getUsage().catch(() => undefined);
-  return { tasks: { ready, delayed, waiting, leased, completed, failed }, usage, problems };
+  const tasks = { ready, delayed, waiting, leased, completed, failed };
+  return { tasks, usage, problems, missingShards: overview.missingShards };
 }
 
 /** Returns a line for each quota that is set. */
 function quotaLines(usage: UsageRecord | undefined): string[] {
-  return Object.entries(usage ?? {}).flatMap(([name, { used, max }]) =>
+  if (usage === undefined) return [];
+  const { tasks, storedBytes } = usage;
+  return Object.entries({ tasks, storedBytes }).flatMap(([name, { used, max }]) =>
     max === null ? [] : `quota tenants.${name}: ${used} of ${max}`,
   );
 }

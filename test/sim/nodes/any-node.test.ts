@@ -1,6 +1,7 @@
 /** Any node serves any request: one without a replica, and one whose replica is arriving. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { homeShardOfQueue, keyInShard } from "../../../src/common/base/task/home-shard.ts";
 import { parseTaskId } from "../../../src/common/base/task/id.ts";
 import { pathsOf } from "../../../src/server/edge/http/route.ts";
 import { coreRoutes } from "../../../src/server/edge/http/routes/index.ts";
@@ -98,6 +99,31 @@ for (const shards of [1, 3]) {
       );
     }));
 }
+
+test("a drained node serves a single-shard queue and the usage while another shard is down", () =>
+  withDrained(3, async (cluster, drained) => {
+    const { shards } = await drained.placement();
+    const down = cluster.nodes.find(({ id }) => id !== "n1" && id !== shards[0]?.leader);
+    const lost = shards.filter(({ leader }) => leader === down?.id).map(({ shard }) => shard);
+    const queue = [..."abcdefgh"].find((name) => homeShardOfQueue("default", name, 3) === 0);
+    await drained.call(`POST /v1/queues/${queue}/declare`, {});
+    for (let i = 0; i < 12; i++) {
+      const idempotencyKey = keyInShard(1, `${i}`);
+      const { id } = await drained.call("POST /v1/tasks", { queue, payload: i, idempotencyKey });
+      const found = await drained.call(
+        `GET /v1/tasks/by-idempotency-key?idempotencyKey=${idempotencyKey}`,
+      );
+      const signaled = await drained.call("POST /v1/signals", { idempotencyKey, name: "s" });
+      assert.deepEqual([found["id"], signaled["taskId"]], [id, id]);
+    }
+    down?.kill();
+    await cluster.sleep(10_000);
+    const { tasks, missingShards } = await drained.call("GET /v1/admin/usage");
+    const { ready } = await drained.call<{ ready: number }>("GET /v1/queues/q/stats");
+    assert.deepEqual([tasks, missingShards], [{ used: ready + 12, max: null }, lost]);
+    await drained.call(`POST /v1/queues/${queue}/purge`, { states: ["ready"] });
+    assert.equal((await drained.call(`GET /v1/queues/${queue}/stats`))["ready"], 0);
+  }));
 
 test("no read goes back in time while a replica arrives", () =>
   NodeCluster.run(

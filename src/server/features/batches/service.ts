@@ -127,8 +127,7 @@ export class BatchService {
 
   async list(caller: BatchCaller, state: BatchView["state"] | null, page: PageBounds) {
     const { tenant } = caller;
-    // Any part of a batch may have tasks of a queue that a restricted token must not learn of.
-    const missing = caller.allowed ? undefined : page.missing;
+    const { missing } = page;
     const args = { ...pageArgs(tenant, page), state };
     const found = await this.shards.queryAvailable(batchPageQuery, args, { missing });
     const { items, next } = mergePage(found, page, ({ id }) => id);
@@ -138,7 +137,8 @@ export class BatchService {
       if (!missing || !isUnavailable(snapshot.error)) return viewOf(complete(snapshot)) ?? [];
       for (const shard of this.shards.ids) if (!snapshot.byShard.has(shard)) missing.add(shard);
       if (snapshot.record === undefined) throw snapshot.error;
-      return viewOf(snapshot) ?? [];
+      // A missing part may have tasks of a queue that a restricted token must not learn of.
+      return caller.allowed ? [] : (viewOf(snapshot) ?? []);
     });
     return { batches: views.filter((view) => view.state === (state ?? view.state)), next };
   }

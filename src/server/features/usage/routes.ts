@@ -12,7 +12,7 @@ export const usageRoutes = [
     summary: "Get the tenant's tasks and stored bytes, and their quotas",
     role: "admin",
     queues: "all",
-    response: [200, usageSchema, "The sums over all shards"],
-    handle: ({ service, tenant }) => service.read(tenant),
+    response: [200, usageSchema, "The sums over the available shards"],
+    handle: ({ service, tenant, missing }) => service.read(tenant, missing),
   }),
 ];

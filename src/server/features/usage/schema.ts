@@ -1,5 +1,5 @@
 import Type from "typebox";
-import { apiField, namedObject } from "../../../common/api/schemas/common.ts";
+import { apiField, missingShardsField, namedObject } from "../../../common/api/schemas/common.ts";
 
 function quotaUse(used: string, setting: string) {
   return Type.Object({
@@ -13,4 +13,5 @@ function quotaUse(used: string, setting: string) {
 export const usageSchema = namedObject("Usage", {
   tasks: quotaUse("Unfinished and failed tasks", "tenants.tasks"),
   storedBytes: quotaUse("Bytes of everything that the tenant stores", "tenants.storedBytes"),
+  missingShards: missingShardsField,
 });

@@ -1,4 +1,5 @@
 /** Reads how much of its quotas a tenant uses. */
+import type { MissingShards } from "../../router/shard-survey.ts";
 import type { FeatureContext } from "../feature.ts";
 import { usageQuery } from "./queries.ts";
 
@@ -10,9 +11,9 @@ export class UsageService {
   }
 
   /** @throws QueueError no_leader */
-  async read(tenant: string) {
+  async read(tenant: string, missing?: MissingShards) {
     const { shards, router } = this.context;
-    const parts = await shards.queryAll(usageQuery, { tenant });
+    const parts = await shards.queryAvailable(usageQuery, { tenant }, { missing });
     const useOf = (quota: "tasks" | "storedBytes") => ({
       used: parts.reduce((sum, part) => sum + part[quota], 0),
       max: router.admission.quotas[quota] || null,

@@ -538,7 +538,7 @@ export class AdminRouter implements Admin {
       // With several leaders, redirects would loop.
       if (leaders.size === 1 && !routes.leadsAny) throw routes.notLeader(0);
     }
-    const settings = queue ? routes.any()?.state.findQueue(tenant, queue)?.settings : null;
+    const settings = queue ? routes.settings()?.tenant(tenant)?.queues.get(queue)?.settings : null;
     const home = requiredShardOf(tenant, queue ?? "", settings, routes.shardCount);
     const shards = home === null ? undefined : [home];
     return ShardSurvey.open(routes, { missing, shards, isStale: consistency === "stale" });

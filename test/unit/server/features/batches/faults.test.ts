@@ -1,12 +1,14 @@
 /** Batches that are incomplete, have lost history, or meet a quota or a full disk. */
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, mock, test } from "node:test";
+import { present } from "../../../../../src/common/base/assert.ts";
+import { QueueError } from "../../../../../src/common/base/errors.ts";
 import { namedKey } from "../../../../../src/engine/queue/named-objects.ts";
 import { batchModule } from "../../../../../src/server/features/batches/commands.ts";
 import { BatchPart, batchesOf } from "../../../../../src/server/features/batches/state.ts";
 import { ShardClient } from "../../../../../src/server/router/shard-client.ts";
 import { specTenant as tenant } from "../../../../spec/product/http-api.ts";
-import { BatchNode } from "./node.ts";
+import { BatchNode, restrictedTo } from "./node.ts";
 
 const lastEntry = { index: 0, position: 0 };
 
@@ -42,6 +44,22 @@ for (const cause of ["cancel", "closeWithinSeconds"]) {
     });
   }
 }
+
+test("a list names an unavailable shard, and shows a restricted token no batch that may be hidden", async (t) => {
+  const node = await BatchNode.start();
+  await node.open(noFollowUps);
+  await node.spread(4);
+  const list = async (who?: ReturnType<typeof restrictedTo>) => {
+    const { batches, missingShards } = await node.ok("GET /batches", {}, who);
+    return [batches.length, missingShards];
+  };
+  deepEqual(await list(restrictedTo("q")), [1, undefined]);
+  const { id } = shardOf(node, 1);
+  const { reads } = present(node.client.routes.replica(id), "a replica");
+  t.mock.method(reads, "barrier", () => Promise.reject(new QueueError("no_leader", "down")));
+  deepEqual(await list(), [1, [id]]);
+  deepEqual(await list(restrictedTo("q")), [0, [id]]);
+});
 
 describe("after a loss of history", () => {
   type Shard = ReturnType<typeof shardOf>;
