@@ -6,6 +6,7 @@
  * log is idle, the leader logs `openLimits`.
  */
 
+import { carryOver } from "./allocation/carry-over.ts";
 import { decodeJson, field, jsonOf, listOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
@@ -138,7 +139,9 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
     if (shards > 0 || settings === null) {
       const own = id || state.tokenAt(at.index, at.position);
       const allocation = { id: own, version: own, shards, tasks: 0, permits: 0 };
-      limit.ledger = new Ledger();
+      const change = { before: known ?? {}, ledger: limit.ledger, hasQueues: limit.limiters.size > 0 };
+      limit.ledger =
+        settings && id === 0 ? carryOver({ ...change, after: settings }, allocation) : new Ledger();
       limitersOf(state).setAllocation(limit, settings && allocation);
     }
     if (settings === null) dropKeys(state.overlay, limit);

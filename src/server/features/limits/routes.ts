@@ -1,5 +1,6 @@
 /** HTTP routes of concurrency and rate limits. */
 
+import { type MissingShards, missingShardsOf } from "../../router/shard-survey.ts";
 import { apiField, deletedSchema, naming, plain } from "../../../common/api/schemas/common.ts";
 import { mapInSlices } from "../../../common/base/fair-scheduler.ts";
 import {
@@ -50,9 +51,10 @@ export const limitRoutes = [
     async handle(call) {
       const name = requestedLimit(call);
       const settings = checkedLimit(name, call.body);
-      const set = () => call.service.set(call.tenant, name, settings, preconditionOf(call));
+      const missing: MissingShards = new Set();
+      const set = () => call.service.set(call.tenant, name, settings, preconditionOf(call), missing);
       const target = { limit: name, ...fieldsOfLimit(settings) };
-      return responseWithETag(call, await audited(call, "set limit", target, set));
+      return responseWithETag(call, await audited(call, "set limit", target, set), missing);
     },
   }),
   route({
@@ -61,8 +63,11 @@ export const limitRoutes = [
     summary: "Get a limit and its usage",
     role: "admin",
     response: [200, limitSchema, "The limit and its usage"],
-    handle: async (call) =>
-      responseWithETag(call, await call.service.get(call.tenant, requestedLimit(call))),
+    async handle(call) {
+      const missing: MissingShards = new Set();
+      const view = await call.service.get(call.tenant, requestedLimit(call), missing);
+      return responseWithETag(call, view, missing);
+    },
   }),
   route({
     id: "listLimits",
@@ -164,9 +169,9 @@ function checkRule(rule: LimitRule, wireName = (field: string) => field): void {
 }
 
 /** The ETag covers the limit's settings, but neither its usage nor its key overrides. */
-function responseWithETag(call: HttpCall, view: LimitView) {
+function responseWithETag(call: HttpCall, view: LimitView, missing: MissingShards) {
   sendETag(call, limitETag(view.settings));
-  return limitResponse(view);
+  return { ...limitResponse(view), ...missingShardsOf(missing) };
 }
 
 function limitResponse({

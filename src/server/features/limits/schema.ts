@@ -68,6 +68,7 @@ export const limitSchema = namedObject("Limit", {
   waiting: count("Number of ready tasks in the limit's queues"),
   queues: list(Type.String(), "The queues to which the limit applies"),
   keys: list(limitKeySchema, "The keys that have an override"),
+  missingShards: missingShardsField,
 });
 
 export const limitPageSchema = namedObject("LimitPage", {

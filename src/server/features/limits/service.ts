@@ -1,5 +1,8 @@
 /** Named limits, which are stored in every shard. */
 
+import { mayHoldAll } from "./allocation/carry-over.ts";
+import { Ledger } from "./allocation/state.ts";
+import { isUnavailable, type MissingShards, ShardSurvey } from "../../router/shard-survey.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { mapInSlices } from "../../../common/base/fair-scheduler.ts";
@@ -16,6 +19,7 @@ import {
 } from "../../router/shard-client.ts";
 import { homeOfLimit } from "./limiter.ts";
 import {
+  type AllocationView,
   allocationsQuery,
   type LimitKeyView,
   type LimitView,
@@ -41,15 +45,16 @@ export class LimitService {
     this.shards = shards;
   }
 
-  /** Creates or replaces a limit. Running tasks are not affected. */
+  /** Creates or replaces a limit. Running tasks are not affected. @param missing - see `get` */
   async set(
     tenant: string,
     name: string,
     settings: LimitSettings,
     precondition: Precondition = [],
+    missing: MissingShards = new Set(),
   ): Promise<LimitView> {
     await this.setEverywhere(tenant, name, settings, precondition);
-    return this.get(tenant, name);
+    return this.get(tenant, name, missing);
   }
 
   /** Removes a limit. Its queues continue without it. */
@@ -74,6 +79,7 @@ export class LimitService {
     const options = { ...this.options, precondition };
     if (shards === 1) return changeOneShard(this.shards, home, command, options);
     const before = await this.allocation(home, tenant, name);
+    if (settings) await this.requirePermitsLeft(tenant, name, before, settings);
     await changeOneShard(this.shards, home, { ...command, shards }, options);
     const view = settings === null ? before : await this.allocation(home, tenant, name);
     if (!view) return;
@@ -87,20 +93,57 @@ export class LimitService {
     await changeAllShards(this.shards, current, { bytes: limitBytes }).catch(ignoreQueueError);
   }
 
+  /**
+   * Refuses settings that would stop the available shards until the others return.
+   * @param current - the home shard's view of the limit, if it exists
+   * @throws QueueError no_leader
+   */
+  private async requirePermitsLeft(
+    tenant: string,
+    name: string,
+    current: AllocationView | undefined,
+    after: LimitSettings,
+  ): Promise<void> {
+    if (after.concurrency === 0) return;
+    const { routes } = this.shards;
+    const missing: MissingShards = new Set();
+    await ShardSurvey.open(routes, { missing });
+    if (missing.size === 0) return;
+    const shards = [...missing].sort((a, b) => a - b);
+    const queues = (await routes.currentSettings()).tenant(tenant)?.queues.values() ?? [];
+    const hasQueues = [...queues].some(({ settings }) => settings?.limits?.includes(name));
+    const before = current?.settings ?? {};
+    const change = { before, after, ledger: new Ledger(current?.entries), hasQueues };
+    // A change is harmless if the available shards have no permits anyway.
+    if (!mayHoldAll(change, shards) || mayHoldAll({ ...change, after: before }, shards)) return;
+    const text = `unavailable shards may be using all permits that the limit ${name} would have, so no other shard could start a task: allow more of what it limits already, or repeat the change when these are available: ${shards.join(", ")}`;
+    throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
+  }
+
   private async allocation(home: number, tenant: string, name: string) {
     const views = await this.shards.query(home, allocationsQuery, null);
     return views.find((one) => one.tenant === tenant && one.name === name);
   }
 
-  async get(tenant: string, name: string): Promise<LimitView> {
-    return this.read(tenant, name, null);
+  /** @param missing - receives the unavailable shards, whose usage the result lacks */
+  async get(tenant: string, name: string, missing: MissingShards = new Set()): Promise<LimitView> {
+    return this.read(tenant, name, null, missing);
   }
 
-  private async read(tenant: string, name: string, key: string | null): Promise<LimitView> {
-    const views = (await this.shards.queryAll(limitsQuery, { tenant, name, key })).map(
-      ([view]) => view,
-    );
-    const home = views[homeOfLimit(tenant, name, views.length)];
+  private async read(tenant: string, name: string, key: string | null, missing?: MissingShards): Promise<LimitView> {
+    const { ids } = this.shards;
+    const homeShard = homeOfLimit(tenant, name, ids.length);
+    const viewIn = async (shard: number) => {
+      try {
+        return (await this.shards.query(shard, limitsQuery, { tenant, name, key }))[0];
+      } catch (error) {
+        if (!missing || shard === homeShard || !isUnavailable(error)) throw error;
+        missing.add(shard);
+        return undefined;
+      }
+    };
+    const views = await Promise.all(ids.map(viewIn));
+    const home = views[homeShard];
     if (home) return joinViews(home, views);
     throw new QueueError("not_found", errors.not_found);
   }

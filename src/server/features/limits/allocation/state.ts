@@ -58,7 +58,7 @@ export interface AllocationTarget {
   readonly target: Permits;
 }
 
-const kinds = ["tasks", "permits"] as const;
+export const permitKinds = ["tasks", "permits"] as const;
 
 export function maxPermits(a: Permits, b: Permits): Permits {
   return { tasks: Math.max(a.tasks, b.tasks), permits: Math.max(a.permits, b.permits) };
@@ -102,7 +102,7 @@ export class Ledger {
     if (!known) return false;
     const free = this.freeFor(shard, total, shards);
     const isMore = (kind: keyof Permits) => target[kind] > known.target[kind];
-    if (kinds.some((kind) => isMore(kind) && target[kind] > free[kind])) return false;
+    if (permitKinds.some((kind) => isMore(kind) && target[kind] > free[kind])) return false;
     this.entries.set(shard, { version, target, reserved: maxPermits(known.reserved, target) });
     return true;
   }

@@ -1,0 +1,51 @@
+/** A limit changes while one of its shards is unavailable. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { homeOfLimit } from "../../../src/server/features/limits/limiter.ts";
+import { NodeCluster } from "./node-cluster.ts";
+
+const shardCount = 3;
+const settings = { "storage.numShards": shardCount, replicas: 1 };
+
+test("the available shards share the permits that an unavailable one cannot hold", () =>
+  NodeCluster.run({ nodes: 3, settings }, async (cluster) => {
+    const { shards } = await cluster.untilSettled();
+    const node = cluster.node(shards[0]?.leader ?? "");
+    const lost = shards.find(({ leader }) => leader !== node.id);
+    assert.ok(lost?.leader);
+    const [name, unused] = [..."abcdefgh"].filter(
+      (one) => homeOfLimit("default", one, shardCount) !== lost.shard,
+    );
+    const setLimit = `PUT /v1/limits/${name}`;
+    await node.call(setLimit, { concurrency: 6 });
+    await node.call("PUT /v1/queues/q", { limits: [name] });
+    // Each shard gets two permits.
+    await cluster.sleep(1_000);
+    cluster.node(lost.leader).kill();
+    await cluster.sleep(3_000);
+    const claimAll = async (queue: string) => {
+      for (let payload = 0; payload < 12; payload++)
+        await node.call("POST /v1/tasks", { queue, payload });
+      for (let claimed = 0; ; claimed++) {
+        const claim = { queues: [queue], waitSeconds: 1, leaseSeconds: 600 };
+        if ((await node.send("POST /v1/tasks/claim", claim)).status !== 200) return claimed;
+      }
+    };
+
+    const changed = await node.call(setLimit, { concurrency: 9 });
+    assert.deepEqual(changed["missingShards"], [lost.shard]);
+    assert.equal(await claimAll("q"), 7);
+
+    for (const unsafe of [{ concurrency: 2 }, { concurrency: 9, rate: 100 }]) {
+      const { body } = await node.send(setLimit, unsafe);
+      assert.equal(body["code"], "no_leader");
+      assert.match(`${body["error"]}`, new RegExp(`all permits.*available: ${lost.shard}$`));
+    }
+    assert.equal((await node.call(`GET /v1/limits/${name}`))["concurrency"], 9);
+    await node.call(setLimit, { concurrency: 0 });
+
+    // No shard can be using a limit that has no queues yet.
+    await node.call(`PUT /v1/limits/${unused}`, { concurrency: 3 });
+    await node.send("PUT /v1/queues/other", { limits: [unused] });
+    assert.equal(await claimAll("other"), 3);
+  }));
