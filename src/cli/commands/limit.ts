@@ -43,7 +43,7 @@ export function registerLimits({ program, act }: Registry): void {
     .action(
       act(async (session, args) => {
         const name = parseName("limit", args);
-        show(session, await (await session.client()).limits.get(name));
+        show(session, await (await session.viewClient()).limits.get(name));
       }),
     );
   limit

@@ -2,8 +2,6 @@
 const queueKinds = [
   "hung_worker",
   "blocked_keys",
-  "misplaced_keys",
-  "misplaced_tasks",
   "lost_leases",
   "missing_limit",
   "failing_webhooks",

@@ -23,8 +23,6 @@ export interface TaskHolds {
   beforeMove(block: TaskBlock, offset: number, to: number): boolean;
   /** Returns the queue's keys whose tasks stay held until an operator acts; of thousands, only some. */
   blockedKeys(queue: Queue): readonly string[];
-  /** Records that a limiter begins (1) or ceases (-1) to run the tasks of a key one at a time. */
-  countKey(queueId: number, key: string, change: 1 | -1): void;
 }
 
 /** Stands in if no module holds tasks. */
@@ -34,5 +32,4 @@ export const noHolds: TaskHolds = {
   offsetsAt: () => [],
   beforeMove: () => false,
   blockedKeys: () => [],
-  countKey: () => undefined,
 };

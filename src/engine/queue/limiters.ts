@@ -7,7 +7,6 @@
  */
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { ActiveState } from "./active-state.ts";
-import type { TaskHolds } from "./holds.ts";
 import type { PoolLedger } from "./pools.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { Overlay } from "./state/overlay.ts";
@@ -27,7 +26,6 @@ export interface LimiterHost extends BlockSource {
   readonly counters: { readonly timeMs: number };
   readonly home: { readonly shard: number; readonly shards: number };
   readonly events: { readyAdded(queue: Queue): void };
-  readonly holds: Pick<TaskHolds, "countKey">;
   wake(watched: object): void;
   activate(part: ActiveState): void;
   nextSeq(): number;

@@ -23,7 +23,7 @@ import type { Growth, MemoryUse, ReducedCommand } from "./pools.ts";
 import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { Queue } from "./state/queue.ts";
-import type { State, WallPositions } from "./state/state.ts";
+import type { State, TaskSources, WallPositions } from "./state/state.ts";
 import type { RowOwner } from "./state/stored-bytes.ts";
 import type { TaskIndex } from "./task-index.ts";
 
@@ -235,6 +235,8 @@ export interface QueueModule {
   /** Creates the hooks for the tasks of queues whose settings ask for them (observer.ts). */
   readonly createObserver?: (state: State) => TaskObserver;
   readonly createRebuilder?: (put: PutRow) => BlockRebuilder;
+  /** The objects that stand in the way of settings which require a shard (commands/task-homes.ts). */
+  readonly taskSources?: TaskSources;
   /** Called after the settings of a queue have been replaced. */
   settingsChanged?(state: State, queue: Queue): void;
   /**

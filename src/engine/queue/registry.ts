@@ -29,6 +29,7 @@ import { settingsModule } from "./commands/settings.ts";
 import { createSettingsLogModule } from "./commands/settings-log.ts";
 import { settledCodec } from "./commands/settle.ts";
 import { sharedSlotsModule } from "./commands/shared-slots.ts";
+import { taskHomesModule } from "./commands/task-homes.ts";
 import { timeAnchorModule } from "./commands/time-anchor.ts";
 import { timedPauseModule } from "./commands/timed-pause.ts";
 import { updateModule } from "./commands/update.ts";
@@ -56,6 +57,7 @@ const coreModules = [
   wallClockModule,
   sharedSlotsModule,
   displacingTenantsModule,
+  taskHomesModule,
 ] as const;
 
 /**
@@ -174,6 +176,7 @@ export class ModuleRegistry {
     state.stored.owners = this.rowOwners;
     state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
     state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
+    state.taskSources = this.modules.flatMap(({ taskSources }) => taskSources ?? []);
     state.observers = this.modules.flatMap(({ createObserver }) => createObserver?.(state) ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);
     for (const { createHolds, createAttachments, createOwners, createTaskIndex } of this.modules) {

@@ -2,7 +2,9 @@
  * Publishes changes to the settings log (engine/queue/commands/settings-log.ts), and delivers its entries
  * to all shards. A request delivers its own change; a job finishes what requests leave undone.
  */
+
 import { present } from "../../common/base/assert.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { type Precondition, staleETagMessage } from "../../common/base/settings-etag.ts";
 import { encodeChange } from "../../engine/queue/command-codec.ts";
@@ -122,8 +124,27 @@ export async function deliverRemaining(shards: ShardClient): Promise<boolean> {
   return deliver(shards, await shards.queryStale(logShard, settingsVersionQuery, {}));
 }
 
+/** Returns a command that ends pending settings whose request has died (admin/home-change.ts), or null. */
+function findAbandoned({ routes }: ShardClient): SettingsCommand | null {
+  for (const shard of routes.replicas()) {
+    for (const { sinceMs, ...pending } of shard.state.pendingSettings.values()) {
+      if (shard.leads && shard.now() - sinceMs > constants.pendingSettingsMs)
+        return { kind: "setPendingSettings", ...pending, settings: null };
+    }
+  }
+  return null;
+}
+
 export function startSettingsDelivery(deps: JobDeps): Job {
   return startCrossShardJob(deps, async (awaitIo) => {
+    const abandoned = findAbandoned(deps.shards);
+    if (abandoned) {
+      const ending = publish(deps.shards, logShard, abandoned, {
+        isShared: true,
+        isInternal: true,
+      });
+      await awaitIo(ending.catch(ignoreQueueError));
+    }
     const log = deps.shards.routes.replica(logShard);
     return log !== null && hasLoggedSettings(log.state) && awaitIo(deliverRemaining(deps.shards));
   });

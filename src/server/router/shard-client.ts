@@ -81,6 +81,19 @@ export class ShardClient {
     this.ids = Array.from({ length: router.routes.shardCount }, (_, shard) => shard);
   }
 
+  /** Returns a client whose commands do not count as effects of the request (write-tracker.ts). */
+  untracked(): ShardClient {
+    const { router } = this;
+    return new ShardClient({
+      routes: router.routes,
+      watches: router.watches,
+      admission: router.admission,
+      writes: null,
+      nowMs: () => router.nowMs(),
+      inSlices: (tenant, slices) => router.inSlices(tenant, slices),
+    });
+  }
+
   /** Returns the shard that stores a named object, such as an election. */
   shardOf(tenant: string, name: string): number {
     return homeShardOfQueue(tenant, name, this.routes.shardCount);

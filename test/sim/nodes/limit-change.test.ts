@@ -32,16 +32,18 @@ test("the available shards share the permits that an unavailable one cannot hold
       }
     };
 
-    const changed = await node.call(setLimit, { concurrency: 9 });
-    assert.deepEqual(changed["missingShards"], [lost.shard]);
+    await node.call(setLimit, { concurrency: 9 });
     assert.equal(await claimAll("q"), 7);
 
     for (const unsafe of [{ concurrency: 2 }, { concurrency: 9, rate: 100 }]) {
-      const { body } = await node.send(setLimit, unsafe);
-      assert.equal(body["code"], "no_leader");
-      assert.match(`${body["error"]}`, new RegExp(`all permits.*available: ${lost.shard}$`));
+      const { code, error } = (await node.send(setLimit, unsafe)).body;
+      assert.equal(code, "no_leader");
+      assert.match(`${error}`, new RegExp(`all permits.*available: ${lost.shard}$`));
     }
-    assert.equal((await node.call(`GET /v1/limits/${name}`))["concurrency"], 9);
+    const { concurrency, missingShards } = await node.call(`GET /v1/limits/${name}`);
+    assert.deepEqual([concurrency, missingShards], [9, [lost.shard]]);
+    const { body } = await node.send("PUT /v1/queues/q", { limits: [name], ordered: true });
+    assert.match(`${body["error"]}`, /^ordered: this change checks the tasks of every shard/);
     await node.call(setLimit, { concurrency: 0 });
 
     // No shard can be using a limit that has no queues yet.

@@ -58,6 +58,12 @@ class Batch {
     return [...this.members.keys()].filter(({ state }) => state !== "deleted");
   }
 
+  /** The follow-up tasks that have yet to be created. */
+  get futureTasks(): TaskFields[] {
+    const left = (["onSuccess", "onFinish"] as const).filter((when) => !this.followUps[when]);
+    return this.state === "deleted" ? [] : left.flatMap((when) => this.definition[when] ?? []);
+  }
+
   /** How the product shows the batch at the end of this step. */
   get shown(): Shown | undefined {
     const { batches = [] } = (this.model.watched.get(listRoute) ?? {}) as { batches?: Shown[] };
@@ -211,6 +217,8 @@ export const batches: Feature = (model) => {
         return { id, state: "open", total: 0 };
       },
     },
+
+    futureTasks: () => [...all.values()].flatMap(({ futureTasks }) => futureTasks),
 
     watches: () => (all.size > 0 ? listRoute : undefined),
 

@@ -72,6 +72,8 @@ interface Rules {
   rejects?(fields: TaskFields, isChild: boolean): string | undefined;
   /** Returns whether the task must be stored in a certain shard, which its origin cannot ensure. */
   needsHomeShard?(fields: TaskFields, isUnique: boolean): boolean;
+  /** Returns the tasks that the feature's objects will create, each in the shard of its object. */
+  futureTasks?(): readonly TaskFields[];
   /** Returns whether a queue may not get these settings. */
   forbidsSettings?(queue: string, settings: QueueSettings): boolean;
   /** Called after a task's payload or attributes were changed. */
@@ -219,6 +221,10 @@ export class Model {
 
   needsHomeShard(fields: TaskFields, isUnique = false): boolean {
     return this.rules.some((rules) => rules.needsHomeShard?.(fields, isUnique));
+  }
+
+  futureTasks(): TaskFields[] {
+    return this.rules.flatMap((rules) => rules.futureTasks?.() ?? []);
   }
 
   /** Returns the strongest reason why a ready task cannot start now, if there is one. */

@@ -1,12 +1,35 @@
 /** ordering.md: in an ordered queue, the tasks of a key run one at a time, in order. */
 import { homeShardOfKey } from "../../../src/common/base/task/home-shard.ts";
-import { type Call, type Feature, mustWait } from "./model.ts";
+import { type Call, Difference, type Feature, mustWait } from "./model.ts";
 import { running } from "./running.ts";
-import { isUnfinished, type Task, unfinishedStates } from "./task.ts";
+import {
+  isUnfinished,
+  type QueueSettings,
+  type Task,
+  type TaskFields,
+  unfinishedStates,
+} from "./task.ts";
 
-/** Tasks outside their key's home shard are ordered only among themselves. */
 const isSameKey = (a: Task, b: Task) =>
-  a.shard === b.shard && a.queue === b.queue && a.fields.fairnessKey === b.fields.fairnessKey;
+  a.queue === b.queue && a.fields.fairnessKey === b.fields.fairnessKey;
+
+type SettingsOf = (queue: string) => QueueSettings;
+
+function leadsToOrdered(queue: string, settingsOf: SettingsOf): boolean {
+  const { ordered = false, deadLetterQueue } = settingsOf(queue);
+  return ordered || (deadLetterQueue !== undefined && leadsToOrdered(deadLetterQueue, settingsOf));
+}
+
+function needsKeyHome({ queue, fairnessKey }: TaskFields, settingsOf: SettingsOf): boolean {
+  const targets = settingsOf(queue).copyTo?.map((text) => text.replace(/=.*/, "")) ?? [];
+  return (
+    fairnessKey !== undefined && [queue, ...targets].some((to) => leadsToOrdered(to, settingsOf))
+  );
+}
+
+/** A workflow can revive a task that has not completed. */
+const mayRun = (task: Task) =>
+  isUnfinished(task) || (task.origin === "workflow" && task.state !== "completed");
 
 export const ordering: Feature = (model) => {
   /** The tasks that have a position, in the order in which they took it. */
@@ -19,9 +42,12 @@ export const ordering: Feature = (model) => {
   const isOrdered = ({ queue, fields }: Task) =>
     model.settings(queue).ordered === true && fields.fairnessKey !== undefined;
 
-  function leadsToOrdered(queue: string): boolean {
-    const { ordered = false, deadLetterQueue } = model.settings(queue);
-    return ordered || (deadLetterQueue !== undefined && leadsToOrdered(deadLetterQueue));
+  const current: SettingsOf = (queue) => model.settings(queue);
+
+  /** Returns whether a task could run in an ordered queue, outside the shard of its key's other tasks. */
+  function isMisplaced({ queue, shard, fields: { fairnessKey: key } }: Task, settingsOf = current) {
+    if (key === undefined || settingsOf(queue).singleShard) return false;
+    return leadsToOrdered(queue, settingsOf) && shard !== homeShardOfKey(key, model.shards);
   }
 
   const headOf = (task: Task) => [...positions].find((other) => isSameKey(other, task));
@@ -54,7 +80,7 @@ export const ordering: Feature = (model) => {
   }
 
   const blockersIn = (queue: string) =>
-    [...positions].filter((t) => t.queue === queue && blocks(t)).sort((a, b) => a.shard - b.shard);
+    [...positions].filter((t) => t.queue === queue && blocks(t));
 
   return {
     routes: {
@@ -67,25 +93,31 @@ export const ordering: Feature = (model) => {
           keys: keys.sort((a, b) => String(a.fairnessKey).localeCompare(String(b.fairnessKey))),
         };
       },
-      "POST /queues/:queue/skip"(call: Call<{ fairnessKey: string }, { taskId?: string }>) {
-        const { params, body, response } = call;
-        // With misplaced tasks, a key can be blocked in several shards.
-        const all = blockersIn(params.queue).filter(
+      "POST /queues/:queue/skip"({ params, body }: Call<{ fairnessKey: string }>) {
+        const task = blockersIn(params.queue).find(
           ({ fields }) => fields.fairnessKey === body.fairnessKey,
         );
-        const task = all.find(({ id }) => id === response.taskId) ?? all[0];
         if (!task) return { code: "not_found" };
         positions.delete(task);
         return { taskId: task.id };
       },
     },
 
-    needsHomeShard({ queue, fairnessKey: key }) {
-      const targets = model.settings(queue).copyTo?.map((text) => text.replace(/=.*/, "")) ?? [];
-      return key !== undefined && [queue, ...targets].some(leadsToOrdered);
+    needsHomeShard: (fields) => needsKeyHome(fields, current),
+
+    forbidsSettings(changed, settings) {
+      if (model.shards === 1) return false;
+      const next: SettingsOf = (queue) => (queue === changed ? settings : current(queue));
+      return (
+        model.futureTasks().some((fields) => needsKeyHome(fields, next)) ||
+        model.tasks.some((task) => mayRun(task) && isMisplaced(task, next)) ||
+        running(model, (task) => isMisplaced(task, next)).length > 0
+      );
     },
 
     moved(task, _from, cause) {
+      if (isUnfinished(task) && isMisplaced(task))
+        throw new Difference("home shard", `${task.name} is not with its ordered key`);
       const isNew = cause === "create" || cause === "retry";
       if (isNew && isOrdered(task) && task.origin !== "workflow" && !positions.has(task)) {
         positions.add(task);
@@ -100,10 +132,7 @@ export const ordering: Feature = (model) => {
 
     hasPosition: (task) => positions.has(task),
 
-    excludes: (task) =>
-      isOrdered(task) &&
-      !model.settings(task.queue).singleShard &&
-      task.shard !== homeShardOfKey(task.fields.fairnessKey ?? "", model.shards),
+    excludes: (task) => isMisplaced(task),
 
     update() {
       const members = [...positions];

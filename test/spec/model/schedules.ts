@@ -113,6 +113,8 @@ export const schedules: Feature = (model) => {
       ),
     },
 
+    futureTasks: () => [...all.values()].map(({ definition }) => definition),
+
     update() {
       for (const schedule of all.values()) schedule.update();
     },

@@ -36,16 +36,16 @@ export const singleShard: Feature = (model) => {
         return true;
       if (was !== is && model.tasks.some((task) => task.queue === queue)) return true;
       if (model.shards > 1 && feedsOrderedQueue(queue, settings)) return true;
-      const isFed = [...model.queues.values()].some((other) => targetsOf(other).includes(queue));
+      const isFed =
+        [...model.queues.values()].some((other) => targetsOf(other).includes(queue)) ||
+        model.futureTasks().some((fields) => fields.queue === queue);
       return model.shards > 1 && ((is && isFed) || targetsOf(settings).some(isSingleShard));
     },
 
     needsHomeShard: ({ queue }, isUnique) => model.shards > 1 && !isUnique && isSingleShard(queue),
 
     moved(task, _from, cause) {
-      // A schedule, workflow or batch may predate the setting.
-      const isRouted = ["client", "unique", "child"].includes(task.origin);
-      if (cause !== "create" || !isRouted || !isSingleShard(task.queue)) return;
+      if (cause !== "create" || !isSingleShard(task.queue)) return;
       if (task.shard !== homeShardOfQueue(specTenant, task.queue, model.shards))
         throw new Difference("home shard", `${task.name} is in shard ${task.shard}`);
     },

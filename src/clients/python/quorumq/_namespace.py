@@ -63,6 +63,7 @@ class Namespace:
         if etag is None:
             raise QuorumQError("internal", f"{path}: no ETag; check that proxies pass this header")
         record.pop("warnings", None)
+        record.pop("missingShards", None)
         return decode_settings(kind, record), {"if-match": etag}
 
 

@@ -185,7 +185,8 @@ class Transport:
         body = _json_of(response)
         if response.is_success and (body is not None or not response.content):
             cluster.has_progress = True
-            if body and "missingShards" in body:
+            # An update reads only settings, which do not depend on unavailable shards.
+            if body and "missingShards" in body and not request.reads_etag:
                 self._accept_missing(body["missingShards"])
             if self.pipeline.codec is not None and not request.is_raw:
                 self.pipeline.decode_response(body)

@@ -259,7 +259,8 @@ export class Api {
   ): Promise<RecordOf<Id>> {
     const { call } = callOf(options);
     const next = async (record: unknown) => {
-      const current = record && without(record, [...operations[id].readOnly, "warnings"]);
+      const omitted = [...operations[id].readOnly, "warnings", "missingShards"];
+      const current = record && without(record, omitted);
       return checkRequest(
         id,
         await orAborted(applyChange(change, current as never), call.abortSignal),

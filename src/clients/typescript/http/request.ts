@@ -213,9 +213,11 @@ export class HttpRequester {
     options: CallOptions = {},
   ): Promise<unknown> {
     const deadlineMs = this.deadlineOf(options);
+    // Only usage depends on unavailable shards, and settings do not.
+    const common = { path, isRepeatable: true, acceptsPartial: true };
     const send = (spec: Pick<RequestSpec, "method" | "body" | "headers" | "changes">) => {
       const timeoutMs = deadlineMs - this.clock.monotonicMs();
-      return this.exchange({ ...spec, path, isRepeatable: true }, { ...options, timeoutMs });
+      return this.exchange({ ...spec, ...common }, { ...options, timeoutMs });
     };
     const write = async (current: unknown, headers: RequestSpec["headers"]) => {
       const body = jsonOfFields(await change(current));

@@ -103,6 +103,8 @@ export const constants = {
   queuesPerShard: 1_000_000,
   /** Undelivered changes of settings beyond which every further one needs capacity in a pool. */
   settingsBacklogBytes: 1 * MiB,
+  /** How long settings stay pending if their request has died, in ms. It may check tasks for half of that. */
+  pendingSettingsMs: 120_000,
   /** The changes that one command delivers to a shard: a few hundred small ones. */
   settingsBatchBytes: 65_536,
   /** Highest task limit that a retry, purge or cleanup request may specify. */

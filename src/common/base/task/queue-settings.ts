@@ -82,23 +82,29 @@ export interface QueueSettings
 
 export const onFailureRules = ["block", "skip"] as const;
 
-/**
- * Returns whether a queue is ordered, or passes its tasks to an ordered queue as copies or dead
- * letters. Those stay in their shard, so its tasks must be stored in their key's home shard.
- */
-export function keepsKeyOrder(
-  queue: string,
-  settingsOf: (queue: string) => QueueSettings | null | undefined,
-): boolean {
-  const settings = settingsOf(queue);
-  if (!settings) return false;
-  const reached = new Set([queue, ...(settings.copyTo ?? []).map((to) => copyTargetOf(to).queue)]);
+/** Returns the settings of a tenant's queue. */
+export type SettingsLookup = (queue: string) => QueueSettings | null | undefined;
+
+/** Returns whether a queue is ordered, or its dead letters reach one that is. */
+export function leadsToOrdered(queue: string, settingsOf: SettingsLookup): boolean {
+  const reached = new Set([queue]);
   for (const name of reached) {
     const { ordered, deadLetterQueue } = settingsOf(name) ?? {};
     if (ordered) return true;
     if (deadLetterQueue !== undefined) reached.add(deadLetterQueue);
   }
   return false;
+}
+
+/**
+ * Returns whether a queue is ordered, or passes its tasks to an ordered queue as copies or dead
+ * letters. Those stay in their shard, so its tasks must be stored in their key's home shard.
+ */
+export function keepsKeyOrder(queue: string, settingsOf: SettingsLookup): boolean {
+  const settings = settingsOf(queue);
+  if (!settings) return false;
+  const isOrderedCopy = (to: string) => leadsToOrdered(copyTargetOf(to).queue, settingsOf);
+  return leadsToOrdered(queue, settingsOf) || settings.copyTo?.some(isOrderedCopy) === true;
 }
 
 /** Pattern of a `key=weight` entry. */

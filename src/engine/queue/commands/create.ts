@@ -11,7 +11,6 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodec } from "../../../common/base/error-codec.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { originalOnlyFields } from "../../../common/base/task/fields.ts";
-import { homeShardOfKey, requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import {
   blockKeyBytes,
   derivedBlockKey,
@@ -57,6 +56,7 @@ import { readRules, type TaskRules } from "../state/task-rules.ts";
 import { indexCreation } from "../state/time-indexes.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
 import { checkQueueAccepts } from "./queue-checks.ts";
+import { checkHomeShard } from "./task-homes.ts";
 
 /** Returns what a group with given ids adds: nothing for the tasks that exist. */
 export function footprintOfCreate(state: State, group: CreateGroup): Footprint {
@@ -146,20 +146,6 @@ function createRun(state: State, group: CreateGroup, code: number, outcomes: Cre
     codes.fill(found, first, first + group.count);
   } else if (code !== 0) codes.fill(code, first, first + group.count);
   else addBlock(state, group, key, { isRepeatable: group.isRepeatable, outcomes });
-}
-
-/**
- * Rejects tasks outside the shard that their queue requires, or the home shard of their key in an ordered
- * queue. A node sends them here only if it has not applied the queue's settings yet.
- */
-function checkHomeShard(state: State, { tenant, queue, records }: NewTasks): number {
-  const { shard, shards } = state.home;
-  const settings = shards === 1 ? null : state.findQueue(tenant, queue)?.settings;
-  const required = settings ? requiredShardOf(tenant, queue, settings, shards) : null;
-  if (required !== null) return required === shard ? 0 : errorCodes.no_leader.number;
-  if (!settings?.ordered) return 0;
-  const isHome = [...fairnessKeysIn(records)].every((key) => homeShardOfKey(key, shards) === shard);
-  return isHome ? 0 : errorCodes.no_leader.number;
 }
 
 function checkOwner({ owners }: State, { tenant, rules }: NewTasks): number {

@@ -18,6 +18,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { firstFeatureLevel } from "../../../common/base/feature-level.ts";
 import { Slab } from "../../../common/base/slab.ts";
 import type { OwnerKind, TaskOwner } from "../../../common/base/task/owner.ts";
+import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { needsTaskIndex } from "../../../common/base/task/queue-settings.ts";
 import type { ActiveState } from "../active-state.ts";
 import { type Attachments, hasAttachment } from "../attachments.ts";
@@ -141,6 +142,32 @@ export const defaultSettings: Settings = {
   failedRetentionMs: 14 * 86_400_000,
 };
 
+/** Settings that a queue is about to get (commands/task-homes.ts). Stored as JSON. */
+export interface PendingSettings {
+  readonly tenant: string;
+  readonly queue: string;
+  readonly id: string;
+  readonly settings: QueueSettings;
+  /** The queue time at which they became pending. */
+  readonly sinceMs: number;
+}
+
+/** An object that will create tasks in its own shard, such as a schedule. */
+export interface TaskSource {
+  /** How an error names it, and how a user gets rid of it. */
+  readonly name: string;
+  readonly remedy: string;
+  readonly queue: string;
+  readonly record: Buffer;
+}
+
+/** Yields a tenant's sources, at least those of the queues that `wants` accepts. */
+export type TaskSources = (
+  state: State,
+  tenant: string,
+  wants: (queue: string) => boolean,
+) => Iterable<TaskSource>;
+
 export class State {
   settings: Settings = defaultSettings;
   readonly counters: StateCounters = { ...firstCounters };
@@ -195,6 +222,8 @@ export class State {
   guards: readonly RetryGuard<State>[] = [];
   /** The modules' `settingsChanged`. Set once, by the registry. */
   settingsHooks: readonly ((state: State, queue: Queue) => void)[] = [];
+  /** The modules' `taskSources`. Set once, by the registry. */
+  taskSources: readonly TaskSources[] = [];
   /** The hooks for queues with `Queue.index`. Set once, by the registry. */
   index: TaskIndex | null = null;
   /** The modules' observers. Set once, by the registry. */
@@ -216,6 +245,8 @@ export class State {
    * create pays only one comparison.
    */
   closed: Set<string> | null = null;
+  /** By tenant, queue and id. */
+  readonly pendingSettings = new Map<string, PendingSettings>();
   /** See commands/displacing-tenants.ts. */
   readonly displacingTenants = new Set<string>();
   /** The number of calls of `settingsChanged`, and that of each tenant's last. Not replicated. */

@@ -29,6 +29,7 @@ import {
   scanTasks,
   type TaskRef,
 } from "./listing.ts";
+import { misplacedQuery } from "./misplaced.ts";
 import { newestQuery } from "./newest.ts";
 import type { PageArgs, Query } from "./query.ts";
 import { type QueueCountsArgs, type QueueSummary, summarizeQueue } from "./queue-counts.ts";
@@ -284,6 +285,7 @@ export const coreQueries: readonly Query[] = [
   settingsChangesQuery,
   changedSettingsQuery,
   missingLimitsQuery,
+  misplacedQuery,
   scanQuery,
   removalOrderQuery,
   tasksQuery,

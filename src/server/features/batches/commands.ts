@@ -14,6 +14,7 @@ import { rulesIn } from "../../../common/base/task/metadata.ts";
 import { confinedToQueues } from "../../../engine/queue/allowed-queues.ts";
 import { createBlock } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
+import { checkHomeShard } from "../../../engine/queue/commands/task-homes.ts";
 import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
 import {
   footprintOfData,
@@ -32,7 +33,7 @@ import {
 import { namedKey } from "../../../engine/queue/named-objects.ts";
 import type { Prefetch } from "../../../engine/queue/prefetch.ts";
 import { col } from "../../../engine/queue/state/block.ts";
-import type { State } from "../../../engine/queue/state/state.ts";
+import type { State, TaskSource } from "../../../engine/queue/state/state.ts";
 import { tenantInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import { batchConstants } from "./constants.ts";
@@ -179,8 +180,9 @@ const createBatch: CommandType<CreateBatchCommand, BatchChangeResult> = {
     const existing = recordIn(state, command);
     if (existing) return existing.row.state === "deleted" ? rejected("overloaded") : unchanged;
     const tasks = followUpList(command);
-    for (const { queue, priority } of tasks) {
-      const code = checkQueueAccepts(state, { tenant, queue, priority });
+    for (const { queue, priority, record: records } of tasks) {
+      const task = { tenant, queue, priority, records };
+      const code = checkQueueAccepts(state, task) || checkHomeShard(state, task);
       if (code !== 0) return { ...unchanged, code };
     }
     const [batches, key, { timeMs }] = [batchesOf(state), namedKey(tenant, id), state.counters];
@@ -366,6 +368,23 @@ function createFollowUps(state: State, record: StoredBatch, isSuccess: boolean):
   batchesOf(state).setFollowUpQueues(record, remaining);
 }
 
+/** Yields the follow-up tasks that have yet to be created. */
+function* followUpSources(
+  state: State,
+  tenant: string,
+  wants: (queue: string) => boolean,
+): Iterable<TaskSource> {
+  for (const { key, name, row, tenant: owner } of batchesOf(state).records.byKey.values()) {
+    if (owner !== tenant || !row.followUpQueues.some(wants)) continue;
+    const stored = state.readRow(batchPrefixes.followUps + key);
+    if (!stored) continue;
+    const { onSuccess, onFinish } = followUpsCodec.read(new ByteReader(asBuffer(stored)));
+    const remedy = "let it complete, or cancel and delete it";
+    for (const task of [onSuccess, row.onFinishKey === "" ? onFinish : null])
+      if (task) yield { name: `the batch ${name}`, remedy, ...task };
+  }
+}
+
 const raiseBatchRevision: CommandType<RaiseBatchRevisionCommand, BatchChangeResult> = {
   ...structCodec<RaiseBatchRevisionCommand>("raiseBatchRevision", {
     tenant: field.latin1,
@@ -481,6 +500,7 @@ export const batchModule = {
   createOwners: (state) => new ShardBatches(state),
   createRebuilder: (put) => new BatchRebuilder(put),
   historyLost: (state, _at, nowMs) => batchesOf(state).historyLost(nowMs),
+  taskSources: followUpSources,
   check: checkBatches,
 } as const satisfies QueueModule;
 

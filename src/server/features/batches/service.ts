@@ -4,6 +4,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { ownerErrorMessages } from "../../../common/base/task/owner.ts";
 import { type TaskState, taskStates } from "../../../common/base/task/state.ts";
+import { changingHomeMessage } from "../../../engine/queue/commands/task-homes.ts";
 import { namedKey } from "../../../engine/queue/named-objects.ts";
 import { invalidPriorityMessage, queueClosedMessage } from "../../router/create-batch.ts";
 import {
@@ -56,6 +57,7 @@ const errors = {
     "a deleted batch with this ID still has tasks. Its deletion is in progress, or a task that " +
     "blocked its key in an ordered queue has outlived it: purge that task, or use another ID",
   queue_closed: queueClosedMessage,
+  no_leader: changingHomeMessage,
   invalid_argument: invalidPriorityMessage,
 };
 const hasEffect = ({ isChanged }: BatchChangeResult) => isChanged;

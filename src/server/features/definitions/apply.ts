@@ -1,4 +1,5 @@
 /** Gives a queue the settings, limits and schedules of its definition, and keeps what operators have changed. */
+
 import { ByteWriter } from "../../../common/base/bytes.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { fieldsOfLimit, limitOfFields } from "../../../common/base/limit-rules.ts";
@@ -8,8 +9,13 @@ import {
   encodeDeclaration,
   overriddenSettings,
 } from "../../../common/base/task/declared-settings.ts";
-import { inheritedAttempts, inheritsAttempts } from "../../../common/base/task/queue-settings.ts";
+import {
+  inheritedAttempts,
+  inheritsAttempts,
+  type QueueSettings,
+} from "../../../common/base/task/queue-settings.ts";
 import { isNotFoundError } from "../../edge/http/fields.ts";
+import { HomeChange } from "../../router/admin/home-change.ts";
 import type { FeatureContext } from "../feature.ts";
 import { LimitService } from "../limits/service.ts";
 import {
@@ -50,6 +56,19 @@ export function partsOfSchedule(
     payload: payload.toString("base64"),
     options: metadata?.toString("base64") ?? "",
   };
+}
+
+/** Returns the declared settings together with those that an operator has set. */
+function settingsAfter(
+  current: QueueSettings,
+  declared: QueueSettings,
+  keepsOverrides: boolean,
+): QueueSettings {
+  const before: Readonly<Record<string, unknown>> = { ...declarationOf(current)?.settings };
+  const own = Object.entries(current).filter(([name, value]) =>
+    keepsOverrides ? !isEqual(before[name], value) : !(name in before || name in declared),
+  );
+  return { ...declared, ...Object.fromEntries(own) };
 }
 
 const orNull = (error: unknown) => (isNotFoundError(error) ? null : Promise.reject(error));
@@ -130,6 +149,13 @@ export class DeclaredObjects {
     throw new QueueError("invalid_argument", `the schedule ${name} belongs to another queue`);
   }
 
+  /** @throws QueueError invalid_argument if the settings would leave a task in the wrong shard, no_leader */
+  async checkTaskHomes(declared: QueueSettings): Promise<void> {
+    const { admin, shards } = this.context;
+    const next = settingsAfter(await admin.queueSettings(this.tenant, this.queue), declared, true);
+    await (await HomeChange.of(shards, this.tenant, this.queue, next))?.check();
+  }
+
   /** Returns what operators have changed, such as `maxAttempts` and `schedules.report.daily.timing`. */
   async overrides(target: DefinitionContent): Promise<string[]> {
     const found = overriddenSettings(
@@ -151,13 +177,9 @@ export class DeclaredObjects {
   private async applySettings(version: string, target: DefinitionContent, keepsOverrides: boolean) {
     const { admin } = this.context;
     const current = await admin.queueSettings(this.tenant, this.queue);
-    const before: Readonly<Record<string, unknown>> = { ...declarationOf(current)?.settings };
-    const own = Object.entries(current).filter(([name, value]) =>
-      keepsOverrides ? !isEqual(before[name], value) : !(name in before || name in target.settings),
-    );
     const declared =
       version === emptyVersion ? "" : encodeDeclaration({ version, settings: target.settings });
-    const next = { ...target.settings, ...Object.fromEntries(own), declared };
+    const next = { ...settingsAfter(current, target.settings, keepsOverrides), declared };
     const etag = queueSettingsETag(current);
     if (
       declared === (current.declared ?? "") &&

@@ -93,7 +93,7 @@ export const definitionRoutes = [
         const unordered = offers.filter(
           ({ queue }) => deps.router.queueSettings(tenant, queue)?.ordered === undefined,
         );
-        const missing = unordered.length > 0 ? await service.unknownOf(tenant, unordered) : [];
+        const missing = unordered.length > 0 ? await service.ensureKnown(tenant, unordered) : [];
         if (missing.length > 0) await publish(call, "start", missing);
         return {
           definitions: offers.map(({ queue }) => ({ queue, inForce: true, overrides: [] })),

@@ -76,7 +76,13 @@ export class DefinitionService {
     if (found === null) return queues.map((queue) => ({ queue, inForce: true, overrides: [] }));
     const items: PublishedItem[] = [];
     for (const offer of offers) {
-      const item = await this.itemOf(mode, offer, found.byQueue.get(offer.queue), found.nowMs);
+      const item = await this.itemOf(
+        tenant,
+        mode,
+        offer,
+        found.byQueue.get(offer.queue),
+        found.nowMs,
+      );
       if (item) items.push(item);
     }
     let { byQueue } = found;
@@ -111,12 +117,16 @@ export class DefinitionService {
     });
   }
 
-  /** Returns the offers whose versions have never been published. */
-  async unknownOf(tenant: string, offers: readonly OfferedDefinition[]) {
+  /** Finishes applying the offers that are in force, and returns those that have never been published. */
+  async ensureKnown(tenant: string, offers: readonly OfferedDefinition[]) {
     const { byQueue } = await this.read(
       tenant,
       offers.map(({ queue }) => queue),
     );
+    for (const { queue, version } of offers) {
+      const view = byQueue.get(queue);
+      if (view?.version === version && view.baselines.length > 0) await this.apply(tenant, view);
+    }
     return offers.filter(
       ({ queue, version }) => !byQueue.get(queue)?.versions.some((one) => one.version === version),
     );
@@ -124,6 +134,7 @@ export class DefinitionService {
 
   /** Returns null if the publication would change nothing that matters. */
   private async itemOf(
+    tenant: string,
     mode: PublishMode,
     offer: OfferedDefinition,
     stored: DefinitionView | undefined,
@@ -138,7 +149,14 @@ export class DefinitionService {
     if (denial) throw denial;
     const { rollbackMs } = this;
     const after = published(stored, { mode, version, content: "", rollbackMs }, nowMs);
-    if (after.content === "") return { queue, version, content: await offer.content() };
+    if (after.content === "") {
+      const content = await offer.content();
+      // A version that cannot be applied must not replace the one in force.
+      await new DeclaredObjects(this.context, tenant, queue).checkTaskHomes(
+        parseContent(content).settings,
+      );
+      return { queue, version, content };
+    }
     const isRecent = known && nowMs - known.seenMs < (rollbackMs / 4 || 60_000);
     const isChanged =
       after.revision !== stored?.revision ||

@@ -6,7 +6,6 @@
  * log is idle, the leader logs `openLimits`.
  */
 
-import { carryOver } from "./allocation/carry-over.ts";
 import { decodeJson, field, jsonOf, listOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
@@ -27,6 +26,7 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import { breakerPrefix } from "../breakers/breaker.ts";
 import { breakerPool } from "../breakers/state.ts";
 import { alignLimits } from "./align.ts";
+import { carryOver } from "./allocation/carry-over.ts";
 import { dropKeys, saveAllocation } from "./allocation/rows.ts";
 import { Ledger } from "./allocation/state.ts";
 import { checkLimiters } from "./invariants.ts";
@@ -139,7 +139,11 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
     if (shards > 0 || settings === null) {
       const own = id || state.tokenAt(at.index, at.position);
       const allocation = { id: own, version: own, shards, tasks: 0, permits: 0 };
-      const change = { before: known ?? {}, ledger: limit.ledger, hasQueues: limit.limiters.size > 0 };
+      const change = {
+        before: known ?? {},
+        ledger: limit.ledger,
+        hasQueues: limit.limiters.size > 0,
+      };
       limit.ledger =
         settings && id === 0 ? carryOver({ ...change, after: settings }, allocation) : new Ledger();
       limitersOf(state).setAllocation(limit, settings && allocation);

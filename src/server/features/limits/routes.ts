@@ -1,6 +1,5 @@
 /** HTTP routes of concurrency and rate limits. */
 
-import { type MissingShards, missingShardsOf } from "../../router/shard-survey.ts";
 import { apiField, deletedSchema, naming, plain } from "../../../common/api/schemas/common.ts";
 import { mapInSlices } from "../../../common/base/fair-scheduler.ts";
 import {
@@ -21,6 +20,7 @@ import { audited, inSlices, pageQuery, paginate } from "../../edge/http/handler-
 import { preconditionHeaders, preconditionOf, sendETag } from "../../edge/http/preconditions.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import { fieldError } from "../../edge/http/validation.ts";
+import { type MissingShards, missingShardsOf } from "../../router/shard-survey.ts";
 import {
   limitKeySchema,
   limitPageSchema,
@@ -47,14 +47,13 @@ export const limitRoutes = [
     body: setLimitBody,
     example: { concurrency: 25, rate: 100, keyConcurrency: 2 },
     requiresBody: true,
-    response: [200, limitSchema, "The limit and its usage"],
+    response: [200, limitSchema, "The limit, and its usage in the available shards"],
     async handle(call) {
       const name = requestedLimit(call);
       const settings = checkedLimit(name, call.body);
-      const missing: MissingShards = new Set();
-      const set = () => call.service.set(call.tenant, name, settings, preconditionOf(call), missing);
+      const set = () => call.service.set(call.tenant, name, settings, preconditionOf(call));
       const target = { limit: name, ...fieldsOfLimit(settings) };
-      return responseWithETag(call, await audited(call, "set limit", target, set), missing);
+      return responseWithETag(call, await audited(call, "set limit", target, set));
     },
   }),
   route({
@@ -66,7 +65,7 @@ export const limitRoutes = [
     async handle(call) {
       const missing: MissingShards = new Set();
       const view = await call.service.get(call.tenant, requestedLimit(call), missing);
-      return responseWithETag(call, view, missing);
+      return { ...responseWithETag(call, view), ...missingShardsOf(missing) };
     },
   }),
   route({
@@ -169,9 +168,9 @@ function checkRule(rule: LimitRule, wireName = (field: string) => field): void {
 }
 
 /** The ETag covers the limit's settings, but neither its usage nor its key overrides. */
-function responseWithETag(call: HttpCall, view: LimitView, missing: MissingShards) {
+function responseWithETag(call: HttpCall, view: LimitView) {
   sendETag(call, limitETag(view.settings));
-  return { ...limitResponse(view), ...missingShardsOf(missing) };
+  return limitResponse(view);
 }
 
 function limitResponse({

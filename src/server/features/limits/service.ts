@@ -1,8 +1,5 @@
 /** Named limits, which are stored in every shard. */
 
-import { mayHoldAll } from "./allocation/carry-over.ts";
-import { Ledger } from "./allocation/state.ts";
-import { isUnavailable, type MissingShards, ShardSurvey } from "../../router/shard-survey.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { mapInSlices } from "../../../common/base/fair-scheduler.ts";
@@ -17,6 +14,9 @@ import {
   type ShardClient,
   type SubmitOptions,
 } from "../../router/shard-client.ts";
+import { isUnavailable, type MissingShards, ShardSurvey } from "../../router/shard-survey.ts";
+import { mayHoldAll } from "./allocation/carry-over.ts";
+import { Ledger } from "./allocation/state.ts";
 import { homeOfLimit } from "./limiter.ts";
 import {
   type AllocationView,
@@ -45,16 +45,15 @@ export class LimitService {
     this.shards = shards;
   }
 
-  /** Creates or replaces a limit. Running tasks are not affected. @param missing - see `get` */
+  /** Creates or replaces a limit. Running tasks are not affected. */
   async set(
     tenant: string,
     name: string,
     settings: LimitSettings,
     precondition: Precondition = [],
-    missing: MissingShards = new Set(),
   ): Promise<LimitView> {
     await this.setEverywhere(tenant, name, settings, precondition);
-    return this.get(tenant, name, missing);
+    return this.get(tenant, name);
   }
 
   /** Removes a limit. Its queues continue without it. */
@@ -130,7 +129,12 @@ export class LimitService {
     return this.read(tenant, name, null, missing);
   }
 
-  private async read(tenant: string, name: string, key: string | null, missing?: MissingShards): Promise<LimitView> {
+  private async read(
+    tenant: string,
+    name: string,
+    key: string | null,
+    missing?: MissingShards,
+  ): Promise<LimitView> {
     const { ids } = this.shards;
     const homeShard = homeOfLimit(tenant, name, ids.length);
     const viewIn = async (shard: number) => {

@@ -618,7 +618,7 @@ export class ShardLimiters implements Limiters, ActiveState {
   private join(keyQueue: KeyQueue): void {
     this.markChanged(keyQueue);
     if (keyQueue.key === "") return;
-    if (keyQueue.limiter.queue.settings?.ordered === true) attachLock(this.host, keyQueue);
+    if (keyQueue.limiter.queue.settings?.ordered === true) attachLock(keyQueue);
     const limits = keyQueue.limiter.limits.filter(
       ({ settings, keys }) => settings?.perKey !== undefined || keys.has(keyQueue.key),
     );
@@ -630,7 +630,7 @@ export class ShardLimiters implements Limiters, ActiveState {
   }
 
   private leave(keyQueue: KeyQueue): void {
-    detachLock(this.host, keyQueue);
+    detachLock(keyQueue);
     for (const pool of keyQueue.pools) {
       pool.keyQueues = pool.keyQueues.filter((other) => other !== keyQueue);
       this.lease(pool, -keyQueue.leased);
@@ -789,7 +789,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     if (keyQueue.isSaved) this.host.overlay.remove(keyQueue.rowKey);
     keyQueue.isSaved = false;
     this.unsaved.delete(keyQueue);
-    detachLock(this.host, keyQueue);
+    detachLock(keyQueue);
     for (const pool of keyQueue.pools) {
       pool.keyQueues = pool.keyQueues.filter((other) => other !== keyQueue);
       this.dropPoolIfIdle(pool);
@@ -906,24 +906,21 @@ function overtakes(block: TaskBlock, task: CostlyTask): boolean {
   return false;
 }
 
-function attachLock({ holds }: LimiterHost, keyQueue: KeyQueue): void {
+function attachLock(keyQueue: KeyQueue): void {
   const { limiter, key } = keyQueue;
   limiter.locks ??= new Map();
   const lock = limiter.locks.get(key) ?? new KeyLock();
-  if (lock.keyQueues.length === 0) holds.countKey(limiter.queue.id, key, 1);
   limiter.locks.set(key, lock);
   lock.keyQueues = [...lock.keyQueues, keyQueue];
   keyQueue.lock = lock;
 }
 
-function detachLock({ holds }: LimiterHost, keyQueue: KeyQueue): void {
+function detachLock(keyQueue: KeyQueue): void {
   const { limiter, key, lock } = keyQueue;
   if (lock === null) return;
   keyQueue.lock = null;
   lock.keyQueues = lock.keyQueues.filter((other) => other !== keyQueue);
-  if (lock.keyQueues.length > 0) return;
-  limiter.locks?.delete(key);
-  holds.countKey(limiter.queue.id, key, -1);
+  if (lock.keyQueues.length === 0) limiter.locks?.delete(key);
 }
 
 /** Returns the limiters of a shard's state, with the members that only features use. */

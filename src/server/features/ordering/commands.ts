@@ -3,6 +3,8 @@
 import { field, listOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
+import { leadsToOrdered } from "../../../common/base/task/queue-settings.ts";
+import { isMisplaced } from "../../../engine/queue/commands/task-homes.ts";
 import type { RetryGuard } from "../../../engine/queue/guard.ts";
 import {
   type CommandType,
@@ -18,14 +20,7 @@ import { advanceFollowUp, prefetchFirst, releaseTask } from "./advance.ts";
 import { checkKeyOrder } from "./invariants.ts";
 import { idsIn, keyRange } from "./key-range.ts";
 import { KeyOrderRebuild } from "./rebuild.ts";
-import {
-  firstOf,
-  isMisplaced,
-  keyOrderOf,
-  type OrderedKey,
-  orderPrefixes,
-  ShardKeyOrder,
-} from "./state.ts";
+import { firstOf, keyOrderOf, type OrderedKey, orderPrefixes, ShardKeyOrder } from "./state.ts";
 
 /** Lets a blocked key continue without its failed head. */
 export interface SkipHeadCommand {
@@ -167,8 +162,9 @@ const leaderJob: LeaderJob<AdvanceKeysCommand | LoadKeysCommand> = {
 const guard: RetryGuard<State> = {
   prefetch: () => null,
   veto: (state) => (block, offset) => {
-    const { ordered = false, singleShard } = block.queue.settings ?? {};
-    return ordered && !singleShard && isMisplaced(state, block.fairnessKeyOf(offset));
+    const { tenant, name: queue } = block.queue;
+    const key = block.fairnessKeyOf(offset);
+    return key !== "" && isMisplaced(state, { tenant: tenant.name, queue, key }, leadsToOrdered);
   },
   defers: () => false,
 };

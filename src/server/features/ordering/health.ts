@@ -14,15 +14,3 @@ export function findBlockedKeys({ leads, state }: Replica): HealthWarning[] {
     },
   );
 }
-
-/** Finds the ordered queues with tasks outside their key's home shard. */
-export function findMisplacedKeys(shards: readonly Replica[]): HealthWarning[] {
-  const queues = shards.flatMap(({ leads, state }) =>
-    leads ? keyOrderOf(state).misplacedQueues() : [],
-  );
-  const names = new Map(queues.map(({ tenant, name }) => [`${tenant.name}/${name}`, name]));
-  return [...names].map(([about, name]) => {
-    const text = `queue ${name}: some tasks are outside their key's home shard, so they may run at the same time as its other tasks: they come from schedules, workflows or unique tasks, or predate the setting ordered; let them finish or cancel them, and remove the key from such schedules`;
-    return { kind: "misplaced_keys", about, text };
-  });
-}

@@ -1,6 +1,6 @@
 import type { Feature } from "../feature.ts";
 import { orderingModule } from "./commands.ts";
-import { findBlockedKeys, findMisplacedKeys } from "./health.ts";
+import { findBlockedKeys } from "./health.ts";
 import { registerOrderingMetrics } from "./metrics.ts";
 import { blockedKeysQuery } from "./queries.ts";
 import { orderingRoutes } from "./routes.ts";
@@ -14,5 +14,4 @@ export const orderingFeature: Feature<OrderingService> = {
   routes: orderingRoutes,
   registerMetrics: registerOrderingMetrics,
   checkHealth: ({ shards }) => shards.routes.replicas().flatMap(findBlockedKeys),
-  findViolations: ({ shards }) => findMisplacedKeys(shards.routes.replicas()),
 };

@@ -15,7 +15,6 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import {
   encodeOrderedKey,
   encodeStoredCounts,
-  isMisplaced,
   keyOrderOf,
   noStoredCounts,
   type OrderedKey,
@@ -77,8 +76,6 @@ function checkCounts(state: State, rows: Rows): void {
     const counts = counted.get(queueId) ?? noStoredCounts();
     counted.set(queueId, counts);
     if (!isCounts) counts[key.startsWith(orderPrefixes.stored) ? "all" : "blocked"]++;
-    if (key.startsWith(orderPrefixes.stored) && isMisplaced(state, key.slice(6)))
-      counts.misplaced++;
   }
   for (const [queueId, counts] of counted) {
     const row = rows.get(orderPrefixes.counts + u32String(queueId)) ?? Buffer.alloc(0);

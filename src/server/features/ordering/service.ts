@@ -44,12 +44,9 @@ export class OrderingService {
     const home = isSingleShard
       ? this.shards.shardOf(tenant, queue)
       : homeShardOfKey(key, ids.length);
-    // Tasks of schedules and workflows may be stored elsewhere.
-    for (const shard of [home, ...ids.filter((other) => other !== home)]) {
-      const command = { kind: "skipHead", tenant, queue, key } as const;
-      const { code, blockKey, offset } = await this.shards.submit(shard, command);
-      if (code === 0) return formatTaskAt({ blockKey, offset }, { shard, shards: ids.length });
-    }
+    const command = { kind: "skipHead", tenant, queue, key } as const;
+    const { code, blockKey, offset } = await this.shards.submit(home, command);
+    if (code === 0) return formatTaskAt({ blockKey, offset }, { shard: home, shards: ids.length });
     throw new QueueError("not_found", "no failed task blocks this key", {
       field: "fairnessKey",
     });

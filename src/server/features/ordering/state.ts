@@ -20,7 +20,6 @@
 import { asBuffer, ByteReader, latin1Bytes } from "../../../common/base/bytes.ts";
 import { encodeRow, field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { homeShardOfKey } from "../../../common/base/task/home-shard.ts";
 import type { ActiveState } from "../../../engine/queue/active-state.ts";
 import type { TaskHolds } from "../../../engine/queue/holds.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
@@ -75,15 +74,13 @@ export const decodeOrderedKey = (row: Uint8Array) => keyRow.read(new ByteReader(
 export interface StoredCounts {
   all: number;
   blocked: number;
-  misplaced: number;
 }
 
-export const noStoredCounts = (): StoredCounts => ({ all: 0, blocked: 0, misplaced: 0 });
+export const noStoredCounts = (): StoredCounts => ({ all: 0, blocked: 0 });
 
 const countsRow = recordOf<StoredCounts>({
   all: field.varint,
   blocked: field.varint,
-  misplaced: field.varint,
 });
 
 export const encodeStoredCounts = (counts: StoredCounts) => encodeRow(countsRow, counts);
@@ -112,11 +109,6 @@ export function firstOf(block: TaskBlock, { key, first }: OrderedKey): number {
 /** Returns whether a failed head keeps its position. */
 export function blocksOnFailure(queue: Queue | undefined): boolean {
   return queue?.settings?.ordered === true && queue.settings.onFailure !== "skip";
-}
-
-/** Returns whether a task key has its home in another shard. "" has no home. */
-export function isMisplaced({ home }: State, key: string): boolean {
-  return key !== "" && homeShardOfKey(key, home.shards) !== home.shard;
 }
 
 /** One key of one queue. It exists while it has position rows. */
@@ -169,8 +161,6 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
   private residentBlocked = 0;
   /** By queue id, because an empty queue may be dropped before its last keys are. */
   private readonly queues = new Map<number, QueueKeys>();
-  /** By queue id, the sum of `countKey` for the keys outside their home shard; never 0. */
-  private readonly misplaced = new Map<number, number>();
 
   constructor(state: State) {
     this.state = state;
@@ -281,7 +271,6 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     ordered.firstBlock = "";
     if (ordered.first < ordered.next) return;
     this.moveTo(ordered, "none");
-    this.countKey(ordered.queueId, ordered.key, -1);
     this.keyCount--;
   }
 
@@ -345,29 +334,9 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     }
   }
 
-  /** Returns the queues with a key that is in use in this shard, but has its home in another. */
-  misplacedQueues(): readonly Queue[] {
-    const queues = [...this.misplaced.keys()].flatMap((id) => this.state.queues.get(id) ?? []);
-    // All tasks of such a queue's keys are in one shard, though not in the keys' own.
-    return queues.filter(({ settings }) => !settings?.singleShard);
-  }
-
-  /** A key's positions count as one use, and its lock as another, which covers tasks without one. */
-  countKey(queueId: number, key: string, change: 1 | -1): void {
-    if (isMisplaced(this.state, key)) this.countMisplaced(queueId, change);
-  }
-
-  private countMisplaced(queueId: number, change: number): void {
-    const count = (this.misplaced.get(queueId) ?? 0) + change;
-    if (count === 0) this.misplaced.delete(queueId);
-    else this.misplaced.set(queueId, count);
-  }
-
   private add(id: string): OrderedKey {
-    const ordered = new OrderedKey(id);
-    this.countKey(ordered.queueId, ordered.key, 1);
     this.keyCount++;
-    return ordered;
+    return new OrderedKey(id);
   }
 
   private keysOf(queueId: number): QueueKeys {
@@ -422,7 +391,6 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     if (rows === "resident") this.residentCount += change;
     else stored.all += change;
     if (rows === "blocked") stored.blocked += change;
-    if (rows !== "resident" && isMisplaced(this.state, key)) stored.misplaced += change;
   }
 
   private updateRows(
@@ -452,7 +420,6 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
   provideCounts(queueId: number, row: Buffer): void {
     const keys = this.keysOf(queueId);
     this.keyCount += Object.assign(keys.stored, countsRow.read(new ByteReader(row))).all;
-    this.countMisplaced(queueId, keys.stored.misplaced);
     this.indexQueue(queueId, keys);
   }
 }

@@ -12,6 +12,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { confinedToQueues, type WithAllowedQueues } from "../../../engine/queue/allowed-queues.ts";
 import { checkQueuePriority } from "../../../engine/queue/commands/queue-checks.ts";
+import { checkHomeShard } from "../../../engine/queue/commands/task-homes.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -157,7 +158,9 @@ const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
     const { definition, fromMs, schedulesMax } = command;
     const schedules = schedulesOf(state);
     const { tenant, name } = definition;
-    const code = checkQueuePriority(state, definition);
+    const code =
+      checkQueuePriority(state, definition) ||
+      checkHomeShard(state, { ...definition, records: definition.record });
     if (code !== 0) return resultOf(code);
     const before = schedules.find(tenant, name);
     if (!before && schedules.countOf(tenant) >= schedulesMax)
@@ -448,6 +451,13 @@ export const scheduleModule = {
   ],
   leaderJob,
   wallPositions: schedulePositions,
+  *taskSources(state, tenant, wants) {
+    for (const { definition } of schedulesOf(state).of(tenant)) {
+      const { name, queue, record } = definition;
+      const remedy = "delete it, or change its queue or fairnessKey first";
+      if (wants(queue)) yield { name: `the schedule ${name}`, remedy, queue, record };
+    }
+  },
   check: checkSchedules,
 } as const satisfies QueueModule;
 

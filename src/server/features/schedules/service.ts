@@ -16,6 +16,7 @@ import {
   shardOfTaskId,
   type TaskAddress,
 } from "../../../common/base/task/id.ts";
+import { changingHomeMessage } from "../../../engine/queue/commands/task-homes.ts";
 import { encodeTaskRecord, RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import { queueClosedMessage } from "../../router/create-batch.ts";
 import { keyedTaskId } from "../../router/keyed-ids.ts";
@@ -103,6 +104,7 @@ const submitOptions = { forward: "ifConcerned" } as const;
 
 const errors = {
   not_found: "no such schedule",
+  no_leader: changingHomeMessage,
   overloaded: `a tenant has at most ${constants.schedulesPerTenant} schedules in a shard: delete schedules`,
   invalid_argument: "priority: the schedule's priority is not among the queue's priorities",
 };

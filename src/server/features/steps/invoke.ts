@@ -1,16 +1,18 @@
 /** How a step chooses its child's options and shard, and how it begins to wait for a batch. */
+
 import { ByteWriter, latin1Bytes } from "../../../common/base/bytes.ts";
 import { encodeRow } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
-import { homeShardOfKey, requiredShardOf } from "../../../common/base/task/home-shard.ts";
+import { requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import { formatTaskAt } from "../../../common/base/task/id.ts";
 import { fairnessKeyIn, rulesIn, withItem } from "../../../common/base/task/metadata.ts";
 import { ownerErrorMessages, ownerIn } from "../../../common/base/task/owner.ts";
 import { keepsKeyOrder } from "../../../common/base/task/queue-settings.ts";
 import { newBlockKey } from "../../../engine/queue/commands/create.ts";
 import { checkQueuePriority } from "../../../engine/queue/commands/queue-checks.ts";
+import { checkHomeShard, requiredHomesOf } from "../../../engine/queue/commands/task-homes.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import { col } from "../../../engine/queue/state/block.ts";
 import { encodeTaskRecord, RecordCursor } from "../../../engine/queue/state/task-record.ts";
@@ -97,7 +99,7 @@ function planChild(steps: TaskSteps, change: StepChange) {
   const rules = metadata && rulesIn(metadata);
   const batchId = ownerIn(rules)?.id;
   const { shard: here, shards } = state.home;
-  const home = key !== "" && isOrdered ? homeShardOfKey(key, shards) : here;
+  const [home = here] = requiredHomesOf(state, { tenant, queue, key });
   const child = {
     tenant,
     queue,
@@ -109,7 +111,7 @@ function planChild(steps: TaskSteps, change: StepChange) {
     records: key === own ? value : withFairnessKey(cursor, key),
   };
   const required = requiredShardOf(tenant, queue, settingsOf(queue), shards);
-  return { child, shard: required ?? (unique ? uniqueShard : home) };
+  return { child, shard: unique ? (required ?? uniqueShard) : home };
 }
 
 /** Begins a child's step. Unless the task is ending, it creates the child, or sends for that. */
@@ -131,8 +133,9 @@ export function invoke(steps: TaskSteps, change: StepChange, step: StepEntry) {
   const ids = { taskId: linkId, linkId, senderId: taskIdAt(state, steps) };
   step.subject = linkId;
   link.timeoutMs = change.amount;
-  // An owner may refuse the child.
-  link.isPending = shard !== state.home.shard || ownerIn(child.rules) !== null;
+  // An owner may refuse the child, and so may pending settings.
+  const mayBeRefused = ownerIn(child.rules) !== null || checkHomeShard(state, child) !== 0;
+  link.isPending = shard !== state.home.shard || mayBeRefused;
   if (link.isPending)
     sendItem(state, { kind: "create", ...ids, value: encodeRow(newChildCodec, child) });
   else createChild(state, ids, child);

@@ -17,6 +17,7 @@ import { ownerErrorMessages, ownerIn } from "../../../common/base/task/owner.ts"
 import { cancelTask } from "../../../engine/queue/commands/admin.ts";
 import { create, createOwned } from "../../../engine/queue/commands/create.ts";
 import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
+import { checkHomeShard } from "../../../engine/queue/commands/task-homes.ts";
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import { effectiveSettings } from "../../../engine/queue/rules.ts";
@@ -227,6 +228,7 @@ const uncopied = { isUncopied: true };
 /** Returns the task for which a step waits, or why there is none. */
 function admitChild(state: State, link: Link, child: NewChild): TaskSteps | string {
   const { tenant, uniqueKey } = child;
+  if (checkHomeShard(state, child) !== 0) return "the settings of its queue have changed meanwhile";
   if (uniqueKey === "") {
     const owner = ownerIn(child.rules);
     const code = (owner && state.owners.get(owner.kind)?.checkOpen?.(tenant, owner.id)) ?? 0;

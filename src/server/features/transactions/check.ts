@@ -12,6 +12,7 @@ import { settleOps } from "../../../engine/queue/command.ts";
 import { hasKeyCapacity } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
 import { checkLease } from "../../../engine/queue/commands/settle.ts";
+import { changingHomeMessage, checkHomeShard } from "../../../engine/queue/commands/task-homes.ts";
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
 import { storedRecords, updatedRecords } from "../../../engine/queue/commands/update.ts";
 import { fanOutOf } from "../../../engine/queue/footprint.ts";
@@ -325,6 +326,8 @@ export class TransactionCheck {
         "priority",
       );
     }
+    if (checkHomeShard(state, { ...placed, records: operation.record }) !== 0)
+      return rejection("no_leader", changingHomeMessage);
     const fanOut = fanOutOf(state, placed);
     // Any operation before this one may add a key as well.
     if (

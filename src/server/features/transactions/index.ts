@@ -3,7 +3,6 @@ import { transactionsModule } from "./commands.ts";
 import { eventLogModule } from "./event-commands.ts";
 import { claimableQuery, eventLogQuery } from "./event-queries.ts";
 import { eventLogRoutes } from "./event-routes.ts";
-import { findMisplacedTasks } from "./health.ts";
 import { isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
 import { transactionRoutes } from "./routes.ts";
 import { sectionsModule } from "./section-module.ts";
@@ -30,7 +29,6 @@ export const transactionsFeature: Feature<TransactionService> = {
     queueTasksQuery,
   ],
   checkQueueSettings: checkSingleShard,
-  checkHealth: ({ shards }) => shards.routes.replicas().flatMap(findMisplacedTasks),
   createService: (context) => new TransactionService(context),
   routes: [...sectionRoutes, ...transactionRoutes, ...eventLogRoutes],
 };

@@ -10,8 +10,7 @@ import {
 import type { QueueFacts } from "../../router/admin/admin.ts";
 
 /**
- * Checks new settings of a queue. A task that is created during the change may still be stored in
- * another shard; the health warning `misplaced_tasks` reports it.
+ * Checks new settings of a queue.
  * @throws QueueError invalid_argument
  */
 export async function checkSingleShard(

@@ -10,6 +10,7 @@ import { errorCodes } from "../../../common/base/errors.ts";
 import { confinedToQueues } from "../../../engine/queue/allowed-queues.ts";
 import { checkKeyCapacity } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
+import { changingHomeMessage, checkHomeShard } from "../../../engine/queue/commands/task-homes.ts";
 import { noFootprint } from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
@@ -159,6 +160,8 @@ function checkQueues(
   for (const { queue, priority, record } of tasks) {
     if (checkKeyCapacity(state, { records: record }) !== 0)
       return rejected("overloaded", "the shard has too many fairness keys");
+    if (checkHomeShard(state, { tenant, queue, records: record }) !== 0)
+      return rejected("no_leader", changingHomeMessage);
     const code = checkQueueAccepts(state, { tenant, queue, priority });
     if (code === 0) continue;
     return code === errorCodes.queue_closed.number

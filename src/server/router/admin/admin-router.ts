@@ -99,6 +99,7 @@ import {
   type PlacementView,
   type StatusInputs,
 } from "./cluster-status.ts";
+import { HomeChange } from "./home-change.ts";
 
 export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly shards: ShardClient;
@@ -113,6 +114,9 @@ export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   /** Returns the shards that other processes of this node run. */
   readonly otherGroups?: () => readonly RaftGroupView[];
 }
+
+/** Counts this process's changes, to give each an id (home-change.ts). */
+let homeChangeCount = 0;
 
 /** Receives the result of a command, and the ids that it was given. */
 type ResultListener = (ids: readonly Buffer[], result: CommandResult) => void;
@@ -436,8 +440,25 @@ export class AdminRouter implements Admin {
       given,
       this.routes.settings()?.tenant(tenant)?.queues.get(queue)?.settings,
     );
-    for (const check of this.deps.settingsChecks) await check(queue, next ?? {}, facts);
-    const settings = pickQueueSettings(given);
+    const { shards, settingsChecks, self, clock } = this.deps;
+    const homeChange = await HomeChange.of(shards, tenant, queue, next ?? {});
+    const check = async () => {
+      for (const rule of settingsChecks) await rule(queue, next ?? {}, facts);
+      await homeChange?.check();
+    };
+    const change = () => this.storeQueue(tenant, queue, pickQueueSettings(given), precondition);
+    // Most refusals come from this check, and so disturb no create.
+    await check();
+    if (!homeChange) return change();
+    await homeChange.run(`${self.id} ${clock.wallMs()} ${homeChangeCount++}`, clock, check, change);
+  }
+
+  private async storeQueue(
+    tenant: string,
+    queue: string,
+    settings: QueueSettings | null,
+    precondition: Precondition,
+  ): Promise<void> {
     const command = { kind: "setQueue", tenant, queue, settings } as const;
     const errors = { invalid_argument: deadLetterCycleMessage };
     await this.change(command, { errors, precondition }).catch((error: unknown) => {

@@ -9,7 +9,9 @@ const none = { tasks: 0, permits: 0 };
 
 /** Shard 0 has 2 tasks and 5 rate permits, and shard 1 has never reported. */
 function reservedAfter(before: LimitRule, after: LimitRule, hasQueues = true) {
-  const ledger = new Ledger([[0, { version: 1, target: none, reserved: { tasks: 2, permits: 5 } }]]);
+  const ledger = new Ledger([
+    [0, { version: 1, target: none, reserved: { tasks: 2, permits: 5 } }],
+  ]);
   const allocation = { id: 9, version: 9, shards: 2, ...none };
   const { entries } = carryOver({ before, after, ledger, hasQueues }, allocation);
   return [0, 1].map((shard) => entries.get(shard)?.reserved);

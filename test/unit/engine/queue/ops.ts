@@ -237,6 +237,7 @@ export type Op =
       { readonly kind: "setWallClock" | "repairClock" | "setSlots" | "markDisplacing" }
     >
   | Extract<Command, { readonly kind: "setPlacement" | "publishDefinitions" | "changeDefinition" }>
+  | Extract<Command, { readonly kind: "setPendingSettings" }>
   | SettingsLogOp
   | WorkflowOp
   | ChangeStepsCommand

@@ -12,7 +12,6 @@ import { isSuspect } from "../../../../src/engine/queue/suspects.ts";
 import { maskOf } from "../../../../src/engine/shard/queries/task-reads.ts";
 import { rebuildRows } from "../../../../src/engine/shard/rebuild/rebuild.ts";
 import { orderingModule } from "../../../../src/server/features/ordering/commands.ts";
-import { findMisplacedKeys } from "../../../../src/server/features/ordering/health.ts";
 import { keyOrderOf } from "../../../../src/server/features/ordering/state.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { iterations } from "../../../prerequisites.ts";
@@ -341,7 +340,6 @@ test("tasks from before a queue was ordered run one at a time, before the new on
 
 describe("a task outside its key's home shard", () => {
   const home = homeShardOfKey("a", 4);
-  const isReported = ({ state }: Ledger) => findMisplacedKeys([{ leads: true, state }]).length > 0;
 
   async function openShard(shard: number): Promise<Ledger> {
     const ledger = await Ledger.open({});
@@ -363,46 +361,6 @@ describe("a task outside its key's home shard", () => {
       }
       deepEqual(await ledger.retry("a1"), { kind: "retried", count: 1, skipped: [] });
     }
-  });
-
-  test("is reported without a position, through restarts and edits, until it finishes", async () => {
-    const ledger = await openShard(home + 1);
-    await ledger.create("a1");
-    await ledger.create("_1");
-    const seen = [isReported(ledger)];
-    for (const step of [
-      () => ledger.set({ ordered: true }),
-      () => ledger.claim(),
-      () => ledger.restart(),
-      () => ledger.set(null),
-      () => ledger.set({ ordered: true }),
-      () => ledger.set({ ordered: true, onFailure: "skip" }),
-      () => ledger.settle("a1", "complete"),
-    ]) {
-      await step();
-      seen.push(isReported(ledger));
-    }
-    deepEqual(seen, [false, true, true, true, false, true, true, false]);
-  });
-
-  test("is reported as a dead letter, also while it waits for a retry", async () => {
-    const ledger = await openShard(home + 1);
-    const queue = "dead-letters";
-    await ledger.create("a1", { max: 1 });
-    await ledger.apply({ kind: "setQueue", tenant, queue, settings: { ordered: true } });
-    await ledger.set({ deadLetterQueue: queue });
-    await ledger.claim();
-    await ledger.settle("a1", "nack");
-    const { key } = ledger.ref("a1").ids[0] as TaskName;
-    await ledger.apply({ kind: "copyDeadLetters", keys: [key] });
-    ok(isReported(ledger));
-    const how = { count: 1, bytesMax: 1 << 20, leaseMs, worker: "w" };
-    const claimed = await ledger.apply({ kind: "claim", tenant, queues: [queue], ...how });
-    ok(claimed?.kind === "claimed");
-    const grant = claimed.grants[0] as Grant;
-    const items = [{ ...grant, op: "postpone", ms: 5000, result: null, error: "" }] as const;
-    await ledger.apply({ kind: "settle", tenant, worker: "w", items });
-    ok(isReported(ledger));
   });
 });
 

@@ -37,6 +37,7 @@ const kinds = [
   "setKeyAllocations",
   "setSlots",
   "markDisplacing",
+  "setPendingSettings",
   "setPlacement",
   "publishDefinitions",
   "changeDefinition",

@@ -5,7 +5,6 @@ import { after, before, describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { finishSlices, type Slices } from "../../../../src/common/base/fair-scheduler.ts";
 import type { LimitRule } from "../../../../src/common/base/limit-rules.ts";
-import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
 import { keyBytes } from "../../../../src/engine/queue/state/keys.ts";
 import { stateKey } from "../../../../src/engine/shard/checkpoint.ts";
 import { runQuery, type ShardData } from "../../../../src/engine/shard/queries/query.ts";
@@ -290,21 +289,6 @@ describe("with more keys than stay in memory", () => {
     check.mock.restore();
     engine.check();
     mailing.assertNoRowsLeft();
-  });
-
-  test("misplaced ordered keys wait on disk, and are still reported", async () => {
-    const mailing = new Mailing();
-    const { engine } = mailing;
-    engine.state.home = { shard: 0, shards: 4 };
-    const misplaced = keys.filter((key) => homeShardOfKey(key, 4) !== 0);
-    await mailing.setQueue("source", { copyTo: [queue] });
-    await mailing.setQueue(queue, { ordered: true });
-    await mailing.create(misplaced, { to: "source", delayMs: 500 });
-    await mailing.assertBounded();
-    equal(keyOrderOf(engine.state).misplacedQueues().length, 1);
-    await mailing.wait(500);
-    equal((await mailing.work()).length, misplaced.length);
-    deepEqual(keyOrderOf(engine.state).misplacedQueues(), []);
   });
 
   test("`recover` keeps the keys on disk, in their order", async () => {

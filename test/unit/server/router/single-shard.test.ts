@@ -1,16 +1,13 @@
 /** Where the router stores the tasks of a single-shard queue, and when a queue may become one. */
 
-import { deepEqual, equal, match, rejects } from "node:assert/strict";
+import { deepEqual, equal, rejects } from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { QueueError } from "../../../../src/common/base/errors.ts";
 import { homeShardOfQueue } from "../../../../src/common/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask, writeTaskId } from "../../../../src/common/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import { uniqueRuleOf } from "../../../../src/common/base/task/unique.ts";
-import { keyOrderOf } from "../../../../src/server/features/ordering/state.ts";
-import { findMisplacedTasks } from "../../../../src/server/features/transactions/health.ts";
 import type { CreateResults } from "../../../../src/server/router/router.ts";
-import { ShardClient } from "../../../../src/server/router/shard-client.ts";
 import { openShards, plain, type Shards } from "./shards.ts";
 
 const tenant = "acme";
@@ -81,8 +78,6 @@ test("the keys of an ordered queue keep their order, and can be retried, in any 
       .map((id) => formatTaskId(id))
       .sort(),
   );
-  for (const { state } of shards.router.routes.replicas())
-    deepEqual(keyOrderOf(state).misplacedQueues(), []);
   for (const id of ids) await shards.router.cancel(tenant, id);
   const selection = {
     ids,
@@ -130,20 +125,6 @@ test("only a tenant with maxFailed reads a task before it cancels it", async () 
   await shards.admin.setQueue("cancels", "q", { maxFailed: 0 });
   const [id] = await shards.create("cancels", [{}]);
   equal((await shards.router.cancel("cancels", id as Buffer)).state, "canceled");
-});
-
-test("tasks outside the home shard raise a health warning", async () => {
-  const queue = "strays";
-  await shards.create(
-    tenant,
-    [..."abcdef"].map((key) => ({ queue, idempotencyKey: `stray ${key}` })),
-  );
-  const client = new ShardClient(shards.router);
-  for (const shard of all)
-    await client.submit(shard, { kind: "setQueue", tenant, queue, settings: { singleShard } });
-  const warnings = shards.router.routes.replicas().flatMap(findMisplacedTasks);
-  deepEqual([...new Set(warnings.map(({ about }) => about))], ["acme/strays"]);
-  match(warnings[0]?.text ?? "", /outside its home shard/);
 });
 
 test("the permits of a limit's keys do not move while a shard is unavailable", async (t) => {

@@ -1,0 +1,134 @@
+/**
+ * Changes of a queue's settings that assign tasks to certain shards (engine/queue/commands/task-homes.ts).
+ * A check alone would miss a task that is created between it and the change, so:
+ * 1. The settings become pending in every shard, which then accepts no task that would be misplaced.
+ * 2. Every shard is checked.
+ * 3. The settings are changed.
+ * 4. They cease to be pending. The settings log keeps this after step 3 in every shard. If the request
+ *    does not get here, a job does it (../settings-delivery.ts).
+ */
+import { constants } from "../../../common/base/constants/index.ts";
+import type { Clock } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import { homeShardSetting } from "../../../common/base/task/home-shard.ts";
+import {
+  keepsKeyOrder,
+  leadsToOrdered,
+  type QueueSettings,
+  type SettingsLookup,
+} from "../../../common/base/task/queue-settings.ts";
+import { type MisplacedScan, misplacedQuery } from "../../../engine/shard/queries/misplaced.ts";
+import type { ShardReads } from "../../../engine/shard/queries/query.ts";
+import { changeAllShards } from "../settings-delivery.ts";
+import { ignoreQueueError, type ShardClient } from "../shard-client.ts";
+import { isUnavailable, type MissingShards, ShardSurvey } from "../shard-survey.ts";
+import { errorAfterWrite } from "../write-tracker.ts";
+
+/** The settings that decide where tasks are stored. */
+const homeFields = [homeShardSetting, "ordered", "deadLetterQueue", "copyTo"] as const;
+
+export class HomeChange {
+  private readonly shards: ShardClient;
+  private readonly target: { readonly tenant: string; readonly queue: string };
+  private readonly settings: QueueSettings;
+  /** The setting that errors name. */
+  private readonly field: string;
+
+  private constructor(
+    shards: ShardClient,
+    target: HomeChange["target"],
+    next: QueueSettings,
+    field: string,
+  ) {
+    this.shards = shards;
+    this.target = target;
+    const own = Object.entries(next).filter(([name]) => homeFields.some((one) => one === name));
+    this.settings = Object.fromEntries(own);
+    this.field = field;
+  }
+
+  /** Returns null if the settings require no shard of any task that the current ones do not. */
+  static async of(
+    shards: ShardClient,
+    tenant: string,
+    queue: string,
+    next: QueueSettings,
+  ): Promise<HomeChange | null> {
+    if (shards.ids.length === 1) return null;
+    const queues = (await shards.routes.currentSettings()).tenant(tenant)?.queues;
+    const before: SettingsLookup = (name) => queues?.get(name)?.settings;
+    const after: SettingsLookup = (name) => (name === queue ? next : before(name));
+    const gains = (holds: typeof keepsKeyOrder) => holds(queue, after) && !holds(queue, before);
+    const change = (field: string) => new HomeChange(shards, { tenant, queue }, next, field);
+    if (!next[homeShardSetting] !== !before(queue)?.[homeShardSetting])
+      return change(homeShardSetting);
+    if (gains(leadsToOrdered)) return change(next.ordered ? "ordered" : "deadLetterQueue");
+    return gains(keepsKeyOrder) ? change("copyTo") : null;
+  }
+
+  /** @throws QueueError invalid_argument if a task is or would be misplaced, no_leader */
+  async check(): Promise<void> {
+    const { field } = this;
+    const missing: MissingShards = new Set();
+    const survey = await ShardSurvey.open(this.shards.routes, { missing });
+    if (missing.size > 0) {
+      const text = `${field}: this change checks the tasks of every shard; repeat it when these are available: ${[...missing].sort((a, b) => a - b).join(", ")}`;
+      throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
+    }
+    const found = (await Promise.all(survey.readers.map((one) => this.findIn(one)))).find(Boolean);
+    if (found) throw new QueueError("invalid_argument", `${field}: ${found}`, { field });
+  }
+
+  private async findIn(shard: ShardReads): Promise<string | null> {
+    let scan: MisplacedScan = { found: null, end: "" };
+    while (scan.end !== null)
+      scan = await shard.query(misplacedQuery, {
+        ...this.target,
+        settings: this.settings,
+        after: scan.end,
+      });
+    return scan.found;
+  }
+
+  /**
+   * Runs steps 1 to 4.
+   * @param id - differs from that of every concurrent change of the queue
+   * @param check - step 2, which includes `this.check`
+   * @param change - step 3
+   */
+  async run(
+    id: string,
+    clock: Clock,
+    check: () => Promise<void>,
+    change: () => Promise<void>,
+  ): Promise<void> {
+    // A refusal stays definite, although the pending settings have been written.
+    const shards = this.shards.untracked();
+    const setPending = (settings: QueueSettings | null) =>
+      changeAllShards(shards, { kind: "setPendingSettings", ...this.target, id, settings }, {});
+    const deadlineMs = clock.monotonicMs() + constants.pendingSettingsMs / 2;
+    await setPending(this.settings).catch(async (error: unknown) => {
+      if (!(error instanceof QueueError && error.code === "unknown_outcome")) throw error;
+      await setPending(null).catch(ignoreQueueError);
+      const text = `${this.field}: a shard became unavailable during the change: repeat it`;
+      throw new QueueError("unknown_outcome", text);
+    });
+    let isInFlight = false;
+    try {
+      await check();
+      if (clock.monotonicMs() > deadlineMs) {
+        const text = `${this.field}: checking the tasks took too long: repeat the change with fewer tasks`;
+        throw new QueueError("overloaded", text, { retryAfterSeconds: 1 });
+      }
+      await change().catch((error: unknown) => {
+        isInFlight = error instanceof QueueError && error.code === "unknown_outcome";
+        throw error;
+      });
+    } catch (error) {
+      throw isUnavailable(error) ? errorAfterWrite(error) : error;
+    } finally {
+      // Step 4 could overtake a change whose outcome is unknown.
+      if (!isInFlight) await setPending(null).catch(ignoreQueueError);
+    }
+  }
+}
