@@ -15,11 +15,6 @@ export function majorityOf(voters: number): number {
   return Math.floor(voters / 2) + 1;
 }
 
-/** Returns whether more than half of the voters pass a test. Unlike a vote, it needs a voter. */
-export function hasMajority(voters: readonly StoreId[], test: (id: StoreId) => boolean): boolean {
-  return voters.filter(test).length >= majorityOf(voters.length);
-}
-
 /** The highest value that a majority has reached; Infinity without voters. */
 export function committedIndex(voters: readonly StoreId[], ackOf: AckOf): number {
   const count = voters.length;

@@ -3,7 +3,7 @@ import type { StoreId } from "../../common/base/brand.ts";
 import { noShardReason } from "../../common/base/cluster-problems.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { Clock } from "../../common/base/effects.ts";
-import { hasMajority } from "../../engine/raft/quorum.ts";
+import { hasMajority } from "../../common/base/majority.ts";
 import type { Shard } from "../../engine/shard/shard-port.ts";
 import type { ReplicaHealth, RouterHealth } from "./router.ts";
 import type { ClusterView, ShardRoutes } from "./shard-routes.ts";

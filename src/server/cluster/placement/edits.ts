@@ -7,7 +7,7 @@
 import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
-import { hasMajority } from "../../../engine/raft/quorum.ts";
+import { hasMajority } from "../../../common/base/majority.ts";
 import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
 import type { Announcements } from "./layout.ts";
 import { type NewNode, toPlacementNodes } from "./planner.ts";

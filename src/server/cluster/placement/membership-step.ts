@@ -7,7 +7,7 @@
  */
 
 import type { StoreId } from "../../../common/base/brand.ts";
-import { hasMajority } from "../../../engine/raft/quorum.ts";
+import { hasMajority } from "../../../common/base/majority.ts";
 import type { MemberChange } from "../../../engine/raft/types.ts";
 import { type ShardAssignment, without } from "./table.ts";
 

@@ -2,7 +2,7 @@
 
 import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { hasMajority } from "../../../engine/raft/quorum.ts";
+import { hasMajority } from "../../../common/base/majority.ts";
 import type { GroupMember } from "../../../engine/shard/replication/members.ts";
 import { blankAnnouncement } from "./cluster-map.ts";
 import { type Announcements, type LayoutNode, type LayoutShard, ShardLayout } from "./layout.ts";

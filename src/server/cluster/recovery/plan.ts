@@ -5,7 +5,7 @@
 
 import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { hasMajority } from "../../../engine/raft/quorum.ts";
+import { hasMajority } from "../../../common/base/majority.ts";
 import type { AppliedPoint } from "../../../engine/shard/checkpoint.ts";
 import type { Announcements } from "../placement/layout.ts";
 import {
