@@ -436,6 +436,10 @@ const placement: Load = {
   actions: { report: ({ tenant }) => tenant.send("GET /admin/placement") },
 };
 
+const usage: Load = {
+  actions: { read: ({ tenant }) => tenant.send("GET /admin/usage") },
+};
+
 const transact = (tenant: Tenant, operations: readonly object[], claim?: object) =>
   tenant.sendBatch("POST /queues/single/transactions", {
     transactions: operations.map((one) => ({ operations: [one] })),
@@ -501,6 +505,7 @@ export const featureLoads: Readonly<Record<string, Load>> = {
   definitions,
   clock,
   placement,
+  usage,
 };
 
 async function sendFrame({ grpcPort, tenant }: Attacker, frame: Buffer): Promise<void> {

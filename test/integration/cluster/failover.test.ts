@@ -30,30 +30,32 @@ test("R1: the leader is killed repeatedly; no acknowledged task is lost", async 
   assert.ok((gaps[gaps.length - 1] as number) < 3_000, `write gaps ${gaps.map(Math.round).join()}`);
 });
 
-test("R2: followers are killed repeatedly; clients notice nothing", async () => {
-  cluster = await Cluster.start();
-  const ledger = new Ledger(cluster);
-  ledger.start();
-  for (let i = 0; i < (isNightly ? 20 : 1); i++) {
-    await ledger.progress(100);
-    const followers = await cluster.followers();
-    const follower = followers[i % followers.length];
-    assert.ok(follower);
-    await follower.kill();
-    await ledger.progress(100);
-    await follower.start();
-    const { commitIndex } = (await (await cluster.leader()).groups())[0] ?? { commitIndex: 0 };
-    await cluster.until(
-      "the follower catches up",
-      async () => {
-        const group = (await follower.groups())[0];
-        return group && group.appliedIndex >= commitIndex ? true : null;
-      },
-      5_000,
-    );
-  }
-  await ledger.verify();
-});
+if (isNightly) {
+  test("R2: followers are killed repeatedly; clients notice nothing", async () => {
+    cluster = await Cluster.start();
+    const ledger = new Ledger(cluster);
+    ledger.start();
+    for (let i = 0; i < (isNightly ? 20 : 1); i++) {
+      await ledger.progress(100);
+      const followers = await cluster.followers();
+      const follower = followers[i % followers.length];
+      assert.ok(follower);
+      await follower.kill();
+      await ledger.progress(100);
+      await follower.start();
+      const { commitIndex } = (await (await cluster.leader()).groups())[0] ?? { commitIndex: 0 };
+      await cluster.until(
+        "the follower catches up",
+        async () => {
+          const group = (await follower.groups())[0];
+          return group && group.appliedIndex >= commitIndex ? true : null;
+        },
+        5_000,
+      );
+    }
+    await ledger.verify();
+  });
+}
 
 test("R3: all nodes are killed at once; all acknowledged tasks are there after the restart", async () => {
   cluster = await Cluster.start({ shards: 3 });

@@ -163,36 +163,40 @@ if (isNightly) {
   );
 }
 
-test("5.4-13 an initial member with a wiped disk does not bootstrap a second cluster: it exits with 78 and the reason", async () => {
-  cluster = await Cluster.start();
-  const initialMember = cluster.node("n1");
-  await initialMember.kill();
-  initialMember.wipe();
-  await initialMember.launch({ RAFT_BOOTSTRAP: "true" });
-  const ended = await initialMember.server?.ended;
-  assert.equal(ended?.code, 78);
-  assert.match(`${ended?.stderr}${ended?.stdout}`, /belongs to a cluster already/);
-  initialMember.server = null;
-});
+if (isNightly) {
+  test("5.4-13 an initial member with a wiped disk does not bootstrap a second cluster: it exits with 78 and the reason", async () => {
+    cluster = await Cluster.start();
+    const initialMember = cluster.node("n1");
+    await initialMember.kill();
+    initialMember.wipe();
+    await initialMember.launch({ RAFT_BOOTSTRAP: "true" });
+    const ended = await initialMember.server?.ended;
+    assert.equal(ended?.code, 78);
+    assert.match(`${ended?.stderr}${ended?.stdout}`, /belongs to a cluster already/);
+    initialMember.server = null;
+  });
+}
 
-test("5.4-14 a member that reaches no other serves no writes, and waits for the others", async () => {
-  cluster = await Cluster.start();
-  await Promise.all(cluster.nodes.map((node) => node.kill()));
-  const [alone, ...others] = cluster.nodes as [ClusterNode, ...ClusterNode[]];
-  await alone.launch();
-  const response = await cluster.until("a response", () =>
-    fetch(`${alone.url}/v1/tasks`, {
-      method: "POST",
-      headers: { "content-type": "application/json" },
-      body: '{"queue":"q","payload":1}',
-    }).catch(() => null),
-  );
-  assert.equal(response.status, 503);
-  assert.equal(((await response.json()) as { code: string }).code, "no_leader");
-  assert.equal((await fetch(`${alone.url}/readyz`)).status, 503);
-  for (const node of others) await node.launch();
-  await alone.ready();
-});
+if (isNightly) {
+  test("5.4-14 a member that reaches no other serves no writes, and waits for the others", async () => {
+    cluster = await Cluster.start();
+    await Promise.all(cluster.nodes.map((node) => node.kill()));
+    const [alone, ...others] = cluster.nodes as [ClusterNode, ...ClusterNode[]];
+    await alone.launch();
+    const response = await cluster.until("a response", () =>
+      fetch(`${alone.url}/v1/tasks`, {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: '{"queue":"q","payload":1}',
+      }).catch(() => null),
+    );
+    assert.equal(response.status, 503);
+    assert.equal(((await response.json()) as { code: string }).code, "no_leader");
+    assert.equal((await fetch(`${alone.url}/readyz`)).status, 503);
+    for (const node of others) await node.launch();
+    await alone.ready();
+  });
+}
 
 test("a change that names an unknown node or shard is rejected with a reason", async () => {
   cluster = await Cluster.start({ nodes: 1 });
