@@ -41,7 +41,9 @@ from quorumq._schema import Schema
 from quorumq._values import encode_value
 
 VALUES = 10_000 if os.environ.get("TEST_NIGHTLY") == "1" else 500
-SEED = int(os.environ.get("SCHEMA_SEED", random.randrange(2**32)))
+# As with the other generated tests, only the nightly run tries new values.
+FRESH_SEED = random.randrange(2**32) if os.environ.get("TEST_NIGHTLY") == "1" else 7
+SEED = int(os.environ.get("SCHEMA_SEED", FRESH_SEED))
 
 Cents = Annotated[int, AfterValidator(lambda euros: euros * 100)]
 ReversedCents = Annotated[Cents, PlainSerializer(lambda cents: cents // 100)]
@@ -161,6 +163,9 @@ class SchemaTest(unittest.TestCase):
         class Nested(BaseModel):
             day: date = Field(default_factory=date.today, validation_alias=AliasPath("a", "b"))
 
+        class Flags(BaseModel):
+            on: list[Annotated[bool, AfterValidator(int)]]
+
         class Broken(BaseModel):
             name: Annotated[str, AfterValidator(lambda name: {"a": "b"}[name])]
 
@@ -170,6 +175,7 @@ class SchemaTest(unittest.TestCase):
         line.discount = 5
         for annotation, value, text in [
             (Line, line, "payload.discount: is not a field"),
+            (Flags, Flags.model_construct(on=[True]), "payload.on.0: .* bool, .* as int"),
             (Charge, Charge(amount=5), "payload.amount: would arrive changed"),
             (Doubled, doubled, "payload.amount: would arrive changed"),
             (list[User], [Admin(name="a", password_hash="x")], "payload.0: .* Admin, .* as User"),

@@ -119,7 +119,8 @@ def is_simple_copy(sent: Any, read: Any) -> bool:
 def differences(sent: Any, read: Any, path: Path = ()) -> Iterator[tuple[Path, str]]:
     """Yields the innermost parts that are not equal, each with a reason that quotes no value."""
     kind: Any = type(sent)
-    if sent is read or (kind is type(read) and is_plain(sent) and sent == read):
+    # `==` would not tell `[True]` from `[1]`.
+    if sent is read or (kind is type(read) and is_plain(sent) and repr(sent) == repr(read)):
         return
     if not _are_alike(sent, read):
         yield path, f"is an instance of {kind.__name__}, but would arrive as {type(read).__name__}"
@@ -152,7 +153,7 @@ def differences(sent: Any, read: Any, path: Path = ()) -> Iterator[tuple[Path, s
 
 def _are_alike(sent: Any, read: Any) -> bool:
     kind, other = type(sent), type(read)
-    if kind is other or is_model(kind) or dataclasses.is_dataclass(kind):
+    if kind is other or bool in (kind, other) or is_model(kind) or dataclasses.is_dataclass(kind):
         return kind is other
     if kind in (int, float):
         return isinstance(read, int | float | Decimal)
