@@ -39,6 +39,8 @@ interface Leadership {
   isBusy: boolean;
   /** For how long each learner has been silent although its node is connected, in ms. */
   silentMs: ReadonlyMap<StoreId, number>;
+  /** The members that lack committed entries, and for how long they have stored none, in ms. */
+  behind: ReadonlyMap<StoreId, { readonly match: number; readonly stalledMs: number }>;
   /** Whether the move is complete, except that none of the new voters may lead. */
   lacksSuccessor: boolean;
 }
@@ -84,6 +86,7 @@ export class Reconciler {
       reachedMembers: null,
       isBusy: false,
       silentMs: new Map(),
+      behind: new Map(),
       lacksSuccessor: false,
     };
     this.led.set(shard, created);
@@ -125,7 +128,8 @@ export class Reconciler {
     const { map, store, logger, onReached } = this.deps;
     const { group, id } = shard;
     const assignment = table.shards[id] as ShardAssignment;
-    const view = this.viewOf(group, assignment);
+    state.behind = behindOf(group, state.behind);
+    const view = this.viewOf(group, assignment, state);
     const step = nextStep(view, assignment);
     const awaited = step.kind === "wait" ? assignment.voters : [];
     const isReady = (one: StoreId) => view.voters.includes(one) && view.caughtUp.includes(one);
@@ -163,7 +167,11 @@ export class Reconciler {
     }
   }
 
-  private viewOf(group: ShardGroup, { version }: ShardAssignment): LedGroup {
+  private viewOf(
+    group: ShardGroup,
+    { version }: ShardAssignment,
+    { behind }: Leadership,
+  ): LedGroup {
     const { map, isEligible } = this.deps;
     const { membership, progress, commitIndex } = group.status();
     const caughtUp = progress.filter(({ id, state, match }) => {
@@ -171,6 +179,8 @@ export class Reconciler {
       // A node with an older table may be about to drop the replica.
       if ((map.announcementOf(id)?.tableVersion ?? 0) < version || group.isInactive(id))
         return false;
+      // A member whose disk has stalled still responds, but can neither lead nor form a quorum.
+      if ((behind.get(id)?.stalledMs ?? 0) >= constants.commitStallMs) return false;
       return state === "replicate" && match + constants.caughtUpEntries >= commitIndex;
     });
     const { voters, learners } = membership;
@@ -183,4 +193,17 @@ export class Reconciler {
       caughtUp: caughtUp.map(({ id }) => id),
     };
   }
+}
+
+/** Returns `Leadership.behind` one step later. */
+function behindOf(group: ShardGroup, before: Leadership["behind"]): Leadership["behind"] {
+  const { progress, commitIndex } = group.status();
+  const behind = progress.filter(({ match }) => match < commitIndex);
+  return new Map(
+    behind.map(({ id, match }) => {
+      const last = before.get(id);
+      const stalledMs = last?.match === match ? last.stalledMs + constants.reconcileMs : 0;
+      return [id, { match, stalledMs }];
+    }),
+  );
 }
