@@ -44,4 +44,22 @@ export const marginBugs: readonly Planted[] = [
     find: "return isRecent && caughtUp.had(shard);",
     put: "return false;",
   },
+  {
+    id: "MG6",
+    what: "a move keeps transferring leadership to a voter whose disk has stalled",
+    test: "test/sim/nodes/moves.test.ts",
+    testName: "does not hand a shard",
+    file: "src/server/cluster/placement/reconciler.ts",
+    find: "last.stalledMs + constants.reconcileMs",
+    put: "0",
+  },
+  {
+    id: "MG7",
+    what: "a node that was only silent is avoided as long as one that has wasted copies",
+    test: "test/sim/nodes/moves.test.ts",
+    testName: "gets its copy soon",
+    file: "src/server/cluster/placement/refusals.ts",
+    find: "(isCostly ? holdFactor : 1)",
+    put: "holdFactor",
+  },
 ];

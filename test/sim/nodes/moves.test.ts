@@ -112,3 +112,40 @@ test("a move shows its bytes and age, and follows a new rate", () =>
     await cluster.sleep(5_000);
     assert.deepEqual((await cluster.live.placement()).moves, []);
   }));
+
+test("a node whose disk had stalled gets its copy soon, if no other node can take it", () =>
+  NodeCluster.run({ nodes: 3, settings: { ...settings, replicas: 1 } }, async (cluster) => {
+    const { shards } = await cluster.live.placement();
+    const stalled = cluster.nodes.find(
+      ({ id }) => id !== shards[0]?.leader && id !== shards[1]?.leader,
+    );
+    stalled?.stall(constants.silentReplicaMs + 10_000);
+    const leader = cluster.node(shards[0]?.leader ?? "");
+    const setReplicas = (replicas: number) => leader.call("POST /v1/admin/placement", { replicas });
+    await setReplicas(3);
+    await cluster.untilPlacement("a refusal", (now) => !!textOf(now, "stuck_move"));
+    // This ends the move, which would otherwise keep trying the node.
+    await setReplicas(1);
+    await cluster.sleep(15_000);
+    await setReplicas(3);
+    await cluster.sleep(constants.refusalMs - 10_000);
+    assert.equal((await cluster.live.placement()).isSettled, true);
+  }));
+
+test("a move does not hand a shard to a voter whose disk has stalled", async () => {
+  // Either follower may become the only voter.
+  for (const follower of [0, 1]) {
+    await run(async (cluster) => {
+      const leader = cluster.node((await cluster.live.placement()).shards[0]?.leader ?? "");
+      cluster.nodes.filter((node) => node !== leader)[follower]?.stall(60_000);
+      await leader.call("POST /v1/admin/placement", { replicas: 1, drain: leader.id });
+      await cluster.sleep(5_000);
+      // A write would wait during a leadership transfer.
+      for (let i = 0; i < 10; i++) {
+        const task = { queue: "q", payload: i, idempotencyKey: `k${i}` };
+        const written = leader.send("POST /v1/tasks", task).then(({ status }) => status < 300);
+        assert.equal(await Promise.race([written, cluster.sleep(100)]), true);
+      }
+    });
+  }
+});

@@ -32,6 +32,8 @@ export interface SnapshotSenderDeps extends Pick<Effects, "timers" | "random" | 
 export interface CopyRefusal {
   readonly storeId: StoreId;
   readonly reason: string;
+  /** Whether the last attempt failed only after data had been sent. */
+  readonly isCostly?: boolean | undefined;
 }
 
 export interface SnapshotStatus {
@@ -99,6 +101,7 @@ interface Failures {
   readonly count: number;
   readonly reason: string;
   readonly culprit: Culprit;
+  readonly isCostly: boolean;
   isPaused: boolean;
   timer: TimerHandle;
 }
@@ -119,8 +122,8 @@ export class SnapshotSender {
     );
     return {
       transfer: accepted && { sentBytes: accepted.sentBytes, totalBytes: accepted.totalBytes },
-      refusals: lasting.flatMap(([storeId, { reason, culprit }]) =>
-        culprit === "receiver" ? { storeId, reason } : [],
+      refusals: lasting.flatMap(([storeId, { reason, culprit, isCostly }]) =>
+        culprit === "receiver" ? { storeId, reason, isCostly } : [],
       ),
       ownError: lasting.find(([, { culprit }]) => culprit === "sender")?.[1].reason,
     };
@@ -256,12 +259,12 @@ export class SnapshotSender {
     const { to } = transfer;
     if (ok) this.deps.logger.info("snapshot sent", { to });
     else this.deps.logger.warn("snapshot transfer failed", { to, reason });
-    if (!ok && culprit) this.recordFailure(to, reason, culprit);
+    if (!ok && culprit) this.recordFailure(transfer, reason, culprit);
     else this.failures.delete(to);
     this.deps.finished(to, ok);
   }
 
-  private recordFailure(to: StoreId, reason: string, culprit: Culprit): void {
+  private recordFailure({ to, sentBytes }: Transfer, reason: string, culprit: Culprit): void {
     const { timers } = this.deps;
     const { snapshotAttempts, snapshotRetryMs } = constants;
     const count = (this.failures.get(to)?.count ?? 0) + 1;
@@ -269,7 +272,8 @@ export class SnapshotSender {
       failures.isPaused = false;
       failures.timer = timers.after(2 * snapshotRetryMs, () => this.failures.delete(to));
     });
-    const failures = { count, reason, culprit, isPaused: count >= snapshotAttempts, timer };
+    const isPaused = count >= snapshotAttempts;
+    const failures = { count, reason, culprit, isCostly: sentBytes > 0, isPaused, timer };
     this.failures.set(to, failures);
   }
 

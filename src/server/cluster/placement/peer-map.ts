@@ -183,6 +183,7 @@ export class PeerMap implements ClusterMap {
 const refusalCodec = recordOf<CopyRefusal>({
   storeId: field.u64 as Codec<StoreId>,
   reason: field.utf8,
+  isCostly: optional(field.bool),
 });
 
 const announcementCodec = recordOf<NodeAnnouncement>({

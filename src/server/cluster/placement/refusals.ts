@@ -8,7 +8,10 @@ import { leadersOf } from "./cluster-map.ts";
 import type { Announcements } from "./layout.ts";
 import type { PlacementTable, ShardAssignment } from "./table.ts";
 
-/** A node is avoided for this many times as long as the failed move took, which bounds the waste. */
+/**
+ * A node is avoided for as long as the failed move took, so that every other one gets its turn. If
+ * data was copied in vain, it is avoided for this many times as long, which bounds the waste.
+ */
 const holdFactor = 10;
 
 /** Returns the table with new refusals and without expired ones, or its argument if it has neither. */
@@ -29,9 +32,12 @@ export function recordRefusals(
     });
     const added = announced.filter(({ storeId }) => !kept.some((one) => one.storeId === storeId));
     if (kept.length === recorded.length && added.length === 0) return assignment;
-    const holdMs = Math.min(Math.max(refusalMs, holdFactor * (wallMs - startedAtMs)), refusalMsMax);
-    const refusals = [...kept, ...added.map((one) => ({ ...one, untilMs: wallMs + holdMs }))];
-    return { ...assignment, refusals };
+    const begun = added.map(({ storeId, reason, isCostly }) => {
+      const holdMs = (isCostly ? holdFactor : 1) * (wallMs - startedAtMs);
+      const untilMs = wallMs + Math.min(Math.max(refusalMs, holdMs), refusalMsMax);
+      return { storeId, reason, untilMs };
+    });
+    return { ...assignment, refusals: [...kept, ...begun] };
   });
   return shards.every((shard, id) => shard === table.shards[id]) ? table : { ...table, shards };
 }

@@ -77,7 +77,7 @@ test("repeated failures are a refusal, which slows the attempts and ends with an
     });
     return sender.status().refusals;
   };
-  const refusals = [{ storeId: member, reason: "no" }];
+  const refusals = [{ storeId: member, reason: "no", isCostly: false }];
   assert.deepEqual(
     [1, 2, 3].map(() => respond("rejected")),
     [[], [], refusals],
