@@ -58,8 +58,8 @@ export interface RemoteLeader {
 
 /**
  * When to forward instead of redirecting: if this node leads any shard (`ifLeading`), or if it
- * leads one of the request's shards (`ifConcerned`). A request of the node itself has no client to
- * redirect (`always`).
+ * leads one of the request's shards or only some of them have a leader (`ifConcerned`). A request of
+ * the node itself has no client to redirect (`always`).
  */
 export type ForwardPolicy = "ifLeading" | "ifConcerned" | "always";
 
@@ -219,8 +219,14 @@ export class ShardRoutes {
     if (!cluster) return false;
     if (cluster.forward || forwardPolicy === "always") return true;
     if (forwardPolicy === "ifLeading") return this.leadsAny;
-    for (const shard of shards) if (this.leads(shard)) return true;
-    return false;
+    let [hasLed, hasLeaderless] = [false, false];
+    for (const shard of shards) {
+      if (this.leads(shard)) return true;
+      if (this.hasLeader(shard)) hasLed = true;
+      else hasLeaderless = true;
+    }
+    // Only a whole request can be redirected. Items with `not_leader` would wait for the client's backoff.
+    return hasLed && hasLeaderless;
   }
 
   /**
