@@ -97,7 +97,7 @@ async function requestPart<T>(
       if (batch.reportsNoLeader && error.code === "no_leader") lacksLeader = true;
       else if (!(results instanceof QuorumQError) && next !== "give up") pending.push(index);
     }
-    if (lacksLeader && base !== "") await requester.findLeaders(base);
+    if (lacksLeader && base !== "") requester.findLeaders(base);
     const pauseMs = backoffMs(round, random);
     const isUntouched = pending.length === batch.bodies.length && !outcomes.some(isInDoubt);
     const retried = outcomes[pending[0] ?? -1];

@@ -11,12 +11,13 @@ import type { HttpSender } from "./send.ts";
 export class LeaderSearch {
   /** Whether any request has succeeded since the last search. */
   hasProgress = true;
+  /** Resolves when `nextShard` reflects the last search. Never rejects. */
+  reading: Promise<unknown> = Promise.resolve();
   private readonly clock: Clock;
   private readonly sender: HttpSender;
   /** The shards that had a leader at the last search. */
   private led: readonly number[] = [];
   private searchedMs = Number.NEGATIVE_INFINITY;
-  private reading: Promise<unknown> = Promise.resolve();
   private rotation = 0;
 
   constructor(clock: Clock, sender: HttpSender) {
@@ -31,22 +32,19 @@ export class LeaderSearch {
   }
 
   /**
-   * Asks the nodes for the leaders, unless it has just done so. Never rejects.
+   * Asks the nodes for the leaders, unless it has just done so.
    * @param found - called with a node that is more promising than `current`
-   * @returns resolves when `current` has responded
    */
-  run(current: string, found: (base: string) => void): Promise<unknown> {
+  run(current: string, found: (base: string) => void): void {
     const nowMs = this.clock.monotonicMs();
-    if (nowMs - this.searchedMs < constants.clientNoLeaderMs) return this.reading;
+    if (nowMs - this.searchedMs < constants.clientNoLeaderMs) return;
     const isStuck = !this.hasProgress;
     this.searchedMs = nowMs;
     this.hasProgress = false;
-    const reading = this.read(current).then((led) => {
+    this.reading = this.read(current).then((led) => {
       this.led = led ?? [];
       void this.askOthers(current, isStuck || this.led.length === 0, found);
     });
-    this.reading = reading;
-    return reading;
   }
 
   /** @param acceptsEqual - whether a node that knows as many leaders is worth a try */

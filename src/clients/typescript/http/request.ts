@@ -284,7 +284,7 @@ export class HttpRequester {
       const { isRepeatable } = request;
       const next = this.decideRetry({ code: last.code, attempts: attempts + 1, isRepeatable });
       const isReported = last.code === "no_leader" && request.reportsNoLeader;
-      if (isReported) await this.findLeaders(base);
+      if (isReported) this.findLeaders(base);
       if (next === "give up" || isReported) {
         const isKept = last.code === "lease_lost" && request.keepsLeaseLost;
         throw isInDoubt && !isKept ? errorAfterDoubt(last) : last;
@@ -310,10 +310,10 @@ export class HttpRequester {
     throw new QuorumQError("timeout", `no response in time: ${last?.message ?? ""}`, cause);
   }
 
-  /** Lets later requests go to the node that knows the most leaders. Never rejects. */
-  findLeaders(base: string): Promise<unknown> {
+  /** Lets later requests go to the node that knows the most leaders. */
+  findLeaders(base: string): void {
     this.preferred ??= base;
-    return this.leaders.run(base, (better) => {
+    this.leaders.run(base, (better) => {
       this.preferred = better;
     });
   }

@@ -133,6 +133,7 @@ class HttpFrame implements SentFrame, RequestObserver {
     parts: readonly StreamPart[],
     report: (outcomes: Outcomes, open?: OpenTasks) => void,
   ): Promise<void> {
+    if (parts.some(needsOtherShard)) await this.http.leaders.reading;
     const byPart = parts.map((part) => this.itemsOf(part));
     const items = byPart.flat();
     const outcomes = [...(await this.attempt(byPart))];
@@ -226,6 +227,11 @@ class HttpFrame implements SentFrame, RequestObserver {
       throw asQuorumQError(cause);
     }
   }
+}
+
+/** Returns whether the tasks were returned, and their next attempt may choose its shard. */
+function needsOtherShard({ refusals = 0, options }: StreamPart): boolean {
+  return refusals > 0 && options.task.shared.idempotencyKey === undefined;
 }
 
 function fieldsOf({ shared, fields, unique, delayMs }: CheckedTask): object {

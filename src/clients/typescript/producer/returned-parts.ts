@@ -6,6 +6,7 @@ import type { TimerHandle } from "../../../common/base/effects.ts";
 import { backoffMs } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 import type { CallPart, WaitingParts } from "./create-call.ts";
+import { keyedGroup } from "./create-input.ts";
 
 interface Retry {
   readonly parts: CallPart[];
@@ -35,8 +36,8 @@ export class ReturnedParts {
       const refusals = refusalsOfKey.get(orderKey) ?? part.refusals;
       if (orderKey !== "") refusalsOfKey.set(orderKey, refusals);
       this.waiting.count(part);
-      // The first retry is immediate, because a task without a key then goes to another shard.
-      if (refusals === 1) immediate.push(part);
+      // The first retry of a task without an idempotency key is immediate, because it goes to another shard.
+      if (refusals === 1 && part.options.group !== keyedGroup) immediate.push(part);
       else {
         this.waiting.stall(orderKeysOf([part]));
         (this.retries.get(refusals) ?? this.schedule(refusals)).parts.push(part);
@@ -52,7 +53,7 @@ export class ReturnedParts {
 
   private schedule(refusals: number): Retry {
     const { timers, random } = this.effects;
-    const timer = timers.after(backoffMs(refusals - 2, random), () => {
+    const timer = timers.after(backoffMs(Math.max(refusals - 2, 0), random), () => {
       this.resume(refusals);
       this.wake();
     });

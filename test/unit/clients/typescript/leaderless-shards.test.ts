@@ -1,6 +1,7 @@
 /** A node serves shard 0 while shard 1 has no leader. The queue `down` stands for the tasks of shard 1. */
 
 import assert from "node:assert/strict";
+import type { RequestListener } from "node:http";
 import { afterEach, beforeEach, describe, test } from "node:test";
 import { createClient } from "../../../../src/clients/typescript/index.ts";
 import { constants } from "../../../../src/common/base/constants/index.ts";
@@ -131,7 +132,7 @@ describe("over HTTP", () => {
       { reachable: true, shardsLed: [0] },
       { reachable: false, shardsLed: [1] },
     ];
-    const { url } = await listen((request, response, body) => {
+    const { url, server } = await listen((request, response, body) => {
       if (request.method === "GET") return json(response, 200, { ready: 0, missingShards: [1] });
       const results = (body as { tasks: { idempotencyKey: string }[] }).tasks.map((task) => {
         const code = codeOf(task.idempotencyKey, keys.push(task.idempotencyKey));
@@ -139,7 +140,7 @@ describe("over HTTP", () => {
       });
       json(response, 200, { results });
     }, nodes);
-    return { url, keys };
+    return { url, server, keys };
   }
 
   test("a task without a key goes to a shard that has a leader", async () => {
@@ -150,6 +151,27 @@ describe("over HTTP", () => {
     await client.tasks.enqueue("mail", 1);
     await client.tasks.enqueue("mail", 2);
     assert.equal(keys.length, 3);
+  });
+
+  test("a call does not wait for the search for leaders that another task of its batch starts", async () => {
+    const { url, server, keys } = await serve((key) =>
+      key === "down" && keys.length <= 3 ? "no_leader" : null,
+    );
+    const effects = new ManualEffects();
+    const { tasks } = createClient(url, { transport: "http", effects });
+    const create = (idempotencyKey: string) => tasks.enqueue("mail", 1, { idempotencyKey });
+    await create("first");
+    const [respond] = server.listeners("request") as [RequestListener];
+    // The clock stands still, so neither the search nor a backoff ends.
+    server.removeAllListeners("request").on("request", (request, response) => {
+      if (request.method === "POST") respond(request, response);
+    });
+    const waiting = create("down");
+    await create("up");
+    await create("later");
+    assert.deepEqual(keys, ["first", "down", "up", "later"]);
+    effects.advance(constants.clientBackoffMs);
+    await waiting;
   });
 
   test("a task that may exist keeps its key, and its outcome stays unknown", async () => {
