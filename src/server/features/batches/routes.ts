@@ -24,6 +24,7 @@ import {
 } from "../../edge/http/fields.ts";
 import { inSlices, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
+import { missingShardsOf } from "../../router/shard-survey.ts";
 import type { BatchAction, FollowUpTask } from "./commands.ts";
 import { batchConstants } from "./constants.ts";
 import type { BatchTaskResult } from "./queries.ts";
@@ -106,7 +107,8 @@ export const batchRoutes = [
     response: [200, batchSchema, "The batch"],
     async handle(call) {
       const [caller, id, waitMs] = [callerOf(call), idOf(call), requestedWaitMs(call)];
-      if (waitMs === 0) return batchResponse(await call.service.get(caller, id));
+      const missing = call.query.waitSeconds === undefined ? call.missing : undefined;
+      if (waitMs === 0) return batchResponse(await call.service.get(caller, id, missing));
       const view = await longPoll(call, waitMs, (wait) => call.service.wait(caller, id, wait));
       return batchResponse(view);
     },
@@ -127,8 +129,8 @@ export const batchRoutes = [
       );
       const items = mapInSlices(page.results, (result) => resultJson(call, result));
       const results = (await inSlices(call, items)).join();
-      const rest = cursor.cursor === undefined ? "" : `,"cursor":"${cursor.cursor}"`;
-      return new JsonText(`{"results":[${results}]${rest}}`);
+      const rest = JSON.stringify({ ...cursor, ...missingShardsOf(call.missing) }).slice(1);
+      return new JsonText(`{"results":[${results}]${rest === "}" ? "" : ","}${rest}`);
     },
   }),
   actionRoute("close", "Close a batch, so that it accepts no more tasks and can finish"),

@@ -86,6 +86,7 @@ export const batchSchema = namedObject(
   {
     ...batchFields,
     duplicate: Optional(boolean("True if a batch with this ID already existed")),
+    missingShards: missingShardsField,
   },
   exampleBatch,
 );
@@ -110,4 +111,5 @@ export const batchResultSchema = namedObject("BatchResult", {
 export const batchResultPageSchema = namedObject("BatchResultPage", {
   results: list(batchResultSchema, "May be empty even if more pages follow"),
   cursor: nextCursorField,
+  missingShards: missingShardsField,
 });

@@ -14,7 +14,7 @@ import {
   type ShardClient,
 } from "../../router/shard-client.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
-import { isUnavailable } from "../../router/shard-survey.ts";
+import { isUnavailable, type MissingShards } from "../../router/shard-survey.ts";
 import type { WaitOptions } from "../../router/watches.ts";
 import type { BatchAction, BatchChangeResult, CreateBatchCommand } from "./commands.ts";
 import {
@@ -84,13 +84,19 @@ export class BatchService {
     throw new QueueError("idempotency_conflict", "another batch has this ID");
   }
 
-  /** @throws QueueError not_found, also if the token does not allow all queues of the batch */
-  async get(caller: BatchCaller, id: string): Promise<BatchView> {
+  /**
+   * @param missing - if present, the counts omit unavailable shards, and they are added to it
+   * @throws QueueError not_found, also if the token does not allow all queues of the batch
+   */
+  async get(caller: BatchCaller, id: string, missing?: MissingShards): Promise<BatchView> {
     const args = { ...caller, keys: [namedKey(caller.tenant, id)] };
-    const snapshot = complete((await readBatches(this.shards, args))[0] as BatchSnapshot);
+    // A missing part may have tasks of a queue that a restricted token must not learn of.
+    const omitted = caller.allowed ? undefined : missing;
+    const [first] = await readBatches(this.shards, args);
+    const snapshot = this.available(first as BatchSnapshot, omitted);
     if (laggingShards(snapshot).length === 0) return visible(snapshot);
     // A caller that has seen a state must find it in every shard.
-    return visible(complete(await this.reconcile(caller, id)));
+    return visible(this.available(await this.reconcile(caller, id), omitted));
   }
 
   /** Like `get`, but waits until the batch has finished or the time is up. */
@@ -136,22 +142,25 @@ export class BatchService {
     const keys = items.map(({ id }) => namedKey(tenant, id));
     const snapshots = await readBatches(this.shards, { ...caller, keys });
     const views = snapshots.flatMap((snapshot) => {
-      if (!missing || !isUnavailable(snapshot.error)) return viewOf(complete(snapshot)) ?? [];
-      for (const shard of this.shards.ids) if (!snapshot.byShard.has(shard)) missing.add(shard);
-      if (snapshot.record === undefined) throw snapshot.error;
-      // A missing part may have tasks of a queue that a restricted token must not learn of.
-      return caller.allowed ? [] : (viewOf(snapshot) ?? []);
+      const view = viewOf(this.available(snapshot, missing));
+      // As in `get`, a restricted token needs all parts.
+      return view === null || (snapshot.error && caller.allowed) ? [] : view;
     });
     return { batches: views.filter((view) => view.state === (state ?? view.state)), next };
   }
 
   /** Reads the tasks shard by shard. A position starts with the shard's number. */
   async results(caller: BatchCaller, id: string, state: TaskState | null, page: PageBounds) {
-    await this.get(caller, id);
+    const { missing } = page;
+    await this.get(caller, id, missing);
     const results: BatchTaskResult[] = [];
     let bytes: number = constants.listBytes;
     let after = page.after.slice(1);
     for (let shard = page.after.charCodeAt(0) || 0; shard < this.shards.ids.length; shard++) {
+      if (missing?.has(shard)) {
+        after = "";
+        continue;
+      }
       const args = { ...caller, id, state, after, limit: page.limit - results.length, bytes };
       const part = await this.shards.query(shard, batchResultsQuery, args);
       results.push(...part.results);
@@ -160,6 +169,16 @@ export class BatchService {
       after = "";
     }
     return { results, next: null };
+  }
+
+  /** Like `complete`, but with `missing`, it accepts a record whose parts are partly unavailable. */
+  private available(snapshot: BatchSnapshot, missing: MissingShards | undefined): BatchSnapshot {
+    const { error, record, byShard } = snapshot;
+    const absent = this.shards.ids.filter((shard) => !byShard.has(shard));
+    if (!missing || !isUnavailable(error) || record === undefined || absent.length === 0)
+      return complete(snapshot);
+    for (const shard of absent) missing.add(shard);
+    return snapshot;
   }
 
   /** Not a directive, which a restored part could not distinguish from one before the restore. */

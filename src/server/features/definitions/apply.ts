@@ -16,11 +16,14 @@ import {
 } from "../../../common/base/task/queue-settings.ts";
 import { isNotFoundError } from "../../edge/http/fields.ts";
 import { HomeChange } from "../../router/admin/home-change.ts";
+import { isUnavailable, type MissingShards } from "../../router/shard-survey.ts";
 import type { FeatureContext } from "../feature.ts";
+import { homeOfLimit } from "../limits/limiter.ts";
 import { LimitService } from "../limits/service.ts";
 import {
   decodeRecord,
   encodeRecord,
+  homeOfSchedule,
   type NewSchedule,
   ScheduleService,
 } from "../schedules/service.ts";
@@ -156,21 +159,41 @@ export class DeclaredObjects {
     await (await HomeChange.of(shards, this.tenant, this.queue, next))?.check();
   }
 
-  /** Returns what operators have changed, such as `maxAttempts` and `schedules.report.daily.timing`. */
-  async overrides(target: DefinitionContent): Promise<string[]> {
-    const found = overriddenSettings(
-      await this.context.admin.queueSettings(this.tenant, this.queue),
-    );
-    const add = <Parts extends object>(path: string, actual: Parts | null, declared: Parts) =>
-      found.push(
-        ...(actual ? changedParts(actual, [declared]).map((name) => `${path}.${name}`) : [path]),
-      );
+  /**
+   * Returns what operators have changed, such as `maxAttempts` and `schedules.report.daily.timing`.
+   * @param missing - if present, the objects of unavailable shards are omitted, and those are added to it
+   */
+  async overrides(target: DefinitionContent, missing?: MissingShards): Promise<string[]> {
+    const { tenant } = this;
+    const { admin, shards } = this.context;
+    const found = overriddenSettings(await admin.queueSettings(tenant, this.queue));
+    const compare = async <Parts extends object>(
+      path: string,
+      declared: Parts,
+      shard: number,
+      read: () => Promise<Parts | null>,
+    ) => {
+      if (missing?.has(shard)) return;
+      try {
+        const actual = await read();
+        if (actual === null) found.push(path);
+        else found.push(...changedParts(actual, [declared]).map((name) => `${path}.${name}`));
+      } catch (error) {
+        if (!missing || !isUnavailable(error)) throw error;
+        missing.add(shard);
+      }
+    };
     for (const [name, declared] of Object.entries(target.limits)) {
-      const settings = await this.readLimit(name);
-      add(`limits.${name}`, settings && partsOfLimit(fieldsOfLimit(settings)), declared);
+      const shard = homeOfLimit(tenant, name, shards.ids.length);
+      await compare(`limits.${name}`, declared, shard, async () => {
+        const settings = await this.readLimit(name);
+        return settings && partsOfLimit(fieldsOfLimit(settings));
+      });
     }
-    for (const [name, declared] of Object.entries(target.schedules))
-      add(`schedules.${name}`, await this.readSchedule(name), declared);
+    for (const [name, declared] of Object.entries(target.schedules)) {
+      const shard = homeOfSchedule(tenant, name, shards.ids.length);
+      await compare(`schedules.${name}`, declared, shard, () => this.readSchedule(name));
+    }
     return found;
   }
 

@@ -109,7 +109,8 @@ export const definitionRoutes = [
     summary: "Get the definition in force, and what operators have overridden",
     role: "admin",
     response: [200, definitionSchema, "The definition"],
-    handle: async (call) => responseOf(await call.service.get(call.tenant, queueOf(call))),
+    handle: async (call) =>
+      responseOf(await call.service.get(call.tenant, queueOf(call), call.missing)),
   }),
   route({
     id: "listDefinitions",

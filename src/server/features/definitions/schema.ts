@@ -2,6 +2,7 @@
 import Type, { Optional } from "typebox";
 import {
   apiField,
+  missingShardsField,
   namedObject,
   naming,
   nextCursorField,
@@ -101,9 +102,11 @@ export const definitionSchema = namedObject("Definition", {
     "unserved: its workers are gone, so each run of a schedule waits for the previous one",
   ),
   workerSeenAt: Optional(apiField.time("When a worker last published a version")),
+  missingShards: missingShardsField,
 });
 
 export const definitionPageSchema = namedObject("DefinitionPage", {
   definitions: list(definitionSchema, "Ordered by queue"),
   cursor: nextCursorField,
+  missingShards: missingShardsField,
 });

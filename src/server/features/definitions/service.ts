@@ -2,6 +2,7 @@
 import { QueueError } from "../../../common/base/errors.ts";
 import { declarationOf } from "../../../common/base/task/declared-settings.ts";
 import { mergePage, type PageBounds, pageArgs } from "../../router/shard-client.ts";
+import { type MissingShards, ShardSurvey } from "../../router/shard-survey.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { NewSchedule } from "../schedules/service.ts";
 import { DeclaredObjects, partsOfSchedule } from "./apply.ts";
@@ -223,20 +224,23 @@ export class DefinitionService {
     await this.context.shards.submit(definitionShard, command);
   }
 
-  /** @throws QueueError not_found */
-  async get(tenant: string, queue: string): Promise<DefinitionStatus> {
+  /**
+   * @param missing - see `DeclaredObjects.overrides`
+   * @throws QueueError not_found
+   */
+  async get(tenant: string, queue: string, missing?: MissingShards): Promise<DefinitionStatus> {
     const { byQueue, offsetMs } = await this.read(tenant, [queue]);
     const view = byQueue.get(queue);
-    if (view) return this.statusOf(tenant, view, offsetMs);
+    if (view) return this.statusOf(tenant, view, offsetMs, missing);
     throw new QueueError("not_found", "no definition has been published for this queue");
   }
 
   async list(tenant: string, page: PageBounds) {
-    const found = await this.context.shards.query(
-      definitionShard,
-      definitionsQuery,
-      pageArgs(tenant, page),
-    );
+    const { missing } = page;
+    const options = { missing, shards: [definitionShard] };
+    const survey = await ShardSurvey.open(this.context.shards.routes, options);
+    const [found] = await survey.results(definitionsQuery, pageArgs(tenant, page));
+    if (!found) return { definitions: [], next: null };
     const { items, next } = mergePage(
       [found.views],
       page,
@@ -244,7 +248,7 @@ export class DefinitionService {
       definitionViewBytes,
     );
     const statuses = inGroups(items, (view) =>
-      this.statusOf(tenant, view, found.wallMs - found.nowMs),
+      this.statusOf(tenant, view, found.wallMs - found.nowMs, missing),
     );
     return { definitions: await statuses, next };
   }
@@ -266,15 +270,25 @@ export class DefinitionService {
     if (view.version === emptyVersion) await this.change(tenant, view, "drop");
   }
 
-  private async statusOf(tenant: string, view: DefinitionView, offsetMs: number) {
+  private async statusOf(
+    tenant: string,
+    view: DefinitionView,
+    offsetMs: number,
+    missing?: MissingShards,
+  ) {
     const seenMs = lastSeenMs(view);
     const seenAtMs = seenMs === null ? null : Math.round(seenMs + offsetMs);
-    return { ...view, seenAtMs, overrides: await this.overridesOf(tenant, view) };
+    return { ...view, seenAtMs, overrides: await this.overridesOf(tenant, view, missing) };
   }
 
-  private overridesOf(tenant: string, view: DefinitionView): Promise<string[]> {
+  private overridesOf(
+    tenant: string,
+    view: DefinitionView,
+    missing?: MissingShards,
+  ): Promise<string[]> {
     return new DeclaredObjects(this.context, tenant, view.queue).overrides(
       parseContent(targetOf(view)),
+      missing,
     );
   }
 

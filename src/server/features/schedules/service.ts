@@ -298,7 +298,7 @@ export class ScheduleService {
   }
 
   private shardOf(tenant: string, name: string): number {
-    return shardOfTaskId(idOf(tenant, name), 0, this.deps.shards.routes.shardCount);
+    return homeOfSchedule(tenant, name, this.deps.shards.routes.shardCount);
   }
 
   private *view(rows: ScheduleRows, shard: number): Slices<ScheduleView> {
@@ -381,4 +381,9 @@ export function decodeRecord(record: Buffer) {
   cursor.next();
   const payload = record.subarray(cursor.payloadFrom, cursor.payloadTo);
   return { maxAttempts: cursor.maxAttempts, metadata: cursor.metadata(), payload };
+}
+
+/** Returns the shard that stores a schedule. */
+export function homeOfSchedule(tenant: string, name: string, shards: number): number {
+  return shardOfTaskId(idOf(tenant, name), 0, shards);
 }

@@ -11,7 +11,7 @@ import type { QueueFacts } from "../../router/admin/admin.ts";
 
 /**
  * Checks new settings of a queue.
- * @throws QueueError invalid_argument
+ * @throws QueueError invalid_argument, no_leader
  */
 export async function checkSingleShard(
   name: string,
@@ -41,6 +41,12 @@ export async function checkSingleShard(
     }
   }
   if (was === is) return;
+  // The first task of a queue leaves no trace in other shards, so none of them can tell that it is new.
+  const missing = await facts.unavailableShards();
+  if (missing.length > 0) {
+    const text = `singleShard: no shard may have tasks of the queue; repeat the change when these are available: ${missing.join(", ")}`;
+    throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
+  }
   const tasks = await facts.countTasks();
   // Another request may have made the same change, and then created the tasks.
   if (tasks === 0 || ((await facts.queues())?.get(name)?.settings?.singleShard === true) === is)

@@ -1,5 +1,5 @@
 /** Batches that are incomplete, have lost history, or meet a quota or a full disk. */
-import { deepEqual, equal, ok } from "node:assert/strict";
+import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { describe, mock, test } from "node:test";
 import { present } from "../../../../../src/common/base/assert.ts";
 import { QueueError } from "../../../../../src/common/base/errors.ts";
@@ -45,7 +45,7 @@ for (const cause of ["cancel", "closeWithinSeconds"]) {
   }
 }
 
-test("a list names an unavailable shard, and shows a restricted token no batch that may be hidden", async (t) => {
+test("reads name an unavailable shard, and show a restricted token no batch that may be hidden", async (t) => {
   const node = await BatchNode.start();
   await node.open(noFollowUps);
   await node.spread(4);
@@ -59,6 +59,7 @@ test("a list names an unavailable shard, and shows a restricted token no batch t
   t.mock.method(reads, "barrier", () => Promise.reject(new QueueError("no_leader", "down")));
   deepEqual(await list(), [1, [id]]);
   deepEqual(await list(restrictedTo("q")), [0, [id]]);
+  await rejects(node.ok("GET /batches/:id", {}, restrictedTo("q")), /no_leader/);
 });
 
 describe("after a loss of history", () => {

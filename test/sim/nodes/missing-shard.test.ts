@@ -1,0 +1,109 @@
+/** Three nodes with one shard each, of which one is down. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { homeShardOfQueue, keyInShard } from "../../../src/common/base/task/home-shard.ts";
+import { homeOfLimit } from "../../../src/server/features/limits/limiter.ts";
+import { type ClusterNode, NodeCluster } from "./node-cluster.ts";
+
+const shards = [0, 1, 2];
+const settings = { "storage.numShards": shards.length, replicas: 1 };
+const names = [..."abcdefghijkl"];
+const nameIn = (shard: number, homeOf = homeShardOfQueue) =>
+  names.find((name) => homeOf("default", name, shards.length) === shard);
+const taskIn = (shard: number) => ({
+  queue: "q",
+  payload: 1,
+  idempotencyKey: keyInShard(shard, "k"),
+});
+
+type Script = (
+  leader: (shard: number) => ClusterNode,
+  lose: (shard: number) => Promise<void>,
+) => Promise<void>;
+
+function run(script: Script, routing = "forward"): Promise<void> {
+  return NodeCluster.run({ nodes: 3, settings: { ...settings, routing } }, async (cluster) => {
+    const placement = await cluster.untilSettled();
+    const leader = (shard: number) => cluster.node(placement.shards[shard]?.leader ?? "");
+    await script(leader, (shard) => {
+      leader(shard).kill();
+      return cluster.sleep(3_000);
+    });
+  });
+}
+
+test("tasks that cannot be redirected together with a leaderless one are forwarded", () =>
+  run(async (leader, lose) => {
+    await lose(2);
+    const create = (...own: number[]) =>
+      leader(0).send<{ results: { code?: string }[] }>("POST /v1/tasks/bulk", {
+        tasks: own.map(taskIn),
+      });
+    assert.equal((await create(1)).status, 307);
+    assert.equal((await create(2)).status, 503);
+    const { results } = (await create(1, 2)).body;
+    assert.deepEqual(
+      results.map(({ code }) => code),
+      [undefined, "no_leader"],
+    );
+  }, "redirect"));
+
+test("a batch is read without the tasks of the missing shard, but not awaited", () =>
+  run(async (leader, lose) => {
+    const [node, batchId, lostId] = [leader(0), nameIn(0), nameIn(1)];
+    for (const id of [batchId, lostId]) await node.call("POST /v1/batches", { id });
+    for (const shard of shards) await node.call("POST /v1/tasks", { ...taskIn(shard), batchId });
+    await lose(1);
+    const { total, missingShards } = await node.call(`GET /v1/batches/${batchId}`);
+    assert.deepEqual([total, missingShards], [2, [1]]);
+    const results: unknown[] = [];
+    for (let query: string | null = ""; query !== null; ) {
+      const page: Record<string, unknown> = await node.call(
+        `GET /v1/batches/${batchId}/results?limit=1${query}`,
+      );
+      assert.deepEqual(page["missingShards"], [1]);
+      results.push(...(page["results"] as unknown[]));
+      query = page["cursor"] === undefined ? null : `&cursor=${page["cursor"]}`;
+    }
+    assert.equal(results.length, 2);
+    for (const path of [`${batchId}?waitSeconds=0`, lostId])
+      assert.equal((await node.send(`GET /v1/batches/${path}`)).body["code"], "no_leader");
+  }));
+
+test("definitions are read without the overrides in the missing shard", () =>
+  run(async (leader, lose) => {
+    const node = leader(2);
+    const [kept, lost] = [nameIn(0, homeOfLimit), nameIn(1, homeOfLimit)];
+    const limits = [kept, lost].map((name) => ({ name, concurrency: 3 }));
+    const schedules = names.map((name) => ({ name, cron: "@yearly", payload: 1 }));
+    await node.call("POST /v1/definitions", { definitions: [{ queue: "q", limits, schedules }] });
+    for (const name of [kept, lost]) await node.call(`PUT /v1/limits/${name}`, { concurrency: 6 });
+    await lose(1);
+    const { missingShards, ...definition } = await node.call("GET /v1/definitions/q");
+    assert.deepEqual(
+      [definition["overrides"], missingShards],
+      [[`limits.${kept}.concurrency`], [1]],
+    );
+    assert.deepEqual(await node.call("GET /v1/definitions"), {
+      definitions: [definition],
+      missingShards,
+    });
+    await lose(0);
+    assert.deepEqual(await node.call("GET /v1/definitions"), {
+      definitions: [],
+      missingShards: [0],
+    });
+  }));
+
+test("a declared queue needs only its own shard, and a new one names the shard that may have its tasks", () =>
+  run(async (leader, lose) => {
+    const [node, known, unknown] = [leader(0), nameIn(2), nameIn(0)];
+    await node.call(`POST /v1/queues/${known}/declare`, {});
+    await node.call("POST /v1/tasks", { ...taskIn(1), queue: unknown });
+    await lose(1);
+    await node.call(`POST /v1/queues/${known}/declare`, {});
+    await node.call(`POST /v1/queues/${known}/read`, {});
+    const { code, error } = (await node.send(`POST /v1/queues/${unknown}/declare`, {})).body;
+    assert.equal(code, "no_leader");
+    assert.match(`${error}`, /^singleShard: .* available: 1$/);
+  }));
