@@ -9,6 +9,7 @@ import type { QueueError } from "../../common/base/errors.ts";
 import { copyTargetOf } from "../../common/base/task/queue-settings.ts";
 import type { StoreReader } from "./guard.ts";
 import type { State } from "./state/state.ts";
+import { taskOverheadBytes } from "./state/stored-bytes.ts";
 
 /** An upper bound of what a command adds for its tenant. */
 export interface Footprint {
@@ -21,6 +22,11 @@ export interface Footprint {
    * it is applied, it counts with this or its size in the log, whichever is larger.
    */
   readonly bytes: number;
+  /**
+   * The number of tasks, with their copies, or other writes that make up `bytes`; 1 if absent. It may
+   * exceed `tenants.storedBytes` by one of average size.
+   */
+  readonly items?: number;
   /**
    * Whether one free task of the quota admits all `tasks`. Only for a single block, or for as
    * many tasks as `JobAdmission.freeTasks` allowed, which bounds the excess.
@@ -70,6 +76,11 @@ export function fanOutOf(state: State, address: QueueAddress): number {
   return 1 + (copyToOf(state, address)?.length ?? 0);
 }
 
+/** Returns what `count` new tasks with `bytes` in total add to the stored bytes. See `fanOutOf`. */
+export function storedBytesOfTasks(count: number, bytes: number, fanOut: number): number {
+  return (bytes + count * taskOverheadBytes) * fanOut;
+}
+
 /** Returns the footprint of `count` new tasks with `bytes` in total, and of their copies. */
 export function footprintOfTasks(
   state: State,
@@ -79,7 +90,8 @@ export function footprintOfTasks(
 ): Footprint {
   const queues = [address.queue];
   for (const text of copyToOf(state, address) ?? []) queues.push(copyTargetOf(text).queue);
-  return { tasks: count * queues.length, queues, bytes: bytes * queues.length };
+  const stored = storedBytesOfTasks(count, bytes, queues.length);
+  return { tasks: count * queues.length, queues, bytes: stored, items: count };
 }
 
 /** Admits the parts of a leader job's command, which may belong to different tenants. */
@@ -90,4 +102,6 @@ export interface JobAdmission {
   admit(tenant: string, footprint: Footprint): QueueError | null;
   /** Returns how many more tasks the tenant's quota allows; Infinity without a quota. */
   freeTasks(tenant: string): number;
+  /** The same for stored bytes. */
+  freeBytes(tenant: string): number;
 }

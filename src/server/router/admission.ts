@@ -321,6 +321,7 @@ export class Admission {
       isDiskFull: () => this.isDiskFull,
       check: (tenant, declared) => this.checkRefined(shard, tenant, declared).error,
       freeTasks: (tenant) => this.freeTasks(tenant),
+      freeBytes: (tenant) => this.freeBytes(tenant),
       admit: (tenant, declared) => {
         const { footprint, error } = this.checkRefined(shard, tenant, declared);
         const reservation = error ? null : this.accept(shard, tenant, footprint);
@@ -337,6 +338,12 @@ export class Admission {
   freeTasks(tenant: string): number {
     const { tasksMax } = this;
     return tasksMax === 0 ? Number.POSITIVE_INFINITY : tasksMax - this.usage.tasks(tenant);
+  }
+
+  /** Returns how many more bytes the tenant's quota allows; Infinity without a quota. */
+  freeBytes(tenant: string): number {
+    const { bytesMax } = this;
+    return bytesMax === 0 ? Number.POSITIVE_INFINITY : bytesMax - this.usage.bytes(tenant);
   }
 
   // The checks
@@ -508,9 +515,17 @@ export class Admission {
     footprint: Footprint,
     queues: readonly string[],
   ): QueueError | null {
-    const { tasks, bytes, isForStartedWork } = footprint;
-    const needsBytes = this.bytesMax > 0 && bytes + tasks > 0 && !isForStartedWork;
-    if (needsBytes && this.usage.bytes(tenant) >= this.bytesMax) return this.tooManyBytes;
+    const { tasks, bytes, items = 1, isForStartedWork } = footprint;
+    if (bytes + tasks > 0 && !isForStartedWork) {
+      const freeBytes = this.freeBytes(tenant);
+      if (freeBytes <= 0) return this.tooManyBytes;
+      if (items > 1 && bytes - bytes / items >= freeBytes) {
+        return quotaError(
+          `the request stores ${bytes} bytes, and the tenant has capacity for ${freeBytes} ` +
+            `of ${this.bytesMax} (tenants.storedBytes): send less at once, or delete data`,
+        );
+      }
+    }
     const max = isForStartedWork ? startedWorkQuota(this.tasksMax) : this.tasksMax;
     const free =
       tasks > 0 ? this.freeTasks(tenant) + max - this.tasksMax : Number.POSITIVE_INFINITY;
@@ -610,13 +625,9 @@ export function releasing(
 }
 
 function footprintOfDraft(state: State, draft: NewTasks): Footprint {
-  const { tasks, queues, bytes } = footprintOfTasks(
-    state,
-    draft,
-    draft.count,
-    draft.records.length,
-  );
-  return { tasks, queues, bytes, mayExceed: true };
+  const { count, records } = draft;
+  const { tasks, queues, bytes } = footprintOfTasks(state, draft, count, records.length);
+  return { tasks, queues, bytes, items: count, mayExceed: true };
 }
 
 /** @param queues - the footprint's queues that are not in use */

@@ -30,6 +30,7 @@ import { ownerErrorMessages, ownerIn } from "../../common/base/task/owner.ts";
 import { keepsKeyOrder, type QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { UniqueOutcome } from "../../common/base/task/unique.ts";
 import { type CreateResult, type NewTasks, taskExists } from "../../engine/queue/command.ts";
+import { storedBytesOfTasks } from "../../engine/queue/footprint.ts";
 import {
   encodeTaskRecord,
   fairnessKeysIn,
@@ -146,6 +147,17 @@ class Group {
     this.priority = task.priority;
     this.key = key;
     this.rules = rules;
+  }
+
+  /** Returns how many of its first tasks fit into `bytes` with their copies, but at least 1. */
+  countWithin(bytes: number, fanOut: number): number {
+    const { items, writer } = this;
+    if (storedBytesOfTasks(items.length, writer.length, fanOut) <= bytes) return items.length;
+    const cursor = new RecordCursor(writer.finish());
+    for (let count = 0; ; count++) {
+      cursor.next();
+      if (storedBytesOfTasks(count + 1, cursor.at, fanOut) > bytes) return Math.max(1, count);
+    }
   }
 
   /** Returns a group for each value of `partOf`, in the order of their first tasks. */
@@ -509,17 +521,19 @@ export class CreateBatchBuilder implements CreateBatch {
 
   /**
    * Splits a group by fairness key, which determines a draft's shard. Then splits it after the last task
-   * that the quota allows, because a block is admitted whole.
+   * that the quotas allow, because a block is admitted whole.
    */
   private splitDraft(index: number): void {
     const { deps, tenant, groups } = this;
     const whole = groups[index] as Group;
     if (whole.hasOtherKeys) groups.splice(index, 1, ...whole.split((_, key) => key));
-    const free = deps.admission.freeTasks(tenant);
+    const freeTasks = deps.admission.freeTasks(tenant);
+    const freeBytes = deps.admission.freeBytes(tenant);
+    const free = Math.min(freeTasks, freeBytes);
     if (free === Number.POSITIVE_INFINITY || free <= 0) return;
     const group = groups[index] as Group;
-    const copies = deps.queueSettings(tenant, group.queue)?.copyTo?.length ?? 0;
-    const count = Math.ceil(free / (1 + copies));
+    const fanOut = 1 + (deps.queueSettings(tenant, group.queue)?.copyTo?.length ?? 0);
+    const count = Math.min(Math.ceil(freeTasks / fanOut), group.countWithin(freeBytes, fanOut));
     if (count < group.items.length) groups.splice(index, 1, ...group.split((i) => i < count));
   }
 

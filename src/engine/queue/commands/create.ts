@@ -35,7 +35,7 @@ import {
   type OwnerDecisions,
   taskExists,
 } from "../command.ts";
-import { type Footprint, footprintOfTasks, noFootprint } from "../footprint.ts";
+import { type Footprint, footprintOfTasks, noFootprint, storedBytesOfTasks } from "../footprint.ts";
 import type { ResultCodec } from "../module.ts";
 import type { Owners } from "../owners.ts";
 import {
@@ -80,14 +80,14 @@ export function footprintOfCreate(state: State, group: CreateGroup): Footprint {
 
 /** Such tasks are not copied. */
 function footprintOfOwned(state: State, group: CreateGroup): Footprint {
-  const [queues, bytes] = [[group.queue], group.records.length];
+  const { count, queue, records } = group;
+  const bytes = storedBytesOfTasks(count, records.length, 1);
+  const footprint = { tasks: count, queues: [queue], bytes, items: count };
   return {
-    tasks: group.count,
-    queues,
-    bytes,
+    ...footprint,
     refine(store) {
       const { added, replaced } = ownersOfGroup(state, group).predictTasks(group, store);
-      return added + replaced === 0 ? noFootprint : { tasks: added, queues, bytes };
+      return added + replaced === 0 ? noFootprint : { ...footprint, tasks: added };
     },
   };
 }

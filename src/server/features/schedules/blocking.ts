@@ -8,7 +8,6 @@
 import { constants } from "../../../common/base/constants/index.ts";
 import {
   type Footprint,
-  fanOutOf,
   footprintOfTasks,
   type JobAdmission,
   noFootprint,
@@ -30,17 +29,16 @@ export function footprintOfRuns(
 ): Footprint {
   const { definition } = schedule;
   const size = count * definition.record.length;
-  const { tasks, queues, bytes } = footprintOfTasks(state, definition, count, size);
-  const footprint = { tasks, queues, bytes, mayExceed };
+  const footprint = { ...footprintOfTasks(state, definition, count, size), mayExceed };
   if (overlap !== "skip" && overlap !== "cancel") return footprint;
   const refine = (store: StoreReader): Footprint => {
     const previous = findUnfinished(state, store, schedule);
     if (!previous) return footprint;
     if (overlap === "skip") return noFootprint;
     // A webhook call would take the canceled task's place in the quota.
-    return webhookOf(previous) ? footprint : { ...footprint, tasks: tasks - 1 };
+    return webhookOf(previous) ? footprint : { ...footprint, tasks: footprint.tasks - 1 };
   };
-  return { tasks, queues, bytes, mayExceed, refine };
+  return { ...footprint, refine };
 }
 
 /** Returns the block of the newest unfinished task among the schedule's recent runs, or null. */
@@ -72,7 +70,12 @@ export class RunAdmission {
     if (!admission) return Number.POSITIVE_INFINITY;
     if (this.rejection(schedule)) return 0;
     const { definition } = schedule;
-    const fitting = admission.freeTasks(definition.tenant) / fanOutOf(state, definition);
+    const { tenant, record } = definition;
+    const { tasks, bytes } = footprintOfTasks(state, definition, 1, record.length);
+    const fitting = Math.min(
+      admission.freeTasks(tenant) / tasks,
+      admission.freeBytes(tenant) / bytes,
+    );
     // A run that adds no task is admitted even at the quota.
     return Math.max(1, Math.ceil(fitting));
   }

@@ -16,7 +16,12 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { type ClaimCommand, settleOps } from "../../../engine/queue/command.ts";
 import { ClaimPlanner, claim } from "../../../engine/queue/commands/claim.ts";
-import { type Footprint, footprintOfTasks, noFootprint } from "../../../engine/queue/footprint.ts";
+import {
+  type Footprint,
+  fanOutOf,
+  footprintOfTasks,
+  noFootprint,
+} from "../../../engine/queue/footprint.ts";
 import type { TaskGroup } from "../../../engine/queue/guard.ts";
 import type {
   CommandType,
@@ -58,7 +63,7 @@ import {
   type TransactionOutcome,
 } from "./sessions.ts";
 import { findSingleShardQueue } from "./single-shard.ts";
-import { sizeOfTransaction } from "./sizes.ts";
+import { admittedBytesOf, sizeOfTransaction } from "./sizes.ts";
 import { freeValues, readValue } from "./values.ts";
 
 export interface TransactCommand extends RequestPart {
@@ -208,17 +213,21 @@ function transact(state: State, command: TransactCommand): RequestResult {
 }
 
 function footprintOfTransact(state: State, command: TransactCommand): Footprint {
-  let [tasks, bytes] = [0, 0];
+  const fanOut = fanOutOf(state, command);
+  let [tasks, bytes, items] = [0, 0, 0];
   for (const transaction of command.transactions) {
     const size = sizeOfTransaction(transaction);
     if (!size.grows) continue;
     tasks += size.unfinished;
-    bytes += Math.max(1, size.storedBytes);
+    bytes += admittedBytesOf(size, fanOut);
+    items += size.writes;
   }
   if (bytes === 0) return noFootprint;
   // The excess is bounded as it is for one block.
   return {
-    ...footprintOfTasks(state, command, tasks, bytes),
+    ...footprintOfTasks(state, command, tasks, 0),
+    bytes,
+    items,
     mayExceed: tasks <= constants.blockTasks,
   };
 }

@@ -1,6 +1,7 @@
 /** What transactions add to a shard, for admission and for the size of commands. */
 import { constants } from "../../../common/base/constants/index.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
+import { storedBytesOfTasks } from "../../../engine/queue/footprint.ts";
 import type { LoggedCondition, LoggedOperation, LoggedTransaction } from "./operations.ts";
 
 /** The size in the log of a condition or an operation, without its texts. */
@@ -49,6 +50,10 @@ export interface TransactionSize {
   readonly created: number;
   readonly unfinished: number;
   readonly storedBytes: number;
+  /** The part of `storedBytes` that belongs to new tasks. */
+  readonly createdBytes: number;
+  /** The number of operations that store something. */
+  readonly writes: number;
   readonly loggedBytes: number;
   /** Whether it ends a lease or removes a task. */
   readonly frees: boolean;
@@ -76,12 +81,16 @@ export function sizeOfConditions(conditions: readonly LoggedCondition[]): number
 export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSize {
   const { rejection, conditions, operations } = transaction;
   let [created, unfinished, storedBytes, frees, settles] = [0, 0, 0, false, false];
+  let [createdBytes, writes] = [0, 0];
   let otherBytes =
     (rejection?.length ?? 0) + sizeOfConditions(conditions) + overheadBytes * operations.length;
   for (const operation of operations) {
-    storedBytes += storedBytesOf(operation);
+    const bytes = storedBytesOf(operation);
+    storedBytes += bytes;
+    if (bytes > 0) writes++;
     if (operation.kind === "create") {
       created++;
+      createdBytes += bytes;
       // A task that is created as failed counts against the quota too.
       if (operation.outcome?.[0] !== settleOps.complete) unfinished++;
     } else if (operation.kind === "settle") {
@@ -96,5 +105,26 @@ export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSi
   const isSmallSettle = settles && !grows && storedBytes <= constants.reserveResultBytes;
   const isEmpty = operations.length === 0;
   const loggedBytes = storedBytes + otherBytes;
-  return { created, unfinished, storedBytes, loggedBytes, frees, grows, isEmpty, isSmallSettle };
+  return {
+    created,
+    unfinished,
+    storedBytes,
+    createdBytes,
+    writes,
+    loggedBytes,
+    frees,
+    grows,
+    isEmpty,
+    isSmallSettle,
+  };
+}
+
+/** Returns what a transaction needs of `tenants.storedBytes`, with the copies of its tasks. */
+export function admittedBytesOf(size: TransactionSize, fanOut: number): number {
+  const { grows, created, createdBytes, storedBytes } = size;
+  if (!grows) return 0;
+  return Math.max(
+    1,
+    storedBytes - createdBytes + storedBytesOfTasks(created, createdBytes, fanOut),
+  );
 }

@@ -15,7 +15,12 @@ import { type LoggedTransaction, rejectedTransaction } from "./operations.ts";
 import { queueTasksQuery } from "./queries.ts";
 import type { RequestPart, StoredClaim } from "./sessions.ts";
 import { notSingleShard } from "./single-shard.ts";
-import { sizeOfConditions, sizeOfTransaction, type TransactionSize } from "./sizes.ts";
+import {
+  admittedBytesOf,
+  sizeOfConditions,
+  sizeOfTransaction,
+  type TransactionSize,
+} from "./sizes.ts";
 
 export interface QueueRequest extends Omit<RequestPart, "position"> {
   readonly transactions: readonly LoggedTransaction[];
@@ -105,7 +110,7 @@ export class Submission {
     let isPending = length > 0 || claim === null;
     for (let countMax = length; isPending; isPending = this.position < length) {
       const from = this.position;
-      const { transactions, bytes } = nextCommand(this.transactions, from, countMax);
+      const { transactions, bytes } = this.nextCommand(countMax);
       const command = { kind: "transact", ...this.partAt(from), transactions } as const;
       const submitted = this.submit(command, bytes);
       // The session tells the claim whether all transactions have run.
@@ -126,6 +131,31 @@ export class Submission {
       results: this.results,
       claim: claimed,
     };
+  }
+
+  /**
+   * Returns the transactions of the next command: at least one, if there is any. A command is admitted
+   * whole, so it ends where `tenants.storedBytes` does.
+   */
+  private nextCommand(countMax: number) {
+    const { transactions: all, position: from, router } = this;
+    const { tenant, queue } = this.request;
+    const freeBytes = router.admission.freeBytes(tenant);
+    const fanOut = 1 + (router.queueSettings(tenant, queue)?.copyTo?.length ?? 0);
+    let [to, bytes, admittedBytes, operations] = [from, 0, 0, 0];
+    for (; to < all.length && to - from < countMax; to++) {
+      const transaction = all[to] as LoggedTransaction;
+      const size = sizeOfTransaction(transaction);
+      operations += transaction.operations.length;
+      admittedBytes += admittedBytesOf(size, fanOut);
+      const isFull =
+        bytes + size.loggedBytes > transactionConstants.transactionCommandBytes ||
+        operations > transactionConstants.transactionCommandOperations ||
+        (freeBytes > 0 && admittedBytes > freeBytes);
+      if (to > from && isFull) break;
+      bytes += size.loggedBytes;
+    }
+    return { transactions: all.slice(from, to), bytes };
   }
 
   private partAt(position: number): RequestPart {
@@ -218,20 +248,4 @@ export class Submission {
     tasks.add(count);
     seconds.observe((this.router.nowMs() - this.startedMs) / 1000);
   }
-}
-
-/** Returns the transactions of the next command: at least one, if there is any. */
-function nextCommand(all: readonly LoggedTransaction[], from: number, countMax: number) {
-  let [to, bytes, operations] = [from, 0, 0];
-  for (; to < all.length && to - from < countMax; to++) {
-    const transaction = all[to] as LoggedTransaction;
-    const more = sizeOfTransaction(transaction).loggedBytes;
-    operations += transaction.operations.length;
-    const isFull =
-      bytes + more > transactionConstants.transactionCommandBytes ||
-      operations > transactionConstants.transactionCommandOperations;
-    if (to > from && isFull) break;
-    bytes += more;
-  }
-  return { transactions: all.slice(from, to), bytes };
 }

@@ -316,6 +316,20 @@ for (const shards of [1, 4]) {
   });
 }
 
+test("a frame with a run id exceeds the stored bytes by one task at most, and can be repeated", async (t) => {
+  const node = await Node.start(t, 1, { storedBytes: 2500 });
+  const runId = Buffer.alloc(16);
+  writeTaskId(Buffer.from("0190000000007000800102030405", "hex"), 0, 0, 1, runId);
+  const send = (count: number) => {
+    const batch = node.router.createBatch("t");
+    for (let i = 0; i < count; i++) batch.add(plain, Buffer.alloc(1000, "1"), 0, 1000);
+    return new Promise<CreateResults>((resolve) => batch.send(runId, resolve));
+  };
+  assert.match(String((await send(4)).error(0)), /tenants\.storedBytes/u);
+  assert.deepEqual([...(await send(3)).codes, ...(await send(3)).codes], Array(6).fill(0));
+  assert.equal(node.used, 3);
+});
+
 test("a manual run that is skipped, or replaces its task, needs no capacity", async (t) => {
   const node = await Node.start(t, 1, { tasks: 1 });
   const view = await node.schedule("s", "q");

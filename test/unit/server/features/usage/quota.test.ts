@@ -97,6 +97,61 @@ for (const shards of [1, 4]) {
   });
 }
 
+const payload = text(1000);
+const bulk = (node: StepNode, fields: (i: number) => object) =>
+  node.must("POST /tasks/bulk", "", {
+    tasks: times(20, (i) => ({ queue: "log", payload, ...fields(i) })),
+  });
+const bulkRequests: Record<string, (node: StepNode) => Promise<Body>> = {
+  tasks: (node) => bulk(node, () => ({})),
+  "tasks with idempotency keys": (node) => bulk(node, (i) => ({ idempotencyKey: `k${i}` })),
+  "unique tasks": (node) => bulk(node, (i) => ({ uniqueKey: `k${i}` })),
+  "creating transactions": (node) =>
+    transact(
+      node,
+      times(20, (i) => ({ op: "create", externalId: `${i}`, payload })),
+    ),
+  values: (node) =>
+    transact(
+      node,
+      times(20, (i) => ({ op: "put", key: `${i}`, value: payload })),
+    ),
+};
+
+for (const [name, request] of Object.entries(bulkRequests)) {
+  for (const shards of [1, 4]) {
+    test(`a bulk request of ${name} stops at the quota (${shards} shards)`, async () => {
+      const node = await StepNode.start(shards, { storedBytes: 10_000 });
+      const copyTo = name.startsWith("tasks") ? ["a", "b", "c"] : [];
+      if (copyTo.length > 0) await node.must("PUT /queues/:queue", "log", { copyTo });
+      else if (name !== "unique tasks") await node.must("POST /queues/:queue/declare", "log", {});
+      const { results } = await request(node);
+      assertOverQuota(results.findLast(({ code }) => code));
+      const excess = (await used(node)) - 10_000;
+      assert.ok(Math.abs(excess) < 1200 * (1 + copyTo.length), `${excess}`);
+    });
+  }
+}
+
+test("what is admitted whole fails if it would exceed the quota by more than one task", async () => {
+  const node = await StepNode.start(1, { storedBytes: 10_000 });
+  await declare(node);
+  const operations = times(20, (i) => ({ op: "create", externalId: `${i}`, payload }));
+  const transactions = [{ operations }, { operations: operations.slice(0, 2) }];
+  const { results } = await node.must("POST /queues/:queue/transactions", "log", { transactions });
+  assertOverQuota(results[0]);
+  assert.equal(await used(node, "tasks"), 2);
+
+  await node.must("PUT /schedules/:name", "s", {
+    queue: "q",
+    payload,
+    cron: "* * * * *",
+    overlap: "allow",
+  });
+  const range = { from: "2020-01-01T00:00:00Z", to: "2020-01-01T00:30:00Z" };
+  assertOverQuota(await node.send("POST /schedules/:name/backfill", "s", range));
+});
+
 test("results cannot exceed the quota without bound, and the leases still end", async (t) => {
   setConstants(t, { overdraftBytes: KiB, overdraftTaskBytes: 0 });
   const node = await StepNode.start(1, { storedBytes: 10 * KiB });
