@@ -44,6 +44,11 @@ async function runRecover(session: CliSession, _: unknown, flags: RecoverFlags):
   const report = await cluster.recoverShards(request);
   if (dryRun) session.terminal.note("quorumq: dry run: nothing was changed");
   session.output.print(report, () => linesOf(session, report));
+  if (report.paused) {
+    session.terminal.note(
+      "quorumq: moves are paused, so a recovered shard keeps a single voter: run quorumq placement resume",
+    );
+  }
   const pending = [...report.shards, ...report.earlier].filter((one) => one.state === "recovering");
   if (dryRun || pending.length === 0) return;
   const text = `the recovery of shard ${pending.map(({ shard }) => shard).join(", ")} continues in the background: run quorumq placement wait`;

@@ -40,15 +40,19 @@ export async function runStatus(session: CliSession): Promise<number> {
   const placement = await client.cluster.getPlacement().catch(() => undefined);
   const placed = (id: string) => placement?.nodes.findLast((node) => node.id === id);
   const cuts = findPartitions(views);
-  const problems = [
-    ...notReady,
-    ...cuts.problems,
-    ...findDownNodes(nodes, cuts.nodes),
-    ...marginProblemsOf(placement),
-  ];
-  problems.push(...warnings);
   const { zones, problems: differing } = compareTimeZones(nodes);
-  problems.push(...differing);
+  // To a removed node, all members seem to be down.
+  const removal = placement?.problems.find(({ kind }) => kind === "removed");
+  const problems = removal
+    ? [removal.text]
+    : [
+        ...notReady,
+        ...cuts.problems,
+        ...findDownNodes(nodes, cuts.nodes),
+        ...marginProblemsOf(placement),
+        ...warnings,
+        ...differing,
+      ];
   const level = featureLevelOf(groups);
   const queueProblems = work?.problems.filter((problem) => !problems.includes(problem)) ?? [];
   const verdict = `nothing is wrong${queueProblems.length === 0 ? "" : " with the nodes"}`;

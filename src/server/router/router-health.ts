@@ -30,13 +30,12 @@ interface HealthSources {
 export function healthOf(sources: HealthSources, nodeProblem: string): RouterHealth {
   const { routes } = sources;
   const others = sources.otherProcesses?.() ?? [];
-  let reason = nodeProblem || notReady(sources);
+  let reason = nodeProblem || sources.unreadyReason?.() || notReady(sources);
   let isLeader = routes.leadsAny;
   for (const other of others) {
     isLeader ||= other.shards.some(({ role }) => role === "leader");
     reason ||= other.reason;
   }
-  reason ||= sources.unreadyReason?.() ?? "";
   return {
     ready: reason === "",
     reason,

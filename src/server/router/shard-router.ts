@@ -96,7 +96,7 @@ export interface RouterDeps extends Pick<Effects, "clock" | "timers"> {
   readonly otherRequests?: (request: PeerRequest) => void;
   /** Returns why the node's replicas are suspended, or "". */
   readonly suspension?: () => string;
-  /** Returns why the node is not ready although its replicas are, or "". */
+  /** Returns why the node is not ready whatever its replicas do, or "". */
   readonly unreadyReason?: () => string;
   /** Returns the health of the shards that other processes of this node run. */
   readonly otherProcesses?: () => readonly Pick<RouterHealth, "reason" | "shards">[];

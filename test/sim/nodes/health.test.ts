@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { PlacementReport } from "../../../src/server/features/placement/report.ts";
 import { NodeCluster } from "./node-cluster.ts";
+import { recoverRoute, until } from "./recovery-checks.ts";
 
 const settings = { "storage.numShards": 4, replicas: 3 };
 
@@ -42,3 +43,70 @@ test("the loss of some shards leaves the other nodes ready, also after a restart
     const check = await cluster.live.call(`GET /v1/admin/members/${survivor}/may-stop`);
     assert.equal(check["mayStop"], false);
   }));
+
+test("a removed node says so, and does not take the members for lost", () =>
+  NodeCluster.run({ nodes: 4, settings }, async (cluster) => {
+    const removed = cluster.node("n4");
+    await cluster.live.call("DELETE /v1/admin/members/n4");
+    removed.kill();
+    await removed.start();
+    await cluster.sleep(5_000);
+    const { isSafe, problems } = await removed.placement();
+    assert.deepEqual([isSafe, problems.map(({ kind }) => kind)], [false, ["removed"]]);
+    const recovery = await removed.send(recoverRoute, {});
+    assert.equal(recovery.status, 400);
+    const readiness = await removed.send("GET /readyz");
+    const check = await removed.send("GET /v1/admin/members/n1/may-stop");
+    for (const { body } of [recovery, readiness, check])
+      assert.match(JSON.stringify(body), /this node was removed/u);
+    assert.doesNotMatch(JSON.stringify(await removed.send("GET /v1/health")), /recover/u);
+  }));
+
+test("a last copy is not removed, and a recovery says what it needs and that moves are paused", () =>
+  NodeCluster.run(
+    { nodes: 5, settings: { ...settings, "raft.autoJoin": true } },
+    async (cluster) => {
+      const { shards } = await cluster.live.call<PlacementReport>("POST /v1/admin/placement", {
+        paused: true,
+      });
+      const [last, second, third] = (shards[1]?.voters ?? []).map((id) => cluster.node(id));
+      const [via, wiped] = cluster.nodes.filter(({ id }) => !shards[1]?.voters.includes(id));
+      assert.ok(last && second && third && via && wiped);
+      second.kill();
+      third.kill();
+      await cluster.sleep(5_000);
+      const remove = { remove: last.id };
+      const plan = await via.call<PlacementReport>("POST /v1/admin/placement/plan", remove);
+      assert.match(plan.problems[0]?.text ?? "", /refused .* last reachable copy of shards? 1/u);
+      const removal = await via.send("POST /v1/admin/placement", remove);
+      assert.match(String(removal.body["error"]), /last reachable copy/u);
+
+      wiped.kill();
+      wiped.wipe();
+      await wiped.start();
+      await cluster.sleep(5_000);
+      const refusals = [
+        [await wiped.send(recoverRoute, {}), /use a member/u],
+        [
+          await via.send(recoverRoute, { shards: [1], acceptLoss: true }),
+          /shard 0, .* is lost too/u,
+        ],
+      ] as const;
+      for (const [{ status, body }, advice] of refusals) {
+        assert.equal(status, 400);
+        assert.match(String(body["error"]), advice);
+      }
+
+      await via.call(recoverRoute, {});
+      const report = await via.call(recoverRoute, { acceptLoss: true, allowEmpty: true });
+      assert.equal(report["paused"], true);
+      await cluster.sleep(20_000);
+      assert.match(JSON.stringify(await wiped.send("GET /readyz")), /503.*placement resume/u);
+      await via.call("POST /v1/admin/placement", { paused: false });
+      await until(
+        cluster,
+        "it is ready",
+        async () => (await wiped.send("GET /readyz")).status === 200,
+      );
+    },
+  ));

@@ -22,7 +22,7 @@ import {
   type SurveyedReplica,
   shardsBeingRebuilt,
 } from "./margin.ts";
-import { shardsText } from "./margin-texts.ts";
+import { removedText, shardsText } from "./margin-texts.ts";
 import type { PlacementTable } from "./table.ts";
 
 export interface MarginMonitorDeps extends Pick<Effects, "clock" | "timers"> {
@@ -76,8 +76,9 @@ export class MarginMonitor {
     this.timer?.cancel();
   }
 
-  /** Returns why a node with a new store is not ready yet, or "". */
+  /** Returns why a removed node, or one with a new store, is not ready; otherwise "". */
   unreadyReason(): string {
+    if (this.deps.cluster.isRemoved) return removedText;
     return this.deps.cluster.hasNewStore ? this.rebuildReason : "";
   }
 
@@ -97,7 +98,7 @@ export class MarginMonitor {
     if (!cluster.map.table) return null;
     const survey = await this.survey();
     const { table } = cluster.map;
-    const margins = marginsOf(table, survey);
+    const margins = { ...marginsOf(table, survey), isRemoved: cluster.isRemoved };
     // A change of leader or of the table that coincides with the survey is no failure.
     const isInTransit = margins.shards.some(
       ({ nodes, missing }) => nodes < 0 && missing.every((id) => margins.responding.has(id)),
@@ -133,6 +134,8 @@ export class MarginMonitor {
     if (!isKnown || !hasLeaders || margins.isOutdated) return;
     const shards = shardsBeingRebuilt(table, cluster.map, margins);
     if (shards.length === 0) cluster.recordRebuilt();
+    else if (table.isPaused && !shards.some((shard) => table.shards[shard]?.isMoving))
+      this.rebuildReason = `the copying of ${shardsText(shards)} is paused: run quorumq placement resume`;
     else this.rebuildReason = `the cluster is still copying ${shardsText(shards)}`;
   }
 

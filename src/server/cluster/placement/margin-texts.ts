@@ -3,10 +3,10 @@ import type { StoreId } from "../../../common/base/brand.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Announcements } from "./layout.ts";
 import { type Margin, type Margins, projectMargins, shardsWhere } from "./margin.ts";
-import type { PlacementTable } from "./table.ts";
+import { formerVotersOf, type PlacementTable } from "./table.ts";
 
 export interface MarginProblem {
-  readonly kind: "starting" | "no_quorum" | "under_replicated" | "zone_majority";
+  readonly kind: "starting" | "removed" | "no_quorum" | "under_replicated" | "zone_majority";
   readonly text: string;
 }
 
@@ -23,8 +23,33 @@ const have = (shards: readonly number[]) =>
 
 const outdatedText = "this node does not have the newest placement table yet";
 
+export const removedText =
+  "this node was removed from the cluster, and does not know its state: stop it, and use a member";
+
+/** Describes each group of shards that have the same numbers, the weakest first. */
+function describeVoters(
+  margins: Margins,
+  shards: readonly number[],
+  intendedVoters: number,
+  describe: (shards: readonly number[], voters: string, nodes: number) => string,
+): string {
+  const all = shards.map((shard) => {
+    const { voters = 0, nodes = 0, missing = [] } = margins.shards[shard] ?? {};
+    const total = Math.max(intendedVoters, voters + missing.length);
+    return { shard, voters, nodes, text: `${voters} of ${total} voters` };
+  });
+  const groups = new Map<string, { shards: number[]; text: string; nodes: number }>();
+  for (const { shard, nodes, text } of all.sort((a, b) => a.voters - b.voters)) {
+    const group = groups.get(`${text} ${nodes}`) ?? { shards: [], text, nodes };
+    groups.set(`${text} ${nodes}`, group);
+    group.shards.push(shard);
+  }
+  return [...groups.values()].map((one) => describe(one.shards, one.text, one.nodes)).join("; ");
+}
+
 /** Returns why the shards lack the intended margins; nothing if they have them. */
 export function marginProblems(table: PlacementTable, margins: Margins): MarginProblem[] {
+  if (margins.isRemoved) return [{ kind: "removed", text: removedText }];
   const { intended } = margins;
   const problems: MarginProblem[] = [];
   if (margins.isOutdated) problems.push({ kind: "starting", text: outdatedText });
@@ -32,8 +57,13 @@ export function marginProblems(table: PlacementTable, margins: Margins): MarginP
   if (lost.length > 0) problems.push({ kind: "no_quorum", text: lostText(table, margins, lost) });
   const few = shardsWhere(margins, ({ nodes }) => nodes >= 0 && nodes < intended.nodes);
   if (few.length > 0) {
-    const { voters, nodes } = lowestOf(margins, few);
-    const fact = `${have(few)} ${voters} of ${intended.voters} voters up to date, and can lose ${nodes} more nodes instead of ${intended.nodes}`;
+    const fact = describeVoters(
+      margins,
+      few,
+      intended.voters,
+      (shards, voters, nodes) =>
+        `${have(shards)} ${voters} up to date, and can lose ${nodes} more nodes instead of ${intended.nodes}`,
+    );
     problems.push({ kind: "under_replicated", text: `${fact}: ${remedyOf(table, margins, few)}` });
   }
   const crowded = shardsWhere(
@@ -77,7 +107,9 @@ function lostText(table: PlacementTable, margins: Margins, shards: readonly numb
     down.length === 0 && behind.length > 0
       ? `; check the disks and the network of ${behind.join(", ")}`
       : "";
-  return `${have(shards)} no leader with a majority: ${rule}${start}${check}`;
+  const isAlone = margins.responding.size === 1 && table.nodes.length > 1;
+  const doubt = isAlone ? "; no other node responds to this one, so ask them first" : "";
+  return `${have(shards)} no leader with a majority: ${rule}${doubt}${start}${check}`;
 }
 
 function remedyOf(table: PlacementTable, margins: Margins, shards: readonly number[]): string {
@@ -103,6 +135,7 @@ function remedyOf(table: PlacementTable, margins: Margins, shards: readonly numb
  * @throws QueueError not_found
  */
 export function stopObstacles(table: PlacementTable, margins: Margins, nodeId: string): string[] {
+  if (margins.isRemoved) return [removedText];
   const stores = table.nodes.filter((node) => node.nodeId === nodeId);
   if (stores.length === 0) throw new QueueError("not_found", `no member ${nodeId}`);
   const obstacles = margins.isOutdated ? [outdatedText] : [];
@@ -139,8 +172,13 @@ export function marginLossText(
     );
   const few = [...new Set([...lowered("voters"), ...lowered("nodes")])];
   if (few.length > 0) {
-    const { voters, nodes } = lowestOf(after, few);
-    return `${shardsText(few)} would have ${voters} of ${intended.voters} voters running, and could lose ${Math.max(0, nodes)} more nodes instead of ${intended.nodes}`;
+    return describeVoters(
+      after,
+      few,
+      intended.voters,
+      (shards, voters, nodes) =>
+        `${shardsText(shards)} would have ${voters} running, and could lose ${Math.max(0, nodes)} more nodes instead of ${intended.nodes}`,
+    );
   }
   const crowded = lowered("zones");
   return crowded.length > 0
@@ -148,12 +186,35 @@ export function marginLossText(
     : "";
 }
 
-/** @throws QueueError invalid_argument if a removal takes a shard further below its intended margin */
-export function checkRemoval(before: PlacementTable, after: PlacementTable, peers: Announcements) {
-  const loss = marginLossText(before, after, peers);
-  if (loss === "") return;
-  const remedy = "add a node or lower replicas first, or accept that with force (--force)";
-  throw new QueueError("invalid_argument", `id: after this removal, ${loss}: ${remedy}`, {
-    field: "id",
+/**
+ * Returns why a removal needs force, or "": it takes a shard further below its intended margin, or the
+ * node has the last reachable copy of a shard that cannot move for lack of a majority.
+ */
+export function removalObstacle(
+  before: PlacementTable,
+  after: PlacementTable,
+  peers: Announcements,
+): string {
+  const staying = (table: PlacementTable) =>
+    table.nodes.filter(({ state }) => state !== "removing");
+  const removed = staying(before).find(({ storeId }) =>
+    staying(after).every((node) => node.storeId !== storeId),
+  );
+  const stranded = before.shards.flatMap((assignment, shard) => {
+    const voters = formerVotersOf(assignment);
+    const up = voters.filter((id) => peers.announcementOf(id));
+    return voters.length > 1 && up.length === 1 && up[0] === removed?.storeId ? shard : [];
   });
+  if (stranded.length > 0)
+    return `${removed?.nodeId} has the last reachable copy of ${shardsText(stranded)}, which cannot move without a majority: start the other voters or run quorumq placement recover first`;
+  const loss = marginLossText(before, after, peers);
+  return loss && `after this removal, ${loss}: add a node or lower replicas first`;
+}
+
+/** @throws QueueError invalid_argument for a `removalObstacle` */
+export function checkRemoval(before: PlacementTable, after: PlacementTable, peers: Announcements) {
+  const obstacle = removalObstacle(before, after, peers);
+  if (obstacle === "") return;
+  const text = `id: ${obstacle}, or accept that with force (--force)`;
+  throw new QueueError("invalid_argument", text, { field: "id" });
 }

@@ -67,6 +67,8 @@ export interface Margins {
   readonly responding: ReadonlySet<StoreId>;
   /** Whether some node has a newer table, so that the intent is unknown. */
   readonly isOutdated: boolean;
+  /** Whether the surveying node is no longer a member, so that the others do not respond to it. */
+  readonly isRemoved?: boolean;
 }
 
 interface NodeReplica extends SurveyedReplica {
@@ -193,8 +195,8 @@ function isShort({ nodes, zones }: Margin, intended: Margin): boolean {
 }
 
 /** Returns whether every shard is known to have the intended margin. */
-export function hasIntendedMargins({ shards, intended, isOutdated }: Margins): boolean {
-  return !isOutdated && !shards.some((margin) => isShort(margin, intended));
+export function hasIntendedMargins({ shards, intended, isOutdated, isRemoved }: Margins): boolean {
+  return !isOutdated && !isRemoved && !shards.some((margin) => isShort(margin, intended));
 }
 
 /** Returns the margins once all moves have finished, if the connected nodes stay up. */
@@ -216,7 +218,8 @@ export function projectMargins(table: PlacementTable, peers: Announcements): Mar
 
 /**
  * Returns the shards whose rebuilding a new store waits for before its node is ready: those that lack
- * the intended margin, and are being moved or are about to. It never waits for a node that is down.
+ * the intended margin, and are being moved or have a planned move, even a paused one. It never waits for a
+ * node that is down.
  */
 export function shardsBeingRebuilt(
   table: PlacementTable,
@@ -224,7 +227,7 @@ export function shardsBeingRebuilt(
   margins: Margins,
 ): number[] {
   const { intended, responding } = margins;
-  const plan = table.isPaused ? [] : planMoves(table, peers);
+  const plan = planMoves(table, peers);
   const replaced = table.nodes.filter(({ state }) => state === "removing");
   return margins.shards.flatMap((margin, shard) => {
     const assignment = table.shards[shard] as ShardAssignment;

@@ -21,6 +21,7 @@ import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { Network } from "../network.ts";
 import { leadersOf } from "../placement/cluster-map.ts";
 import { editTable } from "../placement/edits.ts";
+import { removedText } from "../placement/margin-texts.ts";
 import {
   holdersOf,
   type Incarnation,
@@ -118,6 +119,7 @@ export class RecoveryService {
   private async prepare(order: RecoveryOrder): Promise<RecoveryOutcome["begun"]> {
     const losses = await this.findLosses(order.shards);
     const lost = [...losses.byShard.keys()];
+    if (order.shards && lost.length > 0 && !lost.includes(0)) await this.requireTableShard(losses);
     if (!order.acceptLoss) await this.saveDryRun(losses);
     if (lost.length === 0) return [];
     const proceed = async (unpacked: readonly UnpackedShard[]) =>
@@ -125,6 +127,15 @@ export class RecoveryService {
         ? this.begin(order, await this.confirm(order, losses, unpacked), unpacked)
         : this.chooseSources(order, losses, unpacked);
     return order.backup === undefined ? proceed([]) : this.deps.unpack(order.backup, lost, proceed);
+  }
+
+  /** @throws QueueError invalid_argument if shard 0 is lost, which no retry would change */
+  private async requireTableShard({ table }: Losses): Promise<void> {
+    if (leadersOf(table, this.deps.network.map).has(0)) return;
+    if (!(await this.findLosses(undefined)).byShard.has(0)) return;
+    const reason =
+      "shard 0, which stores the placement, is lost too: recover it first, or with them";
+    throw refusal("shards", reason);
   }
 
   /** The order that follows may reach any node. */
@@ -161,12 +172,14 @@ export class RecoveryService {
 
   /** Returns the newest table that this node can get. */
   private async currentTable(): Promise<PlacementTable> {
-    const { map, store, startupCheck } = this.deps.network;
+    const { cluster, map, store, startupCheck } = this.deps.network;
     const stored = map.table && leadersOf(map.table, map).has(0) ? await store.read() : null;
     if (stored) map.adopt(stored);
     const { table } = map;
+    if (cluster.isRemoved) throw new QueueError("invalid_argument", removedText);
     if (!table?.version || !isListed(table, this.self)) {
-      throw new QueueError("no_leader", "this node does not belong to the cluster: use a member");
+      const text = "this node does not belong to the cluster: use a member that has kept its store";
+      throw new QueueError("invalid_argument", text);
     }
     const isBehind = table.nodes.some(
       ({ storeId }) => (map.announcementOf(storeId)?.tableVersion ?? 0) > table.version,

@@ -12,6 +12,7 @@ import type { Measurement } from "../../cluster/placement/margin-monitor.ts";
 import {
   checkRemoval,
   marginLossText,
+  removalObstacle,
   stopObstacles,
 } from "../../cluster/placement/margin-texts.ts";
 import { initialTable } from "../../cluster/placement/planner.ts";
@@ -91,9 +92,13 @@ export class PlacementAdmin {
     const next = applyChange(current, change, peers);
     const report = describePlacement(next, peers);
     const loss = marginLossText(current, next, peers);
-    if (loss === "") return report;
-    const problem = { kind: "lower_margin", text: `after this change, ${loss}` } as const;
-    return { ...report, problems: [problem, ...report.problems] };
+    const { remove, ...others } = change;
+    const obstacle = remove && removalObstacle(applyChange(current, others, peers), next, peers);
+    const text = obstacle
+      ? `the removal is refused without force (--force): ${obstacle}`
+      : loss && `after this change, ${loss}`;
+    if (text === "") return report;
+    return { ...report, problems: [{ kind: "lower_margin", text }, ...report.problems] };
   }
 
   /** @throws QueueError as `RecoveryService.recover` does */

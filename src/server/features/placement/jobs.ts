@@ -93,6 +93,6 @@ export function findMarginWarnings({ placement }: FeatureContext): HealthWarning
   // The members of a new cluster start at different times.
   if (!last?.table.version) return [];
   return marginProblems(last.table, last.margins).flatMap(({ kind, text }) =>
-    kind === "starting" ? [] : { kind, about: "placement", text },
+    kind === "starting" || kind === "removed" ? [] : { kind, about: "placement", text },
   );
 }

@@ -34,5 +34,6 @@ export function describeRecovery(
     shards: begun.map((one) => describe(one, isDryRun)),
     earlier: earlier.map((one) => describe(one, false)).sort((a, b) => a.shard - b.shard),
     unreachable: [...new Set(away.map(({ nodeId }) => nodeId))],
+    ...(table.isPaused && { paused: true }),
   };
 }

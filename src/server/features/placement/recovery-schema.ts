@@ -50,4 +50,9 @@ export const recoverySchema = namedObject("Recovery", {
   shards: list(recoveredShard, "The shards that this request recovers; no other loses anything"),
   earlier: list(recoveredShard, "The last recovery of each shard by an earlier request"),
   unreachable: list(Type.String(), "Nodes whose replicas were not considered"),
+  paused: Optional(
+    boolean(
+      "True if moves are paused, so that a recovered shard keeps one voter until they resume",
+    ),
+  ),
 });

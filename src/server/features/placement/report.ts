@@ -58,11 +58,8 @@ export function describePlacement(
   const { version, replicas, isPaused: paused } = table;
   const safety = { isSafe, margin: lowestOf(margins), intendedMargin: margins.intended };
   const overview = { version, replicas, paused, isSettled, ...safety, nodes, shards, moves, plan };
-  const problems = [
-    ...marginProblems(table, margins),
-    ...findProblems(overview, margins),
-    ...blocked,
-  ];
+  const others = margins.isRemoved ? [] : [...findProblems(overview, margins), ...blocked];
+  const problems = [...marginProblems(table, margins), ...others];
   const rate = table.bytesPerSecond !== undefined && { bytesPerSecond: table.bytesPerSecond };
   return { ...overview, ...rate, problems };
 }

@@ -132,6 +132,7 @@ export const placementSchema = namedObject("Placement", {
       kind: oneOf(
         [
           "starting",
+          "removed",
           "paused",
           "no_quorum",
           "dead_node",

@@ -119,6 +119,24 @@ test("one voter of three is short, also before the nodes of a restored cluster h
   assert.match(textOf(alone, surveyOf("1", ["1"], { 1: { expectedNodes: 2 } })), /1 of 3 voters/u);
 });
 
+test("shards with different numbers of voters are described separately", () => {
+  const voters = ["12345", "124", "1", "134"];
+  const one = tableOf("-----", 3, "1");
+  const shards = voters.flatMap((text) => tableOf("-----", 3, text).shards);
+  const table = { ...one, shards };
+  const survey = surveyOf("123", []).map((node) => {
+    const replicas = voters.flatMap((text, shard) => {
+      const replica = { shard, term: 1, quorums: [ids(text)], inSync: ids("123") };
+      return ids(text).includes(node.storeId) ? replica : [];
+    });
+    return { ...node, replicas };
+  });
+  assert.match(
+    marginProblems(table, marginsOf(table, survey))[0]?.text ?? "",
+    /^shard 2 has 1 of 3 .*; shards 1, 3 have 2 of 3 .*; shard 0 has 3 of 5 /u,
+  );
+});
+
 test("a shard is meant to survive a zone only if the zones allow it", () => {
   const zonesOf = (zones: string, replicas: ReplicaCount, voters: string) => {
     const margins = marginsOf(tableOf(zones, replicas, voters), surveyOf(voters, [voters]));
