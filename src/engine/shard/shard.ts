@@ -161,6 +161,7 @@ export class LiveShard implements Shard, ShardData {
         sendSnapshot: (to) => deps.sendSnapshot?.(to) ?? false,
         monotonicMs: () => clock.monotonicMs(),
         onTick: () => this.onTick(),
+        fail: (error) => this.fail(error),
         membersChanged: () => {
           this.checkpointer.request();
           deps.membersChanged?.();

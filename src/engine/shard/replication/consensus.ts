@@ -16,6 +16,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import { isSingleMember, memberIds, reportedMembers } from "../../raft/conf-change.ts";
 import type { RaftNode } from "../../raft/raft.ts";
 import type { Entry, MemberChange, ProgressStatus, RaftNodeStatus } from "../../raft/types.ts";
+import { StorageError } from "../../storage/kv.ts";
 import type { Tombstone } from "../../storage/replica-file.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
 import type { ShardGroup, ShardOptions } from "../shard-port.ts";
@@ -48,6 +49,8 @@ export interface ConsensusDeps extends LoopDeps {
   readonly monotonicMs: () => number;
   /** Called after each full tick. */
   readonly onTick: () => void;
+  /** Stops the shard. */
+  readonly fail: (error: StorageError) => void;
 }
 
 export class Consensus implements ShardGroup, KeepaliveReceiver {
@@ -243,7 +246,22 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   // Events from other replicas
 
   receive(received: ReplicaMessage): void {
-    if (!this.stopped) this.loop.receive(received);
+    if (this.stopped) return;
+    if (!this.provesRollback(received)) this.loop.receive(received);
+    else {
+      const text = `shard ${this.options.shard}: this store is older than what it acknowledged, as after a start from an old copy of the data directory: --rejoin replaces it at the next start`;
+      this.deps.fail(new StorageError("corrupt", text));
+    }
+  }
+
+  /**
+   * A heartbeat commits only entries that this store has acknowledged. If they are missing, so may its
+   * votes be. Only a replica that was dropped earlier explains the gap (`handleHeartbeat`).
+   */
+  private provesRollback({ message }: ReplicaMessage): boolean {
+    const { raft, options } = this;
+    if (message.kind !== "heartbeat" || message.commit <= raft.lastIndex) return false;
+    return message.to === raft.id && message.term >= raft.term && !options.tombstone?.last.index;
   }
 
   acceptKeepalive(from: StoreId): boolean {
