@@ -86,4 +86,13 @@ export const recoveryBugs: readonly Planted[] = [
     test: simulated,
     testName: "from a backup",
   },
+  {
+    id: "RC5",
+    what: "a replica with writes that its shard's recovery lacks is deleted",
+    file: "src/server/cluster/recovery/stopped-stores.ts",
+    find: "      this.directories.markDiverged(shard);\n",
+    put: "",
+    test: "test/sim/nodes/divergence.test.ts",
+    testName: "former majority",
+  },
 ];

@@ -23,6 +23,8 @@ export const healthWarningKinds = [
   "unreachable_node",
   "wrong_clock",
   "foreign_cluster",
+  "diverged_replica",
+  "unlisted_store",
   "clock_set_back",
   ...queueKinds,
   "undelivered_settings",

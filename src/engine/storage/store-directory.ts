@@ -7,6 +7,7 @@
  *                      vote fence  rewritten in place
  *                      current     names the current generation
  *                      db-<g>/     the store
+ *     <root>/diverged-<k>/shard-<n>/   a replica with writes that its shard's recovery lacks
  *
  * Creation is atomic. Every shard is first built as shard-<n>.new, and renaming starts only when
  * all of them are synced. A crash thus leaves either no shard (start over), or some renamed and the
@@ -171,14 +172,45 @@ export function replicaDirectories(
       finishRenames(files, root, [shard], identity);
       return openShardDirectory(files, root, shard, identity);
     },
-    /** Deletes a closed replica. */
+    /** Makes `remove` move a closed replica to a directory `diverged-<k>`, also after a crash. */
+    markDiverged(shard: ShardId) {
+      files.writeSync(`${shardPath(root, shard)}/${divergedName}`, Buffer.alloc(0));
+      files.syncDirectorySync(shardPath(root, shard));
+    },
+    /** Deletes a closed replica, unless it is marked as diverged. */
     async remove(shard: ShardId, tombstone: Tombstone) {
       const { incarnation = 0 } = recordOf(shard);
       writeReplicaFile(files, root, shard, { ...identity, isHeld: false, tombstone, incarnation });
+      moveIfDiverged(files, root, `shard-${shard}`);
       await files.remove(shardPath(root, shard));
       files.syncDirectorySync(root);
     },
   };
+}
+
+const divergedName = "diverged";
+
+function moveIfDiverged(files: Files, root: string, name: string): void {
+  if (!files.existsSync(`${root}/${name}/${divergedName}`)) return;
+  let number = 1;
+  while (files.existsSync(`${root}/${divergedName}-${number}/${name}`)) number++;
+  const target = `${root}/${divergedName}-${number}`;
+  files.makeDirectorySync(target);
+  files.renameSync(`${root}/${name}`, `${target}/${name}`);
+  files.syncDirectorySync(target);
+}
+
+/** Returns the directories with diverged replicas, which `restore` can read. @throws StorageError */
+export function listDiverged(files: Files, root: string): { path: string; shards: number[] }[] {
+  const numbersIn = (path: string, prefix: string) =>
+    files.listSync(path).flatMap((name) => {
+      const digits = new RegExp(`^${prefix}-(\\d+)$`).exec(name)?.[1];
+      return digits === undefined ? [] : Number(digits);
+    });
+  return numbersIn(root, divergedName)
+    .map((number) => `${root}/${divergedName}-${number}`)
+    .map((path) => ({ path, shards: numbersIn(path, "shard").sort((a, b) => a - b) }))
+    .filter(({ shards }) => shards.length > 0);
 }
 
 /** Returns the number of shards that a directory records; null if no record can be read. */
@@ -337,6 +369,7 @@ function removeLeftovers(
     const digits = /^shard-(\d{1,3})(\.new)?$/.exec(name)?.[1];
     const isUnheld = digits !== undefined && !held.includes(Number(digits));
     const isFormer = (recorded.get(name)?.storeId ?? storeId) !== storeId;
+    if (isUnheld) moveIfDiverged(files, root, name);
     if (isUnheld || isFormer) files.removeSync(`${root}/${name}`);
   }
   files.syncDirectorySync(root);

@@ -291,7 +291,12 @@ export class MemberService implements MembersAdmin {
     const node = this.deps.cluster.peerOf(from);
     if (!node) throw new QueueError("no_leader", "the node is not connected");
     const stores = this.stores(node.nodeId);
-    if (node.clusterId !== "" && !stores.includes(from) && ownShard === undefined) {
+    // A recovery that has given up the listed store knows nothing of one that replaced it meanwhile.
+    const fenced = this.deps.cluster.map.table?.fenced?.map(({ storeId }) => storeId) ?? [];
+    const isSuccessor =
+      stores.length > 0 && stores.every((id) => fenced.includes(id)) && !fenced.includes(from);
+    const isKnown = stores.includes(from) || isSuccessor;
+    if (node.clusterId !== "" && !isKnown && ownShard === undefined) {
       throw invalidField(
         "id",
         `${node.nodeId} was removed, and can rejoin only with an empty store`,

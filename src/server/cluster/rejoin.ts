@@ -5,7 +5,7 @@
  */
 import type { StoreId } from "../../common/base/brand.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import type { Logger } from "../../common/base/effects.ts";
+import type { Logger, TimerHandle } from "../../common/base/effects.ts";
 import { readClusterFile } from "../../engine/storage/cluster-file.ts";
 import type { Files } from "../../engine/storage/files.ts";
 import { StorageError } from "../../engine/storage/kv.ts";
@@ -77,7 +77,9 @@ export async function moveDamagedStoreAside(
     }
     files.makeDirectorySync(aside);
     // Move the cluster file first: without it the other files are not used.
-    const own = files.listSync(root).filter((name) => !/^(lock|cluster|aside-\d+)$/.test(name));
+    const own = files
+      .listSync(root)
+      .filter((name) => !/^(lock|cluster|(aside|diverged)-\d+)$/.test(name));
     for (const name of ["cluster", ...own]) {
       if (files.existsSync(`${root}/${name}`))
         files.renameSync(`${root}/${name}`, `${aside}/${name}`);
@@ -129,20 +131,31 @@ export interface RejoinDeps extends Pick<ClusterDeps, "timers" | "logger"> {
   readonly rejoin: boolean;
 }
 
-/** Sends rejoin requests to the peers round robin until the cluster has admitted this store. */
+/**
+ * Sends rejoin requests to the peers round robin while the cluster has not admitted this store. A
+ * recovery of shard 0 may undo an admission.
+ */
 export function startRejoin(deps: RejoinDeps): { stop(): void } {
   const { cluster, calls, timers, logger } = deps;
   let stopped = false;
+  let wasAdmitted = false;
+  let timer: TimerHandle | null = null;
   let attempts = 0;
   let lastLogged = "";
 
   function sendRequest(): void {
     const { isAdmitted, bootstrappedShard: shard, map } = cluster;
     // A hash-routed node is in its own version 0, but perhaps not in the table that it gets later.
-    if (stopped || (isAdmitted && map.version > 0)) return;
+    wasAdmitted ||= isAdmitted && map.version > 0;
+    if (wasAdmitted && shard !== null) return;
+    // A node that is removed while it runs stays out.
+    if (isAdmitted || (wasAdmitted && cluster.isRemoved)) {
+      retryLater();
+      return;
+    }
     const peers = cluster.joinedPeers();
     const next = peers[attempts++ % Math.max(1, peers.length)];
-    if (!next || isAdmitted || (shard === null && !deps.rejoin)) {
+    if (!next || (shard === null && !deps.rejoin)) {
       retryLater();
       return;
     }
@@ -160,13 +173,14 @@ export function startRejoin(deps: RejoinDeps): { stop(): void } {
   }
 
   function retryLater(): void {
-    timers.after(constants.rejoinMs, sendRequest);
+    if (!stopped) timer = timers.after(constants.rejoinMs, sendRequest);
   }
 
   retryLater();
   return {
     stop: () => {
       stopped = true;
+      timer?.cancel();
     },
   };
 }

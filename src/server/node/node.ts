@@ -557,6 +557,7 @@ export class QueueNode implements ManagedNode {
       () => (tls ? findExpiringCertificate(nodeId, tls.validity, clock.wallMs()) : []),
     ];
     for (const check of checks) this.health?.addCheck(check);
+    if (this.isPrimary) this.health?.addViolationCheck(() => this.recovery?.warnings.find() ?? []);
     this.health?.addViolationCheck(() =>
       features.flatMap((feature) => feature.findViolations?.(context) ?? []),
     );

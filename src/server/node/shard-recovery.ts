@@ -8,6 +8,7 @@ import type { ReplicaHost } from "../cluster/placement/replica-host.ts";
 import { RecoveryAgent } from "../cluster/recovery/agent.ts";
 import { RecoveryService, type RecoveryServiceDeps } from "../cluster/recovery/service.ts";
 import { StoppedStores } from "../cluster/recovery/stopped-stores.ts";
+import { RecoveryWarnings } from "../cluster/recovery/warnings.ts";
 import { type Config, ConfigError } from "../config/config.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
 import { moduleRegistry } from "./features.ts";
@@ -27,7 +28,7 @@ export function createShardRecovery(parts: ShardRecoveryParts) {
   const { files, engine } = host;
   const root = config.storage.path;
   const access = { files, engine, registry: moduleRegistry };
-  const stores = new StoppedStores({ ...access, root, identity });
+  const stores = new StoppedStores({ ...access, logger: effects.logger, root, identity });
   const agent = new RecoveryAgent({ ...effects, ...access, network, replicas, stores });
   const checkSpace = (bytes: number) => {
     const { freeBytes, reserveBytes } = sampleFreeSpace(files, root);
@@ -44,5 +45,9 @@ export function createShardRecovery(parts: ShardRecoveryParts) {
       throw new QueueError("invalid_argument", `backup: ${error.message}`, { field: "backup" });
     }
   };
-  return { agent, service: new RecoveryService({ ...effects, network, agent, stores, unpack }) };
+  return {
+    agent,
+    service: new RecoveryService({ ...effects, network, agent, stores, unpack }),
+    warnings: new RecoveryWarnings({ clock: effects.clock, files, root, cluster: network.cluster }),
+  };
 }

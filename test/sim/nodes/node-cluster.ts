@@ -58,6 +58,8 @@ export class ClusterNode {
   failsInstalls = false;
   /** Whether no store can be created. */
   failsCreates = false;
+  /** Receives fatal errors and those in the log, which by default fail the script. */
+  onError = (error: unknown) => this.cluster.fail(error);
   private readonly cluster: NodeCluster;
   private readonly machine: MachineClock;
   private readonly random: Stream;
@@ -118,12 +120,12 @@ export class ClusterNode {
     };
     const argv = Object.entries(settings).map(([key, value]) => `--${key}=${value}`);
     const { config } = parseConfig({ argv, env: {}, files: noFiles });
-    const proc = new ProcessTime(this.machine, (error) => cluster.fail(error));
+    const proc = new ProcessTime(this.machine, (error) => this.onError(error));
     this.proc = proc;
     this.metrics = createMetrics();
     const logger: Logger = {
       ...quiet,
-      error: (...line) => cluster.fail(new Error(`${id} logs ${JSON.stringify(line)}`)),
+      error: (...line) => this.onError(new Error(`${id} logs ${JSON.stringify(line)}`)),
       child: () => logger,
     };
     const effects = { clock: proc, timers: proc, random: this.random.source, logger };

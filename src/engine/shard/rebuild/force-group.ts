@@ -28,6 +28,8 @@ type Vote = Parameters<typeof LogStore.open>[1];
 export interface GroupState {
   readonly applied: AppliedPoint;
   readonly last: AppliedPoint;
+  /** The last entry that may have changed the state. Elections and membership changes do not. */
+  readonly lastWrite: AppliedPoint;
   readonly membership: ConfState;
   readonly members: GroupMembers;
   /** The wall time of the last entry that has one, by the last checkpoint's offset; 0 if none does. */
@@ -55,14 +57,16 @@ async function open(
   const log = await LogStore.open(kv, vote, applied.index, first);
   const lastIndex = log.lastIndex();
   let timeMs = state.counters.timeMs;
-  for (const { type, data } of entriesAfter(log, applied.index)) {
-    if (type === "normal" && data.length > 0)
-      timeMs = Math.max(timeMs, new EntryReader(registry, data).timeMs);
+  let lastWrite = applied;
+  for (const { type, data, index, term } of entriesAfter(log, applied.index)) {
+    if (type !== "normal" || data.length === 0) continue;
+    timeMs = Math.max(timeMs, new EntryReader(registry, data).timeMs);
+    lastWrite = { index, term };
   }
   const last = { index: lastIndex, term: log.term(lastIndex) };
   const { membership } = log.initialState();
   const wallMs = state.wall.of(timeMs);
-  return { log, group: { applied, last, membership, members: log.members, wallMs } };
+  return { log, group: { applied, last, lastWrite, membership, members: log.members, wallMs } };
 }
 
 export function entriesAfter(log: LogStore, index: number): readonly Entry[] {

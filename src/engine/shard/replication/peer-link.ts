@@ -106,8 +106,8 @@ export class PeerLink implements TransportListener {
     const { transport } = this;
     const send = (to: StoreId, channel: Channel, type: number, parts: readonly Uint8Array[]) => {
       if (incarnation === 0) return transport.send(to, channel, group, type, parts);
-      const head = new ByteWriter(7);
-      head.u48(incarnation);
+      const head = new ByteWriter(9);
+      head.u64(incarnation);
       head.u8(type);
       return transport.send(to, channel, group, shardFrames.recovered, [head.finish(), ...parts]);
     };
@@ -185,7 +185,7 @@ export class PeerLink implements TransportListener {
 
   private shardFrame(from: StoreId, channel: Channel, group: number, outer: number, frame: Buffer) {
     const input = outer === shardFrames.recovered ? new ByteReader(frame) : null;
-    const incarnation = input?.u48() ?? 0;
+    const incarnation = input?.u64() ?? 0;
     const type = input?.u8() ?? outer;
     const body = input?.bytes(input.left) ?? frame;
     if (type === shardFrames.raft) this.deliver(from, group, body, incarnation);

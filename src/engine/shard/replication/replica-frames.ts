@@ -17,7 +17,7 @@ export const shardFrames = {
   snapshotChunk: 3,
   /** The receiver's progress, rejection or completion of a snapshot. */
   snapshotResponse: 4,
-  /** Wraps every frame of a recovered shard: its incarnation (u48), the type (u8) and the body. */
+  /** Wraps every frame of a recovered shard: its incarnation (u64), the type (u8) and the body. */
   recovered: 5,
 } as const;
 

@@ -5,8 +5,8 @@ import type {
   SnapshotStatus,
 } from "../../../engine/shard/replication/snapshot-sender.ts";
 import {
-  incarnationOf,
   isListed,
+  isReplaced,
   isSoleHolder,
   type PlacementNode,
   type PlacementTable,
@@ -62,7 +62,7 @@ export function leadersOf(
     for (const led of peers.announcementOf(storeId)?.led ?? []) {
       const { shard, term, incarnation = 0 } = led;
       // The node has yet to learn that the shard was recovered without it.
-      if (isMember && incarnation < (incarnationOf(table, shard)?.id ?? 0)) continue;
+      if (isMember && isReplaced(table, shard, incarnation)) continue;
       // A store that is not listed may have created an empty shard in place of one that exists.
       if (!isMember && !isSoleHolder(table, shard, nodeId)) continue;
       if (term > (leaders.get(shard)?.term ?? -1)) leaders.set(shard, { ...led, storeId });

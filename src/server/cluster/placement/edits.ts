@@ -92,7 +92,7 @@ export function replaceStore(table: PlacementTable, node: NewNode, ownShard = -1
   const isSame = shards.every((shard, id) => shard === table.shards[id]);
   const begun = { id: version, firstVoter: storeId, nodeId, source: "replica" } as const;
   const incarnations = table.incarnations?.map((one) =>
-    one.shard === ownShard ? { ...one, ...begun, lastIndex: 0, completeMs: 0 } : one,
+    one.shard === ownShard ? { ...one, ...begun, lastIndex: 0, lastTerm: 0, completeMs: 0 } : one,
   );
   const taken = isSame ? table : { ...table, shards, ...(incarnations && { incarnations }) };
   return addNode(changeNodes(taken, isFormer, { state: "removing" }), node);

@@ -31,6 +31,7 @@ import {
   incarnationOf,
   isBeginning,
   isListed,
+  isReplaced,
   isSoleHolder,
 } from "./table.ts";
 
@@ -41,6 +42,7 @@ export type InitialLogs = (shard: ShardId) => LogStart | null;
 export interface FormerReplicas {
   /** Prepares the first replica of an incarnation. @throws QueueError if it must be repeated later */
   continueAlone(incarnation: Incarnation): Promise<void>;
+  /** Removes a replica, and keeps a copy if it may have writes that the shard now lacks. */
   discard(shard: ShardId): Promise<void>;
 }
 
@@ -55,7 +57,7 @@ export interface ReplicaHostDeps extends Pick<Effects, "timers" | "logger"> {
    * the replica is closed but stays on disk. Call `sync` after a change.
    */
   readonly runs?: (shard: ShardId) => boolean;
-  readonly directories: ReplicaDirectories;
+  readonly directories: Omit<ReplicaDirectories, "markDiverged">;
   /** @param changed - see `ReplicaDeps.changed` */
   readonly open: (
     directory: ShardDirectory,
@@ -168,7 +170,7 @@ export class ReplicaHost {
   private isFenced(shard: ShardId, { incarnation }: { readonly incarnation: number }): boolean {
     const { storeId, former } = this.deps;
     const table = this.map?.table;
-    if (!table || !former || incarnation >= (incarnationOf(table, shard)?.id ?? 0)) return false;
+    if (!table || !former || !isReplaced(table, shard, incarnation)) return false;
     // The new store of a hash-routed node is about to take over its shard.
     return isListed(table, storeId) || !isSoleHolder(table, shard, former.nodeId);
   }

@@ -61,8 +61,11 @@ export interface Incarnation {
   /** The store that begins the group, and its node. */
   readonly firstVoter: StoreId;
   readonly nodeId: string;
-  /** The last log index of the source. */
+  /** The id of the incarnation that the source belongs to; for a backup, the one that was lost. */
+  readonly follows: number;
+  /** The last log entry of the source. */
   readonly lastIndex: number;
+  readonly lastTerm: number;
   /** The source has every write that was acknowledged before this time, Unix ms. */
   readonly completeMs: number;
   readonly beganMs: number;
@@ -101,6 +104,14 @@ export interface PlacementTable {
 
 export function incarnationOf(table: PlacementTable, shard: number): Incarnation | undefined {
   return table.incarnations?.find((one) => one.shard === shard);
+}
+
+/**
+ * Returns whether a recovery has replaced an incarnation. That may have the higher id, if it was
+ * begun by a table that has lost against a concurrent recovery of shard 0.
+ */
+export function isReplaced(table: PlacementTable, shard: number, id: number): boolean {
+  return id !== (incarnationOf(table, shard)?.id ?? 0) && id <= table.version;
 }
 
 /** Returns whether a shard is being recovered, and its first voter has yet to report that it serves. */

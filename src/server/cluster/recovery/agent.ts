@@ -187,7 +187,6 @@ export class RecoveryAgent implements FormerReplicas {
   }
 
   discard(shard: ShardId): Promise<void> {
-    this.deps.logger.warn("discarding a replica from before its shard's recovery", { shard });
-    return this.deps.stores.discard(shard);
+    return this.deps.stores.discard(shard, incarnationOf(this.table, shard));
   }
 }

@@ -104,20 +104,51 @@ export function beginIncarnations(
   return { ...table, version, shards, incarnations, fenced };
 }
 
+/**
+ * Returns whether an incarnation is certain to have every committed entry of a replaced replica.
+ * @param current - absent if the shard continues with its original group
+ */
+export function isContainedIn(
+  { incarnation, last, wallMs }: Omit<ReplicaReport, "quorums">,
+  current: Incarnation | undefined,
+): boolean {
+  // Index 1 stands for the bootstrap.
+  if (last.index <= 1) return true;
+  if (current?.follows !== incarnation) return false;
+  // A backup may be of another group, so that its log position alone proves nothing.
+  if (current.source === "backup" && wallMs > current.completeMs) return false;
+  return (last.term - current.lastTerm || last.index - current.lastIndex) <= 0;
+}
+
+/** 2025-01-01. The terms and table versions of recoveries count time from here. */
+export const recoveryEpochMs = 1_735_689_600_000;
+
 /** More changes than a lost group of shard 0 can have made to the table. */
-const versionsPerNode = 1e7;
-const versionsPerRound = 1000 * versionsPerNode;
+const lostVersionsMax = 1e7;
+const versionsPerNode = 1e5;
+/** A node is listed twice while it replaces its store. */
+const versionsPerRound = 2 * constants.peers * versionsPerNode;
+const roundMs = 10_000;
+/** 95 years. It keeps versions below 2^53 whatever the clock says. */
+const roundsByClockMax = 3e8;
 
 /**
  * Returns the table version for a recovery of shard 0, which no log can order. Like a ballot in Paxos,
  * it exceeds every version that the nodes have seen or reserved, and no other node chooses it.
+ *
+ * It also rises with time, so that of two recoveries that know nothing of each other the later one wins:
+ * its operator has given up the other side, and its fencing tokens are the higher ones. A wrong clock
+ * changes only the winner.
  */
 export function versionAfterLoss(
   table: PlacementTable,
   inspections: Inspections,
   self: StoreId,
+  nowMs: number,
 ): number {
   const highest = Math.max(table.version, ...[...inspections.values()].map((one) => one.reserved));
+  const next = Math.floor((highest + lostVersionsMax) / versionsPerRound) + 1;
+  const byClock = Math.min(Math.floor((nowMs - recoveryEpochMs) / roundMs), roundsByClockMax);
   const index = table.nodes.findIndex(({ storeId }) => storeId === self);
-  return (Math.floor(highest / versionsPerRound) + 1) * versionsPerRound + index * versionsPerNode;
+  return Math.max(next, byClock) * versionsPerRound + index * versionsPerNode;
 }

@@ -6,7 +6,8 @@
  *    before it, and everything after it is derived from the table, so a recovery resumes after any crash.
  * 3. Every node stops its replica of an earlier incarnation. The first voter makes its store a group of
  *    one (stopped-stores.ts), and serves.
- * 4. The others delete their replicas, and the planner adds voters as for any other shard.
+ * 4. The others delete their replicas, or set aside those with writes that the source lacks. The planner
+ *    adds voters as for any other shard.
  *
  * A node that is absent in step 1 loses its copy, however good. So every node remembers which ones the last
  * dry run has shown to be unreachable, and the absence of any other holder refuses the recovery.
@@ -17,6 +18,7 @@ import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import type { AppliedPoint } from "../../../engine/shard/checkpoint.ts";
 import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { Network } from "../network.ts";
 import { leadersOf } from "../placement/cluster-map.ts";
@@ -64,7 +66,7 @@ export interface RecoveryOutcome {
 export interface UnpackedShard {
   readonly shard: number;
   readonly kvPath: string;
-  readonly lastIndex: number;
+  readonly last: AppliedPoint;
   readonly wallMs: number;
 }
 
@@ -252,7 +254,7 @@ export class RecoveryService {
 
   /** The positions of a backup and a replica may be of different incarnations, so time decides. */
   private chooseSource(
-    { nodes }: PlacementTable,
+    table: PlacementTable,
     shard: number,
     inspections: Inspections,
     backup: UnpackedShard | undefined,
@@ -265,8 +267,10 @@ export class RecoveryService {
       shard,
       source: replica ? "replica" : backup ? "backup" : "empty",
       firstVoter,
-      nodeId: nodes.find(({ storeId }) => storeId === firstVoter)?.nodeId ?? "",
-      lastIndex: replica?.last.index ?? backup?.lastIndex ?? 0,
+      nodeId: table.nodes.find(({ storeId }) => storeId === firstVoter)?.nodeId ?? "",
+      follows: replica?.incarnation ?? incarnationOf(table, shard)?.id ?? 0,
+      lastIndex: (replica ?? backup)?.last.index ?? 0,
+      lastTerm: (replica ?? backup)?.last.term ?? 0,
       completeMs: (replica ?? backup)?.wallMs ?? 0,
       beganMs: this.deps.clock.wallMs(),
       minToken,
@@ -296,7 +300,7 @@ export class RecoveryService {
       return;
     }
     // If this node stopped with a table that no other has seen, it must not supersede a later attempt.
-    const version = versionAfterLoss(table, inspections, this.self);
+    const version = versionAfterLoss(table, inspections, this.self, this.deps.clock.wallMs());
     const reserve = (id: StoreId) => agent.ask(id, 0, { kind: "reserve", version });
     if ((await Promise.all([...inspections.keys()].map(reserve))).includes(false))
       throw busy("another node is recovering shard 0");

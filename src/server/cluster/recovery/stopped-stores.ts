@@ -7,6 +7,7 @@
  */
 import { type ShardId, toShardId, toStoreId, toTerm } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import type { Logger } from "../../../common/base/effects.ts";
 import { readState } from "../../../engine/shard/checkpoint.ts";
 import { forceGroup, inspectGroup } from "../../../engine/shard/rebuild/force-group.ts";
 import { resumeStores } from "../../../engine/shard/rebuild/resume.ts";
@@ -27,16 +28,15 @@ import {
 import { createVoteFile, type Vote } from "../../../engine/storage/vote-file.ts";
 import type { StoreAccess } from "../../ops/recover/recover.ts";
 import type { Incarnation } from "../placement/table.ts";
-import type { ReplicaReport } from "./plan.ts";
+import { isContainedIn, type ReplicaReport, recoveryEpochMs } from "./plan.ts";
 
 export interface StoppedStoresDeps extends StoreAccess {
+  readonly logger: Logger;
   readonly root: string;
   readonly identity: StoreIdentity;
 }
 
 const reservedName = "reserved";
-/** 2025-01-01; see `raiseTerm`. */
-const termsStartMs = 1_735_689_600_000;
 
 /** Its methods throw StorageError. */
 export class StoppedStores {
@@ -85,7 +85,7 @@ export class StoppedStores {
       const directory = this.directories.find(shard);
       if (!directory) return null;
       const { incarnation } = directory;
-      if (incarnation >= current) throw new StorageError("locked", `shard ${shard} is opening`);
+      if (incarnation === current) throw new StorageError("locked", `shard ${shard} is opening`);
       return this.withStore(directory, async (kv, vote) => {
         const { last } = await inspectGroup(kv, vote, emptyLogStart, registry);
         const home = { shard, shards: identity.shardCount };
@@ -96,9 +96,37 @@ export class StoppedStores {
     });
   }
 
-  /** Deletes a replica. What it has promised to its group does not bind the next incarnation. */
-  discard(shard: ShardId): Promise<void> {
-    return this.inTurn(() => this.directories.remove(shard, noTombstone));
+  /** @param current - absent if the shard continues with its original group */
+  discard(shard: ShardId, current: Incarnation | undefined): Promise<void> {
+    return this.inTurn(() => this.remove(shard, current));
+  }
+
+  /**
+   * Deletes a replica, or sets it aside if it may have writes that the current incarnation lacks. What
+   * it has promised to its group does not bind that incarnation.
+   */
+  private async remove(shard: ShardId, current: Incarnation | undefined): Promise<void> {
+    const { logger } = this.deps;
+    const directory = this.directories.find(shard);
+    if (directory && (await this.hasDiverged(directory, current))) {
+      logger.warn("setting aside a replica with writes that its shard's recovery lacks", { shard });
+      this.directories.markDiverged(shard);
+    } else if (directory) {
+      logger.warn("discarding a replica from before its shard's recovery", { shard });
+    }
+    await this.directories.remove(shard, noTombstone);
+  }
+
+  private async hasDiverged(directory: ShardDirectory, current: Incarnation | undefined) {
+    try {
+      const { lastWrite: last, wallMs } = await this.withStore(directory, (kv, vote) =>
+        inspectGroup(kv, vote, emptyLogStart, this.deps.registry),
+      );
+      return !isContainedIn({ incarnation: directory.incarnation, last, wallMs }, current);
+    } catch (error) {
+      if (error instanceof StorageError && error.code === "corrupt") return true;
+      throw error;
+    }
   }
 
   private stagedPath(shard: number): string {
@@ -118,15 +146,16 @@ export class StoppedStores {
    * whole node. Every step can be repeated, and the last one records the incarnation.
    */
   continueAlone(
-    { id, shard: number, source, minToken }: Incarnation,
+    incarnation: Incarnation,
     settings: SettingsCopy | null,
     nowMs: number,
   ): Promise<void> {
     const { files, root, registry, identity } = this.deps;
-    const shard = toShardId(number);
+    const { id, source, minToken } = incarnation;
+    const shard = toShardId(incarnation.shard);
     return this.inTurn(async () => {
-      if (source === "empty") await this.createEmpty(shard);
-      if (source === "backup") await this.installStaged(shard);
+      if (source === "empty") await this.createEmpty(shard, incarnation);
+      if (source === "backup") await this.installStaged(shard, incarnation);
       const directory = this.directories.find(shard);
       if (!directory) throw new StorageError("missing", `${shardPath(root, shard)} is gone`);
       const first = bootstrapLogStart([identity.storeId], []);
@@ -148,7 +177,7 @@ export class StoppedStores {
    * `restore` know no incarnations, and take the higher term for the newer one.
    */
   private async raiseTerm({ path }: ShardDirectory, nowMs: number): Promise<void> {
-    const minutes = Math.floor((nowMs - termsStartMs) / 60_000);
+    const minutes = Math.floor((nowMs - recoveryEpochMs) / 60_000);
     const term = toTerm(Math.max(0, Math.min(minutes, constants.raftTermStep / 2)));
     const voteFile = createVoteFile(this.deps.files, path);
     try {
@@ -158,18 +187,18 @@ export class StoppedStores {
     }
   }
 
-  private async createEmpty(shard: ShardId): Promise<void> {
-    await this.directories.remove(shard, noTombstone);
+  private async createEmpty(shard: ShardId, incarnation: Incarnation): Promise<void> {
+    await this.remove(shard, incarnation);
     await this.directories.create(shard);
   }
 
   /** Makes the staged store the second generation of an empty replica. */
-  private async installStaged(shard: ShardId): Promise<void> {
+  private async installStaged(shard: ShardId, incarnation: Incarnation): Promise<void> {
     const { files, root } = this.deps;
     const path = shardPath(root, shard);
     const installed = generationPath(path, 2);
     if (files.existsSync(this.stagedPath(shard))) {
-      await this.createEmpty(shard);
+      await this.createEmpty(shard, incarnation);
       files.renameSync(this.stagedPath(shard), installed);
     }
     for (const directory of [installed, path, root]) files.syncDirectorySync(directory);

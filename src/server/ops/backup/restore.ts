@@ -211,7 +211,7 @@ class Restore {
         const { last, wallMs } = groups[i] as GroupState;
         await this.release(shard, identity);
         const { kvPath } = openShardDirectory(files, stagingPath, shard, identity);
-        unpacked.push({ shard, kvPath, lastIndex: last.index, wallMs });
+        unpacked.push({ shard, kvPath, last, wallMs });
       }
       return await use(unpacked);
     } finally {

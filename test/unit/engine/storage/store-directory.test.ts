@@ -7,10 +7,12 @@ import { createFenceFile } from "../../../../src/engine/storage/fence-file.ts";
 import { filesystemKind } from "../../../../src/engine/storage/filesystem-kind.ts";
 import { readHeader, writeHeader } from "../../../../src/engine/storage/header-file.ts";
 import { type Kv, StorageError } from "../../../../src/engine/storage/kv.ts";
+import { noTombstone } from "../../../../src/engine/storage/replica-file.ts";
 import {
   type DataDirectory,
   type DataDirectoryDeps,
   type DataDirectoryOptions,
+  listDiverged,
   openDataDirectory,
   replicaDirectories,
 } from "../../../../src/engine/storage/store-directory.ts";
@@ -78,6 +80,29 @@ async function made(disk: VirtualDisk): Promise<DataDirectory> {
 }
 
 describe("data directory", () => {
+  it("keeps a diverged replica, wherever a power loss interrupts its removal", async () => {
+    const shard = toShardId(1);
+    for (let steps = 0, isDone = false; !isDone; steps++) {
+      const disk = createDisk(steps + 1);
+      const { identity } = await made(disk);
+      let left = steps;
+      const step = () => assert.ok(left-- > 0, "power loss");
+      const directories = replicaDirectories(depsOf(disk, { step }), "/data", identity);
+      try {
+        directories.markDiverged(shard);
+        await directories.remove(shard, noTombstone);
+        isDone = true;
+      } catch (error) {
+        assert.match(String(error), /power loss/u);
+      }
+      disk.crash("power");
+      const isHeld = (await open(disk)).shards.some((one) => one.shard === shard);
+      const expected: object[] =
+        isHeld && !isDone ? [] : [{ path: "/data/diverged-1", shards: [1] }];
+      assert.deepEqual(listDiverged(createMemoryFiles(disk), "/data").slice(0, 1), expected);
+    }
+  });
+
   it("is created with one identity in every shard, and found again", async () => {
     const disk = createDisk();
     const first = await open(disk);

@@ -15,11 +15,16 @@ import {
 } from "../../../../src/server/cluster/placement/cluster-map.ts";
 import { replaceStore } from "../../../../src/server/cluster/placement/edits.ts";
 import { advanceTable, initialTable } from "../../../../src/server/cluster/placement/planner.ts";
-import { incarnationOf, isBeginning } from "../../../../src/server/cluster/placement/table.ts";
+import {
+  incarnationOf,
+  isBeginning,
+  isReplaced,
+} from "../../../../src/server/cluster/placement/table.ts";
 import { invalidFieldOf } from "../../../../src/server/cluster/placement/table-codec.ts";
 import {
   beginIncarnations,
   bestReplicaOf,
+  isContainedIn,
   type ReplicaReport,
   type ShardInspection,
   versionAfterLoss,
@@ -35,7 +40,15 @@ const nodeOf = (storeId: StoreId) => {
 const table = { ...initialTable(ids.map(nodeOf), 1, 5, "c"), version: 4 };
 const everyone = { announcementOf: () => blankAnnouncement };
 const order = { shard: 0, source: "replica", firstVoter: a, nodeId: "n1" } as const;
-const begun = { ...order, lastIndex: 9, completeMs: 1, beganMs: 2, minToken: 0 };
+const begun = {
+  ...order,
+  follows: 0,
+  lastIndex: 9,
+  lastTerm: 2,
+  completeMs: 1,
+  beganMs: 2,
+  minToken: 0,
+};
 
 function holding(replica: Partial<ReplicaReport> | null, more: Partial<ShardInspection> = {}) {
   const usual = { incarnation: 0, last: { term: 2, index: 9 }, wallMs: 1, quorums: [ids] };
@@ -82,10 +95,35 @@ test("the other holders keep their replicas until the first voter serves", () =>
 });
 
 test("attempts to recover shard 0 get distinct versions, above any that is reserved", () => {
-  const versions = ids.map((id) => versionAfterLoss(table, new Map(), id));
+  const versions = ids.map((id) => versionAfterLoss(table, new Map(), id, 0));
   assert.equal(new Set(versions).size, ids.length);
   const reserved = Math.max(...versions);
-  assert.ok(versionAfterLoss(table, new Map([[b, holding(null, { reserved })]]), a) > reserved);
+  assert.ok(versionAfterLoss(table, new Map([[b, holding(null, { reserved })]]), a, 0) > reserved);
+});
+
+test("of two recoveries of shard 0 the later one has the higher version, and no clock overflows it", () => {
+  const at = (id: StoreId, nowMs: number) => versionAfterLoss(table, new Map(), id, nowMs);
+  assert.ok(at(a, 1.8e12 + 10_000) > at(e, 1.8e12));
+  assert.ok(Number.isSafeInteger(at(e, 1e15)));
+});
+
+test("a replica is contained in a recovery only if it is empty, or a prefix of the source", () => {
+  const current = { ...begun, id: 5 };
+  const replica = { incarnation: 0, last: { term: 2, index: 9 }, wallMs: 2 };
+  assert.ok(isContainedIn(replica, current));
+  assert.ok(isContainedIn({ ...replica, incarnation: 7, last: { term: 0, index: 0 } }, current));
+  assert.ok(!isContainedIn({ ...replica, last: { term: 2, index: 10 } }, current));
+  assert.ok(!isContainedIn({ ...replica, last: { term: 3, index: 8 } }, current));
+  assert.ok(!isContainedIn({ ...replica, incarnation: 4 }, current));
+  assert.ok(!isContainedIn({ ...replica, incarnation: 4 }, undefined));
+  assert.ok(!isContainedIn(replica, { ...current, source: "backup" }));
+});
+
+test("an incarnation that a newer table does not know is replaced, even by the original group", () => {
+  assert.deepEqual(
+    [0, 3, 5].map((id) => isReplaced(table, 0, id)),
+    [false, true, false],
+  );
 });
 
 test("a store that takes over a recovered shard begins another incarnation", () => {

@@ -1,0 +1,153 @@
+/** Nodes return with a history that differs from their cluster's. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { exitCodeOf, exitCodes } from "../../../src/server/config/exit-code.ts";
+import type { RecoveryReport } from "../../../src/server/features/placement/recovery-report.ts";
+import { createMemoryFiles } from "../memory-files.ts";
+import { newFile, type VirtualDisk } from "../virtual-disk.ts";
+import { type ClusterNode, NodeCluster } from "./node-cluster.ts";
+import { attempt, partition, recoverRoute, until, untilWhole } from "./recovery-checks.ts";
+
+const setup = { nodes: 3, settings: { "storage.numShards": 2, replicas: 3, rejoin: true } };
+type Nodes = [ClusterNode, ClusterNode, ClusterNode];
+
+/** Creates tasks in every shard. */
+async function create(cluster: NodeCluster, via: ClusterNode, tag: string): Promise<string[]> {
+  const ids: string[] = [];
+  for (let i = 0; i < 8; i++) {
+    const body = { queue: "q", payload: `payload-${tag}`, idempotencyKey: tag + i };
+    const send = () => attempt<{ id: string }>(cluster, via, ["POST /v1/tasks", body]);
+    ids.push((await until(cluster, "a create", send)).id);
+  }
+  return ids;
+}
+
+async function countStored(via: ClusterNode, ids: readonly string[]): Promise<number> {
+  const responses = await Promise.all(ids.map((id) => via.send(`GET /v1/tasks/${id}`)));
+  return responses.filter(({ status }) => status === 200).length;
+}
+
+async function recover(cluster: NodeCluster, via: ClusterNode): Promise<void> {
+  await cluster.sleep(4_000);
+  const { shards } = await via.call<RecoveryReport>(recoverRoute, { acceptLoss: true });
+  assert.equal(shards.filter(({ state }) => state === "recovered").length, 2);
+}
+
+async function problemsOf(via: ClusterNode): Promise<string> {
+  return (await via.call<{ problems: string[] }>("GET /v1/admin/overview")).problems.join("\n");
+}
+
+test("the writes of a former majority are set aside, and reported until they are deleted", () =>
+  NodeCluster.run(setup, async (cluster) => {
+    const [n1, n2, n3] = cluster.nodes as Nodes;
+    for (const node of [n1, n2]) node.kill();
+    await recover(cluster, n3);
+    const kept = await create(cluster, n3, "kept");
+    n3.kill();
+    await Promise.all([n1.start(), n2.start()]);
+    await create(cluster, n1, "lost");
+    await n3.start();
+    await cluster.sleep(2_000);
+    await untilWhole(cluster, n3, 3);
+    assert.equal(await countStored(n1, kept), 8);
+
+    n1.kill();
+    n1.disk.crash("power");
+    await n1.start();
+    await cluster.sleep(6_000);
+    assert.match(await problemsOf(n3), /node n1: .* \/data\/diverged-1 \(shards 0, 1\)/u);
+    for (const { disk } of [n1, n2]) createMemoryFiles(disk).removeSync("/data/diverged-1");
+    await cluster.sleep(6_000);
+    assert.doesNotMatch(await problemsOf(n3), /diverged/u);
+  }));
+
+test("a replica that has nothing more than the recovered shard is deleted without a warning", () =>
+  NodeCluster.run(setup, async (cluster) => {
+    const [n1, n2, n3] = cluster.nodes as Nodes;
+    await create(cluster, n1, "kept");
+    await cluster.sleep(500);
+    for (const node of [n1, n2]) node.kill();
+    await recover(cluster, n3);
+    await Promise.all([n1.start(), n2.start()]);
+    await untilWhole(cluster, n3, 3);
+    assert.ok(!cluster.nodes.some(({ disk }) => disk.find("/data/diverged-1")));
+  }));
+
+for (const rejoin of [true, false]) {
+  const outcome = rejoin ? "joins again" : "is told to rejoin";
+  test(`the later of two recoveries wins, and a new store of the losing side ${outcome}`, () =>
+    NodeCluster.run(setup, async (cluster) => {
+      const [n1, n2, n3] = cluster.nodes as Nodes;
+      for (const node of [n1, n2]) node.kill();
+      await recover(cluster, n3);
+      n1.wipe();
+      await n1.start();
+      await until(cluster, "n1 has joined", () => !!n1.disk.find("/data/shard-0"));
+      const lost = await create(cluster, n3, "lost");
+      if (!rejoin) {
+        n1.kill();
+        await n1.start({ rejoin });
+      }
+
+      partition(cluster, [n2]);
+      await n2.start();
+      await recover(cluster, n2);
+      const kept = await create(cluster, n2, "kept");
+      cluster.net.healAll();
+      await cluster.sleep(6_000);
+      if (!rejoin) {
+        assert.match(await problemsOf(n2), /node n1 runs, .* restart it with --rejoin/u);
+        n1.kill();
+        await n1.start();
+      }
+      await untilWhole(cluster, n2, 3);
+      assert.deepEqual([await countStored(n1, kept), await countStored(n1, lost)], [8, 0]);
+      await cluster.sleep(6_000);
+      const problems = await problemsOf(n2);
+      assert.match(problems, /node n3: .* \/data\/diverged-1 \(shards 0, 1\)/u);
+      assert.doesNotMatch(problems, /--rejoin|no response/u);
+    }));
+}
+
+function copyTree(from: VirtualDisk, to: VirtualDisk, path: string): void {
+  createMemoryFiles(to).makeDirectorySync(path);
+  const { entries, store } = from.directory(path);
+  for (const [name, node] of entries) {
+    if (node.kind === "directory") copyTree(from, to, `${path}/${name}`);
+    else to.directory(path).entries.set(name, newFile(Buffer.from(node.data)));
+  }
+  if (!store) return;
+  const keys = Array.from({ length: store.rows.size }, (_, i) => store.rows.keyAt(i));
+  to.makeStore(path).append(keys.map((key) => ({ key, record: store.rows.get(key) ?? null })));
+}
+
+test("a node that starts from an old copy of its directory exits as for a bad store, and then rejoins", () =>
+  NodeCluster.run(setup, async (cluster) => {
+    const [n1, , n3] = cluster.nodes as Nodes;
+    await n3.stop();
+    const current = n3.disk;
+    n3.wipe();
+    const old = n3.disk;
+    copyTree(current, old, "/data");
+    n3.disk = current;
+    await n3.start();
+    await untilWhole(cluster, n1, 3);
+    const ids = await create(cluster, n1, "later");
+    await cluster.sleep(500);
+    n3.kill();
+
+    const errors: unknown[] = [];
+    n3.onError = (error) => void errors.push(error);
+    n3.disk = old;
+    await n3.start();
+    await until(cluster, "n3 exits", () => errors.length > 0);
+    n3.kill();
+    assert.match(String(errors[0]), /this store is older than what it acknowledged/u);
+    assert.equal(exitCodeOf(errors[0]), exitCodes.storage);
+
+    await n3.start();
+    assert.ok(old.find("/data/aside-1/shard-0"));
+    await until(cluster, "n3 is ready", () => attempt(cluster, n3, ["GET /readyz"]));
+    await untilWhole(cluster, n1, 3);
+    assert.equal(await countStored(n3, ids), 8);
+  }));
