@@ -105,9 +105,41 @@ test("the running tasks of a queue that joins a limit count in all shards", asyn
       create(next),
       { kind: "wait", ms: 500 },
       request("PUT /queues/:queue", { queue: "a" }, { limits: ["m"] }),
+      request(claimRoute, {}, {}),
       { kind: "wait", ms: 1500 },
       request(claimRoute, {}, {}),
     ]);
+  }
+});
+
+test("a key's running tasks in all shards count as soon as it has a concurrency", async () => {
+  const setLimit = (fields: object) => request("PUT /limits/:name", { name: "m" }, fields);
+  const join = request("PUT /queues/:queue", { queue: "a" }, { limits: ["m"] });
+  const key = { name: "m", fairnessKey: "y" };
+  const override = request("PUT /limits/:name/keys/:fairnessKey", key, { concurrency: 1 });
+  const task = { queue: "a", fairnessKey: "y" };
+  const cases = [
+    [setLimit({ keyConcurrency: 1 }), join],
+    [join, setLimit({ keyConcurrency: 1 })],
+    [join, setLimit({ keyRate: 100 }), override],
+  ];
+  for (const changes of cases) {
+    for (const uniqueKey of "uv") {
+      await check(4, [
+        request("POST /tasks/unique", {}, { ...task, payload: "t", uniqueKey }),
+        request(claimRoute, {}, {}),
+        request("POST /tasks", {}, { ...task, payload: "next" }),
+        ...changes,
+        request(claimRoute, {}, { waitSeconds: 20 }),
+        { kind: "wait", ms: 500 },
+        request(
+          "POST /tasks/:id/result",
+          { id: "t" },
+          { leaseToken: "latest", state: "completed" },
+        ),
+        { kind: "wait", ms: 2000 },
+      ]);
+    }
   }
 });
 

@@ -12,7 +12,7 @@ import type { MarginMonitor } from "../cluster/placement/margin-monitor.ts";
 import type { RecoveryService } from "../cluster/recovery/service.ts";
 import type { Config, ConfigFiles } from "../config/config.ts";
 import type { HttpRoute } from "../edge/http/route.ts";
-import type { Admin, QueueSettingsCheck } from "../router/admin/admin.ts";
+import type { Admin, QueueSettingsCheck, QueueSettingsListener } from "../router/admin/admin.ts";
 import type { NodeDescription } from "../router/admin/cluster-status.ts";
 import type { HealthCheck, Job } from "../router/periodic-job.ts";
 import type { ShardClient } from "../router/shard-client.ts";
@@ -72,6 +72,8 @@ export interface Feature<Service = unknown> {
 
   /** Called before a client's change of a queue's settings is submitted. */
   readonly checkQueueSettings?: QueueSettingsCheck;
+  /** Called after all shards have applied it, and before the response. */
+  readonly afterQueueSettings?: QueueSettingsListener;
 
   readonly shardHooks?: ShardHooks;
 

@@ -50,4 +50,5 @@ export const features: readonly Feature[] = [
 export const moduleRegistry = new ModuleRegistry(features.flatMap(({ modules }) => modules));
 export const featureQueries = features.flatMap(({ queries = [] }) => queries);
 export const shardHooks = features.flatMap((feature) => feature.shardHooks ?? []);
+export const settingsListeners = features.flatMap((feature) => feature.afterQueueSettings ?? []);
 export const settingsChecks = features.flatMap((feature) => feature.checkQueueSettings ?? []);

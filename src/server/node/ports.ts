@@ -8,7 +8,7 @@ import { AdminRouter } from "../router/admin/admin-router.ts";
 import { BulkRouter } from "../router/admin/bulk-actions.ts";
 import { ShardClient } from "../router/shard-client.ts";
 import { forwardingRouter, type ShardRouter, trackingRouter } from "../router/shard-router.ts";
-import { features, settingsChecks } from "./features.ts";
+import { features, settingsChecks, settingsListeners } from "./features.ts";
 
 export interface PortsDeps extends Omit<FeatureContext, "shards" | "router" | "admin"> {
   readonly network: Network | null;
@@ -43,6 +43,7 @@ function servicesOf(router: ShardRouter, deps: PortsDeps, needed: typeof feature
     ...deps,
     shards,
     settingsChecks,
+    settingsListeners,
     tenants: config.tenants,
     peers: () => network?.transport.peers() ?? [],
     placement: () => network?.map.table ?? null,

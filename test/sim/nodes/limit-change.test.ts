@@ -1,6 +1,7 @@
 /** A limit changes while one of its shards is unavailable. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { constants } from "../../../src/common/base/constants/index.ts";
 import { homeOfLimit } from "../../../src/server/features/limits/limiter.ts";
 import { NodeCluster } from "./node-cluster.ts";
 
@@ -35,7 +36,11 @@ test("the available shards share the permits that an unavailable one cannot hold
     await node.call(setLimit, { concurrency: 9 });
     assert.equal(await claimAll("q"), 7);
 
-    for (const unsafe of [{ concurrency: 2 }, { concurrency: 9, rate: 100 }]) {
+    for (const unsafe of [
+      { concurrency: 2 },
+      { concurrency: 9, rate: 100 },
+      { concurrency: 9, keyConcurrency: 1 },
+    ]) {
       const { code, error } = (await node.send(setLimit, unsafe)).body;
       assert.equal(code, "no_leader");
       assert.match(`${error}`, new RegExp(`all permits.*available: ${lost.shard}$`));
@@ -48,6 +53,7 @@ test("the available shards share the permits that an unavailable one cannot hold
 
     // No shard can be using a limit that has no queues yet.
     await node.call(`PUT /v1/limits/${unused}`, { concurrency: 3 });
+    await cluster.sleep(constants.allocationLostMs);
     await node.send("PUT /v1/queues/other", { limits: [unused] });
     assert.equal(await claimAll("other"), 3);
   }));

@@ -1,5 +1,5 @@
 /** limits.md: named limits on concurrency and rate, overall and for each key. */
-import { type Call, type Feature, type Hold, type Model, mayWait, mustWait } from "./model.ts";
+import { type Call, type Feature, type Hold, type Model, mustWait } from "./model.ts";
 import { Overrides } from "./overrides.ts";
 import { type LimitRule, RateWindow } from "./rates.ts";
 import { running } from "./running.ts";
@@ -12,8 +12,6 @@ interface LimitFields extends LimitRule {
   readonly keyBurst?: number;
 }
 
-/** How long several shards may take to count the tasks that already run, in ms. */
-const countingMs = 1000;
 /** How long permits may take to reach a shard. A claim that has ended keeps them for a second. */
 const allocationMs = 1500;
 
@@ -21,10 +19,6 @@ const costOf = ({ fields }: Task) => fields.cost ?? 1;
 
 class Limit {
   fields: LimitFields = {};
-  /** When a queue last joined the limit. */
-  joinedAt = 0;
-  /** By key, the last change before which it had no concurrency. */
-  private readonly unlimitedAt = new Map<string | undefined, number>();
   readonly overrides = new Map<string, Overrides>();
   private readonly model: Model;
   private readonly name: string;
@@ -68,27 +62,15 @@ class Limit {
     for (const key of this.windows.keys()) this.windowOf(key);
   }
 
-  /** Call it before a change. A rule that is only lowered has counted all running tasks already. */
-  beforeChange(): void {
-    const keys = [...this.model.named.values()].map(({ fields }) => fields.fairnessKey);
-    for (const key of new Set([undefined, ...keys])) {
-      if (this.ruleOf(key).concurrency === undefined) this.unlimitedAt.set(key, this.model.now);
-    }
-  }
-
   holds(task: Task): Hold[] {
     const { model } = this;
     return [...new Set([undefined, task.fields.fairnessKey])].flatMap((key) => {
       const what = key === undefined ? `limit ${this.name}` : `key ${key} of limit ${this.name}`;
-      const sinceMs = Math.max(this.joinedAt, this.unlimitedAt.get(key) ?? 0);
-      const isCounted = model.shards === 1 || model.now >= sinceMs + countingMs;
       const shares = (other: Task) =>
         this.covers(other) && (key ?? other.fields.fairnessKey) === other.fields.fairnessKey;
       const { concurrency = Number.POSITIVE_INFINITY } = this.ruleOf(key);
-      const all = running(model, shares);
-      const known = all.filter((lease) => isCounted || lease.startedAt >= sinceMs);
-      if (known.length >= concurrency) return mustWait(`${what} has ${known.length} running`);
-      if (all.length >= concurrency) return mayWait(`${what} is full`);
+      const count = running(model, shares).length;
+      if (count >= concurrency) return mustWait(`${what} has ${count} running`);
       const rivals = model.tasks.filter((other) => other.state === "ready" && shares(other));
       const cost = task.isResumed ? 0 : costOf(task);
       return this.windowOf(key).hold(what, cost, Math.max(...rivals.map(costOf))) ?? [];
@@ -105,7 +87,6 @@ export const limits: Feature = (model) => {
   function change({ params }: Call, act: (limit: Limit) => void) {
     const limit = all.get(params.name);
     if (!limit) return { code: "not_found" };
-    limit.beforeChange();
     act(limit);
     return {};
   }
@@ -143,13 +124,6 @@ export const limits: Feature = (model) => {
       if (task.isResumed && cost < costOf(task)) return;
       const windows = limitsOf(task).flatMap((limit) => limit.windowsOf(task));
       for (const window of windows) window.correct(latest(task), costOf(task), cost);
-    },
-
-    settingsChanged(queue, before) {
-      for (const name of model.settings(queue).limits ?? []) {
-        const limit = all.get(name);
-        if (limit && !before.limits?.includes(name)) limit.joinedAt = model.now;
-      }
     },
 
     update() {

@@ -148,9 +148,13 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
         settings && id === 0 ? carryOver({ ...change, after: settings }, allocation) : new Ledger();
       limitersOf(state).setAllocation(limit, settings && allocation);
     }
-    if (settings === null) dropKeys(state.overlay, limit);
+    if (settings === null) {
+      dropKeys(state.overlay, limit);
+      limit.recount = 0;
+    }
     limiters.setLimit(limit, settings);
     limiters.keyRulesChanged(limit);
+    if (settings?.perKey?.concurrency && !known?.perKey?.concurrency) limiters.beginRecount(limit);
     if (limit.allocation || known !== null) saveAllocation(state.overlay, limit);
     return resultOf(0);
   },
@@ -214,6 +218,8 @@ const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
     if (temporary.length > constants.limitTemporaryOverrides) return overloaded;
     limitersOf(state).override(limit, key, override);
     limitersOf(state).keyRulesChanged(limit, [key]);
+    if (rule?.concurrency && !limit.settings.perKey?.concurrency)
+      limitersOf(state).beginRecount(limit);
     return resultOf(0);
   },
 };

@@ -6,7 +6,8 @@ import { startDemandJob } from "./demand-job.ts";
 import { startAllocator } from "./jobs.ts";
 import { registerLimitMetrics } from "./metrics.ts";
 import { parkingModule } from "./parking/commands.ts";
-import { allocationsQuery, limitsQuery } from "./queries.ts";
+import { allocationQuery, allocationsQuery, limitsQuery } from "./queries.ts";
+import { endRecountsOfQueue } from "./recount.ts";
 import { limitRoutes } from "./routes.ts";
 import { LimitService } from "./service.ts";
 import { checkKeyHomes } from "./settings-rules.ts";
@@ -15,10 +16,11 @@ import { checkKeyHomes } from "./settings-rules.ts";
 export const limitsFeature: Feature<LimitService> = {
   name: "limits",
   modules: [limitModule, allocationModule, keyAllocationModule, parkingModule],
-  queries: [limitsQuery, allocationsQuery],
+  queries: [limitsQuery, allocationQuery, allocationsQuery],
   createService: ({ shards }) => new LimitService(shards),
   routes: limitRoutes,
   checkQueueSettings: checkKeyHomes,
+  afterQueueSettings: endRecountsOfQueue,
   startJobs: (context) => [
     startAllocator({
       ...context,

@@ -34,6 +34,7 @@ import {
 } from "./allocation/state.ts";
 import { homeOfLimit, limitKey, totalPermitsOf } from "./limiter.ts";
 import { type AllocationView, allocationsQuery } from "./queries.ts";
+import { endRecount } from "./recount.ts";
 import { limitersOf } from "./state.ts";
 
 /** A shard's allocations by tenant and limit name, or null if it did not respond. */
@@ -79,12 +80,14 @@ export class Allocator {
     const changes: Promise<void>[] = [];
     // The routine rotation of a contended key among shards does not speed up the next round.
     const routine: Promise<void>[] = [];
+    const recounted = new Map<string, AllocationView>();
     for (const shard of led) {
       const planning = mapInSlices(all[shard] ?? [], ([key, view]) => {
         const home = homeOfLimit(view.tenant, view.name, routes.shardCount);
         const views = all.map((seen) => seen && (seen.get(key) ?? null));
         if (home === shard) changes.push(...this.allocate(shard, view, views, isFull));
         else if (all[home]?.has(key) === false) changes.push(this.removeStray(shard, home, view));
+        if (view.recount > 0) recounted.set(key, view);
         const { commands, isChanging } = planKeyAllocations(
           shard,
           views,
@@ -96,6 +99,8 @@ export class Allocator {
       });
       await this.deps.shards.inSlices("", planning);
     }
+    for (const { tenant, name } of recounted.values())
+      changes.push(endRecount(this.deps.shards, { tenant, name }, lost));
     await awaitIo(Promise.all([...changes, ...routine]));
     if (changes.length > 0) this.deps.activity?.record(activityTopics.limits);
     return changes.length > 0;
@@ -120,10 +125,10 @@ export class Allocator {
     const { activity } = this.deps;
     let [tag, isUsed] = [0, false];
     for (const seen of own) {
-      for (const { allocation, waiting, used, keys } of seen?.values() ?? []) {
+      for (const { allocation, waiting, used, keys, recount } of seen?.values() ?? []) {
         tag += 1 + allocation.id;
         isUsed ||= waiting + used.tasks + keys.parts.length + keys.ledgers.length > 0;
-        isUsed ||= keys.counting !== null;
+        isUsed ||= keys.counting !== null || recount > 0;
       }
     }
     if (isUsed || tag !== this.tag) activity?.record(activityTopics.limits);

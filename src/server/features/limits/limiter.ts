@@ -95,6 +95,8 @@ export class Limit {
   allocation: Allocation | null = null;
   /** The allocations of all shards. Only the limit's home shard maintains it. */
   ledger = new Ledger();
+  /** Not 0 while its concurrencies let no task start (recount.ts). Each change gets a higher number. */
+  recount = 0;
   /** The allocations and ledgers of single keys. */
   readonly keyAllocations: KeyAllocations;
   /** The pools in `keys` whose home is another shard. */
@@ -234,6 +236,7 @@ export class PermitPool implements DueItem, PermitSource {
       : Number.POSITIVE_INFINITY;
     this.tasks = Number.POSITIVE_INFINITY;
     if (rule.concurrency !== undefined) this.tasks = allocation?.tasks ?? rule.concurrency;
+    if (rule.concurrency !== undefined && limit.recount > 0) this.tasks = 0;
     this.need = Math.min(this.need, this.rate.permits);
   }
 

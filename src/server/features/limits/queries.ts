@@ -3,6 +3,7 @@
 import { field, jsonOf } from "../../../common/base/codec.ts";
 import { firstByName, mapInSlices, type Slices } from "../../../common/base/fair-scheduler.ts";
 import type { LimitRule, LimitSettings } from "../../../common/base/limit-rules.ts";
+import { settingsVersionOf } from "../../../engine/queue/commands/settings-log.ts";
 import { interleaveTenants } from "../../../engine/queue/pools.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { pagePart, type Query } from "../../../engine/shard/queries/query.ts";
@@ -54,21 +55,31 @@ export interface AllocationView extends ShardDemand {
   readonly entries: readonly (readonly [number, LedgerEntry])[];
   readonly keys: KeyAllocationsView;
   readonly queues: readonly QueueBacklog[];
+  /** See `Limit.recount`. */
+  readonly recount: number;
+  /** The last entry of the settings log that the shard has applied. */
+  readonly settingsVersion: number;
+}
+
+function viewAllocation(state: State, limit: Limit | undefined): AllocationView | null {
+  if (!limit?.settings || !limit.allocation) return null;
+  const { tenant, name, settings, allocation, ledger, all, recount } = limit;
+  const used = { tasks: all.leased, permits: all.window.usedAt(state.counters.timeMs) };
+  const entries = [...ledger.entries];
+  const use = { used, waiting: waitingOf(limit), need: all.need };
+  const keys = viewKeys(state, limit);
+  const queues = backlogsOf(state, limit);
+  const changes = { recount, settingsVersion: settingsVersionOf(state) };
+  return { tenant, name, settings, allocation, entries, keys, ...use, queues, ...changes };
 }
 
 /** Each view is consistent, but the views of two limits may be from different moments. */
 export function* viewAllocations(state: State): Slices<AllocationView[]> {
-  const { counters } = state;
   const views: AllocationView[] = [];
   for (const limit of limitersOf(state).limits.values()) {
-    const { tenant, name, settings, allocation, ledger, all } = limit;
-    if (!settings || !allocation) continue;
-    const used = { tasks: all.leased, permits: all.window.usedAt(counters.timeMs) };
-    const entries = [...ledger.entries];
-    const use = { used, waiting: waitingOf(limit), need: all.need };
-    const keys = viewKeys(state, limit);
-    const queues = backlogsOf(state, limit);
-    views.push({ tenant, name, settings, allocation, entries, keys, ...use, queues });
+    const view = viewAllocation(state, limit);
+    if (!view) continue;
+    views.push(view);
     yield;
   }
   return views;
@@ -186,6 +197,16 @@ function useOf({ counters }: State, { leased, window, isBlocked }: PermitPool): 
 export const limitsQuery: Query<LimitsArgs, readonly LimitView[]> = {
   name: "limits",
   run: ({ state }, args) => viewLimits(state, args),
+};
+
+/** Reads the shard's allocation of one limit, with the ledgers of its keys; null if it has none. */
+export const allocationQuery: Query<
+  { readonly tenant: string; readonly name: string },
+  AllocationView | null
+> = {
+  name: "allocation",
+  run: ({ state }, { tenant, name }) =>
+    viewAllocation(state, limitersOf(state).limits.get(limitKey(tenant, name))),
 };
 
 const allocationsCodec = jsonOf<readonly AllocationView[]>();

@@ -20,12 +20,13 @@ import { Ledger } from "./allocation/state.ts";
 import { homeOfLimit } from "./limiter.ts";
 import {
   type AllocationView,
-  allocationsQuery,
+  allocationQuery,
   type LimitKeyView,
   type LimitView,
   limitsQuery,
   limitViewBytes,
 } from "./queries.ts";
+import { endRecounts } from "./recount.ts";
 
 export type { LimitKeyView, LimitView };
 
@@ -90,6 +91,7 @@ export class LimitService {
       id: view.allocation.id,
     };
     await changeAllShards(this.shards, current, { bytes: limitBytes }).catch(ignoreQueueError);
+    if (settings?.perKey?.concurrency) await endRecounts(this.shards, tenant, [name]);
   }
 
   /**
@@ -100,7 +102,7 @@ export class LimitService {
   private async requirePermitsLeft(
     tenant: string,
     name: string,
-    current: AllocationView | undefined,
+    current: AllocationView | null,
     after: LimitSettings,
   ): Promise<void> {
     if (after.concurrency === 0) return;
@@ -114,14 +116,16 @@ export class LimitService {
     const before = current?.settings ?? {};
     const change = { before, after, ledger: new Ledger(current?.entries), hasQueues };
     // A change is harmless if the available shards have no permits anyway.
-    if (!mayHoldAll(change, shards) || mayHoldAll({ ...change, after: before }, shards)) return;
+    const takesAll =
+      mayHoldAll(change, shards) && !mayHoldAll({ ...change, after: before }, shards);
+    const limitsKeys = after.perKey?.concurrency && !current?.settings.perKey?.concurrency;
+    if (!takesAll && !(limitsKeys && hasQueues)) return;
     const text = `unavailable shards may be using all permits that the limit ${name} would have, so no other shard could start a task: allow more of what it limits already, or repeat the change when these are available: ${shards.join(", ")}`;
     throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
   }
 
-  private async allocation(home: number, tenant: string, name: string) {
-    const views = await this.shards.query(home, allocationsQuery, null);
-    return views.find((one) => one.tenant === tenant && one.name === name);
+  private allocation(home: number, tenant: string, name: string) {
+    return this.shards.query(home, allocationQuery, { tenant, name });
   }
 
   /** @param missing - receives the unavailable shards, whose usage the result lacks */
@@ -186,6 +190,7 @@ export class LimitService {
     // Every shard may have tasks of the key.
     const set = { kind: "setLimitKey", tenant, name, key, rule, forMs } as const;
     await changeAllShards(this.shards, set, this.options);
+    if (rule?.concurrency) await endRecounts(this.shards, tenant, [name]);
     return this.key(tenant, name, key);
   }
 

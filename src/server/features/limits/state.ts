@@ -405,6 +405,8 @@ export class ShardLimiters implements Limiters, ActiveState {
       this.keyRulesChanged(limit);
       if (!limit.allocation) continue;
       limit.ledger = new Ledger();
+      // This and `countAgain` take its place.
+      limit.recount = 0;
       this.setAllocation(limit, { ...limit.allocation, tasks: 0, permits: 0 });
       saveAllocation(overlay, limit);
     }
@@ -534,6 +536,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       );
     }
     this.relink(limiter.keyQueues.values());
+    for (const limit of limiter.limits) if (!before.includes(limit)) this.beginRecount(limit);
     for (const limit of before) this.dropLimitIfUnused(limit);
   }
 
@@ -594,6 +597,24 @@ export class ShardLimiters implements Limiters, ActiveState {
     for (const pool of limit.keys.values()) pool.expire(this.host.counters.timeMs);
     limit.keyAllocations.counting = counting;
     saveKey(this.host.overlay, limit, "");
+    this.keyPermitsChanged(limit);
+  }
+
+  /** Starts no task under the limit's concurrencies until the running ones are counted (recount.ts). */
+  beginRecount(limit: Limit): void {
+    const { settings, allocation, limiters, overrides } = limit;
+    const mayHaveConcurrency = settings?.concurrency || settings?.perKey?.concurrency || overrides;
+    // With a `queueHome`, one shard has all tasks.
+    if (limit.keyAllocations.queueHome >= 0) return;
+    if (allocation && allocation.shards > 1 && limiters.size > 0 && mayHaveConcurrency)
+      this.setRecount(limit, this.host.nextSeq());
+  }
+
+  setRecount(limit: Limit, recount: number): void {
+    this.reallocate(limit.all, () => {
+      limit.recount = recount;
+    });
+    saveAllocation(this.host.overlay, limit);
     this.keyPermitsChanged(limit);
   }
 

@@ -82,6 +82,7 @@ import type {
   QueueFacts,
   QueuePageQuery,
   QueueSettingsCheck,
+  QueueSettingsListener,
   QueueView,
   QueueViewPage,
   RaftGroupView,
@@ -105,6 +106,7 @@ export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly shards: ShardClient;
   readonly self: NodeDescription;
   readonly settingsChecks: readonly QueueSettingsCheck[];
+  readonly settingsListeners?: readonly QueueSettingsListener[];
   /** Defaults to `defaultTenantQuotas`. */
   readonly tenants?: TenantQuotas;
   /** Returns the other nodes that have ever been connected. */
@@ -467,6 +469,8 @@ export class AdminRouter implements Admin {
         field: "deadLetterQueue",
       });
     });
+    const { shards, settingsListeners = [] } = this.deps;
+    for (const listener of settingsListeners) await listener(shards, tenant, settings ?? {});
   }
 
   async compaction(start: boolean): Promise<StoreCompaction> {

@@ -3,6 +3,7 @@
  * shards, and all but the two cluster calls are scoped to a tenant.
  */
 
+import type { ShardClient } from "../shard-client.ts";
 import type { Precondition } from "../../../common/base/settings-etag.ts";
 import type { DeclaredSettings } from "../../../common/base/task/declared-settings.ts";
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
@@ -269,4 +270,11 @@ export type QueueSettingsCheck = (
   queue: string,
   next: QueueSettings,
   facts: QueueFacts,
+) => Promise<void>;
+
+/** A feature's reaction to new settings of a queue. It does not reject. */
+export type QueueSettingsListener = (
+  shards: ShardClient,
+  tenant: string,
+  settings: QueueSettings,
 ) => Promise<void>;

@@ -67,7 +67,10 @@ export class MultiShardEnv {
       replicas: () => this.engines,
       reads: (shard: number) => ({
         barrier: async () => undefined,
-        query: async () => this.staleView(shard),
+        query: async (_: unknown, limit: { readonly name: string } | null) => {
+          const views = this.staleView(shard);
+          return limit ? (views.find(({ name }) => name === limit.name) ?? null) : views;
+        },
       }),
       target: (shard: number) => ({
         submit: (command: Command, _: number, sink: { failed(error: QueueError): void }) => {

@@ -34,6 +34,7 @@ const kinds = [
   "subscribe",
   "endSubscriptions",
   "allocateKeys",
+  "endRecount",
   "setKeyAllocations",
   "setSlots",
   "markDisplacing",

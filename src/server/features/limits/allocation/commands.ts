@@ -32,6 +32,12 @@ export interface SetAllocationCommand
   readonly kind: "setAllocation";
 }
 
+/** Lets a shard start tasks again, unless another recount has begun (../recount.ts). */
+export interface EndRecountCommand extends LimitRef {
+  readonly kind: "endRecount";
+  readonly recount: number;
+}
+
 /**
  * Defines a command that coordinates shards. These are rare, so they are logged as JSON, which
  * makes their kinds and field names wire names.
@@ -85,8 +91,14 @@ const setAllocation = jsonCommand<SetAllocationCommand>("setAllocation", 32, (st
   return resultOf(0);
 });
 
+const endRecount = jsonCommand<EndRecountCommand>("endRecount", 97, (state, command) => {
+  const limit = find(state, command);
+  if (limit?.recount === command.recount) limitersOf(state).setRecount(limit, 0);
+  return resultOf(0);
+});
+
 export const allocationModule = {
-  commands: [allocatePermits, setAllocation],
+  commands: [allocatePermits, setAllocation, endRecount],
   rows: [
     {
       prefix: allocationPrefix,
@@ -94,7 +106,9 @@ export const allocationModule = {
       load(state, key, value) {
         const [tenant = "", name = ""] = key.slice(1).split("\0");
         const limit = limitersOf(state).limit(tenant, name);
-        const { allocation, entries } = decodeJson<AllocationRow>(value);
+        const { allocation, entries, recount = 0 } = decodeJson<AllocationRow>(value);
+        limit.recount = recount;
+        if (recount > 0) for (const pool of limit.keys.values()) pool.applyRule();
         for (const [shard, entry] of entries) limit.ledger.entries.set(shard, entry);
         limitersOf(state).setAllocation(limit, allocation);
       },

@@ -63,7 +63,8 @@ export function planKeyAllocations(
       if (allocation) updates[shard]?.push({ key, rule: ledger?.rule ?? "", ...allocation });
     }
     isChanging ||= plan.isChanging;
-    const isDue = counting ? plan.isUncounted : plan.needsReallocation;
+    // Tasks that begin to count in the home shard change no report.
+    const isDue = counting ? plan.isUncounted : plan.needsReallocation(view.recount > 0);
     if (!isDue || reallocate.length === constants.allocationKeys) continue;
     const backlogs = others.map(
       (parts, shard) => (shard === home ? ledger : parts?.get(key))?.backlogs ?? [],
@@ -155,8 +156,9 @@ class KeyPlan {
   }
 
   /** Whether the home shard should divide the key's permits again. */
-  get needsReallocation(): boolean {
+  needsReallocation(isRecount: boolean): boolean {
     if (this.isMoving) return false;
+    if (isRecount) return true;
     const isOver = this.ledger !== null && !this.isUsedElsewhere;
     return this.isChanged || this.isShort || this.ledger?.isShort === true || isOver;
   }

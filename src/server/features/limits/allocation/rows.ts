@@ -11,15 +11,21 @@ export const allocationPrefix = "o";
 export interface AllocationRow {
   readonly allocation: Allocation;
   readonly entries: readonly (readonly [number, LedgerEntry])[];
+  /** See `Limit.recount`. Absent if it is 0. */
+  readonly recount?: number;
 }
 
 /** Writes or removes the limit's row. Call it after the allocation or the ledger has changed. */
 export function saveAllocation(
   overlay: Overlay,
-  { tenant, name, allocation, ledger }: Limit,
+  { tenant, name, allocation, ledger, recount }: Limit,
 ): void {
   const key = allocationPrefix + limitKey(tenant, name);
-  const row: AllocationRow | null = allocation && { allocation, entries: [...ledger.entries] };
+  const row: AllocationRow | null = allocation && {
+    allocation,
+    entries: [...ledger.entries],
+    ...(recount > 0 && { recount }),
+  };
   if (row) overlay.replace(key, Buffer.from(JSON.stringify(row)));
   else overlay.remove(key);
 }
