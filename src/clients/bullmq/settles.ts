@@ -88,7 +88,8 @@ export class Settles {
 
   finish(finish: Finish): Promise<FinishedJob> {
     const { jobId, token, state } = finish;
-    if (state === "failed") return this.sendFinish(finish);
+    if (state === "failed")
+      return sendFailure(finish.failure, (failure) => this.sendFinish({ ...finish, failure }));
     this.interrupted.delete(jobId);
     return this.sendFinish(finish).catch((error: unknown) => {
       if (isConnectionClosed(error)) {
@@ -178,11 +179,11 @@ export class Settles {
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
     const { clockOffsetMs } = this.connection;
     const { placement, attributes } = delayFieldsOf(time.timestamp, time.delay, clockOffsetMs);
-    const operations = requeue(jobId, lock, skipAttempt ? null : fieldsToUpdate, {
-      placement,
-      attributes,
-    });
-    const next = (await this.send(jobId, command, { operations }, fetchNext ? token : null))?.next;
+    const send = (failure: FailureFields | null) => {
+      const operations = requeue(jobId, lock, failure, { placement, attributes });
+      return this.send(jobId, command, { operations }, fetchNext ? token : null);
+    };
+    const next = (await (skipAttempt ? send(null) : sendFailure(fieldsToUpdate, send)))?.next;
     return next?.[0] ? next : [];
   }
 
@@ -192,8 +193,9 @@ export class Settles {
     this.checkNotCompleted(jobId, token);
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
     const placement = { front: Boolean(lifo) && !lock.task.rank };
-    const operations = requeue(jobId, lock, failure, { placement });
-    await this.send(jobId, command, { operations }, null);
+    await sendFailure(failure, (fields) =>
+      this.send(jobId, command, { operations: requeue(jobId, lock, fields, { placement }) }, null),
+    );
   }
 
   /** Returns a job to the front of the queue without using an attempt. */
@@ -240,6 +242,26 @@ export class Settles {
 }
 
 const ignore = () => undefined;
+
+/** The reason is stored twice, and with the job's attributes must fit in `constants.reserveResultBytes`. */
+const shortReasonBytes = 48;
+
+/** Sends a failure. If the server has no space for it, sends only the start of its reason. */
+async function sendFailure<T>(
+  failure: FailureFields,
+  send: (failure: FailureFields) => Promise<T>,
+): Promise<T> {
+  try {
+    return await send(failure);
+  } catch (error) {
+    const code = error instanceof QuorumQError && error.code;
+    if (code !== "insufficient_storage" && code !== "rate_limited") throw error;
+    let failedReason = `${failure.failedReason ?? ""}`.slice(0, shortReasonBytes);
+    while (Buffer.byteLength(JSON.stringify(failedReason)) > shortReasonBytes)
+      failedReason = failedReason.slice(0, -1);
+    return send({ failedReason });
+  }
+}
 
 function finishOperations(
   finish: Finish,

@@ -7,8 +7,12 @@ import {
   type TestServerLink,
   testServerEffects,
 } from "../../../../../src/clients/typescript/system.ts";
+import { QueueError } from "../../../../../src/common/base/errors.ts";
+import { transactionsModule } from "../../../../../src/server/features/transactions/commands.ts";
+import { Overdrafts } from "../../../../../src/server/router/overdrafts.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";
 
+type TransactCommand = Parameters<(typeof transactionsModule.commands)[0]["apply"]>[1];
 type Request = Parameters<TestServerLink["send"]>[0];
 const forbidden = { status: 403, headers: {}, text: "{}" };
 
@@ -42,6 +46,35 @@ test("a job is not failed because its completion was interrupted", async (t) => 
   await rejects(backend.moveToCompleted(job, null, false, "token", false), closed);
   await rejects(backend.moveToFailed(job, closed.message, false, "token", false), closed);
   equal(await backend.getState("1"), "active");
+});
+
+test("a failure for which the server has no space is stored in short", async (t) => {
+  const { link, open } = await start(t);
+  const backend = open(link.send);
+  const job = { id: "1", name: "job", data: "{}", opts: { attempts: 3 }, timestamp: 1 };
+  await backend.addJob(job as never, "");
+  const failedReason = "é".repeat(500);
+  const fieldsToUpdate = { failedReason, stacktrace: JSON.stringify(["at f ".repeat(500)]) };
+  const settles = [
+    () => backend.retryJob("1", false, "token", { fieldsToUpdate }),
+    () => backend.moveToDelayed("1", 1, 0, "token", { fieldsToUpdate }),
+    () => backend.moveToFailed(job, failedReason, false, "token", false, fieldsToUpdate),
+  ];
+  for (const settle of settles) {
+    await backend.moveToActive("token");
+    const spent = t.mock.method(
+      Overdrafts.prototype,
+      "admit",
+      (_: string, command: TransactCommand) => {
+        if (transactionsModule.commands[0].purpose?.(command) === "settle") return null;
+        throw new QueueError("insufficient_storage", "the allowance is spent");
+      },
+    );
+    await settle();
+    equal(spent.mock.callCount() > 1, true);
+    spent.mock.restore();
+  }
+  equal(await backend.getState("1"), "failed");
 });
 
 test("a size of the event log that is denied is reported, and applied by a later process", async (t) => {
