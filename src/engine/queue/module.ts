@@ -99,6 +99,8 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
   apply(state: State, command: C, at: LogPosition): R;
   /** Returns the ETag (common/base/settings-etag.ts) of the settings that the command replaces. */
   etagOf?(state: State, command: C): string;
+  /** Returns a hash of the other settings on which the checks of the change depend. */
+  basisOf?(state: State, command: C): string;
 }
 
 /**

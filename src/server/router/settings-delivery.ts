@@ -25,6 +25,8 @@ export type SettingsCommand = Extract<NonCreateCommand, { readonly tenant: strin
 
 export interface SettingsChangeOptions extends SubmitOptions {
   readonly precondition?: Precondition;
+  /** See `PublishChangeCommand`. */
+  readonly basis?: string;
 }
 
 /**
@@ -77,6 +79,7 @@ function publish(
   command: SettingsCommand,
   {
     precondition = [],
+    basis = "",
     isShared,
     ...options
   }: SettingsChangeOptions & { readonly isShared: boolean },
@@ -85,7 +88,14 @@ function publish(
   const change = encodeChange(type, command);
   const errors = { ...options.errors, precondition_failed: staleETagMessage };
   const { tenant } = command;
-  const published = { kind: "publishChange", tenant, precondition, isShared, change } as const;
+  const published = {
+    kind: "publishChange",
+    tenant,
+    precondition,
+    basis,
+    isShared,
+    change,
+  } as const;
   return shards.submit(shard, published, { ...options, bytes: change.length, errors });
 }
 

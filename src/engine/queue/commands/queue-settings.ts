@@ -21,6 +21,7 @@ import type { CommandType, QueueModule, ShardChange } from "../module.ts";
 import { queuePool } from "../pools.ts";
 import { queueBytes } from "../state/queue.ts";
 import type { State } from "../state/state.ts";
+import { linkedSettingsTag } from "./task-homes.ts";
 
 /** Replaces all settings of a queue. */
 export interface SetQueueCommand {
@@ -83,6 +84,10 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
   },
   etagOf: (state, { tenant, queue }) =>
     queueSettingsETag(state.findQueue(tenant, queue)?.settings ?? null),
+  basisOf(state, { tenant, queue, settings }) {
+    const next = withDeclared(settings, state.findQueue(tenant, queue)?.settings);
+    return linkedSettingsTag(queue, next, state.tenants.get(tenant)?.queues);
+  },
   result: structCodec<SetQueueResult>("queueSet", { code: field.u8 }),
 };
 

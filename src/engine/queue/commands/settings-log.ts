@@ -40,6 +40,8 @@ export interface PublishChangeCommand {
   readonly tenant: string;
   /** Compared with the command's `CommandType.etagOf`. */
   readonly precondition: Precondition;
+  /** Compared with its `CommandType.basisOf`, unless it is empty. */
+  readonly basis: string;
   /** false applies the change in this shard only, without a log entry. */
   readonly isShared: boolean;
   /** See `encodeChange` (command-codec.ts). */
@@ -71,7 +73,7 @@ export interface TrimChangesCommand {
 
 export interface SettingsLogResult {
   readonly kind: "settingsVersion";
-  /** 0, `precondition_failed`, or the change's own error. */
+  /** 0, `precondition_failed`, `overloaded` for another basis, or the change's own error. */
   readonly code: number;
   /** The last version that the shard has applied. */
   readonly version: number;
@@ -188,12 +190,13 @@ function decodeChange(typeOf: TypeLookup, change: Buffer): DecodedChange {
 
 function publish(
   state: State,
-  { precondition, isShared, change }: PublishChangeCommand,
+  { precondition, basis, isShared, change }: PublishChangeCommand,
   { type, command }: DecodedChange,
   at: LogPosition,
 ): number {
   const etag = precondition.length > 0 ? type.etagOf?.(state, command) : undefined;
   if (!satisfies(etag ?? absentETag, precondition)) return errorCodes.precondition_failed.number;
+  if (basis !== "" && basis !== type.basisOf?.(state, command)) return errorCodes.overloaded.number;
   const { code = 0 }: Kinded & { code?: number } = type.apply(state, command, at);
   if (code === 0 && isShared) appendChange(state, command.tenant ?? "", change);
   return code;
@@ -272,6 +275,7 @@ export function createSettingsLogModule(typeOf: TypeLookup) {
     ...structCodec<PublishChangeCommand>("publishChange", {
       tenant: field.latin1,
       precondition: listOf(field.latin1),
+      basis: field.latin1,
       isShared: field.bool,
       change,
     }),

@@ -22,6 +22,7 @@ import {
 import { failureReasonNumber, taskStates } from "../../../common/base/task/state.ts";
 import { finalStates } from "../../../common/base/webhooks.ts";
 import { anyFinishTime } from "../../../engine/queue/command.ts";
+import { homeSettingsOf, linkedSettingsTag } from "../../../engine/queue/commands/task-homes.ts";
 import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
 import {
   compactionQuery,
@@ -116,6 +117,11 @@ export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   /** Returns the shards that other processes of this node run. */
   readonly otherGroups?: () => readonly RaftGroupView[];
 }
+
+const linkedChangeMessage =
+  "a queue that is linked to this one by copyTo or deadLetterQueue has changed meanwhile: repeat the request";
+/** How often a change is checked before its caller gets that error. */
+const settingsAttempts = 5;
 
 /** Counts this process's changes, to give each an id (home-change.ts). */
 let homeChangeCount = 0;
@@ -423,6 +429,23 @@ export class AdminRouter implements Admin {
     given: QueueSettings,
     precondition: Precondition = [],
   ): Promise<void> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await this.checkAndSetQueue(tenant, queue, given, precondition);
+      } catch (error) {
+        const isOutdated = error instanceof QueueError && error.message === linkedChangeMessage;
+        if (!isOutdated || attempt === settingsAttempts) throw error;
+      }
+    }
+  }
+
+  /** @throws QueueError overloaded if a queue that the checks have read changes meanwhile */
+  private async checkAndSetQueue(
+    tenant: string,
+    queue: string,
+    given: QueueSettings,
+    precondition: Precondition,
+  ): Promise<void> {
     const facts: QueueFacts = {
       tenant,
       shardCount: this.routes.shardCount,
@@ -443,27 +466,39 @@ export class AdminRouter implements Admin {
       this.routes.settings()?.tenant(tenant)?.queues.get(queue)?.settings,
     );
     const { shards, settingsChecks, self, clock } = this.deps;
+    const basis = await this.basisOf(tenant, queue, next);
     const homeChange = await HomeChange.of(shards, tenant, queue, next ?? {});
     const check = async () => {
       for (const rule of settingsChecks) await rule(queue, next ?? {}, facts);
       await homeChange?.check();
     };
-    const change = () => this.storeQueue(tenant, queue, pickQueueSettings(given), precondition);
+    const change = () =>
+      this.storeQueue(tenant, queue, pickQueueSettings(given), { precondition, basis });
     // Most refusals come from this check, and so disturb no create.
     await check();
     if (!homeChange) return change();
     await homeChange.run(`${self.id} ${clock.wallMs()} ${homeChangeCount++}`, clock, check, change);
   }
 
+  /** Returns "" if the change cannot affect where the tasks of another queue belong. */
+  private async basisOf(tenant: string, queue: string, next: QueueSettings | null) {
+    if (this.routes.shardCount === 1) return "";
+    const queues = (await this.routes.currentSettings()).tenant(tenant)?.queues;
+    const [from, to] = [queues?.get(queue)?.settings, next].map(homeSettingsOf);
+    return JSON.stringify(from) === JSON.stringify(to)
+      ? ""
+      : linkedSettingsTag(queue, next, queues);
+  }
+
   private async storeQueue(
     tenant: string,
     queue: string,
     settings: QueueSettings | null,
-    precondition: Precondition,
+    conditions: SettingsChangeOptions,
   ): Promise<void> {
     const command = { kind: "setQueue", tenant, queue, settings } as const;
-    const errors = { invalid_argument: deadLetterCycleMessage };
-    await this.change(command, { errors, precondition }).catch((error: unknown) => {
+    const errors = { invalid_argument: deadLetterCycleMessage, overloaded: linkedChangeMessage };
+    await this.change(command, { errors, ...conditions }).catch((error: unknown) => {
       if (!(error instanceof QueueError && error.message === deadLetterCycleMessage)) throw error;
       throw new QueueError("invalid_argument", deadLetterCycleMessage, {
         field: "deadLetterQueue",

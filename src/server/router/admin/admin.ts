@@ -3,7 +3,6 @@
  * shards, and all but the two cluster calls are scoped to a tenant.
  */
 
-import type { ShardClient } from "../shard-client.ts";
 import type { Precondition } from "../../../common/base/settings-etag.ts";
 import type { DeclaredSettings } from "../../../common/base/task/declared-settings.ts";
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
@@ -14,6 +13,7 @@ import type { WorkerLease, WorkerLeasesArgs } from "../../../engine/shard/querie
 import type { SearchFilter } from "../../../engine/shard/queries/listing.ts";
 import type { QueueOutcomes, QueueSuspension } from "../../../engine/shard/queries/queue-counts.ts";
 import type { ReadConsistency, TaskState, TaskView } from "../router.ts";
+import type { ShardClient } from "../shard-client.ts";
 import type { MissingShards } from "../shard-survey.ts";
 
 export interface ListQuery {

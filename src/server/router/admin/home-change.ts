@@ -17,15 +17,13 @@ import {
   type QueueSettings,
   type SettingsLookup,
 } from "../../../common/base/task/queue-settings.ts";
+import { homeSettingsOf } from "../../../engine/queue/commands/task-homes.ts";
 import { type MisplacedScan, misplacedQuery } from "../../../engine/shard/queries/misplaced.ts";
 import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import { changeAllShards } from "../settings-delivery.ts";
 import { ignoreQueueError, type ShardClient } from "../shard-client.ts";
 import { isUnavailable, type MissingShards, ShardSurvey } from "../shard-survey.ts";
 import { errorAfterWrite } from "../write-tracker.ts";
-
-/** The settings that decide where tasks are stored. */
-const homeFields = [homeShardSetting, "ordered", "deadLetterQueue", "copyTo"] as const;
 
 export class HomeChange {
   private readonly shards: ShardClient;
@@ -42,8 +40,7 @@ export class HomeChange {
   ) {
     this.shards = shards;
     this.target = target;
-    const own = Object.entries(next).filter(([name]) => homeFields.some((one) => one === name));
-    this.settings = Object.fromEntries(own);
+    this.settings = homeSettingsOf(next);
     this.field = field;
   }
 

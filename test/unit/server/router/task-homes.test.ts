@@ -110,6 +110,23 @@ test("a task that is created just before the settings are pending is found", asy
   await createMisplaced(node);
 });
 
+for (const whilePending of [false, true]) {
+  test(`a link that is added during the ${whilePending ? "second" : "first"} check is found`, async (t) => {
+    const node = await StepNode.start(shards);
+    await node.must("PUT /schedules/:name", "s", { ...hourly, queue: "source" });
+    const finish = await interrupt(t, node, ordered, whilePending);
+    await node.must(setQueue, "source", { deadLetterQueue: "q" });
+    assertRefused(await finish(), /the schedule s/);
+  });
+}
+
+test("a change is checked again, and made, if a linked queue changes harmlessly", async (t) => {
+  const node = await StepNode.start(shards);
+  const finish = await interrupt(t, node, ordered, true);
+  await node.must(setQueue, "source", { deadLetterQueue: "q" });
+  equal((await finish()).code, undefined);
+});
+
 for (const settings of [ordered, { singleShard: true }]) {
   test(`pending ${JSON.stringify(settings)} admits nothing in the wrong shard`, async (t) => {
     const node = await StepNode.start(shards);
