@@ -1,6 +1,4 @@
 /** The event log of a single-shard queue has each task's operations, once and in order. */
-import { homeShardOfQueue } from "../../../src/common/base/task/home-shard.ts";
-import { specTenant } from "../product/http-api.ts";
 import { type Call, Difference, type Feature } from "./model.ts";
 import { isQueued, type Task } from "./task.ts";
 
@@ -39,10 +37,8 @@ export const eventLog: Feature = (model) => {
   /** A superseded task is canceled by the move that ends its lease. The model needs a second one. */
   const canceledByMove = new Set<Task>();
 
-  function append({ queue, id, shard }: Task, operation: string): void {
-    // A schedule that predates the setting may create tasks in another shard.
-    const isHome = shard === homeShardOfQueue(specTenant, queue, model.shards);
-    if (isHome && model.settings(queue).eventLogSize)
+  function append({ queue, id }: Task, operation: string): void {
+    if (model.settings(queue).eventLogSize)
       logs.set(queue, [...(logs.get(queue) ?? []), { operation, taskId: id }]);
   }
 

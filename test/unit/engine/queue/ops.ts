@@ -318,7 +318,7 @@ export type Op =
   | CopyDeadLettersCommand
   | AdvanceKeysCommand
   | Extract<Command, { readonly kind: "loadOrderedKeys" | "wakeKeys" | "evictPools" | "parkKeys" }>
-  | Extract<Command, { readonly kind: "trimFinished" | "updateTask" | "adoptTasks" | "endRecount" }>
+  | Extract<Command, { readonly kind: "trimFinished" | "updateTask" | "endRecount" }>
   | SkipHeadCommand
   | SubscribeCommand
   | EndSubscriptionsCommand

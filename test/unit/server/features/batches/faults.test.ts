@@ -115,6 +115,19 @@ describe("after a loss of history", () => {
     });
   }
 
+  test("an open batch fails if one shard is restored from before its create", async () => {
+    const node = await BatchNode.start();
+    await node.open();
+    const { state } = shardOf(node, 1);
+    batchesOf(state).parts.delete(key);
+    batchModule.historyLost(state, lastEntry, state.wallMs + 1);
+    await node.pass(1000);
+    await node.add(1);
+    await node.ok("POST /batches/:id/close");
+    await node.work();
+    deepEqual(await outcomeOf(node), ["failed", [0, 1]]);
+  });
+
   test("tasks whose batch has no record get their ordinary retention", async () => {
     const node = await BatchNode.start();
     await node.open(noFollowUps);
