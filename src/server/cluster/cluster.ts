@@ -11,6 +11,7 @@ import { type StoreId, toStoreId } from "../../common/base/brand.ts";
 import { ByteReader, DecodeError, randomBuffer } from "../../common/base/bytes.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { Effects } from "../../common/base/effects.ts";
+import { sortedIds } from "../../engine/raft/conf-change.ts";
 import { bootstrapLogStart, emptyLogStart } from "../../engine/shard/recovery.ts";
 import type { LogStart } from "../../engine/shard/replication/log-store.ts";
 import {
@@ -760,5 +761,5 @@ export function logStartOf(file: ClusterFile, shard = 0): LogStart {
     [...voters, ...learners].includes(storeId),
   );
   const start = bootstrapLogStart(voters, members);
-  return { ...start, membership: { ...start.membership, learners } };
+  return { ...start, membership: { ...start.membership, learners: sortedIds(learners) } };
 }
