@@ -31,6 +31,7 @@ import {
   diagnosticCountsOf,
   failedBlockKeys,
   failureKeys,
+  unfinishedKey,
 } from "./state/time-indexes.ts";
 
 /** Rows by key, as latin1 strings. */
@@ -225,6 +226,7 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
     }
     if (current === taskState.failed) for (const key of failedBlockKeys(block)) wanted.add(key);
     if (block.arrival > 0) wanted.add(creationKey("ordered", block));
+    if (block.arrival > 0 && !block.isFinished) wanted.add(unfinishedKey(block));
     for (const key of [...historyKeys(block, i), ...failureKeys(block, i)]) wanted.add(key);
     const isIndexed = block.getOptional(col.INDEX_POSITION, i) > 0;
     assert(!isIndexed || block.queue.index !== null, "an indexed task's queue has an index", i);

@@ -71,7 +71,7 @@ export interface Limiters {
   settingsGrowth(tenant: string, queue: Queue | undefined, settings: QueueSettings): number;
   /** Yields the names in queues' `limits` for which no limit is defined. */
   missingLimits(): Iterable<MissingLimit>;
-  /** Records that the queue was paused or resumed. */
+  /** Records that the queue was paused or resumed, or that `Queue.awaitsPositions` has changed. */
   pauseChanged(queue: Queue): void;
   /** Gives up the permits allocated by other shards, because log entries may have been lost. */
   invalidateAllocations(): void;

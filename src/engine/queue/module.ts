@@ -12,6 +12,7 @@
 import type { ByteReader, ByteWriter } from "../../common/base/bytes.ts";
 import type { Calendar } from "../../common/base/calendar.ts";
 import { structCodec } from "../../common/base/codec.ts";
+import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { Attachments } from "./attachments.ts";
 import type { Footprint, JobAdmission } from "./footprint.ts";
 import type { RetryGuard } from "./guard.ts";
@@ -240,7 +241,7 @@ export interface QueueModule {
   /** The objects that stand in the way of settings which require a shard (commands/task-homes.ts). */
   readonly taskSources?: TaskSources;
   /** Called after the settings of a queue have been replaced. */
-  settingsChanged?(state: State, queue: Queue): void;
+  settingsChanged?(state: State, queue: Queue, before: QueueSettings | null): void;
   /**
    * Called on a stopped store after a restore or a recovery (engine/shard/rebuild/resume.ts). Invalidates whatever
    * clients may have seen replaced in the lost history. The token at `at` is higher than all of it.

@@ -38,6 +38,7 @@ import { dropHistory } from "./state/task-history.ts";
 import {
   failedChanged,
   indexFailure,
+  indexUnfinished,
   unindexCreation,
   unindexFailure,
 } from "./state/time-indexes.ts";
@@ -213,7 +214,7 @@ export const operations = withLogNames({
     resumption: "set",
     outcome: "success",
   }),
-  /** A queued task waits again, because a task that it depends on runs again. */
+  /** A queued task waits again, because a task that it depends on runs again, or its queue became ordered. */
   recall: operation(queued, [delayed], { startDeadline: "restart" }),
   /** The tasks or the step that a task waits for have finished. */
   resume: operation([delayed, waiting], enqueued, { startDeadline: "restart" }),
@@ -517,6 +518,7 @@ export class Transition {
       for (const offset of this.placed) state.enterReady(block, offset, 1);
     }
     if (this.failedChange !== 0) failedChanged(state, block, this.failedChange);
+    if (block.arrival > 0) indexUnfinished(state, block);
     if (this.hasFinished) state.events.finished(block);
     if (block.live === 0) state.dropBlock(block);
     else state.touch(block);

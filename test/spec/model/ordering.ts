@@ -9,6 +9,7 @@ import {
   type TaskFields,
   unfinishedStates,
 } from "./task.ts";
+import { stepsOf } from "./task-steps.ts";
 
 const isSameKey = (a: Task, b: Task) =>
   a.queue === b.queue && a.fields.fairnessKey === b.fields.fairnessKey;
@@ -38,6 +39,7 @@ export const ordering: Feature = (model) => {
   const joinedIn = new Map<Task, { readonly step: number; readonly isListed: boolean }>();
   /** For the tasks that took a position when they were created: whether a client listed them. */
   const createdInOrder = new Map<Task, boolean>();
+  const createdIn = new Map<Task, number>();
 
   const isOrdered = ({ queue, fields }: Task) =>
     model.settings(queue).ordered === true && fields.fairnessKey !== undefined;
@@ -118,6 +120,7 @@ export const ordering: Feature = (model) => {
     moved(task, _from, cause) {
       if (isUnfinished(task) && isMisplaced(task))
         throw new Difference("home shard", `${task.name} is not with its ordered key`);
+      if (cause === "create") createdIn.set(task, model.step);
       const isNew = cause === "create" || cause === "retry";
       if (isNew && isOrdered(task) && task.origin !== "workflow" && !positions.has(task)) {
         positions.add(task);
@@ -126,6 +129,16 @@ export const ordering: Feature = (model) => {
         joinedIn.set(task, { step: model.step, isListed });
       }
       if (!isUnfinished(task) && !blocks(task)) positions.delete(task);
+    },
+
+    settingsChanged(queue, before) {
+      if (before.ordered === true) return;
+      for (const task of model.tasks.filter((one) => one.queue === queue && isOrdered(one))) {
+        const isParent = stepsOf(task).steps.some((one) => one.child && one.state !== "completed");
+        if (!isUnfinished(task) || task.origin === "workflow" || isParent) continue;
+        positions.add(task);
+        joinedIn.set(task, { step: createdIn.get(task) as number, isListed: false });
+      }
     },
 
     keeps: blocks,

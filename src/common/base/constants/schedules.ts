@@ -111,6 +111,8 @@ export const scheduleConstants = {
   orderedKeySteps: 64,
   /** Ordered keys that one command of that job advances. */
   orderedKeysPerCommand: 64,
+  /** Tasks that one command gives positions after their queue has become ordered. */
+  adoptedTasksPerCommand: 128,
   /** How long a create waits for other shards to look up its idempotency key, in ms. */
   idempotencyLookupMs: 500,
   /** Queues whose breakers are compared across shards per round. Keeps each round short. */

@@ -53,7 +53,7 @@ import type { State } from "../state/state.ts";
 import { sizeOfRow, taskOverheadBytes } from "../state/stored-bytes.ts";
 import { encodeTaskRecord, fairnessKeysIn, RecordCursor } from "../state/task-record.ts";
 import { readRules, type TaskRules } from "../state/task-rules.ts";
-import { indexCreation } from "../state/time-indexes.ts";
+import { indexArrival, indexCreation } from "../state/time-indexes.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
 import { checkQueueAccepts } from "./queue-checks.ts";
 import { checkHomeShard } from "./task-homes.ts";
@@ -368,7 +368,6 @@ function emptyBlock(
 ): TaskBlock {
   const queue = queueOf(state, tasks);
   const rules = tasks.rules ? readRules(tasks.rules) : null;
-  const isOrdered = holdsTasks(queue.settings) && fairnessKeysIn(tasks.records, capacity).size > 0;
   const block = new TaskBlock({
     key,
     count: 0,
@@ -377,15 +376,17 @@ function emptyBlock(
     priority: tasks.priority,
     createdAt: state.counters.timeMs,
     isRepeatable,
-    arrival: isOrdered ? state.nextSeq() : 0,
     rules,
     columns: state.columns.allocate(capacity, queue.index ? columnCountMax : columnCount),
     ids: isKeyedBlock(key) ? state.kept.allocate(capacity * keyedItemBytes) : null,
     recordBytes: 0,
   });
   state.addBlock(block);
+  // An owner sorts its blocks by their arrival. Other blocks get it with their first key, without a scan.
+  if (rules?.owner?.id && fairnessKeysIn(tasks.records, capacity).size > 0)
+    indexArrival(state, block);
   state.ownersOf(block)?.blockAdded?.(block);
-  indexCreation(state, block);
+  indexCreation(block);
   return block;
 }
 
@@ -438,7 +439,10 @@ class Appender {
     block.set(col.MAX_ATTEMPTS, offset, cursor.maxAttempts | (isCopy ? inheritsAttempts : 0));
     block.set(col.SIZE, offset, cursor.size);
     const fairnessKey = cursor.fairnessKey();
-    if (fairnessKey !== "") state.blockBytes += block.addFairnessKey(offset, fairnessKey);
+    if (fairnessKey !== "") {
+      if (block.arrival === 0) indexArrival(state, block);
+      state.blockBytes += block.addFairnessKey(offset, fairnessKey);
+    }
     if (options?.rank) state.setOptional(block, col.RANK, offset, options.rank);
     if (options?.finishedAs) transition.move(operations.createFinished, offset, options.finishedAs);
     else transition.enqueue(operations.create, offset, due);

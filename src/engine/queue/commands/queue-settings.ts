@@ -77,7 +77,7 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
     state.chargeQueue(queue, 1);
     state.attachHooks(queue);
     state.limiters.settingsChanged(queue);
-    for (const hook of state.settingsHooks) hook(state, queue);
+    for (const hook of state.settingsHooks) hook(state, queue, before);
     state.touchQueue(queue);
     state.settingsChanged(tenant);
     return { kind: "queueSet", code: 0 };

@@ -166,6 +166,7 @@ export function decodeBlock(
   block.erasedResultRow = erasedResultRow;
   block.prefetchedReadyAt = prefetchedReadyAt;
   block.live = count - block.countState(taskState.removed);
+  block.isListedAsUnfinished = arrival > 0 && !block.isFinished;
   block.saved = true;
   return block;
 }

@@ -187,8 +187,10 @@ export class TaskBlock {
   readonly createdAt: number;
   /** Whether a client chose its tasks' ids, and may repeat their creation. */
   readonly isRepeatable: boolean;
-  /** Orders the blocks that were created with a key in an ordered queue; 0 for all others. */
-  readonly arrival: number;
+  /** Orders the blocks that have had a task with a fairness key; 0 for all others. */
+  arrival: number;
+  /** Whether it has a row in the index of unfinished blocks (time-indexes.ts). */
+  isListedAsUnfinished = false;
   /** The settings that its tasks override; null = none. */
   readonly rules: TaskRules | null;
   /** Column c of task i is columns[c × capacity + i]. Replaced when tasks or columns are added. */
@@ -439,8 +441,7 @@ export class TaskBlock {
   /** Whether all its tasks have finished. */
   get isFinished(): boolean {
     for (let i = this.count - 1; i >= 0; i--) {
-      const state = this.columns[i] as number;
-      if (state !== taskState.removed && !isFinished(state)) return false;
+      if (isUnfinishedState(this.columns[i] as number)) return false;
     }
     return true;
   }
@@ -533,7 +534,7 @@ export interface BlockFields {
 export const creationOrderBytes = 12;
 
 /**
- * Returns a string that sorts the blocks of an ordered key as they were created. Their keys do not:
+ * Returns a string that sorts the blocks of a fairness key as they were created. Their keys do not:
  * those may have the time of a client's clock.
  */
 export function creationOrderOf({ createdAt, arrival }: TaskBlock): string {
@@ -586,6 +587,11 @@ export function isDeferred(state: number): boolean {
 /** Returns whether the state is delayed, waiting or leased, which all end at a due time. */
 export function isPending(state: number): boolean {
   return state === taskState.leased || isDeferred(state);
+}
+
+/** Returns whether the state is delayed, waiting, ready or leased. */
+export function isUnfinishedState(state: number): boolean {
+  return state > taskState.removed && state < taskState.completed;
 }
 
 /** Returns whether the state is completed, failed, canceled or expired. */

@@ -41,6 +41,15 @@ export class OpenBlocks {
       byList.set(list, { key, lastSeq: 0 });
   }
 
+  /** Closes a queue's open blocks, except the one with this key. */
+  closeOthers(queue: Queue, key: string): void {
+    for (let priority = 0; priority < 10 && this.byList.size > 0; priority++) {
+      const list = listOf(queue, priority);
+      if (this.byList.get(list)?.key !== key) this.byList.delete(list);
+    }
+    if (this.byList.size === 0) this.closeAll();
+  }
+
   /** Counts the keyed tasks that a command has created. */
   added(count: number, recordBytes: number): void {
     if (this.byList.size === 0) return;

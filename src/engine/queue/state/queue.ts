@@ -86,6 +86,8 @@ export class Queue {
   readonly tenant: Tenant;
   readonly name: string;
   paused = false;
+  /** Whether its older tasks are still getting their positions (holds.ts). Its limiter then starts none. */
+  awaitsPositions = false;
   /**
    * By priority, the number of ready tasks; `noReady` if there are none. Use `setReady` to change
    * it.

@@ -221,7 +221,8 @@ export class State {
   /** The modules' guards, which transition.ts consults. */
   guards: readonly RetryGuard<State>[] = [];
   /** The modules' `settingsChanged`. Set once, by the registry. */
-  settingsHooks: readonly ((state: State, queue: Queue) => void)[] = [];
+  settingsHooks: readonly ((state: State, queue: Queue, before: QueueSettings | null) => void)[] =
+    [];
   /** The modules' `taskSources`. Set once, by the registry. */
   taskSources: readonly TaskSources[] = [];
   /** The hooks for queues with `Queue.index`. Set once, by the registry. */

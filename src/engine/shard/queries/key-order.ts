@@ -95,7 +95,7 @@ function passesOf(shard: ShardData, filter: ScanFilter): Pass[] {
     ];
   }
   const prefix = state.holds.positionPrefix;
-  // Only the head of a key can be in a state other than delayed.
+  // Only the head of a key can be ready, and the others that may start next are delayed.
   if (prefix === null || (filter.states & (1 << taskState.delayed)) === 0) return [byBlock()];
   const positions: BlockIndex = {
     prefix,

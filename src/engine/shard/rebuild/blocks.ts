@@ -43,6 +43,7 @@ import {
   creationKey,
   failedBlockKeys,
   failureKeys,
+  unfinishedKey,
 } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
@@ -359,6 +360,7 @@ class BlocksRebuild {
         await this.putIndex(...idRowOf(block, i));
     }
     if (block.arrival > 0) keys.add(creationKey("ordered", block));
+    if (block.arrival > 0 && !block.isFinished) keys.add(unfinishedKey(block));
     if (block.eraseAt > 0) keys.add(prefixes.retention + u48String(block.eraseAt) + block.key);
     for (const key of keys) await this.putIndex(key, noValue);
     this.keyQueues.count(block);

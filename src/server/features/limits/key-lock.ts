@@ -1,7 +1,7 @@
 /**
  * The single permit of a key in an ordered queue. Order alone already makes only one task of a key
  * ready (features/ordering). The lock covers what has no position: a canceled task whose handler is
- * still running, and the tasks from before the queue was ordered.
+ * still running, and a task that started before the queue was ordered.
  */
 
 /** A key queue (limiter.ts). */

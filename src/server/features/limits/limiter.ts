@@ -521,6 +521,7 @@ export class Limiter implements QueueLimiter {
   }
 
   get isBlocked(): boolean {
+    if (this.queue.awaitsPositions) return true;
     return this.breakers.get("")?.isBlocked === true || this.pools.some((pool) => pool.isBlocked);
   }
 

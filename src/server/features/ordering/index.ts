@@ -1,4 +1,5 @@
 import type { Feature } from "../feature.ts";
+import { adoptionModule } from "./adoption.ts";
 import { orderingModule } from "./commands.ts";
 import { findBlockedKeys } from "./health.ts";
 import { registerOrderingMetrics } from "./metrics.ts";
@@ -8,7 +9,7 @@ import { OrderingService } from "./service.ts";
 
 export const orderingFeature: Feature<OrderingService> = {
   name: "ordering",
-  modules: [orderingModule],
+  modules: [orderingModule, adoptionModule],
   queries: [blockedKeysQuery],
   createService: ({ shards }) => new OrderingService(shards),
   routes: orderingRoutes,

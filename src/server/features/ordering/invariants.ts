@@ -112,7 +112,8 @@ function checkKey(state: State, ordered: OrderedKey, tasks: readonly PositionedT
     (a, b) => a.position - b.position || a.offset - b.offset,
   );
   for (const { block, offset } of others) {
-    assert(block.get(col.STATE, offset) === taskState.delayed, "only the head can start", key);
+    // An adopted task may have started before it got its position.
+    assert(block.get(col.STATE, offset) !== taskState.ready, "only the head can start", key);
   }
   if (order.needsJob(ordered)) {
     const isKnown =

@@ -3,7 +3,7 @@
  *
  * A task of an ordered queue takes the next position of its key, and keeps it until it finishes.
  * Its tasks that are created together share a position, and follow each other by offset. Only the first
- * task of a key, its head, can be ready or leased. The others are delayed (`isHeld`), so claims,
+ * task of a key, its head, can start. The others are delayed (`isHeld`), so claims,
  * retries and limits need to know nothing about order.
  *
  *   position    first ──────────────────────────────► next
@@ -88,6 +88,9 @@ export const encodeStoredCounts = (counts: StoredCounts) => encodeRow(countsRow,
 /** The blocked keys of a queue that are resident in any case, for its statistics to name them. */
 const residentBlockedMin = 100;
 
+/** The position of a key's first task. The lower ones are for older tasks (adoption.ts). */
+const firstPosition = 2 ** 32;
+
 const noValue = Buffer.alloc(0);
 
 export function orderedKeyId(queueId: number, key: string): string {
@@ -116,8 +119,8 @@ export class OrderedKey implements OrderedKeyRow {
   readonly id: string;
   readonly queueId: number;
   readonly key: string;
-  first = 1;
-  next = 1;
+  first = firstPosition;
+  next = firstPosition;
   tasks = 0;
   isBlocked = false;
   isBehind = false;
@@ -221,7 +224,7 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     const isLeaving = to === taskState.removed || isFinished(to);
     const from = block.get(col.STATE, offset);
     if (block.getOptional(col.POSITION, offset) === 0) {
-      // An unfinished task from before the queue was ordered never takes a position.
+      // An unfinished task from before the queue was ordered gets its position from adoption.ts.
       const isNew = from === taskState.removed || isFinished(from);
       if (isLeaving || !isNew || ownerIdOf(block, "workflow") !== null) return false;
       if (block.queue.settings?.ordered !== true) return false;
@@ -250,6 +253,29 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     state.setOptional(block, col.POSITION, offset, ordered.next - 1);
     ordered.tasks++;
     this.save(ordered);
+  }
+
+  /** Gives a block's tasks of one key a position before all others, in place of any that they have. */
+  prepend(block: TaskBlock, offsets: readonly number[], key: string): void {
+    const { state } = this;
+    const { id: queueId } = block.queue;
+    const ordered = this.find(queueId, key) ?? this.add(orderedKeyId(queueId, key));
+    ordered.firstBlock = block.key;
+    state.overlay.put(positionRowKey(ordered.id, --ordered.first), latin1Bytes(block.key));
+    for (const offset of offsets) {
+      if (block.getOptional(col.POSITION, offset) === 0) ordered.tasks++;
+      state.setOptional(block, col.POSITION, offset, ordered.first);
+    }
+    state.touch(block);
+    this.save(ordered);
+    this.advanceLater(ordered);
+  }
+
+  /** Returns the block of a key's first position without a prefetch, unless it is gone. */
+  loadFirstBlock({ id, first, queueId }: OrderedKey): TaskBlock | undefined {
+    const row = this.state.readRow(positionRowKey(id, first));
+    const block = row && this.state.loadBlock(asBuffer(row).toString("latin1"));
+    return block?.queue.id === queueId ? block : undefined;
   }
 
   /** Takes a task out of its key's order. */

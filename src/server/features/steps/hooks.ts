@@ -25,7 +25,15 @@ import {
   unretriableFlags,
   withoutEnding,
 } from "./column.ts";
-import { entryFlags, entryKind, entryState, type StepEntry, withFlag } from "./entry.ts";
+import {
+  entryFlags,
+  entryKind,
+  entryState,
+  kindOf,
+  type StepEntry,
+  stateOf,
+  withFlag,
+} from "./entry.ts";
 import { failedStepOf } from "./failure.ts";
 import { isInbox } from "./inbox.ts";
 import { decodeStepName } from "./names.ts";
@@ -58,6 +66,13 @@ export function createStepHooks(state: State): Attachments {
       }
       if (isRescheduled && before & stepFlags.awaitsRetry) flags |= stepFlags.skipsBackoff;
       setStepColumns(state, block, offset, flags);
+    },
+    dependsOnTasks(block, offset) {
+      if ((stepFlagsOf(block, offset) & stepFlags.hasChildren) === 0) return false;
+      return new TaskSteps(state, block, offset).some((row, at) => {
+        const isLink = kindOf(row, at) === entryKind.child || kindOf(row, at) === entryKind.batch;
+        return isLink && stateOf(row, at) !== entryState.completed;
+      });
     },
     cleanupOf(block, offset, to) {
       const flags = stepFlagsOf(block, offset);

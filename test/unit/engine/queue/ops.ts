@@ -319,6 +319,7 @@ export type Op =
   | AdvanceKeysCommand
   | Extract<Command, { readonly kind: "loadOrderedKeys" | "wakeKeys" | "evictPools" | "parkKeys" }>
   | Extract<Command, { readonly kind: "trimFinished" | "updateTask" | "endRecount" }>
+  | Extract<Command, { readonly kind: "adoptTasks" }>
   | SkipHeadCommand
   | SubscribeCommand
   | EndSubscriptionsCommand

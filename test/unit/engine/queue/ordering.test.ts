@@ -11,6 +11,7 @@ import { keyBytes, prefixes } from "../../../../src/engine/queue/state/keys.ts";
 import { isSuspect } from "../../../../src/engine/queue/suspects.ts";
 import { maskOf } from "../../../../src/engine/shard/queries/task-reads.ts";
 import { rebuildRows } from "../../../../src/engine/shard/rebuild/rebuild.ts";
+import { adoptionModule } from "../../../../src/server/features/ordering/adoption.ts";
 import { orderingModule } from "../../../../src/server/features/ordering/commands.ts";
 import { keyOrderOf } from "../../../../src/server/features/ordering/state.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
@@ -34,6 +35,9 @@ class Ledger extends RandomScenario {
   protected readonly tasks = new Map<string, TaskName>();
   protected readonly leases = new Map<string, Grant>();
 
+  /** The modules whose leader jobs run. */
+  modules = [adoptionModule, orderingModule];
+
   static async open(settings: QueueSettings = { ordered: true }): Promise<Ledger> {
     const ledger = new Ledger(1);
     await ledger.set(settings);
@@ -44,12 +48,12 @@ class Ledger extends RandomScenario {
     return this.engine.state;
   }
 
-  /** Applies a command, and then those of the leader job. */
+  /** Applies a command, and then those of the leader jobs. */
   async apply(op: Op) {
     const [outcome] = await this.run(op);
-    const { leaderJob } = orderingModule;
     const now = { queueMs: this.now, wallMs: this.now };
-    while (leaderJob.wait(this.state, now) <= 0) await this.run(leaderJob.command(this.state, now));
+    for (const { leaderJob: job } of this.modules)
+      while (job.wait(this.state, now) <= 0) await this.run(job.command(this.state, now));
     this.engine.check();
     return outcome;
   }
@@ -336,6 +340,64 @@ test("tasks from before a queue was ordered run one at a time, before the new on
   equal(await ledger.claim(), "");
   await ledger.settle("a1", "complete");
   equal(await ledger.drain(), "a2, a3, a4");
+});
+
+describe("the tasks from before a queue was ordered", () => {
+  test("keep their order despite delays, priorities and retries", async () => {
+    const ledger = await Ledger.open({});
+    await ledger.create("a1 b1", { delayMs: 5_000 });
+    await ledger.create("a2 _1 a3");
+    await ledger.create("a4 b2", { priority: 9 });
+    await ledger.set({ ordered: true });
+    await ledger.create("a5", { priority: 9 });
+    equal(await ledger.drain(), "_1");
+    await ledger.wait(5_000);
+    equal(await ledger.claim(), "a1 b1");
+    await ledger.settle("b1", "complete");
+    await ledger.settle("a1", "nack", 1_000);
+    equal(await ledger.drain(), "b2");
+    await ledger.wait(60_000);
+    equal(await ledger.drain(), "a1, a2, a3, a4, a5");
+  });
+
+  test("block their key in turn, even if they have failed out of turn", async () => {
+    const ledger = await Ledger.open({});
+    await ledger.create("a1", { delayMs: 1_000 });
+    await ledger.create("a2 a3", { max: 1 });
+    equal(await ledger.claim(1), "a2");
+    await ledger.set({ ordered: true });
+    await ledger.settle("a2", "nack");
+    await ledger.wait(1_000);
+    deepEqual([await ledger.drain(), ledger.blocked], ["a1", "a"]);
+    await ledger.retry("a2");
+    equal(await ledger.drain(), "a2, a3");
+  });
+
+  test("wait until all have positions, across restarts and new tasks", async () => {
+    const ledger = await Ledger.open({});
+    for (const names of ["a1", "a2 a3", "a4"]) await ledger.create(names);
+    ledger.modules = [orderingModule];
+    await ledger.set({ ordered: true });
+    const queueId = ledger.state.findQueue(tenant, at.queue)?.id ?? 0;
+    for (const name of ["a5", "a6", "a7", "a8"]) {
+      await ledger.create(name, { priority: 9 });
+      await ledger.apply({ kind: "adoptTasks", queueId, limit: 1 });
+      await ledger.restart();
+      equal(await ledger.claim(), "");
+    }
+    ledger.modules.push(adoptionModule);
+    await ledger.wait(1);
+    equal(await ledger.drain(), "a1, a2, a3, a4, a5, a6, a7, a8");
+  });
+
+  test("run in any order if the setting is taken back meanwhile", async () => {
+    const ledger = await Ledger.open({});
+    await ledger.create("a1 a2");
+    ledger.modules = [orderingModule];
+    await ledger.set({ ordered: true });
+    await ledger.set(null);
+    equal(await ledger.claim(), "a1 a2");
+  });
 });
 
 describe("a task outside its key's home shard", () => {

@@ -22,6 +22,7 @@ const kinds = [
   "changeWorkflow",
   "copyDeadLetters",
   "advanceKeys",
+  "adoptTasks",
   "loadOrderedKeys",
   "wakeKeys",
   "evictPools",
