@@ -386,6 +386,8 @@ export class Model {
     id: string | null = null,
   ): ModelTask {
     const task = newTask(block, spec, this.now, order, wallOffset, id);
+    const isFirstKey = keyOf(task) !== "" && block.tasks.every((other) => keyOf(other) === "");
+    if (isFirstKey) this.openBlocks.closeOthers(block);
     block.tasks.push(task);
     this.openBlocks.enqueued(task);
     return task;

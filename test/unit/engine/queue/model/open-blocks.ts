@@ -34,6 +34,13 @@ export class ModelOpenBlocks {
     if (lists.size < constants.openBlocks || lists.has(name)) lists.set(name, { block, last: "" });
   }
 
+  /** Called for a block's first task with a fairness key. */
+  closeOthers(block: ModelBlock): void {
+    for (const [name, list] of this.lists) {
+      if (list.block.queue === block.queue && list.block !== block) this.lists.delete(name);
+    }
+  }
+
   /** Returns one of the block's tasks at the end of its list, which those of its key may join. */
   lastOf(block: ModelBlock): ModelTask | undefined {
     const list = this.lists.get(`${block.queue.id} ${block.priority}`);
