@@ -81,7 +81,11 @@ export function unfinishedKey({ queue, createdAt, arrival, key }: TaskBlock): st
  * grow afterwards, so that the order of the blocks is that of these tasks.
  */
 export function indexArrival(state: State, block: TaskBlock): void {
+  // The row of an open block with failed tasks has the arrival in its key.
+  const hasFailed = block.countState(taskState.failed) > 0;
+  if (hasFailed) state.overlay.remove(creationKey("failed", block));
   block.arrival = state.nextSeq();
+  if (hasFailed) state.overlay.put(creationKey("failed", block), noValue);
   state.overlay.put(creationKey("ordered", block), noValue);
   state.openBlocks.closeOthers(block.queue, block.key);
 }
