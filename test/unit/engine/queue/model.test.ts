@@ -12,6 +12,8 @@ import { storedRecords } from "../../../../src/engine/queue/commands/update.ts";
 import { maxAttemptsAt } from "../../../../src/engine/queue/rules.ts";
 import { col, taskState } from "../../../../src/engine/queue/state/block.ts";
 import { RecordCursor } from "../../../../src/engine/queue/state/task-record.ts";
+import { limitKey } from "../../../../src/server/features/limits/limiter.ts";
+import { limitersOf } from "../../../../src/server/features/limits/state.ts";
 import { iterations } from "../../../prerequisites.ts";
 import { Engine, type EngineOptions } from "./engine.ts";
 import { Model } from "./model/model.ts";
@@ -77,6 +79,7 @@ class Pair {
       for (const step of entry)
         ops.push(this.adapt(toOp(step, this.model, this.tokens, ops.length)));
       await this.run(ops);
+      for (const op of ops) if (op.kind === "setAllocation") await this.endRecount(op);
       await this.after(first.event);
     }
     await this.run(drain);
@@ -95,6 +98,14 @@ class Pair {
         this.tokens.set(`${key} ${offset}`, token);
     }
     this.compare();
+  }
+
+  /** Does what the allocator does after an allocation. The model does not know a recount's number. */
+  private async endRecount({ tenant, name }: { tenant: string; name: string }): Promise<void> {
+    const limit = limitersOf(this.engine.state).limits.get(limitKey(tenant, name));
+    if (!limit?.allocation || limit.recount === 0) return;
+    const { allocation, recount } = limit;
+    await this.run([{ kind: "endRecount", tenant, name, id: allocation.id, recount }]);
   }
 
   private async before(event: Event): Promise<void> {

@@ -211,6 +211,7 @@ export type LimitOp = Extract<
       | "setLimitKey"
       | "openLimits"
       | "setAllocation"
+      | "endRecount"
       | "allocatePermits"
       | "stopSaving";
   }
@@ -318,8 +319,7 @@ export type Op =
   | CopyDeadLettersCommand
   | AdvanceKeysCommand
   | Extract<Command, { readonly kind: "loadOrderedKeys" | "wakeKeys" | "evictPools" | "parkKeys" }>
-  | Extract<Command, { readonly kind: "trimFinished" | "updateTask" | "endRecount" }>
-  | Extract<Command, { readonly kind: "adoptTasks" }>
+  | Extract<Command, { readonly kind: "trimFinished" | "updateTask" | "adoptTasks" }>
   | SkipHeadCommand
   | SubscribeCommand
   | EndSubscriptionsCommand

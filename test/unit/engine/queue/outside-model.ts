@@ -35,7 +35,6 @@ const kinds = [
   "subscribe",
   "endSubscriptions",
   "allocateKeys",
-  "endRecount",
   "setKeyAllocations",
   "setSlots",
   "markDisplacing",

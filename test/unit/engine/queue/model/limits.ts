@@ -21,7 +21,7 @@ import type { Model } from "./model.ts";
 import type { ModelQueue, ModelTask } from "./task.ts";
 import { keyOf } from "./task.ts";
 
-type NamedLimitOp = Exclude<LimitOp, { readonly kind: "openLimits" | "stopSaving" }>;
+type NamedLimitOp = Exclude<LimitOp, { readonly kind: "openLimits" | "stopSaving" | "endRecount" }>;
 type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
 
 const notFound = errorCodes.not_found.number;
@@ -78,7 +78,7 @@ class ModelPool {
     // An unlimited kind of permit is not divided among shards.
     const partOf = (all: number, part = all) => (all === Number.POSITIVE_INFINITY ? all : part);
     return {
-      tasks: partOf(tasks, allocation?.tasks),
+      tasks: partOf(tasks, this.limit.isRecounting ? 0 : allocation?.tasks),
       permits: partOf(permits, allocation?.permits),
     };
   }
@@ -126,6 +126,8 @@ interface ModelLimit {
   /** This shard's allocation, if the limit is shared. */
   allocation: Allocation | null;
   settings: LimitSettings | null;
+  /** Whether its concurrencies let no task start until all shards have counted their running ones. */
+  isRecounting: boolean;
   readonly overrides: Map<string, KeyOverride>;
   /** By key; "" = for all tasks. */
   readonly pools: Map<string, ModelPool>;
@@ -179,7 +181,13 @@ export class ModelLimits {
   private limit(tenant: string, name: string): ModelLimit {
     let limit = this.limits.get(`${tenant} ${name}`);
     if (!limit) {
-      limit = { allocation: null, settings: null, overrides: new Map(), pools: new Map() };
+      limit = {
+        allocation: null,
+        settings: null,
+        isRecounting: false,
+        overrides: new Map(),
+        pools: new Map(),
+      };
       this.limits.set(`${tenant} ${name}`, limit);
     }
     return limit;
@@ -198,6 +206,10 @@ export class ModelLimits {
   apply(op: LimitOp, token: number): Extract<Outcome, { kind: "limitSet" | "done" }> {
     if (op.kind === "openLimits") return { kind: "done" };
     const limit = this.limit(op.tenant, op.name);
+    if (op.kind === "endRecount") {
+      limit.isRecounting = false;
+      return { kind: "limitSet", code: 0 };
+    }
     if (op.kind === "stopSaving") {
       for (const key of op.keys) {
         const pool = limit.pools.get(key);
@@ -217,14 +229,17 @@ export class ModelLimits {
       if (id > 0 && isKnown && known > 0 && isLate) return 0;
       if (!isKnown && settings === null) return notFound;
       const own = id || token;
+      const countsKeys = settings?.perKey?.concurrency && !limit.settings?.perKey?.concurrency;
       if (shards > 0) limit.allocation = { id: own, version: own, shards, tasks: 0, permits: 0 };
       this.changeRules(limit.pools.values(), () => {
         if (settings === null) {
           limit.allocation = null;
+          limit.isRecounting = false;
           limit.overrides.clear();
         }
         limit.settings = settings;
       });
+      if (countsKeys) this.beginRecount(limit);
       this.limitChanged(limit);
       return 0;
     }
@@ -239,8 +254,23 @@ export class ModelLimits {
     const layer = op.rule && { rule: op.rule, untilMs: op.forMs && this.model.now + op.forMs };
     const before = limit.overrides.get(op.key) ?? null;
     this.override(limit, op.key, layer && withLayer(before, layer));
+    if (op.rule?.concurrency && !limit.settings?.perKey?.concurrency) this.beginRecount(limit);
     this.limitChanged(limit);
     return 0;
+  }
+
+  private beginRecount(limit: ModelLimit): void {
+    const { settings, allocation, overrides } = limit;
+    const mayCount = settings?.concurrency || settings?.perKey?.concurrency || overrides.size > 0;
+    const hasQueues = this.model.queues.some((queue) => this.limitsOf(queue).includes(limit));
+    if (mayCount && hasQueues && (allocation?.shards ?? 0) > 1) limit.isRecounting = true;
+  }
+
+  setQueue(queue: ModelQueue, settings: ModelQueue["settings"]): void {
+    const before = this.limitsOf(queue);
+    queue.settings = settings;
+    for (const limit of this.limitsOf(queue)) if (!before.includes(limit)) this.beginRecount(limit);
+    this.queueChanged(queue);
   }
 
   private override(limit: ModelLimit, key: string, override: KeyOverride | null): void {
@@ -272,7 +302,7 @@ export class ModelLimits {
   }
 
   /** Records that a queue's settings or limits changed. */
-  queueChanged(queue: ModelQueue): void {
+  private queueChanged(queue: ModelQueue): void {
     for (const pool of this.savingPools())
       if (pool.savesFor?.block.queue === queue) pool.stopSaving();
   }
@@ -293,6 +323,7 @@ export class ModelLimits {
   invalidateAllocations(): void {
     for (const limit of this.limits.values()) {
       if (limit.allocation) limit.allocation = { ...limit.allocation, tasks: 0, permits: 0 };
+      limit.isRecounting = false;
     }
   }
 

@@ -164,14 +164,13 @@ export class Model {
       case "endPauses":
         return endPauses(this.queues, this.now);
       case "setQueue":
-        if (op.settings || this.find(op.tenant, op.queue)) {
-          this.queue(op.tenant, op.queue).settings = op.settings;
-          this.limits.queueChanged(this.queue(op.tenant, op.queue));
-        }
+        if (op.settings || this.find(op.tenant, op.queue))
+          this.limits.setQueue(this.queue(op.tenant, op.queue), op.settings);
         return { kind: "queueSet", code: 0 };
       case "setLimit":
       case "setLimitKey":
       case "setAllocation":
+      case "endRecount":
       case "stopSaving":
       case "allocatePermits":
       case "openLimits":
