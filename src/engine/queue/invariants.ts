@@ -31,7 +31,6 @@ import {
   diagnosticCountsOf,
   failedBlockKeys,
   failureKeys,
-  unfinishedKey,
 } from "./state/time-indexes.ts";
 
 /** Rows by key, as latin1 strings. */
@@ -225,8 +224,7 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
       wanted.add(prefixes.due + u48String(block.getOptional(col.START_BY, i)) + block.key);
     }
     if (current === taskState.failed) for (const key of failedBlockKeys(block)) wanted.add(key);
-    if (block.arrival > 0) wanted.add(creationKey("ordered", block));
-    if (block.arrival > 0 && !block.isFinished) wanted.add(unfinishedKey(block));
+    if (block.isOrdered) wanted.add(creationKey("ordered", block));
     for (const key of [...historyKeys(block, i), ...failureKeys(block, i)]) wanted.add(key);
     const isIndexed = block.getOptional(col.INDEX_POSITION, i) > 0;
     assert(!isIndexed || block.queue.index !== null, "an indexed task's queue has an index", i);

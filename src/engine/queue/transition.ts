@@ -38,7 +38,6 @@ import { dropHistory } from "./state/task-history.ts";
 import {
   failedChanged,
   indexFailure,
-  indexUnfinished,
   unindexCreation,
   unindexFailure,
 } from "./state/time-indexes.ts";
@@ -518,7 +517,6 @@ export class Transition {
       for (const offset of this.placed) state.enterReady(block, offset, 1);
     }
     if (this.failedChange !== 0) failedChanged(state, block, this.failedChange);
-    if (block.arrival > 0) indexUnfinished(state, block);
     if (this.hasFinished) state.events.finished(block);
     if (block.live === 0) state.dropBlock(block);
     else state.touch(block);

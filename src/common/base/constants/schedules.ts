@@ -113,6 +113,8 @@ export const scheduleConstants = {
   orderedKeysPerCommand: 64,
   /** Tasks that one command gives positions after their queue has become ordered. */
   adoptedTasksPerCommand: 128,
+  /** Blocks of the shard that one command searches for those tasks. */
+  adoptionScanBlocks: 512,
   /** How long a create waits for other shards to look up its idempotency key, in ms. */
   idempotencyLookupMs: 500,
   /** Queues whose breakers are compared across shards per round. Keeps each round short. */

@@ -3,7 +3,7 @@
  * of most blocks change together, so a row takes about 60 bytes regardless of their number.
  *
  *   queue id u32, priority u8, count u16, created u48
- *   column count u8, repeatable u8
+ *   column count u8, flags u8 (1 repeatable, 2 ordered)
  *   record bytes, erase time, last erased result row, arrival, prefetched ready time: varints
  *   rules sized (task-rules.ts), empty if there are none
  *   workers: count varint, each UTF-8 sized
@@ -32,6 +32,8 @@ import { readRules } from "./task-rules.ts";
 const modeZero = 0;
 const modeUniform = 1;
 const modeEach = 2;
+const repeatableFlag = 1;
+const orderedFlag = 2;
 const keptIds = new Slab();
 
 /** Appends a block's row. Equal blocks produce equal bytes, regardless of their history. */
@@ -43,7 +45,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   out.u48(block.createdAt);
   const columns = usedColumns(block);
   out.u8(columns);
-  out.u8(block.isRepeatable ? 1 : 0);
+  out.u8((block.isRepeatable ? repeatableFlag : 0) | (block.isOrdered ? orderedFlag : 0));
   out.varint(block.recordBytes);
   out.varint(block.eraseAt);
   out.varint(block.erasedResultRow);
@@ -124,7 +126,8 @@ export function decodeBlock(
   const createdAt = input.u48();
   const stored = input.u8();
   if (stored > columnCountMax) throw new UnsupportedFormatError(`block with ${stored} columns`);
-  const isRepeatable = input.u8() === 1;
+  const flags = input.u8();
+  const isRepeatable = (flags & repeatableFlag) !== 0;
   const recordBytes = input.varint();
   const eraseAt = input.varint();
   const erasedResultRow = input.varint();
@@ -166,9 +169,13 @@ export function decodeBlock(
   block.erasedResultRow = erasedResultRow;
   block.prefetchedReadyAt = prefetchedReadyAt;
   block.live = count - block.countState(taskState.removed);
-  block.isListedAsUnfinished = arrival > 0 && !block.isFinished;
+  block.isOrdered = (flags & orderedFlag) !== 0;
   block.saved = true;
   return block;
+}
+
+export function queueIdInRow(row: Buffer): number {
+  return new ByteReader(row).u32();
 }
 
 /**

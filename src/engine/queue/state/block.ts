@@ -189,8 +189,8 @@ export class TaskBlock {
   readonly isRepeatable: boolean;
   /** Orders the blocks that have had a task with a fairness key; 0 for all others. */
   arrival: number;
-  /** Whether it has a row in the index of unfinished blocks (time-indexes.ts). */
-  isListedAsUnfinished = false;
+  /** Whether it has had tasks of an ordered key, and is therefore indexed (time-indexes.ts). */
+  isOrdered = false;
   /** The settings that its tasks override; null = none. */
   readonly rules: TaskRules | null;
   /** Column c of task i is columns[c × capacity + i]. Replaced when tasks or columns are added. */

@@ -6,10 +6,10 @@
  * - By failure: a failed task has two rows, one for its queue and one for its tenant.
  *
  * A retry takes blocks in the order of their creation, which their keys do not have exactly
- * (engine/shard/queries/key-order.ts). That index has two sections: the blocks with fairness
- * keys, and those with failed tasks. A third has the unfinished blocks with fairness keys, newest
- * first, whose tasks get positions if their queue becomes ordered (holds.ts).
+ * (engine/shard/queries/key-order.ts). That index has two sections: the blocks with tasks of an
+ * ordered key, and those with failed tasks.
  */
+import { holdsTasks } from "../../../common/base/task/queue-settings.ts";
 import { col, creationOrderOf, type TaskBlock, taskState } from "./block.ts";
 import { prefixes, readU48, u32String, u48String } from "./keys.ts";
 import type { State } from "./state.ts";
@@ -64,39 +64,25 @@ export function failedBlockKeys(block: TaskBlock): string[] {
   return [prefixes.failed + u32String(block.queue.id) + block.key, creationKey("failed", block)];
 }
 
-/** Returns the start of the keys of a queue's unfinished blocks. */
-export function unfinishedPrefix(queueId: number): string {
-  return `${prefixes.creation}u${u32String(queueId)}`;
-}
-
-const u48Max = 2 ** 48 - 1;
-
-export function unfinishedKey({ queue, createdAt, arrival, key }: TaskBlock): string {
-  const newestFirst = u48String(u48Max - createdAt) + u48String(u48Max - arrival);
-  return unfinishedPrefix(queue.id) + newestFirst + key;
-}
-
 /**
  * Call it before a block gets its first task with a fairness key. No earlier block of the queue may
  * grow afterwards, so that the order of the blocks is that of these tasks.
  */
 export function indexArrival(state: State, block: TaskBlock): void {
   // The row of an open block with failed tasks has the arrival in its key.
-  const hasFailed = block.countState(taskState.failed) > 0;
+  const hasFailed = block.queue.failed > 0 && block.countState(taskState.failed) > 0;
   if (hasFailed) state.overlay.remove(creationKey("failed", block));
   block.arrival = state.nextSeq();
   if (hasFailed) state.overlay.put(creationKey("failed", block), noValue);
-  state.overlay.put(creationKey("ordered", block), noValue);
+  if (holdsTasks(block.queue.settings)) indexOrdered(state, block);
   state.openBlocks.closeOthers(block.queue, block.key);
 }
 
-/** Call it when tasks of a block with an `arrival` have moved. */
-export function indexUnfinished(state: State, block: TaskBlock): void {
-  const isListed = !block.isFinished;
-  if (isListed === block.isListedAsUnfinished) return;
-  block.isListedAsUnfinished = isListed;
-  if (isListed) state.overlay.put(unfinishedKey(block), noValue);
-  else state.overlay.remove(unfinishedKey(block));
+/** Call it when tasks of a block with an `arrival` get positions. */
+export function indexOrdered(state: State, block: TaskBlock): void {
+  if (block.isOrdered) return;
+  block.isOrdered = true;
+  state.overlay.put(creationKey("ordered", block), noValue);
 }
 
 /** Call it for a new block. */
@@ -106,7 +92,7 @@ export function indexCreation(block: TaskBlock): void {
 
 /** Call it when a block has lost its last task. */
 export function unindexCreation(state: State, block: TaskBlock): void {
-  if (block.arrival > 0) state.overlay.remove(creationKey("ordered", block));
+  if (block.isOrdered) state.overlay.remove(creationKey("ordered", block));
   if (!isIndexedByCreation(block)) block.queue.addUnindexed(-1);
 }
 

@@ -90,7 +90,7 @@ function passesOf(shard: ShardData, filter: ScanFilter): Pass[] {
     const isFailedOnly = blockFilterOf(state, filter)?.states === 1 << taskState.failed;
     if (isFailedOnly) return [byIndex(creationIndex(creationSections.failed))];
     return [
-      byBlock(({ arrival }) => arrival > 0),
+      byBlock(({ isOrdered }) => isOrdered),
       byIndex(creationIndex(creationSections.ordered)),
     ];
   }

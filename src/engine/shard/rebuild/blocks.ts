@@ -43,7 +43,6 @@ import {
   creationKey,
   failedBlockKeys,
   failureKeys,
-  unfinishedKey,
 } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
@@ -359,8 +358,7 @@ class BlocksRebuild {
       if (block.ids !== null && state !== taskState.removed)
         await this.putIndex(...idRowOf(block, i));
     }
-    if (block.arrival > 0) keys.add(creationKey("ordered", block));
-    if (block.arrival > 0 && !block.isFinished) keys.add(unfinishedKey(block));
+    if (block.isOrdered) keys.add(creationKey("ordered", block));
     if (block.eraseAt > 0) keys.add(prefixes.retention + u48String(block.eraseAt) + block.key);
     for (const key of keys) await this.putIndex(key, noValue);
     this.keyQueues.count(block);

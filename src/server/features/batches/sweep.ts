@@ -5,7 +5,6 @@
 
 import { field, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
-import { holdsTasks } from "../../../common/base/task/queue-settings.ts";
 import { cancelTask } from "../../../engine/queue/commands/admin.ts";
 import { prefetchBlock } from "../../../engine/queue/commands/task-refs.ts";
 import { type Footprint, type JobAdmission, noFootprint } from "../../../engine/queue/footprint.ts";
@@ -114,8 +113,7 @@ function select(part: BatchPart, block: TaskBlock, from: number, isFailedOnly: b
   if (isFailedOnly && block.queue.settings?.deadLetterQueue) return [];
   // The failed tasks of an ordered key must not overtake earlier ones that wait for quota.
   const waitingStates = sweptStates.retry & ~(1 << taskState.failed);
-  const isOrdered = block.arrival > 0 && holdsTasks(block.queue.settings);
-  if (isFailedOnly && isOrdered && part.countOf(waitingStates) > 0) return [];
+  if (isFailedOnly && block.isOrdered && part.countOf(waitingStates) > 0) return [];
   const states = isFailedOnly ? 1 << taskState.failed : sweptStates[row.sweep];
   const mayHaveRerun = row.hasSweptFailed || row.failedCursor !== "";
   const offsets: number[] = [];

@@ -1,11 +1,15 @@
 /**
- * Gives positions to the tasks that are unfinished when their queue becomes ordered. A leader job visits
- * their blocks from the newest to the oldest, and puts each before the first position of its keys. New
- * tasks take the last position meanwhile, so they cannot prolong the work. No task of the queue starts
- * until it is done (`Queue.awaitsPositions`).
+ * Gives positions to the tasks that are unfinished when their queue becomes ordered. A leader job does
+ * this in two phases, so that other queues need no index for it:
+ *
+ * 1. `scan` reads the shard's blocks, and lists those of the queue in rows that sort newest first.
+ * 2. `adopt` consumes these rows, and puts each block before the first position of its keys.
+ *
+ * New tasks take the last position meanwhile. No task of the queue starts until the job is done
+ * (`Queue.awaitsPositions`).
  */
-import { latin1Bytes } from "../../../common/base/bytes.ts";
-import { field, structCodec } from "../../../common/base/codec.ts";
+import { asBuffer, ByteReader } from "../../../common/base/bytes.ts";
+import { encodeRow, field, recordOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { blockKeyBytes } from "../../../common/base/task/id.ts";
 import { holdsTasks, type QueueSettings } from "../../../common/base/task/queue-settings.ts";
@@ -21,53 +25,90 @@ import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import {
   col,
   isUnfinishedState,
+  never,
   type TaskBlock,
   taskState,
   untilItsTurn,
 } from "../../../engine/queue/state/block.ts";
-import { readU32, u32String } from "../../../engine/queue/state/keys.ts";
+import { decodeBlock, queueIdInRow } from "../../../engine/queue/state/block-codec.ts";
+import { prefixes, readU32, u32String, u48String } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
-import { rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
+import { type RowRange, rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { unfinishedPrefix } from "../../../engine/queue/state/time-indexes.ts";
 import { operations, Transition } from "../../../engine/queue/transition.ts";
-import { firstOf, keyOrderOf, type OrderedKey } from "./state.ts";
+import { blocksOnFailure, firstOf, keyOrderOf, type OrderedKey } from "./state.ts";
 
-/** Followed by a queue id u32. The value is the queue's cursor. */
-const prefix = "<";
+/** Followed by a queue id u32. The value is an `Adoption`. */
+const adoptionPrefix = "<";
+/** See `listedKey`. The value is empty. */
+const listPrefix = ">";
+
+interface Adoption {
+  /** The queue time of the change, and the lowest `TaskBlock.arrival` after it. */
+  readonly sinceMs: number;
+  readonly firstArrival: number;
+  readonly isScanning: boolean;
+  /** The last row key that this phase has visited, without its prefix; "" = none. */
+  readonly cursor: string;
+}
+
+const adoptionRow = recordOf<Adoption>({
+  sinceMs: field.varint,
+  firstArrival: field.varint,
+  isScanning: field.bool,
+  cursor: field.latin1,
+});
+
+const atStart = { isScanning: true, cursor: "" };
+const noValue = Buffer.alloc(0);
+const u48Max = 2 ** 48 - 1;
 
 const adoptions = {
   memory: { boundedBy: "one per queue, whose charge includes it" },
-  /** By queue id, the end of the last visited key of the index of unfinished blocks; "" = none. */
-  create: () => new Map<number, string>(),
+  /** By queue id. */
+  create: () => new Map<number, Adoption>(),
 };
-const cursorsOf = (state: State) => state.moduleState(adoptions);
+const adoptionsOf = (state: State) => state.moduleState(adoptions);
 
-/** @param cursor - null ends the adoption */
-function setCursor(state: State, queueId: number, cursor: string | null): void {
-  const rowKey = prefix + u32String(queueId);
-  if (cursor !== null) {
-    cursorsOf(state).set(queueId, cursor);
-    state.overlay.replace(rowKey, latin1Bytes(cursor));
-  } else if (cursorsOf(state).delete(queueId)) state.overlay.remove(rowKey);
+function listedKey({ queue, createdAt, arrival, key }: TaskBlock): string {
+  const newestFirst = u48String(u48Max - createdAt) + u48String(u48Max - arrival);
+  return listPrefix + u32String(queue.id) + newestFirst + key;
+}
+
+/** @param adoption - null ends it */
+function setAdoption(state: State, queueId: number, adoption: Adoption | null): void {
+  const rowKey = adoptionPrefix + u32String(queueId);
+  if (adoption) {
+    adoptionsOf(state).set(queueId, adoption);
+    state.overlay.replace(rowKey, encodeRow(adoptionRow, adoption));
+  } else if (adoptionsOf(state).delete(queueId)) state.overlay.remove(rowKey);
   const queue = state.queues.get(queueId);
   if (!queue) return;
-  queue.awaitsPositions = cursor !== null;
+  queue.awaitsPositions = adoption !== null && holdsTasks(queue.settings);
   state.limiters.pauseChanged(queue);
 }
 
 function settingsChanged(state: State, queue: Queue, before: QueueSettings | null): void {
   const isOrdered = holdsTasks(queue.settings);
   if (isOrdered === holdsTasks(before)) return;
-  const hasUnfinished = queue.storedTasks > queue.failed;
-  setCursor(state, queue.id, isOrdered && hasUnfinished ? "" : null);
+  const { timeMs: sinceMs, nextSeq: firstArrival } = state.counters;
+  // If the setting is taken back, the job goes on to remove its rows.
+  const running = adoptionsOf(state).get(queue.id) ?? null;
+  const starts = isOrdered && (running !== null || queue.storedTasks > queue.failed);
+  setAdoption(state, queue.id, starts ? { sinceMs, firstArrival, ...atStart } : running);
 }
 
-/** A task that depends on others must not hold its key, because they may need it. */
-function isAdoptable(state: State, block: TaskBlock, offset: number): boolean {
-  if (!isUnfinishedState(block.get(col.STATE, offset))) return false;
+/** Returns whether a task would have a position if it had got one at the time of the change. */
+function needsPosition(block: TaskBlock, offset: number, { sinceMs }: Adoption): boolean {
   if (block.fairnessKeyOf(offset) === "" || ownerIdOf(block, "workflow") !== null) return false;
-  return state.attachmentsOf(block, offset)?.dependsOnTasks(block, offset) !== true;
+  const current = block.get(col.STATE, offset);
+  if (current !== taskState.failed) return isUnfinishedState(current);
+  return blocksOnFailure(block.queue) && block.get(col.UPDATED, offset) > sinceMs;
+}
+
+function offsetsToAdopt(block: TaskBlock, adoption: Adoption): number[] {
+  const offsets = Array.from({ length: block.count }, (_, offset) => offset);
+  return offsets.filter((offset) => needsPosition(block, offset, adoption));
 }
 
 function hold(state: State, block: TaskBlock, offsets: readonly number[]): void {
@@ -85,11 +126,20 @@ function holdHead(state: State, ordered: OrderedKey): void {
   if (block && head >= 0) hold(state, block, [head]);
 }
 
-function adoptBlock(state: State, block: TaskBlock): void {
+/** A failed task that blocks its key must not expire. */
+function retainFailed(state: State, block: TaskBlock, offsets: readonly number[]): void {
+  const transition = new Transition(state, block);
+  for (const offset of offsets)
+    if (block.get(col.STATE, offset) === taskState.failed) transition.setDue(offset, never);
+  transition.commit();
+}
+
+function adoptBlock(state: State, block: TaskBlock, adoption: Adoption): void {
   const order = keyOrderOf(state);
   const byKey = new Map<string, number[]>();
-  for (let offset = 0; offset < block.count; offset++) {
-    if (!isAdoptable(state, block, offset)) continue;
+  for (const offset of offsetsToAdopt(block, adoption)) {
+    // A task that depends on others must not hold its key, because they may need it.
+    if (state.attachmentsOf(block, offset)?.dependsOnTasks(block, offset)) continue;
     const offsets = byKey.get(block.fairnessKeyOf(offset)) ?? [];
     byKey.set(block.fairnessKeyOf(offset), offsets);
     offsets.push(offset);
@@ -99,20 +149,73 @@ function adoptBlock(state: State, block: TaskBlock): void {
     if (ordered) holdHead(state, ordered);
     order.prepend(block, offsets, key);
     hold(state, block, offsets.slice(1));
+    retainFailed(state, block, offsets);
   }
 }
 
-/** Visits a queue's next blocks. */
+/** Continues the current phase of a queue's adoption. */
 export interface AdoptTasksCommand {
   readonly kind: "adoptTasks";
   readonly queueId: number;
-  /** The number of tasks after which it visits no further block. */
+  /** The number of blocks to scan, or of tasks after which it adopts no further block. */
   readonly limit: number;
 }
 
-function rangeOf(state: State, { queueId, limit }: AdoptTasksCommand) {
-  const cursor = cursorsOf(state).get(queueId) ?? "";
-  return rangeAfter(state.overlay, unfinishedPrefix(queueId), cursor, limit);
+function rangeOf(state: State, { queueId, limit }: AdoptTasksCommand, adoption: Adoption) {
+  const prefix = adoption.isScanning ? prefixes.block : listPrefix + u32String(queueId);
+  return rangeAfter(state.overlay, prefix, adoption.cursor, limit);
+}
+
+function loadedKeys(state: State, range: RowRange): string[] {
+  return rowKeysIn(state.overlay, range, state.loadedRanges.get(range.gte) ?? []);
+}
+
+/** Returns the keys of the blocks in a range, in order. The overlay lacks those that are unsaved. */
+function blockKeysIn(state: State, range: RowRange): string[] {
+  const keys = new Set(loadedKeys(state, range).map((rowKey) => rowKey.slice(1)));
+  const first = range.gte.slice(1);
+  for (const blocks of [state.dirtyBlocks, state.overlay.isFrozen ? state.savingBlocks : []])
+    for (const { key, live } of blocks) if (live > 0 && key >= first) keys.add(key);
+  return [...keys].sort();
+}
+
+/** Returns a block if it belongs to the queue, without keeping it in memory. */
+function peekBlock(state: State, queue: Queue, key: string): TaskBlock | undefined {
+  const block = state.block(key);
+  if (block) return block.queue === queue ? block : undefined;
+  const row = state.readRow(prefixes.block + key);
+  if (!row || queueIdInRow(asBuffer(row)) !== queue.id) return undefined;
+  return decodeBlock(key, asBuffer(row), () => queue);
+}
+
+function scan(state: State, command: AdoptTasksCommand, adoption: Adoption): Adoption {
+  const { queueId, limit } = command;
+  const scanned = { ...adoption, isScanning: false, cursor: "" };
+  const queue = state.queues.get(queueId);
+  if (!queue?.awaitsPositions) return scanned;
+  const keys = blockKeysIn(state, rangeOf(state, command, adoption)).slice(0, limit);
+  for (const key of keys) {
+    const block = peekBlock(state, queue, key);
+    if (!block || block.arrival === 0 || block.arrival >= adoption.firstArrival) continue;
+    if (offsetsToAdopt(block, adoption).length > 0)
+      state.overlay.replace(listedKey(block), noValue);
+  }
+  return keys.length < limit ? scanned : { ...adoption, cursor: keys.at(-1) as string };
+}
+
+/** Returns null if no block is left. */
+function adopt(state: State, command: AdoptTasksCommand, adoption: Adoption): Adoption | null {
+  const awaitsPositions = state.queues.get(command.queueId)?.awaitsPositions;
+  let left = command.limit;
+  for (const rowKey of loadedKeys(state, rangeOf(state, command, adoption))) {
+    state.overlay.remove(rowKey);
+    const block = awaitsPositions ? state.loadBlock(rowKey.slice(-blockKeyBytes)) : undefined;
+    // The block may have been removed since the scan, and its key used again.
+    if (block && listedKey(block) === rowKey) adoptBlock(state, block, adoption);
+    left -= block?.count ?? 1;
+    if (left <= 0) return { ...adoption, cursor: rowKey.slice(listPrefix.length + 4) };
+  }
+  return null;
 }
 
 const adoptTasks: CommandType<AdoptTasksCommand, DoneResult> = {
@@ -121,34 +224,28 @@ const adoptTasks: CommandType<AdoptTasksCommand, DoneResult> = {
   admission: "leader",
   result: doneCodec,
   prefetch(state, command) {
-    const range = rangeOf(state, command);
-    return state.loadedRanges.has(range.gte) ? null : [{ kind: "range", ...range }];
+    const adoption = adoptionsOf(state).get(command.queueId);
+    const range = adoption && rangeOf(state, command, adoption);
+    return range && !state.loadedRanges.has(range.gte) ? [{ kind: "range", ...range }] : null;
   },
   apply(state, command) {
-    const { queueId, limit } = command;
-    if (!cursorsOf(state).has(queueId)) return doneResult;
-    const range = rangeOf(state, command);
-    const rowKeys = rowKeysIn(state.overlay, range, state.loadedRanges.get(range.gte) ?? []);
-    let [left, cursor] = [limit, ""];
-    for (const rowKey of state.queues.get(queueId)?.settings?.ordered ? rowKeys : []) {
-      if (left <= 0) break;
-      const block = state.loadBlock(rowKey.slice(-blockKeyBytes)) as TaskBlock;
-      adoptBlock(state, block);
-      left -= block.count;
-      cursor = rowKey.slice(unfinishedPrefix(queueId).length);
-    }
-    setCursor(state, queueId, left > 0 ? null : cursor);
+    const adoption = adoptionsOf(state).get(command.queueId);
+    if (!adoption) return doneResult;
+    const phase = adoption.isScanning ? scan : adopt;
+    setAdoption(state, command.queueId, phase(state, command, adoption));
     return doneResult;
   },
 };
 
 const leaderJob: LeaderJob<AdoptTasksCommand> = {
   admission: "settle",
-  watches: cursorsOf,
-  wait: (state) => (cursorsOf(state).size > 0 ? 0 : Number.POSITIVE_INFINITY),
+  watches: adoptionsOf,
+  wait: (state) => (adoptionsOf(state).size > 0 ? 0 : Number.POSITIVE_INFINITY),
   command(state) {
-    const [queueId = 0] = cursorsOf(state).keys();
-    return { kind: "adoptTasks", queueId, limit: constants.adoptedTasksPerCommand };
+    const [queueId = 0] = adoptionsOf(state).keys();
+    const isScanning = adoptionsOf(state).get(queueId)?.isScanning;
+    const limit = isScanning ? constants.adoptionScanBlocks : constants.adoptedTasksPerCommand;
+    return { kind: "adoptTasks", queueId, limit };
   },
 };
 
@@ -156,17 +253,20 @@ export const adoptionModule = {
   commands: [adoptTasks],
   rows: [
     {
-      prefix,
+      prefix: adoptionPrefix,
       memory: adoptions.memory,
       load(state, key, row) {
         const queueId = readU32(key, 1);
-        cursorsOf(state).set(queueId, row.toString("latin1"));
+        adoptionsOf(state).set(queueId, adoptionRow.read(new ByteReader(row)));
         const queue = state.queues.get(queueId);
-        if (queue) queue.awaitsPositions = true;
+        if (queue) queue.awaitsPositions = holdsTasks(queue.settings);
       },
-      // Salvaged blocks may be older than the cursor.
-      recover: (key, _row, put) => put(key, Buffer.alloc(0)),
+      // Salvaged blocks may be older than the cursor, and the list is dropped.
+      recover(key, row, put) {
+        put(key, encodeRow(adoptionRow, { ...adoptionRow.read(new ByteReader(row)), ...atStart }));
+      },
     },
+    { prefix: listPrefix, storage: { boundedBy: "one per block, until the leader job is done" } },
   ],
   leaderJob,
   settingsChanged,

@@ -27,6 +27,7 @@ import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queu
 import { readU32, readU64, u32String, u64String } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { indexOrdered } from "../../../engine/queue/state/time-indexes.ts";
 
 /**
  * Row prefixes, and what follows them in the row's key:
@@ -266,6 +267,7 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
       if (block.getOptional(col.POSITION, offset) === 0) ordered.tasks++;
       state.setOptional(block, col.POSITION, offset, ordered.first);
     }
+    indexOrdered(state, block);
     state.touch(block);
     this.save(ordered);
     this.advanceLater(ordered);

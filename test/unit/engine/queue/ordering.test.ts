@@ -381,13 +381,61 @@ describe("the tasks from before a queue was ordered", () => {
     const queueId = ledger.state.findQueue(tenant, at.queue)?.id ?? 0;
     for (const name of ["a5", "a6", "a7", "a8"]) {
       await ledger.create(name, { priority: 9 });
-      await ledger.apply({ kind: "adoptTasks", queueId, limit: 1 });
+      await ledger.apply({ kind: "adoptTasks", queueId, limit: 2 });
       await ledger.restart();
       equal(await ledger.claim(), "");
     }
     ledger.modules.push(adoptionModule);
     await ledger.wait(1);
     equal(await ledger.drain(), "a1, a2, a3, a4, a5, a6, a7, a8");
+  });
+
+  test("block their key if they fail before the job has reached them", async () => {
+    const ledger = await Ledger.open({});
+    await ledger.create("a1 a2", { max: 1 });
+    equal(await ledger.claim(1), "a1");
+    ledger.modules = [orderingModule];
+    await ledger.set({ ordered: true });
+    await ledger.wait(1);
+    await ledger.settle("a1", "nack");
+    ledger.modules.push(adoptionModule);
+    await ledger.wait(1);
+    deepEqual([await ledger.drain(), ledger.blocked], ["", "a"]);
+    await ledger.retry("a1");
+    equal(await ledger.drain(), "a1, a2");
+  });
+
+  for (const commands of [1, 3, 5]) {
+    test(`keep their order if the setting is toggled after ${commands} commands of the job`, async () => {
+      const ledger = await Ledger.open({});
+      for (const [priority, name] of ["a1", "a2", "a3"].entries()) {
+        await ledger.create(name, { priority });
+        if (name === "a2") await ledger.restart();
+      }
+      ledger.modules = [orderingModule];
+      await ledger.set({ ordered: true });
+      const queueId = ledger.state.findQueue(tenant, at.queue)?.id ?? 0;
+      for (let i = 0; i < commands; i++)
+        await ledger.apply({ kind: "adoptTasks", queueId, limit: 1 });
+      await ledger.set({});
+      await ledger.create("a4", { priority: 9 });
+      ledger.modules.push(adoptionModule);
+      await ledger.set({ ordered: true });
+      equal(await ledger.drain(), "a1, a2, a3, a4");
+    });
+  }
+
+  test("cost no index row until then", async () => {
+    const ledger = await Ledger.open({});
+    const rowsOf = (prefix: string) => {
+      let rows = 0;
+      ledger.state.overlay.forRange(prefix, `${prefix}\xff`, (_, row) => (rows += row ? 1 : 0));
+      return rows;
+    };
+    await ledger.create("a1 b1");
+    equal(rowsOf(prefixes.creation), 0);
+    await ledger.set({ ordered: true });
+    deepEqual([rowsOf(prefixes.creation), rowsOf("<"), rowsOf(">")], [1, 0, 0]);
   });
 
   test("run in any order if the setting is taken back meanwhile", async () => {

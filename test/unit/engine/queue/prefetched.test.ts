@@ -77,7 +77,8 @@ for (const settings of [{ singleShard: true }, { ordered: true }]) {
       for (const grant of grants) await shard.settle(grant, "release");
       if (isRemoved) await shard.setQueue(queue, null);
       const queueId = shard.engine.state.findQueue(tenant, queue)?.id ?? 0;
-      await shard.run({ kind: "adoptTasks", queueId, limit: 100 });
+      for (let phase = 0; phase < 2; phase++)
+        await shard.run({ kind: "adoptTasks", queueId, limit: 100 });
       await shard.restart();
       await shard.advance(11_000);
       for (let i = 0; i < 9; i++) {
