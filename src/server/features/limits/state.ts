@@ -406,7 +406,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       if (!limit.allocation) continue;
       limit.ledger = new Ledger();
       // This and `countAgain` take its place.
-      limit.recount = 0;
+      if (limit.recount > 0) this.setRecount(limit, 0);
       this.setAllocation(limit, { ...limit.allocation, tasks: 0, permits: 0 });
       saveAllocation(overlay, limit);
     }
