@@ -2,8 +2,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../../src/common/base/constants/index.ts";
+import { homeShardOfKey } from "../../../src/common/base/task/home-shard.ts";
 import { homeOfLimit } from "../../../src/server/features/limits/limiter.ts";
 import { NodeCluster } from "./node-cluster.ts";
+
+interface Claimed {
+  readonly tasks?: readonly { readonly fairnessKey: string }[];
+}
 
 const shardCount = 3;
 const settings = { "storage.numShards": shardCount, replicas: 1 };
@@ -56,4 +61,38 @@ test("the available shards share the permits that an unavailable one cannot hold
     await cluster.sleep(constants.allocationLostMs);
     await node.send("PUT /v1/queues/other", { limits: [unused] });
     assert.equal(await claimAll("other"), 3);
+  }));
+
+test("an override holds only its own key, and only if that had no concurrency", () =>
+  NodeCluster.run({ nodes: 3, settings }, async (cluster) => {
+    const { shards } = await cluster.untilSettled();
+    const node = cluster.node(shards[0]?.leader ?? "");
+    const lost = shards.find(({ leader }) => leader !== node.id);
+    assert.ok(lost?.leader);
+    const [known, added, other] = [..."abcdefghijkl"].filter(
+      (key) => homeShardOfKey(key, shardCount) === 0,
+    );
+    const name = [..."abcdefgh"].find((one) => homeOfLimit("default", one, shardCount) === 0);
+    const override = (key = "") =>
+      node.send(`PUT /v1/limits/${name}/keys/${key}`, { concurrency: 2 });
+    const claim = async () => {
+      const request = { queues: ["q"], count: 10 };
+      const { body } = await node.send<Claimed>("POST /v1/tasks/claim/bulk", request);
+      return (body.tasks ?? []).map(({ fairnessKey }) => fairnessKey).sort();
+    };
+    await node.call(`PUT /v1/limits/${name}`, { concurrency: 30 });
+    await node.call("PUT /v1/queues/q", { limits: [name] });
+    await override(known);
+    await cluster.sleep(1_000);
+    for (const fairnessKey of [known, added, other])
+      await node.call("POST /v1/tasks", { queue: "q", payload: 1, fairnessKey });
+
+    // No recount can end until the shard counts as lost.
+    cluster.node(lost.leader).kill();
+    const changes = [override(known), override(added)];
+    await cluster.sleep(500);
+    assert.deepEqual(await claim(), [known, other]);
+    await Promise.all(changes);
+    await cluster.sleep(2 * constants.allocationLostMs);
+    assert.deepEqual(await claim(), [added]);
   }));

@@ -11,6 +11,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import type { LimitRule, LimitSettings } from "../../../common/base/limit-rules.ts";
 import { limitETag } from "../../../common/base/settings-etag.ts";
+import { settingsVersionOf } from "../../../engine/queue/commands/settings-log.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -151,6 +152,7 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
     if (settings === null) {
       dropKeys(state.overlay, limit);
       limit.recount = 0;
+      limit.keyRecounts.clear();
     }
     limiters.setLimit(limit, settings);
     limiters.keyRulesChanged(limit);
@@ -216,10 +218,11 @@ const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
     const override = overrideAfter(state, before, command);
     const temporary = layersOf(override).filter((one) => one.untilMs > 0);
     if (temporary.length > constants.limitTemporaryOverrides) return overloaded;
+    const isCounted = limit.settings.perKey?.concurrency || limit.keyRule(key).concurrency;
     limitersOf(state).override(limit, key, override);
     limitersOf(state).keyRulesChanged(limit, [key]);
-    if (rule?.concurrency && !limit.settings.perKey?.concurrency)
-      limitersOf(state).beginRecount(limit);
+    if (rule?.concurrency && !isCounted)
+      limitersOf(state).beginKeyRecount(limit, key, settingsVersionOf(state) + 1);
     return resultOf(0);
   },
 };

@@ -87,7 +87,7 @@ export class Allocator {
         const views = all.map((seen) => seen && (seen.get(key) ?? null));
         if (home === shard) changes.push(...this.allocate(shard, view, views, isFull));
         else if (all[home]?.has(key) === false) changes.push(this.removeStray(shard, home, view));
-        if (view.recount > 0) recounted.set(key, view);
+        if (view.recount > 0 || view.keyRecounts.length > 0) recounted.set(key, view);
         const { commands, isChanging } = planKeyAllocations(
           shard,
           views,
@@ -125,10 +125,11 @@ export class Allocator {
     const { activity } = this.deps;
     let [tag, isUsed] = [0, false];
     for (const seen of own) {
-      for (const { allocation, waiting, used, keys, recount } of seen?.values() ?? []) {
+      for (const { allocation, waiting, used, keys, recount, keyRecounts } of seen?.values() ??
+        []) {
         tag += 1 + allocation.id;
         isUsed ||= waiting + used.tasks + keys.parts.length + keys.ledgers.length > 0;
-        isUsed ||= keys.counting !== null || recount > 0;
+        isUsed ||= keys.counting !== null || recount > 0 || keyRecounts.length > 0;
       }
     }
     if (isUsed || tag !== this.tag) activity?.record(activityTopics.limits);

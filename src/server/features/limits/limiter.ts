@@ -97,6 +97,8 @@ export class Limit {
   ledger = new Ledger();
   /** Not 0 while its concurrencies let no task start (recount.ts). Each change gets a higher number. */
   recount = 0;
+  /** The keys that are recounted alone, each with a settings version that implies its override. */
+  readonly keyRecounts = new Map<string, number>();
   /** The allocations and ledgers of single keys. */
   readonly keyAllocations: KeyAllocations;
   /** The pools in `keys` whose home is another shard. */
@@ -116,6 +118,12 @@ export class Limit {
   /** The permits of all shards together; Infinity = unlimited. */
   get total(): Permits {
     return totalPermitsOf(this.settings ?? {});
+  }
+
+  /** Whether its tasks may run in several shards. With a `queueHome`, one shard has them all. */
+  get spansShards(): boolean {
+    const { allocation, limiters, keyAllocations } = this;
+    return (allocation?.shards ?? 1) > 1 && limiters.size > 0 && keyAllocations.queueHome < 0;
   }
 
   /** Returns the effective rule for a key. */
@@ -236,7 +244,8 @@ export class PermitPool implements DueItem, PermitSource {
       : Number.POSITIVE_INFINITY;
     this.tasks = Number.POSITIVE_INFINITY;
     if (rule.concurrency !== undefined) this.tasks = allocation?.tasks ?? rule.concurrency;
-    if (rule.concurrency !== undefined && limit.recount > 0) this.tasks = 0;
+    const isRecounted = limit.recount > 0 || (key !== null && limit.keyRecounts.has(key));
+    if (rule.concurrency !== undefined && isRecounted) this.tasks = 0;
     this.need = Math.min(this.need, this.rate.permits);
   }
 

@@ -9,6 +9,7 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import { pagePart, type Query } from "../../../engine/shard/queries/query.ts";
 import { type KeyAllocationsView, viewKeys } from "./allocation/key-queries.ts";
 import type { QueueBacklog } from "./allocation/planner.ts";
+import type { KeyRecount } from "./allocation/rows.ts";
 import type { Allocation, LedgerEntry, ShardDemand } from "./allocation/state.ts";
 import { layersOf, type OverrideLayer, overriddenFields } from "./key-override.ts";
 import { type Limit, limitKey, type PermitPool } from "./limiter.ts";
@@ -57,6 +58,7 @@ export interface AllocationView extends ShardDemand {
   readonly queues: readonly QueueBacklog[];
   /** See `Limit.recount`. */
   readonly recount: number;
+  readonly keyRecounts: readonly KeyRecount[];
   /** The last entry of the settings log that the shard has applied. */
   readonly settingsVersion: number;
 }
@@ -69,7 +71,11 @@ function viewAllocation(state: State, limit: Limit | undefined): AllocationView 
   const use = { used, waiting: waitingOf(limit), need: all.need };
   const keys = viewKeys(state, limit);
   const queues = backlogsOf(state, limit);
-  const changes = { recount, settingsVersion: settingsVersionOf(state) };
+  const changes = {
+    recount,
+    keyRecounts: [...limit.keyRecounts],
+    settingsVersion: settingsVersionOf(state),
+  };
   return { tenant, name, settings, allocation, entries, keys, ...use, queues, ...changes };
 }
 

@@ -4,7 +4,11 @@
  * concurrencies (`Limit.recount`), until all shards have applied it and the allocator has fitted the
  * allocations to their usage. The request checks that once, which is enough if no task is running. The
  * allocator checks it in every round.
+ *
+ * An override that gives one key a concurrency holds only that key (`Limit.keyRecounts`). Each such recount
+ * ends by itself, whatever changes follow it.
  */
+import { constants } from "../../../common/base/constants/index.ts";
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { ignoreQueueError, type ShardClient } from "../../router/shard-client.ts";
 import { homeOfKey } from "./allocation/key-state.ts";
@@ -59,14 +63,14 @@ function fitsOverall({ tenant, name, settings }: AllocationView, views: Views): 
   return areSafe(shares, settings.concurrency);
 }
 
-/** Only keys with tasks outside their home shard need a check. */
-function fitsKeys({ settings, keys: { queueHome } }: AllocationView, views: Views): boolean {
+/** Returns the keys that could exceed their concurrency, which needs tasks outside their home shard. */
+function unsafeKeys({ settings, keys: { queueHome } }: AllocationView, views: Views): Set<string> {
   const parts = views.map((view) => new Map(view?.keys.parts.map((part) => [part.key, part])));
   const ledgers = new Map(views.flatMap((view) => view?.keys.ledgers ?? []).map((l) => [l.key, l]));
   const remote = new Map(parts.flatMap((own) => [...own]));
-  return [...remote].every(([key, { override }]) => {
+  const unsafe = [...remote].filter(([key, { override }]) => {
     const { concurrency } = override ?? settings.perKey ?? {};
-    if (!concurrency) return true;
+    if (!concurrency) return false;
     const home = homeOfKey(key, queueHome, views.length);
     const entries = new Map(ledgers.get(key)?.entries);
     const shares = views.flatMap((view, shard) => {
@@ -78,8 +82,9 @@ function fitsKeys({ settings, keys: { queueHome } }: AllocationView, views: View
     const left = Math.max(0, concurrency - heldBy(shares));
     const allowed = Math.min(entries.get(home)?.target.tasks ?? 0, left);
     const used = ledgers.get(key)?.used.tasks ?? 0;
-    return areSafe([...shares, { allowed, used, isCounted: true }], concurrency);
+    return !areSafe([...shares, { allowed, used, isCounted: true }], concurrency);
   });
+  return new Set(unsafe.map(([key]) => key));
 }
 
 /**
@@ -98,17 +103,21 @@ export async function endRecount(
       ? null
       : shards.query(shard, allocationQuery, limit).catch(ignoreQueueError);
   const views = await Promise.all(shards.ids.map(read));
-  const hasChangesOf = (view: AllocationView, other: AllocationView | null | undefined) =>
-    other?.allocation.id === view.allocation.id && other.settingsVersion >= view.settingsVersion;
-  const due = views.flatMap((view, shard) =>
-    view?.recount && asked.every((other) => hasChangesOf(view, views[other]))
-      ? { view, shard }
-      : [],
-  );
-  if (!due[0] || !fitsOverall(due[0].view, views) || !fitsKeys(due[0].view, views)) return;
-  const end = ({ shard, view: { allocation, recount } }: (typeof due)[number]) =>
-    shards.trySubmit(shard, { kind: "endRecount", ...limit, id: allocation.id, recount });
-  await Promise.all(due.map(end));
+  const end = (view: AllocationView | null, shard: number) => {
+    if (!view || (view.recount === 0 && view.keyRecounts.length === 0)) return null;
+    const { id } = view.allocation;
+    if (!asked.every((other) => views[other]?.allocation.id === id)) return null;
+    const applied = Math.min(...asked.map((other) => views[other]?.settingsVersion ?? 0));
+    const isCurrent = applied >= view.settingsVersion;
+    const unsafe = unsafeKeys(view, views);
+    const recount = isCurrent && unsafe.size === 0 && fitsOverall(view, views) ? view.recount : 0;
+    const keys = view.keyRecounts
+      .filter(([key, version]) => (isCurrent || applied >= version) && !unsafe.has(key))
+      .slice(0, constants.allocationKeys);
+    if (recount === 0 && keys.length === 0) return null;
+    return shards.trySubmit(shard, { kind: "endRecount", ...limit, id, recount, keys });
+  };
+  await Promise.all(views.map(end));
 }
 
 /** Ends the recounts that a request has caused, so that its caller's next claim need not wait. */

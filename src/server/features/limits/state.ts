@@ -407,6 +407,7 @@ export class ShardLimiters implements Limiters, ActiveState {
       limit.ledger = new Ledger();
       // This and `countAgain` take its place.
       if (limit.recount > 0) this.setRecount(limit, 0);
+      for (const key of limit.keyRecounts.keys()) this.setKeyRecount(limit, key, 0);
       this.setAllocation(limit, { ...limit.allocation, tasks: 0, permits: 0 });
       saveAllocation(overlay, limit);
     }
@@ -602,12 +603,24 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   /** Starts no task under the limit's concurrencies until the running ones are counted (recount.ts). */
   beginRecount(limit: Limit): void {
-    const { settings, allocation, limiters, overrides } = limit;
+    const { settings, overrides } = limit;
     const mayHaveConcurrency = settings?.concurrency || settings?.perKey?.concurrency || overrides;
-    // With a `queueHome`, one shard has all tasks.
-    if (limit.keyAllocations.queueHome >= 0) return;
-    if (allocation && allocation.shards > 1 && limiters.size > 0 && mayHaveConcurrency)
-      this.setRecount(limit, this.host.nextSeq());
+    if (limit.spansShards && mayHaveConcurrency) this.setRecount(limit, this.host.nextSeq());
+  }
+
+  /** Like `beginRecount`, for one key. @param version - see `Limit.keyRecounts` */
+  beginKeyRecount(limit: Limit, key: string, version: number): void {
+    if (!limit.spansShards) return;
+    this.setKeyRecount(limit, key, version);
+    saveAllocation(this.host.overlay, limit);
+  }
+
+  /** The caller saves the allocation. @param version - 0 ends the recount */
+  setKeyRecount(limit: Limit, key: string, version: number): void {
+    this.reallocate(limit.keys.get(key), () => {
+      if (version > 0) limit.keyRecounts.set(key, version);
+      else limit.keyRecounts.delete(key);
+    });
   }
 
   setRecount(limit: Limit, recount: number): void {

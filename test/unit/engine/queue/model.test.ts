@@ -103,9 +103,10 @@ class Pair {
   /** Does what the allocator does after an allocation. The model does not know a recount's number. */
   private async endRecount({ tenant, name }: { tenant: string; name: string }): Promise<void> {
     const limit = limitersOf(this.engine.state).limits.get(limitKey(tenant, name));
-    if (!limit?.allocation || limit.recount === 0) return;
+    if (!limit?.allocation || (limit.recount === 0 && limit.keyRecounts.size === 0)) return;
     const { allocation, recount } = limit;
-    await this.run([{ kind: "endRecount", tenant, name, id: allocation.id, recount }]);
+    const keys = [...limit.keyRecounts];
+    await this.run([{ kind: "endRecount", tenant, name, id: allocation.id, recount, keys }]);
   }
 
   private async before(event: Event): Promise<void> {

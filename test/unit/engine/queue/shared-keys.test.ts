@@ -58,7 +58,14 @@ async function beginRemote(perKey: LimitRule): Promise<{ env: MultiShardEnv; key
   await env.run(1, { kind: "setLimit", tenant, name, settings: { perKey }, shards: 2 });
   const limit = limitersOf((env.engines[1] as Engine).state).limits.get(limitKey(tenant, name));
   const { allocation, recount = 0 } = limit ?? {};
-  await env.run(1, { kind: "endRecount", tenant, name, id: allocation?.id ?? 0, recount });
+  await env.run(1, {
+    kind: "endRecount",
+    tenant,
+    name,
+    id: allocation?.id ?? 0,
+    recount,
+    keys: [],
+  });
   const part = { key, rule: ruleTagOf(totalPermitsOf(perKey)), version: 9, tasks: 1, permits: 1 };
   await env.run(1, { kind: "setKeyAllocations", tenant, name, queueHome: -1, keys: [part] });
   await env.create(1, 4, key);

@@ -6,7 +6,7 @@ import type { State } from "../../../../engine/queue/state/state.ts";
 import { type LimitResult, limitResultCodec } from "../commands.ts";
 import { limitKey } from "../limiter.ts";
 import { limitersOf } from "../state.ts";
-import { type AllocationRow, allocationPrefix, saveAllocation } from "./rows.ts";
+import { type AllocationRow, allocationPrefix, type KeyRecount, saveAllocation } from "./rows.ts";
 import type { Allocation, AllocationTarget, UsageReport } from "./state.ts";
 
 interface LimitRef {
@@ -35,7 +35,9 @@ export interface SetAllocationCommand
 /** Lets a shard start tasks again, unless another recount has begun (../recount.ts). */
 export interface EndRecountCommand extends LimitRef {
   readonly kind: "endRecount";
+  /** 0 if only the recounts of `keys` end. */
   readonly recount: number;
+  readonly keys: readonly KeyRecount[];
 }
 
 /**
@@ -93,7 +95,13 @@ const setAllocation = jsonCommand<SetAllocationCommand>("setAllocation", 32, (st
 
 const endRecount = jsonCommand<EndRecountCommand>("endRecount", 97, (state, command) => {
   const limit = find(state, command);
-  if (limit?.recount === command.recount) limitersOf(state).setRecount(limit, 0);
+  if (!limit) return resultOf(0);
+  for (const [key, version] of command.keys) {
+    if (limit.keyRecounts.get(key) === version) limitersOf(state).setKeyRecount(limit, key, 0);
+  }
+  if (limit.recount > 0 && limit.recount === command.recount)
+    limitersOf(state).setRecount(limit, 0);
+  saveAllocation(state.overlay, limit);
   return resultOf(0);
 });
 
@@ -106,9 +114,16 @@ export const allocationModule = {
       load(state, key, value) {
         const [tenant = "", name = ""] = key.slice(1).split("\0");
         const limit = limitersOf(state).limit(tenant, name);
-        const { allocation, entries, recount = 0 } = decodeJson<AllocationRow>(value);
+        const {
+          allocation,
+          entries,
+          recount = 0,
+          keyRecounts = [],
+        } = decodeJson<AllocationRow>(value);
         limit.recount = recount;
-        if (recount > 0) for (const pool of limit.keys.values()) pool.applyRule();
+        for (const [one, version] of keyRecounts) limit.keyRecounts.set(one, version);
+        if (recount > 0 || keyRecounts.length > 0)
+          for (const pool of limit.keys.values()) pool.applyRule();
         for (const [shard, entry] of entries) limit.ledger.entries.set(shard, entry);
         limitersOf(state).setAllocation(limit, allocation);
       },

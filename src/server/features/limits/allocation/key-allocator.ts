@@ -54,6 +54,7 @@ export function planKeyAllocations(
   if (keys.size === 0 && !counting) return noCommands;
   const reallocate: KeyReallocation[] = [];
   const updates = views.map((): KeyUpdate[] => []);
+  const recounted = new Map(view.keyRecounts);
   let isChanging = false;
   for (const [key, ledger] of keys) {
     const plan = new KeyPlan(ledger);
@@ -64,7 +65,8 @@ export function planKeyAllocations(
     }
     isChanging ||= plan.isChanging;
     // Tasks that begin to count in the home shard change no report.
-    const isDue = counting ? plan.isUncounted : plan.needsReallocation(view.recount > 0);
+    const isRecount = view.recount > 0 || recounted.has(key);
+    const isDue = counting ? plan.isUncounted : plan.needsReallocation(isRecount);
     if (!isDue || reallocate.length === constants.allocationKeys) continue;
     const backlogs = others.map(
       (parts, shard) => (shard === home ? ledger : parts?.get(key))?.backlogs ?? [],

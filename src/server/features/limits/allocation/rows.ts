@@ -7,24 +7,30 @@ import type { Allocation, LedgerEntry } from "./state.ts";
 /** Followed by tenant, 0, name. */
 export const allocationPrefix = "o";
 
+/** An entry of `Limit.keyRecounts`. */
+export type KeyRecount = readonly [key: string, version: number];
+
 /** A shard's allocation of a limit and, in the home shard, the ledger. Stored as JSON. */
 export interface AllocationRow {
   readonly allocation: Allocation;
   readonly entries: readonly (readonly [number, LedgerEntry])[];
   /** See `Limit.recount`. Absent if it is 0. */
   readonly recount?: number;
+  /** See `Limit.keyRecounts`. Absent if there are none. */
+  readonly keyRecounts?: readonly KeyRecount[];
 }
 
 /** Writes or removes the limit's row. Call it after the allocation or the ledger has changed. */
 export function saveAllocation(
   overlay: Overlay,
-  { tenant, name, allocation, ledger, recount }: Limit,
+  { tenant, name, allocation, ledger, recount, keyRecounts }: Limit,
 ): void {
   const key = allocationPrefix + limitKey(tenant, name);
   const row: AllocationRow | null = allocation && {
     allocation,
     entries: [...ledger.entries],
     ...(recount > 0 && { recount }),
+    ...(keyRecounts.size > 0 && { keyRecounts: [...keyRecounts] }),
   };
   if (row) overlay.replace(key, Buffer.from(JSON.stringify(row)));
   else overlay.remove(key);

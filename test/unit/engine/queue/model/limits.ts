@@ -77,8 +77,9 @@ class ModelPool {
     const allocation = this.key === null ? this.limit.allocation : null;
     // An unlimited kind of permit is not divided among shards.
     const partOf = (all: number, part = all) => (all === Number.POSITIVE_INFINITY ? all : part);
+    const isRecounting = this.limit.isRecounting || this.limit.recountedKeys.has(this.key);
     return {
-      tasks: partOf(tasks, this.limit.isRecounting ? 0 : allocation?.tasks),
+      tasks: partOf(tasks, isRecounting ? 0 : allocation?.tasks),
       permits: partOf(permits, allocation?.permits),
     };
   }
@@ -128,6 +129,8 @@ interface ModelLimit {
   settings: LimitSettings | null;
   /** Whether its concurrencies let no task start until all shards have counted their running ones. */
   isRecounting: boolean;
+  /** The keys that wait in the same way, because an override gave them a concurrency. */
+  readonly recountedKeys: Set<string>;
   readonly overrides: Map<string, KeyOverride>;
   /** By key; "" = for all tasks. */
   readonly pools: Map<string, ModelPool>;
@@ -185,6 +188,7 @@ export class ModelLimits {
         allocation: null,
         settings: null,
         isRecounting: false,
+        recountedKeys: new Set(),
         overrides: new Map(),
         pools: new Map(),
       };
@@ -208,6 +212,7 @@ export class ModelLimits {
     const limit = this.limit(op.tenant, op.name);
     if (op.kind === "endRecount") {
       limit.isRecounting = false;
+      limit.recountedKeys.clear();
       return { kind: "limitSet", code: 0 };
     }
     if (op.kind === "stopSaving") {
@@ -235,6 +240,7 @@ export class ModelLimits {
         if (settings === null) {
           limit.allocation = null;
           limit.isRecounting = false;
+          limit.recountedKeys.clear();
           limit.overrides.clear();
         }
         limit.settings = settings;
@@ -254,16 +260,22 @@ export class ModelLimits {
     const layer = op.rule && { rule: op.rule, untilMs: op.forMs && this.model.now + op.forMs };
     const before = limit.overrides.get(op.key) ?? null;
     this.override(limit, op.key, layer && withLayer(before, layer));
-    if (op.rule?.concurrency && !limit.settings?.perKey?.concurrency) this.beginRecount(limit);
+    const isCounted = limit.settings?.perKey?.concurrency || keyRuleOf(before).concurrency;
+    if (op.rule?.concurrency && !isCounted && this.spansShards(limit))
+      limit.recountedKeys.add(op.key);
     this.limitChanged(limit);
     return 0;
   }
 
   private beginRecount(limit: ModelLimit): void {
-    const { settings, allocation, overrides } = limit;
+    const { settings, overrides } = limit;
     const mayCount = settings?.concurrency || settings?.perKey?.concurrency || overrides.size > 0;
+    if (mayCount && this.spansShards(limit)) limit.isRecounting = true;
+  }
+
+  private spansShards(limit: ModelLimit): boolean {
     const hasQueues = this.model.queues.some((queue) => this.limitsOf(queue).includes(limit));
-    if (mayCount && hasQueues && (allocation?.shards ?? 0) > 1) limit.isRecounting = true;
+    return hasQueues && (limit.allocation?.shards ?? 0) > 1;
   }
 
   setQueue(queue: ModelQueue, settings: ModelQueue["settings"]): void {
@@ -324,6 +336,7 @@ export class ModelLimits {
     for (const limit of this.limits.values()) {
       if (limit.allocation) limit.allocation = { ...limit.allocation, tasks: 0, permits: 0 };
       limit.isRecounting = false;
+      limit.recountedKeys.clear();
     }
   }
 
