@@ -27,8 +27,21 @@ export interface Tombstone {
   readonly last: { readonly index: number; readonly term: number };
 }
 
-/** Stands for a replica whose promises were made to an earlier incarnation of its shard. */
+/** Stands for a replica whose promises were made to another incarnation of its shard. */
 export const noTombstone: Tombstone = { term: 0, vote: 0, last: { index: 0, term: 0 } };
+
+/** Returns whether a log with this last entry is at least as up to date as a dropped replica's. */
+export function reachesTombstone(last: Tombstone["last"], tombstone: Tombstone | null): boolean {
+  const { index, term } = (tombstone ?? noTombstone).last;
+  return (last.term - term || last.index - index) >= 0;
+}
+
+/** Adds the log position that a replica has inherited to its own promises. */
+export function withInherited(own: Tombstone, inherited: Tombstone | null): Tombstone {
+  return !inherited || reachesTombstone(own.last, inherited)
+    ? own
+    : { ...own, last: inherited.last };
+}
 
 export interface ReplicaRecord {
   readonly isHeld: boolean;
@@ -36,6 +49,17 @@ export interface ReplicaRecord {
   readonly tombstone: Tombstone | null;
   /** Identifies the recovery that began the group of the replica or tombstone; absent if none did. */
   readonly incarnation?: number;
+  /** The tombstones of other incarnations, by id. One returns if the recovery that replaced it loses. */
+  readonly others?: Readonly<Record<number, Tombstone>>;
+}
+
+/** Returns the record of a replica that follows a dropped one, and keeps all earlier promises. */
+export function successorOf(dropped: ReplicaRecord, incarnation: number): ReplicaRecord {
+  const { tombstone, incarnation: former = 0, others = {} } = dropped;
+  if (former === incarnation) return { isHeld: true, tombstone, incarnation, others };
+  const { [incarnation]: own = noTombstone, ...rest } = others;
+  const left = tombstone && { [former]: tombstone };
+  return { isHeld: true, tombstone: own, incarnation, others: { ...rest, ...left } };
 }
 
 /** Durably records that a new directory has no shards. @throws StorageError io */
@@ -88,12 +112,14 @@ export function recordedIdentities(files: Files, root: string): Map<string, Stor
 function readRecord(files: Files, root: string, name: string) {
   const content = readSealedFile(files, root, name, formatVersion);
   const identity = parseIdentity(content);
-  const { isHeld, tombstone, incarnation = 0 } = (content ?? {}) as Partial<ReplicaRecord>;
-  const { term, vote, last } = tombstone ?? {};
-  const numbers = [incarnation, ...(tombstone ? [term, vote, last?.index, last?.term] : [])];
-  const isValid = numbers.every(Number.isSafeInteger);
+  const record = (content ?? {}) as Partial<ReplicaRecord>;
+  const { isHeld, tombstone, incarnation = 0, others = {} } = record;
+  const numbers = [tombstone, ...Object.values(others)].flatMap((one) =>
+    one ? [one.term, one.vote, one.last?.index, one.last?.term] : [],
+  );
+  const isValid = [incarnation, ...numbers].every(Number.isSafeInteger);
   if (!identity || typeof isHeld !== "boolean" || tombstone === undefined || !isValid) {
     throw new StorageError("corrupt", `${root}/${name}: a field is missing or malformed`);
   }
-  return { identity, isHeld, tombstone, incarnation };
+  return { identity, isHeld, tombstone, incarnation, others };
 }

@@ -28,9 +28,9 @@ import { readHeader, type ShardHeader, type StoreIdentity, writeHeader } from ".
 import { type Kv, StorageError } from "./kv.ts";
 import {
   heldShards,
-  noTombstone,
   readReplicaRecord,
   recordedIdentities,
+  successorOf,
   type Tombstone,
   writeNodeFile,
   writeReplicaFile,
@@ -160,15 +160,14 @@ export function replicaDirectories(
     tombstoneOf: (shard: ShardId) => recordOf(shard).tombstone,
     /** Creates an empty replica of a shard that is not held. */
     async create(shard: ShardId, incarnation = 0) {
-      const { tombstone: former, incarnation: ofFormer = 0 } = recordOf(shard);
-      const tombstone = ofFormer === incarnation ? former : noTombstone;
+      const record = successorOf(recordOf(shard), incarnation);
       await createShardDirectory(
         deps,
         newShardPath(root, shard),
         { ...identity, shard },
-        tombstone,
+        record.tombstone,
       );
-      writeReplicaFile(files, root, shard, { ...identity, isHeld: true, tombstone, incarnation });
+      writeReplicaFile(files, root, shard, { ...identity, ...record });
       finishRenames(files, root, [shard], identity);
       return openShardDirectory(files, root, shard, identity);
     },
@@ -179,8 +178,9 @@ export function replicaDirectories(
     },
     /** Deletes a closed replica, unless it is marked as diverged. */
     async remove(shard: ShardId, tombstone: Tombstone) {
-      const { incarnation = 0 } = recordOf(shard);
-      writeReplicaFile(files, root, shard, { ...identity, isHeld: false, tombstone, incarnation });
+      const { incarnation = 0, others = {} } = recordOf(shard);
+      const record = { isHeld: false, tombstone, incarnation, others };
+      writeReplicaFile(files, root, shard, { ...identity, ...record });
       moveIfDiverged(files, root, `shard-${shard}`);
       await files.remove(shardPath(root, shard));
       files.syncDirectorySync(root);

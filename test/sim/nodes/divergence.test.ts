@@ -1,12 +1,22 @@
 /** Nodes return with a history that differs from their cluster's. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { present } from "../../../src/common/base/assert.ts";
+import { toShardId } from "../../../src/common/base/brand.ts";
+import { readReplicaRecord, recordedIdentities } from "../../../src/engine/storage/replica-file.ts";
 import { exitCodeOf, exitCodes } from "../../../src/server/config/exit-code.ts";
 import type { RecoveryReport } from "../../../src/server/features/placement/recovery-report.ts";
 import { createMemoryFiles } from "../memory-files.ts";
 import { newFile, type VirtualDisk } from "../virtual-disk.ts";
 import { type ClusterNode, NodeCluster } from "./node-cluster.ts";
-import { attempt, partition, recoverRoute, until, untilWhole } from "./recovery-checks.ts";
+import {
+  attempt,
+  partition,
+  recoverRoute,
+  replicasOn,
+  until,
+  untilWhole,
+} from "./recovery-checks.ts";
 
 const setup = { nodes: 3, settings: { "storage.numShards": 2, replicas: 3, rejoin: true } };
 type Nodes = [ClusterNode, ClusterNode, ClusterNode];
@@ -150,4 +160,73 @@ test("a node that starts from an old copy of its directory exits as for a bad st
     await until(cluster, "n3 is ready", () => attempt(cluster, n3, ["GET /readyz"]));
     await untilWhole(cluster, n1, 3);
     assert.equal(await countStored(n3, ids), 8);
+  }));
+
+function recordOfShard1({ disk }: ClusterNode) {
+  const files = createMemoryFiles(disk);
+  const identity = present(recordedIdentities(files, "/data").get("replica-1"), "a record");
+  return readReplicaRecord(files, "/data", identity, toShardId(1));
+}
+
+/** One voter of shard 1 recovers both shards. The other two then recover only shard 0, and win. */
+async function loseRecoveryOfShard1(cluster: NodeCluster) {
+  const [first = [], second = []] = (await cluster.live.placement()).shards.map(({ voters }) =>
+    voters.map((id) => cluster.node(id)),
+  );
+  const [loser, winner] = first.filter((node) => second.includes(node)) as Nodes;
+  const absent = present(
+    first.find((node) => !second.includes(node)),
+    "a voter of shard 0 only",
+  );
+  const kept = await create(cluster, winner, "kept");
+  await cluster.sleep(500);
+  const replica = present(
+    replicasOn(loser).find(({ id }) => id === 1),
+    "a replica",
+  );
+  const { term, commitIndex: commit } = replica.group.status();
+  absent.kill();
+  partition(cluster, [loser]);
+  await recover(cluster, loser);
+  await create(cluster, loser, "lost");
+  await winner.call(recoverRoute, { acceptLoss: true, shards: [0] });
+  cluster.net.healAll();
+  await cluster.sleep(6_000);
+  await untilWhole(cluster, winner, 3);
+  return { loser, winner, kept, promised: { term, commit } };
+}
+
+const fourNodes = { ...setup, nodes: 4 };
+
+test("a shard that only the loser recovered continues with its group, and the loser keeps its promises", () =>
+  NodeCluster.run(fourNodes, async (cluster) => {
+    const { loser, kept, promised } = await loseRecoveryOfShard1(cluster);
+    const { incarnation, tombstone } = recordOfShard1(loser);
+    const { term, last } = present(tombstone, "a tombstone");
+    assert.deepEqual([incarnation, term, last.term], [0, promised.term, promised.term]);
+    assert.ok(last.index >= promised.commit);
+    assert.ok(loser.disk.find("/data/diverged-1/shard-1"));
+    assert.equal(await countStored(loser, kept), 8);
+  }));
+
+test("a rollback is also detected in a replica that has caught up with a dropped one", () =>
+  NodeCluster.run(fourNodes, async (cluster) => {
+    const { loser, winner } = await loseRecoveryOfShard1(cluster);
+    await loser.stop();
+    const old = cluster.createNode().disk;
+    cluster.nodes.pop();
+    copyTree(loser.disk, old, "/data");
+    await loser.start();
+    await untilWhole(cluster, winner, 3);
+    await create(cluster, winner, "later");
+    await cluster.sleep(500);
+    loser.kill();
+
+    const errors: unknown[] = [];
+    loser.onError = (error) => void errors.push(error);
+    createMemoryFiles(loser.disk).removeSync("/data/shard-1");
+    copyTree(old, loser.disk, "/data/shard-1");
+    await loser.start();
+    await until(cluster, "it exits", () => errors.length > 0);
+    assert.match(String(errors[0]), /shard 1: this store is older than what it acknowledged/u);
   }));

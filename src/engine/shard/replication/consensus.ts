@@ -17,7 +17,7 @@ import { isSingleMember, memberIds, reportedMembers } from "../../raft/conf-chan
 import type { RaftNode } from "../../raft/raft.ts";
 import type { Entry, MemberChange, ProgressStatus, RaftNodeStatus } from "../../raft/types.ts";
 import { StorageError } from "../../storage/kv.ts";
-import type { Tombstone } from "../../storage/replica-file.ts";
+import { reachesTombstone, type Tombstone, withInherited } from "../../storage/replica-file.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
 import type { ShardGroup, ShardOptions } from "../shard-port.ts";
 import type { AppendWriter } from "./append-writer.ts";
@@ -256,12 +256,14 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
 
   /**
    * A heartbeat commits only entries that this store has acknowledged. If they are missing, so may its
-   * votes be. Only a replica that was dropped earlier explains the gap (`handleHeartbeat`).
+   * votes be. A replica that was dropped earlier explains the gap (`handleHeartbeat`), but only until
+   * this one's log has reached its position.
    */
   private provesRollback({ message }: ReplicaMessage): boolean {
     const { raft, options } = this;
     if (message.kind !== "heartbeat" || message.commit <= raft.lastIndex) return false;
-    return message.to === raft.id && message.term >= raft.term && !options.tombstone?.last.index;
+    if (message.to !== raft.id || message.term < raft.term) return false;
+    return reachesTombstone(this.lastEntry, options.tombstone ?? null);
   }
 
   acceptKeepalive(from: StoreId): boolean {
@@ -383,10 +385,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   /** Returns what this replica has promised to its group. Call it after `stop`. */
   tombstone(): Tombstone {
     const { term, vote } = this.raft.status();
-    const own = this.lastEntry;
-    const inherited = this.options.tombstone?.last ?? own;
-    const isBehind = (inherited.term - own.term || inherited.index - own.index) > 0;
-    return { term, vote, last: isBehind ? inherited : own };
+    return withInherited({ term, vote, last: this.lastEntry }, this.options.tombstone ?? null);
   }
 
   /** Returns whether the log contains this entry, which makes a snapshot at it redundant. */

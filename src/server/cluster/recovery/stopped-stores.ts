@@ -17,7 +17,13 @@ import { generationPath, writeCurrent } from "../../../engine/storage/current-fi
 import { formatVersion } from "../../../engine/storage/directory-format.ts";
 import type { StoreIdentity } from "../../../engine/storage/header-file.ts";
 import { type Kv, StorageError } from "../../../engine/storage/kv.ts";
-import { noTombstone, writeReplicaFile } from "../../../engine/storage/replica-file.ts";
+import {
+  readReplicaRecord,
+  successorOf,
+  type Tombstone,
+  withInherited,
+  writeReplicaFile,
+} from "../../../engine/storage/replica-file.ts";
 import { readSealedFile, writeSealedFile } from "../../../engine/storage/sealed-file.ts";
 import {
   type ReplicaDirectories,
@@ -57,14 +63,19 @@ export class StoppedStores {
     return result;
   }
 
-  private async withStore<T>(
-    { path, kvPath }: ShardDirectory,
-    work: (kv: Kv, vote: Vote) => Promise<T>,
-  ): Promise<T> {
+  private readVote({ path }: ShardDirectory): Vote {
     const voteFile = createVoteFile(this.deps.files, path);
     const vote = voteFile.load();
     voteFile.closeSync();
-    const kv = await this.deps.engine.open(kvPath, { createIfMissing: false });
+    return vote;
+  }
+
+  private async withStore<T>(
+    directory: ShardDirectory,
+    work: (kv: Kv, vote: Vote) => Promise<T>,
+  ): Promise<T> {
+    const vote = this.readVote(directory);
+    const kv = await this.deps.engine.open(directory.kvPath, { createIfMissing: false });
     try {
       return await work(kv, vote);
     } finally {
@@ -101,20 +112,34 @@ export class StoppedStores {
     return this.inTurn(() => this.remove(shard, current));
   }
 
-  /**
-   * Deletes a replica, or sets it aside if it may have writes that the current incarnation lacks. What
-   * it has promised to its group does not bind that incarnation.
-   */
+  /** Deletes a replica, or sets it aside if it may have writes that the current incarnation lacks. */
   private async remove(shard: ShardId, current: Incarnation | undefined): Promise<void> {
     const { logger } = this.deps;
     const directory = this.directories.find(shard);
-    if (directory && (await this.hasDiverged(directory, current))) {
+    if (!directory) return;
+    const tombstone = await this.promisesOf(directory);
+    if (await this.hasDiverged(directory, current)) {
       logger.warn("setting aside a replica with writes that its shard's recovery lacks", { shard });
       this.directories.markDiverged(shard);
-    } else if (directory) {
+    } else {
       logger.warn("discarding a replica from before its shard's recovery", { shard });
     }
-    await this.directories.remove(shard, noTombstone);
+    await this.directories.remove(shard, tombstone);
+  }
+
+  /** Returns what a replica has promised to its group, which binds this store if that group returns. */
+  private async promisesOf(directory: ShardDirectory): Promise<Tombstone> {
+    const { term, vote } = this.readVote(directory);
+    try {
+      const { last } = await this.withStore(directory, (kv, own) =>
+        inspectGroup(kv, own, emptyLogStart, this.deps.registry),
+      );
+      return withInherited({ term, vote, last }, directory.tombstone);
+    } catch (error) {
+      if (!(error instanceof StorageError) || error.code !== "corrupt") throw error;
+      // It may have acknowledged any entry up to its term.
+      return { term, vote, last: { index: Number.MAX_SAFE_INTEGER, term } };
+    }
   }
 
   private async hasDiverged(directory: ShardDirectory, current: Incarnation | undefined) {
@@ -158,6 +183,9 @@ export class StoppedStores {
       if (source === "backup") await this.installStaged(shard, incarnation);
       const directory = this.directories.find(shard);
       if (!directory) throw new StorageError("missing", `${shardPath(root, shard)} is gone`);
+      // After an interruption these are higher than what it has promised, which is safe.
+      const tombstone =
+        source === "replica" ? await this.promisesOf(directory) : directory.tombstone;
       const first = bootstrapLogStart([identity.storeId], []);
       const home = { shard, shards: identity.shardCount };
       await this.withStore(directory, async (kv, vote) => {
@@ -167,8 +195,8 @@ export class StoppedStores {
       });
       await this.raiseTerm(directory, nowMs);
       files.removeSync(this.stagedPath(shard));
-      const record = { isHeld: true, tombstone: noTombstone, incarnation: id };
-      writeReplicaFile(files, root, shard, { ...identity, ...record });
+      const former = { ...readReplicaRecord(files, root, identity, shard), tombstone };
+      writeReplicaFile(files, root, shard, { ...identity, ...successorOf(former, id) });
     });
   }
 

@@ -326,6 +326,18 @@ describe("a data directory whose shards come and go", () => {
     assert.deepEqual(vote, { term: 7, vote: 42 });
   });
 
+  it("keeps the tombstone of each incarnation for when that one returns", async () => {
+    const disk = createDisk();
+    const later = { term: 9, vote: 1, last: { index: 95, term: 9 } };
+    const replace = async (dropped: typeof tombstone, incarnation: number) => {
+      await replicasOf(disk, await reopen(disk, {})).remove(one, dropped);
+      return (await replicasOf(disk, await reopen(disk, {})).create(one, incarnation)).tombstone;
+    };
+    assert.deepEqual(await replace(tombstone, 5), noTombstone);
+    assert.deepEqual(await replace(later, 0), tombstone);
+    assert.deepEqual(await replace(tombstone, 5), later);
+  });
+
   it("finishes a removal that left a part of the replica", async () => {
     for (const gone of ["header", "db-1"]) {
       const disk = createDisk();
