@@ -130,7 +130,7 @@ interface ModelLimit {
   /** Whether its concurrencies let no task start until all shards have counted their running ones. */
   isRecounting: boolean;
   /** The keys that wait in the same way, because an override gave them a concurrency. */
-  readonly recountedKeys: Set<string>;
+  readonly recountedKeys: Set<string | null>;
   readonly overrides: Map<string, KeyOverride>;
   /** By key; "" = for all tasks. */
   readonly pools: Map<string, ModelPool>;
