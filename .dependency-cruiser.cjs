@@ -145,7 +145,7 @@ const featureDependencies = {
 const impureFeatureFiles = [
   "server/features/[^/]+\\.ts",
   "server/features/[^/]+/(index|queries|service|jobs|health|metrics|schema|[^/]*routes)\\.ts",
-  "server/features/limits/(demand-job|allocation/(key-allocator|planner))\\.ts",
+  "server/features/limits/(demand-job|recount|allocation/(key-allocator|planner))\\.ts",
   "server/features/transactions/[^/]+-(queries|schema)\\.ts",
   "server/features/[^/]+/settings-rules\\.ts",
   "server/features/batches/reconcile\\.ts",

@@ -7,6 +7,7 @@ import { field, nullable, structCodec } from "../../../common/base/codec.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { queueSettingsETag } from "../../../common/base/settings-etag.ts";
 import { withDeclared } from "../../../common/base/task/declared-settings.ts";
+import { linkedSettingsTag } from "../../../common/base/task/home-settings.ts";
 import {
   decodeQueueSettings,
   encodeQueueSettings,
@@ -21,7 +22,6 @@ import type { CommandType, QueueModule, ShardChange } from "../module.ts";
 import { queuePool } from "../pools.ts";
 import { queueBytes } from "../state/queue.ts";
 import type { State } from "../state/state.ts";
-import { linkedSettingsTag } from "./task-homes.ts";
 
 /** Replaces all settings of a queue. */
 export interface SetQueueCommand {

@@ -11,6 +11,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import type { Precondition } from "../../../common/base/settings-etag.ts";
 import { withDeclared } from "../../../common/base/task/declared-settings.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
+import { homeSettingsOf, linkedSettingsTag } from "../../../common/base/task/home-settings.ts";
 import { requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import { shardOfTask } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
@@ -22,7 +23,6 @@ import {
 import { failureReasonNumber, taskStates } from "../../../common/base/task/state.ts";
 import { finalStates } from "../../../common/base/webhooks.ts";
 import { anyFinishTime } from "../../../engine/queue/command.ts";
-import { homeSettingsOf, linkedSettingsTag } from "../../../engine/queue/commands/task-homes.ts";
 import type { CommandResult, NonCreateCommand } from "../../../engine/queue/registry.ts";
 import {
   compactionQuery,

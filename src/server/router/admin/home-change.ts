@@ -10,6 +10,7 @@
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Clock } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import { homeSettingsOf } from "../../../common/base/task/home-settings.ts";
 import { homeShardSetting } from "../../../common/base/task/home-shard.ts";
 import {
   keepsKeyOrder,
@@ -17,7 +18,6 @@ import {
   type QueueSettings,
   type SettingsLookup,
 } from "../../../common/base/task/queue-settings.ts";
-import { homeSettingsOf } from "../../../engine/queue/commands/task-homes.ts";
 import { type MisplacedScan, misplacedQuery } from "../../../engine/shard/queries/misplaced.ts";
 import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import { changeAllShards } from "../settings-delivery.ts";
