@@ -32,13 +32,17 @@ const isCi = process.env["CI"] === "true";
  */
 const nightlyOnly = [
   "long/",
+  "attacks.",
   "balancer.",
   "exhaustion.",
   "fuzz.",
+  "identity-providers.",
   "new-field.",
+  "object-store.",
   "peers.",
   "restore-queues.",
   "shard-processes.",
+  "small-machine.",
   "batches/modes.",
   "bullmq/nestjs.",
   "cli/bad-command.",
@@ -61,6 +65,7 @@ const nightlyOnly = [
   "cluster/limits.",
   "cluster/missing-shards.",
   "cluster/ordered.",
+  "cluster/pools.",
   "cluster/processes.",
   "cluster/remote-shards.",
   "cluster/restore.",
@@ -70,9 +75,13 @@ const nightlyOnly = [
   "cluster/transfers.",
   "cluster/upgrade.",
   "dashboard/failover.",
+  "dashboard/long-running.",
+  "dashboard/sign-in.",
   "maxima/sizes.",
   "recover/accept-loss.",
+  "recover/new-cluster.",
   "recover/rejoin.",
+  "testing/runners.",
 ];
 
 /**
