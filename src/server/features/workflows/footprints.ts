@@ -2,11 +2,20 @@
  * What the commands of workflows add. All tasks count from the start, including those that wait for
  * others, so a workflow that was accepted needs no further admission to finish.
  */
-import { type Footprint, noFootprint, type StoreReader } from "../../../engine/queue/footprint.ts";
+import {
+  type Footprint,
+  noFootprint,
+  type StoreReader,
+  storedBytesOfTasks,
+} from "../../../engine/queue/footprint.ts";
 import { taskState } from "../../../engine/queue/state/block.ts";
 import type { NewWorkflowTask } from "./new-tasks.ts";
 import { definitionPrefix, isFailure } from "./state.ts";
 import { readWorkflow } from "./store.ts";
+
+/** About what a workflow's rows store per task besides its name, and per dependency. */
+const memberBytes = 16;
+const edgeBytes = 2;
 
 /** A repeated request adds nothing. */
 export function footprintOfCreation(id: string, tasks: readonly NewWorkflowTask[]): Footprint {
@@ -41,7 +50,15 @@ export function footprintOfRetry(id: string): Footprint {
   };
 }
 
+/** The tasks of a workflow are not copied. */
 function footprintOfMembers(tasks: readonly NewWorkflowTask[]): Footprint {
-  const bytes = tasks.reduce((sum, { record }) => sum + record.length, 0);
-  return { tasks: tasks.length, queues: [...new Set(tasks.map(({ queue }) => queue))], bytes };
+  let bytes = 0;
+  for (const { name, record, after } of tasks)
+    bytes += record.length + name.length + memberBytes + after.length * edgeBytes;
+  return {
+    tasks: tasks.length,
+    queues: [...new Set(tasks.map(({ queue }) => queue))],
+    bytes: storedBytesOfTasks(tasks.length, bytes, 1),
+    items: tasks.length,
+  };
 }

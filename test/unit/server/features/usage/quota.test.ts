@@ -152,6 +152,28 @@ test("what is admitted whole fails if it would exceed the quota by more than one
   assertOverQuota(await node.send("POST /schedules/:name/backfill", "s", range));
 });
 
+for (const shards of [1, 4]) {
+  test(`a workflow is admitted only if its tasks fit the quota (${shards} shards)`, async () => {
+    const node = await StepNode.start(shards, { storedBytes: 10_000 });
+    const members = (count: number, fields = {}) =>
+      times(count, (i) => ({ name: `t${i}`, queue: "q", payload, ...fields }));
+    const create = (tasks: readonly object[]) =>
+      node.send("POST /workflows", "", { id: "w", tasks });
+    assertOverQuota(await create(members(20)));
+    assertOverQuota(await create(members(150, { payload: 1 })));
+    assert.equal(await used(node), 0);
+
+    assertHas(await create(members(6)), { code: undefined });
+    const extend = (count: number) =>
+      node.send("POST /workflows/:id/tasks", "w", { tasks: members(count) });
+    assertOverQuota(await extend(12));
+    // What the workflow already has does not count again.
+    assertHas(await create(members(6)), { code: undefined });
+    assertHas(await extend(8), { code: undefined });
+    assert.ok((await used(node)) < 10_000, `${await used(node)}`);
+  });
+}
+
 test("results cannot exceed the quota without bound, and the leases still end", async (t) => {
   setConstants(t, { overdraftBytes: KiB, overdraftTaskBytes: 0 });
   const node = await StepNode.start(1, { storedBytes: 10 * KiB });
