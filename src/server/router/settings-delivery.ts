@@ -27,11 +27,13 @@ export interface SettingsChangeOptions extends SubmitOptions {
   readonly precondition?: Precondition;
   /** See `PublishChangeCommand`. */
   readonly basis?: string;
+  /** Returns whether the change is in effect although this shard has yet to apply it. */
+  readonly mayLag?: (shard: number) => Promise<boolean>;
 }
 
 /**
  * Applies a command in every shard, in the same order relative to all other changes. Resolves once
- * every shard has applied it.
+ * every shard has applied it, except for unavailable ones that `mayLag`.
  * @throws QueueError precondition_failed;
  *   unknown_outcome if some shard has not applied it yet, which then does so on its own
  */
@@ -53,11 +55,13 @@ export async function changeAllShards(
 async function changeThroughLog(
   shards: ShardClient,
   command: SettingsCommand,
-  options: SettingsChangeOptions,
+  { mayLag = async () => false, ...options }: SettingsChangeOptions,
 ): Promise<void> {
   const { version } = await publish(shards, logShard, command, { ...options, isShared: true });
-  const isDelivered = await deliver(shards, version).catch(ignoreQueueError);
-  if (isDelivered) return;
+  const verdicts = await deliver(shards, version)
+    .then((lagging) => Promise.all(lagging.map(mayLag)))
+    .catch(ignoreQueueError);
+  if (verdicts?.every(Boolean)) return;
   const message = "the change is saved, but a shard is unavailable; it will apply the change later";
   throw new QueueError("unknown_outcome", message);
 }
@@ -99,17 +103,18 @@ function publish(
   return shards.submit(shard, published, { ...options, bytes: change.length, errors });
 }
 
-/** Brings all shards up to a version, and returns whether that succeeded. */
-async function deliver(shards: ShardClient, version: number): Promise<boolean> {
+/** Brings all shards up to a version, and returns those for which that failed. */
+async function deliver(shards: ShardClient, version: number): Promise<number[]> {
   const log = shards.routes.reads(logShard);
   await log.barrier();
   const others = shards.ids.filter((shard) => shard !== logShard);
   const results = await Promise.all(
     others.map((shard) => catchUp(shards, log, shard, version).catch(ignoreQueueError)),
   );
-  if (results.includes(null)) return false;
-  void shards.trySubmit(logShard, { kind: "trimChanges", tenant: "", version });
-  return true;
+  const lagging = others.filter((_, i) => results[i] === null);
+  if (lagging.length === 0)
+    void shards.trySubmit(logShard, { kind: "trimChanges", tenant: "", version });
+  return lagging;
 }
 
 async function catchUp(shards: ShardClient, log: ShardReads, shard: number, version: number) {
@@ -131,7 +136,8 @@ export async function deliverRemaining(shards: ShardClient): Promise<boolean> {
   if (!shards.routes.leads(logShard)) return false;
   const pending = await shards.queryStale(logShard, settingsChangesQuery, { after: 0 });
   if (pending.length === 0) return false;
-  return deliver(shards, await shards.queryStale(logShard, settingsVersionQuery, {}));
+  const version = await shards.queryStale(logShard, settingsVersionQuery, {});
+  return (await deliver(shards, version)).length === 0;
 }
 
 /** Returns a command that ends pending settings whose request has died (admin/home-change.ts), or null. */

@@ -10,6 +10,10 @@ const settings = { "storage.numShards": shards.length, replicas: 1 };
 const names = [..."abcdefghijkl"];
 const nameIn = (shard: number, homeOf = homeShardOfQueue) =>
   names.find((name) => homeOf("default", name, shards.length) === shard);
+const singleNameIn = (shard: number) =>
+  names
+    .map((name) => `single:${name}`)
+    .find((name) => homeShardOfQueue("default", name, shards.length) === shard);
 const taskIn = (shard: number) => ({
   queue: "q",
   payload: 1,
@@ -19,16 +23,21 @@ const taskIn = (shard: number) => ({
 type Script = (
   leader: (shard: number) => ClusterNode,
   lose: (shard: number) => Promise<void>,
+  cluster: NodeCluster,
 ) => Promise<void>;
 
 function run(script: Script, routing = "forward"): Promise<void> {
   return NodeCluster.run({ nodes: 3, settings: { ...settings, routing } }, async (cluster) => {
     const placement = await cluster.untilSettled();
     const leader = (shard: number) => cluster.node(placement.shards[shard]?.leader ?? "");
-    await script(leader, (shard) => {
-      leader(shard).kill();
-      return cluster.sleep(3_000);
-    });
+    await script(
+      leader,
+      (shard) => {
+        leader(shard).kill();
+        return cluster.sleep(3_000);
+      },
+      cluster,
+    );
   });
 }
 
@@ -103,7 +112,44 @@ test("a declared queue needs only its own shard, and a new one names the shard t
     await lose(1);
     await node.call(`POST /v1/queues/${known}/declare`, {});
     await node.call(`POST /v1/queues/${known}/read`, {});
+    await node.call(`PUT /v1/queues/${known}`, { singleShard: true, ordered: true });
+    await node.call(`POST /v1/queues/${known}/pause`);
     const { code, error } = (await node.send(`POST /v1/queues/${unknown}/declare`, {})).body;
     assert.equal(code, "no_leader");
-    assert.match(`${error}`, /^singleShard: .* available: 1$/);
+    assert.match(`${error}`, /^singleShard: .*"single:".* available: 1$/);
+  }));
+
+test("a new queue whose name requires its home shard is declared or ordered without the others", () =>
+  run(async (leader, lose, cluster) => {
+    const [node, lost] = [leader(0), leader(1)];
+    const [declared, ordered, away] = [singleNameIn(2), singleNameIn(0), singleNameIn(1)];
+    await lose(1);
+    await node.call(`POST /v1/queues/${declared}/declare`, {});
+    const operations = [{ op: "create", externalId: "first", payload: 1 }];
+    await node.call(`POST /v1/queues/${declared}/transactions`, { transactions: [{ operations }] });
+    const definitions = [{ queue: ordered, settings: { ordered: true } }];
+    await node.call("POST /v1/definitions", { definitions });
+    const tasks = [...names, ...names].map((fairnessKey) => ({
+      queue: ordered,
+      payload: 1,
+      fairnessKey,
+    }));
+    await node.call("POST /v1/tasks/bulk", { tasks });
+    const { ready, delayed } = await node.call(`GET /v1/queues/${ordered}/stats`);
+    assert.deepEqual([ready, delayed], [names.length, names.length]);
+    assert.equal(
+      (await node.send(`POST /v1/queues/${away}/declare`, {})).body["code"],
+      "no_leader",
+    );
+    assert.equal(
+      (await node.send(`POST /v1/queues/${away}/pause`)).body["code"],
+      "unknown_outcome",
+    );
+    const schedule = { queue: ordered, payload: 1, cron: "@yearly" };
+    assert.equal((await node.send("PUT /v1/schedules/s", schedule)).body["field"], "queue");
+
+    await lost.start();
+    await cluster.untilSettled();
+    await lost.call("POST /v1/tasks", { ...taskIn(1), queue: declared });
+    assert.equal((await lost.call(`GET /v1/queues/${declared}/stats`))["ready"], 2);
   }));

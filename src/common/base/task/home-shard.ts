@@ -20,6 +20,16 @@ export function homeShardOfQueue(tenant: string, queue: string, shards: number):
 /** The setting with which a queue requires its home shard. */
 export const homeShardSetting = "singleShard";
 
+/**
+ * A queue whose name begins with this requires its home shard, whatever its settings. Every shard knows
+ * that without having been told, so an unavailable one cannot have tasks of the queue.
+ */
+export const homeShardPrefix = "single:";
+
+export function requiresHomeShard(queue: string, settings?: QueueSettings | null): boolean {
+  return settings?.[homeShardSetting] === true || queue.startsWith(homeShardPrefix);
+}
+
 /** Returns the shard that must store all tasks of a queue with these settings; null = any. */
 export function requiredShardOf(
   tenant: string,
@@ -27,7 +37,7 @@ export function requiredShardOf(
   settings: QueueSettings | null | undefined,
   shards: number,
 ): number | null {
-  return settings?.[homeShardSetting] ? homeShardOfQueue(tenant, queue, shards) : null;
+  return requiresHomeShard(queue, settings) ? homeShardOfQueue(tenant, queue, shards) : null;
 }
 
 const shardKeyPrefix = "quorumq-shard-";

@@ -6,7 +6,11 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes, QueueError } from "../../../common/base/errors.ts";
 import { parseTime } from "../../../common/base/rfc3339.ts";
 import { exceedsAttributeBytes } from "../../../common/base/task/attributes.ts";
-import { homeShardSetting } from "../../../common/base/task/home-shard.ts";
+import {
+  homeShardPrefix,
+  homeShardSetting,
+  requiresHomeShard,
+} from "../../../common/base/task/home-shard.ts";
 import { parseTaskId } from "../../../common/base/task/id.ts";
 import {
   inheritedAttempts,
@@ -234,8 +238,11 @@ export function checkAnyShardAllowed(
   path = "",
 ): void {
   const { router } = call.deps;
-  if (router.shardCount > 1 && router.queueSettings(call.tenant, task.queue)?.[homeShardSetting]) {
-    const rule = `must not have the setting ${homeShardSetting}, because ${what} may be stored in any shard`;
+  if (
+    router.shardCount > 1 &&
+    requiresHomeShard(task.queue, router.queueSettings(call.tenant, task.queue))
+  ) {
+    const rule = `must not have the setting ${homeShardSetting} or begin with "${homeShardPrefix}", because ${what} may be stored in any shard`;
     throw fieldError(fieldPath(path, "queue"), `${rule}: use another queue, or an ordinary task`);
   }
   rejectOrderedKey(call, task, what, path);

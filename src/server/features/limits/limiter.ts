@@ -17,7 +17,7 @@ import {
   slackMsOf,
   windowMsOf,
 } from "../../../common/base/limit-rules.ts";
-import { homeShardOfQueue } from "../../../common/base/task/home-shard.ts";
+import { requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import {
   type Pool,
   type PoolLedger,
@@ -140,9 +140,8 @@ export function queueHomeOf(
 ): number {
   let home = -1;
   for (const queue of shards === 1 ? [] : queues) {
-    if (!queue.settings?.singleShard) return -1;
-    const own = homeShardOfQueue(tenant, queue.name, shards);
-    if (home >= 0 && home !== own) return -1;
+    const own = requiredShardOf(tenant, queue.name, queue.settings, shards);
+    if (own === null || (home >= 0 && home !== own)) return -1;
     home = own;
   }
   return home;

@@ -1,7 +1,7 @@
 /** Lists and unblocks the keys of ordered queues. */
 
 import { QueueError } from "../../../common/base/errors.ts";
-import { homeShardOfKey } from "../../../common/base/task/home-shard.ts";
+import { homeShardOfKey, requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import { formatTaskAt } from "../../../common/base/task/id.ts";
 import {
   mergePage,
@@ -39,11 +39,9 @@ export class OrderingService {
    */
   async skip(tenant: string, queue: string, key: string): Promise<string> {
     const { ids } = this.shards;
-    const isSingleShard = this.shards.routes.settings()?.tenant(tenant)?.queues.get(queue)
-      ?.settings?.singleShard;
-    const home = isSingleShard
-      ? this.shards.shardOf(tenant, queue)
-      : homeShardOfKey(key, ids.length);
+    const settings = this.shards.routes.settings()?.tenant(tenant)?.queues.get(queue)?.settings;
+    const home =
+      requiredShardOf(tenant, queue, settings, ids.length) ?? homeShardOfKey(key, ids.length);
     const command = { kind: "skipHead", tenant, queue, key } as const;
     const { code, blockKey, offset } = await this.shards.submit(home, command);
     if (code === 0) return formatTaskAt({ blockKey, offset }, { shard: home, shards: ids.length });

@@ -1,6 +1,7 @@
 /** The rules for the setting `singleShard`, and for the settings that require it. */
 
 import { QueueError } from "../../../common/base/errors.ts";
+import { requiresHomeShard } from "../../../common/base/task/home-shard.ts";
 import {
   copyTargetOf,
   keepsKeyOrder,
@@ -41,12 +42,6 @@ export async function checkSingleShard(
     }
   }
   if (was === is) return;
-  // The first task of a queue leaves no trace in other shards, so none of them can tell that it is new.
-  const missing = await facts.unavailableShards();
-  if (missing.length > 0) {
-    const text = `singleShard: no shard may have tasks of the queue; repeat the change when these are available: ${missing.join(", ")}`;
-    throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
-  }
   const tasks = await facts.countTasks();
   // Another request may have made the same change, and then created the tasks.
   if (tasks === 0 || ((await facts.queues())?.get(name)?.settings?.singleShard === true) === is)
@@ -67,7 +62,7 @@ function checkTargets(
   const targets = copyTo.map((text) => ["copyTo", copyTargetOf(text).queue] as [string, string]);
   if (deadLetterQueue !== undefined) targets.push(["deadLetterQueue", deadLetterQueue]);
   for (const [field, queue] of targets) {
-    if (!settingsOf(queue)?.singleShard) continue;
+    if (!requiresHomeShard(queue, settingsOf(queue))) continue;
     throw invalid(field, `the single-shard queue ${queue} cannot receive copies, ${stay}`);
   }
 }
@@ -82,7 +77,7 @@ function checkKeyOrder(
   const settingsOf = (queue: string) => (queue === name ? next : queues?.get(queue)?.settings);
   for (const source of [name, ...(queues?.keys() ?? [])]) {
     const settings = settingsOf(source);
-    if (!settings?.singleShard) continue;
+    if (!requiresHomeShard(source, settings)) continue;
     const unordered = { ...settings, ordered: false };
     if (!keepsKeyOrder(source, (queue) => (queue === source ? unordered : settingsOf(queue))))
       continue;

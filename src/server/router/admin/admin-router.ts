@@ -12,7 +12,7 @@ import type { Precondition } from "../../../common/base/settings-etag.ts";
 import { withDeclared } from "../../../common/base/task/declared-settings.ts";
 import { contentBytesOf } from "../../../common/base/task/grant.ts";
 import { homeSettingsOf, linkedSettingsTag } from "../../../common/base/task/home-settings.ts";
-import { requiredShardOf } from "../../../common/base/task/home-shard.ts";
+import { homeShardSetting, requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import { shardOfTask } from "../../../common/base/task/id.ts";
 import { hasTag } from "../../../common/base/task/metadata.ts";
 import {
@@ -101,7 +101,7 @@ import {
   type PlacementView,
   type StatusInputs,
 } from "./cluster-status.ts";
-import { HomeChange } from "./home-change.ts";
+import { HomeChange, openPossibleShards } from "./home-change.ts";
 
 export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly shards: ShardClient;
@@ -451,8 +451,9 @@ export class AdminRouter implements Admin {
       shardCount: this.routes.shardCount,
       queues: async () => (await this.routes.currentSettings()).tenant(tenant)?.queues,
       countTasks: async () => {
-        const survey = await ShardSurvey.open(this.routes);
-        const counts = await survey.results(queueCountsQuery, { tenant, queue });
+        const target = { tenant, queue };
+        const readers = await openPossibleShards(this.routes, target, homeShardSetting);
+        const counts = await Promise.all(readers.map((one) => one.query(queueCountsQuery, target)));
         return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
       },
       unavailableShards: async () => {
@@ -580,8 +581,18 @@ export class AdminRouter implements Admin {
     return countOf(result);
   }
 
-  private change(command: SettingsCommand, options: SettingsChangeOptions): Promise<void> {
-    return changeAllShards(this.deps.shards, command, { ...options, forward: "ifLeading" });
+  /** A queue whose tasks are all in one shard does not wait for the others to return. */
+  private change(
+    command: SettingsCommand & { readonly queue: string },
+    options: SettingsChangeOptions,
+  ): Promise<void> {
+    const { routes } = this;
+    const { tenant, queue } = command;
+    const mayLag = async (shard: number) => {
+      const settings = (await routes.currentSettings()).tenant(tenant)?.queues.get(queue)?.settings;
+      return (requiredShardOf(tenant, queue, settings, routes.shardCount) ?? shard) !== shard;
+    };
+    return changeAllShards(this.deps.shards, command, { ...options, mayLag, forward: "ifLeading" });
   }
 
   /**

@@ -256,7 +256,10 @@ export interface QueueFacts {
   readonly shardCount: number;
   /** Returns the tenant's queues, as of a read barrier. */
   queues(): Promise<ReadonlyMap<string, { readonly settings: QueueSettings | null }> | undefined>;
-  /** Returns the number of the queue's tasks in all states and shards. */
+  /**
+   * Returns the number of the queue's tasks in all states and shards.
+   * @throws QueueError no_leader if a shard that may have some is unavailable
+   */
   countTasks(): Promise<number>;
   /** Returns the shards that cannot be read now, in order. */
   unavailableShards(): Promise<readonly number[]>;

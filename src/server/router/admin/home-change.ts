@@ -11,7 +11,12 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { Clock } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { homeSettingsOf } from "../../../common/base/task/home-settings.ts";
-import { homeShardSetting } from "../../../common/base/task/home-shard.ts";
+import {
+  homeShardPrefix,
+  homeShardSetting,
+  requiredShardOf,
+  requiresHomeShard,
+} from "../../../common/base/task/home-shard.ts";
 import {
   keepsKeyOrder,
   leadsToOrdered,
@@ -22,8 +27,30 @@ import { type MisplacedScan, misplacedQuery } from "../../../engine/shard/querie
 import type { ShardReads } from "../../../engine/shard/queries/query.ts";
 import { changeAllShards } from "../settings-delivery.ts";
 import { ignoreQueueError, type ShardClient } from "../shard-client.ts";
+import type { ShardRoutes } from "../shard-routes.ts";
 import { isUnavailable, type MissingShards, ShardSurvey } from "../shard-survey.ts";
 import { errorAfterWrite } from "../write-tracker.ts";
+
+/**
+ * Opens the shards that may have tasks of a queue, whatever its settings have been. The first task of a
+ * queue leaves no trace in other shards, so only the name can rule out an unavailable one.
+ * @param field - the setting that errors name
+ * @throws QueueError no_leader
+ */
+export async function openPossibleShards(
+  routes: ShardRoutes,
+  { tenant, queue }: { readonly tenant: string; readonly queue: string },
+  field: string,
+): Promise<ShardReads[]> {
+  const home = requiredShardOf(tenant, queue, null, routes.shardCount);
+  if (home !== null) return (await ShardSurvey.open(routes, { shards: [home] })).readers;
+  const missing: MissingShards = new Set();
+  const { readers } = await ShardSurvey.open(routes, { missing });
+  if (missing.size === 0) return readers;
+  const remedy = `use a queue whose name begins with "${homeShardPrefix}", or repeat it when these are available`;
+  const text = `${field}: this change checks the tasks of every shard; ${remedy}: ${[...missing].sort((a, b) => a - b).join(", ")}`;
+  throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
+}
 
 export class HomeChange {
   private readonly shards: ShardClient;
@@ -57,8 +84,10 @@ export class HomeChange {
     const after: SettingsLookup = (name) => (name === queue ? next : before(name));
     const gains = (holds: typeof keepsKeyOrder) => holds(queue, after) && !holds(queue, before);
     const change = (field: string) => new HomeChange(shards, { tenant, queue }, next, field);
-    if (!next[homeShardSetting] !== !before(queue)?.[homeShardSetting])
-      return change(homeShardSetting);
+    const isAtHome = requiresHomeShard(queue, next);
+    if (isAtHome !== requiresHomeShard(queue, before(queue))) return change(homeShardSetting);
+    // Its home shard takes the place of every key's, and it neither receives copies nor feeds an ordered queue.
+    if (isAtHome) return null;
     if (gains(leadsToOrdered)) return change(next.ordered ? "ordered" : "deadLetterQueue");
     return gains(keepsKeyOrder) ? change("copyTo") : null;
   }
@@ -66,13 +95,8 @@ export class HomeChange {
   /** @throws QueueError invalid_argument if a task is or would be misplaced, no_leader */
   async check(): Promise<void> {
     const { field } = this;
-    const missing: MissingShards = new Set();
-    const survey = await ShardSurvey.open(this.shards.routes, { missing });
-    if (missing.size > 0) {
-      const text = `${field}: this change checks the tasks of every shard; repeat it when these are available: ${[...missing].sort((a, b) => a - b).join(", ")}`;
-      throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
-    }
-    const found = (await Promise.all(survey.readers.map((one) => this.findIn(one)))).find(Boolean);
+    const readers = await openPossibleShards(this.shards.routes, this.target, field);
+    const found = (await Promise.all(readers.map((one) => this.findIn(one)))).find(Boolean);
     if (found) throw new QueueError("invalid_argument", `${field}: ${found}`, { field });
   }
 

@@ -109,6 +109,23 @@ test("a single-shard queue receives no copies or dead letters", async () => {
   await rejects(set("later", { singleShard }), { field: "singleShard" });
 });
 
+test("a name requires the home shard as the setting does, also before the queue has settings", async () => {
+  const queue = "single:named";
+  const set = (name: string, settings: object) => shards.admin.setQueue(tenant, name, settings);
+  const tasks = [..."abcdef"].flatMap((key) => [
+    { queue },
+    { queue, idempotencyKey: `named-${key}` },
+    { queue, metadata: encodeMetadata({ fairnessKey: key }) },
+    { queue, unique: uniqueRuleOf({ uniqueKey: key }) },
+  ]);
+  deepEqual(shardsOf(await shards.create(tenant, tasks)), [homeShardOfQueue(tenant, queue, count)]);
+  await rejects(set(queue, { singleShard }), { message: /has no tasks.* it has 24/ });
+  await rejects(set("origin", { copyTo: [queue] }), { field: "copyTo" });
+  await rejects(set("origin", { deadLetterQueue: queue }), { field: "deadLetterQueue" });
+  await set("sequence", { ordered: true });
+  await rejects(set(queue, { deadLetterQueue: "sequence" }), { code: "invalid_argument" });
+});
+
 test("a single-shard queue does not feed an ordered queue, whichever setting comes last", async () => {
   const set = (queue: string, settings: object) => shards.admin.setQueue(tenant, queue, settings);
   await set("line", { ordered: true });
