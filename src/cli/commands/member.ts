@@ -24,6 +24,8 @@ interface MemberFlags extends PlacementFlags {
   readonly zone?: string;
   readonly force?: boolean;
   readonly cancel?: boolean;
+  readonly reserve?: boolean;
+  readonly release?: boolean;
   readonly raft?: string;
   readonly publicHttp?: string;
   readonly publicGrpc?: string;
@@ -33,6 +35,8 @@ interface MemberFlags extends PlacementFlags {
 const noteMs = 3_000;
 
 const noWait = ["--no-wait", "exit while the shards are still moving"] as const;
+
+const reserveFlags = requestFlags("reserveStop");
 
 export function registerMembers({ program, act }: Registry): void {
   const member = program.command("member").description("manage cluster members (admin)");
@@ -71,9 +75,11 @@ export function registerMembers({ program, act }: Registry): void {
     .option(...wait)
     .option(...noWait)
     .action(act(runMemberRemove));
-  member
-    .command("may-stop <id>")
+  reserveFlags
+    .addTo(member.command("may-stop <id>"))
     .description("check that every shard stays available if a node stops now; exit code 1 if not")
+    .option("--reserve", "count it as stopped until it has restarted; use this before a stop")
+    .option("--release", "end its reservation instead")
     .option("--wait <duration>", "wait until it may stop, and exit with 75 after this time")
     .action(act(runMemberMayStop));
   const leader = program.command("leader").description("manage shard leaders (admin)");
@@ -133,13 +139,25 @@ async function runMemberRemove(session: CliSession, [id = ""]: Args, flags: Memb
 }
 
 async function runMemberMayStop(session: CliSession, [id = ""]: Args, flags: MemberFlags) {
+  const { reserve, release } = flags;
+  const options = reserveFlags.read(flags);
+  if (options.ttlSeconds !== undefined && !reserve) throw usageError("--ttl: only with --reserve");
+  if (release && (reserve || flags.wait))
+    throw usageError("--release: cannot be used with --reserve or --wait");
   const { cluster } = await session.client();
-  const request = () => cluster.checkStop(id);
+  if (release) {
+    await cluster.releaseStop(id);
+    session.output.print({ released: id }, () => [`${id} has no reservation`]);
+    return cliExitCodes.ok;
+  }
+  const request = () => (reserve ? cluster.reserveStop(id, options) : cluster.checkStop(id));
   const check = await (flags.wait
     ? poll(session, waitLimitMsOf(flags), request, ({ reasons }) => reasons)
     : request());
   const verdict = `${id} ${check.mayStop ? "may stop" : "must not stop now"}`;
   session.output.print(check, () => [verdict, ...check.reasons.map((text) => printable(text))]);
+  if (check.mayStop && !reserve)
+    session.terminal.note(`quorumq: nothing is reserved; pass --reserve before you stop ${id}`);
   return check.mayStop ? cliExitCodes.ok : cliExitCodes.failed;
 }
 

@@ -82,6 +82,7 @@ export async function runStatus(session: CliSession): Promise<number> {
       ? [
           `replicas ${placement.replicas}: ${movesText(placement)}`,
           `survives ${marginText(placement)}`,
+          ...placement.problems.flatMap(({ kind, text }) => (kind === "stop_reserved" ? text : [])),
         ]
       : []),
     ...(zones.length === 0 ? [] : [`time-zone rules ${zones.join(", ")}`]),

@@ -85,6 +85,12 @@ test("a node can be asked for its own removal, which returns once it holds nothi
 
 test("the last three nodes may stop one at a time, but none may be removed", async () => {
   assert.equal((await run("member may-stop n3 --wait 1m")).stdout, "n3 may stop\n");
+  assert.equal((await run("member may-stop n2 --reserve --ttl 5m --wait 1m")).code, 0);
+  const refused = await run("member may-stop n3 --reserve");
+  assert.equal(refused.code, 1);
+  assert.match(refused.stdout, /may-stop n2 --release/u);
+  assert.match((await run("status")).stdout, /the stop of n2 is reserved/u);
+  assert.equal((await run("member may-stop n2 --release")).code, 0);
   assert.match((await run("member remove n3 --yes")).stderr, /2 of 3 voters .*--force/u);
 });
 

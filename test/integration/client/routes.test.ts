@@ -33,6 +33,9 @@ async function callCluster({ cluster }: Client): Promise<void> {
   await rejected(cluster.updateMember("n", { raft: "127.0.0.1:1" }), ...codes);
   await rejected(cluster.removeMember("n"), ...codes);
   await rejected(cluster.checkStop("n"), "not_found");
+  const self = (await cluster.getPlacement()).nodes[0]?.id ?? "";
+  assert.equal((await cluster.reserveStop(self, { ttlSeconds: 1 })).mayStop, false);
+  await cluster.releaseStop(self);
   assert.equal((await cluster.getPlacement()).nodes[0]?.leaders, 1);
   await rejected(cluster.updatePlacement({ replicas: 3 }), ...codes);
   await rejected(cluster.planPlacement({ add: "n", zone: "a" }), ...codes);

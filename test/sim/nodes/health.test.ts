@@ -44,6 +44,38 @@ test("the loss of some shards leaves the other nodes ready, also after a restart
     assert.equal(check["mayStop"], false);
   }));
 
+test("of concurrent reservations one is granted, until its node restarts or it is released", () =>
+  NodeCluster.run({ nodes: 3, settings }, async (cluster) => {
+    const { nodes, live } = cluster;
+    const path = (id: string) => `/v1/admin/members/${id}/stop-reservation`;
+    const checks = await Promise.all(nodes.map((node) => node.call(`POST ${path(node.id)}`)));
+    const [first, ...more] = nodes.filter((_, i) => checks[i]?.["mayStop"]);
+    const [second, third] = nodes.filter((node) => node !== first);
+    assert.ok(first && second && third && more.length === 0);
+    const advice = new RegExp(`may-stop ${first.id} --release`, "u");
+    const ask = (id: string) => live.call(`GET /v1/admin/members/${id}/may-stop`);
+    assert.match(JSON.stringify(await ask(second.id)), advice);
+    const { isSettled, problems } = await live.placement();
+    assert.deepEqual([isSettled, problems.map(({ kind }) => kind)], [true, ["stop_reserved"]]);
+
+    await first.stop();
+    await first.start();
+    assert.deepEqual((await cluster.untilSettled()).problems, []);
+    assert.equal((await live.call(`POST ${path(second.id)}`))["mayStop"], true);
+    assert.equal((await ask(third.id))["mayStop"], false);
+    await live.call(`DELETE ${path(second.id)}`);
+    assert.equal((await ask(third.id))["mayStop"], true);
+  }));
+
+test("with zones of three, one and one nodes, shard 0 reports that it survives one node or one zone", () => {
+  const settingsOf = (id: string) => ({ zone: "aaabc".charAt(Number(id.slice(1)) - 1) });
+  return NodeCluster.run({ nodes: 5, settings, settingsOf }, async (cluster) => {
+    const { shards, intendedMargin, problems } = await cluster.live.placement();
+    const margin = { voters: 3, nodes: 1, zones: 1 };
+    assert.deepEqual([shards[0]?.margin, intendedMargin, problems], [margin, margin, []]);
+  });
+});
+
 test("a removed node says so, and does not take the members for lost", () =>
   NodeCluster.run({ nodes: 4, settings }, async (cluster) => {
     const removed = cluster.node("n4");

@@ -78,11 +78,25 @@ export interface ClusterCalls {
     options?: types.RemoveMemberRequest & CallOptions,
   ): Promise<types.MembershipRecord>;
   /**
-   * Checks whether every shard stays available if this node stops now. It reserves nothing, so stop
-   * one node at a time.
+   * Checks whether every shard stays available if this node stops now, along with the reserved ones.
+   * It is for monitoring: before you stop the node, call `reserveStop`.
    * @throws QuorumQError not_found if it is not a member
    */
   checkStop(id: string, options?: CallOptions): Promise<types.StopCheckRecord>;
+  /**
+   * Like `checkStop`. If the node may stop, later checks count it as stopped until it has restarted,
+   * or for `ttlSeconds` (10 minutes). Another call for the same node renews the reservation.
+   * @throws QuorumQError not_found if it is not a member
+   */
+  reserveStop(
+    id: string,
+    options?: types.ReserveStopRequest & CallOptions,
+  ): Promise<types.StopCheckRecord>;
+  /**
+   * Ends the reservation of a node that will not stop. Idempotent.
+   * @throws QuorumQError not_found if it is not a member
+   */
+  releaseStop(id: string, options?: CallOptions): Promise<void>;
   /** Returns the nodes and the margin of each shard, the moves and the plan. Any token may call it. */
   getPlacement(options?: CallOptions): Promise<types.PlacementRecord>;
   /**
@@ -164,6 +178,10 @@ export function createClusterCalls(api: Api): ClusterCalls {
       api.submit("updateMember", [id], change, options, waiting),
     removeMember: (id, options) => api.call("removeMember", [id], options, waiting),
     checkStop: (id, options) => api.call("checkStop", [id], options),
+    reserveStop: (id, options) => api.call("reserveStop", [id], options),
+    async releaseStop(id, options) {
+      await api.call("releaseStop", [id], options);
+    },
     getPlacement: (options) => api.call("getPlacement", [], options),
     updatePlacement: (change) => api.call("updatePlacement", [], change),
     planPlacement: (change) => api.call("planPlacement", [], change),

@@ -28,7 +28,7 @@ import {
 export async function editTable(
   store: PlacementStore,
   map: Pick<ClusterMap, "table" | "adopt">,
-  edit: (table: PlacementTable) => PlacementTable,
+  edit: (table: PlacementTable) => PlacementTable | Promise<PlacementTable>,
 ): Promise<PlacementTable> {
   for (let attempt = 0; attempt < constants.placementEditAttempts; attempt++) {
     const stored = await store.read();
@@ -39,7 +39,7 @@ export async function editTable(
       const text = "the leader of shard 0 has not stored the placement table yet";
       throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
     }
-    const edited = edit(current);
+    const edited = await edit(current);
     if (edited === current) return current;
     const next = { ...edited, version: current.version + 1 };
     if (!(await store.write(next, stored?.version ?? 0))) continue;
@@ -190,6 +190,14 @@ export function setMoveRate(table: PlacementTable, bytesPerSecond: number): Plac
     throw refusal(`must be at least ${min}, or 0 for no limit`, "bytesPerSecond");
   }
   return bytesPerSecond === table.bytesPerSecond ? table : { ...table, bytesPerSecond };
+}
+
+/** Ends the reservation of a node's stop. */
+export function releaseStop(table: PlacementTable, nodeId: string): PlacementTable {
+  storesOf(table, nodeId);
+  const { stopReservations: all = [] } = table;
+  const stopReservations = all.filter((one) => one.nodeId !== nodeId);
+  return stopReservations.length === all.length ? table : { ...table, stopReservations };
 }
 
 function storesOf(table: PlacementTable, nodeId: string): readonly PlacementNode[] {

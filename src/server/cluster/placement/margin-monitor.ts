@@ -15,7 +15,7 @@ import type { ClusterMembership } from "../cluster.ts";
 import type { ProcessPeers } from "../processes/peers.ts";
 import {
   hasIntendedMargins,
-  type Margins,
+  type Measurement,
   marginsOf,
   type Survey,
   type SurveyedNode,
@@ -23,7 +23,6 @@ import {
   shardsBeingRebuilt,
 } from "./margin.ts";
 import { removedText, shardsText } from "./margin-texts.ts";
-import type { PlacementTable } from "./table.ts";
 
 export interface MarginMonitorDeps extends Pick<Effects, "clock" | "timers"> {
   readonly cluster: ClusterMembership;
@@ -31,12 +30,6 @@ export interface MarginMonitorDeps extends Pick<Effects, "clock" | "timers"> {
   /** The usable replicas of this process, by shard. */
   readonly shards: readonly (Shard | null)[];
   readonly fatal: (error: unknown) => void;
-}
-
-/** The margins, with the table that they refer to. */
-export interface Measurement {
-  readonly table: PlacementTable;
-  readonly margins: Margins;
 }
 
 /** How often a leader checks whether its followers have caught up, during a survey. */
@@ -47,6 +40,7 @@ export class MarginMonitor {
   /** The last measurement; null until this node has joined. */
   last: Measurement | null = null;
   private readonly deps: MarginMonitorDeps;
+  private readonly startedAtMs: number;
   private rebuildReason = joiningReason;
   private running: Promise<unknown> = Promise.resolve();
   /** The measurement that starts when the running one ends. */
@@ -56,6 +50,7 @@ export class MarginMonitor {
 
   constructor(deps: MarginMonitorDeps) {
     this.deps = deps;
+    this.startedAtMs = deps.clock.wallMs();
   }
 
   /** Starts the periodic surveys. One process of a node calls it. */
@@ -107,8 +102,8 @@ export class MarginMonitor {
       await this.sleep(constants.surveyRepeatMs);
       return this.measureNow(false);
     }
-    this.last = { table, margins };
-    if (cluster.hasNewStore && !this.isStopped) this.checkRebuild(this.last, survey);
+    this.last = { table, survey, margins };
+    if (cluster.hasNewStore && !this.isStopped) this.checkRebuild(this.last);
     return this.last;
   }
 
@@ -125,7 +120,7 @@ export class MarginMonitor {
   }
 
   /** Ends the wait of a new store, once no shard that lacks its margin is being rebuilt. */
-  private checkRebuild({ table, margins }: Measurement, survey: Survey): void {
+  private checkRebuild({ table, survey, margins }: Measurement): void {
     const { cluster } = this.deps;
     const { responding } = margins;
     const isDown = (id: StoreId) => survey.every(({ unreachable }) => unreachable.includes(id));
@@ -160,6 +155,7 @@ export class MarginMonitor {
     const others = cluster.members().map((member) => member.storeId);
     return {
       storeId,
+      startedAtMs: this.startedAtMs,
       tableVersion: table.version,
       unreachable: others.filter((id) => !cluster.isConnected(id)),
       expectedNodes: cluster.expectedPeers().length,

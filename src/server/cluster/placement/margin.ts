@@ -33,6 +33,8 @@ export interface SurveyedReplica {
 /** The response of a node, or of one of its processes. */
 export interface SurveyedNode {
   readonly storeId: StoreId;
+  /** When the process started, by its own wall clock. */
+  readonly startedAtMs: number;
   readonly tableVersion: number;
   /** The members to which it has no connection. */
   readonly unreachable: Voters;
@@ -71,11 +73,19 @@ export interface Margins {
   readonly isRemoved?: boolean;
 }
 
+/** The margins, with the table and the survey that they refer to. */
+export interface Measurement {
+  readonly table: PlacementTable;
+  readonly survey: Survey;
+  readonly margins: Margins;
+}
+
 interface NodeReplica extends SurveyedReplica {
   readonly node: SurveyedNode;
 }
 
-export function marginsOf(table: PlacementTable, survey: Survey): Margins {
+/** @param stopped - nodes whose replicas do not count, although they have responded */
+export function marginsOf(table: PlacementTable, survey: Survey, stopped: Voters = []): Margins {
   const domains = new Map(table.nodes.map((node) => [node.storeId, domainOf(node)]));
   const replicas = table.shards.map((): NodeReplica[] => []);
   for (const node of survey) {
@@ -85,7 +95,7 @@ export function marginsOf(table: PlacementTable, survey: Survey): Margins {
   return {
     intended: intendedMargin(table, expectedNodes),
     shards: table.shards.map((assignment, shard) =>
-      shardMargin(assignment, replicas[shard] ?? [], (id) => domains.get(id) ?? id),
+      shardMargin(assignment, replicas[shard] ?? [], stopped, (id) => domains.get(id) ?? id),
     ),
     responding: new Set(survey.map(({ storeId }) => storeId)),
     isOutdated: survey.some(({ tableVersion }) => tableVersion > table.version),
@@ -101,6 +111,7 @@ function domainOf({ zone, storeId }: PlacementNode): Domain {
 function shardMargin(
   assignment: ShardAssignment,
   replicas: readonly NodeReplica[],
+  stopped: Voters,
   zoneOf: (id: StoreId) => Domain,
 ): ShardMargin {
   const term = Math.max(...replicas.map((replica) => replica.term));
@@ -116,7 +127,10 @@ function shardMargin(
     ...inSync.filter((one) => one !== leader && isVoter(one)),
   ]);
   // The leader itself is not in sync if its disk has stalled.
-  const up = counted.map(({ node }) => node.storeId).filter((id) => leader.inSync?.includes(id));
+  const synced = counted
+    .map(({ node }) => node.storeId)
+    .filter((id) => leader.inSync?.includes(id));
+  const up = without(synced, stopped);
   // A follower that has not applied a change yet would hold an election among the former voters.
   const quorums = counted.flatMap((replica) => replica.quorums);
   const voters = [...new Set(leader.quorums.flat())];
@@ -211,7 +225,8 @@ export function projectMargins(table: PlacementTable, peers: Announcements): Mar
     const replicas = shards.flatMap(({ voters }, shard) =>
       voters.includes(storeId) ? { shard, term: 0, quorums: [voters], inSync: up } : [],
     );
-    return { storeId, tableVersion: table.version, unreachable: [], expectedNodes: 0, replicas };
+    const tableVersion = table.version;
+    return { storeId, startedAtMs: 0, tableVersion, unreachable: [], expectedNodes: 0, replicas };
   });
   return marginsOf({ ...table, shards }, survey);
 }

@@ -34,6 +34,8 @@ export function invalidFieldOf(table: PlacementTable): string | null {
   if (shards.length === 0 || shards.length > constants.shards) return "shards";
   if (table.incarnations?.some(({ id, shard }) => !isVersion(id) || !shards[shard]))
     return "incarnations";
+  if (table.stopReservations?.some(({ untilMs }) => !Number.isFinite(untilMs)))
+    return "stopReservations";
   const index = shards.findIndex((shard) => {
     const holders = holdersOf(shard);
     return !(

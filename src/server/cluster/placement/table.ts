@@ -73,6 +73,14 @@ export interface Incarnation {
   readonly minToken: number;
 }
 
+/** A permission to stop a node, which counts as stopped while it lasts (stop-reservations.ts). */
+export interface StopReservation {
+  readonly nodeId: string;
+  /** The node has restarted once all its processes have started after this time, Unix ms. */
+  readonly startedByMs: number;
+  readonly untilMs: number;
+}
+
 export interface PlacementTable {
   /** A table of another cluster, as in a restored store, is ignored. */
   readonly clusterId: string;
@@ -100,6 +108,8 @@ export interface PlacementTable {
    * after their removal, so that they stop their replicas.
    */
   readonly fenced?: readonly GroupMember[];
+  /** At most one per node. It may include some that have ended. */
+  readonly stopReservations?: readonly StopReservation[];
 }
 
 export function incarnationOf(table: PlacementTable, shard: number): Incarnation | undefined {

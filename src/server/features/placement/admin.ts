@@ -7,15 +7,19 @@ import { minTokenMax } from "../../../engine/shard/rebuild/token-floor.ts";
 import { blankAnnouncement } from "../../cluster/placement/cluster-map.ts";
 import * as edits from "../../cluster/placement/edits.ts";
 import type { Announcements } from "../../cluster/placement/layout.ts";
-import { projectMargins } from "../../cluster/placement/margin.ts";
-import type { Measurement } from "../../cluster/placement/margin-monitor.ts";
+import { type Measurement, projectMargins } from "../../cluster/placement/margin.ts";
 import {
   checkRemoval,
   marginLossText,
   removalObstacle,
-  stopObstacles,
 } from "../../cluster/placement/margin-texts.ts";
 import { initialTable } from "../../cluster/placement/planner.ts";
+import {
+  reasonsAgainstStop,
+  reservationsOf,
+  reservationText,
+  reserveStop,
+} from "../../cluster/placement/stop-reservations.ts";
 import type { PlacementTable } from "../../cluster/placement/table.ts";
 import type { FeatureContext } from "../feature.ts";
 import { describeRecovery, type RecoveryReport } from "./recovery-report.ts";
@@ -37,16 +41,57 @@ export class PlacementAdmin {
 
   /** Describes this node's table, which needs no leader. @throws QueueError no_leader */
   async report(): Promise<PlacementReport> {
-    const { table, margins } = await this.measure();
-    const { placement } = this.context;
-    if (placement) return describePlacement(table, placement.map, margins);
-    return { ...describePlacement(table, this.alone(), margins), problems: [] };
+    const measured = await this.measure();
+    const { table, margins } = measured;
+    const { placement, clock } = this.context;
+    if (!placement) return { ...describePlacement(table, this.alone(), margins), problems: [] };
+    const report = describePlacement(table, placement.map, margins);
+    const nowMs = clock.wallMs();
+    const reserved = (margins.isRemoved ? [] : reservationsOf(measured, nowMs)).map((one) => {
+      return { kind: "stop_reserved", text: reservationText(one, nowMs) } as const;
+    });
+    return { ...report, problems: [...report.problems, ...reserved] };
   }
 
   /** @throws QueueError not_found, no_leader */
   async checkStop(nodeId: string) {
-    const { table, margins } = await this.measure();
-    const reasons = stopObstacles(table, margins, nodeId);
+    return this.decideStop(await this.measure(), nodeId);
+  }
+
+  /**
+   * Like `checkStop`, and records a permission in the table. Each attempt surveys the nodes after it
+   * has read the table, and commits only if that is unchanged. So a node that was permitted to stop
+   * earlier is either still reserved, or surveyed as it is after its stop.
+   * @throws QueueError as `update` does
+   */
+  async reserveStop(nodeId: string, ttlSeconds: number) {
+    // A refusal needs no leader of shard 0, and a standalone node always refuses.
+    let check = await this.checkStop(nodeId);
+    if (!check.mayStop) return check;
+    const { map, store } = this.cluster();
+    await edits.editTable(store, map, async (table) => {
+      const measured = await this.measure();
+      check = this.decideStop(measured, nodeId);
+      if (!check.mayStop) return table;
+      const nowMs = this.context.clock.wallMs();
+      return {
+        ...table,
+        stopReservations: reserveStop(measured, nodeId, nowMs, 1000 * ttlSeconds),
+      };
+    });
+    return check;
+  }
+
+  /** @throws QueueError not_found, no_leader, unknown_outcome */
+  async releaseStop(nodeId: string): Promise<void> {
+    const { placement } = this.context;
+    const release = (table: PlacementTable) => edits.releaseStop(table, nodeId);
+    if (placement) await edits.editTable(placement.store, placement.map, release);
+    else release((await this.measure()).table);
+  }
+
+  private decideStop(measured: Measurement, nodeId: string) {
+    const reasons = reasonsAgainstStop(measured, nodeId, this.context.clock.wallMs());
     return { mayStop: reasons.length === 0, reasons };
   }
 
@@ -54,7 +99,7 @@ export class PlacementAdmin {
     const { placement, self, shards } = this.context;
     if (!placement) {
       const table = initialTable([{ ...placeholder, nodeId: self.id }], shards.ids.length, 1, "");
-      return { table, margins: projectMargins(table, this.alone()) };
+      return { table, survey: [], margins: projectMargins(table, this.alone()) };
     }
     const measured = await placement.margins.measure();
     if (measured) return measured;

@@ -8,7 +8,9 @@ import { recoverShardsBody, recoverySchema } from "./recovery-schema.ts";
 import {
   placementSchema,
   planPlacementBody,
+  reserveStopBody,
   stopCheckSchema,
+  stopTtlSecondsDefault,
   updatePlacementBody,
 } from "./schema.ts";
 
@@ -33,6 +35,37 @@ export const placementRoutes = [
     role: "operator",
     response: [200, stopCheckSchema, "Whether the node may stop, by a new survey of all nodes"],
     handle: (call) => call.service.checkStop(pathParameter(call, "id")),
+  }),
+  memberRoute({
+    id: "reserveStop",
+    endpoint: "POST /admin/members/:id/stop-reservation",
+    summary: "Check whether a node may stop, and if so, count it as stopped until it has restarted",
+    role: "operator",
+    body: reserveStopBody,
+    example: { ttlSeconds: 600 },
+    response: [200, stopCheckSchema, "Whether the node may stop, in which case that is reserved"],
+    handle(call) {
+      const member = pathParameter(call, "id");
+      const { ttlSeconds = stopTtlSecondsDefault } = call.body;
+      return audited(
+        call,
+        "stop reserve",
+        { member, ttlSeconds },
+        () => call.service.reserveStop(member, ttlSeconds),
+        ({ mayStop }) => ({ mayStop }),
+      );
+    },
+  }),
+  memberRoute({
+    id: "releaseStop",
+    endpoint: "DELETE /admin/members/:id/stop-reservation",
+    summary: "End the reservation of a node that will not stop",
+    role: "operator",
+    response: [204, null, "The node has no reservation"],
+    async handle(call) {
+      const member = pathParameter(call, "id");
+      await audited(call, "stop release", { member }, () => call.service.releaseStop(member));
+    },
   }),
   route({
     id: "updatePlacement",

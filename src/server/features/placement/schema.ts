@@ -63,10 +63,22 @@ const margin = namedObject("Margin", {
   zones: failures("zones"),
 });
 
+/** Covers a slow restart, and bounds the delay that an abandoned reservation causes. */
+export const stopTtlSecondsDefault = 600;
+
+export const reserveStopBody = strictObject({
+  ttlSeconds: Optional(
+    apiField.integer(
+      `Time after which the reservation ends if the node has not restarted (default: ${stopTtlSecondsDefault} s)`,
+      { minimum: 1, maximum: 86_400 },
+    ),
+  ),
+});
+
 export const stopCheckSchema = namedObject(
   "StopCheck",
   {
-    mayStop: boolean("True if every shard stays available without the node"),
+    mayStop: boolean("True if every shard stays available without the node and the reserved ones"),
     reasons: list(Type.String(), "Why it must not stop now, each with the recommended action"),
   },
   { mayStop: true, reasons: [] },
@@ -141,11 +153,12 @@ export const placementSchema = namedObject("Placement", {
           "stuck_move",
           "zone_majority",
           "lower_margin",
+          "stop_reserved",
         ],
         "Type of the problem",
       ),
       text: string("Description of the problem, with the recommended action"),
     }),
-    "What keeps the cluster from the intended placement",
+    "What keeps the cluster from the intended placement, and the reserved stops",
   ),
 });

@@ -19,6 +19,11 @@ import {
   stopObstacles,
 } from "../../../../../src/server/cluster/placement/margin-texts.ts";
 import { initialTable } from "../../../../../src/server/cluster/placement/planner.ts";
+import {
+  reasonsAgainstStop,
+  reservationsOf,
+  reserveStop,
+} from "../../../../../src/server/cluster/placement/stop-reservations.ts";
 import type {
   PlacementTable,
   ReplicaCount,
@@ -46,7 +51,7 @@ function surveyOf(up: string, quorums: readonly string[], changes: Changes = {})
     const replica = { shard: 0, term: 2, quorums: quorums.map(ids) };
     const replicas = [{ ...replica, ...(i === 0 && { inSync: ids(up) }), ...changes[storeId] }];
     const node = { storeId, tableVersion: 1, unreachable: [], expectedNodes: 0, replicas };
-    return { ...node, ...changes[storeId] };
+    return { ...node, startedAtMs: 0, ...changes[storeId] };
   });
 }
 
@@ -105,6 +110,44 @@ test("a node must not stop if a move is about to depend on it", () => {
   assert.deepEqual(verdictOf(shrinking, surveyOf("213", ["123"])), [1, "13"]);
   const moving = tableOf("---", 1, "2", { leaving: ids("1"), isMoving: true });
   assert.deepEqual(verdictOf(moving, surveyOf("123", ["1"])), [0, "3"]);
+});
+
+const measure = (table: PlacementTable, survey: readonly SurveyedNode[]) => {
+  return { table, survey, margins: marginsOf(table, survey) };
+};
+
+function reserve(table: PlacementTable, survey: SurveyedNode[], node: string, ttlMs = 50) {
+  return { ...table, stopReservations: reserveStop(measure(table, survey), node, 100, ttlMs) };
+}
+
+test("reserved nodes count as stopped, and only one is reserved while shards move", () => {
+  const free = (table: PlacementTable, survey: SurveyedNode[]) =>
+    table.nodes
+      .filter(({ nodeId }) => !reasonsAgainstStop(measure(table, survey), nodeId, 100).length)
+      .map(({ storeId }) => storeId)
+      .join("");
+  const survey = surveyOf("123456", ["12345"]);
+  const one = reserve(tableOf("------", 5, "12345"), survey, "n1");
+  assert.equal(free(one, survey), "123456");
+  assert.equal(free(reserve(one, survey, "n2"), survey), "126");
+  assert.equal(free(one, surveyOf("12346", ["12345"])), "156");
+  const { shards } = tableOf("------", 5, "12345", { isMoving: true });
+  assert.equal(free({ ...one, shards }, survey), "1");
+});
+
+test("a reservation ends with its time or a restart, but not when a silent node responds again", () => {
+  const startedAt = (startedAtMs: number) => surveyOf("123", ["123"], { 3: { startedAtMs } });
+  const holds = (table: PlacementTable, survey: SurveyedNode[], nowMs = 149) =>
+    reservationsOf(measure(table, survey), nowMs).length === 1;
+  const silent = surveyOf("12", ["123"]);
+  const table = reserve(three, startedAt(10), "n3");
+  assert.ok(holds(table, startedAt(10)) && holds(table, silent));
+  assert.ok(!holds(table, startedAt(11)) && !holds(table, startedAt(10), 150));
+  assert.ok(holds(reserve(table, startedAt(10), "n3", 1), startedAt(10)));
+  assert.ok(holds(reserve(table, startedAt(10), "n3", 60), startedAt(10), 150));
+  assert.ok(holds(reserve(table, startedAt(11), "n3"), startedAt(11)));
+  const unseen = reserve(three, silent, "n3");
+  assert.ok(holds(unseen, startedAt(10)) && !holds(unseen, startedAt(101)));
 });
 
 test("one voter of three is short, also before the nodes of a restored cluster have joined", () => {

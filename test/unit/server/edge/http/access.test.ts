@@ -154,6 +154,22 @@ const table: readonly {
     admin: 403,
   },
   {
+    method: "POST",
+    path: "/admin/members/n4/stop-reservation",
+    producer: 403,
+    worker: 403,
+    limited: 403,
+    admin: 403,
+  },
+  {
+    method: "DELETE",
+    path: "/admin/members/n4/stop-reservation",
+    producer: 403,
+    worker: 403,
+    limited: 403,
+    admin: 403,
+  },
+  {
     method: "DELETE",
     path: "/admin/members/n4",
     producer: 403,

@@ -10,6 +10,8 @@ const report = () =>
 export const fakePlacement = {
   report: async () => report(),
   checkStop: async () => ({ mayStop: true, reasons: [] }),
+  reserveStop: async () => ({ mayStop: true, reasons: [] }),
+  releaseStop: async () => undefined,
   update: async () => report(),
   preview: async () => report(),
   recover: async () => ({ shards: [], earlier: [], unreachable: [] }),

@@ -1,0 +1,72 @@
+/**
+ * Keeps concurrent operators from stopping nodes that a shard cannot lose together. A permission to
+ * stop a node is recorded in the table, and later checks count that node as stopped.
+ *
+ * The end of a reservation needs no write. A survey shows that the node has restarted, and from then
+ * on its replicas count once they have caught up, like any others.
+ */
+import { formatAge } from "../../../common/base/age.ts";
+import { type Measurement, marginsOf, type SurveyedNode, shardsWhere } from "./margin.ts";
+import { shardsText, stopObstacles } from "./margin-texts.ts";
+import type { PlacementTable, StopReservation } from "./table.ts";
+
+function storeIdsOf({ nodes }: PlacementTable, nodeId: string) {
+  return nodes.filter((node) => node.nodeId === nodeId).map(({ storeId }) => storeId);
+}
+
+/** Returns the responses of a node's processes. */
+function responsesOf({ table, survey }: Measurement, nodeId: string): SurveyedNode[] {
+  const stores = storeIdsOf(table, nodeId);
+  return survey.filter(({ storeId }) => stores.includes(storeId));
+}
+
+/** Returns the reservations of members that have neither expired nor restarted. */
+export function reservationsOf(measured: Measurement, nowMs: number): StopReservation[] {
+  const { table } = measured;
+  return (table.stopReservations ?? []).filter(({ nodeId, startedByMs, untilMs }) => {
+    const responses = responsesOf(measured, nodeId);
+    const hasRestarted =
+      responses.length > 0 && responses.every(({ startedAtMs }) => startedAtMs > startedByMs);
+    return nowMs < untilMs && !hasRestarted && storeIdsOf(table, nodeId).length > 0;
+  });
+}
+
+export function reservationText({ nodeId, untilMs }: StopReservation, nowMs: number): string {
+  return `the stop of ${nodeId} is reserved until it has restarted, or for ${formatAge(untilMs - nowMs)}: if it will not stop, run quorumq member may-stop ${nodeId} --release`;
+}
+
+/**
+ * Returns why a node must not stop if the reserved ones do; nothing if it may.
+ * @throws QueueError not_found
+ */
+export function reasonsAgainstStop(measured: Measurement, nodeId: string, nowMs: number): string[] {
+  const { table, survey, margins } = measured;
+  const obstacles = stopObstacles(table, margins, nodeId);
+  const others = reservationsOf(measured, nowMs).filter((one) => one.nodeId !== nodeId);
+  if (obstacles.length > 0 || others.length === 0) return obstacles;
+  const texts = others.map((one) => reservationText(one, nowMs));
+  // The next move may bring together two nodes that share no shard now.
+  if (table.shards.some(({ isMoving }) => isMoving))
+    return ["only one node may stop while shards move", ...texts];
+  const names = [...others.map((one) => one.nodeId), nodeId];
+  const stopped = names.flatMap((name) => storeIdsOf(table, name));
+  const lost = shardsWhere(marginsOf(table, survey, stopped), ({ nodes }) => nodes < 0);
+  if (lost.length === 0) return [];
+  return [`${shardsText(lost)} would have no majority without ${names.join(", ")}`, ...texts];
+}
+
+/** Returns the reservations with a new or renewed one, and without those that have ended. */
+export function reserveStop(
+  measured: Measurement,
+  nodeId: string,
+  nowMs: number,
+  ttlMs: number,
+): StopReservation[] {
+  const current = reservationsOf(measured, nowMs);
+  const starts = responsesOf(measured, nodeId).map(({ startedAtMs }) => startedAtMs);
+  // A silent node may only be cut off, so its next response does not show a restart.
+  const startedByMs = starts.length > 0 ? Math.max(...starts) : nowMs;
+  const former = current.find((one) => one.nodeId === nodeId);
+  const untilMs = Math.max(nowMs + ttlMs, former?.untilMs ?? 0);
+  return [...current.filter((one) => one !== former), { nodeId, startedByMs, untilMs }];
+}
