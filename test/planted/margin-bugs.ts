@@ -17,8 +17,8 @@ export const marginBugs: readonly Planted[] = [
     what: "a voter that the table lists counts as soon as its node runs, with or without the replica",
     world: "margin",
     file,
-    find: "  const up = counted.map(({ node }) => node.storeId).filter((id) => leader.inSync?.includes(id));\n",
-    put: "  const up = holdersOf(assignment).filter((id) => !leader.node.unreachable.includes(id));\n",
+    find: "  const up = without(synced, stopped);\n",
+    put: "  const listed = [...synced, ...without(holdersOf(assignment), leader.node.unreachable)];\n  const up = without(listed, stopped);\n",
   },
   {
     id: "MG3",
@@ -61,5 +61,13 @@ export const marginBugs: readonly Planted[] = [
     file: "src/server/cluster/placement/refusals.ts",
     find: "(isCostly ? holdFactor : 1)",
     put: "holdFactor",
+  },
+  {
+    id: "MG8",
+    what: "a stop is decided once, and reserved even if another reservation came first",
+    world: "margin",
+    file: "src/server/features/placement/admin.ts",
+    find: "      if (!check.mayStop) return table;\n",
+    put: "      check = { mayStop: true, reasons: [] };\n",
   },
 ];

@@ -2,6 +2,7 @@
  * The environment `margin`: an operator who believes whatever whole nodes say about their health.
  *
  * - If a node may stop, it is stopped, and every shard must accept writes.
+ * - If several operators reserve stops at once, all that are permitted are carried out.
  * - If the placement has settled, as many nodes are stopped as the replicas should survive.
  * - A rolling update goes on as soon as every node is ready, and no other node may become unready.
  * - When the faults end, health must return to green unaided.
@@ -25,6 +26,8 @@ const hangMs = 40_000;
 const recoveryMs = 120_000;
 /** The time in which both ends notice a broken link. Until then, nobody can know of it. */
 const silenceMs = 3_000;
+/** Outlasts a round, but not the recovery, which a reservation with a lost response would delay. */
+const reservedSeconds = 60;
 const pollMs = 250;
 
 const faults = ["kill", "isolate", "cut", "pause", "stall", "replicas", "drain"] as const;
@@ -145,6 +148,7 @@ export class MarginWorld {
       await cluster.sleep(random.pick([0, 0, 100, 500, 2_000]));
       if (this.running.length < 2) return;
       if (random.chance(0.2)) await this.trustSettled();
+      else if (random.chance(0.3)) await this.trustReservations();
       else await this.trustMayStop();
       const down = cluster.nodes.filter(({ isUp }) => !isUp);
       if (down.length === 0 || random.chance(0.5)) continue;
@@ -162,6 +166,23 @@ export class MarginWorld {
     if (body["mayStop"] !== true) return;
     await this.stop(node, `${asked.id} says so`, random.chance(0.3));
     await this.checkAvailable(`${asked.id} said that ${node.id} may stop`);
+  }
+
+  private async trustReservations(): Promise<void> {
+    const { random, running, cluster } = this;
+    const permitted = new Set<ClusterNode>();
+    const reserve = async () => {
+      const [asked, node] = [random.pick(running), random.pick(running)];
+      await cluster.sleep(random.pick([0, 0, 2, 20]));
+      const endpoint = `POST /v1/admin/members/${node.id}/stop-reservation`;
+      const { body } = await asked.send(endpoint, { ttlSeconds: reservedSeconds });
+      this.trace(`${asked.id} about reserving ${node.id}: ${JSON.stringify(body)}`);
+      if (body["mayStop"] === true) permitted.add(node);
+    };
+    await Promise.all(Array.from({ length: random.between(2, 4) }, reserve));
+    if (permitted.size === 0) return;
+    for (const node of permitted) await this.stop(node, "it is reserved", random.chance(0.3));
+    await this.checkAvailable(`${[...permitted].map(({ id }) => id)} had reservations`);
   }
 
   private async trustSettled(): Promise<void> {
