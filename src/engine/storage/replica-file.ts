@@ -51,6 +51,10 @@ export interface ReplicaRecord {
   readonly incarnation?: number;
   /** The tombstones of other incarnations, by id. One returns if the recovery that replaced it loses. */
   readonly others?: Readonly<Record<number, Tombstone>>;
+  /** Whether a recovery is rewriting the held replica, which must not run meanwhile. */
+  readonly isUnfinished?: boolean;
+  /** Whether the dropped replica's directory is set aside instead of deleted. */
+  readonly isDiverged?: boolean;
 }
 
 /** Returns the record of a replica that follows a dropped one, and keeps all earlier promises. */
@@ -90,7 +94,7 @@ export function readReplicaRecord(
 ): ReplicaRecord {
   for (const name of [`replica-${shard}`, nodeName]) {
     const found = files.existsSync(`${root}/${name}`) ? readRecord(files, root, name) : null;
-    if (found?.identity.storeId === identity.storeId) return found;
+    if (found?.identity.storeId === identity.storeId) return found.record;
   }
   const { clusterNodes, nodeId } = identity;
   const isOwn = clusterNodes[shard]?.startsWith(`${nodeId}=`) ?? false;
@@ -121,5 +125,6 @@ function readRecord(files: Files, root: string, name: string) {
   if (!identity || typeof isHeld !== "boolean" || tombstone === undefined || !isValid) {
     throw new StorageError("corrupt", `${root}/${name}: a field is missing or malformed`);
   }
-  return { identity, isHeld, tombstone, incarnation, others };
+  const { isUnfinished = false, isDiverged = false } = record;
+  return { identity, record: { isHeld, tombstone, incarnation, others, isUnfinished, isDiverged } };
 }

@@ -87,6 +87,8 @@ export interface ShardDirectory {
   readonly tombstone: Tombstone | null;
   /** See `ReplicaRecord.incarnation`; 0 until the shard is recovered. */
   readonly incarnation: number;
+  /** See `ReplicaRecord.isUnfinished`. */
+  readonly isUnfinished: boolean;
 }
 
 export type ReplicaDirectories = ReturnType<typeof replicaDirectories>;
@@ -141,8 +143,9 @@ export function openShardDirectory(
   checkSame(path, header, identity);
   const kvPath = generationPath(path, readCurrent(files, path));
   if (!files.existsSync(kvPath)) throw new StorageError("missing", `${kvPath} is gone`);
-  const { tombstone, incarnation = 0 } = readReplicaRecord(files, root, identity, shard);
-  return { shard, identity, path, kvPath, tombstone, incarnation };
+  const record = readReplicaRecord(files, root, identity, shard);
+  const { tombstone, incarnation = 0, isUnfinished = false } = record;
+  return { shard, identity, path, kvPath, tombstone, incarnation, isUnfinished };
 }
 
 /** Returns access to the replicas of a directory that this node has opened. Methods throw StorageError. */
@@ -153,14 +156,21 @@ export function replicaDirectories(
 ) {
   const { files } = deps;
   const recordOf = (shard: ShardId) => readReplicaRecord(files, root, identity, shard);
+  const finishRemoval = async (shard: ShardId) => {
+    moveIfDiverged(files, root, identity, shard);
+    await files.remove(shardPath(root, shard));
+    files.syncDirectorySync(root);
+  };
   return {
     /** Returns null if the directory does not hold the shard. */
     find: (shard: ShardId) =>
       recordOf(shard).isHeld ? openShardDirectory(files, root, shard, identity) : null,
     tombstoneOf: (shard: ShardId) => recordOf(shard).tombstone,
     /** Creates an empty replica of a shard that is not held. */
-    async create(shard: ShardId, incarnation = 0) {
-      const record = successorOf(recordOf(shard), incarnation);
+    async create(shard: ShardId, incarnation = 0, { isUnfinished = false } = {}) {
+      // A full disk may have interrupted the removal of the previous one.
+      await finishRemoval(shard);
+      const record = { ...successorOf(recordOf(shard), incarnation), isUnfinished };
       await createShardDirectory(
         deps,
         newShardPath(root, shard),
@@ -171,27 +181,22 @@ export function replicaDirectories(
       finishRenames(files, root, [shard], identity);
       return openShardDirectory(files, root, shard, identity);
     },
-    /** Makes `remove` move a closed replica to a directory `diverged-<k>`, also after a crash. */
-    markDiverged(shard: ShardId) {
-      files.writeSync(`${shardPath(root, shard)}/${divergedName}`, Buffer.alloc(0));
-      files.syncDirectorySync(shardPath(root, shard));
-    },
-    /** Deletes a closed replica, unless it is marked as diverged. */
-    async remove(shard: ShardId, tombstone: Tombstone) {
+    /** Deletes a closed replica, or moves a diverged one to a directory `diverged-<k>`. */
+    async remove(shard: ShardId, tombstone: Tombstone, { isDiverged = false } = {}) {
       const { incarnation = 0, others = {} } = recordOf(shard);
-      const record = { isHeld: false, tombstone, incarnation, others };
+      const record = { isHeld: false, tombstone, incarnation, others, isDiverged };
       writeReplicaFile(files, root, shard, { ...identity, ...record });
-      moveIfDiverged(files, root, `shard-${shard}`);
-      await files.remove(shardPath(root, shard));
-      files.syncDirectorySync(root);
+      await finishRemoval(shard);
     },
   };
 }
 
 const divergedName = "diverged";
 
-function moveIfDiverged(files: Files, root: string, name: string): void {
-  if (!files.existsSync(`${root}/${name}/${divergedName}`)) return;
+function moveIfDiverged(files: Files, root: string, identity: StoreIdentity, shard: ShardId): void {
+  const name = `shard-${shard}`;
+  if (!files.existsSync(`${root}/${name}`)) return;
+  if (!readReplicaRecord(files, root, identity, shard).isDiverged) return;
   let number = 1;
   while (files.existsSync(`${root}/${divergedName}-${number}/${name}`)) number++;
   const target = `${root}/${divergedName}-${number}`;
@@ -362,14 +367,15 @@ function removeLeftovers(
   files: Files,
   root: string,
   held: readonly number[],
-  { storeId }: StoreIdentity,
+  identity: StoreIdentity,
 ): void {
+  const { storeId } = identity;
   const recorded = recordedIdentities(files, root);
   for (const name of files.listSync(root)) {
     const digits = /^shard-(\d{1,3})(\.new)?$/.exec(name)?.[1];
     const isUnheld = digits !== undefined && !held.includes(Number(digits));
     const isFormer = (recorded.get(name)?.storeId ?? storeId) !== storeId;
-    if (isUnheld) moveIfDiverged(files, root, name);
+    if (isUnheld) moveIfDiverged(files, root, identity, toShardId(Number(digits)));
     if (isUnheld || isFormer) files.removeSync(`${root}/${name}`);
   }
   files.syncDirectorySync(root);

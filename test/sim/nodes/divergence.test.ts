@@ -7,10 +7,10 @@ import { readReplicaRecord, recordedIdentities } from "../../../src/engine/stora
 import { exitCodeOf, exitCodes } from "../../../src/server/config/exit-code.ts";
 import type { RecoveryReport } from "../../../src/server/features/placement/recovery-report.ts";
 import { createMemoryFiles } from "../memory-files.ts";
-import { newFile, type VirtualDisk } from "../virtual-disk.ts";
 import { type ClusterNode, NodeCluster } from "./node-cluster.ts";
 import {
   attempt,
+  copyTree,
   partition,
   recoverRoute,
   replicasOn,
@@ -119,18 +119,6 @@ for (const rejoin of [true, false]) {
     }));
 }
 
-function copyTree(from: VirtualDisk, to: VirtualDisk, path: string): void {
-  createMemoryFiles(to).makeDirectorySync(path);
-  const { entries, store } = from.directory(path);
-  for (const [name, node] of entries) {
-    if (node.kind === "directory") copyTree(from, to, `${path}/${name}`);
-    else to.directory(path).entries.set(name, newFile(Buffer.from(node.data)));
-  }
-  if (!store) return;
-  const keys = Array.from({ length: store.rows.size }, (_, i) => store.rows.keyAt(i));
-  to.makeStore(path).append(keys.map((key) => ({ key, record: store.rows.get(key) ?? null })));
-}
-
 test("a node that starts from an old copy of its directory exits as for a bad store, and then rejoins", () =>
   NodeCluster.run(setup, async (cluster) => {
     const [n1, , n3] = cluster.nodes as Nodes;
@@ -229,4 +217,70 @@ test("a rollback is also detected in a replica that has caught up with a dropped
     await loser.start();
     await until(cluster, "it exits", () => errors.length > 0);
     assert.match(String(errors[0]), /shard 1: this store is older than what it acknowledged/u);
+  }));
+
+test("a first voter that crashes while it rewrites its store finishes that before it serves", () =>
+  NodeCluster.run(setup, async (cluster) => {
+    const [n1, n2, n3] = cluster.nodes as Nodes;
+    const kept = await create(cluster, n3, "kept");
+    await cluster.sleep(500);
+    for (const node of [n1, n2]) node.kill();
+    await cluster.sleep(4_000);
+    await n3.call(recoverRoute, {});
+    n3.diskUs = 20_000;
+    void n3.send(recoverRoute, { acceptLoss: true });
+    while (!n3.disk.find("/data/replica-1") || !recordOfShard1(n3).isUnfinished)
+      await cluster.sleep(1);
+    n3.kill();
+    await n3.start();
+    await create(cluster, n3, "later");
+    assert.equal(await countStored(n3, kept), 8);
+  }));
+
+const fiveNodes = { nodes: 5, settings: { ...setup.settings, "placement.repairSeconds": 5 } };
+
+async function votersOfShard1(cluster: NodeCluster, via = cluster.live): Promise<Nodes> {
+  const { voters = [] } = (await via.placement()).shards[1] ?? {};
+  return voters.map((id) => cluster.node(id)) as Nodes;
+}
+
+test("replicas that return after the loss of a recovered shard are kept, and are its next source", () =>
+  NodeCluster.run(fiveNodes, async (cluster) => {
+    const [first, returning, gone] = await votersOfShard1(cluster);
+    const kept = await create(cluster, first, "kept");
+    await first.call("POST /v1/admin/placement", { paused: true });
+    await cluster.sleep(500);
+    for (const node of [returning, gone]) node.kill();
+    await cluster.sleep(4_000);
+    await first.call(recoverRoute, { acceptLoss: true });
+    first.kill();
+    await returning.start();
+    await cluster.sleep(8_000);
+    const { shards } = await returning.call<RecoveryReport>(recoverRoute, { acceptLoss: true });
+    assert.deepEqual(
+      shards.map(({ shard, state, node }) => [shard, state, node]),
+      [[1, "recovered", returning.id]],
+    );
+    assert.equal(await countStored(returning, kept), 8);
+  }));
+
+test("a shard keeps the voters that it got by moves which a recovery of shard 0 has lost", () =>
+  NodeCluster.run(fiveNodes, async (cluster) => {
+    const [winner, drained, staying] = await votersOfShard1(cluster);
+    const kept = await create(cluster, winner, "kept");
+    await cluster.sleep(500);
+    partition(cluster, [winner]);
+    await cluster.sleep(4_000);
+    await staying.call("POST /v1/admin/placement", { drain: drained.id });
+    await until(cluster, "two voters are replaced", async () => {
+      const voters = await votersOfShard1(cluster, staying);
+      return !voters.includes(winner) && !drained.disk.find("/data/shard-1");
+    });
+    await winner.call(recoverRoute, { acceptLoss: true, shards: [0] });
+    cluster.net.healAll();
+    await cluster.sleep(6_000);
+    await untilWhole(cluster, winner, 3);
+    assert.equal(await countStored(winner, kept), 8);
+    const holders = () => cluster.nodes.filter(({ disk }) => disk.find("/data/shard-1"));
+    await until(cluster, "the former voters drop their replicas", () => holders().length === 3);
   }));

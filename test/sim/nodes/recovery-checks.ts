@@ -11,6 +11,7 @@ import { epochMs } from "../cluster/scenario.ts";
 import { createMemoryFiles } from "../memory-files.ts";
 import { createMemoryStoreCopier } from "../memory-store-copy.ts";
 import { Stream } from "../random.ts";
+import { newFile, type VirtualDisk } from "../virtual-disk.ts";
 import type { ClusterNode, NodeCluster } from "./node-cluster.ts";
 
 export const recoverRoute = "POST /v1/admin/placement/recover";
@@ -63,6 +64,18 @@ export function partition({ nodes, net }: NodeCluster, side: readonly ClusterNod
       net.cut(other.id, id);
     }
   }
+}
+
+export function copyTree(from: VirtualDisk, to: VirtualDisk, path: string): void {
+  createMemoryFiles(to).makeDirectorySync(path);
+  const { entries, store } = from.directory(path);
+  for (const [name, node] of entries) {
+    if (node.kind === "directory") copyTree(from, to, `${path}/${name}`);
+    else to.directory(path).entries.set(name, newFile(Buffer.from(node.data)));
+  }
+  if (!store) return;
+  const keys = Array.from({ length: store.rows.size }, (_, i) => store.rows.keyAt(i));
+  to.makeStore(path).append(keys.map((key) => ({ key, record: store.rows.get(key) ?? null })));
 }
 
 /** Copies the store of each shard's leader. */

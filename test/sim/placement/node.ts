@@ -131,7 +131,7 @@ export class SimProcess implements ClusterMap, PlacementStore {
     return new Promise((resolve) => this.time.after(this.world.random.around(20), resolve));
   }
 
-  private directories(): Omit<ReplicaDirectories, "markDiverged"> {
+  private directories(): ReplicaDirectories {
     const { disks, tombstones } = this.node;
     const tombstoneOf = (shard: ShardId) => tombstones.get(shard) ?? null;
     const directoryOf = (shard: ShardId) =>

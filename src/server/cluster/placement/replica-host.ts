@@ -24,7 +24,7 @@ import type {
   ShardDirectory,
 } from "../../../engine/storage/store-directory.ts";
 import { ignoreQueueError } from "../../router/shard-client.ts";
-import type { ClusterMap } from "./cluster-map.ts";
+import { type ClusterMap, leadersOf } from "./cluster-map.ts";
 import {
   holdersOf,
   type Incarnation,
@@ -57,7 +57,7 @@ export interface ReplicaHostDeps extends Pick<Effects, "timers" | "logger"> {
    * the replica is closed but stays on disk. Call `sync` after a change.
    */
   readonly runs?: (shard: ShardId) => boolean;
-  readonly directories: Omit<ReplicaDirectories, "markDiverged">;
+  readonly directories: ReplicaDirectories;
   /** @param changed - see `ReplicaDeps.changed` */
   readonly open: (
     directory: ShardDirectory,
@@ -77,6 +77,8 @@ export class ReplicaHost {
   private readonly pending = new Map<ShardId, Promise<void>>();
   /** The shards whose replicas no longer run, but still have their stores open. */
   private readonly closing = new Set<number>();
+  /** The shards whose replicas are kept until their leader announces something else. */
+  private readonly awaitingLeader = new Set<ShardId>();
   /** The learners whose read barrier has begun, and whether it has succeeded. */
   private readonly hasCaughtUp = new WeakMap<Shard, boolean>();
   private startOf: InitialLogs = () => null;
@@ -109,7 +111,8 @@ export class ReplicaHost {
       if (runs?.(shard) === false) continue;
       const isInitial = !directories.tombstoneOf(shard) && this.startOf(shard) !== null;
       const directory = directories.find(shard) ?? (isInitial && (await directories.create(shard)));
-      if (directory && !this.isFenced(shard, directory)) await this.openReplica(directory);
+      if (!directory || directory.isUnfinished || this.isFenced(shard, directory)) continue;
+      await this.openReplica(directory);
     }
     if (this.closed) return;
     for (const { id } of this.replicas.values()) this.publish(id);
@@ -132,9 +135,9 @@ export class ReplicaHost {
     this.map = map;
     let seen = map.table;
     map.onChange(() => {
-      if (map.table === seen) return;
+      const affected = map.table === seen ? [...this.awaitingLeader] : this.numbers;
       seen = map.table;
-      this.followTable();
+      for (const shard of affected) this.followShard(shard);
     });
     this.followTable();
   }
@@ -211,6 +214,7 @@ export class ReplicaHost {
   private followShard(shard: ShardId): void {
     const { listener } = this;
     if (!listener || this.closed || this.pending.has(shard)) return;
+    this.awaitingLeader.delete(shard);
     const action = this.actionFor(shard, listener);
     if (!action) return;
     // Start asynchronously, because the listeners may call back.
@@ -242,10 +246,13 @@ export class ReplicaHost {
     const current = table ? incarnationOf(table, shard) : undefined;
     const isFenced = found !== null && this.isFenced(shard, found);
     // Until the first voter serves, another recovery may need the other replicas.
-    if (table && current && isBeginning(table, shard) && (isFenced || !found))
+    if (table && current && isBeginning(table, shard) && (isFenced || !found || found.isUnfinished))
       return current.firstVoter === storeId ? () => this.continueAlone(current) : null;
-    if (isFenced) return async () => this.deps.former?.replicas().discard(shard);
-    if (!found && !isAssigned) return null;
+    if (isFenced)
+      return this.mayDiscard(found)
+        ? async () => this.deps.former?.replicas().discard(shard)
+        : null;
+    if (found ? found.isUnfinished : !isAssigned) return null;
     return async () => {
       const directory = found ?? (await this.create(shard, current?.id ?? 0));
       const opened = directory && (await this.openReplica(directory));
@@ -264,7 +271,34 @@ export class ReplicaHost {
     const table = this.map?.table;
     if (!table?.version || !isListed(table, storeId)) return false;
     const { membership } = shard.group.status();
-    return !isSingleMember(membership) || !membership.voters.includes(storeId);
+    if (!memberIds(membership).includes(storeId)) return true;
+    if (isSingleMember(membership) && membership.voters.includes(storeId)) return false;
+    // A recovery of shard 0 may have lost the moves that made this store a member.
+    return (
+      !incarnationOf(table, 0) || this.confirmLeader(shard.id, table.shards[shard.id]?.version)
+    );
+  }
+
+  /**
+   * A replica from before a recovery may be the last copy while its shard has no leader. One of a
+   * recovery that has lost does not wait, because its former group may need this store's vote.
+   */
+  private mayDiscard({ shard, incarnation }: ShardDirectory): boolean {
+    const table = this.map?.table;
+    if (!table || !isListed(table, this.deps.storeId)) return true;
+    return incarnation > (incarnationOf(table, shard)?.id ?? 0) || this.confirmLeader(shard);
+  }
+
+  /**
+   * Returns whether a shard has a leader. If not, each announcement is a reason to look again.
+   * @param version - an assignment that the leader must have reached
+   */
+  private confirmLeader(shard: ShardId, version?: number): boolean {
+    const { map } = this;
+    const led = map?.table && leadersOf(map.table, map).get(shard);
+    if (led && (version === undefined || led.reachedVersion === version)) return true;
+    this.awaitingLeader.add(shard);
+    return false;
   }
 
   /** Resolves with null, after a pause, if the disk has failed. The other replicas keep serving. */

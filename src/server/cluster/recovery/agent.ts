@@ -162,6 +162,8 @@ export class RecoveryAgent implements FormerReplicas {
     const { stores, clock, logger } = this.deps;
     const { shard, source } = incarnation;
     const settings = await (shard === 0 ? this.newestSettings() : this.settingsOfLog());
+    // The recovery may have lost meanwhile, and the replica then stays in its group.
+    if (incarnationOf(this.table, shard)?.id !== incarnation.id) return;
     await stores.continueAlone(incarnation, settings, clock.wallMs());
     logger.warn("recovered a shard, which now gets its other replicas", { shard, source });
   }

@@ -41,16 +41,23 @@ export interface ShardInspection {
 
 export type Inspections = ReadonlyMap<StoreId, ShardInspection>;
 
-/** Returns the replica with the most advanced log, which has every committed entry of the others. */
+/**
+ * Returns the replica with the most advanced log, which has every committed entry of the others.
+ * @param current - the id of the shard's incarnation. A higher one is of a recovery that has lost.
+ */
 export function bestReplicaOf(
   inspections: Inspections,
+  current: number,
 ): (ReplicaReport & { storeId: StoreId }) | null {
   const replicas = [...inspections].flatMap(([storeId, { replica }]) =>
     replica && replica.last.index > 0 ? [{ ...replica, storeId }] : [],
   );
   replicas.sort(
     (a, b) =>
-      b.incarnation - a.incarnation || b.last.term - a.last.term || b.last.index - a.last.index,
+      Number(b.incarnation === current) - Number(a.incarnation === current) ||
+      b.incarnation - a.incarnation ||
+      b.last.term - a.last.term ||
+      b.last.index - a.last.index,
   );
   return replicas[0] ?? null;
 }
@@ -66,7 +73,7 @@ export function whyNotLost(table: PlacementTable, shard: number, inspections: In
     if (inspection) return inspection.replica?.incarnation === current;
     return holders.includes(id) && all.some(({ connected }) => connected.includes(id));
   };
-  const best = bestReplicaOf(inspections);
+  const best = bestReplicaOf(inspections, current);
   const mayElect =
     best?.incarnation === current && best.quorums.every((voters) => hasMajority(voters, canVote));
   return mayElect ? "has a majority, and will elect a leader" : "";
@@ -84,7 +91,11 @@ export function beginIncarnations(
   begun: readonly Omit<Incarnation, "id">[],
   peers: Announcements,
 ): PlacementTable {
-  const shards = [...table.shards];
+  // Leaders must confirm the assignments after a loss of the table, and cannot announce version 0.
+  const isTableLost = begun.some(({ shard }) => shard === 0);
+  const shards = table.shards.map((one) =>
+    isTableLost && one.version === 0 ? { ...one, version } : one,
+  );
   const former = new Set<StoreId>();
   for (const { shard, firstVoter: leader } of begun) {
     const voters = [leader];

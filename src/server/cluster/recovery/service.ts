@@ -6,8 +6,8 @@
  *    before it, and everything after it is derived from the table, so a recovery resumes after any crash.
  * 3. Every node stops its replica of an earlier incarnation. The first voter makes its store a group of
  *    one (stopped-stores.ts), and serves.
- * 4. The others delete their replicas, or set aside those with writes that the source lacks. The planner
- *    adds voters as for any other shard.
+ * 4. While the shard has a leader, the others delete their replicas, or set aside those with writes that
+ *    the source lacks. The planner adds voters as for any other shard.
  *
  * A node that is absent in step 1 loses its copy, however good. So every node remembers which ones the last
  * dry run has shown to be unreachable, and the absence of any other holder refuses the recovery.
@@ -73,7 +73,7 @@ export interface UnpackedShard {
 export interface RecoveryServiceDeps extends Pick<Effects, "clock" | "timers" | "logger"> {
   readonly network: Pick<Network, "cluster" | "map" | "store" | "startupCheck">;
   readonly agent: Pick<RecoveryAgent, "ask">;
-  readonly stores: Pick<StoppedStores, "stage">;
+  readonly stores: Pick<StoppedStores, "stage" | "unstage">;
   /** Unpacks those of the shards that a backup has. Their stores exist until `use` resolves. */
   unpack<T>(
     backup: string,
@@ -210,13 +210,15 @@ export class RecoveryService {
     return { table, byShard, unreachable };
   }
 
-  /** Asks the reachable holders. For shard 0 it asks all nodes, since any may have a reservation. */
+  /**
+   * Asks the reachable holders. It asks all nodes for shard 0, since any may have a reservation, and
+   * after a recovery, since any may have a replica that the table no longer lists.
+   */
   private async inspect(table: PlacementTable, shard: number): Promise<Inspections> {
     const { network, agent } = this.deps;
     const holders = holdersOf(table.shards[shard] as ShardAssignment);
-    const asked = (shard === 0 ? storeIdsOf(table) : holders).filter((id) =>
-      network.map.announcementOf(id),
-    );
+    const candidates = shard === 0 || table.incarnations?.length ? storeIdsOf(table) : holders;
+    const asked = candidates.filter((id) => network.map.announcementOf(id));
     const ask = async (id: StoreId) =>
       [id, await agent.ask(id, shard, { kind: "inspect" })] as const;
     return new Map(await Promise.all(asked.map(ask)));
@@ -244,12 +246,27 @@ export class RecoveryService {
       if (begun.some((one) => one.shard === shard && one.source === "backup"))
         stores.stage(shard, kvPath);
     }
-    await this.commit(losses, begun);
+    try {
+      await this.commit(losses, begun);
+    } catch (error) {
+      this.unstageSuperseded(losses.table, unpacked);
+      throw error;
+    }
     for (const { shard, source, nodeId: node, lastIndex, completeMs } of begun) {
       const fields = { shard, source, node, lastIndex, completeMs };
       logger.warn("recovering a shard: its later writes are lost", fields);
     }
     return begun;
+  }
+
+  /** Deletes the stores that no commit can use any more, not even one whose outcome is unknown. */
+  private unstageSuperseded(inspected: PlacementTable, unpacked: readonly UnpackedShard[]): void {
+    const { network, stores } = this.deps;
+    const table = network.map.table ?? inspected;
+    for (const { shard } of unpacked) {
+      if (table.shards[shard]?.version === inspected.shards[shard]?.version) continue;
+      if (incarnationOf(table, shard)?.firstVoter !== this.self) stores.unstage(shard);
+    }
   }
 
   /** The positions of a backup and a replica may be of different incarnations, so time decides. */
@@ -260,7 +277,8 @@ export class RecoveryService {
     backup: UnpackedShard | undefined,
     minToken: number,
   ): Omit<Incarnation, "id"> {
-    const best = bestReplicaOf(inspections);
+    const current = incarnationOf(table, shard)?.id ?? 0;
+    const best = bestReplicaOf(inspections, current);
     const replica = best && best.wallMs >= (backup?.wallMs ?? 0) ? best : null;
     const firstVoter = replica?.storeId ?? this.self;
     return {
@@ -268,7 +286,7 @@ export class RecoveryService {
       source: replica ? "replica" : backup ? "backup" : "empty",
       firstVoter,
       nodeId: table.nodes.find(({ storeId }) => storeId === firstVoter)?.nodeId ?? "",
-      follows: replica?.incarnation ?? incarnationOf(table, shard)?.id ?? 0,
+      follows: replica?.incarnation ?? current,
       lastIndex: (replica ?? backup)?.last.index ?? 0,
       lastTerm: (replica ?? backup)?.last.term ?? 0,
       completeMs: (replica ?? backup)?.wallMs ?? 0,
@@ -281,9 +299,13 @@ export class RecoveryService {
     const { network, agent } = this.deps;
     const { map, store } = network;
     const edit = (current: PlacementTable, version: number) => {
+      // While shard 0 fails over, a shard may regain its majority, and finish a move away from the source.
+      const led = begun.find(({ shard }) => leadersOf(current, map).has(shard));
+      if (led) throw refusal("shards", `shard ${led.shard} has a leader, so it is not recovered`);
       const isUnchanged = begun.every(
         ({ shard, firstVoter }) =>
           current.shards[shard]?.version === table.shards[shard]?.version &&
+          current.shards[shard]?.isMoving === table.shards[shard]?.isMoving &&
           isListed(current, firstVoter),
       );
       if (!isUnchanged || current.version >= version) throw busy("the placement has changed");

@@ -5,9 +5,11 @@
  *     staged-<n>/   the store from a backup with which shard n is about to continue
  *     reserved      see `versionAfterLoss` (plan.ts)
  */
+import { present } from "../../../common/base/assert.ts";
 import { type ShardId, toShardId, toStoreId, toTerm } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Logger } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
 import { readState } from "../../../engine/shard/checkpoint.ts";
 import { forceGroup, inspectGroup } from "../../../engine/shard/rebuild/force-group.ts";
 import { resumeStores } from "../../../engine/shard/rebuild/resume.ts";
@@ -18,6 +20,7 @@ import { formatVersion } from "../../../engine/storage/directory-format.ts";
 import type { StoreIdentity } from "../../../engine/storage/header-file.ts";
 import { type Kv, StorageError } from "../../../engine/storage/kv.ts";
 import {
+  type ReplicaRecord,
   readReplicaRecord,
   successorOf,
   type Tombstone,
@@ -43,6 +46,11 @@ export interface StoppedStoresDeps extends StoreAccess {
 }
 
 const reservedName = "reserved";
+
+function sourceIsGone(shard: ShardId): QueueError {
+  const text = `the source of shard ${shard} is gone: stop this node, and recover the shard again`;
+  return new QueueError("not_found", text);
+}
 
 /** Its methods throw StorageError. */
 export class StoppedStores {
@@ -83,6 +91,11 @@ export class StoppedStores {
     }
   }
 
+  private inspect(directory: ShardDirectory) {
+    const { registry } = this.deps;
+    return this.withStore(directory, (kv, vote) => inspectGroup(kv, vote, emptyLogStart, registry));
+  }
+
   /**
    * Reads the last checkpoint and the log of a replica. Resolves with null if there is none.
    * @param current - the id of the shard's current incarnation, whose replica is about to run
@@ -95,8 +108,9 @@ export class StoppedStores {
     return this.inTurn(async () => {
       const directory = this.directories.find(shard);
       if (!directory) return null;
-      const { incarnation } = directory;
-      if (incarnation === current) throw new StorageError("locked", `shard ${shard} is opening`);
+      const { incarnation, isUnfinished } = directory;
+      if (incarnation === current && !isUnfinished)
+        throw new StorageError("locked", `shard ${shard} is opening`);
       return this.withStore(directory, async (kv, vote) => {
         const { last } = await inspectGroup(kv, vote, emptyLogStart, registry);
         const home = { shard, shards: identity.shardCount };
@@ -118,22 +132,20 @@ export class StoppedStores {
     const directory = this.directories.find(shard);
     if (!directory) return;
     const tombstone = await this.promisesOf(directory);
-    if (await this.hasDiverged(directory, current)) {
+    const isDiverged = await this.hasDiverged(directory, current);
+    if (isDiverged) {
       logger.warn("setting aside a replica with writes that its shard's recovery lacks", { shard });
-      this.directories.markDiverged(shard);
     } else {
       logger.warn("discarding a replica from before its shard's recovery", { shard });
     }
-    await this.directories.remove(shard, tombstone);
+    await this.directories.remove(shard, tombstone, { isDiverged });
   }
 
   /** Returns what a replica has promised to its group, which binds this store if that group returns. */
   private async promisesOf(directory: ShardDirectory): Promise<Tombstone> {
     const { term, vote } = this.readVote(directory);
     try {
-      const { last } = await this.withStore(directory, (kv, own) =>
-        inspectGroup(kv, own, emptyLogStart, this.deps.registry),
-      );
+      const { last } = await this.inspect(directory);
       return withInherited({ term, vote, last }, directory.tombstone);
     } catch (error) {
       if (!(error instanceof StorageError) || error.code !== "corrupt") throw error;
@@ -144,9 +156,7 @@ export class StoppedStores {
 
   private async hasDiverged(directory: ShardDirectory, current: Incarnation | undefined) {
     try {
-      const { lastWrite: last, wallMs } = await this.withStore(directory, (kv, vote) =>
-        inspectGroup(kv, vote, emptyLogStart, this.deps.registry),
-      );
+      const { lastWrite: last, wallMs } = await this.inspect(directory);
       return !isContainedIn({ incarnation: directory.incarnation, last, wallMs }, current);
     } catch (error) {
       if (error instanceof StorageError && error.code === "corrupt") return true;
@@ -166,26 +176,28 @@ export class StoppedStores {
     files.syncDirectorySync(root);
   }
 
+  unstage(shard: number): void {
+    this.deps.files.removeSync(this.stagedPath(shard));
+  }
+
   /**
    * Makes this store the only member of a new incarnation, as `recover --force-new-cluster` does for a
-   * whole node. Every step can be repeated, and the last one records the incarnation.
+   * whole node. Every step can be repeated. The replica belongs to the incarnation before its store
+   * changes, so it never returns to its former group as a group of one, even if the recovery loses.
+   * @throws QueueError if the source is gone
    */
   continueAlone(
     incarnation: Incarnation,
     settings: SettingsCopy | null,
     nowMs: number,
   ): Promise<void> {
-    const { files, root, registry, identity } = this.deps;
+    const { registry, identity } = this.deps;
     const { id, source, minToken } = incarnation;
     const shard = toShardId(incarnation.shard);
     return this.inTurn(async () => {
-      if (source === "empty") await this.createEmpty(shard, incarnation);
-      if (source === "backup") await this.installStaged(shard, incarnation);
-      const directory = this.directories.find(shard);
-      if (!directory) throw new StorageError("missing", `${shardPath(root, shard)} is gone`);
-      // After an interruption these are higher than what it has promised, which is safe.
-      const tombstone =
-        source === "replica" ? await this.promisesOf(directory) : directory.tombstone;
+      if (this.directories.find(shard)?.incarnation !== id) await this.begin(shard, incarnation);
+      if (source === "backup") this.installStaged(shard);
+      const directory = present(this.directories.find(shard), "an unfinished replica");
       const first = bootstrapLogStart([identity.storeId], []);
       const home = { shard, shards: identity.shardCount };
       await this.withStore(directory, async (kv, vote) => {
@@ -194,10 +206,37 @@ export class StoppedStores {
         await resumeStores(registry, stores, first, { nowMs, minToken }, { settings });
       });
       await this.raiseTerm(directory, nowMs);
-      files.removeSync(this.stagedPath(shard));
-      const former = { ...readReplicaRecord(files, root, identity, shard), tombstone };
-      writeReplicaFile(files, root, shard, { ...identity, ...successorOf(former, id) });
+      this.unstage(shard);
+      this.changeRecord(shard, (record) => ({ ...record, isUnfinished: false }));
     });
+  }
+
+  /** Records an unfinished replica of the incarnation: the source itself, or else an empty one. */
+  private async begin(shard: ShardId, incarnation: Incarnation): Promise<void> {
+    const { id, source, lastIndex } = incarnation;
+    if (source !== "replica") {
+      if (source === "backup" && !this.deps.files.existsSync(this.stagedPath(shard)))
+        throw sourceIsGone(shard);
+      await this.remove(shard, incarnation);
+      await this.directories.create(shard, id, { isUnfinished: true });
+      return;
+    }
+    // A concurrent recovery may have discarded the source since it was inspected.
+    const directory = this.directories.find(shard);
+    if (!directory) throw sourceIsGone(shard);
+    const { last } = await this.inspect(directory);
+    if (last.index === 0 && lastIndex > 0) throw sourceIsGone(shard);
+    const tombstone = await this.promisesOf(directory);
+    this.changeRecord(shard, (record) => ({
+      ...successorOf({ ...record, tombstone }, id),
+      isUnfinished: true,
+    }));
+  }
+
+  private changeRecord(shard: ShardId, change: (record: ReplicaRecord) => ReplicaRecord): void {
+    const { files, root, identity } = this.deps;
+    const record = change(readReplicaRecord(files, root, identity, shard));
+    writeReplicaFile(files, root, shard, { ...identity, ...record });
   }
 
   /**
@@ -215,20 +254,12 @@ export class StoppedStores {
     }
   }
 
-  private async createEmpty(shard: ShardId, incarnation: Incarnation): Promise<void> {
-    await this.remove(shard, incarnation);
-    await this.directories.create(shard);
-  }
-
   /** Makes the staged store the second generation of an empty replica. */
-  private async installStaged(shard: ShardId, incarnation: Incarnation): Promise<void> {
+  private installStaged(shard: ShardId): void {
     const { files, root } = this.deps;
     const path = shardPath(root, shard);
     const installed = generationPath(path, 2);
-    if (files.existsSync(this.stagedPath(shard))) {
-      await this.createEmpty(shard, incarnation);
-      files.renameSync(this.stagedPath(shard), installed);
-    }
+    if (!files.existsSync(installed)) files.renameSync(this.stagedPath(shard), installed);
     for (const directory of [installed, path, root]) files.syncDirectorySync(directory);
     writeCurrent(files, path, 2);
   }

@@ -89,8 +89,7 @@ describe("data directory", () => {
       const step = () => assert.ok(left-- > 0, "power loss");
       const directories = replicaDirectories(depsOf(disk, { step }), "/data", identity);
       try {
-        directories.markDiverged(shard);
-        await directories.remove(shard, noTombstone);
+        await directories.remove(shard, noTombstone, { isDiverged: true });
         isDone = true;
       } catch (error) {
         assert.match(String(error), /power loss/u);

@@ -79,9 +79,19 @@ test("the best replica has the newest incarnation, then the highest term, then t
     [c, holding({ last: { term: 3, index: 11 } })],
     [d, holding({ incarnation: 3, last: { term: 0, index: 0 } })],
   ]);
-  assert.equal(bestReplicaOf(inspections)?.storeId, c);
+  assert.equal(bestReplicaOf(inspections, 3)?.storeId, c);
   inspections.set(e, holding({ incarnation: 3, last: { term: 1, index: 1 } }));
-  assert.equal(bestReplicaOf(inspections)?.storeId, e);
+  assert.equal(bestReplicaOf(inspections, 5)?.storeId, e);
+});
+
+test("a replica of a recovery that has lost neither hides a majority nor is preferred as a source", () => {
+  const loser = holding({ incarnation: 3, last: { term: 99, index: 99 } });
+  assert.match(reasonOf(loser, holding({}), holding({}), holding({})), /has a majority/u);
+  const inspections = new Map([
+    [a, loser],
+    [b, holding({})],
+  ]);
+  assert.equal(bestReplicaOf(inspections, 0)?.storeId, b);
 });
 
 test("the other holders keep their replicas until the first voter serves", () => {
