@@ -63,6 +63,7 @@ class MemoryFiles implements Files {
     if (node === undefined) throw new StorageError("missing", `${from}: no such file`);
     source.directory.entries.delete(source.name);
     target.directory.entries.set(target.name, node);
+    if (source.directory !== target.directory) this.#disk.moved(source, target, node);
   }
 
   syncDirectorySync(path: string): void {

@@ -39,6 +39,11 @@ export interface VirtualDirectory {
 
 export type VirtualNode = VirtualFile | VirtualDirectory;
 
+interface Place {
+  readonly directory: VirtualDirectory;
+  readonly name: string;
+}
+
 export type CrashKind =
   | "kill" // the process dies; written data survives
   | "power"; // power loss; only synced data is guaranteed to survive
@@ -56,6 +61,7 @@ export class VirtualDisk {
   /** ext4 */
   filesystemType = 0xef53;
   readonly root: VirtualDirectory = newDirectory();
+  #moves: { readonly from: Place; readonly to: Place; readonly node: VirtualNode }[] = [];
 
   constructor(effects: VirtualDiskEffects) {
     this.effects = effects;
@@ -65,7 +71,21 @@ export class VirtualDisk {
   crash(kind: CrashKind): void {
     this.epoch++;
     this.failingSyncs = 0;
+    const moves = this.#moves.filter(({ to, node }) => holds(to, node));
     this.#crashNode(this.root, kind);
+    // A rename is atomic on a journaling filesystem: a power loss may undo it, but not lose the file.
+    for (const { from, to, node } of moves) {
+      if (holds(to, node) || from.directory.entries.has(from.name)) continue;
+      from.directory.entries.set(from.name, node);
+      from.directory.durable.set(from.name, node);
+      this.#crashNode(node, kind);
+    }
+    if (kind === "power") this.#moves = [];
+  }
+
+  /** Records a rename from one directory to another. */
+  moved(from: Place, to: Place, node: VirtualNode): void {
+    this.#moves.push({ from, to, node });
   }
 
   /** Returns whether this sync must fail, and consumes one injected failure if so. */
@@ -100,7 +120,7 @@ export class VirtualDisk {
     throw new StorageError("missing", `${path}: no such file`);
   }
 
-  parent(path: string): { readonly directory: VirtualDirectory; readonly name: string } {
+  parent(path: string): Place {
     const names = namesOf(path);
     const name = names.pop();
     if (name === undefined) throw new StorageError("io", `${path}: has no parent`);
@@ -171,6 +191,10 @@ export function newDirectory(): VirtualDirectory {
 
 export function newFile(data: Buffer): VirtualFile {
   return { kind: "file", data, inFlight: new Set() };
+}
+
+function holds({ directory, name }: Place, node: VirtualNode): boolean {
+  return directory.entries.get(name) === node;
 }
 
 function namesOf(path: string): string[] {
