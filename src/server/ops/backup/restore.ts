@@ -236,7 +236,10 @@ class Restore {
     const other = manifests.find((manifest) => manifest.shardCount !== shardCount);
     if (other) {
       const rule = `the backup has ${other.shardCount} shards, and their number cannot be changed`;
-      throw new ConfigError([`storage.numShards: ${shardCount}, but ${rule}`]);
+      throw new ConfigError([
+        `storage.numShards: ${shardCount}, but ${rule}`,
+        `help: restore and start the node with --storage.numShards ${other.shardCount}`,
+      ]);
     }
     const { acceptedMissing = [], visit } = this.deps;
     const isUsed = this.keep || visit !== undefined;
