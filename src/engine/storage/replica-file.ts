@@ -53,8 +53,8 @@ export interface ReplicaRecord {
   readonly others?: Readonly<Record<number, Tombstone>>;
   /** Whether a recovery is rewriting the held replica, which must not run meanwhile. */
   readonly isUnfinished?: boolean;
-  /** Whether the dropped replica's directory is set aside instead of deleted. */
-  readonly isDiverged?: boolean;
+  /** The id of the recovery for which the dropped replica is set aside; absent or 0 to delete it. */
+  readonly divergedBy?: number;
 }
 
 /** Returns the record of a replica that follows a dropped one, and keeps all earlier promises. */
@@ -125,6 +125,6 @@ function readRecord(files: Files, root: string, name: string) {
   if (!identity || typeof isHeld !== "boolean" || tombstone === undefined || !isValid) {
     throw new StorageError("corrupt", `${root}/${name}: a field is missing or malformed`);
   }
-  const { isUnfinished = false, isDiverged = false } = record;
-  return { identity, record: { isHeld, tombstone, incarnation, others, isUnfinished, isDiverged } };
+  const { isUnfinished = false, divergedBy = 0 } = record;
+  return { identity, record: { isHeld, tombstone, incarnation, others, isUnfinished, divergedBy } };
 }

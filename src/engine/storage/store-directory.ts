@@ -8,6 +8,7 @@
  *                      current     names the current generation
  *                      db-<g>/     the store
  *     <root>/diverged-<k>/shard-<n>/   a replica with writes that its shard's recovery lacks
+ *                        recovery-<id>   an empty file that names the recovery
  *
  * Creation is atomic. Every shard is first built as shard-<n>.new, and renaming starts only when
  * all of them are synced. A crash thus leaves either no shard (start over), or some renamed and the
@@ -182,9 +183,9 @@ export function replicaDirectories(
       return openShardDirectory(files, root, shard, identity);
     },
     /** Deletes a closed replica, or moves a diverged one to a directory `diverged-<k>`. */
-    async remove(shard: ShardId, tombstone: Tombstone, { isDiverged = false } = {}) {
+    async remove(shard: ShardId, tombstone: Tombstone, { divergedBy = 0 } = {}) {
       const { incarnation = 0, others = {} } = recordOf(shard);
-      const record = { isHeld: false, tombstone, incarnation, others, isDiverged };
+      const record = { isHeld: false, tombstone, incarnation, others, divergedBy };
       writeReplicaFile(files, root, shard, { ...identity, ...record });
       await finishRemoval(shard);
     },
@@ -193,14 +194,31 @@ export function replicaDirectories(
 
 const divergedName = "diverged";
 
+/**
+ * Returns a directory for a diverged replica. Each recovery has its own, because the operator may have
+ * restored an earlier one, and be about to delete it.
+ */
+function divergedPath(files: Files, root: string, marker: string, name: string): string {
+  const isOwn = (path: string) =>
+    files.existsSync(`${path}/${marker}`) && !files.existsSync(`${path}/${name}`);
+  const own = listDiverged(files, root).find(({ path }) => isOwn(path));
+  if (own) return own.path;
+  for (let number = 1; ; number++) {
+    const path = `${root}/${divergedName}-${number}`;
+    // Another process may be creating it for the same recovery, or a crash has left it empty.
+    if (files.existsSync(path) && files.listSync(path).length > 0 && !isOwn(path)) continue;
+    files.makeDirectorySync(path);
+    files.writeSync(`${path}/${marker}`, Buffer.alloc(0));
+    return path;
+  }
+}
+
 function moveIfDiverged(files: Files, root: string, identity: StoreIdentity, shard: ShardId): void {
   const name = `shard-${shard}`;
   if (!files.existsSync(`${root}/${name}`)) return;
-  if (!readReplicaRecord(files, root, identity, shard).isDiverged) return;
-  let number = 1;
-  while (files.existsSync(`${root}/${divergedName}-${number}/${name}`)) number++;
-  const target = `${root}/${divergedName}-${number}`;
-  files.makeDirectorySync(target);
+  const { divergedBy } = readReplicaRecord(files, root, identity, shard);
+  if (!divergedBy) return;
+  const target = divergedPath(files, root, `recovery-${divergedBy}`, name);
   files.renameSync(`${root}/${name}`, `${target}/${name}`);
   files.syncDirectorySync(target);
 }

@@ -189,6 +189,6 @@ export class RecoveryAgent implements FormerReplicas {
   }
 
   discard(shard: ShardId): Promise<void> {
-    return this.deps.stores.discard(shard, incarnationOf(this.table, shard));
+    return this.deps.stores.discard(shard, this.table.incarnations ?? []);
   }
 }

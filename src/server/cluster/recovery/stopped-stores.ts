@@ -121,13 +121,14 @@ export class StoppedStores {
     });
   }
 
-  /** @param current - absent if the shard continues with its original group */
-  discard(shard: ShardId, current: Incarnation | undefined): Promise<void> {
-    return this.inTurn(() => this.remove(shard, current));
+  /** @param incarnations - those of the table that has replaced the replica */
+  discard(shard: ShardId, incarnations: readonly Incarnation[]): Promise<void> {
+    return this.inTurn(() => this.remove(shard, incarnations));
   }
 
   /** Deletes a replica, or sets it aside if it may have writes that the current incarnation lacks. */
-  private async remove(shard: ShardId, current: Incarnation | undefined): Promise<void> {
+  private async remove(shard: ShardId, incarnations: readonly Incarnation[]): Promise<void> {
+    const current = incarnations.find((one) => one.shard === shard);
     const { logger } = this.deps;
     const directory = this.directories.find(shard);
     if (!directory) return;
@@ -138,7 +139,8 @@ export class StoppedStores {
     } else {
       logger.warn("discarding a replica from before its shard's recovery", { shard });
     }
-    await this.directories.remove(shard, tombstone, { isDiverged });
+    const latest = Math.max(1, ...incarnations.map(({ id }) => id));
+    await this.directories.remove(shard, tombstone, { divergedBy: isDiverged ? latest : 0 });
   }
 
   /** Returns what a replica has promised to its group, which binds this store if that group returns. */
@@ -217,7 +219,7 @@ export class StoppedStores {
     if (source !== "replica") {
       if (source === "backup" && !this.deps.files.existsSync(this.stagedPath(shard)))
         throw sourceIsGone(shard);
-      await this.remove(shard, incarnation);
+      await this.remove(shard, [incarnation]);
       await this.directories.create(shard, id, { isUnfinished: true });
       return;
     }

@@ -89,7 +89,7 @@ describe("data directory", () => {
       const step = () => assert.ok(left-- > 0, "power loss");
       const directories = replicaDirectories(depsOf(disk, { step }), "/data", identity);
       try {
-        await directories.remove(shard, noTombstone, { isDiverged: true });
+        await directories.remove(shard, noTombstone, { divergedBy: 7 });
         isDone = true;
       } catch (error) {
         assert.match(String(error), /power loss/u);
@@ -100,6 +100,18 @@ describe("data directory", () => {
         isHeld && !isDone ? [] : [{ path: "/data/diverged-1", shards: [1] }];
       assert.deepEqual(listDiverged(createMemoryFiles(disk), "/data").slice(0, 1), expected);
     }
+  });
+
+  it("sets the diverged replicas of each recovery aside in a directory of their own", async () => {
+    const disk = createDisk();
+    const { identity } = await made(disk);
+    const directories = replicaDirectories(depsOf(disk), "/data", identity);
+    for (const [shard, divergedBy] of [7, 9, 9].entries())
+      await directories.remove(toShardId(shard), noTombstone, { divergedBy });
+    assert.deepEqual(listDiverged(createMemoryFiles(disk), "/data"), [
+      { path: "/data/diverged-1", shards: [0] },
+      { path: "/data/diverged-2", shards: [1, 2] },
+    ]);
   });
 
   it("is created with one identity in every shard, and found again", async () => {

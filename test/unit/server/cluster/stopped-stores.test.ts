@@ -138,7 +138,7 @@ for (const source of ["replica", "backup", "empty"] as const) {
       const { isHeld, incarnation = 0 } = recordOf();
       if (isHeld && incarnation === 0) return assert.deepEqual(await groupOf(), former);
       // The recovery loses, and the store returns to its group.
-      await stores.discard(shard, undefined);
+      await stores.discard(shard, []);
       assert.deepEqual((await stores.directories.create(shard)).tombstone, former.promised);
     }));
 
@@ -167,7 +167,7 @@ test("a shard does not continue empty if its source has vanished since the inspe
   const refuses = (source: Incarnation["source"]) =>
     assert.rejects(stores.continueAlone({ ...incarnation, source }, null, nowMs), /is gone: stop/u);
   await refuses("backup");
-  await stores.discard(shard, undefined);
+  await stores.discard(shard, []);
   await refuses("replica");
   await stores.directories.create(shard, id - 1);
   await refuses("replica");
