@@ -9,6 +9,7 @@ import { Connection } from "./connection.ts";
 import { readDeduplicationJobId } from "./deduplication.ts";
 import { errorOfBulk, flowsUnsupported, throwCompletionError } from "./errors.ts";
 import { EventReader, eventIdOf, publish } from "./events.ts";
+import type { FailFast } from "./fail-fast.ts";
 import * as getters from "./getters.ts";
 import { applyGroupRules, type GroupRules } from "./groups.ts";
 import * as changes from "./job-changes.ts";
@@ -53,8 +54,17 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   private listening: Promise<void> | undefined;
   private isReady = false;
 
-  /** @param name - empty for a `FlowProducer` */
-  constructor(server: HttpClientOptions, name: string, options: BullOptions, isWorker: boolean) {
+  /**
+   * @param name - empty for a `FlowProducer`
+   * @param failFast - undefined for an object whose calls always wait for the server
+   */
+  constructor(
+    server: HttpClientOptions,
+    name: string,
+    options: BullOptions,
+    isWorker: boolean,
+    failFast?: FailFast,
+  ) {
     super();
     // A JobScheduler or a FlowProducer adds listeners to the backend that it borrows.
     this.setMaxListeners(0);
@@ -68,7 +78,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     const eventLogSize = maxLen === undefined ? undefined : meta.eventLogSizeOf(maxLen);
     // The backend of a FlowProducer sends nothing, but a connection needs the name of a queue.
     const queue = queueNameOf(name || "flows", this.prefix);
-    const connection = new Connection(server, queue, eventLogSize);
+    const connection = new Connection(server, queue, eventLogSize, failFast);
     connection.http.onError = (error) => {
       if (!this.closing && this.listenerCount("error") > 0) this.emit("error", error);
     };
@@ -121,7 +131,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     this.events.close();
     this.claims.stopWaiting();
     this.presence.withdraw();
-    http.setState("closing");
+    http.outages.setState("closing");
     if (!force) await this.producer.idle();
     this.producer.ids.releaseUnused();
     // A caller may follow a finished request with another, as in a conditional change.
@@ -131,7 +141,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
       await new Promise<void>((resolve) => http.effects.timers.soon(resolve));
     } while (this.claims.hasSpare);
     await session.idle();
-    http.close();
+    http.outages.close();
     this.emit("close");
   }
 
@@ -205,13 +215,13 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
 
   async disconnectBlocking(): Promise<void> {
     this.claims.stopWaiting();
-    this.connection.http.setState("stopping");
+    this.connection.http.outages.setState("stopping");
   }
 
   async reconnectBlocking(): Promise<void> {
     if (this.closing) return;
     this.claims.resumeWaiting();
-    this.connection.http.setState("open");
+    this.connection.http.outages.setState("open");
   }
 
   moveToCompleted(

@@ -8,9 +8,8 @@ import type {
   TransactionResultRecord,
 } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import type { TimerHandle } from "../../common/base/effects.ts";
 import { taskFields } from "../../common/base/task/fields.ts";
-import { QuorumQError } from "../typescript/errors.ts";
+import { operationPath } from "../typescript/http/encode.ts";
 import {
   HttpRequester,
   type OperationId,
@@ -21,102 +20,37 @@ import type { HttpClientOptions } from "../typescript/http/types/client.ts";
 import type { CallOptions } from "../typescript/http/types/common.ts";
 import type { Transaction, TransactionOperation } from "../typescript/http/types/transactions.ts";
 import { realWallMs } from "../typescript/real-time.ts";
-import { isPermanent } from "../typescript/retry.ts";
 import { QueueSession } from "../typescript/transactions/session.ts";
-import { connectionClosed, errorOfResult } from "./errors.ts";
+import { errorOfResult } from "./errors.ts";
+import type { FailFast } from "./fail-fast.ts";
 import { queueDeclaration, referenceOf } from "./job-codec.ts";
+import { type OutageLink, Outages } from "./outages.ts";
 
-interface WaitingRequest {
-  readonly abort: AbortController;
-  timer?: TimerHandle | undefined;
-}
-
-/** Lets requests wait for the end of an outage, as Redis commands do, until BullMQ wants to stop. */
+/** Sends each request for as long as `outages` allows. */
 class RetryingRequester extends HttpRequester {
   /** Receives the errors that no call fails with. */
   onError: ((error: unknown) => void) | undefined;
-  private readonly waiting = new Set<WaitingRequest>();
-  private state: "open" | "stopping" | "closing" | "closed" = "open";
-  /** When requests began to fail, and when that is next reported; null while they succeed. */
-  private outage: { readonly sinceMs: number; reportMs: number } | null = null;
+  readonly outages: Outages;
 
-  override async exchange(request: RequestSpec, options: CallOptions) {
-    if (this.state === "closed") throw connectionClosed();
-    const waiting: WaitingRequest = { abort: new AbortController() };
-    const { signal } = waiting.abort;
-    const forward = () => waiting.abort.abort(options.abortSignal?.reason);
-    options.abortSignal?.throwIfAborted();
-    options.abortSignal?.addEventListener("abort", forward);
-    this.waiting.add(waiting);
-    if (this.state !== "open") this.limit(waiting);
-    try {
-      for (
-        let call: CallOptions = { ...options, abortSignal: signal };
-        ;
-        call = { abortSignal: signal }
-      ) {
-        try {
-          const observed = { ...request, observer: this.observer };
-          const response = await super.exchange(observed, call);
-          this.outage = null;
-          return response;
-        } catch (error) {
-          const code = error instanceof QuorumQError ? error.code : "";
-          if (code === "unknown_outcome") throw connectionClosed(error);
-          // After a timeout, the request is known to have had no effect.
-          if (code !== "timeout") throw error;
-        }
-      }
-    } finally {
-      this.waiting.delete(waiting);
-      waiting.timer?.cancel();
-      options.abortSignal?.removeEventListener("abort", forward);
-    }
+  constructor(options: HttpClientOptions, queue: string, failFast: FailFast | undefined) {
+    super({ ...options, timeoutMs: constants.sessionMs / 2 });
+    const path = operationPath("readQueue", [queue]);
+    const probe = { method: "POST", path, body: "{}", isRepeatable: true, changes: false } as const;
+    const link: OutageLink = {
+      effects: this.effects,
+      countEndpoints: () => this.endpoints.length,
+      probe: (abortSignal, observer) => super.exchange({ ...probe, observer }, { abortSignal }),
+      report: (error) => this.onError?.(error),
+    };
+    this.outages = new Outages(link, failFast);
   }
 
-  /**
-   * While stopping, a request is abandoned once it or the outage has lasted for a few seconds. While
-   * closing, all later ones are abandoned with it.
-   */
-  setState(state: "open" | "stopping" | "closing"): void {
-    if (this.state === "closing" || this.state === "closed") return;
-    this.state = state;
-    for (const waiting of this.waiting) {
-      waiting.timer?.cancel();
-      if (state !== "open") this.limit(waiting);
-    }
+  override exchange(request: RequestSpec, options: CallOptions) {
+    return this.outages.send(
+      (abortSignal, observer) => super.exchange({ ...request, observer }, { abortSignal }),
+      options.abortSignal,
+    );
   }
-
-  close(): void {
-    this.state = "closed";
-    for (const { abort } of this.waiting) abort.abort(connectionClosed());
-  }
-
-  private limit(waiting: WaitingRequest): void {
-    const nowMs = this.clock.monotonicMs();
-    const leftMs = (this.outage?.sinceMs ?? nowMs) + constants.bullmqStopMs - nowMs;
-    waiting.timer = this.effects.timers.after(Math.max(leftMs, constants.clientProbeMs), () => {
-      this.outage ??= { sinceMs: nowMs, reportMs: Number.POSITIVE_INFINITY };
-      if (this.state === "closing") this.close();
-      else waiting.abort.abort(connectionClosed());
-    });
-  }
-
-  private readonly observer = {
-    onAttempt: () => undefined,
-    onFailure: (error: QuorumQError) => {
-      if (isPermanent(error)) {
-        this.outage = null;
-        return;
-      }
-      const nowMs = this.clock.monotonicMs();
-      this.outage ??= { sinceMs: nowMs, reportMs: nowMs + constants.clientOutageReportMs };
-      if (nowMs < this.outage.reportMs || this.state !== "open") return;
-      const lastedMs = nowMs - this.outage.sinceMs;
-      this.outage.reportMs = nowMs + Math.min(lastedMs, constants.clientOutageReportMsMax);
-      this.onError?.(error);
-    },
-  };
 }
 
 /**
@@ -134,8 +68,13 @@ export class Connection {
   readonly queue: string;
   private declared: Promise<unknown> | undefined;
 
-  constructor(options: HttpClientOptions, queue: string, eventLogSize?: number) {
-    this.http = new RetryingRequester({ ...options, timeoutMs: constants.sessionMs / 2 });
+  constructor(
+    options: HttpClientOptions,
+    queue: string,
+    eventLogSize?: number,
+    failFast?: FailFast,
+  ) {
+    this.http = new RetryingRequester(options, queue, failFast);
     this.queue = queue;
     const declaration = { ...queueDeclaration, ...(eventLogSize && { eventLogSize }) };
     this.session = new QueueSession(this.http, queue, declaration);

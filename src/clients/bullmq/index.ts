@@ -7,6 +7,7 @@ import { checkOptions } from "../typescript/check-options.ts";
 import { parseUrls } from "../typescript/http/send.ts";
 import type { HttpClientOptions } from "../typescript/http/types/client.ts";
 import { type BullOptions, QueueBackend } from "./backend.ts";
+import { failFastOf } from "./fail-fast.ts";
 import type { GroupRules } from "./groups.ts";
 
 export type { GroupRules };
@@ -16,7 +17,7 @@ export type BackendOptions = Pick<HttpClientOptions, "token" | "tls" | "discover
 
 /**
  * Returns a factory for BullMQ's `setDefaultBackendFactory`, or for the last argument of its
- * constructors. Their option `connection` is then ignored.
+ * constructors. Of their option `connection`, only the settings for failing fast then apply.
  *
  * @param endpoints - the base URLs of the nodes, as "http://host:port", in an array or separated by
  *   commas
@@ -29,8 +30,11 @@ export function createBackendFactory(
   checkOptions(options, optionNames);
   const urls = parseUrls(endpoints);
   const server = { ...options, endpoints: urls, discover: options.discover ?? true };
-  return (name, owner, { withBlockingConnection = false } = {}) =>
-    new QueueBackend(server, name, owner as BullOptions, withBlockingConnection);
+  return (name, owner, { blocking = false, withBlockingConnection: isWorker = false } = {}) => {
+    // A worker that gave up would run jobs twice, and a QueueEvents has no caller to fail.
+    const failFast = isWorker || blocking ? undefined : failFastOf(owner);
+    return new QueueBackend(server, name, owner as BullOptions, isWorker, failFast);
+  };
 }
 
 const optionNames = new Set(["token", "tls", "discover"]);

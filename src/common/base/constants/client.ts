@@ -235,6 +235,10 @@ export const clientConstants = {
   clientStepPostponeSeconds: 5,
   /** How long a closing or pausing BullMQ object waits for a server that does not respond. */
   bullmqStopMs: 5_000,
+  /** How long even a `Queue` that fails fast waits while some node responds, as in an election. */
+  bullmqElectionMs: 3_000,
+  /** The interval at which a `Queue` whose calls fail checks whether the outage has ended. */
+  bullmqOfflineProbeMs: 250,
   /** Up to this difference from the server's clock, due times are sent as BullMQ computes them. */
   bullmqClockSkewMs: 1_000,
   /** The interval at which an idle BullMQ worker under a fake clock looks for due jobs. */
