@@ -13,7 +13,7 @@ import type { FailFast } from "./fail-fast.ts";
 import * as getters from "./getters.ts";
 import { applyGroupRules, type GroupRules } from "./groups.ts";
 import * as changes from "./job-changes.ts";
-import { defaultPrefix, jobOfTask, queueNameOf, valueKeys } from "./job-codec.ts";
+import { defaultPrefix, jobOfTask, queueNameOf, type RemoveOption, valueKeys } from "./job-codec.ts";
 import { anyToken, Locks } from "./locks.ts";
 import * as meta from "./meta.ts";
 import { readMetrics } from "./metrics.ts";
@@ -27,7 +27,6 @@ export type BullOptions = Partial<Bull.WorkerOptions> &
   Pick<Bull.QueueOptions, "streams"> & { readonly group?: GroupRules };
 
 type JobLike = Pick<Bull.MinimalJob, "id" | "opts">;
-type RemoveOption = boolean | number | Bull.KeepJobs;
 type FinishedState = "completed" | "failed";
 
 export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {

@@ -37,6 +37,44 @@ export interface JobOptions {
   readonly lifo?: boolean | undefined;
   readonly group?: { readonly id: string | number } | undefined;
   readonly deduplication?: DeduplicationOptions | undefined;
+  readonly removeOnComplete?: RemoveOption | undefined;
+  readonly removeOnFail?: RemoveOption | undefined;
+}
+
+/** Which finished jobs stay. `age` is in seconds, and `limit` bounds the removals by age. */
+export interface KeptJobs {
+  readonly count?: number | undefined;
+  readonly age?: number | undefined;
+  readonly limit?: number | undefined;
+}
+
+export type RemoveOption = boolean | number | KeptJobs;
+
+/** Reads any form of `removeOnComplete` or `removeOnFail`. */
+export function keptJobsOf(option: RemoveOption | undefined): KeptJobs {
+  if (typeof option === "object" && option !== null) {
+    const { count = -1, age, limit } = option;
+    return { count: keepCountOf(count ?? -1), age: age ?? undefined, limit };
+  }
+  if (typeof option === "number") return { count: keepCountOf(option) };
+  return option ? { count: 0 } : {};
+}
+
+function keepCountOf(count: number): number | undefined {
+  return count >= 0 ? Math.min(Math.floor(count), constants.retainedCountMax) : undefined;
+}
+
+/** Returns the task's own retention, which holds whichever worker finishes it. */
+function retentionOf({ removeOnComplete, removeOnFail }: JobOptions): JsonObject {
+  const [completed, failed] = [keptJobsOf(removeOnComplete), keptJobsOf(removeOnFail)];
+  const secondsOf = ({ age }: KeptJobs) =>
+    age === undefined ? age : Math.min(Math.max(Number(age) || 0, 1), constants.delaySecondsMax);
+  return {
+    keepCompleted: completed.count,
+    keepFailed: failed.count,
+    doneRetentionSeconds: secondsOf(completed),
+    failedRetentionSeconds: secondsOf(failed),
+  };
 }
 
 export interface DeduplicationOptions {
@@ -188,6 +226,9 @@ export function createOperationJson(job: JobRecord, placement: JobPlacement = {}
   if (placement.front) operation["front"] = true;
   if (opts.group?.id !== undefined) operation["fairnessKey"] = toVisibleAscii(`${opts.group.id}`);
   if (maxAttempts > 1) Object.assign(operation, backoffOf(opts));
+  if (opts.removeOnComplete !== undefined || opts.removeOnFail !== undefined) {
+    Object.assign(operation, retentionOf(opts));
+  }
   if (dueAt !== undefined) {
     operation["runAt"] = runAtOf(dueAt, clockOffsetMs);
     if (clockOffsetMs !== 0) attributes.dueAt = dueAt;

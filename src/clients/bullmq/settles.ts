@@ -1,5 +1,5 @@
 /** Moves active jobs to another state, and fetches the next job in the same round trip. */
-import type { KeepJobs, MoveToDelayedOpts, WorkerOptions } from "bullmq";
+import type { MoveToDelayedOpts, WorkerOptions } from "bullmq";
 import { constants } from "../../common/base/constants/index.ts";
 import { wellFormed } from "../typescript/error-text.ts";
 import { QuorumQError } from "../typescript/errors.ts";
@@ -12,6 +12,9 @@ import { publish } from "./events.ts";
 import {
   attributesOf,
   delayFieldsOf,
+  type KeptJobs,
+  keptJobsOf,
+  type RemoveOption,
   processedByOf,
   referenceOf,
   storedReasonOf,
@@ -34,7 +37,7 @@ export type Finish = {
   readonly token: string;
   readonly fetchNext: boolean;
   /** The job's `removeOnComplete` or `removeOnFail`. */
-  readonly remove: boolean | number | KeepJobs | undefined;
+  readonly remove: RemoveOption | undefined;
 } & (
   | { readonly state: "completed"; readonly result: unknown }
   | { readonly state: "failed"; readonly failure: FailureFields }
@@ -114,7 +117,7 @@ export class Settles {
     const finishedOn = Date.now();
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
     const keep = this.keepOf(finish);
-    const own = finishOperations(finish, lock, keep.count, finishedOn);
+    const own = finishOperations(finish, lock, keep, finishedOn);
     const dataPoints = this.options.metrics?.maxDataPoints;
     const counting = dataPoints
       ? [{ op: "increment", key: valueKeys.finishedCount(state), by: 1 } as const]
@@ -160,11 +163,9 @@ export class Settles {
     return settled;
   }
 
-  private keepOf({ remove, state }: Finish): { count?: number; age?: number; limit?: number } {
+  private keepOf({ remove, state }: Finish): KeptJobs {
     const { removeOnComplete, removeOnFail } = this.options;
-    const rule = remove ?? (state === "completed" ? removeOnComplete : removeOnFail) ?? false;
-    if (typeof rule === "object") return rule;
-    return rule === false ? {} : { count: rule === true ? 0 : rule };
+    return keptJobsOf(remove ?? (state === "completed" ? removeOnComplete : removeOnFail));
   }
 
   /** Delays a job: after a failed attempt, or with `skipAttempt` at the handler's request. */
@@ -266,12 +267,21 @@ async function sendFailure<T>(
 function finishOperations(
   finish: Finish,
   lock: Lock,
-  count: number | undefined,
+  keep: KeptJobs,
   finishedOn: number,
 ): TransactionOperation[] {
   const reference = referenceOf(finish.jobId);
-  const keepCount = count !== undefined && count >= 0 ? Math.floor(count) : undefined;
-  const common = { ...reference, ...proofOf(lock), ...(keepCount !== undefined && { keepCount }) };
+  const { priorAttempts = 0, opts } = attributesOf(lock.task);
+  const stored = finish.state === "completed" ? opts?.removeOnComplete : opts?.removeOnFail;
+  // A processor may change the job's options in order to keep it.
+  const isSpared = Boolean(stored) && keep.count === undefined && keep.age === undefined;
+  const keepCount = isSpared ? constants.retainedCountMax : keep.count;
+  const common = {
+    ...reference,
+    ...proofOf(lock),
+    ...(keepCount !== undefined && { keepCount }),
+    ...(isSpared && { retentionSeconds: constants.delaySecondsMax }),
+  };
   let attributes: JsonObject | undefined;
   if (isClockFaked()) attributes = { fakeTimes: { processedOn: lock.processedOn, finishedOn } };
   let operation: TransactionOperation;
@@ -279,7 +289,6 @@ function finishOperations(
     operation = { op: "complete", ...common, result: finish.result };
   } else {
     const failure = describeFailure(finish.failure);
-    const { priorAttempts = 0, opts } = attributesOf(lock.task);
     const attemptsMade = priorAttempts + lock.task.attempts;
     const isExhausted = attemptsMade >= (opts?.attempts ?? lock.task.maxAttempts);
     const eventData = isExhausted ? { attemptsMade } : {};

@@ -23,8 +23,11 @@ export interface TaskObserver {
   observes(queue: Queue): boolean;
   /** Called before the task's columns change. The result of a task that finishes is already stored. */
   beforeMove?(block: TaskBlock, offset: number, move: TaskMove): void;
-  /** Called after the columns of a task that finishes have changed. */
-  taskFinished?(block: TaskBlock, offset: number): void;
+  /**
+   * Called after the columns of a task that finishes have changed.
+   * @param usesOwnCount - whether the task's own retention by count applies
+   */
+  taskFinished?(block: TaskBlock, offset: number, usesOwnCount: boolean): void;
   /** Called when a finished task no longer has to be kept for its owner, its key or its copy. */
   taskReleased?(block: TaskBlock, offset: number): void;
   /** Called after `updateTask` has changed a task's payload or attributes. */

@@ -86,6 +86,8 @@ export interface MoveOptions {
   readonly eventData?: Uint8Array | undefined;
   /** The retention of a task that finishes, in place of its own. */
   readonly retentionMs?: number | undefined;
+  /** Whether the command applies a retention by count, in place of the task's own. */
+  readonly hasKeepCount?: boolean | undefined;
 }
 
 const { removed, delayed, waiting, ready, leased, completed, failed, canceled, expired } =
@@ -426,7 +428,9 @@ export class Transition {
     if (to === failed) this.enterFailed(offset);
     if (!isFinished(to) || (block.rules === null && settings === null)) return;
     if (!operation.isImport) onTaskFinished(state, block, offset);
-    for (const observer of state.observersOf(queue)) observer.taskFinished?.(block, offset);
+    const usesOwnCount = !operation.isImport && !this.options?.hasKeepCount;
+    for (const observer of state.observersOf(queue))
+      observer.taskFinished?.(block, offset, usesOwnCount);
   }
 
   private enterFailed(offset: number): void {

@@ -3,6 +3,7 @@
  * While it has none that follows a leader, as on a drained node, it mirrors them in memory from a
  * remote shard. A long poll keeps the mirror about as current as a follower.
  */
+import { mayRemoveCanceled } from "../../common/base/task/queue-settings.ts";
 import type { LeaderHint } from "../../common/base/errors.ts";
 import type { ShardReads } from "../../engine/shard/queries/query.ts";
 import {
@@ -16,7 +17,7 @@ import type { WaitOptions } from "./watches.ts";
 
 interface TenantSettings {
   readonly hasSettings: boolean;
-  readonly hasMaxFailed: boolean;
+  readonly removesCanceled: boolean;
   readonly queues: ReadonlyMap<string, QueueRules>;
 }
 
@@ -67,9 +68,9 @@ class MirroredSettings implements SharedSettings {
     for (const { tenant, isDisplacing, closed, queues: more } of parts) {
       const queues = new Map([...(this.tenants.get(tenant)?.queues ?? []), ...more]);
       const all = [...queues.values()].flatMap(({ settings }) => settings ?? []);
-      const hasMaxFailed = all.some(({ maxFailed }) => maxFailed !== undefined);
+      const removesCanceled = all.some(mayRemoveCanceled);
       const hasSettings = all.length > 0;
-      this.tenants.set(tenant, { hasSettings, hasMaxFailed, queues, closed: new Set(closed) });
+      this.tenants.set(tenant, { hasSettings, removesCanceled, queues, closed: new Set(closed) });
       if (isDisplacing) this.state.displacingTenants.add(tenant);
     }
   }

@@ -13,7 +13,7 @@ import { FairScheduler, type Slices, type TimeShares } from "../../common/base/f
 import { RequestBudget } from "../../common/base/request-budget.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
 import { formatTaskId } from "../../common/base/task/id.ts";
-import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
+import { mayRemoveCanceled, type QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { KeptLease } from "../../engine/queue/command.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
 import type { Query } from "../../engine/shard/queries/query.ts";
@@ -406,12 +406,12 @@ export class ShardRouter implements Router, ShardListener {
     const { shard, blockKey, offset } = locateTask(id, this.shardCount);
     const command = { kind: "cancel", tenant, blockKey, offset, force } as const;
     const options = { forward: "ifConcerned", errors: cancelErrors } as const;
-    // With `maxFailed: 0` the cancel removes the task, so that it can be read only beforehand.
-    const mayRemove = this.routes.settings()?.tenant(tenant)?.hasMaxFailed === true;
+    // Retention by count may remove the task at once, so that it can be read only beforehand.
+    const mayRemove = this.routes.settings()?.tenant(tenant)?.removesCanceled === true;
     const before =
       mayRemove && (await this.reads.task(tenant, id, "linearizable").catch(() => null));
     const { cleanup } = await new ShardClient(this).submit(shard, command, options);
-    if (!before || this.queueSettings(tenant, before.queue)?.maxFailed === undefined)
+    if (!before || !mayRemoveCanceled(this.queueSettings(tenant, before.queue)))
       return this.task(tenant, id, "linearizable");
     // A worker can finish the cleanup before the task is read.
     const ending = cleanup && (await this.reads.task(tenant, id, "linearizable").catch(() => null));

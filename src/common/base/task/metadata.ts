@@ -28,6 +28,7 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
 
 /**
  * Numbers of items that clients cannot set or read as fields.
+ * - keepCompleted, keepFailed: numbers, also in the rules; the task's own retention by count.
  * - replacement: in a block's rules, marks unique tasks that replaced others.
  * - unique: in a block's rules, empty; marks tasks whose owner ids are unique keys (features/unique).
  * - uniqueOptions: in the rules of unique tasks, their `UniqueRule` without its key.
@@ -35,6 +36,8 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
  * - results: on a claimed task, the results of its dependencies (dependency-results.ts).
  */
 export const internalItems = {
+  keepCompleted: 244,
+  keepFailed: 245,
   uniqueOptions: 246,
   replacement: 248,
   unique: 249,
@@ -191,7 +194,12 @@ export function withAttributes(metadata: Buffer | null, text: string | undefined
 
 /** Returns the task field `leaseSeconds` without decoding the others. */
 export function leaseSecondsIn(metadata: Buffer | null | undefined): number | undefined {
-  const item = metadata && itemIn(metadata, taskFields.leaseSeconds.create);
+  return numberIn(metadata, taskFields.leaseSeconds.create);
+}
+
+/** Returns the value of a numeric field or item. */
+export function numberIn(metadata: Buffer | null | undefined, number: number): number | undefined {
+  const item = metadata && itemIn(metadata, number);
   return item ? new ByteReader(item).f64() : undefined;
 }
 
@@ -203,6 +211,11 @@ export function withNumber(
 ): Buffer {
   const others = metadata && selectFields(metadata, { has: (number) => number !== create });
   return withItem(others, create, encodeValue(value));
+}
+
+/** Returns the metadata with a numeric internal item appended, if there is a value. */
+export function withNumberItem(metadata: Buffer, number: number, value: number | undefined): Buffer {
+  return value === undefined ? metadata : withItem(metadata, number, encodeValue(value));
 }
 
 /** Returns a copy of the metadata with an internal item appended. */
@@ -228,7 +241,11 @@ function numbersOf(isKept: (field: TaskField) => unknown): ReadonlySet<number> {
 }
 
 const headNumbers = headNames.map((name) => taskFields[name].create);
-const ruleNumbers = numbersOf(({ name, rule }) => rule || name === "webhook");
+const ruleNumbers = new Set([
+  ...numbersOf(({ name, rule }) => rule || name === "webhook"),
+  internalItems.keepCompleted,
+  internalItems.keepFailed,
+]);
 const exceptAttributes = { has: (number: number) => number !== taskFields.attributes.create };
 
 /** Returns only the fields with these numbers: null if there are none, `metadata` if all. */

@@ -298,6 +298,11 @@ export function needsTaskIndex(settings: QueueSettings | null): boolean {
   return settings?.singleShard === true;
 }
 
+/** Returns whether retention by count, the queue's or a task's own, may remove a task that is canceled. */
+export function mayRemoveCanceled(settings: QueueSettings | null | undefined): boolean {
+  return settings?.maxFailed !== undefined || settings?.singleShard === true;
+}
+
 /** Returns whether a queue's tasks may have to wait for their turn (engine/queue/holds.ts). */
 export function holdsTasks(settings: QueueSettings | null): boolean {
   return settings?.ordered === true;

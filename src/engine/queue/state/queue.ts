@@ -1,6 +1,6 @@
 /** Tenants and queues. Both are always in memory. */
 
-import { needsTaskIndex, type QueueSettings } from "../../../common/base/task/queue-settings.ts";
+import { mayRemoveCanceled, needsTaskIndex, type QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { stringBytes, valueBytes } from "../pools.ts";
 import { QueueNames } from "./queue-names.ts";
 import { packedOldest, type ReadyList } from "./ready-list.ts";
@@ -17,8 +17,8 @@ export class Tenant {
   cursor = 0;
   /** Whether any of its queues has settings, or had some since the process started. */
   hasSettings = false;
-  /** Whether one of its queues has had `maxFailed`, so that a cancel may remove its task. */
-  hasMaxFailed = false;
+  /** Whether one of its queues has had settings with which a cancel may remove its task. */
+  removesCanceled = false;
   /** The sum of its queues' `storedTasks`, which they keep current. */
   tasks = 0;
   /** The sum of its queues' `leased`. */
@@ -179,7 +179,7 @@ export class Queue {
     this.tenant.names.settingsChanged(this.ownSettings, settings);
     this.ownSettings = settings;
     if (settings !== null) this.tenant.hasSettings = true;
-    if (settings?.maxFailed !== undefined) this.tenant.hasMaxFailed = true;
+    if (mayRemoveCanceled(settings)) this.tenant.removesCanceled = true;
   }
 
   /** Whether the queue can be dropped without losing anything. */

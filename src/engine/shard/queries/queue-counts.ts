@@ -45,8 +45,8 @@ export interface TenantQueues {
   readonly queues: ReadonlyMap<string, QueueState>;
   /** False if none of the queues has settings. */
   readonly hasSettings: boolean;
-  /** False if none of the queues has `maxFailed`. */
-  readonly hasMaxFailed: boolean;
+  /** False if no cancel removes a task of these queues. */
+  readonly removesCanceled: boolean;
   /** Per priority the queues that have ready tasks and are not paused. */
   readonly claimable: readonly (readonly QueueState[])[];
 }

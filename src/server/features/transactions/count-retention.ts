@@ -1,4 +1,5 @@
 /** Schedules the removal of finished tasks by count, which trim-commands.ts carries out. */
+import { internalItems, numberIn } from "../../../common/base/task/metadata.ts";
 import type { TaskObserver } from "../../../engine/queue/observer.ts";
 import {
   col,
@@ -62,12 +63,22 @@ function maxRetained({ settings }: Queue, finished: number): number | undefined 
   return finished === taskState.completed ? settings?.maxCompleted : settings?.maxFailed;
 }
 
-/** Applies `maxCompleted` or `maxFailed` after a task has finished. */
-function retainByCount(state: State, block: TaskBlock, offset: number): void {
+/** Returns the `keepCompleted` or `keepFailed` with which a task was created. */
+function ownCount({ rules }: TaskBlock, finished: number): number | undefined {
+  const { keepCompleted, keepFailed } = internalItems;
+  return numberIn(rules?.bytes, finished === taskState.completed ? keepCompleted : keepFailed);
+}
+
+/** Applies the queue's count and the task's own after a task has finished. */
+function retainByCount(state: State, block: TaskBlock, offset: number, usesOwn: boolean): void {
   const finished = block.get(col.STATE, offset);
-  const max = maxRetained(block.queue, finished);
+  retain(state, block, offset, maxRetained(block.queue, finished));
+  if (usesOwn) retain(state, block, offset, ownCount(block, finished));
+}
+
+function retain(state: State, block: TaskBlock, offset: number, max: number | undefined): void {
   if (max === 0) scheduleRemoval(state, block, offset);
-  else if (max !== undefined) scheduleTrim(state, block.queue, finished, max);
+  else if (max !== undefined) scheduleTrim(state, block.queue, block.get(col.STATE, offset), max);
 }
 
 /** Applies both settings to the tasks that a single-shard queue already has. */
@@ -85,15 +96,15 @@ function endExemption(state: State, block: TaskBlock, offset: number): void {
   const position = block.getOptional(col.INDEX_POSITION, offset);
   const sections = queueSectionsOf(queue);
   const head = sections === null ? 0 : finishedSectionOf(sections, finished).head;
-  if (maxRetained(queue, finished) === 0 || (position > 0 && position < head))
-    scheduleRemoval(state, block, offset);
+  const keepsNone = maxRetained(queue, finished) === 0 || ownCount(block, finished) === 0;
+  if (keepsNone || (position > 0 && position < head)) scheduleRemoval(state, block, offset);
 }
 
 export function createRetentionObserver(state: State): TaskObserver {
   return {
     observes: ({ index, settings }) =>
       index !== null || (settings?.maxCompleted ?? settings?.maxFailed) !== undefined,
-    taskFinished: (block, offset) => retainByCount(state, block, offset),
+    taskFinished: (block, offset, usesOwn) => retainByCount(state, block, offset, usesOwn),
     taskReleased: (block, offset) => endExemption(state, block, offset),
   };
 }

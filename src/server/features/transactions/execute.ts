@@ -161,6 +161,7 @@ export class TransactionExecutor {
       front: operation.front,
       eventData: operation.eventData ?? undefined,
       retentionMs: operation.retentionMs ?? undefined,
+      hasKeepCount: keepCount !== null,
       exception: operation.exception ?? undefined,
       dueMs: op === settleOps.nack || op === settleOps.postpone ? this.dueOf(operation) : 0,
     });

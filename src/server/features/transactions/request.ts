@@ -10,7 +10,7 @@ import { boundException } from "../../../common/base/task/exception.ts";
 import { pickTaskFields, type TaskFields, taskFields } from "../../../common/base/task/fields.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { keyedIdIn, parseTaskId, shardOfTask, taskIdBytes } from "../../../common/base/task/id.ts";
-import { encodeMetadata, rulesIn } from "../../../common/base/task/metadata.ts";
+import { encodeMetadata, internalItems, rulesIn, withNumberItem } from "../../../common/base/task/metadata.ts";
 import { encodeProgressReport } from "../../../common/base/task/progress.ts";
 import { isProvisional } from "../../../common/base/task/provisional-lease.ts";
 import { inheritedAttempts } from "../../../common/base/task/queue-settings.ts";
@@ -79,7 +79,7 @@ const onTask = ["id", "externalId", "eventData"];
 const onLease = [...onTask, "leaseToken", "workerId"];
 const placed = ["runAt", "delaySeconds", "front"];
 const retained = ["keepCount", "retentionSeconds"];
-const ofNewTask = ["eventData", "priority", "maxAttempts", "rank", "finished"];
+const ofNewTask = ["eventData", "priority", "maxAttempts", "rank", "finished", "keepCompleted", "keepFailed"];
 
 const rules: Readonly<Record<OperationBody["op"], OperationRule>> = {
   create: rule(
@@ -337,7 +337,9 @@ export class RequestConverter {
     if (leaseSeconds < taskFields.leaseSeconds.minimum)
       throw fieldError(`${path}.leaseSeconds`, "must be >= 1");
     const payload = this.bytes(body.payload, path, "payload") as Buffer;
-    const metadata = encodeMetadata(pickTaskFields(body) as TaskFields) as Buffer;
+    let metadata = encodeMetadata(pickTaskFields(body) as TaskFields) as Buffer;
+    metadata = withNumberItem(metadata, internalItems.keepCompleted, body.keepCompleted);
+    metadata = withNumberItem(metadata, internalItems.keepFailed, body.keepFailed);
     const { maxAttemptsDefault } = call.context.options;
     const inherited = inheritedAttempts(maxAttemptsDefault);
     const maxAttempts = clampOrDefault(body.maxAttempts, constants.maxAttemptsMax, inherited);

@@ -129,6 +129,8 @@ export const operationBody = strictObject({
       error: Optional(text("The error of a failed task")),
     }),
   ),
+  keepCompleted: count("create: the keepCount that applies when the task completes"),
+  keepFailed: count("create: the keepCount that applies when it finishes in another state"),
   leaseToken,
   workerId,
   result: Optional(apiField.raw("complete: the task's output")),

@@ -10,7 +10,7 @@ import { formatTime } from "../../../common/base/rfc3339.ts";
 import { mergeAttributes, type TaskAttributes } from "../../../common/base/task/attributes.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
 import { formatTaskId, parseTaskId, taskIdBytes } from "../../../common/base/task/id.ts";
-import { decodeMetadata } from "../../../common/base/task/metadata.ts";
+import { internalItems, numberIn, decodeMetadata } from "../../../common/base/task/metadata.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { Scan } from "../../../engine/shard/queries/listing.ts";
 import { maskOf, type TaskRead } from "../../../engine/shard/queries/task-reads.ts";
@@ -370,7 +370,13 @@ function restorableOf(task: TaskRead, id: string): RestorableTask | null {
     maxAttempts: task.maxAttempts,
     ...(externalId === undefined
       ? { queue: task.queue, idempotencyKey: `restored:${id}` }
-      : { op: "create", externalId, rank: task.rank }),
+      : {
+          op: "create",
+          externalId,
+          rank: task.rank,
+          keepCompleted: numberIn(task.metadata, internalItems.keepCompleted),
+          keepFailed: numberIn(task.metadata, internalItems.keepFailed),
+        }),
     ...(task.runAtMs > 0 && { runAt: formatTime(task.runAtMs) }),
   });
   const created = {

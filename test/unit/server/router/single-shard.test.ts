@@ -136,9 +136,9 @@ test("a single-shard queue does not feed an ordered queue, whichever setting com
 });
 
 test("only a tenant with maxFailed reads a task before it cancels it", async () => {
-  const hasMaxFailed = () => shards.router.routes.any()?.tenant("cancels")?.hasMaxFailed;
+  const removesCanceled = () => shards.router.routes.any()?.tenant("cancels")?.removesCanceled;
   await shards.admin.setQueue("cancels", "q", { maxAttempts: 2 });
-  equal(hasMaxFailed(), false);
+  equal(removesCanceled(), false);
   await shards.admin.setQueue("cancels", "q", { maxFailed: 0 });
   const [id] = await shards.create("cancels", [{}]);
   equal((await shards.router.cancel("cancels", id as Buffer)).state, "canceled");

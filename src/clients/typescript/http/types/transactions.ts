@@ -72,6 +72,10 @@ export interface CreateOperation extends TaskChange, Placement {
   readonly rank?: number;
   readonly maxAttempts?: number;
   readonly fairnessKey?: string;
+  /** The `keepCount` that applies when any worker completes the task, unless its settle has one. */
+  readonly keepCompleted?: number;
+  /** The same when the task fails, is canceled or expires. */
+  readonly keepFailed?: number;
   /** Creates the task as finished, without an event or a webhook. It is for imports. */
   readonly finished?: {
     readonly state: "completed" | "failed";
