@@ -24,6 +24,9 @@ const editable: readonly FormField[] = [
   },
   { name: "maxCompleted", label: "Completed tasks to keep", kind: "number" },
   { name: "maxFailed", label: "Other finished tasks to keep", kind: "number" },
+  { name: "maxLeased", label: "Maximum leased tasks", kind: "number" },
+  { name: "maxStarts", label: "Maximum starts per period", kind: "number" },
+  { name: "startsPeriodSeconds", label: "Period of the starts, in seconds", kind: "number" },
   { name: "eventLogSize", label: "Events to keep in the log", kind: "number" },
   { name: "requeueExpiredLeases", label: "Expired leases use no attempt", kind: "boolean" },
 ];

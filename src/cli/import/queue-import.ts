@@ -14,6 +14,7 @@ import {
   queueNameOf,
   valueKeys,
 } from "../../clients/bullmq/job-codec.ts";
+import { applyGlobalLimits } from "../../clients/bullmq/settings.ts";
 import { QuorumQError } from "../../clients/typescript/errors.ts";
 import type { HttpRequester } from "../../clients/typescript/http/request.ts";
 import { QueueSession } from "../../clients/typescript/transactions/session.ts";
@@ -109,7 +110,7 @@ export class QueueImport {
       session,
       await ImportLedger.open(session, status),
     );
-    // If the token may not pause the queue, that shows before any job is taken.
+    // If the token may not pause or limit the queue, that shows before any job is taken.
     while (!(await opened.importSettings(status.meta))) await opened.ledger.reload();
     return opened;
   }
@@ -180,9 +181,9 @@ export class QueueImport {
     // An obliterated queue has no settings at all, which does not mean that it was resumed.
     if (known !== undefined && (changed.length === 0 || Object.keys(meta).length === 0))
       return true;
+    const queue = queueNameOf(this.source.name, this.source.prefix);
     if (changed.includes("paused")) {
       const action = settings["paused"] === undefined ? "resume" : "pause";
-      const queue = queueNameOf(this.source.name, this.source.prefix);
       await this.context.http.call(`${action}Queue`, [queue]);
     }
     const [stored] = (await session.read({ keys: [valueKeys.meta] })).values;
@@ -191,6 +192,7 @@ export class QueueImport {
     const merged = (
       known === undefined ? { ...changes, ...own } : { ...own, ...changes }
     ) as RedisHash;
+    await applyGlobalLimits({ http: this.context.http, queue }, merged, changed);
     const result = await ledger.commit(
       { ...ledger.state, settings },
       [JSON.stringify(putMeta(merged))],

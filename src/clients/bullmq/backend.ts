@@ -13,7 +13,13 @@ import type { FailFast } from "./fail-fast.ts";
 import * as getters from "./getters.ts";
 import { applyGroupRules, type GroupRules } from "./groups.ts";
 import * as changes from "./job-changes.ts";
-import { defaultPrefix, jobOfTask, queueNameOf, type RemoveOption, valueKeys } from "./job-codec.ts";
+import {
+  defaultPrefix,
+  jobOfTask,
+  queueNameOf,
+  type RemoveOption,
+  valueKeys,
+} from "./job-codec.ts";
 import { anyToken, Locks } from "./locks.ts";
 import * as meta from "./meta.ts";
 import { readMetrics } from "./metrics.ts";
@@ -447,7 +453,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   }
 
   removeRateLimitKey() {
-    return meta.deleteKey(this.connection, valueKeys.limiter);
+    return meta.resetRateLimit(this.connection);
   }
 
   // Deduplication

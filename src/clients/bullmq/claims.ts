@@ -68,7 +68,7 @@ export class JobClaims {
   /** Set while it is known that a claim would get nothing: the rate limit's delay, or 0. */
   private emptyForMs: number | undefined;
   private meta: QueueValueRecord | null = null;
-  private limits: Pick<QueueClaim, "maxLeased" | "window"> | undefined;
+  private limits: Pick<QueueClaim, "window"> | undefined;
   private interrupt = new AbortController();
   /** Names this worker in the server's list of workers while it waits. */
   private waitingWorkerId: string | undefined;
@@ -187,14 +187,13 @@ export class JobClaims {
     this.limits = undefined;
   }
 
-  private currentLimits(): Pick<QueueClaim, "maxLeased" | "window"> {
+  private currentLimits(): Pick<QueueClaim, "window"> {
     if (this.limits) return this.limits;
     const { limiter } = this.options;
-    const { concurrency, max = limiter?.max, duration = limiter?.duration } = parseMeta(this.meta);
+    const { max = limiter?.max, duration = limiter?.duration } = parseMeta(this.meta);
     const whole = (value: string | number) => Math.max(Math.ceil(Number(value)), 0);
     const ttlSeconds = Math.max(Math.floor(Math.abs(Number(duration))) || 0, 1) / 1000;
     this.limits = {
-      ...(concurrency !== undefined && { maxLeased: whole(concurrency) }),
       ...(max !== undefined && {
         window: { key: valueKeys.limiter, max: Math.max(whole(max), 1), ttlSeconds },
       }),
@@ -271,9 +270,8 @@ export class JobClaims {
     if (signal.aborted) throw connectionClosed();
     const { clock } = connection.http;
     const endMs = clock.monotonicMs() + seconds * 1000;
-    const { maxLeased } = this.currentLimits();
     const count = Math.min(Math.max(this.slots - this.locks.size, 1), constants.batchItems);
-    const query = { maxLeased, count, workerId: this.waitingWorkerId };
+    const query = { count, workerId: this.waitingWorkerId };
     try {
       do {
         if (this.spare.length > 0) return true;
@@ -292,8 +290,8 @@ export class JobClaims {
     } catch (error) {
       if (!signal.aborted) throw error;
     }
-    // An idle worker writes nothing, but only a claim shows that the global concurrency has changed.
-    if (signal.aborted || maxLeased === undefined) this.assumeEmpty(0);
+    // An idle worker writes nothing.
+    this.assumeEmpty(0);
     return false;
   }
 

@@ -2,7 +2,7 @@
 import { QuorumQError } from "../typescript/errors.ts";
 import type { Connection } from "./connection.ts";
 import { queueNameOf, valueKeys } from "./job-codec.ts";
-import { changeSettings } from "./meta.ts";
+import { changeSettings } from "./settings.ts";
 
 /**
  * The option `group` of a `Worker` or `Queue`. The rules are stored with the queue and apply to all of
@@ -30,7 +30,7 @@ export async function applyGroupRules(connection: Connection, rules: GroupRules)
     ...(hasLimit && !limits.includes(name) && { limits: [...limits, name] }),
     // As everywhere in BullMQ, a job that has failed for good does not hold back others.
     ...(ordered && { ordered, onFailure }),
-    ...(ordered === false && wasOrdered && { ordered, onFailure: undefined as never }),
+    ...(ordered === false && wasOrdered && { ordered, onFailure: undefined }),
   }));
 }
 

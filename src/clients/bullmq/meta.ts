@@ -2,12 +2,12 @@
 
 import type { QueueValueRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import { pickQueueSettings, type QueueSettings } from "../../common/base/task/queue-settings.ts";
+import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import { QuorumQError } from "../typescript/errors.ts";
-import { operationPath } from "../typescript/http/encode.ts";
 import { type Connection, unchanged } from "./connection.ts";
 import { publish } from "./events.ts";
 import { putMeta, type QueueMeta, queueDeclaration, valueKeys } from "./job-codec.ts";
+import { applyGlobalLimits, changeSettings } from "./settings.ts";
 
 const eventLogSizeField = "opts.maxLenEvents";
 
@@ -36,6 +36,7 @@ export async function changeMeta(
       if (next === undefined) delete after[field];
       else after[field] = `${next}`;
     }
+    await applyGlobalLimits(connection, after, Object.keys(changes));
     const sizeOf = (meta: QueueMeta) =>
       eventLogSizeOf(Number(meta[eventLogSizeField] ?? queueDeclaration.eventLogSize));
     // The field is stored only once it applies, so that the next process tries again.
@@ -71,24 +72,6 @@ export function eventLogSizeOf(maxLen: number): number {
   return Math.min(Math.max(Math.ceil(maxLen) || 1, 1), constants.eventLogSizeMax);
 }
 
-/** Changes some of the queue's settings. It needs the role `admin`, unless they are so already. */
-export async function changeSettings(
-  connection: Connection,
-  change: (current: QueueSettings) => QueueSettings,
-): Promise<void> {
-  await connection.declare();
-  // Any role may declare the queue again, which returns its settings.
-  const declared = await connection.http.call("declareQueue", [connection.queue], {
-    fields: queueDeclaration,
-  });
-  const before = pickQueueSettings(declared as object) ?? {};
-  if (JSON.stringify({ ...before, ...change(before) }) === JSON.stringify(before)) return;
-  await connection.http.update(operationPath("setQueue", [connection.queue]), async (body) => {
-    const current = pickQueueSettings(body ?? {}) ?? {};
-    return { ...current, ...change(current) };
-  });
-}
-
 export async function pauseOrResume(connection: Connection, isPaused: boolean): Promise<void> {
   await connection.declare();
   await connection.http.call(isPaused ? "pauseQueue" : "resumeQueue", [connection.queue]);
@@ -116,6 +99,17 @@ export async function readRateLimitTtl({ session }: Connection, maxJobs?: number
   const max = maxJobs || parseMeta(meta)["max"];
   if (max === undefined) return window?.ttlMs ?? -2;
   return window && Number(window.value) >= Number(max) ? (window.ttlMs ?? 0) : 0;
+}
+
+/** Ends the window of the rate limit. @returns 1 if there was one, otherwise 0 */
+export async function resetRateLimit(connection: Connection): Promise<number> {
+  const meta = parseMeta(await connection.readValue(valueKeys.meta));
+  if (meta["max"] !== undefined) {
+    // A limit forgets its starts when it is removed.
+    await applyGlobalLimits(connection, {}, ["max"]);
+    await applyGlobalLimits(connection, meta, ["max"]);
+  }
+  return deleteKey(connection, valueKeys.limiter);
 }
 
 /** @returns 1 if the value existed, otherwise 0 */

@@ -16,7 +16,9 @@ import {
   jobOfTask,
   valueKeys,
 } from "./job-codec.ts";
+import { readMeta } from "./meta.ts";
 import { removalConditionsOf } from "./schedulers.ts";
+import { applyGlobalLimits } from "./settings.ts";
 
 const obliteratePasses = 8;
 
@@ -100,7 +102,7 @@ export async function clean(
   return state === "wait" ? removed.reverse() : removed;
 }
 
-/** Removes all jobs, values and events of a paused queue, and resumes it. Its settings stay. */
+/** Removes all jobs, values, events and global limits of a paused queue, and resumes it. Its other settings stay. */
 export async function obliterate(connection: Connection, force: boolean): Promise<void> {
   const { paused, counts } = await connection.session.read();
   if (!paused) throw new Error("Cannot obliterate non-paused queue");
@@ -116,6 +118,7 @@ export async function obliterate(connection: Connection, force: boolean): Promis
     }
     left = (await connection.session.read()).counts;
   }
+  await applyGlobalLimits(connection, {}, Object.keys(await readMeta(connection)));
   for await (const page of connection.valuePages("")) {
     const values = page.filter(
       ({ key }) => key !== valueKeys.groupLimit && !key.startsWith(valueKeys.client("")),

@@ -3,8 +3,9 @@
  * While it has none that follows a leader, as on a drained node, it mirrors them in memory from a
  * remote shard. A long poll keeps the mirror about as current as a follower.
  */
-import { mayRemoveCanceled } from "../../common/base/task/queue-settings.ts";
+
 import type { LeaderHint } from "../../common/base/errors.ts";
+import { mayRemoveCanceled } from "../../common/base/task/queue-settings.ts";
 import type { ShardReads } from "../../engine/shard/queries/query.ts";
 import {
   type ChangedSettings,

@@ -5,7 +5,7 @@ import { type Client, createClient } from "../../../src/clients/typescript/index
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 import { changePlacement, shardsOnDisk, untilSettled } from "./placement.ts";
 
-const settings = { singleShard: true, eventLogSize: 1_000 };
+const settings = { singleShard: true, eventLogSize: 1_000, maxLeased: 1 };
 
 async function start(t: TestContext, setup: ClusterSetup) {
   const cluster = await Cluster.start(setup);
@@ -25,10 +25,9 @@ async function start(t: TestContext, setup: ClusterSetup) {
 /** Checks that a wait on this client's node ends when `cause` has run, and not before. */
 async function wakes(cluster: Cluster, { queues, workers }: Client, cause: () => Promise<unknown>) {
   const workerId = `waiter-${performance.now()}`;
-  assert.equal(await queues.waitUntilClaimable("q", { maxLeased: 1 }), false);
+  assert.equal(await queues.waitUntilClaimable("q"), false);
   // A wait that missed its wake-up would still see the task at its end, but exceeds the signal.
   const options = {
-    maxLeased: 1,
     workerId,
     waitSeconds: 60,
     abortSignal: AbortSignal.timeout(45_000),

@@ -51,6 +51,9 @@ class QueueSettings(QueueDefaults, DeclaredQueue, total=False):
     limits: Sequence[str] | None
     single_shard: bool | None
     event_log_size: int | None
+    max_leased: int | None
+    max_starts: int | None
+    starts_period_seconds: Duration | None
     warnings: Sequence[str] | None
     """Reported by the server, and ignored in a request."""
 

@@ -28,7 +28,16 @@ const declaredNames: readonly string[] = [
 const queueNames = new Set(
   operations.setQueue.fields.filter(
     (name) =>
-      ![...declaredNames, "limits", "warnings", "singleShard", "eventLogSize"].includes(name),
+      ![
+        ...declaredNames,
+        "limits",
+        "warnings",
+        "singleShard",
+        "eventLogSize",
+        "maxLeased",
+        "maxStarts",
+        "startsPeriodSeconds",
+      ].includes(name),
   ),
 );
 const limitNames = new Set(["name", ...operations.setLimit.fields]);

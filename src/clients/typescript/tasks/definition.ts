@@ -42,7 +42,14 @@ export type DefinitionOptions<Payload> = {
 export interface DeclaredQueue
   extends Omit<
     types.SetQueueRequest,
-    Exclude<DeclaredOption, QueueOnly> | "limits" | "warnings" | "singleShard" | "eventLogSize"
+    | Exclude<DeclaredOption, QueueOnly>
+    | "limits"
+    | "warnings"
+    | "singleShard"
+    | "eventLogSize"
+    | "maxLeased"
+    | "maxStarts"
+    | "startsPeriodSeconds"
   > {}
 
 /** A concurrency or rate limit of a definition's tasks, across all workers. */

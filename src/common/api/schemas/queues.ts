@@ -1,6 +1,8 @@
 /** Schemas for queues: statistics, settings, and actions on many tasks. */
+
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
+import { limitRanges } from "../../base/limit-rules.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import {
   breakerRanges,
@@ -95,6 +97,18 @@ const settings = {
   maxFailed: apiField.integer(
     "Number of other finished tasks to retain; more than 0 requires singleShard",
     { minimum: 0, maximum: constants.retainedCountMax },
+  ),
+  maxLeased: apiField.integer(
+    "Maximum number of leased tasks; requires singleShard",
+    limitRanges.concurrency,
+  ),
+  maxStarts: apiField.integer(
+    "Maximum number of tasks that start in any startsPeriodSeconds; requires singleShard",
+    limitRanges.rate,
+  ),
+  startsPeriodSeconds: apiField.number(
+    "The period of maxStarts in seconds; default 1",
+    limitRanges.periodSeconds,
   ),
   requeueExpiredLeases: apiField.boolean(
     "Make a task whose lease expires ready at once, without using an attempt",

@@ -214,7 +214,11 @@ export function withNumber(
 }
 
 /** Returns the metadata with a numeric internal item appended, if there is a value. */
-export function withNumberItem(metadata: Buffer, number: number, value: number | undefined): Buffer {
+export function withNumberItem(
+  metadata: Buffer,
+  number: number,
+  value: number | undefined,
+): Buffer {
   return value === undefined ? metadata : withItem(metadata, number, encodeValue(value));
 }
 

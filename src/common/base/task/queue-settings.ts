@@ -73,6 +73,12 @@ export interface QueueSettings
   readonly maxCompleted?: number;
   /** The same for the tasks that finish in any other state. */
   readonly maxFailed?: number;
+  /** The maximum number of leased tasks; 0 stops all claims. Requires `singleShard`. */
+  readonly maxLeased?: number;
+  /** The maximum number of tasks that start in any `startsPeriodSeconds`. Requires `singleShard`. */
+  readonly maxStarts?: number;
+  /** The period of `maxStarts`, 0.01..2,678,400 s. Default 1. */
+  readonly startsPeriodSeconds?: number;
   /**
    * Whether a task whose lease expires is ready again at once, without using an attempt. Only
    * `maxCrashes` then bounds its expiries.
@@ -165,6 +171,9 @@ const jsonSettingNames = [
   "eventLogSize",
   "maxCompleted",
   "maxFailed",
+  "maxLeased",
+  "maxStarts",
+  "startsPeriodSeconds",
   "requeueExpiredLeases",
   // See topics.ts.
   "topic",

@@ -1,6 +1,10 @@
 /** Tenants and queues. Both are always in memory. */
 
-import { mayRemoveCanceled, needsTaskIndex, type QueueSettings } from "../../../common/base/task/queue-settings.ts";
+import {
+  mayRemoveCanceled,
+  needsTaskIndex,
+  type QueueSettings,
+} from "../../../common/base/task/queue-settings.ts";
 import { stringBytes, valueBytes } from "../pools.ts";
 import { QueueNames } from "./queue-names.ts";
 import { packedOldest, type ReadyList } from "./ready-list.ts";

@@ -725,10 +725,6 @@ export class State {
   addLeased(block: TaskBlock, key: string, count: number): void {
     block.queue.leased += count;
     if (block.queue.limiter !== null) this.limiters.leasedChanged(block, key, count);
-    // A claim with `maxLeased` may wait for this.
-    if (count < 0 && block.queue.index?.isEnabled && block.queue.readyTotal > 0) {
-      this.events.readyAdded(block.queue);
-    }
   }
 
   /** Sets an optional column, adding the optional columns to the block if needed. */

@@ -19,8 +19,16 @@ const schedulesPerDefinition = 32;
 
 const { boolean, list, string } = apiField;
 // `singleShard` changes only while a queue is empty, which a deployment cannot wait for.
-const { limits, warnings, singleShard, eventLogSize, ...settingFields } =
-  queueSettingsBody.properties;
+const {
+  limits,
+  warnings,
+  singleShard,
+  eventLogSize,
+  maxLeased,
+  maxStarts,
+  startsPeriodSeconds,
+  ...settingFields
+} = queueSettingsBody.properties;
 const { queue, attributes, defaults, defaultMaxAttempts, ...scheduleFields } =
   setScheduleBody.properties;
 

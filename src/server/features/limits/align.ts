@@ -17,8 +17,8 @@ const limitIn = (state: State, { tenant, name }: LimitName) =>
 export function* alignLimits(source: State, all: readonly State[]): Iterable<ShardChange> {
   const names = new Map<string, LimitName>();
   for (const state of all) {
-    for (const [key, { tenant, name }] of limitersOf(state).limits)
-      names.set(key, { tenant, name });
+    for (const [key, { tenant, name, isOfQueue }] of limitersOf(state).limits)
+      if (!isOfQueue) names.set(key, { tenant, name });
   }
   for (const name of names.values()) {
     yield* alignDefinition(source, all, name);

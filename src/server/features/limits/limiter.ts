@@ -17,7 +17,8 @@ import {
   slackMsOf,
   windowMsOf,
 } from "../../../common/base/limit-rules.ts";
-import { requiredShardOf } from "../../../common/base/task/home-shard.ts";
+import { homeShardOfQueue, requiredShardOf } from "../../../common/base/task/home-shard.ts";
+import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import {
   type Pool,
   type PoolLedger,
@@ -79,7 +80,20 @@ export interface CostlyTask {
   readonly seq: number;
 }
 
-/** A named limit of a tenant. */
+/** Starts the name of the limit that a queue's settings define. No other name can have a `$`. */
+export const queueLimitPrefix = "$queue:";
+
+/** Returns the rule of a queue's own limit, or null. One shard has the queue, and so all its permits. */
+export function queueLimitOf(settings: QueueSettings | null): LimitRule | null {
+  const { maxLeased, maxStarts, startsPeriodSeconds = 1 } = settings ?? {};
+  if (maxLeased === undefined && maxStarts === undefined) return null;
+  return {
+    ...(maxLeased !== undefined && { concurrency: maxLeased }),
+    ...(maxStarts !== undefined && { rate: maxStarts, periodSeconds: startsPeriodSeconds }),
+  };
+}
+
+/** A named limit of a tenant, or a queue's own limit. */
 export class Limit {
   readonly tenant: string;
   readonly name: string;
@@ -113,6 +127,11 @@ export class Limit {
     this.name = name;
     this.keyAllocations = new KeyAllocations(home);
     this.all = new PermitPool(this, null);
+  }
+
+  /** Whether it is a queue's own limit, which only the queue's settings change. */
+  get isOfQueue(): boolean {
+    return this.name.startsWith(queueLimitPrefix);
   }
 
   /** The permits of all shards together; Infinity = unlimited. */

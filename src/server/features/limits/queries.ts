@@ -150,7 +150,8 @@ function* viewLimits(state: State, args: LimitsArgs): Slices<LimitView[]> {
     const limit = limits.get(limitKey(tenant, args.name));
     return limit?.settings ? [yield* viewOf(state, limit, args.key)] : [];
   }
-  const nameOf = (limit: Limit) => (limit.tenant === tenant && limit.settings ? limit.name : "");
+  const nameOf = (limit: Limit) =>
+    limit.tenant === tenant && limit.settings && !limit.isOfQueue ? limit.name : "";
   const found = yield* firstByName(limits.values(), nameOf, args);
   return yield* pagePart(found, (limit) => viewOf(state, limit, null), limitViewBytes);
 }

@@ -47,6 +47,8 @@ import {
   limitPool,
   PermitPool,
   queueHomeOf,
+  queueLimitOf,
+  queueLimitPrefix,
   remoteKeyBytes,
 } from "./limiter.ts";
 import { EvictedPools } from "./parking/evicted-pools.ts";
@@ -366,7 +368,7 @@ export class ShardLimiters implements Limiters, ActiveState {
   setLimit(limit: Limit, settings: LimitSettings | null): void {
     const { tenant, settings: before } = limit;
     this.host.memory.charge(limitPool, tenant, valueBytes(settings) - valueBytes(before));
-    this.defined.add(tenant, (settings ? 1 : 0) - (before ? 1 : 0));
+    if (!limit.isOfQueue) this.defined.add(tenant, (settings ? 1 : 0) - (before ? 1 : 0));
     const isKeyRuleNew =
       JSON.stringify(limit.settings?.perKey) !== JSON.stringify(settings?.perKey);
     if (isKeyRuleNew) for (const limiter of limit.limiters) this.parking.unblockAll(limiter);
@@ -503,13 +505,15 @@ export class ShardLimiters implements Limiters, ActiveState {
 
   settingsGrowth(tenant: string, queue: Queue | undefined, settings: QueueSettings): number {
     const unknown = settings.limits?.filter((name) => !this.limits.has(limitKey(tenant, name)));
+    const isOwnNew = queueLimitOf(settings) !== null && !queueLimitOf(queue?.settings ?? null);
     const isNew = !queue?.limiter && needsLimiter(settings);
-    return (isNew ? limiterBytes : 0) + (unknown?.length ?? 0) * limitBytes;
+    return (isNew ? limiterBytes : 0) + ((unknown?.length ?? 0) + Number(isOwnNew)) * limitBytes;
   }
 
   settingsChanged(queue: Queue): void {
     if (!needsLimiter(queue.settings) && !this.byQueue.has(queue)) return;
-    const names = queue.settings?.limits ?? [];
+    const [ownName, ownRule] = [queueLimitPrefix + queue.name, queueLimitOf(queue.settings)];
+    const names = [...(queue.settings?.limits ?? []), ...(ownRule ? [ownName] : [])];
     const weights = weightsOf(queue.settings);
     const rule = breakerRuleOf(queue.settings);
     const limiter = this.getOrCreate(queue);
@@ -539,6 +543,9 @@ export class ShardLimiters implements Limiters, ActiveState {
     this.relink(limiter.keyQueues.values());
     for (const limit of limiter.limits) if (!before.includes(limit)) this.beginRecount(limit);
     for (const limit of before) this.dropLimitIfUnused(limit);
+    const own = this.limits.get(limitKey(queue.tenant.name, ownName));
+    if (own && JSON.stringify(own.settings) !== JSON.stringify(ownRule))
+      this.setLimit(own, ownRule);
   }
 
   /**
@@ -917,7 +924,7 @@ export class ShardLimiters implements Limiters, ActiveState {
 }
 
 function needsLimiter(settings: QueueSettings | null): boolean {
-  const hasLimits = (settings?.limits?.length ?? 0) > 0;
+  const hasLimits = (settings?.limits?.length ?? 0) > 0 || queueLimitOf(settings) !== null;
   return hasLimits || weightsOf(settings) !== null || breakerRuleOf(settings) !== null;
 }
 

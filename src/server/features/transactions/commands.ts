@@ -81,7 +81,6 @@ interface ClaimWindow {
 export interface LoggedClaim
   extends Pick<ClaimCommand, "count" | "bytesMax" | "leaseMs" | "workerId"> {
   readonly conditions: readonly LoggedCondition[];
-  readonly maxLeased: number | null;
   readonly window: ClaimWindow | null;
 }
 
@@ -304,9 +303,8 @@ function allowanceOf(
   const rejection = new TransactionCheck(state, queue).checkConditions(command.conditions);
   if (rejection?.code === "precondition_failed") return { condition: rejection.condition ?? 0 };
   if (rejection !== null) return rejection;
-  const { maxLeased, window } = command;
-  let count =
-    maxLeased === null ? command.count : Math.min(command.count, maxLeased - queue.leased);
+  const { window } = command;
+  let { count } = command;
   if (window !== null) {
     const used = readValue(state, queue, window.key);
     if (used === null && freeValues(state, queue) === 0) return tooManyValues;
@@ -381,7 +379,6 @@ const claimCommand: CommandType<ClaimInQueueCommand, RequestResult> = {
     leaseMs: field.varint,
     workerId: field.utf8,
     conditions: conditionsCodec,
-    maxLeased: nullable(field.varint),
     window: nullable(
       recordOf<ClaimWindow>({ key: field.utf8, max: field.varint, ttlMs: field.varint }),
     ),

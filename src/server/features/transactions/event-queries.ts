@@ -127,17 +127,12 @@ export const eventLogQuery: WaitingQuery<EventLogArgs, EventLogRead> = {
   },
 };
 
-export interface ClaimableArgs extends QueueName {
-  /** The number of leases from which the caller would not claim. */
-  readonly maxLeased?: number | undefined;
-}
-
 /** Returns whether a claim would get a task. @throws QueueError precondition_failed */
-export const claimableQuery: WaitingQuery<ClaimableArgs, boolean> = {
+export const claimableQuery: WaitingQuery<QueueName, boolean> = {
   name: "claimable",
   run({ state }, args) {
-    const { paused, openTotal, leased } = requireSingleShardQueue(state, args);
-    return !paused && openTotal > 0 && leased < (args.maxLeased ?? Number.POSITIVE_INFINITY);
+    const { paused, openTotal } = requireSingleShardQueue(state, args);
+    return !paused && openTotal > 0;
   },
   topicOf: ({ tenant, queue }) => claimableTopic(tenant, queue),
   continueWith: (args, isClaimable) => (isClaimable ? null : args),

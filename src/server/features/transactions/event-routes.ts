@@ -67,7 +67,6 @@ export const eventLogRoutes = [
     summary: "Wait until a claim of a single-shard queue would get a task",
     ...anyQueueUser,
     query: {
-      maxLeased: apiField.count("The claim's maxLeased"),
       count: apiField.count("The tasks that the caller would claim, for shared limits; default 1"),
       workerId: plain(apiField.string("Lists the caller as a connected worker with this name")),
       waitSeconds: waitSecondsParameter("Seconds to wait for a task"),
@@ -75,7 +74,7 @@ export const eventLogRoutes = [
     response: [200, claimableSchema, "Whether the queue has a task to claim"],
     async handle(call) {
       const { deps, query, request, reply } = call;
-      const args = { ...nameOf(call), maxLeased: parseCount("maxLeased", query.maxLeased, 0) };
+      const args = nameOf(call);
       const count = Math.min(parseCount("count", query.count, 1) ?? 1, constants.claimTasks);
       const workerId = parseWorkerId(query.workerId);
       const claim = { tenant: args.tenant, queues: [args.queue], count, workerId };

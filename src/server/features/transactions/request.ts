@@ -10,7 +10,12 @@ import { boundException } from "../../../common/base/task/exception.ts";
 import { pickTaskFields, type TaskFields, taskFields } from "../../../common/base/task/fields.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { keyedIdIn, parseTaskId, shardOfTask, taskIdBytes } from "../../../common/base/task/id.ts";
-import { encodeMetadata, internalItems, rulesIn, withNumberItem } from "../../../common/base/task/metadata.ts";
+import {
+  encodeMetadata,
+  internalItems,
+  rulesIn,
+  withNumberItem,
+} from "../../../common/base/task/metadata.ts";
 import { encodeProgressReport } from "../../../common/base/task/progress.ts";
 import { isProvisional } from "../../../common/base/task/provisional-lease.ts";
 import { inheritedAttempts } from "../../../common/base/task/queue-settings.ts";
@@ -79,7 +84,15 @@ const onTask = ["id", "externalId", "eventData"];
 const onLease = [...onTask, "leaseToken", "workerId"];
 const placed = ["runAt", "delaySeconds", "front"];
 const retained = ["keepCount", "retentionSeconds"];
-const ofNewTask = ["eventData", "priority", "maxAttempts", "rank", "finished", "keepCompleted", "keepFailed"];
+const ofNewTask = [
+  "eventData",
+  "priority",
+  "maxAttempts",
+  "rank",
+  "finished",
+  "keepCompleted",
+  "keepFailed",
+];
 
 const rules: Readonly<Record<OperationBody["op"], OperationRule>> = {
   create: rule(
@@ -160,7 +173,6 @@ export class RequestConverter {
       leaseMs: isProvisional(leaseMs) ? leaseMs + 1 : leaseMs,
       workerId: body.workerId ?? this.call.identity.subject,
       conditions,
-      maxLeased: body.maxLeased ?? null,
       window: window
         ? {
             key: checkValueKey(window.key, "claim.window.key"),

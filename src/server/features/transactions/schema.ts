@@ -178,7 +178,6 @@ export const claimBody = strictObject({
   leaseSeconds,
   workerId,
   conditions,
-  maxLeased: count("Leave the queue with at most this many leased tasks"),
   window: Optional(
     strictObject({
       key: valueKey,

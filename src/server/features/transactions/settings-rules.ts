@@ -23,6 +23,13 @@ export async function checkSingleShard(
     if (!next[setting] || next.singleShard) continue;
     throw invalid(setting, `${setting === "eventLogSize" ? "" : "above 0 "}requires singleShard`);
   }
+  for (const setting of ["maxLeased", "maxStarts"] as const) {
+    if (next[setting] === undefined || next.singleShard) continue;
+    throw invalid(setting, "requires singleShard; for other queues, use a named limit");
+  }
+  if (next.startsPeriodSeconds !== undefined && next.maxStarts === undefined) {
+    throw invalid("startsPeriodSeconds", "requires maxStarts");
+  }
   const queues = await facts.queues();
   const settingsOf = (queue: string) => queues?.get(queue)?.settings ?? null;
   const [was, is] = [settingsOf(name)?.singleShard === true, next.singleShard === true];

@@ -10,7 +10,7 @@ import { formatTime } from "../../../common/base/rfc3339.ts";
 import { mergeAttributes, type TaskAttributes } from "../../../common/base/task/attributes.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
 import { formatTaskId, parseTaskId, taskIdBytes } from "../../../common/base/task/id.ts";
-import { internalItems, numberIn, decodeMetadata } from "../../../common/base/task/metadata.ts";
+import { decodeMetadata, internalItems, numberIn } from "../../../common/base/task/metadata.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { Scan } from "../../../engine/shard/queries/listing.ts";
 import { maskOf, type TaskRead } from "../../../engine/shard/queries/task-reads.ts";

@@ -175,8 +175,6 @@ export interface QueueClaim {
   readonly leaseSeconds: number;
   readonly workerId: string;
   readonly conditions?: readonly Condition[];
-  /** Takes no more tasks than leave the queue with at most this many leased ones. */
-  readonly maxLeased?: number;
   /**
    * A fixed window of starts. The claim takes at most `max` minus the value `key`, and increments
    * that value by what it took, with `ttlSeconds`.

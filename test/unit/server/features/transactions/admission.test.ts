@@ -86,7 +86,7 @@ test("the leader checks forwarded results against its disk, and claims against i
   throws(() => forward({ kind: "transact", ...part, transactions }), /results have at most/u);
   admission.setMemoryPressure("low");
   const claim = { count: 1, bytesMax: 1000, leaseMs: 1000, workerId: "w" };
-  const unconditional = { conditions: [], maxLeased: null, window: null };
+  const unconditional = { conditions: [], window: null };
   throws(() => forward({ kind: "claimInQueue", ...part, ...claim, ...unconditional }), /leased/u);
 });
 

@@ -226,10 +226,10 @@ test("logs are appended and trimmed, and events carry their data", async (t) => 
   deepEqual(await run({ op: "trimEvents", keep: 0 }), { outputs: [{ count: 3 }] });
 });
 
-test("a claim respects maxLeased and its window", async (t) => {
+test("a claim respects its window", async (t) => {
   const { session, run, claim, advance } = await start(t);
   await run(...[..."abcdef"].map((name) => create(name)));
-  deepEqual([await claim({ maxLeased: 1 }), await claim({ maxLeased: 1 })], ["a", ""]);
+  equal(await claim({ count: 1 }), "a");
   const window = { key: "w", max: 3, ttlSeconds: 10 };
   equal(await claim({ window, count: 1 }), "b");
   await advance(3);
