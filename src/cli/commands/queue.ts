@@ -31,7 +31,7 @@ const queueFlags = {
   pause: requestFlags("pauseQueue"),
   retry: requestFlags("retryTasks", "ids", "limit"),
   purge: requestFlags("purgeQueue", "ids", "limit"),
-  events: requestFlags("readEventLog", "after", "limit", "waitSeconds"),
+  events: requestFlags("readEventLog", "after", "lastOf", "limit", "waitSeconds"),
 };
 
 interface QueueFlags {

@@ -32,6 +32,8 @@ export interface EventLogArgs extends QueueName {
   /** `start` is before the oldest event that remains, and `end` after the newest. */
   readonly after: EventPosition | "start" | "end";
   readonly operation?: string | undefined;
+  /** With `after` at the end: the external id of the task whose last event is wanted. */
+  readonly lastOf?: string | undefined;
   readonly limit: number;
 }
 
@@ -65,6 +67,7 @@ export function readEventLog(state: State, args: EventLogArgs): EventLogRead {
     isTruncated = !isKnown || number !== after.number;
   }
   const page = log && number < end ? scan(state, log, number, args) : { json: "", number };
+  if (log && args.lastOf !== undefined) page.json = findLast(state, log, args.lastOf, args);
   return { ...page, epoch, isTruncated, isAtEnd: page.number === end };
 }
 
@@ -87,6 +90,28 @@ function scan(state: State, log: EventLog, after: number, { operation, limit }: 
     bytes += Math.max(input.at - at, text?.length ?? 0);
   }
   return { json: texts.join(), number };
+}
+
+/** Serializes the last event of a task, searching backward for as long as one read may. */
+function findLast(state: State, log: EventLog, externalId: string, { operation }: EventLogArgs) {
+  const { epoch, dropped, end } = log.header;
+  const oldest = Math.max(dropped, end - transactionConstants.eventScanEvents);
+  let [number, bytes] = [end, 0];
+  let chunk = end > oldest ? log.chunkAfter(end - 1) : 0;
+  while (number > oldest && bytes < transactionConstants.eventScanBytes) {
+    const stored = log.readChunk(chunk);
+    number = log.startOf(chunk--);
+    bytes += stored.length;
+    if (!stored.includes(externalId, chunkHeaderBytes, "latin1")) continue;
+    const input = new ByteReader(stored, chunkHeaderBytes);
+    let last: { event: StoredEvent; at: number } | undefined;
+    for (let at = number + 1; input.left > 0; at++) {
+      const event = decodeEvent(input, operation);
+      if (event?.externalId === externalId && at > dropped) last = { event, at };
+    }
+    if (last) return eventJson(state, last.event, formatEventCursor(epoch, last.at));
+  }
+  return "";
 }
 
 /** The reader only checks that results are JSON, for which it needs no secret seed. */

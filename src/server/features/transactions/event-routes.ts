@@ -32,13 +32,20 @@ export const eventLogRoutes = [
     query: {
       after: plain(apiField.string("A cursor, or 0 for the start; omit it to get the current one")),
       operation: plain(apiField.string("Only events with this operation")),
+      lastOf: plain(
+        apiField.string(
+          "Instead of after: only the last event of the task with this external ID, if it is recent",
+        ),
+      ),
       limit: limitParameter(constants.listPage),
       waitSeconds: waitSecondsParameter("Seconds to wait for an event"),
     },
     response: [200, eventLogPageSchema, "A page of events"],
     async handle(call) {
-      const { after, operation } = call.query;
-      const args = { ...nameOf(call), after: parseAfter(after), operation, limit: limitOf(call) };
+      const { after, operation, lastOf } = call.query;
+      if (after !== undefined && lastOf !== undefined) throw fieldError("lastOf", "excludes after");
+      const filter = { after: parseAfter(after), operation, lastOf, limit: limitOf(call) };
+      const args = { ...nameOf(call), ...filter };
       const { json, epoch, number, isTruncated } = await poll(call, eventLogQuery, args);
       const cursor = `"cursor":"${formatEventCursor(epoch, number)}"`;
       const rest = isTruncated ? `${cursor},"isTruncated":true` : cursor;
