@@ -2,6 +2,7 @@
 import { EventEmitter } from "node:events";
 import type * as Bull from "bullmq";
 import type { HttpClientOptions } from "../typescript/http/types/client.ts";
+import { guardCalls } from "./boundary.ts";
 import { CallOrder } from "./call-order.ts";
 import { JobClaims, leaseSecondsOf } from "./claims.ts";
 import { listClients, Presence } from "./clients.ts";
@@ -23,6 +24,7 @@ import {
 import { anyToken, Locks } from "./locks.ts";
 import * as meta from "./meta.ts";
 import { readMetrics } from "./metrics.ts";
+import { JobOutcomes } from "./outcomes.ts";
 import { JobProducer, type NewJob } from "./producer.ts";
 import * as removal from "./removal.ts";
 import * as schedulers from "./schedulers.ts";
@@ -53,6 +55,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   private readonly settles: Settles;
   private readonly events: EventReader;
   private readonly presence: Presence;
+  private readonly outcomes: JobOutcomes;
   private readonly schedulerChanges = new CallOrder();
   private connecting: Promise<void> | undefined;
   /** For a running QueueEvents: resolves once it can miss no later event. */
@@ -94,6 +97,8 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     this.settles = new Settles(connection, this.locks, this.claims, options);
     this.events = new EventReader(connection);
     this.presence = new Presence(connection);
+    this.outcomes = new JobOutcomes(connection);
+    guardCalls(this, connection.http.outages);
   }
 
   // Connection and names
@@ -184,8 +189,11 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   // Adding jobs
 
   addJob(job: Bull.JobJson, jobId: string): Promise<string> {
-    if (job.parentKey) return Promise.reject(flowsUnsupported());
-    const customId = jobId ? `${jobId}` : undefined;
+    return job.parentKey ? Promise.reject(flowsUnsupported()) : this.add(job, jobId);
+  }
+
+  private add(job: Bull.JobJson, jobId: string): Promise<string> {
+    const customId = jobId || undefined;
     // The order of a group holds only for the jobs that are added after its rules are stored.
     if (this.options.group && !this.isReady) {
       return this.waitUntilReady().then(() => this.producer.add(job as NewJob, customId));
@@ -198,12 +206,11 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     onJobAdded?: (index: number, id: string) => void,
   ): Promise<string[]> {
     if (entries.some(({ job }) => job.parentKey)) throw flowsUnsupported();
-    const adds = entries.map(({ job, jobId }) => this.addJob(job, jobId));
+    const adds = entries.map(({ job, jobId }) => this.add(job, jobId));
     const outcomes = await Promise.allSettled(adds);
     const ids = outcomes.map((one) => (one.status === "fulfilled" ? one.value : undefined));
     for (const [index, id] of ids.entries()) if (id !== undefined) onJobAdded?.(index, id);
-    const failure = outcomes.find((one) => one.status === "rejected");
-    if (failure) throw errorOfBulk(failure.reason, ids);
+    if (ids.includes(undefined)) throw errorOfBulk(outcomes);
     return ids as string[];
   }
 
@@ -371,7 +378,9 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
 
   async getJobData(jobId: string): Promise<Bull.JobJson | undefined> {
     const task = await this.connection.readTask(jobId);
-    return task ? (jobOfTask(task, this.connection.clockOffsetMs) as Bull.JobJson) : undefined;
+    if (task) return jobOfTask(task, this.connection.clockOffsetMs) as Bull.JobJson;
+    this.outcomes.noteMissing(jobId);
+    return undefined;
   }
 
   getState(jobId: string) {
@@ -383,7 +392,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   }
 
   async isFinished(jobId: string, withValue = false) {
-    const outcome = await getters.readJobOutcome(this.connection, jobId, this.toKey(jobId));
+    const outcome = await this.outcomes.read(jobId, this.toKey(jobId));
     return withValue ? outcome : outcome[0];
   }
 

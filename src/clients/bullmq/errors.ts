@@ -5,6 +5,7 @@
 
 import type { TransactionResultRecord } from "../../common/api/generated/types.ts";
 import { errorOfAck, QuorumQError } from "../typescript/errors.ts";
+import { inBullTerms } from "./refusals.ts";
 
 function coded(code: number, message: string): Error {
   return Object.assign(new Error(message), { code });
@@ -57,20 +58,30 @@ const rejectionCodes = new Set(["invalid_argument", "payload_too_large", "insuff
  */
 export function throwCompletionError(error: unknown): never {
   if (!(error instanceof QuorumQError && rejectionCodes.has(error.code))) throw error;
-  const text = `The processor succeeded, but its return value was rejected: ${error.message}`;
+  const { message } = inBullTerms(error, "moveToCompleted") as Error;
+  const text = `The processor succeeded, but its return value was rejected: ${message}`;
   throw Object.assign(new Error(text, { cause: error }), { name: "UnrecoverableError" });
 }
 
-/**
- * Returns the error of an `addBulk` that has added only some jobs.
- * @param jobIds - by position in the call; undefined for a job that was rejected
- */
-export function errorOfBulk(first: unknown, jobIds: readonly (string | undefined)[]): unknown {
-  // BullMQ recognizes its own errors by their message.
-  if (!(first instanceof QuorumQError)) return first;
+/** Returns the error of an `addBulk` of which some jobs have failed. */
+export function errorOfBulk(outcomes: readonly PromiseSettledResult<string>[]): unknown {
+  const jobIds = outcomes.map((one) => (one.status === "fulfilled" ? one.value : undefined));
+  const reasons = outcomes.map((one) => (one.status === "rejected" ? one.reason : undefined));
+  // A definite error must not hide that another job may have been added.
+  const inDoubt = reasons.findIndex(
+    (one) => one?.code === "unknown_outcome" || isConnectionClosed(one),
+  );
+  const index = inDoubt >= 0 ? inDoubt : jobIds.indexOf(undefined);
+  const cause = inBullTerms(reasons[index], "addJobs") as Error;
   const added = jobIds.filter((id) => id !== undefined).length;
-  const text = `addBulk added ${added} of ${jobIds.length} jobs. The job at index ${jobIds.indexOf(undefined)} failed: ${first.message}`;
-  return Object.assign(new QuorumQError(first.code, text, { cause: first }), { jobIds });
+  // BullMQ and its applications recognize the errors of Redis by their message.
+  if (isConnectionClosed(cause) || (added === 0 && !(cause instanceof QuorumQError))) return cause;
+  const text = `addBulk added ${added} of ${jobIds.length} jobs. The job at index ${index} failed: ${cause.message}`;
+  const error =
+    cause instanceof QuorumQError
+      ? new QuorumQError(cause.code, text, { cause })
+      : new Error(text, { cause });
+  return Object.assign(error, { jobIds });
 }
 
 export function errorOfResult({

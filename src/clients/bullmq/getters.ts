@@ -7,7 +7,7 @@ import type {
 } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { type Connection, rangeOf, sliceRange } from "./connection.ts";
-import { jobIdOf, jobOfTask, jobStateOf, runAtOf, valueKeys } from "./job-codec.ts";
+import { jobIdOf, jobStateOf, runAtOf, valueKeys } from "./job-codec.ts";
 
 const waiting = { section: "ready", maxRank: 0 } as const;
 
@@ -81,19 +81,6 @@ export async function isJobInState(connection: Connection, state: string, jobId:
     throw new Error(`Unknown job state: ${state}`);
   }
   return (await readJobState(connection, jobId)) === (state === "wait" ? "waiting" : state);
-}
-
-/** Returns 1 and the result, 2 and the error, 0 if the job is unfinished, or -1 if it is missing. */
-export async function readJobOutcome(
-  connection: Connection,
-  jobId: string,
-  key: string,
-): Promise<[number, string]> {
-  const task = await connection.readTask(jobId);
-  if (task === null) return [-1, `Missing key for job ${key}. isFinished`];
-  const { returnvalue = "", failedReason = "" } = jobOfTask(task);
-  if (task.state === "completed") return [1, returnvalue];
-  return jobStateOf(task) === "failed" ? [2, failedReason] : [0, ""];
 }
 
 export async function readJobLogs(

@@ -6,9 +6,11 @@ import type { BackendFactory, IQueueBackend } from "bullmq";
 import { checkOptions } from "../typescript/check-options.ts";
 import { parseUrls } from "../typescript/http/send.ts";
 import type { HttpClientOptions } from "../typescript/http/types/client.ts";
+import { convertOptions } from "./arguments.ts";
 import { type BullOptions, QueueBackend } from "./backend.ts";
 import { failFastOf } from "./fail-fast.ts";
 import type { GroupRules } from "./groups.ts";
+import { checkCopies, prepareSandboxes, registerFactory } from "./sandboxes.ts";
 
 export type { GroupRules };
 
@@ -30,11 +32,16 @@ export function createBackendFactory(
   checkOptions(options, optionNames);
   const urls = parseUrls(endpoints);
   const server = { ...options, endpoints: urls, discover: options.discover ?? true };
-  return (name, owner, { blocking = false, withBlockingConnection: isWorker = false } = {}) => {
+  const factory: BackendFactory<IQueueBackend, unknown> = (name, owner, use = {}) => {
+    const { blocking = false, withBlockingConnection: isWorker = false } = use;
+    checkCopies();
+    if (isWorker) prepareSandboxes(owner as BullOptions, createBackendFactory);
     // A worker that gave up would run jobs twice, and a QueueEvents has no caller to fail.
     const failFast = isWorker || blocking ? undefined : failFastOf(owner);
-    return new QueueBackend(server, name, owner as BullOptions, isWorker, failFast);
+    return new QueueBackend(server, name, convertOptions(owner as BullOptions), isWorker, failFast);
   };
+  registerFactory(factory, [urls, options]);
+  return factory;
 }
 
 const optionNames = new Set(["token", "tls", "discover"]);

@@ -189,7 +189,7 @@ describe("adding jobs", concurrently, () => {
   test("an addBulk with a rejected job reports which were added", async (t) => {
     const jobs = ["", "x".repeat(2 ** 20), ""].map((data) => ({ name: "job", data }));
     await assert.rejects(open(t).queue.addBulk(jobs), {
-      message: /^addBulk added 2 of 3 jobs. The job at index 1 failed: payload/,
+      message: /^addBulk added 2 of 3 jobs. The job at index 1 failed: data/,
       jobIds: ["1", undefined, "3"],
     });
   });
@@ -545,6 +545,21 @@ describe("beyond BullMQ", concurrently, () => {
     assert.deepEqual([job.id, job.data], [`task:${id}`, { n: 2 }]);
     await job.moveToCompleted("bull", "token", false);
     assert.equal((await client.tasks.get(id))?.state, "completed");
+  });
+
+  test("sandboxes inherit the default backend, or refuse to use another", async () => {
+    const program = fileURLToPath(new URL("sandboxes-child.mjs", import.meta.url));
+    const { stdout } = await promisify(execFile)(process.execPath, [program, server.url]);
+    const { process: forked, thread, tokenFunction, notDefault } = JSON.parse(stdout);
+    assert.deepEqual(
+      [forked, thread],
+      [
+        ["waiting", "own"],
+        ["waiting", "own"],
+      ],
+    );
+    assert.match(tokenFunction, /Call setDefaultBackendFactory in the processor's file/);
+    assert.equal(notDefault, "Redis");
   });
 
   test("the package loads with import and require, and lets the process end", async () => {

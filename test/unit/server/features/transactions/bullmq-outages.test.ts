@@ -1,5 +1,6 @@
 /** BullMQ's `Queue` with the options that make it fail fast, over a link that can be broken. */
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
+import { EventEmitter, once } from "node:events";
 import { after, before, type TestContext, test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { type BackendFactory, Queue, type QueueOptions } from "bullmq";
@@ -112,4 +113,25 @@ test("an outage may last for as long as ioredis would reconnect", () => {
   const [usual, endless] = [{}, { connection: { maxRetriesPerRequest: null } }].map(failFastOf);
   deepEqual([usual?.givesUpAfter(230_000), usual?.givesUpAfter(240_000)], [false, true]);
   equal(endless?.givesUpAfter(86_400_000), false);
+});
+
+test("commandTimeout ends the calls behind one that gets no response, too", async (t) => {
+  const { queue, link, deliver } = open(t, { connection: { commandTimeout: 50 } });
+  await queue.getVersion().catch(() => undefined);
+  const gate = new EventEmitter();
+  link.send = (request) => once(gate, "open").then(() => deliver(request));
+  const add = (jobId: string) => rejects(queue.add("job", {}, { jobId }), unknown);
+  const first = add("a");
+  await setImmediate();
+  await Promise.all([first, add("b")]);
+  link.send = deliver;
+  gate.emit("open");
+});
+
+test("a call that an outage interrupts between its writes has an unknown outcome", async (t) => {
+  const { queue, link, deliver } = open(t, { connection: { enableOfflineQueue: false } });
+  await queue.getVersion();
+  link.send = (request) => (request.path.endsWith("/pause") ? deliver : refuse)(request);
+  await rejects(queue.pause(), unknown);
+  await rejects(queue.resume(), offline);
 });
