@@ -92,6 +92,11 @@ export const constants = {
   /** The tasks and the bytes of records up to which keyed tasks share a block. */
   keyedBlockTasks: 64,
   keyedBlockBytes: 64 * KiB,
+  /**
+   * The same number in a queue with an index, whose tasks are often updated. An update rewrites the block's
+   * records, and `blockBytes` lets this many grow to the default payload limit.
+   */
+  indexedBlockTasks: 8,
   /** How long a block accepts further keyed tasks, and how many blocks of a shard do at a time. */
   openBlockMs: 1_000,
   openBlocks: 1_024,

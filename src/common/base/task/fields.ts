@@ -387,7 +387,6 @@ export const taskFields: {
     create: 48,
     task: 48,
     isOriginalOnly: true,
-    rule: "task",
     doc: "Name under which a transaction created the task",
   },
   defaults: {

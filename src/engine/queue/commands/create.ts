@@ -17,7 +17,7 @@ import {
   taskIdBytes,
   writeTaskId,
 } from "../../../common/base/task/id.ts";
-import { decodeMetadata, encodeMetadata, hasTag } from "../../../common/base/task/metadata.ts";
+import { decodeMetadata, encodeMetadata, externalIdIn, hasTag } from "../../../common/base/task/metadata.ts";
 import type { OwnerKind } from "../../../common/base/task/owner.ts";
 import { ownerIn } from "../../../common/base/task/owner.ts";
 import {
@@ -168,6 +168,8 @@ export function checkKeyCapacity(state: State, { records }: Pick<NewTasks, "reco
 export interface CreateMoveOptions extends MoveOptions {
   /** The RANK of the tasks. */
   readonly rank?: number | undefined;
+  /** The external id in the record of a single keyed task. */
+  readonly externalId?: string | undefined;
   /** Creates the tasks in this state, completed or failed, without a webhook, an event or copies. */
   readonly finishedAs?: number | undefined;
   /** Whether the queue's `copyTo` does not apply. */
@@ -187,7 +189,12 @@ export function create(
   options: CreateMoveOptions | null = null,
 ): void {
   if (key.length === blockKeyBytes) addBlock(state, tasks, key, { options });
-  else addKeyed(state, { ...tasks, key: latin1Bytes(key), isRepeatable: false }, 0, null, options);
+  else {
+    const { tenant, queue, priority, count, records, rules = null } = tasks;
+    const id = latin1Bytes(key);
+    const group = { tenant, queue, priority, count, records, rules, key: id, isRepeatable: false };
+    addKeyed(state, group, 0, null, options);
+  }
 }
 
 /**
@@ -299,8 +306,12 @@ function newKeyedId(state: State): Buffer {
   return derivedId;
 }
 
-function hasRoom({ count, recordBytes }: TaskBlock, bytes: number): boolean {
-  return count < constants.keyedBlockTasks && recordBytes + bytes <= constants.keyedBlockBytes;
+function keyedTasksMax({ index }: Queue): number {
+  return index === null ? constants.keyedBlockTasks : constants.indexedBlockTasks;
+}
+
+function hasRoom({ count, queue, recordBytes }: TaskBlock, bytes: number): boolean {
+  return count < keyedTasksMax(queue) && recordBytes + bytes <= constants.keyedBlockBytes;
 }
 
 /**
@@ -318,36 +329,34 @@ function keyedAppender(
   const { priority, rules, isRepeatable } = group;
   const queue = queueOf(state, group);
   const from = cursor.at - cursor.size;
-  const mayShare = isRepeatable || group.ownerIds !== undefined;
-  const open = mayShare && !keepsPositions(queue) ? openBlocks.of(queue, priority) : undefined;
+  const isExternal = how.options?.externalId !== undefined;
+  const mayShare = isRepeatable || isExternal || group.ownerIds !== undefined;
+  // Such a queue numbers the tasks of a key as they are created, which needs a block for each create.
+  const open = mayShare && !holdsTasks(queue.settings) ? openBlocks.of(queue, priority) : undefined;
+  const tasksMax = keyedTasksMax(queue);
   let block = open && state.loadBlock(open.key);
   if (
     open &&
     block?.isRepeatable === isRepeatable &&
+    (block.externalIds !== null) === isExternal &&
     hasSameRules(block.rules, rules) &&
     hasRoom(block, cursor.size)
   ) {
-    const needed = Math.min(block.count + count, constants.keyedBlockTasks);
+    const needed = Math.min(block.count + count, tasksMax);
     if (needed > block.capacity)
-      state.resize(
-        block,
-        Math.min(Math.max(needed, 4 * block.capacity), constants.keyedBlockTasks),
-      );
-    const readySeq = open.lastSeq !== 0 && block.findReady(open.lastSeq, 0) >= 0 ? open.lastSeq : 0;
+      state.resize(block, Math.min(Math.max(needed, 4 * block.capacity), tasksMax));
+    // An indexed task keeps its ready row to itself, even after the index was disabled.
+    const mayJoinRow = open.lastSeq !== 0 && queue.index === null;
+    const readySeq = mayJoinRow && block.findReady(open.lastSeq, 0) >= 0 ? open.lastSeq : 0;
     return new Appender(state, group, block, from, how, readySeq);
   }
-  const capacity = Math.min(count, constants.keyedBlockTasks);
+  const capacity = Math.min(count, tasksMax);
   const rest = { ...group, records: group.records.subarray(from) };
   block = emptyBlock(state, rest, newBlockKey(state, 8), capacity, isRepeatable);
   // An owner sweeps its blocks in order, and would miss a task that joins one that it has passed.
   if (mayShare && (!block.rules?.owner || block.ownerIds))
     openBlocks.open(queue, priority, block.key, state.counters.timeMs);
   return new Appender(state, group, block, from, how);
-}
-
-/** Returns whether the queue numbers its tasks as they are created, which needs a block for each create. */
-function keepsPositions({ settings, index }: Queue): boolean {
-  return holdsTasks(settings) || index !== null;
 }
 
 function hasSameRules(own: TaskRules | null, encoded: Buffer | null | undefined): boolean {
@@ -443,6 +452,7 @@ class Appender {
       if (block.arrival === 0) indexArrival(state, block);
       state.blockBytes += block.addFairnessKey(offset, fairnessKey);
     }
+    if (options?.externalId) state.blockBytes += block.setExternalId(offset, options.externalId);
     if (options?.rank) state.setOptional(block, col.RANK, offset, options.rank);
     if (options?.finishedAs) transition.move(operations.createFinished, offset, options.finishedAs);
     else transition.enqueue(operations.create, offset, due);
@@ -484,16 +494,18 @@ function createCopies(state: State, block: TaskBlock, tasks: NewTasks): void {
  * shard's capacity limits, because its original already exists.
  */
 export function createCopy(state: State, tasks: NewTasks): void {
-  addBlock(state, tasks.rules ? asCopyIn(state, tasks) : tasks, newBlockKey(state), {
-    isCopy: true,
-  });
+  const first = new RecordCursor(tasks.records);
+  first.next();
+  const isExternal = externalIdIn(first.metadata()) !== "";
+  const copy = tasks.rules || isExternal ? asCopyIn(state, tasks, isExternal) : tasks;
+  addBlock(state, copy, newBlockKey(state), { isCopy: true });
 }
 
 /**
  * Removes the fields that apply only to the original, and those of its settings that the copy's queue
  * has itself. The producer chose them for another queue.
  */
-function asCopyIn(state: State, tasks: NewTasks): NewTasks {
+function asCopyIn(state: State, tasks: NewTasks, hasExternalIds: boolean): NewTasks {
   const settings = state.findQueue(tasks.tenant, tasks.queue)?.settings ?? {};
   const replaced = queueSettingFields.map(({ name }) => name).filter((name) => name in settings);
   const dropped: readonly string[] = [...originalOnlyFields, ...replaced];
@@ -503,7 +515,7 @@ function asCopyIn(state: State, tasks: NewTasks): NewTasks {
   };
   const rules = kept(tasks.rules);
   // Nothing was dropped, so the records stay as they are.
-  if (rules?.length === tasks.rules?.length) return tasks;
+  if (!hasExternalIds && rules?.length === tasks.rules?.length) return tasks;
   const out = new ByteWriter(tasks.records.length);
   const cursor = new RecordCursor(tasks.records);
   while (cursor.at < cursor.end) {

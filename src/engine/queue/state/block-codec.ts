@@ -3,13 +3,14 @@
  * of most blocks change together, so a row takes about 60 bytes regardless of their number.
  *
  *   queue id u32, priority u8, count u16, created u48
- *   column count u8, flags u8 (1 repeatable, 2 ordered)
+ *   column count u8, flags u8 (1 repeatable, 2 ordered, 4 external ids)
  *   record bytes, erase time, last erased result row, arrival, prefetched ready time: varints
  *   rules sized (task-rules.ts), empty if there are none
  *   workers: count varint, each UTF-8 sized
  *   per column: mode u8 (0 all zero, 1 one varint for all, 2 one varint each), values
  *   if the tasks are keyed, for each: id 16, ms after the block's creation u16
  *   if each task has its own owner, for each: the owner's id, sized
+ *   if the tasks have external ids, for each: that id, sized
  *   for each range of tasks with the same fairness key: offset u8, count - 1 u8, key latin1
  */
 
@@ -34,6 +35,7 @@ const modeUniform = 1;
 const modeEach = 2;
 const repeatableFlag = 1;
 const orderedFlag = 2;
+const externalIdsFlag = 4;
 const keptIds = new Slab();
 
 /** Appends a block's row. Equal blocks produce equal bytes, regardless of their history. */
@@ -45,7 +47,8 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   out.u48(block.createdAt);
   const columns = usedColumns(block);
   out.u8(columns);
-  out.u8((block.isRepeatable ? repeatableFlag : 0) | (block.isOrdered ? orderedFlag : 0));
+  const flags = (block.isRepeatable ? repeatableFlag : 0) | (block.isOrdered ? orderedFlag : 0);
+  out.u8(flags | (block.externalIds ? externalIdsFlag : 0));
   out.varint(block.recordBytes);
   out.varint(block.eraseAt);
   out.varint(block.erasedResultRow);
@@ -57,6 +60,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   for (let c = 0; c < columns; c++) encodeColumn(out, block, c);
   if (block.ids) out.range(block.ids, 0, block.count * keyedItemBytes);
   if (block.ownerIds) for (const id of block.ownerIds) out.latin1(id);
+  if (block.externalIds) for (const id of block.externalIds) out.latin1(id);
   if (block.fairnessKeys) encodeFairnessKeys(out, block.fairnessKeys);
 }
 
@@ -159,6 +163,8 @@ export function decodeBlock(
     recordBytes,
   });
   if (block.ownerIds) for (let i = 0; i < count; i++) block.setOwnerId(i, input.latin1());
+  if (flags & externalIdsFlag)
+    for (let i = 0; i < count; i++) block.setExternalId(i, input.string(input.varint()));
   while (input.left > 0) {
     const [from, more, fairnessKey] = [input.u8(), input.u8(), input.latin1()];
     if (from + more >= count) throw new DecodeError(`fairness key of task ${from + more}`);

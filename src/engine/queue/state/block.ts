@@ -173,7 +173,7 @@ export interface Home {
 
 const scratchKey = Buffer.alloc(blockKeyBytes);
 /** The header of a string, and its place in an array. */
-const ownerIdOverheadBytes = 24;
+const nameOverheadBytes = 24;
 
 export class TaskBlock {
   /** The block key as a latin1 string of 14 characters, which starts with a time. */
@@ -199,8 +199,10 @@ export class TaskBlock {
   ids: Buffer | null;
   /** The id of each task's owner, or "" if the task was removed; null unless the rules leave it open. */
   readonly ownerIds: string[] | null;
-  /** The approximate memory use of `ownerIds`. */
-  ownerIdBytes = 0;
+  /** Each task's external id, as in its record, or "" if it was removed; null unless they have one. */
+  externalIds: string[] | null = null;
+  /** The approximate memory use of `ownerIds` and `externalIds`. */
+  nameBytes = 0;
   /** The tasks' fairness keys, by offset; see `fairnessKeyOf`. Null only if no task has one. */
   fairnessKeys: string[] | null = null;
   /** The approximate memory use of `fairnessKeys`. */
@@ -257,10 +259,19 @@ export class TaskBlock {
 
   /** Returns the change of `memoryBytes`. */
   setOwnerId(offset: number, id: string): number {
-    const ids = this.ownerIds as string[];
-    const change = id.length - (ids[offset]?.length ?? -ownerIdOverheadBytes);
-    ids[offset] = id;
-    this.ownerIdBytes += change;
+    return this.setName(this.ownerIds as string[], offset, id);
+  }
+
+  /** Returns the change of `memoryBytes`. */
+  setExternalId(offset: number, id: string): number {
+    this.externalIds ??= [];
+    return this.setName(this.externalIds, offset, id);
+  }
+
+  private setName(names: string[], offset: number, name: string): number {
+    const change = name.length - (names[offset]?.length ?? -nameOverheadBytes);
+    names[offset] = name;
+    this.nameBytes += change;
     return change;
   }
 
@@ -335,7 +346,8 @@ export class TaskBlock {
   clear(offset: number): number {
     for (let c = 0; c < this.width; c++) this.set(c, offset, 0);
     if (this.fairnessKeys?.[offset]) this.fairnessKeys[offset] = "";
-    return this.ownerIds === null ? 0 : this.setOwnerId(offset, "");
+    const change = this.ownerIds === null ? 0 : this.setOwnerId(offset, "");
+    return this.externalIds === null ? change : change + this.setExternalId(offset, "");
   }
 
   /** Returns whether a worker has started the task since it was created or retried. */
@@ -488,7 +500,7 @@ export class TaskBlock {
   /** The approximate memory use. */
   get memoryBytes(): number {
     const rules = this.rules === null ? 0 : 200 + this.rules.bytes.length;
-    const keys = this.ownerIdBytes + this.fairnessKeyBytes;
+    const keys = this.nameBytes + this.fairnessKeyBytes;
     return 320 + rules + this.columns.byteLength + (this.ids?.length ?? 0) + keys;
   }
 }

@@ -433,7 +433,7 @@ export class State {
     block.dirty = true;
     this.dirtyBlocks.push(block);
     this.dirtyTasks += block.count;
-    const keyBytes = block.ownerIdBytes + block.fairnessKeyBytes;
+    const keyBytes = block.nameBytes + block.fairnessKeyBytes;
     this.dirtyBytes += 96 + (block.ids?.length ?? 0) + keyBytes + block.columns.byteLength / 16;
   }
 

@@ -2,7 +2,7 @@
 
 import { Slab } from "../../../common/base/slab.ts";
 import type { TaskFields } from "../../../common/base/task/fields.ts";
-import { decodeMetadata, externalIdIn } from "../../../common/base/task/metadata.ts";
+import { decodeMetadata } from "../../../common/base/task/metadata.ts";
 import { ownerIn, type TaskOwner } from "../../../common/base/task/owner.ts";
 
 export interface TaskRules {
@@ -30,17 +30,15 @@ const recentBytesMax = 160;
 /** Decodes rules. The result does not refer to `encoded`. @throws DecodeError */
 export function readRules(encoded: Buffer): TaskRules {
   const owner = ownerIn(encoded);
-  // Few blocks have the same external id, or the same owner that a feature has assigned.
-  const isOwn = owner?.field === null || externalIdIn(encoded) !== "";
-  const isShared = !isOwn && encoded.length <= recentBytesMax;
+  // Few blocks have the same owner that a feature has assigned.
+  const isShared = owner?.field !== null && encoded.length <= recentBytesMax;
   const name = isShared ? encoded.toString("latin1") : "";
   const known = recent.get(name);
   if (known) return known;
   const fields = decodeMetadata(encoded);
   const isOnlyOwner = Boolean(owner?.field) && Object.keys(fields).length === 1;
   // A copy from Node's pool would keep 8 KiB alive.
-  const bytes =
-    isShared || fields.externalId !== undefined ? kept.copy(encoded) : Buffer.from(encoded);
+  const bytes = isShared ? kept.copy(encoded) : Buffer.from(encoded);
   const { defaults } = fields;
   const explicit = defaults
     ? Object.fromEntries(Object.entries(fields).filter(([field]) => !defaults.includes(field)))

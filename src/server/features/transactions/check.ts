@@ -156,6 +156,8 @@ export class TransactionCheck {
   /** The records of the blocks that operations have created or updated, by block key. */
   private records: Map<string, Buffer> | null = null;
   private values: Map<string, Buffer | null> | null = null;
+  /** How much updates have added since a create, whose task may join any of their blocks; null = no create. */
+  private grownBytes: number | null = null;
   private newValues = 0;
   private hasMovedWorkflowTask = false;
   /** The unique keys that retried tasks take. */
@@ -342,6 +344,7 @@ export class TransactionCheck {
     if (this.tasks === null) return null;
     this.records ??= new Map();
     this.records.set(operation.blockKey, operation.record);
+    this.grownBytes ??= constants.keyedBlockBytes;
     return null;
   }
 
@@ -380,7 +383,8 @@ export class TransactionCheck {
     const before = this.records.get(blockKey) ?? storedRecords(this.state, block as TaskBlock);
     const update = { payload: payload ?? undefined, attributes: attributes ?? undefined };
     const after = updatedRecords(before, offset, update);
-    if (after === null) {
+    if (after && this.grownBytes !== null) this.grownBytes += Math.max(0, after.length - before.length);
+    if (after === null || (this.grownBytes ?? 0) > constants.blockBytes) {
       const text = `the attributes would exceed ${constants.attributesBytes} bytes, or the task's block its size`;
       return rejection("payload_too_large", text);
     }
@@ -388,7 +392,8 @@ export class TransactionCheck {
     this.workBytes += Math.max(before.length, after.length);
     // Merging attributes takes several times as long as copying them.
     if (attributes !== null) {
-      const merged = Math.min(after.length, constants.attributesBytes);
+      const own = (block?.get(col.SIZE, offset) ?? before.length) + after.length - before.length;
+      const merged = Math.min(own, constants.attributesBytes);
       this.workBytes += 3 * Math.max(merged, attributes.length);
     }
     return null;

@@ -46,7 +46,7 @@ export function encodeEvent(out: ByteWriter, event: NewEvent, atMs: number): voi
   const task = event.block?.addressOf(event.offset ?? 0);
   out.latin1(task?.blockKey ?? "");
   out.u8(task?.offset ?? 0);
-  out.latin1(event.block?.rules?.fields.externalId ?? "");
+  out.latin1(event.block?.externalIds?.[event.offset ?? 0] ?? "");
   out.u8(((event.from ?? 0) << 4) | (event.to ?? 0));
   out.varint(event.runAtMs ?? 0);
   writeOptional(out, event.result);

@@ -1,4 +1,6 @@
 /** Executes the operations of a transaction that has passed its check (check.ts). */
+import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
+import { externalIdIn } from "../../../common/base/task/metadata.ts";
 import { decodeProgressReport } from "../../../common/base/task/progress.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
 import { create } from "../../../engine/queue/commands/create.ts";
@@ -147,7 +149,10 @@ export class TransactionExecutor {
     };
     const finishedAs = outcome === null ? undefined : finalStateOf(outcome);
     const eventData = operation.eventData ?? undefined;
-    create(state, tasks, blockKey, { rank, front, eventData, finishedAs });
+    const cursor = new RecordCursor(records);
+    cursor.next();
+    const externalId = externalIdIn(cursor.metadata());
+    create(state, tasks, blockKey, { externalId, rank, front, eventData, finishedAs });
     if (outcome !== null) {
       const task = state.ids.locate(operation);
       storeOutcome(state, state.block(task.blockKey) as TaskBlock, task.offset, outcome);

@@ -45,7 +45,7 @@ export interface LoggedCreate extends TaskChange {
   readonly front: boolean;
   /** See engine/queue/state/task-record.ts. */
   readonly record: Buffer;
-  readonly rules: Buffer;
+  readonly rules: Buffer | null;
   /** For a task that is created as finished, a settle group with its complete or fail. */
   readonly outcome: Buffer | null;
 }
@@ -181,7 +181,7 @@ const operationCodec = unionOf<LoggedOperation>({
     rank: varint,
     front: bool,
     record: sized,
-    rules: sized,
+    rules: field.sizedOrNull,
     outcome: bytes,
   },
   settle: {

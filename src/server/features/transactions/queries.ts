@@ -82,9 +82,13 @@ async function readWithoutRecord(shard: ShardData, block: TaskBlock, offset: num
   if (head === null) return null;
   const reference = head.state === "completed" ? 0 : block.get(col.RESULT, offset);
   const error = (await readOutcome(shard, reference))?.error ?? "";
-  const key = block.fairnessKeyOf(offset);
-  const rules = block.rules?.bytes ?? null;
-  const metadata = key ? withItem(rules, taskFields.fairnessKey.create, Buffer.from(key)) : rules;
+  let metadata = block.rules?.bytes ?? null;
+  for (const [{ create }, text] of [
+    [taskFields.fairnessKey, block.fairnessKeyOf(offset)],
+    [taskFields.externalId, block.externalIds?.[offset]],
+  ] as const) {
+    if (text) metadata = withItem(metadata, create, Buffer.from(text));
+  }
   return { ...head, payload: noBytes, error, metadata, result: null };
 }
 

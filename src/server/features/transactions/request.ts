@@ -373,7 +373,7 @@ export class RequestConverter {
       rank: body.rank ?? 0,
       front: body.front === true,
       record: record.finish(),
-      rules: rulesIn(metadata) as Buffer,
+      rules: rulesIn(metadata),
       outcome: finished ? this.outcome(finished, `${path}.finished`) : null,
     };
   }

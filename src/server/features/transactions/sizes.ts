@@ -12,7 +12,7 @@ function storedBytesOf(operation: LoggedOperation): number {
   switch (operation.kind) {
     case "create": {
       const { record, rules, outcome, eventData } = operation;
-      return record.length + rules.length + sizeOf(outcome) + sizeOf(eventData);
+      return record.length + sizeOf(rules) + sizeOf(outcome) + sizeOf(eventData);
     }
     case "settle": {
       // The group's header and the block key are not stored.

@@ -172,14 +172,21 @@ describe("a block closes", () => {
     deepEqual(shard.blockSizes(), [2, 1, 1]);
   });
 
-  for (const settings of [{ ordered: true }, { singleShard: true }]) {
-    test(`at once in a queue with ${Object.keys(settings)}`, async () => {
-      const shard = new KeyedShard();
-      await shard.setQueue(queue, settings);
-      for (const n of range(0, 2)) await shard.add([n]);
-      deepEqual(shard.blockSizes(), [1, 1]);
-    });
-  }
+  test("at once in an ordered queue", async () => {
+    const shard = new KeyedShard();
+    await shard.setQueue(queue, { ordered: true });
+    for (const n of range(0, 2)) await shard.add([n]);
+    deepEqual(shard.blockSizes(), [1, 1]);
+  });
+
+  test("after fewer tasks in a single-shard queue", async () => {
+    const shard = new KeyedShard();
+    await shard.setQueue(queue, { singleShard: true });
+    const all = range(0, constants.indexedBlockTasks + 2);
+    for (const n of all) await shard.add([n]);
+    deepEqual(shard.blockSizes(), [constants.indexedBlockTasks, 2]);
+    deepEqual(await shard.drain(), all);
+  });
 });
 
 describe("the rows do not depend on", () => {

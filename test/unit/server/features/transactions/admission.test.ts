@@ -43,7 +43,7 @@ function create(fields: Parameters<typeof encodeMetadata>[0] = {}, payload = "1"
   const header = { maxAttempts: 1, delayMs: 0, runAtMs: 0, metadata };
   encodeTaskRecord(out, header, Buffer.from(payload), 0, payload.length);
   const placed = { priority: 0, rank: 7, front: false, outcome: null };
-  return { kind: "create", ...task, ...placed, record: out.finish(), rules: metadata } as const;
+  return { kind: "create", ...task, ...placed, record: out.finish(), rules: null } as const;
 }
 
 async function start(t: TestContext, shardCount = 1) {
