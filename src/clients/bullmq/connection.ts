@@ -20,6 +20,7 @@ import type { HttpClientOptions } from "../typescript/http/types/client.ts";
 import type { CallOptions } from "../typescript/http/types/common.ts";
 import type { Transaction, TransactionOperation } from "../typescript/http/types/transactions.ts";
 import { realWallMs } from "../typescript/real-time.ts";
+import { binaryFormat } from "../typescript/transactions/binary-format.ts";
 import { QueueSession } from "../typescript/transactions/session.ts";
 import { errorOfResult } from "./errors.ts";
 import type { FailFast } from "./fail-fast.ts";
@@ -77,7 +78,7 @@ export class Connection {
     this.http = new RetryingRequester(options, queue, failFast);
     this.queue = queue;
     const declaration = { ...queueDeclaration, ...(eventLogSize && { eventLogSize }) };
-    this.session = new QueueSession(this.http, queue, declaration);
+    this.session = new QueueSession(this.http, queue, declaration, binaryFormat);
   }
 
   /** The server's clock minus BullMQ's, or 0 if they agree. */
@@ -120,11 +121,9 @@ export class Connection {
     throw errorOfResult(result);
   }
 
-  transact({ conditions = [], operations }: Transaction | RawTransaction) {
-    const texts = operations.map((one) => (typeof one === "string" ? one : JSON.stringify(one)));
-    const head = conditions.length === 0 ? "" : `"conditions":${JSON.stringify(conditions)},`;
-    const count = Math.max(operations.length, conditions.length);
-    return this.session.transactJson(`{${head}"operations":[${texts.join()}]}`, count);
+  transact({ conditions, operations }: Transaction | RawTransaction) {
+    const parsed = operations.map((one) => (typeof one === "string" ? JSON.parse(one) : one));
+    return this.session.transact({ ...(conditions && { conditions }), operations: parsed });
   }
 
   async readTask(jobId: string): Promise<QueueTaskRecord | null> {

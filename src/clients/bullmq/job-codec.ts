@@ -2,16 +2,19 @@
  * How BullMQ's queues, jobs and auxiliary keys are stored as queues, tasks and values. The backend
  * and `quorumq import bullmq` share it. It is a stored format: changes must stay compatible.
  */
+
 import { createHash } from "node:crypto";
 import type { DeclareQueueRequest, QueueTaskRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { unfinishedStates } from "../../common/base/task/state.ts";
 import { wellFormed } from "../typescript/error-text.ts";
 import type {
+  CreateOperation,
   JsonObject,
   TaskReference,
   TransactionOperation,
 } from "../typescript/http/types/transactions.ts";
+import { JsonDocument } from "../typescript/transactions/binary-format.ts";
 
 export const defaultPrefix = "bull";
 
@@ -205,10 +208,10 @@ export function jobIdOf(task: {
 }
 
 /**
- * Returns the JSON of the `create` operation for a job, with the job's data exactly as it is. The
+ * Returns the `create` operation for a job, with the job's data exactly as it is. The
  * fields that describe the job's past are for imports. `job.data` must be valid JSON.
  */
-export function createOperationJson(job: JobRecord, placement: JobPlacement = {}): string {
+export function createOperation(job: JobRecord, placement: JobPlacement = {}): CreateOperation {
   const { opts } = job;
   const { dueAt, clockOffsetMs = 0, finished } = placement;
   const attributes = attributesOfJob(job);
@@ -220,6 +223,7 @@ export function createOperationJson(job: JobRecord, placement: JobPlacement = {}
     maxAttempts,
     attributes,
     eventData: { name: job.name, dueAt },
+    payload: new JsonDocument(job.data),
   };
   const rank = job.priority ?? opts.priority ?? 0;
   if (rank > 0) operation["rank"] = rank;
@@ -234,11 +238,23 @@ export function createOperationJson(job: JobRecord, placement: JobPlacement = {}
     if (clockOffsetMs !== 0) attributes.dueAt = dueAt;
   }
   if (finished === "failed") operation["finished"] = { state: finished, error: job.failedReason };
-  const result =
-    finished === "completed"
-      ? `,"finished":{"state":"completed","result":${job.returnvalue ?? "null"}}`
-      : "";
-  return `${JSON.stringify(operation).slice(0, -1)}${result},"payload":${job.data}}`;
+  if (finished === "completed")
+    operation["finished"] = {
+      state: finished,
+      result: new JsonDocument(job.returnvalue ?? "null"),
+    };
+  return operation as CreateOperation;
+}
+
+/** Like `createOperation`, for a session that sends JSON. */
+export function createOperationJson(job: JobRecord, placement: JobPlacement = {}): string {
+  const { payload: _, finished, ...fields } = createOperation(job, placement);
+  const outcome =
+    finished?.result instanceof JsonDocument
+      ? `{"state":"completed","result":${finished.result.text}}`
+      : JSON.stringify(finished ?? null);
+  const more = finished ? `,"finished":${outcome}` : "";
+  return `${JSON.stringify(fields).slice(0, -1)}${more},"payload":${job.data}}`;
 }
 
 /** Returns where BullMQ puts a new job. */

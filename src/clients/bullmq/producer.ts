@@ -4,7 +4,7 @@ import type { Connection } from "./connection.ts";
 import { addDeduplicated } from "./deduplication.ts";
 import { errorOfResult } from "./errors.ts";
 import { publish } from "./events.ts";
-import { createOperationJson, type JobRecord, placementOf } from "./job-codec.ts";
+import { createOperation, type JobRecord, placementOf } from "./job-codec.ts";
 import { JobIds } from "./job-ids.ts";
 
 /** A job that BullMQ adds. Its id is absent unless it is a custom one. */
@@ -87,8 +87,8 @@ export class JobProducer {
         const holder = await this.deduplicate(record);
         if (holder !== null) return holder;
       } else {
-        const create = createOperationJson(record, placementOf(record, connection.clockOffsetMs));
-        const result = await connection.session.transactJson(`{"operations":[${create}]}`, 1);
+        const create = createOperation(record, placementOf(record, connection.clockOffsetMs));
+        const result = await connection.session.transact({ operations: [create] });
         if (result.code === undefined) return id;
         if (result.code !== "idempotency_conflict") throw errorOfResult(result);
       }

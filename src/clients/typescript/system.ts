@@ -35,12 +35,14 @@ export interface TestServerLink {
     /** The absolute path, including the query. */
     readonly path: string;
     readonly headers: Readonly<Record<string, string>>;
-    readonly body: string | undefined;
+    readonly body: string | Uint8Array | undefined;
     readonly signal: AbortSignal;
   }): Promise<{
     readonly status: number;
     readonly headers: Record<string, string>;
     readonly text: string;
+    /** The body if it is binary, in place of `text`. */
+    readonly bytes?: Uint8Array;
   }>;
   /** @returns the function to call when the handler has ended */
   trackHandler(handler: RunningHandler): () => void;

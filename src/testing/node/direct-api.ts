@@ -3,9 +3,11 @@
  * register (server/edge/http/routing.ts), and stands in only for Fastify, which takes several times as long
  * to start as the rest of the node. A route is registered when it is first used.
  */
+
 import { EventEmitter } from "node:events";
 import { parse as parseQueryString } from "node:querystring";
 import type { FastifyInstance, FastifyReply, FastifyRequest, RouteOptions } from "fastify";
+import { binaryMediaType } from "../../common/api/binary/format.ts";
 import { QueueError } from "../../common/base/errors.ts";
 import { type HttpContext, requestFields } from "../../server/edge/http/context.ts";
 import { sendThrown } from "../../server/edge/http/error-handler.ts";
@@ -20,7 +22,7 @@ export interface DirectRequest {
   readonly path: string;
   /** By lowercase name. */
   readonly headers: Readonly<Record<string, string>>;
-  readonly body: string | undefined;
+  readonly body: string | Uint8Array | undefined;
   /** Closes the connection, so that the response never comes. */
   readonly signal: AbortSignal;
 }
@@ -30,6 +32,8 @@ export interface DirectResponse {
   /** By lowercase name. */
   readonly headers: Record<string, string>;
   readonly text: string;
+  /** The body if it is binary, in place of `text`. */
+  readonly bytes?: Uint8Array;
 }
 
 type RouteHook = (
@@ -184,7 +188,13 @@ class DirectReply {
   send(body: string | Buffer = ""): void {
     if (this.raw.destroyed) return;
     this.signal.removeEventListener("abort", this.disconnect);
-    this.respond({ status: this.statusCode, headers: this.sentHeaders, text: body.toString() });
+    const { statusCode: status, sentHeaders: headers } = this;
+    const isBinary = headers["content-type"] === binaryMediaType && typeof body !== "string";
+    this.respond({
+      status,
+      headers,
+      ...(isBinary ? { text: "", bytes: body } : { text: `${body}` }),
+    });
     // As with a socket, the handler returns first.
     queueMicrotask(() => {
       this.raw.emit("finish");

@@ -20,6 +20,7 @@ import {
 import { Agent as HttpsAgent, request as requestHttps } from "node:https";
 import { Readable } from "node:stream";
 import type { ReadableStream as WebStream } from "node:stream/web";
+import { binaryMediaType } from "../../../common/api/binary/format.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { ClientEffects } from "../system.ts";
 import type { ClientTls } from "../tls.ts";
@@ -27,7 +28,7 @@ import type { ClientTls } from "../tls.ts";
 export interface NodeFetchInit {
   readonly method?: string;
   readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: string | undefined;
+  readonly body?: string | Uint8Array | undefined;
   /** Aborts the request. It keeps a listener, so each request needs its own. */
   readonly signal: AbortSignal;
   readonly timers: ClientEffects["timers"];
@@ -88,6 +89,8 @@ export interface TextResponse {
   readonly headers: IncomingHttpHeaders;
   /** Null if the body is larger than `constants.clientResponseBytes`; the connection is then dropped. */
   readonly text: string | null;
+  /** The body if it is binary, in place of `text`. */
+  readonly bytes?: Uint8Array;
 }
 
 /** Like `fetchNode`, but reads the body, and creates no web streams. */
@@ -95,11 +98,22 @@ export async function fetchText(url: URL, init: NodeFetchInit): Promise<TextResp
   const response = await open(url, init);
   if (response instanceof IncomingMessage) {
     const { statusCode: status = 0, headers } = response;
-    return { status, headers, text: await readText(response) };
+    return withBody(status, headers, await readBytes(response));
   }
   const { status, headers, body } = response;
-  const text = body === null ? "" : await readText(Readable.fromWeb(body as WebStream));
-  return { status, headers: Object.fromEntries(headers), text };
+  const bytes =
+    body === null ? Buffer.alloc(0) : await readBytes(Readable.fromWeb(body as WebStream));
+  return withBody(status, Object.fromEntries(headers), bytes);
+}
+
+function withBody(
+  status: number,
+  headers: IncomingHttpHeaders,
+  bytes: Buffer | null,
+): TextResponse {
+  if (bytes === null) return { status, headers, text: null };
+  if (headers["content-type"] === binaryMediaType) return { status, headers, text: "", bytes };
+  return { status, headers, text: bytes.toString() };
 }
 
 async function open(url: URL, init: NodeFetchInit): Promise<IncomingMessage | Response> {
@@ -162,14 +176,14 @@ function responseOf(message: IncomingMessage): Response {
   return new Response(body, { status, headers });
 }
 
-function readText(body: Readable): Promise<string | null> {
+function readBytes(body: Readable): Promise<Buffer | null> {
   return new Promise((resolve, reject) => {
     const chunks: Buffer[] = [];
     let bytes = 0;
     // The connection broke before this function was called.
     if (body.destroyed) reject(body.errored);
     body.on("error", reject);
-    body.on("end", () => resolve(Buffer.concat(chunks, bytes).toString("utf8")));
+    body.on("end", () => resolve(Buffer.concat(chunks, bytes)));
     body.on("data", (chunk: Buffer) => {
       chunks.push(chunk);
       bytes += chunk.length;

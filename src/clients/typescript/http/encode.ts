@@ -9,7 +9,7 @@ import { valueJson } from "../values/encoding.ts";
 import type { TimeInput } from "./types/common.ts";
 
 /** The fields that hold the application's data, which follows the rules of `JSON.stringify`. */
-const dataFields: ReadonlySet<string> = new Set([
+export const dataFields: ReadonlySet<string> = new Set([
   "payload",
   "result",
   "attributes",

@@ -32,8 +32,7 @@ export interface RequestSpec {
   readonly method: RequestMethod;
   /** The absolute path, including the query. */
   readonly path: string;
-  /** The JSON body, if any. */
-  readonly body?: string | undefined;
+  readonly body?: AttemptRequest["body"];
   readonly headers?: AttemptRequest["headers"];
   /**
    * Whether the request is safe to execute twice. If not, it fails with `unknown_outcome` instead

@@ -6,6 +6,7 @@
  * cluster lists as members, since a body can be as sensitive as the token.
  */
 
+import { binaryMediaType } from "../../../common/api/binary/format.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { parseRetryAfter } from "../../../common/base/retry-after.ts";
 import { describeThrown } from "../error-text.ts";
@@ -29,7 +30,7 @@ export type HttpAttempt =
       readonly status: number;
       readonly retryAfterMs: number;
       readonly etag: string | null;
-      /** The parsed body, or null if it was not JSON; or the stream that `isStream` asks for. */
+      /** The parsed body, the bytes of a binary one, or null; or the stream that `isStream` asks for. */
       readonly body: unknown;
       /** The base URL that responded if it is an endpoint or a member, otherwise "". */
       readonly base: string;
@@ -43,8 +44,8 @@ export interface AttemptRequest {
   readonly method: RequestMethod;
   /** The absolute path, including the query. */
   readonly path: string;
-  /** The JSON body, if any. */
-  readonly body?: string | undefined;
+  /** The body, if any: JSON, or bytes for a binary one. */
+  readonly body?: string | Uint8Array | undefined;
   /** Additional headers, with lowercase names. */
   readonly headers?: Readonly<Record<string, string>> | undefined;
   /** Deadline of the attempt, in monotonic ms. */
@@ -302,7 +303,8 @@ export class HttpSender {
     if (signal?.aborted) cancel();
     const headers: Record<string, string> = { "user-agent": userAgent, ...request.headers };
     if (token !== "") headers["authorization"] = `Bearer ${token}`;
-    if (body !== undefined) headers["content-type"] = "application/json";
+    if (body !== undefined)
+      headers["content-type"] = typeof body === "string" ? "application/json" : binaryMediaType;
     const init = { method, headers, body, timers, tls, signal: abort.signal };
     try {
       const response = await (direct?.send({ ...init, path: url.pathname + url.search }) ??
@@ -321,7 +323,7 @@ export class HttpSender {
             ? oversizedBody(url)
             : "stream" in response
               ? response.stream
-              : parseResponse(text),
+              : ("bytes" in response && response.bytes) || parseResponse(text),
       };
     } catch (thrown) {
       const cause = new Error(`${url.origin} did not respond${rootCauseOf(thrown)}`, {

@@ -2,6 +2,9 @@
  * The pipeline of calls on one single-shard queue. Calls of one tick share a request. One request with
  * writes is in flight at a time, and carries the session's id and a sequence number, so it can be
  * repeated through failovers while each transaction takes effect once and in order.
+ *
+ * Many writes are sent in halves, and the results of one half are delivered after the other has left. The
+ * application and the server then work at the same time.
  */
 
 import type {
@@ -17,6 +20,7 @@ import { clientClosed, QuorumQError } from "../errors.ts";
 import { jsonOfFields, operationPath, randomHex } from "../http/encode.ts";
 import type { HttpRequester } from "../http/request.ts";
 import type { QueueClaim, Transaction } from "../http/types/transactions.ts";
+import { jsonFormat, type Serialized, type SessionFormat } from "./format.ts";
 
 interface Pending<Value> {
   resolve(value: Value): void;
@@ -26,7 +30,7 @@ interface Pending<Value> {
 /** A transaction or a claim. */
 interface Write extends Pending<never> {
   /** A claim is serialized when its request is built. */
-  readonly json: string | (() => string);
+  readonly part: Serialized | (() => Serialized);
   /** What it counts toward `constants.transactionOperations`. */
   readonly operations: number;
 }
@@ -47,6 +51,10 @@ class CallQueue<Call> {
 
   get first(): Call | undefined {
     return this.calls[this.head];
+  }
+
+  get length(): number {
+    return this.calls.length - this.head;
   }
 
   push(call: Call): void {
@@ -72,12 +80,15 @@ export class QueueSession {
   private readonly http: HttpRequester;
   private readonly queue: string;
   private readonly declaration: DeclareQueueRequest | undefined;
+  private readonly format: SessionFormat;
   private readonly id: string;
   private readonly writes = new CallQueue<Write>();
   private readonly reads = new CallQueue<Read>();
   private sequence = 0;
   private submittedWrites = 0;
   private finishedWrites = 0;
+  /** The results that wait until the next request has left. */
+  private undelivered: { readonly count: number; readonly done: Promise<void> } | null = null;
   private declared: Promise<unknown> | null = null;
   /** The server's wall time minus that of this process. */
   private offsetMs = 0;
@@ -85,7 +96,13 @@ export class QueueSession {
   private isClosed = false;
 
   /** @param declaration - if given, the queue is declared before it is first used */
-  constructor(http: HttpRequester, queue: string, declaration?: DeclareQueueRequest) {
+  constructor(
+    http: HttpRequester,
+    queue: string,
+    declaration?: DeclareQueueRequest,
+    format: SessionFormat = jsonFormat,
+  ) {
+    this.format = format;
     this.http = http;
     this.queue = queue;
     this.declaration = declaration;
@@ -98,10 +115,12 @@ export class QueueSession {
   }
 
   /** Runs a transaction. If it has no effect, the result has a `code`; the promise does not reject. */
-  async transact(transaction: Transaction): Promise<TransactionResultRecord> {
-    const { operations, conditions = [] } = transaction;
-    const count = Math.max(operations.length, conditions.length);
-    return this.transactJson(jsonOfFields(transaction), count);
+  transact(transaction: Transaction): Promise<TransactionResultRecord> {
+    return this.write(() => {
+      const { operations, conditions } = transaction;
+      const count = Math.max(operations.length, conditions?.length ?? 0, 1);
+      return [this.format.part(transaction), count];
+    });
   }
 
   /**
@@ -109,7 +128,7 @@ export class QueueSession {
    * @param operations - the number of its operations, or of its conditions if that is larger
    */
   transactJson(json: string, operations: number): Promise<TransactionResultRecord> {
-    return this.write(json, Math.max(operations, 1));
+    return this.write(() => [this.format.partOfJson(json), Math.max(operations, 1)]);
   }
 
   /**
@@ -117,7 +136,8 @@ export class QueueSession {
    * @param claim - a function is called when the request is built, and must not throw
    */
   claim(claim: QueueClaim | (() => QueueClaim)): Promise<QueueClaimRecord> {
-    return this.write(() => jsonOfFields(typeof claim === "function" ? claim() : claim), 0);
+    const part = () => this.format.part(typeof claim === "function" ? claim() : claim);
+    return this.write(() => [part, 0]);
   }
 
   /** Reads the counts and any number of tasks and values. It sees the session's earlier writes. */
@@ -141,10 +161,12 @@ export class QueueSession {
     return this.idle();
   }
 
-  private write<Value>(json: Write["json"], operations: number): Promise<Value> {
+  /** @param describe - what it throws rejects the call */
+  private write<Value>(describe: () => [Write["part"], operations: number]): Promise<Value> {
     return new Promise((resolve, reject) => {
       if (this.isClosed) throw clientClosed();
-      this.writes.push({ json, operations, resolve, reject });
+      const [part, operations] = describe();
+      this.writes.push({ part, operations, resolve, reject });
       this.submittedWrites++;
       this.schedule();
     });
@@ -171,28 +193,49 @@ export class QueueSession {
   }
 
   private async sendNextWrites(): Promise<void> {
-    let [operations, chars, claims] = [0, 0, 0];
-    const batch = this.writes.take((write) => {
-      operations += write.operations;
-      if (typeof write.json === "string") chars += write.json.length;
-      else claims++;
+    const half = Math.ceil((this.writes.length + (this.undelivered?.count ?? 0)) / 2);
+    const countMax = Math.max(half, constants.sessionOverlapWrites);
+    let [count, operations, size, claims] = [0, 0, 0, 0];
+    const batch = this.writes.take(({ part, operations: own }) => {
+      operations += own;
+      if (typeof part === "function") claims++;
+      else [count, size] = [count + 1, size + part.length];
       const isFull =
-        operations > constants.transactionOperations || chars > constants.sessionRequestChars;
-      return claims <= 1 && !isFull;
+        operations > constants.transactionOperations || size > constants.sessionRequestChars;
+      return claims <= 1 && count <= countMax && !isFull;
     });
     await bisectOnError(batch, (part) => this.sendWrites(part));
     this.finishedWrites += batch.length;
   }
 
   private async sendWrites(batch: readonly Write[]): Promise<void> {
-    const transactions = batch.filter(({ json }) => typeof json === "string");
-    const claim = batch.find(({ json }) => typeof json !== "string");
-    let body = `{"session":"${this.id}","sequence":${++this.sequence},`;
-    body += `"transactions":[${transactions.map(({ json }) => json).join()}]`;
-    body += typeof claim?.json === "function" ? `,"claim":${claim.json()}}` : "}";
-    const response = await this.post<TransactionResponseRecord>("transactions", body);
-    for (const [i, write] of transactions.entries()) write.resolve(response.results[i] as never);
-    claim?.resolve(response.claim as never);
+    const transactions = batch.filter(({ part }) => typeof part !== "function");
+    const claim = batch.find(({ part }) => typeof part === "function");
+    const earlier = this.undelivered;
+    let response: TransactionResponseRecord;
+    try {
+      const body = this.format.request({
+        session: this.id,
+        sequence: ++this.sequence,
+        transactions: transactions.map(({ part }) => part as Serialized),
+        claim: typeof claim?.part === "function" ? claim.part() : undefined,
+      });
+      response = await this.post("transactions", body, this.format.response);
+    } finally {
+      this.undelivered = null;
+      await earlier?.done;
+    }
+    const deliver = () => {
+      for (const [i, write] of transactions.entries()) write.resolve(response.results[i] as never);
+      claim?.resolve(response.claim as never);
+    };
+    if (this.writes.length < constants.sessionOverlapWrites) return deliver();
+    // The next request starts in the first of these turns.
+    const { timers } = this.http.effects;
+    const done = new Promise<void>((resolve) => timers.soon(() => timers.soon(resolve))).then(
+      deliver,
+    );
+    this.undelivered = { count: batch.length, done };
   }
 
   private sendNextReads(): Promise<void> {
@@ -229,7 +272,8 @@ export class QueueSession {
 
   private async post<Response extends { readonly nowMs: number }>(
     route: "transactions" | "read",
-    body: string,
+    body: Serialized,
+    decode = (response: unknown) => response as Response,
   ): Promise<Response> {
     const { http } = this;
     const path = operationPath(route === "read" ? "readQueue" : "runTransactions", [this.queue]);
@@ -243,12 +287,14 @@ export class QueueSession {
       return http.request(request, options);
     };
     const sentMs = http.clock.wallMs();
-    const response = (await send().catch((error: unknown) => {
-      const isUndeclared = error instanceof QuorumQError && error.field === "singleShard";
-      if (!isUndeclared || this.declared === null) throw error;
-      this.declared = null;
-      return send();
-    })) as Response;
+    const response = decode(
+      await send().catch((error: unknown) => {
+        const isUndeclared = error instanceof QuorumQError && error.field === "singleShard";
+        if (!isUndeclared || this.declared === null) throw error;
+        this.declared = null;
+        return send();
+      }),
+    );
     // The server has read its clock at some time during the request. An estimate that agrees with that
     // stays, so that a late response is not taken for a difference between the clocks.
     const [lowMs, highMs] = [response.nowMs - http.clock.wallMs(), response.nowMs - sentMs];

@@ -67,7 +67,7 @@ export interface BodyShape {
 }
 
 /** Enough for a cause of an exception of an operation of a transaction. */
-const nestedDepth = 8;
+export const nestedDepth = 8;
 
 /** Placeholder for a list or object where no field allows one. Every schema rejects it. */
 const notBuilt: unknown = Object.freeze({});

@@ -8,8 +8,10 @@ export const sharedTransactionConstants = {
   valueKeyBytes: 1 * KiB,
   /** How long the server keeps the results of a session's last request, in ms. */
   sessionMs: 300_000,
-  /** The JSON in one request of the SDK's sessions, unless it has a single transaction. */
+  /** The size of one request of the SDK's sessions, unless it has a single transaction. */
   sessionRequestChars: 512 * KiB,
+  /** The fewest writes that are worth a request of their own, so that client and server overlap. */
+  sessionOverlapWrites: 100,
   /** The objects in a request, such as transactions, operations, conditions and causes. */
   transactionBodyObjects: 32_000,
   /** How long each request of the SDK waits while it follows a log, in seconds. */

@@ -17,7 +17,12 @@ import {
   taskIdBytes,
   writeTaskId,
 } from "../../../common/base/task/id.ts";
-import { decodeMetadata, encodeMetadata, externalIdIn, hasTag } from "../../../common/base/task/metadata.ts";
+import {
+  decodeMetadata,
+  encodeMetadata,
+  externalIdIn,
+  hasTag,
+} from "../../../common/base/task/metadata.ts";
 import type { OwnerKind } from "../../../common/base/task/owner.ts";
 import { ownerIn } from "../../../common/base/task/owner.ts";
 import {

@@ -2,7 +2,9 @@
  * Reads request bodies. Those that arrive in several chunks share one memory budget, because a
  * flood of unfinished bodies could otherwise use any amount of memory.
  */
+
 import type { FastifyInstance, FastifyRequest } from "fastify";
+import { binaryMediaType } from "../../../common/api/binary/format.ts";
 import { ByteBudget } from "../../../common/base/byte-budget.ts";
 import { BufferPool, ByteCollector } from "../../../common/base/byte-collector.ts";
 import { constants, KiB } from "../../../common/base/constants/index.ts";
@@ -16,7 +18,7 @@ const blockBytes = 64 * KiB;
 const spareBlocks = 64;
 
 /**
- * Passes JSON bodies to their routes as bytes, because only the route knows which fields to parse.
+ * Passes bodies to their routes as bytes, because only the route knows which fields to parse.
  * @param partialBytes - the budget; at least the largest body that any route accepts
  */
 export function readBodies(
@@ -30,7 +32,7 @@ export function readBodies(
     budget: new ByteBudget(partialBytes),
   };
   app.removeAllContentTypeParsers();
-  app.addContentTypeParser("application/json", (request, _stream, done: Done) => {
+  const read = (request: FastifyRequest, _stream: unknown, done: Done) => {
     const { raw } = request;
     const contentLength = Number(raw.headers["content-length"]);
     // Most bodies are within every route's limit and have arrived, so they need no stream events.
@@ -38,7 +40,16 @@ export function readBodies(
     if (hasArrived && contentLength <= constants.httpEnvelopeBytes)
       done(null, withOwnMemory(raw.read() as Buffer));
     else new BodyReader(request, shared, done).read();
+  };
+  app.addContentTypeParser("application/json", read);
+  app.addContentTypeParser(binaryMediaType, (request, stream, done: Done) => {
+    if (Reflect.get(request.routeOptions.config, "acceptsBinary")) read(request, stream, done);
+    else done(new QueueError("unsupported_media_type", "Content-Type must be application/json"));
   });
+}
+
+export function hasBinaryBody(request: FastifyRequest): boolean {
+  return request.headers["content-type"] === binaryMediaType;
 }
 
 /** The resources that all bodies share. */

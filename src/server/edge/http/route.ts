@@ -66,6 +66,15 @@ export class JsonText {
   }
 }
 
+/** The response to a request with a binary body. */
+export class BinaryResponse {
+  readonly bytes: Buffer;
+
+  constructor(bytes: Buffer) {
+    this.bytes = bytes;
+  }
+}
+
 /** A request that has passed authentication and validation. */
 export interface HttpCall<Service = unknown, Body = unknown, Parameter extends string = never> {
   readonly context: HttpContext;
@@ -204,6 +213,9 @@ export interface RouteSpec<
   /** For a body whose lists and objects nest deeply: the fields that stay bytes, at any depth. */
   readonly nestedRawFields?: readonly string[];
 
+  /** Whether the body may be binary (common/api/binary/format.ts). It needs `nestedRawFields`. */
+  readonly acceptsBinary?: true;
+
   /** Whether an empty body is rejected. Default: true if the body has a required field. */
   readonly requiresBody?: boolean;
 
@@ -229,7 +241,11 @@ type Handler<Call, Format> =
       /** Returns the response body. Whatever it throws becomes an error response. */
       handle(
         call: Call,
-      ): Promise<Format extends object ? ResponseOf<Format> | JsonText : JsonText | undefined>;
+      ): Promise<
+        Format extends object
+          ? ResponseOf<Format> | JsonText | BinaryResponse
+          : JsonText | undefined
+      >;
     }
   | {
       /**

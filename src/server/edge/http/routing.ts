@@ -10,6 +10,8 @@ import type {
   FastifyRequest,
   preValidationHookHandler,
 } from "fastify";
+import { binaryMediaType } from "../../../common/api/binary/format.ts";
+import { BinaryReader } from "../../../common/api/binary/reader.ts";
 import type { BodyShape } from "../../../common/api/json/reader.ts";
 import { type Dialect, forDialect } from "../../../common/api/schemas/common.ts";
 import { toQueueError } from "../../../common/api/wire-errors.ts";
@@ -21,6 +23,7 @@ import type { RequiredRole, Scope } from "../../auth/authenticator.ts";
 import { missingShardsOf } from "../../router/shard-survey.ts";
 import { WriteTracker } from "../../router/write-tracker.ts";
 import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
+import { hasBinaryBody } from "./body.ts";
 import { withCodeqNames } from "./codeq/hooks.ts";
 import { codeqOperations, rootOperations } from "./codeq/operations.ts";
 import {
@@ -36,6 +39,7 @@ import {
 import { inSlices, serializeBody } from "./handler-tools.ts";
 import { authenticateLink, identityWithoutRoles } from "./links.ts";
 import {
+  BinaryResponse,
   type HttpCall,
   type HttpRoute,
   type HttpRouteGroup,
@@ -98,6 +102,7 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
     method,
     ...(body && {
       schema: { body: forDialect(body, dialect) },
+      config: { acceptsBinary: declared.acceptsBinary },
       bodyLimit: bodyLimitOf(route, local.options),
       preValidation: bodyParser(local, declared, body, dialect),
     }),
@@ -167,6 +172,10 @@ export async function handleCall(
     reply.code(call.route.response[0]);
     call.deps.router.scheduler.recordActivity(call.tenant);
     const body = (await handle?.(call)) as object | undefined;
+    if (body instanceof BinaryResponse) {
+      if (!isDisconnected(reply)) reply.header("content-type", binaryMediaType).send(body.bytes);
+      return;
+    }
     const isFinal = body === undefined || body instanceof JsonText;
     const json = isFinal ? body : await inSlices(call, serializeBody(namingMissing(call, body)));
     if (isDisconnected(reply)) return;
@@ -276,12 +285,14 @@ function bodyParser(
       request.body = {};
       return done();
     }
+    const binary =
+      route.acceptsBinary && hasBinaryBody(request) ? new BinaryReader(bytes, shape) : null;
     if (bytes.length <= parseSliceBytes) {
-      accept(request, reader.parse(bytes, shape));
+      accept(request, binary?.step(bytes.length) ?? reader.parse(bytes, shape));
       return done();
     }
     if (!tryHoldBody(context, request, reply, bytes.length)) throw tooManyBodies;
-    let parseNext: (() => Record<string, unknown> | null) | null = null;
+    let parseNext = binary && (() => binary.step(parseSliceBytes));
     const slice = (): boolean => {
       parseNext ??= reader.parseInSlices(bytes, shape, parseSliceBytes);
       const body = parseNext();

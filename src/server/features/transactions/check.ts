@@ -383,7 +383,8 @@ export class TransactionCheck {
     const before = this.records.get(blockKey) ?? storedRecords(this.state, block as TaskBlock);
     const update = { payload: payload ?? undefined, attributes: attributes ?? undefined };
     const after = updatedRecords(before, offset, update);
-    if (after && this.grownBytes !== null) this.grownBytes += Math.max(0, after.length - before.length);
+    if (after && this.grownBytes !== null)
+      this.grownBytes += Math.max(0, after.length - before.length);
     if (after === null || (this.grownBytes ?? 0) > constants.blockBytes) {
       const text = `the attributes would exceed ${constants.attributesBytes} bytes, or the task's block its size`;
       return rejection("payload_too_large", text);

@@ -1,5 +1,5 @@
 /** Executes the operations of a transaction that has passed its check (check.ts). */
-import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
+
 import { externalIdIn } from "../../../common/base/task/metadata.ts";
 import { decodeProgressReport } from "../../../common/base/task/progress.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
@@ -11,6 +11,7 @@ import { col, type TaskBlock, taskState } from "../../../engine/queue/state/bloc
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { appendLog } from "../../../engine/queue/state/task-history.ts";
+import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import {
   enqueueTasks,
   moveTask,

@@ -3,6 +3,7 @@ import { transactionsModule } from "./commands.ts";
 import { eventLogModule } from "./event-commands.ts";
 import { claimableQuery, eventLogQuery } from "./event-queries.ts";
 import { eventLogRoutes } from "./event-routes.ts";
+import { grantQuery } from "./grant-queries.ts";
 import { isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
 import { transactionRoutes } from "./routes.ts";
 import { sectionsModule } from "./section-module.ts";
@@ -27,6 +28,7 @@ export const transactionsFeature: Feature<TransactionService> = {
     valuesQuery,
     valuePageQuery,
     queueTasksQuery,
+    grantQuery,
   ],
   checkQueueSettings: checkSingleShard,
   createService: (context) => new TransactionService(context),

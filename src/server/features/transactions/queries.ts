@@ -7,7 +7,7 @@ import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
 import { formatTaskAt, type TaskAddress } from "../../../common/base/task/id.ts";
-import { externalIdIn, withItem } from "../../../common/base/task/metadata.ts";
+import { withItem } from "../../../common/base/task/metadata.ts";
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import { type Query, runQuery, type ShardData } from "../../../engine/shard/queries/query.ts";
 import {
@@ -107,12 +107,7 @@ function serializeTask(task: TaskRead & { readonly id: string }, view: TaskDetai
   if (view === "ids") return serializer.write(task, "", "");
   const { result } = splitResult(task.result?.result ?? null);
   const more = result !== null && result.length > 0 ? `,${serializer.resultValue(result)}` : "";
-  // Only HTTP requests, which were validated, create or update a task with an external id.
-  const isJson = externalIdIn(task.metadata) !== "";
-  const payload = isJson
-    ? `"payload":${task.payload.toString()}`
-    : serializer.payload(task.payload);
-  return serializer.write(task, payload, more);
+  return serializer.write(task, serializer.payload(task.payload), more);
 }
 
 function* serializeTasks(

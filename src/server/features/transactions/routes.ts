@@ -1,18 +1,21 @@
 /** HTTP routes that declare, change and read a single-shard queue. */
 
 import type Type from "typebox";
+import { writeGrantHead } from "../../../common/api/binary/grant.ts";
 import { queueSettingsSchema } from "../../../common/api/schemas/queues.ts";
 import { itemErrorJson } from "../../../common/api/wire-errors.ts";
+import { ByteWriter } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { formatTaskAt } from "../../../common/base/task/id.ts";
 import { pickQueueSettings } from "../../../common/base/task/queue-settings.ts";
+import { hasBinaryBody } from "../../edge/http/body.ts";
 import { originOfRequest } from "../../edge/http/context.ts";
 import { requestedQueue } from "../../edge/http/fields.ts";
 import { audited, holdResponse, inSlices } from "../../edge/http/handler-tools.ts";
 import { editQueueSettings } from "../../edge/http/queue-settings.ts";
-import { JsonText } from "../../edge/http/route.ts";
+import { BinaryResponse, JsonText } from "../../edge/http/route.ts";
 import { settingsResponse } from "../../edge/http/routes/queues.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { anyQueueUser, identityIn, nameOf, type QueueCall, queueRoute } from "./calls.ts";
@@ -48,6 +51,7 @@ export const transactionRoutes = [
     body: transactionsBody,
     item: transactionBody,
     nestedRawFields: ["payload", "result", "eventData", "data"],
+    acceptsBinary: true,
     example: {
       transactions: [
         {
@@ -117,16 +121,30 @@ async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBo
   const worker = claim && { tenant: name.tenant, queues: [name.queue], workerId: claim.workerId };
   // The claim does not wait, so the worker counts as connected from now on for a while.
   if (worker) call.deps.workers.claimStarted(worker, () => originOfRequest(call.request))(false);
-  const request = { ...name, session, sequence, transactions, claim };
+  const isBinary = hasBinaryBody(call.request);
+  const request = { ...name, session, sequence, transactions, claim, isBinary };
   const response = await call.service.submit(request);
   const claimed = denial ?? response.claim;
+  const workerId = claim?.workerId ?? "";
   let json = `{"nowMs":${response.nowMs},"results":[${response.results.join()}]`;
+  let grant: Buffer | null = null;
   if (claimed instanceof QueueError)
     json += `,"claim":{"tasks":[],${itemErrorJson(claimed, {}).slice(1)}`;
-  else if (claimed) json += `,"claim":${claimJson(call, claimed, claim?.workerId ?? "")}`;
+  else if (claimed) {
+    json += `,"claim":${claimJson(call, claimed, workerId)}`;
+    if (typeof claimed.serialized !== "string") grant = claimed.serialized;
+  }
+  json += "}";
   // Other responses to writes are small, and never dropped. A session repeats this one.
-  if (claim) holdResponse(call, json.length);
-  return new JsonText(`${json}}`);
+  if (claim) holdResponse(call, json.length + (grant?.length ?? 0));
+  if (!isBinary) return new JsonText(json);
+  const out = new ByteWriter(json.length + (grant?.length ?? 0) + 1024);
+  out.utf8(json);
+  if (grant) {
+    writeGrantHead(out, { ...name, workerId });
+    out.bytes(grant);
+  }
+  return new BinaryResponse(out.finish());
 }
 
 /** @throws QueueError invalid_argument if there are too many operations or conditions */
@@ -152,9 +170,9 @@ function* convertAll(
   return transactions;
 }
 
-/** Serializes the result of a claim, and records where its worker is. */
+/** Serializes the result of a claim except for a grant, and records where its worker is. */
 function claimJson(call: QueueCall, claimed: ClaimedInQueue, workerId: string): string {
-  const { tasks, texts, leaseToken, json } = claimed;
+  const { tasks, serialized, leaseToken, json } = claimed;
   const { deps, tenant } = call;
   const origin = originOfRequest(call.request);
   const shard = call.service.shards.shardOf(tenant, requestedQueue(call));
@@ -162,8 +180,9 @@ function claimJson(call: QueueCall, claimed: ClaimedInQueue, workerId: string): 
     const id = formatTaskAt(task, { shard, shards: deps.router.shardCount });
     deps.holders.record({ tenant, id, leaseToken, workerId }, origin);
   }
-  const token = texts.length > 0 ? `,"leaseToken":"${leaseToken}"` : "";
-  return `{"tasks":[${texts.join()}]${token}${json === "{}" ? "" : ","}${json.slice(1)}`;
+  const texts = typeof serialized === "string" ? serialized : "";
+  const token = serialized.length > 0 ? `,"leaseToken":"${leaseToken}"` : "";
+  return `{"tasks":[${texts}]${token}${json === "{}" ? "" : ","}${json.slice(1)}`;
 }
 
 async function read(call: QueueCall<Type.Static<typeof queueReadBody>>) {

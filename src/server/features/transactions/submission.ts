@@ -2,6 +2,7 @@
 
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import type { Query } from "../../../engine/shard/queries/query.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
 import type { FeatureContext } from "../feature.ts";
 import type {
@@ -11,6 +12,7 @@ import type {
   TransactCommand,
 } from "./commands.ts";
 import { transactionConstants } from "./constants.ts";
+import { grantQuery } from "./grant-queries.ts";
 import { type LoggedTransaction, rejectedTransaction } from "./operations.ts";
 import { queueTasksQuery } from "./queries.ts";
 import type { RequestPart, StoredClaim } from "./sessions.ts";
@@ -25,11 +27,13 @@ import {
 export interface QueueRequest extends Omit<RequestPart, "position"> {
   readonly transactions: readonly LoggedTransaction[];
   readonly claim: LoggedClaim | null;
+  /** Whether the claimed tasks are returned as a grant. */
+  readonly isBinary?: boolean;
 }
 
 export interface ClaimedInQueue extends StoredClaim {
-  /** The JSON of the tasks whose leases are still held. */
-  readonly texts: readonly string[];
+  /** The tasks whose leases are still held: a grant without its head, or JSON separated by commas. */
+  readonly serialized: Buffer | string;
 }
 
 export interface QueueResponse {
@@ -233,14 +237,20 @@ export class Submission {
     const { tenant, queue } = this.request;
     const demand = { tenant, queues: [queue], count };
     this.router.demand.record(demand, addresses.length === 0 ? "missed" : "arrived");
-    if (addresses.length === 0) return this.claimError ?? { ...outcome, texts: [] };
+    if (addresses.length === 0) return this.claimError ?? { ...outcome, serialized: "" };
     if (hasEffect(result)) this.observe(this.router.metrics.claim, addresses.length);
-    const { shards } = this.context;
     const args = { tenant, queue, addresses, view: "full", leaseToken } as const;
-    const texts = await (this.isClaimLocal
-      ? shards.queryStale(this.shard, queueTasksQuery, args)
-      : shards.query(this.shard, queueTasksQuery, args));
-    return { ...outcome, texts: texts.filter((text) => text !== null) };
+    if (this.request.isBinary) return { ...outcome, serialized: await this.read(grantQuery, args) };
+    const texts = await this.read(queueTasksQuery, args);
+    return { ...outcome, serialized: texts.filter((text) => text !== null).join() };
+  }
+
+  /** Runs a query that must see the claim. */
+  private read<Args, Result>(query: Query<Args, Result>, args: NoInfer<Args>): Promise<Result> {
+    const { shards } = this.context;
+    return this.isClaimLocal
+      ? shards.queryStale(this.shard, query, args)
+      : shards.query(this.shard, query, args);
   }
 
   private observe({ tasks, seconds }: ShardRouter["metrics"]["claim"], count: number): void {
