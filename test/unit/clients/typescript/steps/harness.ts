@@ -69,7 +69,7 @@ export async function startTask<Result>(
   const send: TestServerLink["send"] = (request) => {
     if (request.path.endsWith("/output")) return interceptOutput(() => link.send(request));
     if (request.path !== "/v1/tasks/steps") return link.send(request);
-    const { items } = JSON.parse(request.body ?? "");
+    const { items } = JSON.parse(`${request.body}`);
     requests.push(items);
     return intercept(items, () => link.send(request));
   };

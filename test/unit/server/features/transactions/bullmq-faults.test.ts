@@ -1,4 +1,5 @@
 /** The BullMQ backend, against a real node over a link that rejects or delays chosen requests. */
+import { jsonOfBody } from "./bodies.ts";
 import { deepEqual, equal, match, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { type BullOptions, QueueBackend } from "../../../../../src/clients/bullmq/backend.ts";
@@ -29,7 +30,7 @@ async function start(t: TestContext) {
   return { client: server.client, link, open };
 }
 
-const has = (request: Request, text: string) => `${request.body}`.includes(text);
+const has = (request: Request, text: string) => jsonOfBody(request.body).includes(text);
 
 test("a job is not failed because its completion was interrupted", async (t) => {
   const { link, open } = await start(t);
