@@ -30,10 +30,11 @@ async function start(t: TestContext) {
   t.after(server.close);
   await server.client.queues.declare("q", { eventLogSize: 100, requeueExpiredLeases: true });
   const link = testServerEffects().get(server.url)?.testServer as TestServerLink;
-  const hooks = { afterResponse: (_body: string): void => undefined };
+  const hooks = { requests: 0, afterResponse: (_body?: string | Uint8Array): void => undefined };
   const send: TestServerLink["send"] = async (request) => {
+    hooks.requests++;
     const response = await link.send(request);
-    hooks.afterResponse(jsonOfBody(request.body));
+    hooks.afterResponse(request.body);
     return response;
   };
   const effects = { ...createClientEffects(), testServer: { ...link, send } };
@@ -164,14 +165,18 @@ test("half of many writes is in flight while the other's results are delivered, 
   const counts: unknown[] = [];
   const sent: number[] = [];
   hooks.afterResponse = (body) => {
-    if (sent.push(JSON.parse(body).transactions.length) === 2) throw new Error("reset");
+    if (sent.push(JSON.parse(jsonOfBody(body)).transactions.length) === 2) throw new Error("reset");
   };
+  let requestsAtFirstResult = 0;
   for (let i = 0; i < 2 * half; i++) {
     const call = binary.transact(alone({ op: "increment", key: "n", by: 1 }));
-    void call.then(({ outputs }) => counts.push(outputs?.[0]?.count));
+    void call.then(({ outputs }) => {
+ requestsAtFirstResult ||= hooks.requests;
+ counts.push(outputs?.[0]?.count);
+});
   }
   await binary.close();
-  deepEqual(sent, [half, half, half]);
+  deepEqual([sent, requestsAtFirstResult], [[half, half, half], 2]);
   deepEqual(
     counts,
     Array.from({ length: 2 * half }, (_, i) => i + 1),
