@@ -55,7 +55,12 @@ export class VirtualNode {
       if (route in fixedResponses) return respond(200, fixedResponses[route]);
       signal.throwIfAborted();
       const query = Object.fromEntries(searchParams);
-      const exchange = this.product.send({ route, params, query, body: body && JSON.parse(`${body}`) });
+      const exchange = this.product.send({
+        route,
+        params,
+        query,
+        body: body && JSON.parse(`${body}`),
+      });
       const disconnect = () => {
         exchange.disconnect();
         reject(new Error("aborted"));

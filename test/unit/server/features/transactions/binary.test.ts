@@ -93,9 +93,12 @@ test("only a payload is opaque, and no response embeds one that is not JSON", as
   const broken = new JsonDocument('{},"state":"x"');
   const finished = { state: "completed", result: broken };
   const neighbor = binary.transact(alone(create("a", { payload: broken })));
-  const calls = [{ attributes: broken }, { eventData: broken }, { finished }, { key: "\ud800" }].map(
-    (fields) => binary.transact(alone(create("b", fields))),
-  );
+  const calls = [
+    { attributes: broken },
+    { eventData: broken },
+    { finished },
+    { key: "\ud800" },
+  ].map((fields) => binary.transact(alone(create("b", fields))));
   await Promise.all(calls.map((call) => rejects(call, { code: "invalid_argument" })));
   deepEqual(await neighbor, {});
   const [task] = (await json.read({ tasks: [{ externalId: "a" }] })).tasks;
@@ -171,9 +174,9 @@ test("half of many writes is in flight while the other's results are delivered, 
   for (let i = 0; i < 2 * half; i++) {
     const call = binary.transact(alone({ op: "increment", key: "n", by: 1 }));
     void call.then(({ outputs }) => {
- requestsAtFirstResult ||= hooks.requests;
- counts.push(outputs?.[0]?.count);
-});
+      requestsAtFirstResult ||= hooks.requests;
+      counts.push(outputs?.[0]?.count);
+    });
   }
   await binary.close();
   deepEqual([sent, requestsAtFirstResult], [[half, half, half], 2]);

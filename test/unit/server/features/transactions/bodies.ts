@@ -3,7 +3,12 @@ import { BinaryReader } from "../../../../../src/common/api/binary/reader.ts";
 import type { RawJson } from "../../../../../src/common/api/json/reader.ts";
 
 const nestedRawFields = new Set(["payload", "result", "eventData", "data"]);
-export const shape = { fields: nestedRawFields, rawField: null, nestedRawFields, keepUnknown: true };
+export const shape = {
+  fields: nestedRawFields,
+  rawField: null,
+  nestedRawFields,
+  keepUnknown: true,
+};
 
 export function jsonOfBody(body: string | Uint8Array | undefined): string {
   if (typeof body !== "object") return body ?? "";

@@ -1,5 +1,5 @@
 /** The BullMQ backend, against a real node over a link that rejects or delays chosen requests. */
-import { jsonOfBody } from "./bodies.ts";
+
 import { deepEqual, equal, match, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { type BullOptions, QueueBackend } from "../../../../../src/clients/bullmq/backend.ts";
@@ -12,6 +12,7 @@ import { QueueError } from "../../../../../src/common/base/errors.ts";
 import { transactionsModule } from "../../../../../src/server/features/transactions/commands.ts";
 import { Overdrafts } from "../../../../../src/server/router/overdrafts.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";
+import { jsonOfBody } from "./bodies.ts";
 
 type TransactCommand = Parameters<(typeof transactionsModule.commands)[0]["apply"]>[1];
 type Request = Parameters<TestServerLink["send"]>[0];
