@@ -45,6 +45,8 @@ test("a refusal names BullMQ's option, and the setting that raises its bound", a
   const add = (options: JobsOptions) => queue.add("job", {}, options);
   await add({});
   const job = await next();
+  const deep = JSON.parse("[".repeat(70) + "]".repeat(70));
+  await queue.add("job", deep, { delay: 3_600_000 });
   const raised = String.raw`.* limits\.payloadBytes raises`;
   const refusals: [() => Promise<unknown>, string][] = [
     [() => add({ jobId: long }), "jobId must .* counts as three"],
@@ -55,7 +57,7 @@ test("a refusal names BullMQ's option, and the setting that raises its bound", a
     [() => queue.add("x".repeat(70_000), {}), "name is larger"],
     [() => queue.add("job", large), `data is larger${raised}`],
     [() => queue.add("job", large.repeat(20)), `data is larger${raised}`],
-    [() => queue.add("job", JSON.parse("[".repeat(70) + "]".repeat(70))), "data.* nested"],
+    [() => job.moveToCompleted(deep, "token"), ".*the return value.* nested"],
     [() => queue.addBulk([{ name: "job", data: large }]), `addBulk .*: data is larger${raised}`],
     [() => queue.upsertJobScheduler(long, { every: 1000 }), "jobSchedulerId must "],
     [() => queue.upsertJobScheduler("s", { every: 1000 }, { data: large }), `data is${raised}`],
