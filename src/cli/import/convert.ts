@@ -1,14 +1,16 @@
 /** Converts what BullMQ 5 and 6 store in Redis to the records of the `quorumq/bullmq` backend. */
+
 import { createHash } from "node:crypto";
 import {
   type JobOptions,
   type JobPlacement,
   type JobRecord,
-  type SchedulerRecord,
+  operationJson,
   schedulerJobId,
   storedTracesOf,
   toVisibleAscii,
 } from "../../clients/bullmq/job-codec.ts";
+import { repeatOperation, type SchedulerRecord } from "../../clients/bullmq/scheduler-codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { taskFields } from "../../common/base/task/fields.ts";
 import { type JobCounts, type RedisEntry, type RedisHash, scoresPerMs } from "./source.ts";
@@ -85,7 +87,7 @@ export function convertEntry(entry: RedisEntry): ImportItem {
   );
 }
 
-/** Early versions choose the id only when they add the job. The backend then sets its timestamp. */
+/** Early versions choose the id only when they add the job. Its timestamp is set then. */
 function deferredJobOf({ id, deduplicationNext: fields }: RedisEntry): JobRecord | undefined {
   if (fields === undefined) return undefined;
   const { jid = `redis:${id}-next`, name = "", data, opts = "{}" } = fields;
@@ -140,6 +142,18 @@ function withScheduler(item: ImportItem, stored: StoredOptions): ImportItem {
   return { ...item, ...convertRepeatable(item.job, stored, id, Number(next)) };
 }
 
+/** Returns the operation that stores an item's scheduler, if it has one. It follows that of the job. */
+export function schedulerOperationsOf({ job, scheduler }: ImportItem): string[] {
+  if (scheduler === undefined) return [];
+  const { id, record } = scheduler;
+  const { name, data, opts = "{}", ic, ...timing } = record.fields;
+  const numbers = Object.entries(timing).map(([key, text]) => [key, parsed(text) ?? text]);
+  const repeat = { ...Object.fromEntries(numbers), count: Number(ic ?? 1) };
+  const options = job?.opts ?? { ...publicOptions((parsed(opts) ?? {}) as StoredOptions), repeat };
+  // A repeatable job that has no pending job has lost its data, and has ended in Redis too.
+  return [operationJson(repeatOperation(id, record, options, ic !== undefined))];
+}
+
 /**
  * Turns a repeatable job into a job scheduler. Its template is its pending job, because Redis has the
  * data and the options nowhere else.
@@ -152,6 +166,7 @@ function convertRepeatable(job: JobRecord, stored: StoredOptions, key: string, s
   const next = slot + (Number(offset) || 0);
   const repeat = {
     ...rest,
+    count: Number(rest["count"] ?? 1),
     pattern: rest["pattern"] ?? cron,
     startDate: timeOf(rest["startDate"]),
     endDate: timeOf(rest["endDate"]),

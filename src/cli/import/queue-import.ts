@@ -237,15 +237,9 @@ export class QueueImport {
   private async countJobs(): Promise<JobCounts> {
     const { ready, ranked, delayed, leased, failed, completed } = (await this.session.read())
       .counts;
-    let schedulers = 0;
-    let cursor: string | undefined;
     const queue = queueNameOf(this.source.name, this.source.prefix);
-    do {
-      const query = { prefix: valueKeys.scheduler(""), cursor };
-      const page = await this.context.http.call("listValues", [queue], { fields: query });
-      schedulers += page.values.length;
-      cursor = page.cursor;
-    } while (cursor !== undefined);
+    const fields = { limit: 1 };
+    const { count: schedulers } = await this.context.http.call("listRepeats", [queue], { fields });
     const waiting = ready - ranked;
     return { waiting, prioritized: ranked, delayed, active: leased, failed, completed, schedulers };
   }

@@ -2,9 +2,10 @@
 
 import {
   createOperationJson,
+  deferOperation,
   jobIdOf,
   putDeduplicationKey,
-  putScheduler,
+  operationJson,
   referenceOf,
   toVisibleAscii,
   valueKeys,
@@ -21,6 +22,7 @@ import {
   type ImportItem,
   keptLogLines,
   reasonOfRejection,
+  schedulerOperationsOf,
 } from "./convert.ts";
 import { errorOfTransaction, type ImportLedger, type LedgerState, markerKeys } from "./ledger.ts";
 import type { QueueTally } from "./report.ts";
@@ -190,9 +192,10 @@ export class BatchWriter {
   }
 
   private createOperations(item: ImportItem, id: string): string[] {
-    const { entry, job, placement, next, scheduler } = item;
-    const more: object[] = scheduler ? [putScheduler(scheduler.id, scheduler.record)] : [];
-    if (job === undefined) return more.map((operation) => JSON.stringify(operation));
+    const { entry, job, placement, next } = item;
+    const later = schedulerOperationsOf(item);
+    if (job === undefined) return later;
+    const more: object[] = [];
     const { logs, deduplicationTtlMs: ttlMs } = entry;
     if (logs) more.push({ op: "log", externalId: toVisibleAscii(id), lines: keptLogLines(logs) });
     const held = ttlMs === undefined || ttlMs === 0 ? undefined : job.deduplicationId;
@@ -201,11 +204,11 @@ export class BatchWriter {
     }
     const nextKey = valueKeys.deduplicationNext(job.deduplicationId ?? "");
     if (next && !this.values.has(nextKey)) {
-      const value = JSON.stringify({ ...next, id: importedIdOf(next.id, this.ledger.state) });
-      more.push({ op: "put", key: nextKey, value });
+      const deferred = { ...next, id: importedIdOf(next.id, this.ledger.state) };
+      later.push(operationJson(deferOperation(deferred)));
     }
     const create = createOperationJson(id === job.id ? job : { ...job, id }, placement);
-    return [create, ...more.map((operation) => JSON.stringify(operation))];
+    return [create, ...more.map((operation) => JSON.stringify(operation)), ...later];
   }
 
   private async commit(planned: readonly PlannedEntry[]): Promise<TransactionResultRecord> {

@@ -484,6 +484,10 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
 
   // Job schedulers
 
+  private get hasStrategy(): boolean {
+    return this.options.settings?.repeatStrategy !== undefined;
+  }
+
   addJobScheduler(
     id: string,
     nextMillis: number,
@@ -492,7 +496,15 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     repeat: Bull.RepeatableOptions,
     jobOptions: Bull.JobsOptions,
   ) {
-    const input = { id, nextMillis, templateData, templateOptions, repeat, jobOptions };
+    const input = {
+      id,
+      nextMillis,
+      templateData,
+      templateOptions,
+      repeat,
+      jobOptions,
+      hasStrategy: this.hasStrategy,
+    };
     return this.schedulerChanges.run(id, () => schedulers.upsertScheduler(this.connection, input));
   }
 
@@ -503,7 +515,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     jobOptions: Bull.JobsOptions,
     producerId?: string,
   ) {
-    const input = { id, nextMillis, jobOptions };
+    const input = { id, nextMillis, jobOptions, hasStrategy: this.hasStrategy };
     return schedulers
       .advanceScheduler(this.connection, input, producerId)
       .catch((error: unknown) => {
@@ -538,8 +550,8 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     return schedulers.listSchedulers(this.connection, { start, end, asc });
   }
 
-  async getJobSchedulersCount(): Promise<number> {
-    return (await this.connection.listValues(valueKeys.scheduler(""))).length;
+  getJobSchedulersCount(): Promise<number> {
+    return schedulers.countSchedulers(this.connection);
   }
 
   // Events

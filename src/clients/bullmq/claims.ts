@@ -2,19 +2,15 @@
  * Fetches jobs for a `Worker`. BullMQ asks for one job at a time. All requests of one round trip share
  * a claim, and one from the worker's main loop also claims for its other free slots.
  */
+
 import type { WorkerOptions } from "bullmq";
 import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../common/base/effects.ts";
 import type { QueueClaim } from "../typescript/http/types/transactions.ts";
-import {
-  type Connection,
-  inSameState,
-  isClockFaked,
-  unchanged,
-  waitSecondsOf,
-} from "./connection.ts";
+import { type Connection, isClockFaked, unchanged, waitSecondsOf } from "./connection.ts";
 import { connectionClosed, errorOfResult } from "./errors.ts";
+import { promotion } from "./job-changes.ts";
 import {
   attributesOf,
   dueAtOf,
@@ -314,11 +310,7 @@ export class JobClaims {
       const isDue = (task: QueueTaskRecord) =>
         task.runAt !== undefined && dueAtOf(task) <= Date.now();
       const due = page.filter(isDue).sort((a, b) => dueAtOf(a) - dueAtOf(b));
-      const promote = (task: QueueTaskRecord) =>
-        connection.attempt({
-          conditions: [inSameState(jobIdOf(task), task)],
-          operations: [{ op: "reschedule", id: task.id }],
-        });
+      const promote = (task: QueueTaskRecord) => connection.attempt(promotion(jobIdOf(task)));
       await Promise.all(due.map(promote));
     }
   }

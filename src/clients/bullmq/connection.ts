@@ -187,7 +187,10 @@ export function unchanged(key: string, value: QueueValueRecord | null | undefine
 }
 
 /** The condition that a job is still in the state in which it was read. */
-export function inSameState(jobId: string, task: QueueTaskRecord | null | undefined) {
+export function inSameState(
+  jobId: string,
+  task: Pick<QueueTaskRecord, "state"> | null | undefined,
+) {
   return { ...referenceOf(jobId), states: [task?.state ?? "absent"] } as const;
 }
 

@@ -1,16 +1,19 @@
 /**
  * BullMQ's deduplication. A value maps each deduplication id to the job that holds it, and every
- * change is a transaction on the condition that the value and that job are as they were read.
+ * change is a transaction on the condition that the value and that job are as they were read. The server
+ * releases the value when the job ends, and then adds the job that `keepLastIfActive` has deferred.
  */
 import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generated/types.ts";
-import type { Transaction, TransactionOperation } from "../typescript/http/types/transactions.ts";
+import type { Transaction } from "../typescript/http/types/transactions.ts";
 import { type Connection, inSameState, type RawTransaction, unchanged } from "./connection.ts";
 import { errorOfResult } from "./errors.ts";
 import { publish } from "./events.ts";
 import {
   createOperationJson,
   type DeduplicationOptions,
+  deferOperation,
   delayFieldsOf,
+  isDelayedOrDue,
   isFinishedJob,
   type JobRecord,
   placementOf,
@@ -35,7 +38,7 @@ async function readHolder(connection: Connection, id: string): Promise<Holder> {
   return { key, task: key && (await connection.readTask(key.value)) };
 }
 
-/** Native workers and operators finish and remove jobs without deleting their keys. */
+/** The server deletes a key with the end of its job, but a key may also name a job that has not held it. */
 function isHeld(holder: Holder): holder is Holder & { readonly key: QueueValueRecord } {
   const { key, task } = holder;
   return key !== null && (key.ttlMs !== undefined || (task !== null && !isFinishedJob(task)));
@@ -88,16 +91,17 @@ function planAdd(
   }
   const jobId = holder.key.value;
   const state = holder.task?.state;
-  if (options.replace && state === "delayed") {
+  if (options.replace && isDelayedOrDue(holder.task)) {
     const keepsTtl = !keepLastIfActive && !extend && ttl > 0;
     const put = keepsTtl
       ? ({ op: "put", key: holder.key.key, value: job.id, keepTtl: true } as const)
       : hold(options, job.id);
     const remove = { op: "remove", ...referenceOf(jobId) } as const;
-    return { operations: [remove, event(job.id, jobId), dropNext, put, create()], jobId: job.id };
+    // The key changes first, because the removal of its holder would delete it with its `ttl`.
+    return { operations: [put, remove, event(job.id, jobId), dropNext, create()], jobId: job.id };
   }
   if (keepLastIfActive && state === "leased") {
-    const next = { op: "put", key: dropNext.key, value: JSON.stringify(job) } as const;
+    const next = deferOperation(job);
     return { operations: [next, putDeduplicationKey(id, jobId), event(jobId, job.id)], jobId };
   }
   // Redis has no event for a job that cannot be replaced, but the conditions must still be checked.
@@ -105,7 +109,8 @@ function planAdd(
   const operations = [event(jobId, job.id)];
   if (extend && ttl > 0) operations.push(hold(options, jobId));
   // A job that its ordered group holds back has no due time.
-  if (options.reschedule && state === "delayed" && holder.task?.runAt !== undefined) {
+  const isHeldBack = state === "delayed" && holder.task?.runAt === undefined;
+  if (options.reschedule && isDelayedOrDue(holder.task) && !isHeldBack) {
     const delay = job.opts.delay ?? 0;
     const { placement, attributes } = delayFieldsOf(job.timestamp, delay, clockOffsetMs);
     const reference = referenceOf(jobId);
@@ -117,36 +122,6 @@ function planAdd(
 
 function hold({ id, ttl, keepLastIfActive }: DeduplicationOptions, jobId: string) {
   return putDeduplicationKey(id, jobId, keepLastIfActive ? 0 : ttl);
-}
-
-/**
- * Returns what must happen together with the end of a job that has a deduplication id: the id is
- * freed unless it has a `ttl`, and a job that `keepLastIfActive` has deferred is added.
- */
-export async function planFinish(
-  connection: Connection,
-  id: string,
-  jobId: string,
-): Promise<RawTransaction> {
-  const keys = [valueKeys.deduplication(id), valueKeys.deduplicationNext(id)] as const;
-  const [key, next] = (await connection.session.read({ keys })).values;
-  const conditions: NonNullable<Transaction["conditions"]>[number][] = [unchanged(keys[1], next)];
-  const operations: (TransactionOperation | string)[] = [];
-  if (key?.value === jobId && key.ttlMs === undefined) {
-    conditions.push(unchanged(keys[0], key));
-    operations.push({ op: "delete", key: keys[0] });
-  }
-  if (next) {
-    const job: JobRecord = { ...JSON.parse(next.value), timestamp: Date.now() };
-    const existing = await connection.readTask(job.id);
-    conditions.push(inSameState(job.id, existing));
-    operations.push({ op: "delete", key: keys[1] });
-    if (existing === null) {
-      operations.push(hold(job.opts.deduplication ?? { id }, job.id));
-      operations.push(createOperationJson(job, placementOf(job, connection.clockOffsetMs)));
-    }
-  }
-  return { conditions, operations };
 }
 
 /** Frees a deduplication id, with or without a `ttl`, if the job that holds it has been removed. */

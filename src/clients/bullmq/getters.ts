@@ -7,7 +7,8 @@ import type {
 } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { type Connection, rangeOf, sliceRange } from "./connection.ts";
-import { jobIdOf, jobStateOf, runAtOf, valueKeys } from "./job-codec.ts";
+import { jobIdOf, jobStateOf, runAtOf } from "./job-codec.ts";
+import { countSchedulers } from "./schedulers.ts";
 
 const waiting = { section: "ready", maxRank: 0 } as const;
 
@@ -31,7 +32,7 @@ function countOf(counts: QueueCountsRecord, state: string): number {
 export async function countJobs(connection: Connection, states: string[], dueBefore?: number) {
   const { counts } = await connection.session.read();
   const countState = async (state: string) => {
-    if (state === "repeat") return (await connection.listValues(valueKeys.scheduler(""))).length;
+    if (state === "repeat") return countSchedulers(connection);
     if (state !== "delayed" || dueBefore === undefined) return countOf(counts, state);
     const before = runAtOf(dueBefore, connection.clockOffsetMs);
     return (await connection.query("countSectionTasks", { section: "delayed", before })).count;

@@ -9,6 +9,7 @@ import {
   attributesOf,
   delayFieldsOf,
   finishedOnOf,
+  isDelayedOrDue,
   jobIdOf,
   jobStateOf,
   processedByOf,
@@ -68,33 +69,46 @@ export async function changePriority(
   await change(connection, jobId, "changePriority", operation);
 }
 
+/** Changes a job that is delayed or due. @returns the job's state if it is neither, otherwise null */
+async function changeDelayed(
+  connection: Connection,
+  jobId: string,
+  operations: readonly TransactionOperation[],
+): Promise<string | null> {
+  let conditions = [inSameState(jobId, { state: "delayed" })];
+  while (!(await connection.attempt({ conditions, operations }))) {
+    const task = await connection.readTask(jobId);
+    const state = task?.state ?? "absent";
+    if (!isDelayedOrDue(task)) return state;
+    conditions = [inSameState(jobId, task)];
+  }
+  return null;
+}
+
 export async function changeDelay(connection: Connection, jobId: string, delay: number) {
   const reference = referenceOf(jobId);
   const { placement, attributes } = delayFieldsOf(Date.now(), delay, connection.clockOffsetMs);
-  const result = await connection.session.transact({
-    conditions: [{ ...reference, states: ["delayed"] }],
-    operations: [
-      { op: "update", ...reference, attributes },
-      { op: "reschedule", ...reference, ...placement },
-    ],
-  });
-  if (result.code === undefined) return;
-  if (result.condition === undefined) throw errorOfResult(result);
-  throw result.state === "absent"
-    ? jobErrors.missing(jobId, "changeDelay")
-    : jobErrors.notInState(jobId, "changeDelay", "delayed");
+  const state = await changeDelayed(connection, jobId, [
+    { op: "update", ...reference, attributes },
+    { op: "reschedule", ...reference, ...placement },
+  ]);
+  if (state === "absent") throw jobErrors.missing(jobId, "changeDelay");
+  if (state !== null) throw jobErrors.notInState(jobId, "changeDelay", "delayed");
 }
 
-function promotion(jobId: string): Transaction {
+export function promotion(jobId: string): Transaction {
   const reference = referenceOf(jobId);
   return {
     conditions: [{ ...reference, states: ["delayed"] }],
-    operations: [{ op: "reschedule", ...reference }],
+    operations: [
+      { op: "update", ...reference, attributes: { delay: 0 } },
+      { op: "reschedule", ...reference },
+    ],
   };
 }
 
 export async function promote(connection: Connection, jobId: string): Promise<void> {
-  if (await connection.attempt(promotion(jobId))) return;
+  if ((await changeDelayed(connection, jobId, promotion(jobId).operations)) === null) return;
   throw jobErrors.notInState(jobId, "promote", "delayed");
 }
 
@@ -116,6 +130,7 @@ function retry(task: QueueTaskRecord, options: RetryOptions, front: boolean): Tr
     priorStarts: options.resetAttemptsStarted ? null : priorStarts + attempts + expiredLeases,
     priorStalls: priorStalls + expiredLeases,
     processedBy: processedByOf(task),
+    delay: 0,
     processedOn: null,
     finishedOn: null,
     fakeTimes: null,

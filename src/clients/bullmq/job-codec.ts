@@ -10,6 +10,7 @@ import { unfinishedStates } from "../../common/base/task/state.ts";
 import { wellFormed } from "../typescript/error-text.ts";
 import type {
   CreateOperation,
+  DeferOperation,
   JsonObject,
   TaskReference,
   TransactionOperation,
@@ -42,6 +43,7 @@ export interface JobOptions {
   readonly deduplication?: DeduplicationOptions | undefined;
   readonly removeOnComplete?: RemoveOption | undefined;
   readonly removeOnFail?: RemoveOption | undefined;
+  readonly repeat?: { readonly count?: number | undefined; readonly utc?: boolean } | undefined;
 }
 
 /** Which finished jobs stay. `age` is in seconds, and `limit` bounds the removals by age. */
@@ -131,7 +133,7 @@ export interface JobAttributes {
   name?: string;
   opts?: JobOptions;
   timestamp?: number;
-  /** The last delay, if it is not that of `opts`. */
+  /** The last delay, if it is not that of `opts`. It is 0 once the job was promoted or queued at once. */
   delay?: number;
   /** The due time by the clock of the process that set it, if that is not the task's `runAt`. */
   dueAt?: number;
@@ -143,6 +145,8 @@ export interface JobAttributes {
   priorStarts?: number;
   priorStalls?: number;
   repeatJobKey?: string;
+  /** Of a scheduler's job that the server has added. `opts` are those of the last job that BullMQ added. */
+  repetition?: { readonly atMs: number; readonly added: number };
   deferredFailure?: string;
   /** Of an imported job. They apply until its task is claimed. */
   processedOn?: number;
@@ -237,6 +241,9 @@ export function createOperation(job: JobRecord, placement: JobPlacement = {}): C
     operation["runAt"] = runAtOf(dueAt, clockOffsetMs);
     if (clockOffsetMs !== 0) attributes.dueAt = dueAt;
   }
+  const heldId = attributes.opts?.deduplication?.id;
+  if (heldId !== undefined)
+    operation["holds"] = { key: valueKeys.deduplication(heldId), value: job.id };
   if (finished === "failed") operation["finished"] = { state: finished, error: job.failedReason };
   if (finished === "completed")
     operation["finished"] = {
@@ -248,13 +255,26 @@ export function createOperation(job: JobRecord, placement: JobPlacement = {}): C
 
 /** Like `createOperation`, for a session that sends JSON. */
 export function createOperationJson(job: JobRecord, placement: JobPlacement = {}): string {
-  const { payload: _, finished, ...fields } = createOperation(job, placement);
+  return operationJson(createOperation(job, placement));
+}
+
+/** Serializes an operation that this file has made from a job. */
+export function operationJson(operation: CreateOperation | DeferOperation): string {
+  const { payload, finished, ...fields } = operation as CreateOperation;
   const outcome =
     finished?.result instanceof JsonDocument
       ? `{"state":"completed","result":${finished.result.text}}`
       : JSON.stringify(finished ?? null);
   const more = finished ? `,"finished":${outcome}` : "";
-  return `${JSON.stringify(fields).slice(0, -1)}${more},"payload":${job.data}}`;
+  return `${JSON.stringify(fields).slice(0, -1)}${more},"payload":${(payload as JsonDocument).text}}`;
+}
+
+/** Returns the operation that adds a job once the holder of its deduplication id has finished. */
+export function deferOperation(job: JobRecord): DeferOperation {
+  const { name, opts } = job;
+  const delaySeconds = Math.min((opts.delay ?? 0) / 1000, constants.delaySecondsMax);
+  const placement = delaySeconds > 0 ? { delaySeconds } : { front: opts.lifo && !opts.priority };
+  return { ...createOperation(job), op: "defer", attributes: { name, opts }, ...placement };
 }
 
 /** Returns where BullMQ puts a new job. */
@@ -281,7 +301,7 @@ export function runAtOf(dueAt: number, clockOffsetMs: number): string {
 
 function attributesOfJob(job: JobRecord): JobAttributes {
   const attributes: JobAttributes = { name: job.name, opts: job.opts, timestamp: job.timestamp };
-  if (job.delay && job.delay !== job.opts.delay) attributes.delay = job.delay;
+  if (job.delay !== undefined && job.delay !== (job.opts.delay ?? 0)) attributes.delay = job.delay;
   if (job.repeatJobKey) attributes.repeatJobKey = job.repeatJobKey;
   if (job.deduplicationId && !job.opts.deduplication) {
     attributes.opts = { ...job.opts, deduplication: { id: job.deduplicationId } };
@@ -341,6 +361,24 @@ export function attributesOf(task: QueueTaskRecord): JobAttributes {
   return (task.attributes ?? {}) as JobAttributes;
 }
 
+function optionsOf(task: QueueTaskRecord): JobOptions {
+  const { opts = { attempts: task.maxAttempts }, repetition } = attributesOf(task);
+  if (repetition === undefined) return opts;
+  const timestamp = Date.parse(task.createdAt);
+  const iteration = { jobId: jobIdOf(task), prevMillis: repetition.atMs, timestamp };
+  const repeat = { ...opts.repeat, count: (opts.repeat?.count ?? 1) + repetition.added };
+  return { ...opts, ...iteration, delay: Math.max(repetition.atMs - timestamp, 0), repeat };
+}
+
+/**
+ * Whether a job is delayed, or is ready only because its delay has ended. Redis keeps such a job delayed
+ * until a worker asks for a job, so what replaces or removes a delayed job must also apply to it.
+ */
+export function isDelayedOrDue(task: QueueTaskRecord | null | undefined): task is QueueTaskRecord {
+  if (task?.state !== "ready" || task.expiredLeases) return task?.state === "delayed";
+  return (attributesOf(task).delay ?? optionsOf(task).delay ?? 0) > 0;
+}
+
 export type JobState = "waiting" | "prioritized" | "delayed" | "active" | "completed" | "failed";
 
 export function jobStateOf({ state, rank }: Pick<QueueTaskRecord, "state" | "rank">): JobState {
@@ -374,7 +412,7 @@ export function jobOfTask(task: QueueTaskRecord, clockOffsetMs = 0): JobRecord {
   const attributes = attributesOf(task);
   const state = jobStateOf(task);
   const { attempts, expiredLeases = 0, startedAt } = task;
-  const opts = attributes.opts ?? { attempts: task.maxAttempts };
+  const opts = optionsOf(task);
   const started = startedAt === undefined ? undefined : Date.parse(startedAt) - clockOffsetMs;
   return {
     id: jobIdOf(task),
@@ -406,7 +444,7 @@ function failedReasonOf(task: QueueTaskRecord): string {
   return task.error ?? attributesOf(task).failedReason ?? "";
 }
 
-const workerIdPrefix = "bullmq/";
+export const workerIdPrefix = "bullmq/";
 /** The tokens that a `Worker` makes for its slots: its id and a counter. */
 const slotToken = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}:\d+$/u;
 
@@ -447,10 +485,10 @@ export const valueKeys = {
   limiter: "limiter",
   /** The id of the job that holds a deduplication id. It expires if the id has a `ttl`. */
   deduplication: (id: string) => wellFormed(`de:${id}`),
-  /** With `keepLastIfActive`, the job to add after the active one, as the JSON of a `JobRecord`. */
-  deduplicationNext: (id: string) => wellFormed(`dn:${id}`),
-  /** A `SchedulerRecord` as JSON. */
-  scheduler: (id: string) => `repeat:${id}`,
+  /** With `keepLastIfActive`, present while the server has a job to add after the active one. */
+  deduplicationNext: (id: string) => wellFormed(`next:de:${id}`),
+  /** A job scheduler (scheduler-codec.ts). */
+  scheduler: (id: string) => toVisibleAscii(`repeat:${id}`),
   /** The position in the event log up to which workers have reported stalled jobs. */
   stalledCursor: "stalled",
   /** The number of jobs that workers with `metrics` have finished, and their series per minute. */
@@ -471,20 +509,6 @@ export type QueueMeta = Readonly<Record<string, string>>;
 export function putMeta(meta: QueueMeta): TransactionOperation {
   const { paused: _, ...fields } = meta;
   return { op: "put", key: valueKeys.meta, value: JSON.stringify(fields) };
-}
-
-export interface SchedulerRecord {
-  /** The time of the current iteration, whose job has the id `schedulerJobId(id, next)`. */
-  readonly next: number;
-  /**
-   * The scheduler's hash as it is in Redis: `name`, `ic`, and optionally `pattern`, `every`, `tz`,
-   * `offset`, `limit`, `startDate`, `endDate`, `data` and `opts`.
-   */
-  readonly fields: Readonly<Record<string, string>>;
-}
-
-export function putScheduler(id: string, scheduler: SchedulerRecord): TransactionOperation {
-  return { op: "put", key: valueKeys.scheduler(id), value: JSON.stringify(scheduler) };
 }
 
 /** The id of an iteration's job. That job's `repeatJobKey` is the scheduler's id. */

@@ -107,6 +107,8 @@ export async function obliterate(connection: Connection, force: boolean): Promis
   const { paused, counts } = await connection.session.read();
   if (!paused) throw new Error("Cannot obliterate non-paused queue");
   if (counts.leased > 0 && !force) throw new Error("Cannot obliterate queue with active jobs");
+  // Otherwise the server would replace their jobs.
+  await deleteValues(connection, valueKeys.scheduler(""));
   const sections = ["leased", "delayed", "ready", "completed", "failed"] as const;
   let left = counts;
   // Further passes find the jobs that have changed their state. Producers may never stop adding.
@@ -119,14 +121,18 @@ export async function obliterate(connection: Connection, force: boolean): Promis
     left = (await connection.session.read()).counts;
   }
   await applyGlobalLimits(connection, {}, Object.keys(await readMeta(connection)));
-  for await (const page of connection.valuePages("")) {
+  await deleteValues(connection, "");
+  await connection.run({ op: "trimEvents", keep: 0 });
+  await connection.http.call("resumeQueue", [connection.queue]);
+}
+
+async function deleteValues(connection: Connection, prefix: string): Promise<void> {
+  for await (const page of connection.valuePages(prefix)) {
     const values = page.filter(
       ({ key }) => key !== valueKeys.groupLimit && !key.startsWith(valueKeys.client("")),
     );
     await Promise.all(values.map(({ key }) => connection.run({ op: "delete", key })));
   }
-  await connection.run({ op: "trimEvents", keep: 0 });
-  await connection.http.call("resumeQueue", [connection.queue]);
 }
 
 /** Retention by `age`. As in Redis, a job that finishes with this option removes all older ones. */

@@ -1,27 +1,31 @@
 /**
- * BullMQ's job schedulers. Each is a value that changes together with the job of its next iteration.
+ * BullMQ's job schedulers (scheduler-codec.ts). Each changes together with the job of its next iteration.
  * BullMQ computes the times of cron patterns, and leaves those of intervals to the backend.
  */
+
 import { isDeepStrictEqual } from "node:util";
 import type { JobsOptions, RepeatableOptions } from "bullmq";
-import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generated/types.ts";
-import type { Condition } from "../typescript/http/types/transactions.ts";
-import { type Connection, inSameState, sliceRange, unchanged } from "./connection.ts";
+import type { QueueTaskRecord } from "../../common/api/generated/types.ts";
+import { constants } from "../../common/base/constants/index.ts";
+import { QuorumQError } from "../typescript/errors.ts";
+import type { Condition, TransactionOperation } from "../typescript/http/types/transactions.ts";
+import { type Connection, inSameState, isClockFaked, rangeOf, unchanged } from "./connection.ts";
 import { jobErrors } from "./errors.ts";
 import { publish, silent } from "./events.ts";
 import {
   attributesOf,
-  createOperationJson,
+  createOperation,
+  fromVisibleAscii,
+  isDelayedOrDue,
   type JobOptions,
   type JobRecord,
   jobIdOf,
   placementOf,
-  putScheduler,
   referenceOf,
-  type SchedulerRecord,
   schedulerJobId,
   valueKeys,
 } from "./job-codec.ts";
+import { parseScheduler, repeatOperation, type SchedulerRecord } from "./scheduler-codec.ts";
 
 /** The later slots of an interval that are tried if the next one already has a job. */
 const spareSlots = 32;
@@ -39,6 +43,8 @@ export interface SchedulerInput {
   readonly templateOptions: JobsOptions;
   readonly repeat: RepeatableOptions;
   readonly jobOptions: IterationOptions;
+  /** Whether the application reads patterns with a `repeatStrategy` of its own. */
+  readonly hasStrategy: boolean;
 }
 
 interface Interval {
@@ -57,10 +63,6 @@ export function nextOfInterval(interval: Interval, previous: number | undefined,
     return Math.floor(previous + every < now ? aligned : previous + every);
   if (startDate !== undefined) return Math.floor(Math.max(startDate, now));
   return Math.floor(offset > 0 ? aligned : now);
-}
-
-function parseScheduler(value: QueueValueRecord | null): SchedulerRecord | undefined {
-  return value ? JSON.parse(value.value) : undefined;
 }
 
 export async function readScheduler(connection: Connection, id: string) {
@@ -90,12 +92,16 @@ function withoutNulls(options: object): string {
   return JSON.stringify(options, (_, value) => value ?? undefined);
 }
 
-/** Returns the operations that store a scheduler and add the job of its next iteration. */
+/** Returns the job of a scheduler's next iteration, and a function that stores both. */
 function startIteration(
   connection: Connection,
   id: string,
   scheduler: SchedulerRecord,
-  iteration: { readonly options: IterationOptions; readonly now: number },
+  iteration: {
+    readonly options: IterationOptions;
+    readonly now: number;
+    readonly hasStrategy: boolean;
+  },
 ) {
   const { next, fields } = scheduler;
   const jobId = schedulerJobId(id, next);
@@ -109,12 +115,24 @@ function startIteration(
     timestamp: iteration.now,
     repeatJobKey: id,
   };
-  const operations = [
-    putScheduler(id, scheduler),
-    { op: "increment", key: valueKeys.id, by: 1 } as const,
-    createOperationJson(job, placementOf(job, connection.clockOffsetMs)),
-  ];
-  return { jobId, delay, operations };
+  const create = createOperation(job, placementOf(job, connection.clockOffsetMs));
+  const increment = { op: "increment", key: valueKeys.id, by: 1 } as const;
+  /** @returns false if a condition failed */
+  const commit = async (conditions: Condition[], ...first: TransactionOperation[]) => {
+    const attempt = (isTimed: boolean) => {
+      const repeat = repeatOperation(id, scheduler, opts, isTimed);
+      return connection.attempt({ conditions, operations: [...first, increment, create, repeat] });
+    };
+    try {
+      return await attempt(!isClockFaked() && !(iteration.hasStrategy && "pattern" in fields));
+    } catch (error) {
+      if (!(error instanceof QuorumQError && error.field?.includes(".timing"))) throw error;
+      const text = `The job scheduler ${id} continues only with BullMQ's Worker: ${error.message}`;
+      if (opts.repeat?.count === 1) connection.http.onError?.(new QuorumQError(error.code, text));
+      return attempt(false);
+    }
+  };
+  return { jobId, delay, commit };
 }
 
 /** Creates or replaces a scheduler. @returns the id and the delay of its next job */
@@ -122,7 +140,7 @@ export async function upsertScheduler(
   connection: Connection,
   input: SchedulerInput,
 ): Promise<[string, number]> {
-  const { id, repeat, jobOptions: options } = input;
+  const { id, repeat, jobOptions: options, hasStrategy } = input;
   const { every, startDate } = repeat;
   const key = valueKeys.scheduler(id);
   const now = Date.now();
@@ -139,8 +157,10 @@ export async function upsertScheduler(
     }
     const oldJobId = old && schedulerJobId(id, old.next);
     const oldTask = oldJobId === undefined ? null : await connection.readTask(oldJobId);
-    // Redis leaves the waiting job of a paused queue, unless it has a priority.
-    const isWaiting = oldTask?.state === "ready" && (!paused || oldTask.rank !== undefined);
+    // Redis leaves the job that was promoted in a paused queue, unless it has a priority.
+    const isLeft =
+      paused && !oldTask?.rank && oldTask !== null && attributesOf(oldTask).delay === 0;
+    const isWaiting = oldTask?.state === "ready" && !isLeft;
     const replaced = isWaiting || oldTask?.state === "delayed" ? oldTask : null;
     let offset = repeat.offset ?? options.repeat?.offset ?? 0;
     let next = input.nextMillis;
@@ -156,7 +176,7 @@ export async function upsertScheduler(
     next = free ?? old?.next ?? next;
     const keptOffset = replaced ? (repeat.offset ?? old?.fields["offset"]) : Math.floor(offset);
     const fields = fieldsOf(input, keptOffset, old?.fields["ic"]);
-    const started = startIteration(connection, id, { next, fields }, { options, now });
+    const started = startIteration(connection, id, { next, fields }, { options, now, hasStrategy });
     const conditions = [
       unchanged(key, value),
       // It does not matter whether the old job becomes due meanwhile, or what a started one does.
@@ -164,8 +184,7 @@ export async function upsertScheduler(
       ...(replaced && started.jobId === oldJobId ? [] : [inSameState(started.jobId, null)]),
     ];
     const removal = replaced ? [{ op: "remove", id: replaced.id, eventData: silent } as const] : [];
-    const operations = [...removal, ...started.operations];
-    if (await connection.attempt({ conditions, operations })) return [started.jobId, started.delay];
+    if (await started.commit(conditions, ...removal)) return [started.jobId, started.delay];
   }
 }
 
@@ -206,7 +225,12 @@ function fieldsOf(input: SchedulerInput, offset: number | string | undefined, ic
  */
 export async function advanceScheduler(
   connection: Connection,
-  { id, nextMillis, jobOptions: options }: Pick<SchedulerInput, "id" | "nextMillis" | "jobOptions">,
+  {
+    id,
+    nextMillis,
+    jobOptions: options,
+    hasStrategy,
+  }: Pick<SchedulerInput, "id" | "nextMillis" | "jobOptions" | "hasStrategy">,
   startedJobId: string | undefined,
 ): Promise<string | null> {
   const key = valueKeys.scheduler(id);
@@ -221,14 +245,9 @@ export async function advanceScheduler(
       ? nextOfInterval({ every, offset, startDate: undefined }, old.next, now)
       : nextMillis;
     const fields = { ...old.fields, ic: `${Number(old.fields["ic"] ?? 0) + 1}` };
-    const { jobId, operations } = startIteration(
-      connection,
-      id,
-      { next, fields },
-      { options, now },
-    );
-    const conditions = [unchanged(key, value), inSameState(jobId, null)];
-    if (await connection.attempt({ conditions, operations })) return jobId;
+    const iteration = { options, now, hasStrategy };
+    const { jobId, commit } = startIteration(connection, id, { next, fields }, iteration);
+    if (await commit([unchanged(key, value), inSameState(jobId, null)])) return jobId;
     if (await connection.readTask(jobId)) {
       const duplicated = [publish({ event: "duplicated", jobId })];
       const transaction = { conditions: [unchanged(key, value)], operations: duplicated };
@@ -237,7 +256,7 @@ export async function advanceScheduler(
   }
 }
 
-/** Removes a scheduler, and its next job if that is delayed. @returns whether it existed */
+/** Removes a scheduler, and its next job if that is delayed or due. @returns whether it existed */
 export async function removeScheduler(connection: Connection, id: string): Promise<boolean> {
   const key = valueKeys.scheduler(id);
   for (;;) {
@@ -249,7 +268,7 @@ export async function removeScheduler(connection: Connection, id: string): Promi
     const remove = { op: "remove", ...referenceOf(jobId) } as const;
     const isRemoved = await connection.attempt({
       conditions: [unchanged(key, value), inSameState(jobId, task)],
-      operations: [{ op: "delete", key }, ...(task?.state === "delayed" ? [remove] : [])],
+      operations: [{ op: "delete", key }, ...(isDelayedOrDue(task) ? [remove] : [])],
     });
     if (isRemoved) return true;
   }
@@ -260,13 +279,24 @@ export async function listSchedulers(
   connection: Connection,
   range: { readonly start: number; readonly end: number; readonly asc: boolean },
 ): Promise<string[]> {
-  const prefix = valueKeys.scheduler("");
-  const all = (await connection.listValues(prefix))
-    .map((value) => ({
-      id: value.key.slice(prefix.length),
-      next: parseScheduler(value)?.next ?? 0,
-    }))
-    .sort((a, b) => a.next - b.next);
-  if (!range.asc) all.reverse();
-  return sliceRange(all, range.start, range.end).flatMap(({ id, next }) => [id, `${next}`]);
+  const { start, end, asc } = range;
+  const length =
+    start < 0 || end < -1 ? await countSchedulers(connection) : Number.POSITIVE_INFINITY;
+  const { from, to } = rangeOf(start, end, length);
+  const found: string[] = [];
+  let cursor: string | undefined;
+  for (let left = to - from; left > 0; ) {
+    const limit = Math.min(left, constants.batchItems);
+    const query = { order: asc ? "asc" : "desc", offset: from, limit, cursor } as const;
+    const page = await connection.query("listRepeats", query);
+    for (const { key, atMs } of page.repeats)
+      found.push(fromVisibleAscii(key.slice(valueKeys.scheduler("").length)), `${atMs}`);
+    cursor = page.cursor;
+    left = cursor === undefined ? 0 : left - page.repeats.length;
+  }
+  return found;
+}
+
+export async function countSchedulers(connection: Connection): Promise<number> {
+  return (await connection.query("listRepeats", { limit: 1 })).count;
 }

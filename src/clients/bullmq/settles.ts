@@ -6,7 +6,6 @@ import { QuorumQError } from "../typescript/errors.ts";
 import type { JsonObject, TransactionOperation } from "../typescript/http/types/transactions.ts";
 import type { JobClaims, NextJob } from "./claims.ts";
 import { type Connection, isClockFaked, type RawTransaction } from "./connection.ts";
-import { planFinish } from "./deduplication.ts";
 import { connectionClosed, isConnectionClosed } from "./errors.ts";
 import { publish } from "./events.ts";
 import {
@@ -122,45 +121,17 @@ export class Settles {
     const counting = dataPoints
       ? [{ op: "increment", key: valueKeys.finishedCount(state), by: 1 } as const]
       : [];
-    const id = attributesOf(lock.task).opts?.deduplication?.id;
-    const send = (plan?: RawTransaction) => {
-      const operations = [...(plan?.operations ?? []), ...own, ...counting];
-      const transaction = { conditions: plan?.conditions, operations };
-      return this.send(jobId, command, transaction, finish.fetchNext ? token : null);
-    };
-    const settled = await (id === undefined ? send() : this.sendDeduplicated(id, jobId, send));
+    const operations = [...own, ...counting];
+    const settled = await this.send(jobId, command, operations, finish.fetchNext ? token : null);
     // The job has finished, so neither of these may fail it. The next job catches up on both.
     const { onError = ignore } = this.connection.http;
     if (dataPoints) {
-      await this.metrics.record(state, settled?.count ?? 0, finishedOn, dataPoints).catch(onError);
+      await this.metrics.record(state, settled.count ?? 0, finishedOn, dataPoints).catch(onError);
     }
     if (keep.age !== undefined && keep.count !== 0) {
       await this.retention.apply(state, keep.age, keep.limit, finishedOn)?.catch(onError);
     }
-    return { result: settled?.next ?? [], finishedOn };
-  }
-
-  /** Finishes a job that has a deduplication id, even if the server rejects the job that follows it. */
-  private async sendDeduplicated(
-    id: string,
-    jobId: string,
-    send: (plan?: RawTransaction) => Promise<Settled | null>,
-  ): Promise<Settled | null> {
-    const { connection } = this;
-    try {
-      for (;;) {
-        const settled = await send(await planFinish(connection, id, jobId));
-        if (settled !== null) return settled;
-      }
-    } catch (error) {
-      if (!(error instanceof QuorumQError)) throw error;
-    }
-    const settled = await send();
-    // The job's end may have made room. If not, the next add with this id replaces the deferred job.
-    await planFinish(connection, id, jobId)
-      .then((plan) => connection.attempt(plan))
-      .catch(connection.http.onError ?? ignore);
-    return settled;
+    return { result: settled.next, finishedOn };
   }
 
   private keepOf({ remove, state }: Finish): KeptJobs {
@@ -182,10 +153,10 @@ export class Settles {
     const { placement, attributes } = delayFieldsOf(time.timestamp, time.delay, clockOffsetMs);
     const send = (failure: FailureFields | null) => {
       const operations = requeue(jobId, lock, failure, { placement, attributes });
-      return this.send(jobId, command, { operations }, fetchNext ? token : null);
+      return this.send(jobId, command, operations, fetchNext ? token : null);
     };
-    const next = (await (skipAttempt ? send(null) : sendFailure(fieldsToUpdate, send)))?.next;
-    return next?.[0] ? next : [];
+    const next = (await (skipAttempt ? send(null) : sendFailure(fieldsToUpdate, send))).next;
+    return next[0] ? next : [];
   }
 
   /** Queues a job again at once after a failed attempt. */
@@ -195,7 +166,7 @@ export class Settles {
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
     const placement = { front: Boolean(lifo) && !lock.task.rank };
     await sendFailure(failure, (fields) =>
-      this.send(jobId, command, { operations: requeue(jobId, lock, fields, { placement }) }, null),
+      this.send(jobId, command, requeue(jobId, lock, fields, { placement }), null),
     );
   }
 
@@ -204,21 +175,18 @@ export class Settles {
     const command = "moveJobFromActiveToWait";
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
     const operations = requeue(jobId, lock, null, { placement: { front: true } });
-    await this.send(jobId, command, { operations }, null);
+    await this.send(jobId, command, operations, null);
   }
 
-  /**
-   * @param nextToken - the token for the next job, if one is wanted
-   * @returns null if a condition failed
-   */
+  /** @param nextToken - the token for the next job, if one is wanted */
   private async send(
     jobId: string,
     command: string,
-    transaction: RawTransaction,
+    operations: readonly TransactionOperation[],
     nextToken: string | null,
-  ): Promise<Settled | null> {
+  ): Promise<Settled> {
     const { connection, claims } = this;
-    const sent = connection.transact(transaction);
+    const sent = connection.transact({ operations });
     this.locks.delete(jobId);
     if (command === "moveToFinished" && this.locks.size === 0) {
       connection.transact(drained(nextToken !== null)).catch(ignore);
@@ -237,7 +205,6 @@ export class Settles {
       }
     }
     if (isSettled) return { next, count: result.outputs?.at(-1)?.count };
-    if (result.condition !== undefined && result.code === "precondition_failed") return null;
     throw errorOfLock(result, jobId, command);
   }
 }
@@ -312,6 +279,7 @@ function requeue(
   const priorStarts = (attributesOf(lock.task).priorStarts ?? 0) + 1;
   const attributes = {
     processedBy: processedByOf(lock.task),
+    delay: 0,
     ...change.attributes,
     ...(described?.attributes ?? { priorStarts }),
   };

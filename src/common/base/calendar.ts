@@ -35,10 +35,11 @@ export interface Calendar {
   readonly computed: number;
   /**
    * Validates a specification and fills in defaults.
+   * @param isPlainCron - whether `cron` is known not to be in another scheduler's syntax
    * @returns the canonical string to pass to `next`
    * @throws QueueError invalid_argument, with the field
    */
-  normalize(spec: ScheduleSpec): Slices<string>;
+  normalize(spec: ScheduleSpec, isPlainCron?: boolean): Slices<string>;
   /**
    * Returns the first run time after `afterMs` in Unix ms, or 0 if there is none.
    * @param spec - a result of `normalize`, from this node or another

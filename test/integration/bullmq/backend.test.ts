@@ -361,8 +361,8 @@ describe("workers", concurrently, () => {
     assert.deepEqual(namesOf(await again), ["second"]);
   });
 
-  test("a job completes even if the job that keepLastIfActive has deferred is rejected", async (t) => {
-    const { name, add, work } = open(t);
+  test("the job that keepLastIfActive has deferred is added even if the queue was closed since", async (t) => {
+    const { name, queue, add, work } = open(t);
     const deduplication = { id: "d", keepLastIfActive: true };
     await add("first", { deduplication });
     const errors: Error[] = [];
@@ -371,7 +371,7 @@ describe("workers", concurrently, () => {
     await add("deferred", { deduplication });
     await client.queues.close(name);
     await job.moveToCompleted(null, "token", false);
-    assert.match(errors.join(), /the queue is closed/);
+    assert.deepEqual([errors, await queue.getWaitingCount()], [[], 1]);
     assert.equal(await job.getState(), "completed");
   });
 

@@ -28,6 +28,7 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
 
 /**
  * Numbers of items that clients cannot set or read as fields.
+ * - heldKey, heldValue: texts, also in the rules; the value of its queue that the task holds.
  * - keepCompleted, keepFailed: numbers, also in the rules; the task's own retention by count.
  * - replacement: in a block's rules, marks unique tasks that replaced others.
  * - unique: in a block's rules, empty; marks tasks whose owner ids are unique keys (features/unique).
@@ -36,6 +37,8 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
  * - results: on a claimed task, the results of its dependencies (dependency-results.ts).
  */
 export const internalItems = {
+  heldKey: 242,
+  heldValue: 243,
   keepCompleted: 244,
   keepFailed: 245,
   uniqueOptions: 246,
@@ -213,6 +216,16 @@ export function withNumber(
   return withItem(others, create, encodeValue(value));
 }
 
+/** Returns a copy of the metadata with another value of a text field that is not in its head. */
+export function withText(
+  metadata: Buffer,
+  { create }: Pick<TaskField, "create">,
+  text: string,
+): Buffer {
+  const others = selectFields(metadata, { has: (number) => number !== create });
+  return withItem(others, create, Buffer.from(text));
+}
+
 /** Returns the metadata with a numeric internal item appended, if there is a value. */
 export function withNumberItem(
   metadata: Buffer,
@@ -247,6 +260,8 @@ function numbersOf(isKept: (field: TaskField) => unknown): ReadonlySet<number> {
 const headNumbers = headNames.map((name) => taskFields[name].create);
 const ruleNumbers = new Set([
   ...numbersOf(({ name, rule }) => rule || name === "webhook"),
+  internalItems.heldKey,
+  internalItems.heldValue,
   internalItems.keepCompleted,
   internalItems.keepFailed,
 ]);

@@ -34,6 +34,7 @@ import { transactionConstants } from "./constants.ts";
 import type {
   LoggedCondition,
   LoggedCreate,
+  LoggedDefer,
   LoggedOperation,
   LoggedSettle,
   LoggedTransaction,
@@ -239,6 +240,8 @@ export class TransactionCheck {
       case "delete":
       case "increment":
         return this.checkValue(operation);
+      case "defer":
+        return this.checkAccepts(operation.task) ?? this.checkValue(operation);
       case "publish":
         return this.queue.settings?.eventLogSize ? null : noEventLog;
       case "trimEvents":
@@ -252,12 +255,12 @@ export class TransactionCheck {
     }
   }
 
-  private checkValue(operation: ValueOperation): Rejection | null {
+  private checkValue(operation: ValueOperation | LoggedDefer): Rejection | null {
     const { key } = operation;
     this.values ??= new Map();
     const planned = this.values.get(key);
     const before = planned === undefined ? (this.readValue(key)?.value ?? null) : planned;
-    let after = operation.kind === "put" ? operation.value : null;
+    let after = "value" in operation ? operation.value : null;
     if (operation.kind === "increment") {
       const sum = integerOf(before) + operation.by;
       if (!Number.isSafeInteger(sum)) return notAnInteger;
@@ -312,12 +315,9 @@ export class TransactionCheck {
     return null;
   }
 
-  private checkCreate(operation: LoggedCreate, task: PlannedTask): Rejection | null {
+  private checkAccepts({ priority }: LoggedCreate): Rejection | null {
     const { state, queue } = this;
-    const { blockKey } = state.ids.locate(operation);
-    const owner = state.block(blockKey)?.queue ?? queue;
-    if (task.state !== taskState.removed || owner !== queue) return exists;
-    const placed = { tenant: queue.tenant.name, queue: queue.name, priority: operation.priority };
+    const placed = { tenant: queue.tenant.name, queue: queue.name, priority };
     const code = checkQueueAccepts(state, placed);
     if (code === errorCodes.queue_closed.number)
       return rejection("queue_closed", "the queue is closed");
@@ -328,6 +328,17 @@ export class TransactionCheck {
         "priority",
       );
     }
+    return null;
+  }
+
+  private checkCreate(operation: LoggedCreate, task: PlannedTask): Rejection | null {
+    const { state, queue } = this;
+    const { blockKey } = state.ids.locate(operation);
+    const owner = state.block(blockKey)?.queue ?? queue;
+    if (task.state !== taskState.removed || owner !== queue) return exists;
+    const placed = { tenant: queue.tenant.name, queue: queue.name, priority: operation.priority };
+    const refusal = this.checkAccepts(operation);
+    if (refusal !== null) return refusal;
     if (checkHomeShard(state, { ...placed, records: operation.record }) !== 0)
       return rejection("no_leader", changingHomeMessage);
     const fanOut = fanOutOf(state, placed);

@@ -36,6 +36,8 @@ export const transactionConstants = {
   /** The chunks or values that one command deletes, and their bytes: a few ms. */
   sweepRows: 256,
   sweepBytes: 4 * MiB,
+  /** The repeats that one command continues: a few ms. */
+  repeatMoves: 128,
   /** Values per queue. They are on disk; the bound only stops a runaway client. */
   valuesPerQueue: 10_000_000,
 } as const;

@@ -1,4 +1,5 @@
 /** HTTP routes that follow a single-shard queue: its event log, its values, and its work. */
+
 import { apiField, plain } from "../../../common/api/schemas/common.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { WaitingQuery } from "../../../engine/shard/queries/query.ts";
@@ -18,7 +19,13 @@ import { fieldError } from "../../edge/http/validation.ts";
 import { anyQueueUser, nameOf, type QueueCall, queueRoute } from "./calls.ts";
 import { formatEventCursor } from "./event-log.ts";
 import { claimableQuery, type EventLogArgs, eventLogQuery } from "./event-queries.ts";
-import { claimableSchema, eventLogPageSchema, valuePageSchema } from "./event-schema.ts";
+import {
+  claimableSchema,
+  eventLogPageSchema,
+  repeatPageSchema,
+  valuePageSchema,
+} from "./event-schema.ts";
+import { repeatPageQuery } from "./repeat-queries.ts";
 import type { QueueName } from "./single-shard.ts";
 import { valuePageQuery } from "./value-queries.ts";
 import { storedValueKey } from "./values.ts";
@@ -66,6 +73,30 @@ export const eventLogRoutes = [
         call.service.query(valuePageQuery, { ...name, ...page, prefix }),
       );
       return inSlices(call, serializeBody({ values, ...cursor }));
+    },
+  }),
+  queueRoute({
+    id: "listRepeats",
+    endpoint: "GET /queues/:queue/repeats",
+    summary:
+      "List and count the repeats of a single-shard queue, by the time of their pending task",
+    ...anyQueueUser,
+    query: {
+      order: apiField.oneOf(["asc", "desc"], "Default asc"),
+      offset: apiField.count("The repeats to skip before the first page"),
+      ...pageQuery(100),
+    },
+    response: [200, repeatPageSchema, "A page of repeats"],
+    async handle(call) {
+      const [name, { order = "asc", cursor: given }] = [nameOf(call), call.query];
+      if (order !== "asc" && order !== "desc") throw fieldError("order", "must be asc or desc");
+      const offset = given === undefined ? (parseCount("offset", call.query.offset, 0) ?? 0) : 0;
+      const args = { ...name, offset, isDescending: order === "desc" };
+      const list = `repeats of ${name.queue} ${order}`;
+      const [{ repeats, count }, cursor] = await paginate(call, list, (page) =>
+        call.service.query(repeatPageQuery, { ...args, ...page }),
+      );
+      return { repeats, count, ...cursor };
     },
   }),
   queueRoute({

@@ -40,6 +40,18 @@ export const valuePageSchema = namedObject("ValuePage", {
   cursor: nextCursorField,
 });
 
+export const repeatPageSchema = namedObject("RepeatPage", {
+  repeats: apiField.list(
+    namedObject("QueueRepeat", {
+      key: apiField.string("The key of its value"),
+      atMs: apiField.count("The time of its pending task, in ms since 1970"),
+    }),
+    "Ordered by time, and then by key",
+  ),
+  count: apiField.count("The number of all repeats of the queue"),
+  cursor: nextCursorField,
+});
+
 export const claimableSchema = namedObject("Claimable", {
   isClaimable: apiField.boolean("Whether a claim would get a task; false after the wait"),
 });

@@ -1,27 +1,27 @@
 /** Executes the operations of a transaction that has passed its check (check.ts). */
 
-import { externalIdIn } from "../../../common/base/task/metadata.ts";
 import { decodeProgressReport } from "../../../common/base/task/progress.ts";
 import { settleOps } from "../../../engine/queue/command.ts";
-import { create } from "../../../engine/queue/commands/create.ts";
 import { reportProgress } from "../../../engine/queue/commands/progress.ts";
-import { settleTask, storeOutcome } from "../../../engine/queue/commands/settle.ts";
+import { settleTask } from "../../../engine/queue/commands/settle.ts";
 import { updateTask } from "../../../engine/queue/commands/update.ts";
 import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { appendLog } from "../../../engine/queue/state/task-history.ts";
-import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import {
   enqueueTasks,
   moveTask,
   operations,
   retryTasks,
 } from "../../../engine/queue/transition.ts";
-import { finalStateOf, integerOf } from "./check.ts";
+import { integerOf } from "./check.ts";
+import { createTask, dropDeferredTask, storeDeferredTask } from "./deferred-tasks.ts";
 import { logEvent, trimEvents } from "./event-log.ts";
+import { passOnHeldValue } from "./held-values.ts";
 import type {
   LoggedCreate,
+  LoggedDefer,
   LoggedOperation,
   LoggedPlacement,
   LoggedSettle,
@@ -29,6 +29,7 @@ import type {
   TaskOperation,
   ValueOperation,
 } from "./operations.ts";
+import { resumeIfEnded } from "./repeats.ts";
 import { setRank } from "./section-module.ts";
 import { keepAtMost } from "./trim-commands.ts";
 import { deleteValue, putValue, readValue } from "./values.ts";
@@ -74,8 +75,11 @@ export class TransactionExecutor {
     const { state, queue } = this;
     switch (operation.kind) {
       case "create":
-        this.create(operation);
+        createTask(state, queue, operation);
+        this.created++;
         return null;
+      case "defer":
+        return this.defer(operation);
       case "put":
       case "delete":
       case "increment":
@@ -136,33 +140,17 @@ export class TransactionExecutor {
     return runAtMs > 0 ? this.state.dueAt(runAtMs) : this.state.counters.timeMs + delayMs;
   }
 
-  private create(operation: LoggedCreate): void {
+  private defer({ key, value, task, repeat }: LoggedDefer): Output {
     const { state, queue } = this;
-    const { blockKey, priority, rank, front, outcome } = operation;
-    const { record: records, rules } = operation;
-    const tasks = {
-      tenant: queue.tenant.name,
-      queue: queue.name,
-      priority,
-      count: 1,
-      records,
-      rules,
-    };
-    const finishedAs = outcome === null ? undefined : finalStateOf(outcome);
-    const eventData = operation.eventData ?? undefined;
-    const cursor = new RecordCursor(records);
-    cursor.next();
-    const externalId = externalIdIn(cursor.metadata());
-    create(state, tasks, blockKey, { externalId, rank, front, eventData, finishedAs });
-    if (outcome !== null) {
-      const task = state.ids.locate(operation);
-      storeOutcome(state, state.block(task.blockKey) as TaskBlock, task.offset, outcome);
-    }
-    this.created++;
+    storeDeferredTask(state, queue, key, { task, repeat });
+    if (repeat !== null) resumeIfEnded(state, queue, key, task, repeat);
+    return { revision: putValue(state, queue, key, value) };
   }
 
   private settle(operation: LoggedSettle, block: TaskBlock): void {
     const { op, offset, keepCount } = operation;
+    // The task that follows exists by the time that this one is seen to finish.
+    if (op === settleOps.complete || op === settleOps.fail) passOnHeldValue(this.state, block);
     settleTask(this.state, block, offset, operation.group, {
       front: operation.front,
       eventData: operation.eventData ?? undefined,
@@ -195,6 +183,7 @@ export class TransactionExecutor {
 /** Executes an operation on a value. An increment must have been checked. */
 export function changeValue(state: State, queue: Queue, operation: ValueOperation): Output {
   const { key } = operation;
+  dropDeferredTask(state, queue, key);
   if (operation.kind === "delete") return { count: deleteValue(state, queue, key) ? 1 : 0 };
   const expiresAtMs = operation.ttlMs === 0 ? 0 : state.counters.timeMs + operation.ttlMs;
   if (operation.kind === "put") {

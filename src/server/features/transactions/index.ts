@@ -1,10 +1,14 @@
+import { externalTaskId } from "../../router/keyed-ids.ts";
 import type { Feature } from "../feature.ts";
 import { transactionsModule } from "./commands.ts";
 import { eventLogModule } from "./event-commands.ts";
 import { claimableQuery, eventLogQuery } from "./event-queries.ts";
 import { eventLogRoutes } from "./event-routes.ts";
 import { grantQuery } from "./grant-queries.ts";
+import { heldValuesModule } from "./held-values.ts";
 import { isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
+import { repeatPageQuery } from "./repeat-queries.ts";
+import { createRepeatsModule } from "./repeats.ts";
 import { transactionRoutes } from "./routes.ts";
 import { sectionsModule } from "./section-module.ts";
 import { sectionCountQuery, sectionPageQuery } from "./section-queries.ts";
@@ -17,7 +21,15 @@ import { valuePageQuery, valuesQuery } from "./value-queries.ts";
 
 export const transactionsFeature: Feature<TransactionService> = {
   name: "transactions",
-  modules: [sectionsModule, eventLogModule, trimFinishedModule, transactionsModule, valuesModule],
+  modules: [
+    sectionsModule,
+    eventLogModule,
+    trimFinishedModule,
+    transactionsModule,
+    valuesModule,
+    heldValuesModule,
+    createRepeatsModule(externalTaskId),
+  ],
   queries: [
     isSingleShardQuery,
     queueReadQuery,
@@ -27,6 +39,7 @@ export const transactionsFeature: Feature<TransactionService> = {
     claimableQuery,
     valuesQuery,
     valuePageQuery,
+    repeatPageQuery,
     queueTasksQuery,
     grantQuery,
   ],

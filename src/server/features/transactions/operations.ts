@@ -102,7 +102,37 @@ export type ValueOperation =
       readonly ttlMs: number;
     };
 
+/** When the tasks of a repeat are due (repeats.ts). Without `everyMs` and `cron`, the server adds none. */
+export interface Repeat {
+  /** The time of the pending task. */
+  readonly atMs: number;
+  readonly everyMs: number;
+  /** A result of `Calendar.normalize`, or "". */
+  readonly cron: string;
+  readonly endAtMs: number | null;
+  /** The tasks that the server has added, and how many it may add. */
+  readonly added: number;
+  readonly maxAdded: number | null;
+  /** Workers whose id starts with this add the next task themselves; "" = none do. */
+  readonly workerPrefix: string;
+}
+
+/** A task that the server creates later (deferred-tasks.ts). */
+export interface DeferredTask {
+  /** For a repeat, its address is that of the task which was pending when it was stored. */
+  readonly task: LoggedCreate;
+  readonly repeat: Repeat | null;
+}
+
+/** Stores a value, and a task beside it. */
+export interface LoggedDefer extends DeferredTask {
+  readonly kind: "defer";
+  readonly key: string;
+  readonly value: Buffer;
+}
+
 export type LoggedOperation =
+  | LoggedDefer
   | TaskOperation
   | ValueOperation
   | { readonly kind: "publish"; readonly data: Buffer }
@@ -174,16 +204,35 @@ export const conditionsCodec = listOf(
   }),
 );
 
+const createFields = {
+  ...change,
+  priority: u8,
+  rank: varint,
+  front: bool,
+  record: sized,
+  rules: field.sizedOrNull,
+  outcome: bytes,
+};
+
+const deferredFields = {
+  task: unionOf<LoggedCreate>({ create: createFields }),
+  repeat: nullable(
+    recordOf<Repeat>({
+      atMs: varint,
+      everyMs: varint,
+      cron: utf8,
+      endAtMs: nullable(varint),
+      added: varint,
+      maxAdded: nullable(varint),
+      workerPrefix: utf8,
+    }),
+  ),
+};
+
+export const deferredTaskCodec = recordOf<DeferredTask>(deferredFields);
+
 const operationCodec = unionOf<LoggedOperation>({
-  create: {
-    ...change,
-    priority: u8,
-    rank: varint,
-    front: bool,
-    record: sized,
-    rules: field.sizedOrNull,
-    outcome: bytes,
-  },
+  create: createFields,
   settle: {
     ...change,
     ...placement,
@@ -212,6 +261,7 @@ const operationCodec = unionOf<LoggedOperation>({
   increment: { key: utf8, by: signed, ttlMs: varint },
   publish: { data: sized },
   trimEvents: { keep: varint },
+  defer: { key: utf8, value: sized, ...deferredFields },
 });
 
 export const transactionCodec = recordOf<LoggedTransaction>({

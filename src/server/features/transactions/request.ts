@@ -4,8 +4,11 @@ import type Type from "typebox";
 import { isRawNull, type RawJson } from "../../../common/api/json/reader.ts";
 import { taskOptionFields } from "../../../common/api/schemas/tasks.ts";
 import { ByteWriter, exceedsBytes } from "../../../common/base/bytes.ts";
+import type { ScheduleSpec } from "../../../common/base/calendar.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import { finishSlices } from "../../../common/base/fair-scheduler.ts";
+import { isJsonObjectText } from "../../../common/base/task/attributes.ts";
 import { boundException } from "../../../common/base/task/exception.ts";
 import { pickTaskFields, type TaskFields, taskFields } from "../../../common/base/task/fields.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
@@ -14,6 +17,7 @@ import {
   encodeMetadata,
   internalItems,
   rulesIn,
+  withItem,
   withNumberItem,
 } from "../../../common/base/task/metadata.ts";
 import { encodeProgressReport } from "../../../common/base/task/progress.ts";
@@ -38,10 +42,12 @@ import { locateTask } from "../../router/task-reads.ts";
 import { identityIn, type QueueCall, type QueueRole } from "./calls.ts";
 import type { LoggedClaim } from "./commands.ts";
 import { transactionConstants } from "./constants.ts";
+import { nextKeyPrefix, repeatKeyPrefix, repeatTimeDigits } from "./deferred-tasks.ts";
 import {
   countNames,
   type LoggedCondition,
   type LoggedCreate,
+  type LoggedDefer,
   type LoggedOperation,
   type LoggedSettle,
   type LoggedTransaction,
@@ -89,19 +95,16 @@ const ofNewTask = [
   "priority",
   "maxAttempts",
   "rank",
-  "finished",
   "keepCompleted",
   "keepFailed",
+  "holds",
+  ...Object.keys(taskOptionFields),
 ];
 
 const rules: Readonly<Record<OperationBody["op"], OperationRule>> = {
-  create: rule(
-    "producer",
-    ["externalId", "payload"],
-    ofNewTask,
-    placed,
-    Object.keys(taskOptionFields),
-  ),
+  create: rule("producer", ["externalId", "payload"], ofNewTask, placed, ["finished"]),
+  defer: rule("producer", ["externalId", "payload", "holds"], ofNewTask, placed),
+  repeat: rule("producer", ["externalId", "payload", "value", "timing"], ofNewTask, ["front"]),
   complete: rule("codeq:result", [], onLease, retained, ["result"]),
   fail: rule("codeq:result", ["error"], onLease, retained, ["exception"]),
   nack: rule("codeq:nack", ["error"], onLease, placed, ["exception"]),
@@ -273,8 +276,42 @@ export class RequestConverter {
       }
       case "trimEvents":
         return { kind: "trimEvents", keep: body.keep ?? 0 };
+      case "defer": {
+        const task = this.taskOperation({ ...body, op: "create" }, path) as LoggedCreate;
+        const next = checkValueKey(nextKeyPrefix + body.holds?.key, `${path}.holds.key`);
+        return { kind: "defer", key: next, value: noBytes, task, repeat: null };
+      }
+      case "repeat":
+        return this.repeat(body, path);
       default:
         return this.taskOperation(body, path);
+    }
+  }
+
+  private repeat(body: OperationBody, path: string): LoggedDefer {
+    const { externalId: key = "", value = "" } = body;
+    const timing = body.timing as NonNullable<OperationBody["timing"]>;
+    const { atMs, everyMs = 0, endAtMs = null, maxAdded = null, workerPrefix = "" } = timing;
+    const charsMax = taskFields.externalId.charsMax - repeatTimeDigits - 1;
+    if (!key.startsWith(repeatKeyPrefix) || key.length > charsMax) {
+      const text = `must start with ${repeatKeyPrefix} and have at most ${charsMax} characters`;
+      throw fieldError(`${path}.externalId`, text);
+    }
+    if (!isJsonObjectText(value)) throw fieldError(`${path}.value`, "must be a JSON object");
+    const pending = { ...body, op: "create", externalId: `${key}:${atMs}` } as const;
+    const task = this.taskOperation(pending, path) as LoggedCreate;
+    const cron = everyMs > 0 ? "" : this.cronOf(timing, `${path}.timing`);
+    const repeat = { atMs, everyMs, cron, endAtMs, added: 0, maxAdded, workerPrefix };
+    return { kind: "defer", key, value: this.value(value, path), task, repeat };
+  }
+
+  private cronOf({ cron, timeZone }: ScheduleSpec, path: string): string {
+    if (cron === undefined) return "";
+    try {
+      return finishSlices(this.call.service.context.calendar.normalize({ cron, timeZone }, true));
+    } catch (error) {
+      if (!(error instanceof QueueError)) throw error;
+      throw new QueueError(error.code, `${path}.${error.message}`, { field: path });
     }
   }
 
@@ -352,6 +389,11 @@ export class RequestConverter {
     let metadata = encodeMetadata(pickTaskFields(body) as TaskFields) as Buffer;
     metadata = withNumberItem(metadata, internalItems.keepCompleted, body.keepCompleted);
     metadata = withNumberItem(metadata, internalItems.keepFailed, body.keepFailed);
+    if (body.holds !== undefined) {
+      const key = checkValueKey(body.holds.key, `${path}.holds.key`);
+      metadata = withItem(metadata, internalItems.heldKey, Buffer.from(key));
+      metadata = withItem(metadata, internalItems.heldValue, Buffer.from(body.holds.value));
+    }
     const { maxAttemptsDefault } = call.context.options;
     const inherited = inheritedAttempts(maxAttemptsDefault);
     const maxAttempts = clampOrDefault(body.maxAttempts, constants.maxAttemptsMax, inherited);

@@ -41,12 +41,17 @@ export const operationNames = [
   "increment",
   "publish",
   "trimEvents",
+  "defer",
+  "repeat",
 ] as const;
 
 export const conditionStates = ["absent", ...taskStates] as const;
 
 const text = (description: string) => plain(apiField.string(description));
 const count = (description: string) => Optional(apiField.count(description));
+const timeMsMax = 2 ** 47;
+const time = (description: string) =>
+  apiField.integer(`${description}, in ms since 1970`, { minimum: 0, maximum: timeMsMax });
 const valueKey = plain(apiField.nonEmpty(constants.valueKeyBytes, "The key of a value"));
 const ttlSeconds = apiField.duration("Seconds until the value expires");
 const leaseSeconds = apiField.number("Seconds from now until the lease expires", {
@@ -129,6 +134,37 @@ export const operationBody = strictObject({
       error: Optional(text("The error of a failed task")),
     }),
   ),
+  holds: Optional(
+    strictObject({
+      key: valueKey,
+      value: plain(
+        apiField.nonEmpty(
+          constants.valueKeyBytes,
+          "When the task ends, the value is deleted if it has this text",
+        ),
+      ),
+    }),
+  ),
+  timing: Optional(
+    strictObject({
+      atMs: time("repeat: the time of the pending task"),
+      everyMs: Optional(
+        apiField.integer("The interval of the later tasks", { minimum: 1, maximum: timeMsMax }),
+      ),
+      cron: Optional(plain(apiField.nonEmpty(256, "A cron expression, in place of everyMs"))),
+      timeZone: Optional(plain(apiField.nonEmpty(64, "Its IANA time zone; default UTC"))),
+      endAtMs: Optional(time("No task is added for a later time")),
+      maxAdded: count("The number of tasks that the server adds"),
+      workerPrefix: Optional(
+        plain(
+          apiField.nonEmpty(
+            constants.workerIdChars,
+            "Workers whose id starts with this add the next task themselves",
+          ),
+        ),
+      ),
+    }),
+  ),
   keepCompleted: count("create: the keepCount that applies when the task completes"),
   keepFailed: count("create: the keepCount that applies when it finishes in another state"),
   leaseToken,
@@ -153,7 +189,7 @@ export const operationBody = strictObject({
   ),
   keep: count("log, trimEvents: the number of lines or events to keep"),
   key: Optional(valueKey),
-  value: Optional(text("put: the text to store")),
+  value: Optional(text("put, repeat: the text to store")),
   ttlSeconds: Optional(ttlSeconds),
   keepTtl: Optional(apiField.boolean("put: keep the value's expiry, if it has one")),
   by: Optional(apiField.integer("increment: the number to add")),

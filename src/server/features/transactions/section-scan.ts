@@ -112,6 +112,15 @@ export async function scanSection(
   return firstEntries(entries, ends, range);
 }
 
+/** Reads the next rows whose keys start with a prefix. Their positions are the rest of their keys. */
+export function scanRows(
+  shard: ShardData,
+  prefix: string,
+  range: ScanRange,
+): Promise<SectionBatch> {
+  return scanSource(shard, { prefix, from: "", to: end, shiftMs: 0 }, range);
+}
+
 /** Sorts entries, and keeps at most `rows` of those that are within all ends. */
 function firstEntries(
   entries: readonly SectionEntry[],

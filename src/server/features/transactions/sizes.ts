@@ -29,6 +29,8 @@ function storedBytesOf(operation: LoggedOperation): number {
       return operation.report.length - 3;
     case "put":
       return Buffer.byteLength(operation.key) + operation.value.length;
+    case "defer":
+      return 3 * operation.key.length + operation.value.length + storedBytesOf(operation.task);
     case "increment":
       return Buffer.byteLength(operation.key);
     case "publish":

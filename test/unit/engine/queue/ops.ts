@@ -251,7 +251,10 @@ export type Op =
   | ContinueStepsCommand
   | TransactCommand
   | ClaimInQueueCommand
-  | Extract<Command, { readonly kind: "sweepEvents" | "expireValues" | "sweepValues" }>
+  | Extract<
+      Command,
+      { readonly kind: "sweepEvents" | "expireValues" | "sweepValues" | "moveRepeats" }
+    >
   | CreateUniqueOp
   | Extract<Command, { readonly kind: `${string}Batch` | "raiseBatchRevision" | "acceptBatchLoss" }>
   | LimitOp

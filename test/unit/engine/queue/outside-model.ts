@@ -55,6 +55,7 @@ const kinds = [
   "sweepEvents",
   "expireValues",
   "sweepValues",
+  "moveRepeats",
 ] as const;
 
 export function isOutsideModel(op: Op): op is Extract<Op, { kind: (typeof kinds)[number] }> {

@@ -76,6 +76,11 @@ export interface CreateOperation extends TaskChange, Placement {
   readonly keepCompleted?: number;
   /** The same when the task fails, is canceled or expires. */
   readonly keepFailed?: number;
+  /**
+   * A value that the task holds while it has this text. It is deleted when the task is removed
+   * unfinished, and when the task finishes unless it expires.
+   */
+  readonly holds?: { readonly key: string; readonly value: string };
   /** Creates the task as finished, without an event or a webhook. It is for imports. */
   readonly finished?: {
     readonly state: "completed" | "failed";
@@ -87,12 +92,26 @@ export interface CreateOperation extends TaskChange, Placement {
 }
 
 /**
+ * Stores a task that the server creates later. It has the fields of a `create`.
+ * - `defer`: once the holder of its `holds.key` has finished. Deleting the value `next:<key>` drops it.
+ * - `repeat`: whenever the task `<externalId>:<timing.atMs>` is claimed, canceled or removed, for the next
+ *   time. `externalId` starts with `repeat:`, and is the key of `value`. Deleting that ends the repeat.
+ */
+export interface DeferOperation {
+  readonly op: "defer" | "repeat";
+  readonly externalId: string;
+  readonly payload: unknown;
+  readonly [option: string]: unknown;
+}
+
+/**
  * A step of a transaction. One on a task fails with `not_found` if there is no such task, with
  * `lease_lost` if it needs a lease that the caller does not hold, and with `precondition_failed` if the
  * task's state does not allow it.
  */
 export type TransactionOperation =
   | CreateOperation
+  | DeferOperation
   | OnTask<"complete", Lease & Retention & { readonly result?: unknown }>
   | OnTask<
       "fail",

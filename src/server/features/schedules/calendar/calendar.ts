@@ -47,7 +47,7 @@ export class ZoneCalendar implements Calendar {
     return this.zones.version;
   }
 
-  *normalize(when: ScheduleSpec): Slices<string> {
+  *normalize(when: ScheduleSpec, isPlainCron = false): Slices<string> {
     const given = (["cron", "rrule", "everySeconds", "times"] as const).filter(
       (name) => when[name] !== undefined,
     );
@@ -60,7 +60,8 @@ export class ZoneCalendar implements Calendar {
         "must be the only one of cron, rrule, everySeconds, times",
       );
     }
-    rejectForeignSyntax(when, (local, name) => instantOf(this.zones.zone(name), local));
+    if (!isPlainCron)
+      rejectForeignSyntax(when, (local, name) => instantOf(this.zones.zone(name), local));
     const startMs = timeOf(when, "startAt");
     const endMs = timeOf(when, "endAt");
     if (startMs !== null && endMs !== null && endMs < startMs) {

@@ -76,3 +76,96 @@ test("the global concurrency and rate limit hold until they are removed", async 
   equal((await client.queues.getSettings("q")).maxStarts, undefined);
   await rejects(client.queues.set("spread", { maxLeased: 1 }), { field: "maxLeased" });
 });
+
+test("a native worker frees a deduplication id, and is followed by the deferred job", async (t) => {
+  const { queue, client, claim, complete, work } = await start(t);
+  const deduplication = { id: "d", keepLastIfActive: true };
+  const add = (jobId: string) => queue.add("job", {}, { jobId, deduplication });
+  await add("a");
+  const active = await claim();
+  await add("b");
+  await add("c");
+  equal(await work(), undefined);
+  await complete(active);
+  equal(await queue.getDeduplicationJobId("d"), "c");
+  deepEqual([await work(), await work()], ["c", undefined]);
+  deepEqual((await client.queues.listValues("q", { prefix: "de:" })).items, []);
+});
+
+const hourMs = 3_600_000;
+const timeOf = (jobId: string | undefined) => Number(jobId?.split(":").at(-1));
+
+test("a scheduler continues with a native worker up to its limit, and skips what no worker took", async (t) => {
+  const { queue, advance, work, idsOf } = await start(t);
+  const template = { data: { n: 1 }, opts: { attempts: 2 } };
+  const first = await queue.upsertJobScheduler("é", { every: hourMs, limit: 3 }, template);
+  const hours = (jobId: string | undefined) => (timeOf(jobId) - timeOf(first.id)) / hourMs;
+  equal(hours(await work()), 0);
+  await advance(1);
+  const [job] = await queue.getDelayed();
+  const { data, opts, repeatJobKey } = job ?? first;
+  deepEqual(
+    [data, opts.attempts, opts.prevMillis, repeatJobKey],
+    [{ n: 1 }, 2, timeOf(job?.id), "é"],
+  );
+  const scheduler = await queue.getJobScheduler("é");
+  deepEqual([scheduler?.iterationCount, scheduler?.next], [2, timeOf(job?.id)]);
+  await advance(3.5 * 3600);
+  equal(hours(await work()), 1);
+  await advance(3600);
+  equal(hours(await work()), 4);
+  await advance(2 * 3600);
+  deepEqual([await work(), await idsOf("delayed")], [undefined, []]);
+});
+
+test("a scheduler survives a cancel, a purge and a closed queue, but not its removal", async (t) => {
+  const { queue, client, advance, idsOf, cancel } = await start(t);
+  const first = await queue.upsertJobScheduler("s", { pattern: "0 0 3 ? * *", tz: "Asia/Tokyo" });
+  const days = async () => {
+    await advance(2);
+    return (await idsOf("delayed")).map((id) => (timeOf(id) - timeOf(first.id)) / (24 * hourMs));
+  };
+  await cancel(first.id ?? "");
+  deepEqual(await days(), [1]);
+  await client.queues.close("q");
+  await client.queues.purge("q", { states: ["delayed"] });
+  deepEqual(await days(), []);
+  await client.queues.open("q");
+  deepEqual(await days(), [2]);
+  await queue.removeJobScheduler("s");
+  deepEqual([await days(), await queue.getJobSchedulersCount()], [[], 0]);
+});
+
+test("a job that is due is replaced, removed and delayed like a delayed one", async (t) => {
+  const { queue, advance, idsOf } = await start(t);
+  await queue.pause();
+  const debounce = (jobId: string) =>
+    queue.add("job", {}, { jobId, delay: hourMs, deduplication: { id: "d", replace: true } });
+  await debounce("old");
+  const late = await queue.add("job", {}, { jobId: "late", delay: hourMs });
+  await queue.upsertJobScheduler("removed", { pattern: "0 * * * *" });
+  await queue.upsertJobScheduler("kept", { every: hourMs });
+  await advance(3601);
+  await debounce("new");
+  await late.changeDelay(hourMs);
+  await queue.removeJobScheduler("removed");
+  const { id } = await queue.upsertJobScheduler("kept", { every: hourMs });
+  const pending = [...(await idsOf("waiting")), ...(await idsOf("delayed"))];
+  deepEqual(pending.sort(), ["late", "new", id]);
+});
+
+test("the server pages and counts schedulers", async (t) => {
+  const { queue } = await start(t);
+  const startMs = Date.now() + hourMs;
+  for (const [i, id] of [..."dbca"].entries())
+    await queue.upsertJobScheduler(id, { every: hourMs, startDate: startMs + i });
+  const keys = async (...range: [number, number, boolean?]) =>
+    (await queue.getJobSchedulers(...range)).map(({ key }) => key).join("");
+  deepEqual(
+    [await keys(0, -1), await keys(1, 2, true), await keys(-1, -1, true), await keys(4, 9)],
+    ["acbd", "bc", "a", ""],
+  );
+  equal(await queue.getJobSchedulersCount(), 4);
+  await queue.obliterate();
+  deepEqual([await queue.getJobSchedulersCount(), await queue.getDelayedCount()], [0, 0]);
+});
