@@ -410,12 +410,11 @@ export class ShardRouter implements Router, ShardListener {
     const mayRemove = this.routes.settings()?.tenant(tenant)?.removesCanceled === true;
     const before =
       mayRemove && (await this.reads.task(tenant, id, "linearizable").catch(() => null));
-    const { cleanup } = await new ShardClient(this).submit(shard, command, options);
+    await new ShardClient(this).submit(shard, command, options);
     if (!before || !mayRemoveCanceled(this.queueSettings(tenant, before.queue)))
       return this.task(tenant, id, "linearizable");
-    // A worker can finish the cleanup before the task is read.
-    const ending = cleanup && (await this.reads.task(tenant, id, "linearizable").catch(() => null));
-    return ending || asCanceled(before, this.deps.clock.wallMs());
+    const after = await this.reads.task(tenant, id, "linearizable").catch(() => null);
+    return after ?? asCanceled(before, this.deps.clock.wallMs());
   }
 
   async update(...[tenant, id, update]: Parameters<Router["update"]>): Promise<TaskView> {
