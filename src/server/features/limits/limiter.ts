@@ -17,7 +17,7 @@ import {
   slackMsOf,
   windowMsOf,
 } from "../../../common/base/limit-rules.ts";
-import { homeShardOfQueue, requiredShardOf } from "../../../common/base/task/home-shard.ts";
+import { requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import type { QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import {
   type Pool,
