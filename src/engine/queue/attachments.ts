@@ -32,8 +32,10 @@ export interface Attachments {
   dropCancelReason(block: TaskBlock, offset: number): void;
   /** Returns whether a finished task has acted on its end, so that a retry could only repeat that. */
   isDecided(block: TaskBlock, offset: number): boolean;
-  /** Returns whether the task has a step for a child or a batch that has not completed. */
-  dependsOnTasks(block: TaskBlock, offset: number): boolean;
+  /** Returns whether an ancestor with the same queue and fairness key may wait for the task. */
+  sharesKeyWithAncestor(block: TaskBlock, offset: number): boolean;
+  /** Returns whether a step of the task waits for a batch. It may read the store. */
+  awaitsBatch(block: TaskBlock, offset: number): boolean;
   /** Returns the step with whose error a leased task's attempt ends; null if there is none. */
   causeOf(block: TaskBlock, offset: number): FailedStep | null;
   /** Returns the queue time until which a finished task must be kept: `never`, a time, or 0. */

@@ -27,6 +27,8 @@ export interface Owners {
   readonly recordsEveryAttempt?: boolean;
   /** Whether they rerun the tasks that they have canceled, unless a client cancels those too. */
   readonly revivesCanceled?: boolean;
+  /** Whether they decide the order of their tasks, which therefore cannot have that of an ordered key. */
+  readonly ordersTasks?: boolean;
   /** Whether their finished tasks are exempt from retention by count. */
   readonly needsFinishedTasks?: boolean;
   /** By tenant, the queues of tasks that they will create. These count against `tenants.queues`. */

@@ -35,7 +35,7 @@ export interface JobDeps extends Pick<Effects, "clock" | "timers"> {
 export type AwaitIo = <T>(promise: Promise<T>) => Promise<T>;
 
 /** One round of a job. It resolves with whether it found work. */
-type Round = (awaitIo: AwaitIo) => Promise<boolean>;
+export type Round = (awaitIo: AwaitIo) => Promise<boolean>;
 
 /** A pause lasts this many times as long as the round before it, which bounds a job's CPU share. */
 const pauseFactor = 10;

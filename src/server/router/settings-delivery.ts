@@ -15,7 +15,13 @@ import {
   settingsVersionQuery,
 } from "../../engine/shard/queries/core-queries.ts";
 import type { ShardReads } from "../../engine/shard/queries/query.ts";
-import { type Job, type JobDeps, startCrossShardJob } from "./periodic-job.ts";
+import {
+  type Job,
+  type JobDeps,
+  type Round,
+  startCrossShardJob,
+  startPeriodicJob,
+} from "./periodic-job.ts";
 import { ignoreQueueError, type ShardClient, type SubmitOptions } from "./shard-client.ts";
 
 /** The shard that orders all changes. */
@@ -152,7 +158,7 @@ function findAbandoned({ routes }: ShardClient): SettingsCommand | null {
 }
 
 export function startSettingsDelivery(deps: JobDeps): Job {
-  return startCrossShardJob(deps, async (awaitIo) => {
+  const round: Round = async (awaitIo) => {
     const abandoned = findAbandoned(deps.shards);
     if (abandoned) {
       const ending = publish(deps.shards, logShard, abandoned, {
@@ -163,5 +169,9 @@ export function startSettingsDelivery(deps: JobDeps): Job {
     }
     const log = deps.shards.routes.replica(logShard);
     return log !== null && hasLoggedSettings(log.state) && awaitIo(deliverRemaining(deps.shards));
-  });
+  };
+  if (deps.shards.ids.length > 1) return startCrossShardJob(deps, round);
+  // One shard has nothing to deliver, but it can have pending settings.
+  const pauseMs = constants.pendingSettingsMs / 4;
+  return startPeriodicJob(deps, { busyMs: pauseMs, idleMs: pauseMs }, round);
 }

@@ -24,6 +24,13 @@ export function parentOf(model: Model, child: Task): [Task, TaskStep] | undefine
   return undefined;
 }
 
+const keyNameOf = ({ queue, fields }: Task) => `${queue} ${fields.fairnessKey}`;
+
+/** Returns whether a child has the key of an ancestor in the same queue, and so runs as a part of it. */
+export function sharesKeyWithAncestor(model: Model, child: Task): boolean {
+  return parentOf(model, child)?.[1].held?.includes(keyNameOf(child)) === true;
+}
+
 /** Returns until when the failed children of a task need it. */
 export function neededUntil(task: Task): number {
   const failed = stepsOf(task).steps.filter(({ state }) => state === "failed");
@@ -32,13 +39,10 @@ export function neededUntil(task: Task): number {
 
 /** Creates the child of a step. Returns the code of the error, if any. */
 export function createChild(model: Model, parent: Task, step: TaskStep, given: TaskFields) {
-  const own = model.rules.some((rules) => rules.hasPosition?.(parent))
-    ? [`${parent.queue} ${parent.fields.fairnessKey}`]
-    : [];
+  const own = parent.fields.fairnessKey === undefined ? [] : [keyNameOf(parent)];
   step.held = [...(parentOf(model, parent)?.[1].held ?? []), ...own];
   const isHeld = (fairnessKey: string | undefined) =>
-    step.held?.includes(`${given.queue} ${fairnessKey}`) &&
-    model.needsHomeShard({ ...given, fairnessKey }, true);
+    step.held?.includes(`${given.queue} ${fairnessKey}`) && model.settings(given.queue).ordered;
   const inherited = { ...given, priority: parent.priority };
   const inherits = given.priority === undefined && !model.rejection(inherited, true);
   const parentKey = isHeld(parent.fields.fairnessKey) ? undefined : parent.fields.fairnessKey;

@@ -98,8 +98,6 @@ interface Rules {
   canceledAgain?(task: Task): void;
   /** Returns whether a finished task is exempt from retention. That starts when it no longer is. */
   keeps?(task: Task): boolean;
-  /** Returns whether a task has a position in its ordered key. */
-  hasPosition?(task: Task): boolean;
   /** Called after a queue's settings were replaced. */
   settingsChanged?(queue: string, before: QueueSettings): void;
   /** Called after the product was restarted. */

@@ -1,5 +1,6 @@
 /** ordering.md: in an ordered queue, the tasks of a key run one at a time, in order. */
 import { homeShardOfKey } from "../../../src/common/base/task/home-shard.ts";
+import { sharesKeyWithAncestor } from "./children.ts";
 import { type Call, Difference, type Feature, mustWait } from "./model.ts";
 import { running } from "./running.ts";
 import {
@@ -9,7 +10,6 @@ import {
   type TaskFields,
   unfinishedStates,
 } from "./task.ts";
-import { stepsOf } from "./task-steps.ts";
 
 const isSameKey = (a: Task, b: Task) =>
   a.queue === b.queue && a.fields.fairnessKey === b.fields.fairnessKey;
@@ -51,6 +51,11 @@ export const ordering: Feature = (model) => {
     if (key === undefined || settingsOf(queue).singleShard) return false;
     return leadsToOrdered(queue, settingsOf) && shard !== homeShardOfKey(key, model.shards);
   }
+
+  const hasTwoOrders = ({ origin, queue, fields }: Task, settingsOf = current) =>
+    origin === "workflow" && fields.fairnessKey !== undefined && settingsOf(queue).ordered === true;
+
+  const takesPosition = (task: Task) => isOrdered(task) && !sharesKeyWithAncestor(model, task);
 
   const headOf = (task: Task) => [...positions].find((other) => isSameKey(other, task));
 
@@ -108,8 +113,9 @@ export const ordering: Feature = (model) => {
     needsHomeShard: (fields) => needsKeyHome(fields, current),
 
     forbidsSettings(changed, settings) {
-      if (model.shards === 1) return false;
       const next: SettingsOf = (queue) => (queue === changed ? settings : current(queue));
+      if (model.tasks.some((task) => mayRun(task) && hasTwoOrders(task, next))) return true;
+      if (model.shards === 1) return false;
       return (
         model.futureTasks().some((fields) => needsKeyHome(fields, next)) ||
         model.tasks.some((task) => mayRun(task) && isMisplaced(task, next)) ||
@@ -122,7 +128,7 @@ export const ordering: Feature = (model) => {
         throw new Difference("home shard", `${task.name} is not with its ordered key`);
       if (cause === "create") createdIn.set(task, model.step);
       const isNew = cause === "create" || cause === "retry";
-      if (isNew && isOrdered(task) && task.origin !== "workflow" && !positions.has(task)) {
+      if (isNew && takesPosition(task) && !positions.has(task)) {
         positions.add(task);
         if (cause === "create") createdInOrder.set(task, task.origin === "client");
         const isListed = createdInOrder.get(task) === true;
@@ -133,9 +139,8 @@ export const ordering: Feature = (model) => {
 
     settingsChanged(queue, before) {
       if (before.ordered === true) return;
-      for (const task of model.tasks.filter((one) => one.queue === queue && isOrdered(one))) {
-        const isParent = stepsOf(task).steps.some((one) => one.child && one.state !== "completed");
-        if (!isUnfinished(task) || task.origin === "workflow" || isParent) continue;
+      for (const task of model.tasks.filter((one) => one.queue === queue && isUnfinished(one))) {
+        if (!takesPosition(task)) continue;
         positions.add(task);
         joinedIn.set(task, { step: createdIn.get(task) as number, isListed: false });
       }
@@ -143,9 +148,7 @@ export const ordering: Feature = (model) => {
 
     keeps: blocks,
 
-    hasPosition: (task) => positions.has(task),
-
-    excludes: (task) => isMisplaced(task),
+    excludes: (task) => isMisplaced(task) || hasTwoOrders(task),
 
     update() {
       const members = [...positions];

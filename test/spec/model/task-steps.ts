@@ -31,7 +31,7 @@ export interface TaskStep {
   child?: Task;
   timeoutMs?: number;
   cancelReason?: "handler" | "timeout" | "parent" | undefined;
-  /** The ordered keys that the child's ancestors held when it was created. */
+  /** The queues and fairness keys of the child's ancestors. */
   held?: readonly string[];
   /** Whether the child has started over after it had completed. */
   isUnlinked?: boolean;

@@ -42,7 +42,7 @@ export const stepConstants = {
   stepCoalesceMs: 250,
   /** The steps that can wait for one unique task. Each has an entry in that task's directory. */
   stepParents: 1_000,
-  /** The ordered keys, unique keys and batches of its nearest ancestors that a child knows. */
+  /** The fairness keys, unique keys and batches of its nearest ancestors that a child knows. */
   stepAncestorKeys: 32,
   /** The items that one command takes to another shard, and the bytes after which it takes no more. */
   stepDeliveryItems: 256,

@@ -184,7 +184,7 @@ export function attributesIn(metadata: Buffer | null): string | undefined {
 
 /** Returns a copy of the metadata with other attributes, or null if nothing remains of it. */
 export function withAttributes(metadata: Buffer | null, text: string | undefined): Buffer | null {
-  const others = metadata && selectFields(metadata, exceptAttributes);
+  const others = withoutField(metadata, taskFields.attributes);
   if (text === undefined) return others;
   return withItem(others, taskFields.attributes.create, Buffer.from(text));
 }
@@ -195,14 +195,21 @@ export function leaseSecondsIn(metadata: Buffer | null | undefined): number | un
   return item ? new ByteReader(item).f64() : undefined;
 }
 
+/** Returns the metadata without a field, or null if nothing remains of it. */
+export function withoutField(
+  metadata: Buffer | null,
+  { create }: Pick<TaskField, "create">,
+): Buffer | null {
+  return metadata && selectFields(metadata, { has: (number) => number !== create });
+}
+
 /** Returns a copy of the metadata with another value of a numeric field. */
 export function withNumber(
   metadata: Buffer | null,
-  { create }: Pick<TaskField, "create">,
+  field: Pick<TaskField, "create">,
   value: number,
 ): Buffer {
-  const others = metadata && selectFields(metadata, { has: (number) => number !== create });
-  return withItem(others, create, encodeValue(value));
+  return withItem(withoutField(metadata, field), field.create, encodeValue(value));
 }
 
 /** Returns a copy of the metadata with an internal item appended. */
@@ -229,7 +236,6 @@ function numbersOf(isKept: (field: TaskField) => unknown): ReadonlySet<number> {
 
 const headNumbers = headNames.map((name) => taskFields[name].create);
 const ruleNumbers = numbersOf(({ name, rule }) => rule || name === "webhook");
-const exceptAttributes = { has: (number: number) => number !== taskFields.attributes.create };
 
 /** Returns only the fields with these numbers: null if there are none, `metadata` if all. */
 function selectFields(metadata: Buffer, numbers: Pick<ReadonlySet<number>, "has">): Buffer | null {

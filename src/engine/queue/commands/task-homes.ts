@@ -8,6 +8,7 @@ import { decodeJson, field, jsonOf, structCodec } from "../../../common/base/cod
 import { errorCodes } from "../../../common/base/errors.ts";
 import { homeShardOfKey, requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import {
+  holdsTasks,
   keepsKeyOrder,
   type QueueSettings,
   type SettingsLookup,
@@ -64,6 +65,16 @@ export function requiredHomesOf(
 export function isMisplaced(state: State, task: TaskTarget, needsOrder = keepsKeyOrder): boolean {
   const { shard, shards } = state.home;
   return shards > 1 && requiredHomesOf(state, task, needsOrder).some((home) => home !== shard);
+}
+
+/** Returns whether the current or the pending settings give the task's key an order in its own queue. */
+export function hasOrderedKey(state: State, { tenant, queue, key }: TaskTarget): boolean {
+  if (key === "") return false;
+  for (const pending of state.pendingSettings.values()) {
+    if (pending.tenant === tenant && pending.queue === queue && holdsTasks(pending.settings))
+      return true;
+  }
+  return holdsTasks(state.findQueue(tenant, queue)?.settings ?? null);
 }
 
 /**

@@ -1,6 +1,7 @@
-/** Finds what is in the wrong shard for new settings of a queue (engine/queue/commands/task-homes.ts). */
+/** Finds the obstacles to new settings of a queue (engine/queue/commands/task-homes.ts). */
 import { scanInSlices } from "../../../common/base/fair-scheduler.ts";
 import {
+  holdsTasks,
   keepsKeyOrder,
   leadsToOrdered,
   type QueueSettings,
@@ -31,6 +32,8 @@ export interface MisplacedScan {
   readonly end: string | null;
 }
 
+const completeOrPurge = "let it and others like it complete, or purge them";
+
 /** Returns whether a task can still run, or reach another queue, without a retry that could refuse it. */
 function mayContinue(state: State, block: TaskBlock, offset: number): boolean {
   const current = block.get(col.STATE, offset);
@@ -39,6 +42,16 @@ function mayContinue(state: State, block: TaskBlock, offset: number): boolean {
   return (
     current === taskState.failed && pendingOffsets(state, block.key)?.includes(offset) === true
   );
+}
+
+/** Returns why a task with a key cannot take a position in its queue, and the remedy; null if it can. */
+function obstacleToOrder(state: State, block: TaskBlock, offset: number): string | null {
+  const owners = state.ownersOf(block);
+  if (owners?.ordersTasks)
+    return `has a fairnessKey and belongs to a ${owners.kind}: ${completeOrPurge}`;
+  return state.attachmentsOf(block, offset)?.awaitsBatch(block, offset)
+    ? "waits for a batch, whose tasks may need its fairnessKey: let the batch finish, or cancel the task"
+    : null;
 }
 
 export const misplacedQuery: Query<MisplacedArgs, MisplacedScan> = {
@@ -52,10 +65,19 @@ export const misplacedQuery: Query<MisplacedArgs, MisplacedScan> = {
       const [from, to] = [before, next].map((one) =>
         homeOfTask({ tenant, ...task }, one, shard.shardCount, needsOrder),
       );
-      return from === to ? null : (to ?? null);
+      return from === to || shard.shardCount === 1 ? null : (to ?? null);
     };
     const isMisplaced = (queue: Queue, key: string) =>
       (newHomeOf({ queue: queue.name, key }, leadsToOrdered) ?? shard.id) !== shard.id;
+    const becomesOrdered = holdsTasks(settings) && !holdsTasks(before(changed) ?? null);
+    const obstacleOf = (block: TaskBlock, offset: number) => {
+      const key = block.fairnessKeyOf(offset);
+      if (!mayContinue(state, block, offset)) return null;
+      if (isMisplaced(block.queue, key))
+        return `is stored outside its home shard: ${completeOrPurge}`;
+      const needsPosition = becomesOrdered && key !== "" && block.queue.name === changed;
+      return needsPosition ? obstacleToOrder(state, block, offset) : null;
+    };
     const refusal = (found: string) => ({ found, end: null });
 
     // Sources come first, because one may turn into a task meanwhile. Like a new source, it is refused
@@ -78,21 +100,22 @@ export const misplacedQuery: Query<MisplacedArgs, MisplacedScan> = {
     await shard.inSlices(tenant, selection);
     const hasTasks = (queue: Queue) => queue.storedTasks + queue.ended > queue.completed;
     const allowed = new Set(queues.map(({ name }) => name));
+    let obstacle: string | null = null;
+    const isSkipped = (block: TaskBlock, offset: number) => {
+      const found = obstacleOf(block, offset);
+      obstacle ??= found;
+      return found === null;
+    };
     const scan = queues.some(hasTasks)
       ? await scanTasks(
           shard,
           { tenant, queue: null, allowed, states: maskOf(null), tag: null },
           { after, limit: 1, rows: rowsPerShard(1) },
-          (block, offset) =>
-            !mayContinue(state, block, offset) ||
-            !isMisplaced(block.queue, block.fairnessKeyOf(offset)),
+          isSkipped,
         )
       : { refs: [], end: null };
     const [ref] = scan.refs;
-    if (ref) {
-      const remedy = "let it and others like it complete, or purge them";
-      return refusal(`the task ${formatRef(ref)} is stored outside its home shard: ${remedy}`);
-    }
+    if (ref) return refusal(`the task ${formatRef(ref)} ${obstacle}`);
     for (const { queue, key } of state.revoked.all()) {
       if (queue.tenant.name !== tenant || !isMisplaced(queue, key)) continue;
       const remedy = "repeat the request in a few seconds";

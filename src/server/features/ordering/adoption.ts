@@ -21,7 +21,6 @@ import {
   type LeaderJob,
   type QueueModule,
 } from "../../../engine/queue/module.ts";
-import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import {
   col,
   isUnfinishedState,
@@ -36,7 +35,7 @@ import type { Queue } from "../../../engine/queue/state/queue.ts";
 import { type RowRange, rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { operations, Transition } from "../../../engine/queue/transition.ts";
-import { blocksOnFailure, firstOf, keyOrderOf, type OrderedKey } from "./state.ts";
+import { blocksOnFailure, firstOf, keyOrderOf, type OrderedKey, takesPosition } from "./state.ts";
 
 /** Followed by a queue id u32. The value is an `Adoption`. */
 const adoptionPrefix = "<";
@@ -100,7 +99,7 @@ function settingsChanged(state: State, queue: Queue, before: QueueSettings | nul
 
 /** Returns whether a task would have a position if it had got one at the time of the change. */
 function needsPosition(block: TaskBlock, offset: number, { sinceMs }: Adoption): boolean {
-  if (block.fairnessKeyOf(offset) === "" || ownerIdOf(block, "workflow") !== null) return false;
+  if (block.fairnessKeyOf(offset) === "") return false;
   const current = block.get(col.STATE, offset);
   if (current !== taskState.failed) return isUnfinishedState(current);
   return blocksOnFailure(block.queue) && block.get(col.UPDATED, offset) > sinceMs;
@@ -138,8 +137,7 @@ function adoptBlock(state: State, block: TaskBlock, adoption: Adoption): void {
   const order = keyOrderOf(state);
   const byKey = new Map<string, number[]>();
   for (const offset of offsetsToAdopt(block, adoption)) {
-    // A task that depends on others must not hold its key, because they may need it.
-    if (state.attachmentsOf(block, offset)?.dependsOnTasks(block, offset)) continue;
+    if (!takesPosition(state, block, offset)) continue;
     const offsets = byKey.get(block.fairnessKeyOf(offset)) ?? [];
     byKey.set(block.fairnessKeyOf(offset), offsets);
     offsets.push(offset);

@@ -4,7 +4,7 @@ import { field, listOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { leadsToOrdered } from "../../../common/base/task/queue-settings.ts";
-import { isMisplaced } from "../../../engine/queue/commands/task-homes.ts";
+import { hasOrderedKey, isMisplaced } from "../../../engine/queue/commands/task-homes.ts";
 import type { RetryGuard } from "../../../engine/queue/guard.ts";
 import {
   type CommandType,
@@ -158,13 +158,14 @@ const leaderJob: LeaderJob<AdvanceKeysCommand | LoadKeysCommand> = {
   },
 };
 
-/** A task cannot change its shard, so outside its key's home shard it would run out of order. */
+/** A task from before its queue was ordered would run out of order in another shard, or in a workflow. */
 const guard: RetryGuard<State> = {
   prefetch: () => null,
   veto: (state) => (block, offset) => {
     const { tenant, name: queue } = block.queue;
-    const key = block.fairnessKeyOf(offset);
-    return key !== "" && isMisplaced(state, { tenant: tenant.name, queue, key }, leadsToOrdered);
+    const task = { tenant: tenant.name, queue, key: block.fairnessKeyOf(offset) };
+    if (state.ownersOf(block)?.ordersTasks && hasOrderedKey(state, task)) return true;
+    return task.key !== "" && isMisplaced(state, task, leadsToOrdered);
   },
   defers: () => false,
 };

@@ -22,7 +22,6 @@ import { encodeRow, field, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { ActiveState } from "../../../engine/queue/active-state.ts";
 import type { TaskHolds } from "../../../engine/queue/holds.ts";
-import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import { readU32, readU64, u32String, u64String } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
@@ -113,6 +112,16 @@ export function firstOf(block: TaskBlock, { key, first }: OrderedKey): number {
 /** Returns whether a failed head keeps its position. */
 export function blocksOnFailure(queue: Queue | undefined): boolean {
   return queue?.settings?.ordered === true && queue.settings.onFailure !== "skip";
+}
+
+/**
+ * Returns false for the tasks from before a queue was ordered that would wait for each other forever:
+ * - A child that has an ancestor's key. In an ordered queue it would have been created without it.
+ * - A task of a workflow. These prevent the change, but a restored shard can bring one back.
+ */
+export function takesPosition(state: State, block: TaskBlock, offset: number): boolean {
+  if (state.ownersOf(block)?.ordersTasks) return false;
+  return !state.attachmentsOf(block, offset)?.sharesKeyWithAncestor(block, offset);
 }
 
 /** One key of one queue. It exists while it has position rows. */
@@ -227,8 +236,8 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     if (block.getOptional(col.POSITION, offset) === 0) {
       // An unfinished task from before the queue was ordered gets its position from adoption.ts.
       const isNew = from === taskState.removed || isFinished(from);
-      if (isLeaving || !isNew || ownerIdOf(block, "workflow") !== null) return false;
-      if (block.queue.settings?.ordered !== true) return false;
+      if (isLeaving || !isNew || block.queue.settings?.ordered !== true) return false;
+      if (!takesPosition(this.state, block, offset)) return false;
       this.append(block, offset, key);
     }
     const ordered = this.find(block.queue.id, key) as OrderedKey;

@@ -25,20 +25,20 @@ import {
   unretriableFlags,
   withoutEnding,
 } from "./column.ts";
-import {
-  entryFlags,
-  entryKind,
-  entryState,
-  kindOf,
-  type StepEntry,
-  stateOf,
-  withFlag,
-} from "./entry.ts";
+import { entryFlags, entryKind, entryState, type StepEntry, waitingOf, withFlag } from "./entry.ts";
 import { failedStepOf } from "./failure.ts";
 import { isInbox } from "./inbox.ts";
 import { decodeStepName } from "./names.ts";
 import { TaskSteps } from "./state.ts";
-import { isWatcher, neededUntil, notifyParents, reportEnd } from "./watchers.ts";
+import {
+  directoryOf,
+  heldByAncestors,
+  heldNames,
+  isWatcher,
+  neededUntil,
+  notifyParents,
+  reportEnd,
+} from "./watchers.ts";
 
 export function createStepHooks(state: State): Attachments {
   return {
@@ -67,13 +67,15 @@ export function createStepHooks(state: State): Attachments {
       if (isRescheduled && before & stepFlags.awaitsRetry) flags |= stepFlags.skipsBackoff;
       setStepColumns(state, block, offset, flags);
     },
-    dependsOnTasks(block, offset) {
-      if ((stepFlagsOf(block, offset) & stepFlags.hasChildren) === 0) return false;
-      return new TaskSteps(state, block, offset).some((row, at) => {
-        const isLink = kindOf(row, at) === entryKind.child || kindOf(row, at) === entryKind.batch;
-        return isLink && stateOf(row, at) !== entryState.completed;
-      });
+    sharesKeyWithAncestor(block, offset) {
+      // A completed task starts over without its parent.
+      if (block.get(col.STATE, offset) === taskState.completed) return false;
+      const name = heldNames.ordered(block.queue.name, block.fairnessKeyOf(offset));
+      return heldByAncestors(state, { block, offset }).includes(name);
     },
+    awaitsBatch: (block, offset) =>
+      (stepFlagsOf(block, offset) & stepFlags.hasChildren) !== 0 &&
+      directoryOf(state, { block, offset }).some(waitingOf(entryKind.batch)),
     cleanupOf(block, offset, to) {
       const flags = stepFlagsOf(block, offset);
       // The attempt that a cancel has overtaken must not fail the cleanup.

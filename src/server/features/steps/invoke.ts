@@ -1,21 +1,18 @@
 /** How a step chooses its child's options and shard, and how it begins to wait for a batch. */
 
-import { ByteWriter, latin1Bytes } from "../../../common/base/bytes.ts";
 import { encodeRow } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
-import { taskFields } from "../../../common/base/task/fields.ts";
 import { requiredShardOf } from "../../../common/base/task/home-shard.ts";
 import { formatTaskAt } from "../../../common/base/task/id.ts";
-import { fairnessKeyIn, rulesIn, withItem } from "../../../common/base/task/metadata.ts";
+import { fairnessKeyIn, rulesIn } from "../../../common/base/task/metadata.ts";
 import { ownerErrorMessages, ownerIn } from "../../../common/base/task/owner.ts";
 import { keepsKeyOrder } from "../../../common/base/task/queue-settings.ts";
 import { newBlockKey } from "../../../engine/queue/commands/create.ts";
 import { checkQueuePriority } from "../../../engine/queue/commands/queue-checks.ts";
 import { checkHomeShard, requiredHomesOf } from "../../../engine/queue/commands/task-homes.ts";
 import { ownerIdOf } from "../../../engine/queue/owners.ts";
-import { col } from "../../../engine/queue/state/block.ts";
-import { encodeTaskRecord, RecordCursor } from "../../../engine/queue/state/task-record.ts";
+import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import { withUniqueOptions } from "../unique/commands.ts";
 import { indexLink } from "./audit.ts";
 import { sendItem, taskIdAt } from "./backlog.ts";
@@ -24,27 +21,29 @@ import { type ChildOptions, changeFlags, type StepChange } from "./change.ts";
 import { stepFlags } from "./column.ts";
 import { type ChildLink, entryState, type StepEntry } from "./entry.ts";
 import type { TaskSteps } from "./state.ts";
-import { createChild, failedOutcome, heldByAncestors, newChildCodec } from "./watchers.ts";
+import {
+  createChild,
+  failedOutcome,
+  heldByAncestors,
+  heldNames,
+  isKeyHeld,
+  newChildCodec,
+  withFairnessKey,
+} from "./watchers.ts";
 
 /** The work of creating a task, in the unit of `constants.stepWorkBytes`. */
 const createWork = 4096;
 
-/** The names of what a task holds until it has finished. */
-const heldNames = {
-  ordered: (queue: string, key: string) => `o ${queue} ${key}`,
-  unique: (queue: string, key: string) => `u ${queue} ${key}`,
-  batch: (id: string) => `b ${id}`,
-};
-
 /** Returns what a task and its nearest ancestors hold. A step that waited for it would never end. */
 function heldBy(steps: TaskSteps): string[] {
   const { block, offset } = steps;
-  const held = new Set(heldByAncestors(steps));
+  const held = new Set(heldByAncestors(steps.state, steps));
   const { name } = block.queue;
   const batchId = ownerIdOf(block, "batch");
   if (batchId !== null) held.add(heldNames.batch(batchId));
-  if (block.getOptional(col.POSITION, offset) > 0)
-    held.add(heldNames.ordered(name, block.fairnessKeyOf(offset)));
+  // The queue may become ordered while the task waits.
+  const key = block.fairnessKeyOf(offset);
+  if (key !== "") held.add(heldNames.ordered(name, key));
   if (ownerIdOf(block, "unique") !== null)
     held.add(heldNames.unique(name, block.ownerIds?.[offset] as string));
   return [...held].slice(-constants.stepAncestorKeys);
@@ -53,20 +52,6 @@ function heldBy(steps: TaskSteps): string[] {
 function deadlock(field: string, what: string): QueueError {
   const message = `${field}: this task or one of its ancestors ${what}, so the step could never end`;
   return new QueueError("invalid_argument", message, { field });
-}
-
-function withFairnessKey(cursor: RecordCursor, key: string): Buffer {
-  const { maxAttempts, delayMs, runAtMs, records, payloadFrom, payloadTo } = cursor;
-  const metadata = withItem(cursor.metadata(), taskFields.fairnessKey.create, latin1Bytes(key));
-  const out = new ByteWriter(records.length + key.length + 48);
-  encodeTaskRecord(
-    out,
-    { maxAttempts, delayMs, runAtMs, metadata },
-    records,
-    payloadFrom,
-    payloadTo,
-  );
-  return out.finish();
 }
 
 /** Returns a child with what it inherits, and the shard that must store it. */
@@ -89,7 +74,7 @@ function planChild(steps: TaskSteps, change: StepChange) {
   const settingsOf = (name: string) => state.findQueue(tenant, name)?.settings;
   const isOrdered = keepsKeyOrder(queue, settingsOf);
   const held = heldBy(steps);
-  const isHeld = (key: string) => isOrdered && held.includes(heldNames.ordered(queue, key));
+  const isHeld = (key: string) => isKeyHeld(state, { tenant, queue, held }, key);
   const own = fairnessKeyIn(metadata);
   if (isHeld(own)) return deadlock("task.fairnessKey", `holds it in the ordered queue ${queue}`);
   if (unique && held.includes(heldNames.unique(queue, unique.key)))
@@ -108,7 +93,7 @@ function planChild(steps: TaskSteps, change: StepChange) {
     uniqueKey: unique?.key ?? "",
     isSibling: batchId === ownerIdOf(block, "batch"),
     held,
-    records: key === own ? value : withFairnessKey(cursor, key),
+    records: key === own ? value : withFairnessKey(value, key),
   };
   const required = requiredShardOf(tenant, queue, settingsOf(queue), shards);
   return { child, shard: unique ? (required ?? uniqueShard) : home };

@@ -7,13 +7,16 @@
  * is retried only if these agree, so it runs once even if an operator retries it at the same time.
  */
 
-import { latin1Bytes } from "../../../common/base/bytes.ts";
+import { ByteWriter, latin1Bytes } from "../../../common/base/bytes.ts";
 import { decodeWith, encodeRow, field, listOf, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { errorCodes } from "../../../common/base/errors.ts";
 import { splitResult } from "../../../common/base/task/artifacts.ts";
+import { taskFields } from "../../../common/base/task/fields.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
+import { withItem, withoutField } from "../../../common/base/task/metadata.ts";
 import { ownerErrorMessages, ownerIn } from "../../../common/base/task/owner.ts";
+import { holdsTasks } from "../../../common/base/task/queue-settings.ts";
 import { cancelTask } from "../../../engine/queue/commands/admin.ts";
 import { create, createOwned } from "../../../engine/queue/commands/create.ts";
 import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
@@ -30,6 +33,11 @@ import {
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import {
+  encodeTaskRecord,
+  fairnessKeysIn,
+  RecordCursor,
+} from "../../../engine/queue/state/task-record.ts";
 import { retryTasks, Transition } from "../../../engine/queue/transition.ts";
 import { indexLink } from "./audit.ts";
 import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
@@ -87,12 +95,49 @@ function watcherOf(linkId: string): EntryTest {
   return (row, at) => isWatcher(row, at) && hasName(row, at, linkId);
 }
 
+/** The names of what a task holds until it has finished. */
+export const heldNames = {
+  ordered: (queue: string, key: string) => `o ${queue} ${key}`,
+  unique: (queue: string, key: string) => `u ${queue} ${key}`,
+  batch: (id: string) => `b ${id}`,
+};
+
 /** Returns what the ancestors of a task hold. */
-export function heldByAncestors(steps: TaskSteps): readonly string[] {
-  if ((steps.flags & stepFlags.isWatched) === 0) return [];
-  const watcher = steps.find(watcherOf(taskIdAt(steps.state, steps)));
+export function heldByAncestors(state: State, task: TaskPlace): readonly string[] {
+  if ((stepFlagsOf(task.block, task.offset) & stepFlags.isWatched) === 0) return [];
+  const steps = directoryOf(state, task);
+  const watcher = steps.find(watcherOf(taskIdAt(state, task)));
   const value = watcher && steps.wholeValue(watcher);
   return value ? decodeWith(heldCodec, value) : [];
+}
+
+/** Returns whether a child with this fairness key would be queued behind one of its ancestors. */
+export function isKeyHeld(
+  state: State,
+  { tenant, queue, held }: Pick<NewChild, "tenant" | "queue" | "held">,
+  key: string,
+): boolean {
+  const isOrdered = holdsTasks(state.findQueue(tenant, queue)?.settings ?? null);
+  return isOrdered && held.includes(heldNames.ordered(queue, key));
+}
+
+/** Returns a copy of a task record with another fairness key; "" = none. */
+export function withFairnessKey(record: Buffer, key: string): Buffer {
+  const cursor = new RecordCursor(record);
+  cursor.next();
+  const { maxAttempts, delayMs, runAtMs, payloadFrom, payloadTo } = cursor;
+  const others = withoutField(cursor.metadata(), taskFields.fairnessKey);
+  const metadata =
+    key === "" ? others : withItem(others, taskFields.fairnessKey.create, latin1Bytes(key));
+  const out = new ByteWriter(record.length + key.length + 48);
+  encodeTaskRecord(
+    out,
+    { maxAttempts, delayMs, runAtMs, metadata },
+    record,
+    payloadFrom,
+    payloadTo,
+  );
+  return out.finish();
 }
 
 export function failedOutcome(childState: number, error: string): ChildOutcome {
@@ -172,7 +217,7 @@ function report(state: State, child: TaskPlace, watcher: StepEntry, outcome: Chi
   sendToParent(state, child, watcher, { kind: "report", retainMs, ...outcome });
 }
 
-function directoryOf(state: State, { block, offset }: TaskPlace): StepDirectory {
+export function directoryOf(state: State, { block, offset }: TaskPlace): StepDirectory {
   return new StepDirectory(state, stepNumberOf(block, offset), stepFlagsOf(block, offset));
 }
 
@@ -255,7 +300,11 @@ function admitChild(state: State, link: Link, child: NewChild): TaskSteps | stri
 
 function receiveCreate(state: State, item: BacklogItem): number {
   const { senderId: taskId, linkId } = item;
-  const steps = admitChild(state, item, decodeWith(newChildCodec, item.value));
+  const child = decodeWith(newChildCodec, item.value);
+  const [key = ""] = fairnessKeysIn(child.records);
+  // Its queue may have become ordered since the step began.
+  const records = isKeyHeld(state, child, key) ? withFairnessKey(child.records, "") : child.records;
+  const steps = admitChild(state, item, { ...child, records });
   if (typeof steps === "string") {
     const outcome = failedOutcome(0, `the child was not created: ${steps}`);
     sendItem(state, { kind: "report", taskId, senderId: linkId, linkId, reports: 1, ...outcome });

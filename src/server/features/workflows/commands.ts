@@ -10,7 +10,11 @@ import { errorCodes } from "../../../common/base/errors.ts";
 import { confinedToQueues } from "../../../engine/queue/allowed-queues.ts";
 import { checkKeyCapacity } from "../../../engine/queue/commands/create.ts";
 import { checkQueueAccepts } from "../../../engine/queue/commands/queue-checks.ts";
-import { changingHomeMessage, checkHomeShard } from "../../../engine/queue/commands/task-homes.ts";
+import {
+  changingHomeMessage,
+  checkHomeShard,
+  hasOrderedKey,
+} from "../../../engine/queue/commands/task-homes.ts";
 import { noFootprint } from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
@@ -21,6 +25,7 @@ import {
 } from "../../../engine/queue/module.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { tenantInKey } from "../../../engine/queue/state/stored-bytes.ts";
+import { fairnessKeysIn } from "../../../engine/queue/state/task-record.ts";
 import { accessCodec, findDenial, type WorkflowAccess } from "./access.ts";
 import { setDeadline, WorkflowAdvancer } from "./advance.ts";
 import { createWorkflowTasks } from "./create-tasks.ts";
@@ -160,7 +165,9 @@ function checkQueues(
   for (const { queue, priority, record } of tasks) {
     if (checkKeyCapacity(state, { records: record }) !== 0)
       return rejected("overloaded", "the shard has too many fairness keys");
-    if (checkHomeShard(state, { tenant, queue, records: record }) !== 0)
+    const [key = ""] = fairnessKeysIn(record);
+    const task = { tenant, queue, key, records: record };
+    if (hasOrderedKey(state, task) || checkHomeShard(state, task) !== 0)
       return rejected("no_leader", changingHomeMessage);
     const code = checkQueueAccepts(state, { tenant, queue, priority });
     if (code === 0) continue;

@@ -18,6 +18,7 @@ export function createWorkflowOwners(state: State): Owners {
     // A workflow reports the durations of its tasks.
     recordsEveryAttempt: true,
     revivesCanceled: true,
+    ordersTasks: true,
     needsFinishedTasks: true,
     blockDropped: followUp,
     tasksMoved(block, { from, to, isFinish }) {

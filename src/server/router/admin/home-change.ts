@@ -1,5 +1,6 @@
 /**
- * Changes of a queue's settings that assign tasks to certain shards (engine/queue/commands/task-homes.ts).
+ * Changes of a queue's settings that assign tasks to certain shards, or give them an order
+ * (engine/queue/commands/task-homes.ts).
  * A check alone would miss a task that is created between it and the change, so:
  * 1. The settings become pending in every shard, which then accepts no task that would be misplaced.
  * 2. Every shard is checked.
@@ -58,6 +59,11 @@ export class HomeChange {
   private readonly settings: QueueSettings;
   /** The setting that errors name. */
   private readonly field: string;
+  /**
+   * The one of several shards that has all tasks of the queue, before and after the change; else null. The
+   * others need not be available. Pending settings would refuse no task that it accepts now.
+   */
+  private readonly home: number | null;
 
   private constructor(
     shards: ShardClient,
@@ -69,33 +75,42 @@ export class HomeChange {
     this.target = target;
     this.settings = homeSettingsOf(next);
     this.field = field;
+    const needsPending = field === homeShardSetting || shards.ids.length === 1;
+    this.home = needsPending ? null : requiredShardOf(target.tenant, target.queue, next, shards.ids.length);
   }
 
-  /** Returns null if the settings require no shard of any task that the current ones do not. */
+  /** Returns null if the settings require nothing of any task that the current ones do not. */
   static async of(
     shards: ShardClient,
     tenant: string,
     queue: string,
     next: QueueSettings,
   ): Promise<HomeChange | null> {
-    if (shards.ids.length === 1) return null;
+    if (shards.ids.length === 1 && !next.ordered) return null;
     const queues = (await shards.routes.currentSettings()).tenant(tenant)?.queues;
     const before: SettingsLookup = (name) => queues?.get(name)?.settings;
     const after: SettingsLookup = (name) => (name === queue ? next : before(name));
     const gains = (holds: typeof keepsKeyOrder) => holds(queue, after) && !holds(queue, before);
     const change = (field: string) => new HomeChange(shards, { tenant, queue }, next, field);
+    const becomesOrdered = next.ordered && !before(queue)?.ordered;
+    if (shards.ids.length === 1) return becomesOrdered ? change("ordered") : null;
     const isAtHome = requiresHomeShard(queue, next);
     if (isAtHome !== requiresHomeShard(queue, before(queue))) return change(homeShardSetting);
+    if (becomesOrdered) return change("ordered");
     // Its home shard takes the place of every key's, and it neither receives copies nor feeds an ordered queue.
     if (isAtHome) return null;
-    if (gains(leadsToOrdered)) return change(next.ordered ? "ordered" : "deadLetterQueue");
+    if (gains(leadsToOrdered)) return change("deadLetterQueue");
     return gains(keepsKeyOrder) ? change("copyTo") : null;
   }
 
   /** @throws QueueError invalid_argument if a task is or would be misplaced, no_leader */
   async check(): Promise<void> {
-    const { field } = this;
-    const readers = await openPossibleShards(this.shards.routes, this.target, field);
+    const { field, home } = this;
+    const { routes } = this.shards;
+    const readers =
+      home === null
+        ? await openPossibleShards(routes, this.target, field)
+        : (await ShardSurvey.open(routes, { shards: [home] })).readers;
     const found = (await Promise.all(readers.map((one) => this.findIn(one)))).find(Boolean);
     if (found) throw new QueueError("invalid_argument", `${field}: ${found}`, { field });
   }
@@ -123,6 +138,7 @@ export class HomeChange {
     check: () => Promise<void>,
     change: () => Promise<void>,
   ): Promise<void> {
+    if (this.home !== null) return change();
     // A refusal stays definite, although the pending settings have been written.
     const shards = this.shards.untracked();
     const setPending = (settings: QueueSettings | null) =>

@@ -1,5 +1,5 @@
 /** Settings that require tasks to be in a certain shard are refused while one is, or would be, elsewhere. */
-import { equal, match, ok } from "node:assert/strict";
+import { equal, match } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
@@ -148,20 +148,49 @@ for (const settings of [ordered, { singleShard: true }]) {
   });
 }
 
-test("pending settings survive a restart, and end although their request has died", async (t) => {
-  const node = await StepNode.start(shards);
-  await interrupt(t, node, ordered, true);
-  await node.restart();
-  setConstants(t, { pendingSettingsMs: 5_000 });
-  const { loop, services } = node.product;
-  startSettingsDelivery({ shards: new ShardClient(services.router), clock: loop, timers: loop });
-  const refused = await createMisplaced(node).then(
-    () => false,
-    () => true,
+const flow = { tasks: [{ ...keyed, name: "a" }] };
+
+for (const count of [1, shards]) {
+  test(`pending settings survive a restart, and end although their request has died (${count} shards)`, async (t) => {
+    const node = await StepNode.start(count);
+    await interrupt(t, node, ordered, true);
+    await node.restart();
+    setConstants(t, { pendingSettingsMs: 5_000 });
+    const { loop, services } = node.product;
+    startSettingsDelivery({ shards: new ShardClient(services.router), clock: loop, timers: loop });
+    for (const id of names)
+      equal((await node.send("POST /workflows", "", { id, ...flow })).code, "no_leader");
+    await node.wait(2 * constants.pendingSettingsMs);
+    for (const id of names) await node.must("POST /workflows", "", { id, ...flow });
+  });
+
+  test(`a workflow's task with a key is an obstacle to order until it has completed (${count} shards)`, async (t) => {
+    const node = await StepNode.start(count);
+    const finish = await interrupt(t, node, ordered, false);
+    await node.must("POST /workflows", "", flow);
+    assertRefused(await finish(), /^ordered: the task .*: let it .* complete, or purge/);
+    const lease = await node.claim();
+    await node.finish(lease);
+    await node.must("POST /workflows", "", { tasks: [{ queue: "q", payload: 1, name: "a" }] });
+    await node.must(setQueue, "q", ordered);
+    equal((await node.send("POST /tasks/:id/retry", lease.id)).code, "precondition_failed");
+    await node.check();
+  });
+}
+
+test("a task with a key that waits for a batch is an obstacle to order", async () => {
+  const node = await StepNode.start();
+  await node.must("POST /batches", "", { id: "b" });
+  const lease = await node.lease(keyed);
+  await node.create({ ...keyed, batchId: "b" });
+  await node.op(lease, "wait_batch", "all", { batchId: "b" });
+  await node.suspend(lease, "all");
+  assertRefused(
+    await node.send(setQueue, "q", ordered),
+    new RegExp(`${lease.id} waits for a batch`),
   );
-  ok(refused);
-  await node.wait(constants.pendingSettingsMs + 1000);
-  await createMisplaced(node);
+  await node.change("cancel", lease.id);
+  await node.must(setQueue, "q", ordered);
 });
 
 test("an ordered definition accepts an ordinary backlog, and a refused one changes nothing", async () => {

@@ -119,3 +119,57 @@ describe("a child", () => {
     );
   });
 });
+
+describe("a parent whose queue becomes ordered", () => {
+  const keyed = { fairnessKey: "k" };
+
+  async function order(node: StepNode): Promise<void> {
+    await node.must("PUT /queues/:queue", "q", { ordered: true });
+    await node.wait(10);
+  }
+
+  /** Completes these tasks of the queue `q`, each of which must be the only one that can start. */
+  async function assertRunInTurn(node: StepNode, ids: readonly string[]): Promise<void> {
+    for (const id of ids) {
+      await node.wait(1_000);
+      const lease = await node.claim();
+      assert.deepEqual([lease.id, (await node.claim()).id], [id, undefined]);
+      await node.finish(lease);
+    }
+    await node.check();
+  }
+
+  for (const shards of [1, 4]) {
+    test(`keeps its turn while a descendant with its key runs (${shards} shards)`, async () => {
+      const node = await StepNode.start(shards);
+      const parent = await node.lease(keyed);
+      const later = await node.create({ ...keyed, delaySeconds: 0.5 });
+      await node.invoke(parent);
+      await node.suspend(parent, "kid");
+      const child = await node.claim("kids");
+      const grandchild = await node.invoke(child, "kid", { queue: "q" });
+      await order(node);
+      await assertRunInTurn(node, [grandchild]);
+      assert.equal((await node.claim()).id, undefined);
+      // A descendant that is created now does not inherit the key.
+      const last = await node.invoke(child, "last", { queue: "q" });
+      assertHas(await node.task(last), { fairnessKey: undefined });
+      await assertRunInTurn(node, [last]);
+      await node.finish(child);
+      await assertRunInTurn(node, [parent.id, later.id]);
+    });
+  }
+
+  test("does not hold back the child that its retry runs again", async () => {
+    const node = await StepNode.start();
+    const parent = await node.lease(keyed);
+    const child = await node.invoke(parent, "kid", { queue: "q" });
+    await node.finish(await node.claim(), { state: "failed", error: "no" });
+    await node.finish(parent, { state: "failed", error: "no" });
+    await order(node);
+    await node.change("retry", parent.id);
+    await node.wait(10);
+    assertHas(await node.task(child), { state: "ready" });
+    await node.check();
+  });
+});
