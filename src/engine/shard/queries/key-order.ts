@@ -8,12 +8,15 @@
  *
  * A scan has up to two passes, one of them for the tasks without an order. Its position is the number of
  * the pass, followed by the position within it.
+ *
+ * A task that gets its position between these passes would be missed. So while a queue awaits positions,
+ * a removal has one pass of its own over the blocks, newest first. It starts over when that changes.
  */
 
 import { asBuffer } from "../../../common/base/bytes.ts";
 import { blockKeyBytes } from "../../../common/base/task/id.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
-import { endOfPrefix, u32String } from "../../queue/state/keys.ts";
+import { endOfPrefix, prefixes, u32String } from "../../queue/state/keys.ts";
 import { creationSections } from "../../queue/state/time-indexes.ts";
 import {
   blockFilterOf,
@@ -32,7 +35,7 @@ import { keysDescending } from "./newest-sources.ts";
 import type { ShardData } from "./query.ts";
 import { findBlock } from "./task-reads.ts";
 
-/** Rows that each name some tasks of a block. A queue id u32 follows their prefix. */
+/** Rows that each name some tasks of a block. A queue id u32 follows any prefix but that of blocks. */
 interface BlockIndex {
   readonly prefix: string;
   readonly isDescending: boolean;
@@ -44,17 +47,33 @@ interface BlockIndex {
 
 type Pass = (bounds: ScanBounds) => Promise<Scan>;
 
+const newestPass = String.fromCharCode(2);
+
+function awaitsPositions({ state }: ShardData, filter: ScanFilter): boolean {
+  const wanted = blockFilterOf(state, filter);
+  if (!wanted) return false;
+  const queues = wanted.queue ? [wanted.queue] : [...wanted.tenant.queues.values()];
+  return queues.some((queue) => queue.awaitsPositions && wanted.mayHold(queue));
+}
+
 /** Returns the first tasks that match the filter, in the order that its action needs. */
 export async function scanInKeyOrder(
   shard: ShardData,
   filter: ScanFilter,
   bounds: ScanBounds,
 ): Promise<Scan> {
+  if (filter.action !== "retry" && awaitsPositions(shard, filter)) {
+    const after = bounds.after.startsWith(newestPass) ? bounds.after.slice(1) : "";
+    const newest = { ...creationIndex(prefixes.block), isDescending: true };
+    const { refs, end } = await scanIndex(shard, filter, { ...bounds, after }, newest);
+    return { refs, end: end && newestPass + end };
+  }
   const refs: TaskRef[] = [];
-  const first = bounds.after.charCodeAt(0) || 0;
+  const position = bounds.after.startsWith(newestPass) ? "" : bounds.after;
+  const first = position.charCodeAt(0) || 0;
   for (const [number, pass] of passesOf(shard, filter).entries()) {
     if (number < first) continue;
-    const after = number === first ? bounds.after.slice(1) : "";
+    const after = number === first ? position.slice(1) : "";
     const scan = await pass({ ...bounds, after, limit: bounds.limit - refs.length });
     refs.push(...scan.refs);
     if (scan.end !== null) return { refs, end: String.fromCharCode(number) + scan.end };
@@ -130,7 +149,8 @@ async function scanIndex(
   if (!wanted) return { refs, end: null };
   const matcher = TaskMatcher.of(shard, filter);
   const { isDescending } = index;
-  const prefix = index.prefix + (wanted.queue ? u32String(wanted.queue.id) : "");
+  const queue = index.prefix === prefixes.block ? null : wanted.queue;
+  const prefix = index.prefix + (queue ? u32String(queue.id) : "");
   const rowKeys = isDescending
     ? keysDescending(shard, prefix, after || endOfPrefix(prefix))
     : keysAscending(shard, after.slice(0, -1) || prefix, endOfPrefix(prefix));

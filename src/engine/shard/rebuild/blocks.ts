@@ -413,6 +413,7 @@ class BlocksRebuild {
     }
     addDiagnosticCounts(block);
     report.tasks += block.live;
+    report.maxSeq = Math.max(report.maxSeq, block.arrival);
     for (let i = 0; i < block.count; i++) {
       const seq = block.get(col.SEQ, i);
       const shardSeq = (this.state.index?.shardSeqOf(seq) ?? seq) % firstRegularSeq;

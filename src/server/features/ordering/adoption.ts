@@ -14,11 +14,13 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { blockKeyBytes } from "../../../common/base/task/id.ts";
 import { holdsTasks, type QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import {
+  type BlockRebuilder,
   type CommandType,
   type DoneResult,
   doneCodec,
   doneResult,
   type LeaderJob,
+  type PutRow,
   type QueueModule,
 } from "../../../engine/queue/module.ts";
 import {
@@ -77,10 +79,12 @@ function listedKey({ queue, createdAt, arrival, key }: TaskBlock): string {
 /** @param adoption - null ends it */
 function setAdoption(state: State, queueId: number, adoption: Adoption | null): void {
   const rowKey = adoptionPrefix + u32String(queueId);
+  // The leader job takes the first queue, so that they take turns.
+  const existed = adoptionsOf(state).delete(queueId);
   if (adoption) {
     adoptionsOf(state).set(queueId, adoption);
     state.overlay.replace(rowKey, encodeRow(adoptionRow, adoption));
-  } else if (adoptionsOf(state).delete(queueId)) state.overlay.remove(rowKey);
+  } else if (existed) state.overlay.remove(rowKey);
   const queue = state.queues.get(queueId);
   if (!queue) return;
   queue.awaitsPositions = adoption !== null && holdsTasks(queue.settings);
@@ -100,6 +104,8 @@ function settingsChanged(state: State, queue: Queue, before: QueueSettings | nul
 /** Returns whether a task would have a position if it had got one at the time of the change. */
 function needsPosition(block: TaskBlock, offset: number, { sinceMs }: Adoption): boolean {
   if (block.fairnessKeyOf(offset) === "") return false;
+  // It stays among the others if `ordered` was turned off too briefly to release it.
+  if (block.getOptional(col.POSITION, offset) > 0) return true;
   const current = block.get(col.STATE, offset);
   if (current !== taskState.failed) return isUnfinishedState(current);
   return blocksOnFailure(block.queue) && block.get(col.UPDATED, offset) > sinceMs;
@@ -133,10 +139,10 @@ function retainFailed(state: State, block: TaskBlock, offsets: readonly number[]
   transition.commit();
 }
 
-function adoptBlock(state: State, block: TaskBlock, adoption: Adoption): void {
+function adoptBlock(state: State, block: TaskBlock, adopted: readonly number[]): void {
   const order = keyOrderOf(state);
   const byKey = new Map<string, number[]>();
-  for (const offset of offsetsToAdopt(block, adoption)) {
+  for (const offset of adopted) {
     if (!takesPosition(state, block, offset)) continue;
     const offsets = byKey.get(block.fairnessKeyOf(offset)) ?? [];
     byKey.set(block.fairnessKeyOf(offset), offsets);
@@ -195,8 +201,8 @@ function scan(state: State, command: AdoptTasksCommand, adoption: Adoption): Ado
   for (const key of keys) {
     const block = peekBlock(state, queue, key);
     if (!block || block.arrival === 0 || block.arrival >= adoption.firstArrival) continue;
-    if (offsetsToAdopt(block, adoption).length > 0)
-      state.overlay.replace(listedKey(block), noValue);
+    // Even if all its tasks have finished. If they are retried, later ones must not be put before them.
+    state.overlay.replace(listedKey(block), noValue);
   }
   return keys.length < limit ? scanned : { ...adoption, cursor: keys.at(-1) as string };
 }
@@ -209,8 +215,11 @@ function adopt(state: State, command: AdoptTasksCommand, adoption: Adoption): Ad
     state.overlay.remove(rowKey);
     const block = awaitsPositions ? state.loadBlock(rowKey.slice(-blockKeyBytes)) : undefined;
     // The block may have been removed since the scan, and its key used again.
-    if (block && listedKey(block) === rowKey) adoptBlock(state, block, adoption);
-    left -= block?.count ?? 1;
+    const offsets = block && listedKey(block) === rowKey ? offsetsToAdopt(block, adoption) : [];
+    if (block && offsets.length > 0) {
+      adoptBlock(state, block, offsets);
+      left -= block.count;
+    } else left--;
     if (left <= 0) return { ...adoption, cursor: rowKey.slice(listPrefix.length + 4) };
   }
   return null;
@@ -247,6 +256,26 @@ const leaderJob: LeaderJob<AdoptTasksCommand> = {
   },
 };
 
+/** Starts an adoption in each ordered queue whose salvaged tasks lack positions, in case its row is lost. */
+function createRebuilder(put: PutRow): BlockRebuilder {
+  const queueIds = new Set<number>();
+  let [sinceMs, firstArrival] = [0, 0];
+  return {
+    add(block) {
+      firstArrival = Math.max(firstArrival, block.arrival + 1);
+      for (let i = 0; holdsTasks(block.queue.settings) && i < block.count; i++) {
+        sinceMs = Math.max(sinceMs, block.get(col.UPDATED, i));
+        const hasNone = block.fairnessKeyOf(i) !== "" && block.getOptional(col.POSITION, i) === 0;
+        if (hasNone && isUnfinishedState(block.get(col.STATE, i))) queueIds.add(block.queue.id);
+      }
+    },
+    finish() {
+      const row = encodeRow(adoptionRow, { sinceMs, firstArrival, ...atStart });
+      for (const queueId of queueIds) put(adoptionPrefix + u32String(queueId), row);
+    },
+  };
+}
+
 export const adoptionModule = {
   commands: [adoptTasks],
   rows: [
@@ -268,6 +297,7 @@ export const adoptionModule = {
   ],
   leaderJob,
   settingsChanged,
+  createRebuilder,
 } as const satisfies QueueModule;
 
 declare module "../../../engine/queue/registry.ts" {

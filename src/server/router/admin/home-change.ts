@@ -76,7 +76,9 @@ export class HomeChange {
     this.settings = homeSettingsOf(next);
     this.field = field;
     const needsPending = field === homeShardSetting || shards.ids.length === 1;
-    this.home = needsPending ? null : requiredShardOf(target.tenant, target.queue, next, shards.ids.length);
+    this.home = needsPending
+      ? null
+      : requiredShardOf(target.tenant, target.queue, next, shards.ids.length);
   }
 
   /** Returns null if the settings require nothing of any task that the current ones do not. */

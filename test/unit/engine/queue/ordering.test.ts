@@ -1,16 +1,24 @@
 /** Ordered queues in one shard: each operation on its own, and all of them in random sequences. */
 
-import { deepEqual, equal, ok } from "node:assert/strict";
+import { deepEqual, equal, match, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { errorCodes } from "../../../../src/common/base/errors.ts";
 import { homeShardOfKey } from "../../../../src/common/base/task/home-shard.ts";
 import type { QueueSettings } from "../../../../src/common/base/task/queue-settings.ts";
 import { col, isFinished, taskState } from "../../../../src/engine/queue/state/block.ts";
-import { keyBytes, prefixes } from "../../../../src/engine/queue/state/keys.ts";
+import { keyBytes, prefixes, u32String } from "../../../../src/engine/queue/state/keys.ts";
 import { isSuspect } from "../../../../src/engine/queue/suspects.ts";
+import { scanInKeyOrder } from "../../../../src/engine/shard/queries/key-order.ts";
+import type { Scan } from "../../../../src/engine/shard/queries/listing.ts";
+import type { ShardData } from "../../../../src/engine/shard/queries/query.ts";
 import { maskOf } from "../../../../src/engine/shard/queries/task-reads.ts";
 import { rebuildRows } from "../../../../src/engine/shard/rebuild/rebuild.ts";
+import { resumeShards } from "../../../../src/engine/shard/rebuild/resume.ts";
+import {
+  copySettings,
+  type SettingsCopy,
+} from "../../../../src/engine/shard/rebuild/settings-copy.ts";
 import { adoptionModule } from "../../../../src/server/features/ordering/adoption.ts";
 import { orderingModule } from "../../../../src/server/features/ordering/commands.ts";
 import { keyOrderOf } from "../../../../src/server/features/ordering/state.ts";
@@ -145,13 +153,42 @@ class Ledger extends RandomScenario {
     return this.engine.crash(true);
   }
 
-  /** Loses a task's block and all rows of ordered keys, and runs `recover`. */
+  /** Turns `ordered` on, and runs the job for this many commands of one block each. */
+  async beginAdoption(commands: number): Promise<void> {
+    this.modules = [orderingModule];
+    await this.set({ ordered: true });
+    const queueId = this.state.findQueue(tenant, at.queue)?.id ?? 0;
+    for (let i = 0; i < commands; i++) await this.apply({ kind: "adoptTasks", queueId, limit: 1 });
+  }
+
+  async finishAdoption(): Promise<void> {
+    this.modules = [adoptionModule, orderingModule];
+    await this.wait(1);
+  }
+
+  /** Returns the next task that a purge of the queue finds. */
+  scanForRemoval(after: string): Promise<Scan> {
+    const shard: Partial<ShardData> = { state: this.state, kv: this.engine.kv };
+    const filter = { ...at, states: anyState, tag: null, action: "remove" } as const;
+    return scanInKeyOrder(shard as ShardData, filter, { after, limit: 1, rows: 100 });
+  }
+
+  /** Resumes the shard as a restore does. A recovery also takes the settings of the cluster. */
+  async resume(cluster?: { readonly settings: SettingsCopy }): Promise<void> {
+    await this.restart();
+    const { state, index } = this.engine;
+    const shard = { state, applied: { index, term: 1 }, isRebuilt: false };
+    resumeShards(moduleRegistry, [shard], { nowMs: this.now, minToken: 0 }, cluster);
+    await this.restart();
+  }
+
+  /** Loses a task's block or a row, and all rows of ordered keys, and runs `recover`. */
   async recoverWithout(name: string): Promise<void> {
     const { engine } = this;
     engine.checkpoint();
     const { rows } = engine.kv;
-    const lost = (this.tasks.get(name) as TaskName).key;
-    rows.del(prefixes.block + lost);
+    const lost = this.tasks.get(name);
+    rows.del(lost ? prefixes.block + lost.key : name);
     const rebuilt = new Map<string, Buffer>();
     const put = (key: Uint8Array, row: Uint8Array) =>
       void rebuilt.set(Buffer.from(key).toString("latin1"), Buffer.from(row));
@@ -412,11 +449,7 @@ describe("the tasks from before a queue was ordered", () => {
         await ledger.create(name, { priority });
         if (name === "a2") await ledger.restart();
       }
-      ledger.modules = [orderingModule];
-      await ledger.set({ ordered: true });
-      const queueId = ledger.state.findQueue(tenant, at.queue)?.id ?? 0;
-      for (let i = 0; i < commands; i++)
-        await ledger.apply({ kind: "adoptTasks", queueId, limit: 1 });
+      await ledger.beginAdoption(commands);
       await ledger.set({});
       await ledger.create("a4", { priority: 9 });
       ledger.modules.push(adoptionModule);
@@ -424,6 +457,103 @@ describe("the tasks from before a queue was ordered", () => {
       equal(await ledger.drain(), "a1, a2, a3, a4");
     });
   }
+
+  /** Returns a queue in which the priorities of `a1` to `a3` reverse their order. */
+  async function withBacklog(): Promise<Ledger> {
+    const ledger = await Ledger.open({});
+    for (const [priority, name] of ["a1", "a2", "a3"].entries())
+      await ledger.create(name, { priority });
+    return ledger;
+  }
+
+  const losses: Record<string, (ledger: Ledger) => Promise<unknown>> = {
+    "a restore": (ledger) => ledger.resume(),
+    "a recovery": (ledger) =>
+      ledger.resume({ settings: copySettings(moduleRegistry, ledger.state) }),
+    "a rebuild": (ledger) => ledger.recoverWithout("no row"),
+    "a rebuild without the job's row": (ledger) =>
+      ledger.recoverWithout(`<${u32String(ledger.state.findQueue(tenant, at.queue)?.id ?? 0)}`),
+  };
+  for (const [name, lose] of Object.entries(losses)) {
+    test(`keep their order through ${name}, at any point of the job`, async () => {
+      for (let commands = 0; commands <= 8; commands++) {
+        const ledger = await withBacklog();
+        await ledger.beginAdoption(commands);
+        await ledger.create("a4", { priority: 9 });
+        await lose(ledger);
+        await ledger.create("a5", { priority: 9 });
+        await ledger.finishAdoption();
+        equal(await ledger.drain(), "a1, a2, a3, a4, a5", `after ${commands} commands`);
+      }
+    });
+  }
+
+  test("get their order in a shard that is recovered from before the change", async () => {
+    const [ledger, cluster] = [await withBacklog(), await Ledger.open()];
+    await ledger.resume({
+      settings: { ...copySettings(moduleRegistry, cluster.state), version: 1 },
+    });
+    await ledger.finishAdoption();
+    equal(await ledger.drain(), "a1, a2, a3");
+  });
+
+  test("keep their order if they are retried together, at any point of the job", async () => {
+    for (let commands = 0; commands <= 8; commands++) {
+      const ledger = await withBacklog();
+      for (const name of ["a1", "a2"]) await ledger.cancel(name);
+      await ledger.beginAdoption(commands);
+      await ledger.retry("a1 a2");
+      await ledger.finishAdoption();
+      match(await ledger.drain(), /a1.*a2/, `after ${commands} commands`);
+    }
+  });
+
+  test("are all found by a purge, newest first, at any point of the job", async () => {
+    for (let commands = 0; commands <= 8; commands++) {
+      const ledger = await withBacklog();
+      await ledger.beginAdoption(commands);
+      const found: string[] = [];
+      for (let after: string | null = ""; after !== null; ) {
+        const scan = await ledger.scanForRemoval(after);
+        for (const { blockKey: key, offset } of scan.refs) {
+          found.push(key);
+          await ledger.apply({ kind: "purge", ...at, ids: [{ key, offset }], states: anyState });
+        }
+        after = scan.end;
+        await ledger.finishAdoption();
+      }
+      deepEqual(
+        found,
+        ledger.ref("a3 a2 a1").ids.map(({ key }) => key),
+        `after ${commands} commands`,
+      );
+    }
+  });
+
+  test("stay behind a blocking task that a brief toggle has not released", async () => {
+    const ledger = await withFailedHead();
+    await ledger.wait(1);
+    ledger.modules = [];
+    await ledger.set({});
+    await ledger.set({ ordered: true });
+    await ledger.finishAdoption();
+    deepEqual([await ledger.drain(), ledger.blocked], ["", "a"]);
+  });
+
+  test("do not keep the job from those of another queue", async () => {
+    const ledger = await withBacklog();
+    const tasks = [{ payload: "", max: 3, delayMs: 0, runAtMs: 0, fairnessKey: "a" }];
+    const other = { tenant, queue: "other" };
+    await ledger.apply({ kind: "create", ...other, priority: 0, key: blockKeyOf(9, false), tasks });
+    await ledger.beginAdoption(0);
+    await ledger.apply({ kind: "setQueue", ...other, settings: { ordered: true } });
+    for (let i = 0; i < 4; i++) {
+      const now = { queueMs: 0, wallMs: 0 };
+      await ledger.apply(adoptionModule.leaderJob.command(ledger.state, now));
+      for (const settings of [{}, { ordered: true }]) await ledger.set(settings);
+    }
+    equal(ledger.state.findQueue(tenant, other.queue)?.awaitsPositions, false);
+  });
 
   test("cost no index row until then", async () => {
     const ledger = await Ledger.open({});
