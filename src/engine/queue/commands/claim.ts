@@ -247,7 +247,8 @@ function lease(
   }
   segment.from = (offsets[count - 1] as number) + 1;
   transition.commit();
-  if (command.freeSlots !== undefined && block.hasPlainPlace(offsets[0] as number)) {
+  const mayBeBuffered = command.freeSlots !== undefined && !block.queue.isLimited;
+  if (mayBeBuffered && block.hasPlainPlace(offsets[0] as number)) {
     for (const offset of offsets) block.set(col.SEQ, offset, segment.seq);
     block.prefetchedReadyAt = segment.readyAt;
   }

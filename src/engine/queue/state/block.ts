@@ -472,7 +472,7 @@ export class TaskBlock {
   /** Returns whether the task's place in its queue depends only on when it became ready. */
   hasPlainPlace(offset: number): boolean {
     const { queue } = this;
-    return queue.index === null && !queue.isLimited && this.priorityOf(offset) === this.priority;
+    return queue.index === null && this.priorityOf(offset) === this.priority;
   }
 
   /** Returns the first offset ≥ `from` of a task in the ready row `seq`; -1 if there is none. */

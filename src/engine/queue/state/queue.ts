@@ -1,6 +1,10 @@
 /** Tenants and queues. Both are always in memory. */
 
-import { needsTaskIndex, type QueueSettings } from "../../../common/base/task/queue-settings.ts";
+import {
+  holdsTasks,
+  needsTaskIndex,
+  type QueueSettings,
+} from "../../../common/base/task/queue-settings.ts";
 import { stringBytes, valueBytes } from "../pools.ts";
 import { QueueNames } from "./queue-names.ts";
 import { packedOldest, type ReadyList } from "./ready-list.ts";
@@ -274,7 +278,7 @@ export class Queue {
 
   /** Whether a rule governs when its handlers start, so that its tasks must not be prefetched. */
   get isLimited(): boolean {
-    return this.limiter?.isLimited === true;
+    return holdsTasks(this.settings) || this.limiter?.isLimited === true;
   }
 
   get readyTotal(): number {

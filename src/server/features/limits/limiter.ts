@@ -574,7 +574,6 @@ export class Limiter implements QueueLimiter {
   }
 
   get isLimited(): boolean {
-    if (this.queue.settings?.ordered === true) return true;
     const own = this.breakers.get("");
     // Any key's breaker counts, because finding one that is not closed would take a scan.
     if (this.breakers.size > (own?.untilMs === 0 ? 1 : 0)) return true;

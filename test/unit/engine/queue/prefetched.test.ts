@@ -48,6 +48,30 @@ for (const rules of [undefined, { fairnessKey: "a" }]) {
   }
 }
 
+test("released tasks regain their places in a queue that has joined a limit since", async () => {
+  const { shard, grants } = await setUp({ fairnessKey: "a" });
+  await shard.run({
+    kind: "setLimit",
+    tenant,
+    name: "api",
+    settings: { perKey: { concurrency: 1 } },
+  });
+  await shard.setQueue(queue, { limits: ["api"] });
+  for (const grant of grants.toReversed()) await shard.settle(grant, "release");
+  await shard.restart();
+  for (const first of grants) {
+    const again = await shard.claim(queue, 10);
+    deepEqual(again.map(placeOf), [placeOf(first)]);
+    await shard.settle(again[0], "complete");
+  }
+});
+
+test("an ordered queue is limited also in a shard that has none of its keys", async () => {
+  const shard = new Driver();
+  await shard.setQueue(queue, { ordered: true });
+  equal(shard.engine.state.findQueue(tenant, queue)?.isLimited, true);
+});
+
 test("a heartbeat at the time of the claim shows that a last attempt has started", async () => {
   const { shard, grants } = await setUp(undefined, 1);
   await shard.settle(grants[0], "heartbeat");

@@ -461,7 +461,11 @@ export class Model {
   }
 
   hasPlainPlace({ block, priority }: ModelTask): boolean {
-    return priority === block.priority && !this.limits.isLimited(block.queue);
+    return priority === block.priority;
+  }
+
+  keepsPlace(task: ModelTask): boolean {
+    return this.hasPlainPlace(task) && !this.limits.isLimited(task.block.queue);
   }
 
   private isSuspect(task: ModelTask | undefined): boolean {

@@ -317,7 +317,7 @@ export function endPauses(queues: readonly ModelQueue[], now: number) {
 
 /** Leases the tasks of a claim. */
 export function leaseTasks(
-  model: { readonly now: number; hasPlainPlace(task: ModelTask): boolean },
+  model: { readonly now: number; keepsPlace(task: ModelTask): boolean },
   op: Extract<Op, { kind: "claim" }>,
   taken: ModelTask[],
   token: number,
@@ -339,7 +339,7 @@ export function leaseTasks(
     task.state = taskState.leased;
     task.attempts++;
     task.fixedMax = task.max;
-    task.formerOrder = op.freeSlots !== undefined && model.hasPlainPlace(task) ? task.order : 0;
+    task.formerOrder = op.freeSlots !== undefined && model.keepsPlace(task) ? task.order : 0;
     task.order = 0;
     task.due = until;
     task.token = token;
