@@ -79,7 +79,7 @@ export interface WorkerEvents extends ConnectionEvents {
    * reports the task's outcome.
    */
   timedOut: TaskEvent & { readonly timeLimitSeconds: number };
-  /** Emitted when `stop` has returned a task to its queue. The attempt does not count. */
+  /** Emitted when `stop` or a fixed `prefetch` buffer returns a task. The attempt does not count. */
   abandoned: TaskEvent;
   /**
    * Emitted when the worker has lost a task: its lease expired or its outcome was rejected. The

@@ -302,6 +302,8 @@ export interface Router {
   health(): RouterHealth;
   /** Subscribes to cancellations of leased tasks, and returns a function that unsubscribes. */
   onCancel(listener: (event: LeaseCancellation) => void): () => void;
+  /** Subscribes to changes of queue settings and pauses in local replicas, in the same way. */
+  onSettings(listener: () => void): () => void;
   /** Stops accepting work: new creates, new claims and waiting claims fail with `draining`. */
   drain(): void;
 }

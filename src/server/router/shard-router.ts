@@ -16,6 +16,7 @@ import { formatTaskId } from "../../common/base/task/id.ts";
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { KeptLease } from "../../engine/queue/command.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
+import { settingsTopic } from "../../engine/queue/state/state.ts";
 import type { Query } from "../../engine/shard/queries/query.ts";
 import type { QueueState } from "../../engine/shard/queries/queue-counts.ts";
 import type { TaskRead } from "../../engine/shard/queries/task-reads.ts";
@@ -608,6 +609,12 @@ export class ShardRouter implements Router, ShardListener {
   onLeadership(listener: () => void): () => void {
     this.leadershipListeners.add(listener);
     return () => this.leadershipListeners.delete(listener);
+  }
+
+  onSettings(listener: () => void): () => void {
+    return this.onChanged((_, topics) => {
+      if (topics.has(settingsTopic)) listener();
+    });
   }
 
   onCancel(listener: (event: LeaseCancellation) => void): () => void {

@@ -8,6 +8,7 @@
  * With the option, the Ready always asks for tasks to buffer. Tasks of limited queues are granted only
  * into free slots, and a worker with a full buffer never has one. When the server reports such
  * tasks, the worker therefore empties its buffer, and claims only into free slots for a while.
+ * If a queue is paused or limited after the claim, the node recalls its tasks from the buffer.
  */
 
 import type { WireCluster } from "../../../common/api/protobuf/events.ts";
@@ -108,6 +109,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   private declaredSlots = 0;
   /** The number of tasks to claim into free slots before the buffer is filled again. */
   private unbufferedLeft = 0;
+  /** The same after a recall. The node may see a limit that the claim's shard does not apply. */
+  private recalledLeft = 0;
   private isRequestDue = false;
   private drainTimer: TimerHandle | null = null;
   /** Whether `drained` was emitted and no task has arrived since. */
@@ -273,6 +276,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       ack: (ack) => this.acked(ack),
       startConfirmed: (count) => this.startBuffered(count),
       canceled: (...notice) => this.canceled(...notice),
+      recalled: (queues) => this.recalled(new Set(queues)),
       lost: (error) => this.lost(error),
       paused: (queues) => this.paused(queues),
       outage: (error) => this.reportOutage(error),
@@ -330,8 +334,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     this.starting = null;
     this.isReadyPending = false;
     this.settler.opened(sizeLimitsOf(cluster));
+    // Only the stream that delivered them could recall them, or report their start.
+    if (this.hasFixedBuffer) this.releaseUnstarted(() => true);
     this.leases.opened();
-    // Only the stream that delivered them could report their start.
     this.buffer.release();
     for (const claim of this.endedOffline.splice(0)) this.stream.abandon(claim);
     this.scheduleRequest();
@@ -424,6 +429,30 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     this.scheduleRequest();
   }
 
+  /** An HTTP claim cannot keep the tasks of limited queues out of a buffer. */
+  private get hasFixedBuffer(): boolean {
+    return this.capacity > this.concurrency && this.stream.protocol === "grpc";
+  }
+
+  private recalled(queues: ReadonlySet<string>): void {
+    const count = this.releaseUnstarted(({ task }) => queues.has(task.queue));
+    if (count > 0) this.recalledLeft = Math.max(count, constants.clientUnbufferedTasksMin);
+    this.runWaiting();
+  }
+
+  /** Returns the selected tasks that have not started to their places, and counts them. */
+  private releaseUnstarted(selects: (held: LeasedTask) => boolean): number {
+    const released = [...this.unconfirmed, ...this.waiting].filter(selects);
+    this.waiting = this.waiting.filter((held) => !selects(held));
+    for (const held of released) {
+      this.unconfirmed.delete(held);
+      this.slotHolders.delete(held);
+      this.settle(held, { kind: "release" });
+    }
+    for (const held of released) this.emit("abandoned", { task: held.workerTask });
+    return released.length;
+  }
+
   /** A handler whose task was lost is still running, so it keeps its slot. */
   private get takenSlots(): number {
     return this.waiting.length + this.unconfirmed.size + this.running + this.buffer.announced;
@@ -459,6 +488,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   /** Shares the slots between buffered and limited tasks, by pausing for one buffer's worth. */
   private pausePrefetch({ needsSlots, count }: DeliveredTasks): void {
     const buffered = this.waiting.length + count - this.declaredSlots;
+    this.recalledLeft = Math.max(0, this.recalledLeft - count);
     if (!needsSlots) this.unbufferedLeft = 0;
     else if (this.unbufferedLeft > 0)
       this.unbufferedLeft = Math.max(0, this.unbufferedLeft - count);
@@ -893,12 +923,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     if (this.settler.isDenied || !this.buffer.isEmpty || this.stopping !== null) return;
     const taken = this.takenSlots;
     const isGrpc = this.stream.protocol === "grpc";
-    // An HTTP claim cannot keep the tasks of limited queues out of the buffer.
-    const prefetches = this.capacity > this.concurrency && isGrpc;
-    const free =
-      (prefetches && this.unbufferedLeft === 0 ? this.capacity : this.concurrency) +
-      this.spareSlots -
-      taken;
+    const prefetches = this.hasFixedBuffer;
+    const fillsBuffer = prefetches && this.unbufferedLeft === 0 && this.recalledLeft === 0;
+    const free = (fillsBuffer ? this.capacity : this.concurrency) + this.spareSlots - taken;
     const holdable = constants.clientHeldTasks - this.settler.size - this.live.size;
     const share = this.shared?.share ?? free;
     const count = Math.min(free, this.claimSize, holdable, share);

@@ -51,6 +51,8 @@ export interface TransportEvents {
   startConfirmed?(count: number): void;
   /** Called when a task is canceled, which ends its lease unless the task needs a cleanup. */
   canceled(taskId: string, leaseToken: number, keepsLease?: boolean): void;
+  /** Called when these queues are paused or limited. Release their tasks that have not started. */
+  recalled?(queues: readonly string[]): void;
   /** Called when the stream is lost. It reconnects automatically. */
   lost(error: QuorumQError): void;
   /** Called when no task has arrived for several seconds and these queues are paused. */

@@ -151,6 +151,7 @@ function dispatch(session: GrpcSession, event: ServerEvent, events: WorkerStream
   } else if (kind === "result_acks") events.resultAcks(event);
   else if (kind === "cancel") events.canceled(event.taskId, event.leaseToken, event.keepsLease);
   else if (kind === "start") events.startConfirmed?.(event.count);
+  else if (kind === "recall") events.recalled?.(event.queues);
   else if (kind === "paused") events.paused?.(event.queues);
   else if (kind === "nack_ack" || kind === "heartbeat_ack" || kind === "abandon_ack")
     events.ack(event);

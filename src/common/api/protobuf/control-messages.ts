@@ -18,6 +18,7 @@ export const controlArms = {
   cancel: 21,
   paused: 22,
   startAck: 23,
+  recall: 24,
 } as const;
 
 /**
@@ -112,12 +113,16 @@ const paused = event<Events.PausedEvent>("paused", controlArms.paused, {
   queues: [1, "string", "repeated"],
 });
 
+const recall = event<Events.RecallEvent>("recall", controlArms.recall, {
+  queues: [1, "string", "repeated"],
+});
+
 const startAck = event<Events.StartEvent>("start", controlArms.startAck, { count: [1, "uint"] });
 
 /** The control events that a server sends on each stream. */
 export const serverControlEvents = {
   producer: [producerHelloAck, producerError, cluster],
-  worker: [workerHelloAck, workerError, cluster, cancel, paused, startAck],
+  worker: [workerHelloAck, workerError, cluster, cancel, paused, startAck, recall],
 };
 
 export const encodeProducerHello = producerHello.encode;
@@ -128,6 +133,7 @@ export const encodeCluster = (nodes: readonly Events.WireNode[]) => cluster.enco
 export const encodeCancel = (taskId: string, leaseToken: number, keepsLease = false) =>
   cancel.encode({ taskId, leaseToken, keepsLease });
 export const encodePaused = (queues: readonly string[]) => paused.encode({ queues });
+export const encodeRecall = (queues: readonly string[]) => recall.encode({ queues });
 export const encodeStartAck = (count: number) => startAck.encode({ count });
 
 export function encodeServerError(

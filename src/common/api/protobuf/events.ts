@@ -125,6 +125,12 @@ export interface CancelEvent {
   readonly keepsLease: boolean;
 }
 
+/** Asks a worker to release the tasks of these queues that it has not started. */
+export interface RecallEvent {
+  readonly kind: "recall";
+  readonly queues: readonly string[];
+}
+
 /** Reports that queues a worker is waiting on are paused. */
 export interface PausedEvent {
   readonly kind: "paused";

@@ -177,5 +177,6 @@ export type WorkerServerEvent =
   | Events.ClusterEvent
   | Events.CancelEvent
   | Events.PausedEvent
+  | Events.RecallEvent
   | Events.StartEvent
   | Events.UnsetEvent;

@@ -137,5 +137,5 @@ function readWorkerServerEvent(bytes: Buffer): WorkerServerEvent {
 
 function isWorkerServerArm(field: number): boolean {
   if (field >= controlArms.hello && field <= ackArms.resultBatch) return true;
-  return field >= controlArms.cluster && field <= controlArms.startAck;
+  return field >= controlArms.cluster && field <= controlArms.recall;
 }

@@ -147,6 +147,7 @@ export class GrpcServer {
     const { router, node } = this.deps;
     this.unsubscribers.push(
       router.onCancel((notice) => this.streams.notifyCancel(notice)),
+      router.onSettings(() => this.streams.recallBuffered()),
       node.onChange(() => this.streams.sendCluster(node.nodes())),
     );
     this.streams.startSweeps(() => this.updateHealth());

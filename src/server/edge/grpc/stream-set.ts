@@ -78,6 +78,10 @@ export class StreamSet {
     for (const stream of this.workers.get(workerKey(notice)) ?? []) stream.notifyCancel(notice);
   }
 
+  recallBuffered(): void {
+    for (const stream of this.streams) if (stream instanceof WorkerHandler) stream.recallBuffered();
+  }
+
   sendCluster(nodes: readonly WireNode[]): void {
     for (const stream of this.streams) stream.core.sendCluster(nodes);
   }
@@ -90,6 +94,8 @@ export class StreamSet {
         stream.core.check(nowMs);
         if (!(stream instanceof WorkerHandler)) continue;
         stream.notifyPaused();
+        // Breakers, new limits and mirrored settings do not reach `Router.onSettings`.
+        stream.recallBuffered();
         stream.initialLeases.sweep();
         stream.resumeClaims();
       }

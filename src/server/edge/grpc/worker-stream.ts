@@ -10,6 +10,7 @@
 import {
   encodeCancel,
   encodePaused,
+  encodeRecall,
   encodeStartAck,
   encodeWorkerHelloAck,
 } from "../../../common/api/protobuf/control-messages.ts";
@@ -34,6 +35,7 @@ import type {
   LeaseCancellation,
   SettleResults,
 } from "../../router/router.ts";
+import { BufferedQueues } from "./buffered-queues.ts";
 import { findReadyDenial } from "./field-rights.ts";
 import { clamp, isQueueName, isWorkerId } from "./fields.ts";
 import { InitialLeases, type RequestedLease } from "./initial-leases.ts";
@@ -62,6 +64,7 @@ export class WorkerHandler {
   private readonly deps: StreamDeps;
   private readonly onOpen: (stream: WorkerHandler) => void;
   private readonly held = new StreamLeases();
+  private readonly buffered = new BufferedQueues();
   private readonly pending = new Set<PendingReady>();
   private readonly names: ReadyQueueLists;
   private readonly isolation: SuspectIsolation;
@@ -171,6 +174,13 @@ export class WorkerHandler {
     this.checksUntilNotify = Math.min(this.checksUntilNotify * 2, constants.pausedChecksMax);
     const paused = this.deps.router.pausedQueues(this.tenant, entry.request.queues);
     if (paused.length > 0) this.core.write(encodePaused(paused));
+  }
+
+  /** Recalls the buffered tasks of queues that have been paused or limited since their claim. */
+  recallBuffered(): void {
+    if (this.buffered.isEmpty || !this.core.isOpen) return;
+    const queues = this.buffered.take((queue) => !this.deps.router.mayPrefetch(this.tenant, queue));
+    if (queues.length > 0) this.core.write(encodeRecall(queues));
   }
 
   private greet(hello: WorkerHello): void {
@@ -388,6 +398,12 @@ export class WorkerHandler {
     const isSingle = request.count === 1 && request.freeSlots === undefined && first !== undefined;
     const frame = isSingle ? encodeTask(first, terms) : encodeTaskBatch(grants, needsSlots, terms);
     this.core.write(frame, grants);
+    const { freeSlots } = request;
+    if (freeSlots !== undefined && lease.bufferFrom === undefined && this.core.followsLeader) {
+      // The claim may precede a change that has already been checked for.
+      const mayPrefetch = (queue: string) => this.deps.router.mayPrefetch(this.tenant, queue);
+      if (!this.buffered.add(grants, freeSlots).every(mayPrefetch)) this.recallBuffered();
+    }
     if (this.core.outbound.bytes > constants.grpcOutboundBytesMax) this.deferClaims();
   }
 

@@ -65,3 +65,46 @@ test("a first task that awaits its confirmation keeps its slot from buffered tas
     tasks.map(({ id }) => id),
   );
 });
+
+const released = () => server.settlesOf("release").map((one) => one.task_id);
+
+/** Returns a worker that runs the first of these tasks, and has the others in its buffer. */
+async function buffer(tasks: readonly object[]) {
+  const manual = manualHandler();
+  const worker = await start(
+    (task, context) => (task.id === wireTask(1).id ? manual.handler(task, context) : undefined),
+    { concurrency: 1, prefetch: tasks.length - 1 },
+  );
+  await server.until(() => server.readys.length === 1);
+  const started = new Promise((resolve) => worker.once("started", resolve));
+  server.sendToWorkers({ task_batch: { tasks } });
+  await started;
+  return { manual, worker };
+}
+
+test("a recall releases the unstarted tasks of its queues, and the buffer is not refilled at once", async () => {
+  const tasks = [1, 2, 3].map((n) => wireTask(n, n === 2 ? { max_attempts: 1 } : {}));
+  const other = wireTask(4, { command: "other" });
+  const { manual, worker } = await buffer([...tasks, other]);
+  const events: string[] = [];
+  worker.on("abandoned", ({ task }) => events.push(task.id));
+  server.sendToWorkers({ recall: { queues: ["mail"] } });
+  await server.until(() => released().length === 2);
+  manual.open();
+  await server.until(() => results().length === 2 && server.readys.length === 2);
+  const unstarted = [wireTask(2).id, wireTask(3).id];
+  assert.deepEqual([released().sort(), events.sort()], [unstarted, unstarted]);
+  assert.deepEqual(
+    results().map((one) => one.task_id),
+    [wireTask(1).id, other.id],
+  );
+  assert.deepEqual(asked()[1], [1, 1]);
+});
+
+test("a new stream releases the fixed buffer, which it could not recall", async () => {
+  const { manual } = await buffer([wireTask(1), wireTask(2)]);
+  server.reset();
+  await server.until(() => released().length === 1);
+  assert.deepEqual(released(), [wireTask(2).id]);
+  manual.open();
+});

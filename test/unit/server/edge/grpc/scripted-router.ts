@@ -58,7 +58,13 @@ export class ScriptedRouter implements Router {
   readonly isLowOnMemory = () => false;
   nodeBudget = defaultBudget;
   queueSettings = () => null;
-  mayPrefetch = () => true;
+  readonly limitedQueues = new Set<string>();
+  mayPrefetch = (_tenant: string, queue: string) => !this.limitedQueues.has(queue);
+  readonly settingsListeners = new Set<() => void>();
+  onSettings = (listener: () => void) => {
+    this.settingsListeners.add(listener);
+    return () => void this.settingsListeners.delete(listener);
+  };
   readonly shardCount = 1;
   readonly scheduler = new FairScheduler({ clock: createClock(), timers: createTimers() });
   /** Time slices so long that a busy machine never exceeds them. */

@@ -278,3 +278,18 @@ for (const error of [
     assert.equal(released.length, 0);
   });
 }
+
+for (const when of ["after", "before"]) {
+  test(`a fixed buffer is recalled if its queue is limited ${when} the delivery`, async () => {
+    const stream = await worker(on, { followLeader: true });
+    make(3);
+    if (when === "before") on.router.limitedQueues.add("mail");
+    stream.send(encodeReady({ queues: ["mail"], leaseSeconds: 60, count: 3, freeSlots: 1 }));
+    assert.equal((await stream.next()).kind, "task_batch");
+    if (when === "after") {
+      on.router.limitedQueues.add("mail");
+      for (const listener of on.router.settingsListeners) listener();
+    }
+    assert.deepEqual(await stream.next(), { kind: "recall", queues: ["mail"] });
+  });
+}

@@ -60,6 +60,7 @@ export class FakeRouter implements Router {
   readonly isLowOnMemory = () => this.isUnderPressure;
   queueSettings = () => null;
   mayPrefetch = () => true;
+  onSettings = () => () => undefined;
   readonly shardCount = 1;
   readonly scheduler = new FairScheduler({ clock: createClock(), timers: createTimers() });
   /** A budget so large that even a busy machine never exhausts it. */
