@@ -190,7 +190,7 @@ export function attributesIn(metadata: Buffer | null): string | undefined {
 
 /** Returns a copy of the metadata with other attributes, or null if nothing remains of it. */
 export function withAttributes(metadata: Buffer | null, text: string | undefined): Buffer | null {
-  const others = metadata && selectFields(metadata, exceptAttributes);
+  const others = withoutField(metadata, taskFields.attributes);
   if (text === undefined) return others;
   return withItem(others, taskFields.attributes.create, Buffer.from(text));
 }
@@ -206,24 +206,30 @@ export function numberIn(metadata: Buffer | null | undefined, number: number): n
   return item ? new ByteReader(item).f64() : undefined;
 }
 
+/** Returns the metadata without a field, or null if nothing remains of it. */
+export function withoutField(
+  metadata: Buffer | null,
+  { create }: Pick<TaskField, "create">,
+): Buffer | null {
+  return metadata && selectFields(metadata, { has: (number) => number !== create });
+}
+
 /** Returns a copy of the metadata with another value of a numeric field. */
 export function withNumber(
   metadata: Buffer | null,
-  { create }: Pick<TaskField, "create">,
+  field: Pick<TaskField, "create">,
   value: number,
 ): Buffer {
-  const others = metadata && selectFields(metadata, { has: (number) => number !== create });
-  return withItem(others, create, encodeValue(value));
+  return withItem(withoutField(metadata, field), field.create, encodeValue(value));
 }
 
 /** Returns a copy of the metadata with another value of a text field that is not in its head. */
 export function withText(
   metadata: Buffer,
-  { create }: Pick<TaskField, "create">,
+  field: Pick<TaskField, "create">,
   text: string,
 ): Buffer {
-  const others = selectFields(metadata, { has: (number) => number !== create });
-  return withItem(others, create, Buffer.from(text));
+  return withItem(withoutField(metadata, field), field.create, Buffer.from(text));
 }
 
 /** Returns the metadata with a numeric internal item appended, if there is a value. */
@@ -265,7 +271,6 @@ const ruleNumbers = new Set([
   internalItems.keepCompleted,
   internalItems.keepFailed,
 ]);
-const exceptAttributes = { has: (number: number) => number !== taskFields.attributes.create };
 
 /** Returns only the fields with these numbers: null if there are none, `metadata` if all. */
 function selectFields(metadata: Buffer, numbers: Pick<ReadonlySet<number>, "has">): Buffer | null {

@@ -1,6 +1,7 @@
 /** Tenants and queues. Both are always in memory. */
 
 import {
+  holdsTasks,
   mayRemoveCanceled,
   needsTaskIndex,
   type QueueSettings,
@@ -278,7 +279,7 @@ export class Queue {
 
   /** Whether a rule governs when its handlers start, so that its tasks must not be prefetched. */
   get isLimited(): boolean {
-    return this.limiter?.isLimited === true;
+    return holdsTasks(this.settings) || this.limiter?.isLimited === true;
   }
 
   get readyTotal(): number {
