@@ -225,7 +225,7 @@ function callRoute(
 const isRejected = ({ status }: Reply): boolean => status === 401 || status === 403;
 /** Only an admin may declare a queue to which other routes have given settings. */
 const ownQueueOf = ({ path }: Operation): RequestTarget =>
-  path.endsWith("/declare")
+  path.endsWith("/declare") || path.endsWith("/{queue}/check")
     ? { queue: "declared" }
     : path.endsWith("/definitions")
       ? { queue: "defined" }

@@ -15,6 +15,7 @@ const withoutCall = {
   "POST /tasks/{id}/output": "workers send it for context.output",
   "POST /workers/recover": "a worker sends it when it starts",
   "GET /queues/{queue}/repeats": "the backend for BullMQ sends it",
+  "POST /queues/{queue}/check": "the dry run of an import sends it",
   "GET /livez": "for probes; getReadiness says more",
   "GET /healthz": "for probes; getHealth says more",
 };

@@ -86,6 +86,12 @@ const wrongState = rejection(
   "precondition_failed",
   "the task's state does not allow the operation",
 );
+export const closedQueue = rejection("queue_closed", "the queue is closed");
+export const unknownPriority = rejection(
+  "invalid_argument",
+  "priority is not one of the queue's priorities",
+  "priority",
+);
 const conditionFailed = rejection("precondition_failed", "a condition is not met");
 const needsProducer = rejection(
   "permission_denied",
@@ -319,16 +325,8 @@ export class TransactionCheck {
     const { state, queue } = this;
     const placed = { tenant: queue.tenant.name, queue: queue.name, priority };
     const code = checkQueueAccepts(state, placed);
-    if (code === errorCodes.queue_closed.number)
-      return rejection("queue_closed", "the queue is closed");
-    if (code !== 0) {
-      return rejection(
-        "invalid_argument",
-        "priority is not one of the queue's priorities",
-        "priority",
-      );
-    }
-    return null;
+    if (code === 0) return null;
+    return code === errorCodes.queue_closed.number ? closedQueue : unknownPriority;
   }
 
   private checkCreate(operation: LoggedCreate, task: PlannedTask): Rejection | null {

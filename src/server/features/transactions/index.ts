@@ -6,7 +6,7 @@ import { claimableQuery, eventLogQuery } from "./event-queries.ts";
 import { eventLogRoutes } from "./event-routes.ts";
 import { grantQuery } from "./grant-queries.ts";
 import { heldValuesModule } from "./held-values.ts";
-import { isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
+import { isClosedQuery, isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
 import { repeatPageQuery } from "./repeat-queries.ts";
 import { createRepeatsModule } from "./repeats.ts";
 import { transactionRoutes } from "./routes.ts";
@@ -32,6 +32,7 @@ export const transactionsFeature: Feature<TransactionService> = {
   ],
   queries: [
     isSingleShardQuery,
+    isClosedQuery,
     queueReadQuery,
     sectionPageQuery,
     sectionCountQuery,

@@ -8,6 +8,7 @@ import { splitResult } from "../../../common/base/task/artifacts.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
 import { formatTaskAt, type TaskAddress } from "../../../common/base/task/id.ts";
 import { withItem } from "../../../common/base/task/metadata.ts";
+import { isClosed } from "../../../engine/queue/commands/closed-queues.ts";
 import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
 import { type Query, runQuery, type ShardData } from "../../../engine/shard/queries/query.ts";
 import {
@@ -161,4 +162,9 @@ export const queueReadQuery: Query<QueueReadArgs, string> = {
 export const isSingleShardQuery: Query<QueueName, boolean> = {
   name: "isSingleShard",
   run: ({ state }, name) => findSingleShardQueue(state, name) !== null,
+};
+
+export const isClosedQuery: Query<QueueName, boolean> = {
+  name: "isQueueClosed",
+  run: ({ state }, { tenant, queue }) => isClosed(state, tenant, queue),
 };

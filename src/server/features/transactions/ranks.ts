@@ -12,7 +12,7 @@
  */
 
 /** The highest rank. With more, sequence numbers would not fit into 53 bits. */
-export const rankMax = 2 ** 21 - 1;
+export const rankMax = 2 ** 21;
 
 const firstSeq = 2 ** 49;
 const unrankedOrigin = 2 ** 50;

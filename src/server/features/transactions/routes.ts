@@ -9,8 +9,8 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import type { Slices } from "../../../common/base/fair-scheduler.ts";
 import { formatTaskAt } from "../../../common/base/task/id.ts";
-import { pickQueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { hasBinaryBody } from "../../edge/http/body.ts";
+import { pickQueueSettings, type QueueSettings } from "../../../common/base/task/queue-settings.ts";
 import { originOfRequest } from "../../edge/http/context.ts";
 import { requestedQueue } from "../../edge/http/fields.ts";
 import { audited, holdResponse, inSlices } from "../../edge/http/handler-tools.ts";
@@ -19,17 +19,21 @@ import { BinaryResponse, JsonText } from "../../edge/http/route.ts";
 import { settingsResponse } from "../../edge/http/routes/queues.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { anyQueueUser, identityIn, nameOf, type QueueCall, queueRoute } from "./calls.ts";
+import { closedQueue, unknownPriority } from "./check.ts";
 import type { LoggedTransaction } from "./operations.ts";
-import { isSingleShardQuery, queueReadQuery } from "./queries.ts";
+import { isClosedQuery, isSingleShardQuery, queueReadQuery } from "./queries.ts";
 import { checkValueKey, RequestConverter } from "./request.ts";
 import {
+  checkTransactionsBody,
   declareQueueBody,
   queueReadBody,
   queueReadSchema,
   transactionBody,
+  transactionCheckSchema,
   transactionsBody,
   transactionsSchema,
 } from "./schema.ts";
+import { admittedBytesOf, sizeOfTransaction } from "./sizes.ts";
 import type { ClaimedInQueue } from "./submission.ts";
 
 export const transactionRoutes = [
@@ -68,6 +72,22 @@ export const transactionRoutes = [
     handle: runTransactions,
   }),
   queueRoute({
+    id: "checkTransactions",
+    endpoint: "POST /queues/:queue/check",
+    summary:
+      "Validate transactions, and the queue's declaration if it has none, without any effect",
+    ...anyQueueUser,
+    body: checkTransactionsBody,
+    item: transactionBody,
+    nestedRawFields: ["payload", "result", "eventData", "data"],
+    example: {
+      transactions: [{ operations: [{ op: "create", externalId: "order-7", payload: {} }] }],
+    },
+    bodyBytes: "result",
+    response: [200, transactionCheckSchema, "One result per transaction, and the use of quotas"],
+    handle: checkTransactions,
+  }),
+  queueRoute({
     id: "readQueue",
     endpoint: "POST /queues/:queue/read",
     summary: "Read the counts and up to 1,000 tasks and values of a single-shard queue",
@@ -87,21 +107,66 @@ async function declare(call: QueueCall<Type.Static<typeof declareQueueBody>>) {
     // The request that declared the queue may not have reached its home shard yet.
     if (current.singleShard && (await call.service.query(isSingleShardQuery, { tenant, queue })))
       return current;
-    if (
-      !current.singleShard &&
-      Object.keys(current).length > 0 &&
-      !identityIn(call, "admin", queue)
-    ) {
-      const text = `the queue ${queue} has settings, so declaring it needs the role admin`;
-      throw new QueueError("permission_denied", text);
-    }
-    const next = current.singleShard ? current : { ...call.body, ...current, singleShard: true };
+    const next = declaredSettings(call, current, call.body);
     await audited(call, "declare queue", { queue }, () =>
       call.deps.admin.setQueue(tenant, queue, next, unchanged),
     );
     return next;
   });
   return settingsResponse(call, queue, pickQueueSettings(settings) ?? {});
+}
+
+/** @throws QueueError permission_denied */
+function declaredSettings(
+  call: QueueCall,
+  current: QueueSettings,
+  declaration: Type.Static<typeof declareQueueBody> = {},
+): QueueSettings {
+  if (current.singleShard) return current;
+  const { queue } = nameOf(call);
+  if (Object.keys(current).length > 0 && !identityIn(call, "admin", queue)) {
+    const text = `the queue ${queue} has settings, so declaring it needs the role admin`;
+    throw new QueueError("permission_denied", text);
+  }
+  return { ...declaration, ...current, singleShard: true };
+}
+
+async function checkTransactions(call: QueueCall<Type.Static<typeof checkTransactionsBody>>) {
+  const { body, deps, service } = call;
+  const name = nameOf(call);
+  const { tenant, queue } = name;
+  const { router } = service.context;
+  const isClosed = await service.query(isClosedQuery, name);
+  const stored = (await router.routes.currentSettings()).tenant(tenant)?.queues.get(queue);
+  const current = pickQueueSettings(stored?.settings ?? {}) ?? {};
+  const settings = declaredSettings(call, current, body.declaration);
+  if (!current.singleShard) await deps.admin.checkQueue(tenant, queue, settings);
+  const converter = new RequestConverter(call, name);
+  const needed = { tasks: 0, storedBytes: 0 };
+  const results = (await inSlices(call, convertAll(converter, body.transactions))).map((one) => {
+    if (one.rejection !== null) return JSON.parse(one.rejection);
+    for (const operation of one.operations) {
+      if (operation.kind !== "create") continue;
+      if (isClosed) return closedQueue;
+      if (settings.priorities?.includes(operation.priority) === false) return unknownPriority;
+    }
+    const size = sizeOfTransaction(one);
+    const fanOut = 1 + (settings.copyTo?.length ?? 0);
+    needed.tasks += size.unfinished * fanOut;
+    needed.storedBytes += admittedBytesOf(size, fanOut);
+    return {};
+  });
+  const [tasks, bytes] = [router.admission.freeTasks(tenant), router.admission.freeBytes(tenant)];
+  return {
+    isDeclared: current.singleShard === true,
+    roles: anyQueueUser.anyOf.roles.filter((role) => identityIn(call, role, queue)),
+    results,
+    needed,
+    free: {
+      ...(Number.isFinite(tasks) && { tasks: Math.max(tasks, 0) }),
+      ...(Number.isFinite(bytes) && { storedBytes: Math.max(bytes, 0) }),
+    },
+  };
 }
 
 async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBody>>) {

@@ -22,6 +22,7 @@ import { taskFields } from "../../../common/base/task/fields.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
 import { transactionConstants } from "./constants.ts";
 import { valuePageSchema } from "./event-schema.ts";
+import { rankMax } from "./ranks.ts";
 
 export const operationNames = [
   "create",
@@ -119,7 +120,7 @@ export const operationBody = strictObject({
   rank: Optional(
     apiField.integer("create, rank: smaller ranks are claimed first", {
       minimum: 0,
-      maximum: 2 ** 21 - 1,
+      maximum: rankMax,
     }),
   ),
   runAt: Optional(apiField.timeInput("When the task becomes ready")),
@@ -312,4 +313,30 @@ export const declareQueueBody = strictObject({
   requeueExpiredLeases,
   doneRetentionSeconds,
   failedRetentionSeconds,
+});
+
+export const checkTransactionsBody = strictObject({
+  declaration: Optional(declareQueueBody),
+  transactions: transactionsBody.properties.transactions,
+});
+
+export const transactionCheckSchema = namedObject("TransactionCheck", {
+  isDeclared: apiField.boolean("Whether the queue is a single-shard queue already"),
+  roles: apiField.list(apiField.string("A role"), "The token's roles for this queue"),
+  results: apiField.list(
+    namedObject("TransactionCheckResult", {
+      code: failureFields.code,
+      error: failureFields.error,
+      field: failureFields.field,
+    }),
+    "By transaction; without a code if it is valid",
+  ),
+  needed: namedObject("QuotaNeeds", {
+    tasks: apiField.count("What the valid transactions would use of tenants.tasks"),
+    storedBytes: apiField.count("What they would use of tenants.storedBytes"),
+  }),
+  free: namedObject("FreeQuotas", {
+    tasks: count("What is left of tenants.tasks, if that is set"),
+    storedBytes: count("What is left of tenants.storedBytes, if that is set"),
+  }),
 });

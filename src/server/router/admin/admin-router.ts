@@ -439,13 +439,12 @@ export class AdminRouter implements Admin {
     }
   }
 
-  /** @throws QueueError overloaded if a queue that the checks have read changes meanwhile */
-  private async checkAndSetQueue(
-    tenant: string,
-    queue: string,
-    given: QueueSettings,
-    precondition: Precondition,
-  ): Promise<void> {
+  async checkQueue(tenant: string, queue: string, given: QueueSettings): Promise<void> {
+    await this.checkSettings(tenant, queue, given);
+  }
+
+  /** @returns the basis and the home change of the settings, and a function that repeats the checks */
+  private async checkSettings(tenant: string, queue: string, given: QueueSettings) {
     const facts: QueueFacts = {
       tenant,
       shardCount: this.routes.shardCount,
@@ -466,17 +465,29 @@ export class AdminRouter implements Admin {
       given,
       this.routes.settings()?.tenant(tenant)?.queues.get(queue)?.settings,
     );
-    const { shards, settingsChecks, self, clock } = this.deps;
+    const { shards, settingsChecks } = this.deps;
     const basis = await this.basisOf(tenant, queue, next);
     const homeChange = await HomeChange.of(shards, tenant, queue, next ?? {});
     const check = async () => {
       for (const rule of settingsChecks) await rule(queue, next ?? {}, facts);
       await homeChange?.check();
     };
+    await check();
+    return { basis, homeChange, check };
+  }
+
+  /** @throws QueueError overloaded if a queue that the checks have read changes meanwhile */
+  private async checkAndSetQueue(
+    tenant: string,
+    queue: string,
+    given: QueueSettings,
+    precondition: Precondition,
+  ): Promise<void> {
+    const { self, clock } = this.deps;
+    // Most refusals come from this check, and so disturb no create.
+    const { basis, homeChange, check } = await this.checkSettings(tenant, queue, given);
     const change = () =>
       this.storeQueue(tenant, queue, pickQueueSettings(given), { precondition, basis });
-    // Most refusals come from this check, and so disturb no create.
-    await check();
     if (!homeChange) return change();
     await homeChange.run(`${self.id} ${clock.wallMs()} ${homeChangeCount++}`, clock, check, change);
   }

@@ -237,6 +237,8 @@ export interface Admin {
     settings: DeclaredSettings,
     precondition?: Precondition,
   ): Promise<void>;
+  /** Throws what `setQueue` would for these settings, and changes nothing. */
+  checkQueue(tenant: string, queue: string, settings: DeclaredSettings): Promise<void>;
   /** Returns the names in a queue's `limits` that no limit has, sorted. */
   missingLimits(tenant: string, queue: string): Promise<readonly string[]>;
   /** Removes finished tasks whose retention ends before a given time, and returns their number. */

@@ -68,7 +68,7 @@ export interface CreateOperation extends TaskChange, Placement {
   readonly payload: unknown;
   readonly attributes?: JsonObject;
   readonly priority?: number;
-  /** 0 to 2,097,151. Within a priority and key, smaller ranks are claimed first. Defaults to 0. */
+  /** 0 to 2,097,152. Within a priority and key, smaller ranks are claimed first. Defaults to 0. */
   readonly rank?: number;
   readonly maxAttempts?: number;
   readonly fairnessKey?: string;

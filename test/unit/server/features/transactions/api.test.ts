@@ -331,7 +331,7 @@ test("an invalid transaction names its field, and does not fail the others", asy
     [create("a", { attributes: 1 }), ".attributes"],
     [create("a", { runAt: "soon" }), ".runAt"],
     [create("a", { uniqueKey: "k" }), ".uniqueKey"],
-    [create("a", { rank: 2 ** 21 }), ".rank"],
+    [create("a", { rank: 2 ** 21 + 1 }), ".rank"],
   ];
   const transactions = [...cases.map(([one]) => one), create("a")].map((one) => ({
     operations: [one],

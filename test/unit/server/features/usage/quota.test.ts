@@ -339,3 +339,16 @@ test("a node that leads no shard does not judge results or progress by its own d
   t.mock.getter(present(routes.replica(0), "a replica"), "leads", () => false);
   assert.deepEqual(verdicts(), [undefined, true]);
 });
+
+test("a check reports what transactions need of the quotas, and has no effect", async () => {
+  const node = await StepNode.start(4, { tasks: 10 });
+  const transactions = ["a", "not an id"].map((externalId) => ({
+    operations: [{ op: "create", externalId, payload: 1 }],
+  }));
+  const check = await node.must("POST /queues/:queue/check", "log", { transactions });
+  assertHas(check, { isDeclared: false, free: { tasks: 10 } });
+  assertHas(check["needed"] as Body, { tasks: 1 });
+  const codes = (check["results"] as Body[]).map((result) => result["code"]);
+  assert.deepEqual(codes, [undefined, "invalid_argument"]);
+  assert.equal(await used(node), 0);
+});

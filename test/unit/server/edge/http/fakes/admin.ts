@@ -79,6 +79,10 @@ export class FakeAdmin implements Admin {
     return Promise.resolve();
   }
 
+  checkQueue(): Promise<void> {
+    return Promise.resolve();
+  }
+
   cleanup(
     tenant: string,
     choice: { readonly beforeMs: number; readonly limit: number; readonly signal: AbortSignal },
