@@ -1,4 +1,4 @@
-/** `quorumq import bullmq`: copies or moves BullMQ's queues from Redis. */
+/** `quorumq import bullmq`: copies or moves the queues of BullMQ and Bull from Redis. */
 import { setMaxListeners } from "node:events";
 import { defaultPrefix } from "../../clients/bullmq/job-codec.ts";
 import { HttpRequester } from "../../clients/typescript/http/request.ts";
@@ -9,7 +9,15 @@ import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
 import { type ImportContext, QueueImport, withRetries } from "./queue-import.ts";
 import { RedisConnection, type RedisFlags } from "./redis.ts";
-import { needsAnotherRun, type QueueReport, QueueTally, reportLines, totalJobs } from "./report.ts";
+import {
+  exitCodeOf,
+  type ImportReport,
+  type QueueReport,
+  type QueueTally,
+  reportLines,
+  totalJobs,
+} from "./report.ts";
+import { type ImportSession, QuotaTally } from "./session.ts";
 import {
   findQueues,
   findThrottles,
@@ -17,7 +25,7 @@ import {
   type QueueSelection,
   type RedisQueue,
 } from "./source.ts";
-import { dryRun, type ImportScope } from "./survey.ts";
+import { findOtherQueues, type ImportScope } from "./survey.ts";
 
 export interface ImportFlags extends RedisFlags {
   readonly prefix?: readonly string[];
@@ -38,24 +46,24 @@ export async function runImport(cli: CliSession, url: string, flags: ImportFlags
     min: 0,
     max: idleSecondsMax,
   });
-  const isMoving = flags.move === true;
-  if (idleSeconds !== undefined && !isMoving) throw usageError("--until-idle: requires --move");
+  const isOfMove = flags.move === true;
+  if (idleSeconds !== undefined && !isOfMove) throw usageError("--until-idle: requires --move");
   const selection = { prefixes: flags.prefix ?? [defaultPrefix], names: flags.queue ?? ["*"] };
   const scope = { hasCompleted: flags.completed === true };
-  const mode = flags.dryRun ? "dry-run" : isMoving ? "move" : "copy";
+  const mode = flags.dryRun ? "dry-run" : isOfMove ? "move" : "copy";
   const redis = await RedisConnection.open(cli, url, flags);
   try {
     const queues = await selectQueues(redis, selection);
-    let reports: readonly QueueReport[];
-    if (mode === "dry-run") reports = await runDry(cli, queues, scope);
-    else {
-      const context = { ...scope, cli, isMoving, http: await requesterOf(cli) };
-      const idleMs = (idleSeconds ?? Number.POSITIVE_INFINITY) * 1000;
-      reports = await new ImportRun(context, redis, selection, idleMs).run(queues);
-    }
-    cli.output.print({ mode, queues: reports }, () => reportLines(cli.output, mode, reports));
-    if (mode !== "dry-run" && reports.some(needsAnotherRun)) return cliExitCodes.tempFail;
-    return reports.some(({ left }) => left.count > 0) ? cliExitCodes.failed : cliExitCodes.ok;
+    const dryRun = flags.dryRun ? { isOfMove, quotas: new QuotaTally() } : undefined;
+    const http = await requesterOf(cli);
+    const context = { ...scope, cli, http, isMoving: mode === "move", dryRun };
+    const idleMs = (idleSeconds ?? Number.POSITIVE_INFINITY) * 1000;
+    const run = new ImportRun(context, redis, selection, idleMs);
+    const reports = await run.run(queues);
+    const otherQueues = await findOtherQueues(redis, run);
+    const report: ImportReport = { mode, queues: reports, otherQueues };
+    cli.output.print(report, () => reportLines(cli.output, report));
+    return exitCodeOf(report);
   } finally {
     redis.close();
   }
@@ -112,20 +120,6 @@ async function withProgress<T>(
   }
 }
 
-function runDry(cli: CliSession, queues: readonly RedisQueue[], scope: ImportScope) {
-  const tallies: QueueTally[] = [];
-  const surveyAll = async () => {
-    const reports: QueueReport[] = [];
-    for (const queue of queues) {
-      const tally = new QueueTally();
-      tallies.push(tally);
-      reports.push(await dryRun(queue, scope, tally));
-    }
-    return reports;
-  };
-  return withProgress({ ...scope, cli }, queues, () => tallies, surveyAll);
-}
-
 /** Imports several queues in turns, and while it moves them also those that appear later. */
 class ImportRun {
   private readonly context: ImportContext;
@@ -138,6 +132,7 @@ class ImportRun {
   private readonly stopped = new AbortController();
   private readonly waitingSteps: (() => void)[] = [];
   private runningSteps = 0;
+  private hasFenced = false;
   private failure: { readonly error: unknown } | null = null;
 
   constructor(
@@ -159,16 +154,17 @@ class ImportRun {
     const tallies = () => [...imports.values()].map(({ tally }) => tally);
     await withProgress(context, queues, tallies, async () => {
       await this.guarded(async () => {
-        await this.add(queues);
-        // A copy can end at any time. A move finishes its batches, so that no job waits in one.
+        // A copy can end at any time. A move finishes its batches, and lifts its fences.
         if (context.isMoving) context.cli.terminal.onSignal(() => this.stopped.abort());
+        await this.add(queues);
         if (context.isMoving) await this.follow();
       });
       await Promise.all(this.loops);
     });
     if (this.failure !== null) {
-      const advice = "quorumq: no job is lost; run the command again to finish the move";
-      if (context.isMoving && this.loops.length > 0) this.note(advice);
+      const advice =
+        "quorumq: no job is lost; the queues stay paused in Redis until the command is run again";
+      if (this.hasFenced) this.note(advice);
       throw this.failure.error;
     }
     const reports: QueueReport[] = [];
@@ -177,25 +173,41 @@ class ImportRun {
     for (const one of imports.values()) {
       reports.push(await withRetries(comparing, () => one.compare()));
     }
+    if (context.isMoving) for (const { source } of imports.values()) await source.unfence();
     return reports;
   }
 
+  /** Whether the queue whose keys have this start is part of the run. */
+  has(base: string): boolean {
+    return this.imports.has(base);
+  }
+
   private async add(queues: readonly RedisQueue[]): Promise<void> {
-    const added = new Map<string, QueueImport>();
-    for (const queue of queues) {
-      if (this.imports.has(queue.base)) continue;
-      const open = () => QueueImport.open(this.context, queue);
-      added.set(queue.base, await withRetries(this.context, open));
+    const { context } = this;
+    const sessions = new Map<RedisQueue, ImportSession>();
+    for (const queue of queues.filter(({ base }) => !this.has(base))) {
+      sessions.set(queue, await withRetries(context, () => QueueImport.check(context, queue)));
     }
-    if (added.size === 0) return;
+    if (sessions.size === 0) return;
+    this.hasFenced = context.isMoving;
+    const added = new Map<string, QueueImport>();
+    for (const [queue, session] of sessions) {
+      const open = () => QueueImport.open(context, queue, session);
+      added.set(queue.base, await withRetries(context, open));
+    }
+    // A throttle cannot be rejected.
+    if (!context.dryRun) await this.importThrottles(added);
+    for (const [base, one] of added) {
+      this.imports.set(base, one);
+      this.loops.push(this.guarded(() => this.importQueue(one)));
+    }
+  }
+
+  private async importThrottles(added: ReadonlyMap<string, QueueImport>): Promise<void> {
     for await (const throttles of findThrottles(this.redis, added)) {
       const write = () =>
         Promise.all(throttles.map((one) => added.get(one.base)?.importThrottle(one)));
       await withRetries(this.context, write);
-    }
-    for (const [base, one] of added) {
-      this.imports.set(base, one);
-      this.loops.push(this.guarded(() => this.importQueue(one)));
     }
   }
 
@@ -203,6 +215,7 @@ class ImportRun {
     const { cli, isMoving } = this.context;
     const { signal } = this.stopped;
     let pollMs: number = constants.importPollMs;
+    if (isMoving) await one.awaitStartedJobs();
     while (!signal.aborted) {
       if (await this.step(one)) pollMs = constants.importPollMs;
       if (!one.isCaughtUp) continue;
@@ -231,13 +244,17 @@ class ImportRun {
     const { signal } = this.stopped;
     const { clock } = cli.effects;
     let discoverAtMs = clock.monotonicMs() + constants.importDiscoveryMs;
-    let isFollowing = false;
+    let [isFollowing, isHandedOver] = [false, false];
     while (!signal.aborted) {
       const all = [...this.imports.values()];
       if (!isFollowing && all.every(({ isCaughtUp }) => isCaughtUp)) {
         isFollowing = true;
         const end = this.idleMs === Number.POSITIVE_INFINITY ? "Ctrl-C" : "Redis is idle";
         this.note(`the backlog is moved; following new jobs until ${end}`);
+      }
+      if (isFollowing && !isHandedOver && all.every((one) => one.isHandedOver)) {
+        isHandedOver = true;
+        this.note("no job is active in Redis: stop the old workers, and switch the producers");
       }
       if (all.every(({ idleMs }) => idleMs !== null && idleMs >= this.idleMs)) this.stopped.abort();
       else if (hasWildcard(this.selection) && clock.monotonicMs() >= discoverAtMs) {

@@ -1,6 +1,5 @@
 /** Converts what BullMQ 5 and 6 store in Redis to the records of the `quorumq/bullmq` backend. */
 
-import { createHash } from "node:crypto";
 import {
   type JobOptions,
   type JobPlacement,
@@ -13,6 +12,7 @@ import {
 import { repeatOperation, type SchedulerRecord } from "../../clients/bullmq/scheduler-codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { taskFields } from "../../common/base/task/fields.ts";
+import { hashOf } from "./bull.ts";
 import { type JobCounts, type RedisEntry, type RedisHash, scoresPerMs } from "./source.ts";
 
 export interface ImportItem {
@@ -80,6 +80,7 @@ export function convertEntry(entry: RedisEntry): ImportItem {
     // After a backoff or a change of the delay, only the score has the due time.
     dueAt: section === "delayed" ? Math.floor(Number(entry.score) / scoresPerMs) : undefined,
     finished: section === "failed" || section === "completed" ? section : undefined,
+    taskFields: entry.taskFields,
   };
   return withScheduler(
     { entry, job, placement, next: deferredJobOf(entry) },
@@ -116,7 +117,7 @@ function jobOfEntry({ id, section, fields }: RedisEntry, stored: StoredOptions):
     processedOn: numberOf("processedOn"),
     finishedOn: numberOf("finishedOn"),
     processedBy: fields["pb"],
-    repeatJobKey: rjk && isOldRepeatKey(rjk) && !id.includes(rjk) ? md5(rjk) : rjk,
+    repeatJobKey: rjk && isOldRepeatKey(rjk) && !id.includes(rjk) ? hashOf(rjk) : rjk,
     deduplicationId: fields["deid"],
     deferredFailure: fields["defa"],
   };
@@ -161,7 +162,7 @@ export function schedulerOperationsOf({ job, scheduler }: ImportItem): string[] 
 function convertRepeatable(job: JobRecord, stored: StoredOptions, key: string, slot: number) {
   const { repeat: given, jobId, delay, timestamp, prevMillis, repeatJobKey, ...template } = stored;
   const { cron, jobId: _, key: __, offset, ...rest } = (given ?? {}) as StoredOptions;
-  const id = isOldRepeatKey(key) ? md5(key) : key;
+  const id = isOldRepeatKey(key) ? hashOf(key) : key;
   // The old form adds the offset to the time of each run; a scheduler's times include it.
   const next = slot + (Number(offset) || 0);
   const repeat = {
@@ -242,8 +243,4 @@ function timeOf(value: unknown): number | undefined {
 function textsOf(values: StoredOptions): RedisHash {
   const given = Object.entries(values).filter(([, value]) => value || value === "");
   return Object.fromEntries(given.map(([name, value]) => [name, `${value}`]));
-}
-
-function md5(text: string): string {
-  return createHash("md5").update(text).digest("hex");
 }

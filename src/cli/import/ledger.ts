@@ -10,10 +10,10 @@ import { randomUUID } from "node:crypto";
 import { valueKeys } from "../../clients/bullmq/job-codec.ts";
 import { isErrorCode, QuorumQError } from "../../clients/typescript/errors.ts";
 import type { Condition } from "../../clients/typescript/http/types/transactions.ts";
-import type { QueueSession } from "../../clients/typescript/transactions/session.ts";
 import type { TransactionResultRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { CliError, cliExitCodes } from "../exit-codes.ts";
+import type { ImportSession } from "./session.ts";
 import type { EntryRejection, RedisHash, RedisStatus } from "./source.ts";
 
 export interface BatchProgress {
@@ -51,17 +51,17 @@ const openAttempts = 1_000;
 export class ImportLedger {
   /** Changes that are made here without a transaction are stored with the next one. */
   state: LedgerState;
-  private readonly session: QueueSession;
+  private readonly session: ImportSession;
   private revision: number;
 
-  private constructor(session: QueueSession, state: LedgerState, revision: number) {
+  private constructor(session: ImportSession, state: LedgerState, revision: number) {
     this.session = session;
     this.state = state;
     this.revision = revision;
   }
 
   /** Reads the ledger. The first import creates it, and advances the id counter beyond Redis' ids. */
-  static async open(session: QueueSession, redis: RedisStatus): Promise<ImportLedger> {
+  static async open(session: ImportSession, redis: RedisStatus): Promise<ImportLedger> {
     for (let attempt = 0; attempt < openAttempts; attempt++) {
       const [stored, counter] = (await session.read({ keys: [ledgerKey, valueKeys.id] })).values;
       if (stored) return new ImportLedger(session, JSON.parse(stored.value), stored.revision);
@@ -70,15 +70,16 @@ export class ImportLedger {
       const state = { id: randomUUID(), freeIds: { first: used + 1, last }, batches: [] };
       const { starts, ttlMs } = redis.limiter;
       const window = { key: valueKeys.limiter, value: starts, ttlSeconds: ttlMs / 1000 };
-      const result = await new ImportLedger(session, state, 0).commit(
+      const ledger = new ImportLedger(session, state, 0);
+      const result = await ledger.commit(
         state,
         [{ key: valueKeys.id, value: `${last}` }, ...(ttlMs > 0 ? [window] : [])].map((put) =>
           JSON.stringify({ op: "put", ...put }),
         ),
         [{ key: valueKeys.id, revision: counter?.revision ?? 0 }],
       );
-      if (result.code !== undefined && result.condition === undefined)
-        throw errorOfTransaction(result);
+      if (result.code === undefined) return ledger;
+      if (result.condition === undefined) throw errorOfTransaction(result);
     }
     const text = "the queue's id counter changes too often; try again";
     throw new CliError(cliExitCodes.tempFail, "conflict", text);

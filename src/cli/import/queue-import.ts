@@ -5,6 +5,8 @@
  *    them. While there is a batch, it returns that one.
  * 2. Transactions create the tasks, and record in the ledger how much of the batch is done.
  * 3. A script deletes the batch.
+ *
+ * A dry run is a copy whose transactions the server only checks.
  */
 
 import {
@@ -23,12 +25,21 @@ import { CliError, cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 import { errorOfTransaction, ImportLedger } from "./ledger.ts";
+import { RateWindow } from "./rate-window.ts";
 import { type QueueReport, QueueTally } from "./report.ts";
+import {
+  checkTransaction,
+  DryRunSession,
+  type ImportSession,
+  QuotaTally,
+  readValues,
+} from "./session.ts";
 import type {
   JobCounts,
   RedisBatch,
   RedisHash,
   RedisQueue,
+  RedisStatus,
   ScanCursors,
   Throttle,
 } from "./source.ts";
@@ -41,12 +52,14 @@ import {
   settingsOf,
   surveyQueue,
 } from "./survey.ts";
-import { BatchWriter, importedIdOf, isCopied, markerOf, readValues } from "./writer.ts";
+import { BatchWriter, importedIdOf, isCopied, markerOf } from "./writer.ts";
 
 export interface ImportContext extends ImportScope {
   readonly cli: CliSession;
   readonly http: HttpRequester;
   readonly isMoving: boolean;
+  /** Present in a dry run, which must change neither side. */
+  readonly dryRun: { readonly isOfMove: boolean; readonly quotas: QuotaTally } | undefined;
   /** Aborted when the import is to end. */
   readonly signal: AbortSignal;
   /** Prints a line for the operator. */
@@ -64,6 +77,8 @@ const transientCodes: ReadonlySet<string> = new Set([
   "unknown_outcome",
 ]);
 
+const limitFields = ["concurrency", "max", "duration"];
+
 export class QueueImport {
   readonly source: RedisQueue;
   readonly tally = new QueueTally();
@@ -71,9 +86,12 @@ export class QueueImport {
   isCaughtUp = false;
   /** For how long steps have found neither a job to move nor an active one; null if the last did. */
   idleMs: number | null = null;
+  /** Whether a move has found neither a backlog nor an active job, so that QuorumQ knows all ids. */
+  isHandedOver = false;
   private lastBusyMs: number;
+  private readonly window: RateWindow;
   private readonly context: ImportContext;
-  private readonly session: QueueSession;
+  private readonly session: ImportSession;
   private readonly ledger: ImportLedger;
   private readonly pass: QueuePass;
   /** A move keeps its cursors behind the jobs that it leaves, until `rescanAtMs`. */
@@ -85,8 +103,9 @@ export class QueueImport {
   private constructor(
     context: ImportContext,
     source: RedisQueue,
-    session: QueueSession,
+    session: ImportSession,
     ledger: ImportLedger,
+    status: RedisStatus,
   ) {
     this.context = context;
     this.source = source;
@@ -94,25 +113,65 @@ export class QueueImport {
     this.ledger = ledger;
     this.pass = new QueuePass(source, sectionsOf(context, false), { mode: "read" });
     this.lastBusyMs = this.nowMs;
+    this.window = new RateWindow(status, this.wallMs, ledger.state.settings === undefined);
+  }
+
+  /**
+   * Checks what would stop the import as a whole, before either side is changed.
+   * @returns the session for `open`
+   * @throws CliError; QuorumQError
+   */
+  static async check(context: ImportContext, source: RedisQueue): Promise<ImportSession> {
+    const { http, isMoving, dryRun } = context;
+    const status = await source.status();
+    if (isMoving || dryRun?.isOfMove) await source.checkWritable();
+    else if (status.batchTarget !== undefined) throw unfinishedMove(source);
+    const queue = queueNameOf(source.name, source.prefix);
+    const create = '{"operations":[{"op":"create","externalId":"import:check","payload":{}}]}';
+    const checked = await checkTransaction(http, queue, create);
+    if (checked.results[0]?.code !== undefined) throw errorOfTransaction(checked.results[0]);
+    const preview = new DryRunSession(http, queue, checked, dryRun?.quotas ?? new QuotaTally());
+    const { ledger } = await QueueImport.open({ ...context, isMoving: false }, source, preview);
+    if (status.batchTarget && status.batchTarget !== ledger.state.id) throw foreignBatch(source);
+    return dryRun ? preview : new QueueSession(http, queue, queueDeclaration);
   }
 
   /** @throws CliError; QuorumQError */
-  static async open(context: ImportContext, source: RedisQueue): Promise<QueueImport> {
+  static async open(
+    context: ImportContext,
+    source: RedisQueue,
+    session: ImportSession,
+  ): Promise<QueueImport> {
+    if (context.isMoving) {
+      await source.fence();
+      await source.forgetRejections();
+    }
     const status = await source.status();
-    if (context.isMoving) await source.forgetRejections();
-    else if (status.hasBatch) throw unfinishedMove(source);
-    const queue = queueNameOf(source.name, source.prefix);
-    const session = new QueueSession(context.http, queue, queueDeclaration);
-    if (context.isMoving) await checkMayCreate(session);
-    const opened = new QueueImport(
-      context,
-      source,
-      session,
-      await ImportLedger.open(session, status),
-    );
-    // If the token may not pause or limit the queue, that shows before any job is taken.
-    while (!(await opened.importSettings(status.meta))) await opened.ledger.reload();
+    const ledger = await ImportLedger.open(session, status);
+    const opened = new QueueImport(context, source, session, ledger, status);
+    while (!(await opened.importSettings(status.meta))) await ledger.reload();
     return opened;
+  }
+
+  /** Waits until the jobs that have started in Redis have their locks, and count toward no limit. */
+  async awaitStartedJobs(): Promise<void> {
+    const { cli, signal, note } = this.context;
+    const status = await this.source.status();
+    const { ttlMs } = status.limiter;
+    if (ttlMs > 0 && ttlMs <= constants.importWindowMs) await cli.sleep(ttlMs, signal);
+    if (status.isBull && status.counts.active > status.running)
+      await cli.sleep(constants.importBullLockMs, signal);
+    for (let isFirst = true; !signal.aborted; isFirst = false) {
+      const { meta, running } = await this.source.status();
+      if (running === 0 || meta["concurrency"] === undefined) return;
+      const name = printable(this.source.name);
+      if (isFirst) note(`${name} has a global concurrency; waiting for its ${running} active jobs`);
+      await cli.sleep(constants.importPollMs, signal);
+    }
+  }
+
+  private get wallMs(): number {
+    return this.context.cli.effects.clock.wallMs();
   }
 
   private get nowMs(): number {
@@ -128,8 +187,12 @@ export class QueueImport {
     const isIdle = !hasEntries && batch.active === 0;
     if (!isIdle) this.lastBusyMs = this.nowMs;
     this.idleMs = isIdle && moved?.isLast ? this.nowMs - this.lastBusyMs : null;
-    const writer = new BatchWriter(this.session, ledger, this.tally, batch);
-    const write = async () => (await this.importSettings(batch.meta)) && writer.write();
+    const entries = this.window.delayExcess(batch.entries, this.wallMs);
+    const writer = new BatchWriter(this.session, ledger, this.tally, { ...batch, entries });
+    const write = async () => {
+      if (this.context.dryRun) await writer.readTakenIds();
+      return (await this.importSettings(batch.meta)) && writer.write();
+    };
     if (!(await withRetries(this.context, write))) {
       await withRetries(this.context, () => ledger.reload());
       this.isCaughtUp = false;
@@ -142,6 +205,7 @@ export class QueueImport {
       ledger.state = { ...ledger.state, batches };
     }
     this.isCaughtUp = moved?.isLast ?? this.pass.isDone;
+    this.isHandedOver ||= this.isCaughtUp && batch.active === 0;
     return hasEntries;
   }
 
@@ -152,8 +216,7 @@ export class QueueImport {
     }
     const sections = sectionsOf(this.context, true).slice(this.wantsStalled ? 0 : 1);
     const target = this.ledger.state.id;
-    const dueAt = this.context.cli.effects.clock.wallMs();
-    const { cursors } = this;
+    const { cursors, wallMs: dueAt } = this;
     const request = { sections, cursors, target, dueAt, skipsRejected: true };
     const batch = await this.source.scan({ mode: "take", ...request });
     if (batch.target && batch.target !== target) throw foreignBatch(this.source);
@@ -181,18 +244,22 @@ export class QueueImport {
     // An obliterated queue has no settings at all, which does not mean that it was resumed.
     if (known !== undefined && (changed.length === 0 || Object.keys(meta).length === 0))
       return true;
-    const queue = queueNameOf(this.source.name, this.source.prefix);
-    if (changed.includes("paused")) {
-      const action = settings["paused"] === undefined ? "resume" : "pause";
-      await this.context.http.call(`${action}Queue`, [queue]);
-    }
     const [stored] = (await session.read({ keys: [valueKeys.meta] })).values;
     const own: RedisHash = JSON.parse(stored?.value ?? "{}");
     const changes = Object.fromEntries(changed.map((name) => [name, settings[name]]));
     const merged = (
       known === undefined ? { ...changes, ...own } : { ...own, ...changes }
     ) as RedisHash;
-    await applyGlobalLimits({ http: this.context.http, queue }, merged, changed);
+    const { http } = this.context;
+    const queue = queueNameOf(this.source.name, this.source.prefix);
+    if (session instanceof DryRunSession) {
+      const changesLimits = limitFields.some((name) => merged[name] !== own[name]);
+      if (changesLimits || changed.includes("paused")) session.checkIsAdmin();
+    } else {
+      const action = settings["paused"] === undefined ? "resume" : "pause";
+      if (changed.includes("paused")) await http.call(`${action}Queue`, [queue]);
+      await applyGlobalLimits({ http, queue }, merged, changed);
+    }
     const result = await ledger.commit(
       { ...ledger.state, settings },
       [JSON.stringify(putMeta(merged))],
@@ -205,10 +272,11 @@ export class QueueImport {
 
   /** Lets a job hold a deduplication id for the rest of its time, unless the id is held already. */
   async importThrottle({ id, jobId, ttlMs }: Throttle): Promise<void> {
-    const result = await this.session.transact({
+    const transaction = {
       conditions: [{ key: valueKeys.deduplication(id), revision: 0 }],
       operations: [putDeduplicationKey(id, importedIdOf(jobId, this.ledger.state), ttlMs)],
-    });
+    };
+    const result = await this.session.transactJson(JSON.stringify(transaction), 1);
     // No producer can use an id that is too long for a key, and a job that has one is reported.
     if (result.code === undefined || result.code === "invalid_argument") return;
     if (result.condition === undefined) throw errorOfTransaction(result);
@@ -217,10 +285,11 @@ export class QueueImport {
   /** Looks at every job that is in Redis now, and at the counts of both sides. */
   async compare(): Promise<QueueReport> {
     const { context, source, session, tally } = this;
-    const { isMoving, hasCompleted } = context;
+    const { isMoving, hasCompleted, dryRun } = context;
     let pending = 0;
     const scope = { hasCompleted, mode: "check", skipsRejected: isMoving } as const;
     const left = await surveyQueue(source, scope, async ({ entries }: RedisBatch) => {
+      if (dryRun) return;
       const keys = isMoving ? [] : entries.map((entry) => markerOf(entry).key);
       const values = await readValues(session, keys);
       pending += entries.filter((entry) => !isCopied(entry, values)).length;
@@ -230,7 +299,7 @@ export class QueueImport {
       addAll(left, tally.rejected);
       pending = Math.max(0, pending - tally.rejected.count);
     }
-    const quorumq = await this.countJobs();
+    const quorumq = dryRun ? undefined : await this.countJobs();
     return reportOf(source, context, await source.status(), tally, { left, pending, quorumq });
   }
 
@@ -259,16 +328,6 @@ export async function withRetries<T>(context: ImportContext, action: () => Promi
       await cli.sleep(constants.importRetryDelayMs);
     }
   }
-}
-
-/**
- * Jobs that are taken and then rejected run nowhere, so a move first tries whether it may create tasks.
- * The second `create` conflicts with the first, and so the transaction has no effect.
- */
-async function checkMayCreate(session: QueueSession): Promise<void> {
-  const create = { op: "create", externalId: "import:check", payload: {} } as const;
-  const result = await session.transact({ operations: [create, create] });
-  if (result.code !== "idempotency_conflict") throw errorOfTransaction(result);
 }
 
 function unfinishedMove({ base }: RedisQueue): CliError {

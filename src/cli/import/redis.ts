@@ -107,8 +107,26 @@ export class RedisConnection {
     }
   }
 
-  async exists(key: string): Promise<boolean> {
-    return (await this.call(() => this.client.exists(key))) > 0;
+  /** Returns Redis' names for the types of keys, with `none` for an absent one. */
+  typesOf(keys: readonly string[]): Promise<readonly string[]> {
+    return this.call(() => Promise.all(keys.map((key) => this.client.type(key))));
+  }
+
+  /** Yields a connection to each other database that has keys. It is open until the next one. */
+  async *otherDatabases(): AsyncGenerator<readonly [number, RedisConnection]> {
+    const { client, address } = this;
+    if (client instanceof Cluster) return;
+    const keyspace = await this.call(() => client.info("keyspace"));
+    for (const db of [...keyspace.matchAll(/^db(\d+):/gmu)].map((match) => Number(match[1]))) {
+      if (db === address.db) continue;
+      const other = new RedisConnection(client.duplicate({ db }), { ...address, db });
+      try {
+        await other.connect();
+        yield [db, other];
+      } finally {
+        other.close();
+      }
+    }
   }
 
   async delete(key: string): Promise<void> {

@@ -1,5 +1,7 @@
 /** What an import has done with each queue, and its text for a terminal. */
+
 import { constants } from "../../common/base/constants/index.ts";
+import { cliExitCodes } from "../exit-codes.ts";
 import type { Output } from "../output.ts";
 import { printable } from "../terminal.ts";
 import { countEntry, type EntryOutcome, isShortened } from "./convert.ts";
@@ -76,10 +78,28 @@ export interface QueueReport
   readonly quorumq?: JobCounts | undefined;
 }
 
+/** A queue that has jobs and was not selected. */
+export interface OtherQueue {
+  readonly prefix: string;
+  readonly name: string;
+  /** Present if it is not the database of the URL. */
+  readonly database?: number | undefined;
+  /** Without the completed ones. */
+  readonly jobs: number;
+}
+
+/** The output of `--json`. */
+export interface ImportReport {
+  readonly mode: ImportMode;
+  readonly queues: readonly QueueReport[];
+  readonly otherQueues: readonly OtherQueue[];
+}
+
 /** Jobs of each kind that the text names. `--json` has more. */
 const printedJobs = 10;
 
-export function reportLines(output: Output, mode: ImportMode, reports: readonly QueueReport[]) {
+export function reportLines(output: Output, whole: ImportReport) {
+  const { mode, queues: reports, otherQueues } = whole;
   const verb = { "dry-run": "to import", copy: "copied", move: "moved" }[mode];
   const rows = reports.flatMap(({ queue, redis, imported, quorumq }) => {
     const sides = {
@@ -94,8 +114,12 @@ export function reportLines(output: Output, mode: ImportMode, reports: readonly 
     ]);
   });
   const columns = ["QUEUE", "JOBS", ...jobCountNames.map((name) => name.toUpperCase())];
-  const notes = reports.flatMap((report) => notesOf(mode, report)).map(printable);
-  return [output.table(columns, rows), "", ...notes, summaryOf(mode, reports)];
+  const notes = reports.flatMap((report) => notesOf(mode, report));
+  for (const { prefix, name, database, jobs } of otherQueues) {
+    const where = database === undefined ? "" : ` in database ${database}`;
+    notes.push(`not selected: ${name} with the prefix ${prefix}${where}, which has ${jobs} jobs`);
+  }
+  return [output.table(columns, rows), "", ...notes.map(printable), summaryOf(whole)];
 }
 
 function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
@@ -118,7 +142,7 @@ function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
   list(report.left, "left in Redis");
   if (redis.active > 0) {
     const advice =
-      mode === "move" ? "" : "; while workers run on Redis, a copied job can run twice";
+      mode !== "copy" ? "" : "; while workers run on Redis, a copied job can run twice";
     add(`${redis.active} active in Redis${advice}`);
   }
   if (pending > 0) add(`${pending} not imported yet`);
@@ -126,17 +150,31 @@ function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
   return notes;
 }
 
-function summaryOf(mode: ImportMode, reports: readonly QueueReport[]): string {
-  const sum = (of: (report: QueueReport) => number) => reports.reduce((n, r) => n + of(r), 0);
+function summaryOf(whole: ImportReport): string {
+  const { mode, queues, otherQueues } = whole;
+  const sum = (of: (report: QueueReport) => number) => queues.reduce((n, r) => n + of(r), 0);
   const imported = sum((report) => totalJobs(report.imported));
-  const left = sum((report) => report.left.count);
+  const left = otherQueues.reduce(
+    (n, { jobs }) => n + jobs,
+    sum((report) => report.left.count),
+  );
   const rest = left > 0 ? `; left in Redis: ${left}` : "";
   if (mode === "dry-run") return `Dry run. Jobs to import: ${imported}${rest}.`;
-  const advice = reports.some(needsAnotherRun) ? " Run the command again for the rest." : "";
-  return `Jobs imported: ${imported}${rest}.${advice}`;
+  const advice = {
+    [cliExitCodes.ok]: "Once no producer uses Redis, no queue needs it.",
+    [cliExitCodes.failed]: "Do not shut down Redis yet.",
+    [cliExitCodes.tempFail]: "Run the command again for the rest.",
+  }[exitCodeOf(whole)];
+  return `Jobs imported: ${imported}${rest}. ${advice}`;
+}
+
+export function exitCodeOf({ mode, queues, otherQueues }: ImportReport) {
+  if (mode !== "dry-run" && queues.some(needsAnotherRun)) return cliExitCodes.tempFail;
+  const isLeft = otherQueues.length > 0 || queues.some(({ left }) => left.count > 0);
+  return isLeft ? cliExitCodes.failed : cliExitCodes.ok;
 }
 
 /** An active job may still come back for a retry. */
-export function needsAnotherRun({ pending, redis }: QueueReport): boolean {
+function needsAnotherRun({ pending, redis }: QueueReport): boolean {
   return pending > 0 || redis.active > 0;
 }

@@ -1,11 +1,15 @@
 /**
- * The Lua scripts that read and take BullMQ's jobs. Each gets the common start of a queue's keys in
+ * The Lua scripts that read and take the jobs of BullMQ and Bull. Each gets the common start of a queue's keys in
  * ARGV[1], and one of the keys in KEYS[1], by which Redis Cluster routes it.
  *
  * A move adds two keys to a queue. They cannot be jobs, because BullMQ refuses ids with one colon.
  *
  *   quorumq:batch     the jobs that were taken and await QuorumQ's acknowledgement
  *   quorumq:rejected  the ids of the jobs that were put back, with the reasons
+ *
+ * A move also *fences* the queue: it pauses it in Redis, so that every job passes through QuorumQ, which
+ * alone can then tell whether an id is taken or a limit is reached. The pause flags get a value of their
+ * own, which the application's `pause` overwrites.
  */
 
 const prelude = `
@@ -18,6 +22,53 @@ local function hashOf(key)
   for i = 1, #flat, 2 do hash[flat[i]] = flat[i + 1] end
   return hash
 end
+
+local metaKey, bullPauseKey, fenced = base .. 'meta', base .. 'meta-paused', 'quorumq'
+local waitKey, pausedKey = base .. 'wait', base .. 'paused'
+
+-- The settings without the fence. Only a queue that does not exist has none.
+local function readMeta()
+  local meta, bullPause = hashOf(metaKey), call('GET', bullPauseKey)
+  if meta.paused == fenced then meta.paused = nil end
+  if bullPause and bullPause ~= fenced then meta.paused = '1' end
+  if not next(meta) and call('EXISTS', base .. 'id') == 1 then meta.version = 'bull' end
+  return meta
+end
+
+-- A full Redis refuses a script's first write unless it is a deletion.
+local function beginWriting()
+  call('HDEL', rejectedKey, '')
+end
+
+local function fence()
+  if call('HEXISTS', metaKey, 'paused') + call('EXISTS', bullPauseKey) == 2 then return end
+  beginWriting()
+  -- Bull's workers ignore the flag, and a pause or resume of version 5 overwrites one list with the other.
+  if not readMeta().paused and call('EXISTS', waitKey) == 1 then call('RENAMENX', waitKey, pausedKey) end
+  call('HSETNX', metaKey, 'paused', fenced)
+  call('SETNX', bullPauseKey, fenced)
+end
+
+local function nowMs()
+  local time = call('TIME')
+  return time[1] * 1000 + math.floor(time[2] / 1000)
+end
+`;
+
+export const fenceScript = `${prelude} fence()`;
+
+/** Fails if Redis does not accept writes from this client, and otherwise does nothing. */
+export const checkWritableScript = `${prelude} beginWriting()`;
+
+/** Lets the workers in Redis continue, unless the application has paused the queue. */
+export const unfenceScript = `${prelude}
+beginWriting()
+if call('HGET', metaKey, 'paused') == fenced then call('HDEL', metaKey, 'paused') end
+if call('GET', bullPauseKey) == fenced then call('DEL', bullPauseKey) end
+if readMeta().paused then return end
+if call('EXISTS', pausedKey) == 1 then call('RENAMENX', pausedKey, waitKey) end
+while call('EXISTS', pausedKey) == 1 do call('LMOVE', pausedKey, waitKey, 'LEFT', 'RIGHT') end
+if call('EXISTS', base .. 'events') == 1 then call('ZADD', base .. 'marker', 0, '0') end
 `;
 
 /**
@@ -30,16 +81,21 @@ local isTaking, cursors = request.mode == 'take', request.cursors
 local entries, left, seen, keysToDelete, removals = {}, {}, {}, {}, {}
 local budget, bytes, passed = request.jobs, 0, 0
 local finished = 0
+local wholeOf = { due = 'delayed', custom = 'completed' }
 
-local function reply(id, target, list)
+local hasEvents = call('EXISTS', base .. 'events') == 1
+
+local function reply(id, target, list, ageMs)
   local head = cjson.encode({ id = id, target = target, finished = finished, cursors = cursors, passed = passed,
-    meta = hashOf(base .. 'meta'), active = call('LLEN', base .. 'active') })
+    ageMs = ageMs, meta = readMeta(), active = call('LLEN', base .. 'active') })
   return { head, list, '[' .. table.concat(left, ',') .. ']' }
 end
 
 if isTaking then
-  local held = call('HMGET', batchKey, 'id', 'target', 'entries')
-  if held[1] then return reply(held[1], held[2], held[3]) end
+  -- The application may have resumed the queue.
+  fence()
+  local held = call('HMGET', batchKey, 'id', 'target', 'entries', 'takenAt')
+  if held[1] then return reply(held[1], held[2], held[3], nowMs() - held[4]) end
 end
 local hasRejected = request.skipsRejected and call('EXISTS', rejectedKey) == 1
 
@@ -87,18 +143,32 @@ local function takeDeduplication(entry)
   end
 end
 
+-- Bull names a job's repeatable job only in its options.
+local function bullRepeatKeyOf(id, opts)
+  if id:sub(1, 7) ~= 'repeat:' then return end
+  local isRead, key = pcall(function() return cjson.decode(opts)['repeat'].key end)
+  return isRead and type(key) == 'string' and key
+end
+
+local function hasCustomId(id)
+  local job = call('HMGET', base .. id, 'opts', 'parentKey')
+  return id:sub(1, 7) ~= 'repeat:' and not job[2] and (job[1] or ''):find('"jobId":', 1, true)
+end
+
 -- The visitors return whether the member was added to the batch.
 local function visitJob(section, id, score)
   local key = base .. id
   if seen[key] then return true end
   -- Early versions wake workers with such list entries.
   if id:sub(1, 2) == '0:' and isList[section] then return end
+  if section == 'custom' and not hasCustomId(id) then return end
   local fields = hashOf(key)
   if section == 'due' and (tonumber(fields.priority) or 0) > 0 then return end
   if not next(fields) then return leave(id, nil, 'its data is missing in Redis') end
   if fields.parentKey then return leave(id, fields.name, 'flow: child of ' .. fields.parentKey) end
   if section == 'waiting-children' or
     call('EXISTS', key .. ':dependencies', key .. ':processed', key .. ':failed', key .. ':unsuccessful') > 0 then
+    if section == 'custom' then return end
     return leave(id, fields.name, 'flow: parent')
   end
   if fields.deid and not fields.finishedOn and call('HEXISTS', base .. 'dn:' .. fields.deid, 'pk') == 1 then
@@ -108,9 +178,16 @@ local function visitJob(section, id, score)
   if reason then return leave(id, fields.name, reason) end
   seen[key] = true
   keysToDelete[#keysToDelete + 1] = key
-  local entry = { section = section == 'due' and 'delayed' or section, id = id, score = score, fields = fields }
-  local due = fields.rjk and not fields.finishedOn and call('ZSCORE', repeatKey, fields.rjk)
-  if due and isIteration(id, due) then entry.scheduler = schedulerOf(fields.rjk, due) end
+  local entry = { section = wholeOf[section] or section, id = id, score = score, fields = fields }
+  -- Bull has no event stream, and puts a timestamp into the options of every job.
+  local opts = fields.opts or ''
+  if not hasEvents and not fields.rjk and opts:find('"timestamp":', 1, true) then entry.isBull = true end
+  local rjk = fields.rjk or (entry.isBull and bullRepeatKeyOf(id, opts))
+  local due = rjk and not fields.finishedOn and call('ZSCORE', repeatKey, rjk)
+  if due and isIteration(id, due) then entry.scheduler = schedulerOf(rjk, due) end
+  -- Bull finds the place of a new job in the list by counting this set.
+  entry.bullPriority = entry.isBull and call('ZSCORE', base .. 'priority', id) or nil
+  if entry.bullPriority then remove(base .. 'priority', id) end
   if request.mode == 'check' then
     entry.fields = { timestamp = fields.timestamp }
     return add(entry)
@@ -201,17 +278,16 @@ end
 
 for _, section in ipairs(request.sections) do
   local scan = isList[section] and scanList or scanSet
-  if not scan(section, base .. (section == 'due' and 'delayed' or section)) then break end
+  if not scan(section, base .. (wholeOf[section] or section)) then break end
   finished = finished + 1
 end
 
 local list = '[' .. table.concat(entries, ',') .. ']'
 if not isTaking then return reply(nil, nil, list) end
--- A full Redis refuses a script's first write unless it is a deletion. The batch is stored before
--- anything is removed, because a script that fails is not rolled back.
+-- The batch is stored before anything is removed, because a script that fails is not rolled back.
 if #entries > 0 then
-  call('DEL', batchKey)
-  call('HSET', batchKey, 'id', request.id, 'target', request.target, 'entries', list)
+  beginWriting()
+  call('HSET', batchKey, 'id', request.id, 'target', request.target, 'entries', list, 'takenAt', nowMs())
 end
 for key, offsets in pairs(trims) do
   if offsets[#offsets] == #offsets then
@@ -259,12 +335,11 @@ local function putBackJob(entry, reason)
   else
     call('ZADD', base .. section, entry.score, id)
   end
-  call('ZADD', base .. 'marker', 0, '0')
+  if entry.bullPriority then call('ZADD', base .. 'priority', entry.bullPriority, id) end
   call('HSET', rejectedKey, id, reason)
 end
 
--- A deletion as the first write lets the others proceed in a full Redis.
-call('HDEL', rejectedKey, '')
+beginWriting()
 for _, rejection in ipairs(rejections) do
   local entry = entries[rejection.index + 1]
   local scheduler = entry.scheduler
@@ -277,22 +352,37 @@ end
 return call('DEL', batchKey)
 `;
 
-/** Returns 1 if KEYS[1] is the `meta` hash that a `Queue` writes. It reads no other key. */
-export const isQueueMetaScript = "return redis.call('HEXISTS', KEYS[1], 'opts.maxLenEvents')";
+/**
+ * Returns 1 if KEYS[1] is the `meta` hash that BullMQ's `Queue` writes, or an id counter. It reads no
+ * other key, because those of another program need not be on the same node of a Redis Cluster.
+ */
+export const isQueueKeyScript = `
+local kind = redis.call('TYPE', KEYS[1]).ok
+if kind == 'hash' then return redis.call('HEXISTS', KEYS[1], 'opts.maxLenEvents') end
+return kind == 'string' and redis.call('GET', KEYS[1]):match('^%d+$') and 1 or 0
+`;
 
 /** Returns a queue's `RedisStatus`. The counter values are text, which keeps all their digits. */
 export const statusScript = `${prelude}
 local function count(section)
   return call(isList[section] and 'LLEN' or 'ZCARD', base .. section)
 end
+local running = 0
+for _, id in ipairs(call('LRANGE', base .. 'active', 0, -1)) do
+  running = running + call('EXISTS', base .. id .. ':lock')
+end
 return cjson.encode({
   counts = { waiting = count('wait') + count('paused'), prioritized = count('prioritized'),
     delayed = count('delayed'), active = count('active'), failed = count('failed'),
     completed = count('completed'), schedulers = count('repeat') },
-  meta = hashOf(base .. 'meta'),
+  running = running,
+  parents = count('waiting-children'),
+  meta = readMeta(),
   lastId = call('GET', base .. 'id') or '0',
   limiter = { starts = call('GET', base .. 'limiter') or '0', ttlMs = call('PTTL', base .. 'limiter') },
-  hasBatch = call('EXISTS', batchKey) == 1,
+  batchTarget = call('HGET', batchKey, 'target') or nil,
+  isBull = call('EXISTS', base .. 'events') == 0,
+  hasGroups = call('EXISTS', base .. 'groups', base .. 'groups:limit', base .. 'groups:max', base .. 'groups:paused') > 0,
   hasMetrics = call('EXISTS', base .. 'metrics:completed', base .. 'metrics:failed') > 0,
 })
 `;

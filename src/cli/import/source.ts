@@ -1,14 +1,26 @@
-/** BullMQ's queues in Redis, read by their keys: its getters hide what another version has written. */
+/** The queues of BullMQ and Bull in Redis, read by their keys: BullMQ's getters hide what another version has written. */
+
 import { randomUUID } from "node:crypto";
+import { defaultPrefix } from "../../clients/bullmq/job-codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
+import { fromBull } from "./bull.ts";
 import type { RedisConnection } from "./redis.ts";
-import { isQueueMetaScript, releaseScript, scanScript, statusScript } from "./scripts.ts";
+import {
+  checkWritableScript,
+  fenceScript,
+  isQueueKeyScript,
+  releaseScript,
+  scanScript,
+  statusScript,
+  unfenceScript,
+} from "./scripts.ts";
 
 export type RedisHash = Readonly<Record<string, string>>;
 
 /**
  * The lists and sorted sets of a queue. Of `active`, only jobs whose lock has expired are read. `due`
- * is the part of `delayed` that is due and has no priority, and `repeat` has the schedulers.
+ * is the part of `delayed` that is due and has no priority, `custom` the part of `completed` that has
+ * custom ids, and `repeat` has the schedulers.
  */
 export type RedisSection =
   | "active"
@@ -20,16 +32,20 @@ export type RedisSection =
   | "repeat"
   | "waiting-children"
   | "failed"
+  | "custom"
   | "completed";
 
 /** A job as Redis stores it, or in the section `repeat` a scheduler without a pending job. */
 export interface RedisEntry {
-  readonly section: Exclude<RedisSection, "due" | "waiting-children">;
+  readonly section: Exclude<RedisSection, "due" | "custom" | "waiting-children">;
   readonly id: string;
   /** Absent in a list. */
   readonly score?: string;
   readonly fields: RedisHash;
   readonly logs?: readonly string[];
+  readonly isBull?: boolean;
+  /** Fields of the task for options that only Bull has. */
+  readonly taskFields?: Readonly<Record<string, number>>;
   /** Present if the job holds its deduplication id; -1 if that does not expire. */
   readonly deduplicationTtlMs?: number;
   /** The job that `keepLastIfActive` has deferred until this one finishes. */
@@ -102,7 +118,15 @@ export interface RedisStatus {
   readonly lastId: string;
   /** The rate limit's current window. `ttlMs` is negative if there is none. */
   readonly limiter: { readonly starts: string; readonly ttlMs: number };
-  readonly hasBatch: boolean;
+  /** The active jobs that have a lock. */
+  readonly running: number;
+  /** The parents of flows that wait for their children. */
+  readonly parents: number;
+  /** If a move has left a batch, the import for which it was taken. */
+  readonly batchTarget?: string;
+  readonly isBull: boolean;
+  /** Whether jobs wait in the groups of BullMQ Pro. */
+  readonly hasGroups: boolean;
   readonly hasMetrics: boolean;
 }
 
@@ -137,7 +161,27 @@ export class RedisQueue {
       bytes: constants.importBatchBytes,
     });
     const [head, entries, left] = (await this.run(scanScript, json)) as [string, string, string];
-    return { ...JSON.parse(head), entries: JSON.parse(entries), left: JSON.parse(left) };
+    const { ageMs = 0, ...batch } = JSON.parse(head);
+    const current = (JSON.parse(entries) as RedisEntry[]).map((stored) => {
+      const entry = stored.isBull ? fromBull(stored) : stored;
+      const ttlMs = entry.deduplicationTtlMs ?? 0;
+      return ttlMs > 0 ? { ...entry, deduplicationTtlMs: Math.max(ttlMs - ageMs, 0) } : entry;
+    });
+    return { ...batch, entries: current, left: JSON.parse(left) };
+  }
+
+  /** Keeps the workers in Redis from starting jobs, until `unfence`. */
+  async fence(): Promise<void> {
+    await this.run(fenceScript);
+  }
+
+  async unfence(): Promise<void> {
+    await this.run(unfenceScript);
+  }
+
+  /** @throws CliError if Redis is a replica, or the user may only read */
+  async checkWritable(): Promise<void> {
+    await this.run(checkWritableScript);
   }
 
   /** Removes a batch from Redis, except the rejected entries, which return to their sections. */
@@ -175,24 +219,66 @@ export async function findQueues(
   const found = new Map<string, RedisQueue>();
   if (!hasWildcard(selection)) {
     for (const queue of prefixes.flatMap((p) => names.map((n) => new RedisQueue(redis, p, n)))) {
-      if (await redis.exists(`${queue.base}meta`)) found.set(queue.base, queue);
+      const types = await redis.typesOf([`${queue.base}meta`, `${queue.base}id`]);
+      if (types[0] === "hash" || types[1] === "string") found.set(queue.base, queue);
     }
     return [...found.values()];
   }
-  for await (const keys of redis.scan("*:meta", "hash")) {
-    for (const key of keys) {
-      // A queue's name has no colon, but a prefix may.
-      const [, prefix, name] = /^(.*):([^:]+):meta$/su.exec(key) ?? [];
-      if (prefix === undefined || name === undefined) continue;
-      if (!matchesAny(prefixes, prefix) || !matchesAny(names, name)) continue;
-      const queue = new RedisQueue(redis, prefix, name);
-      // Other programs have such keys too, and so has a job with the id `meta`.
-      if ((await redis.run(isQueueMetaScript, key)) || (await redis.exists(`${queue.base}id`))) {
-        found.set(queue.base, queue);
+  // Bull has no `meta` hash.
+  for (const [suffix, type] of [
+    ["meta", "hash"],
+    ["id", "string"],
+  ] as const) {
+    for await (const keys of redis.scan(`*:${suffix}`, type)) {
+      for (const key of keys) {
+        const start = key.slice(0, -suffix.length - 1);
+        const queue = splitsOf(start)
+          .slice(0, suffix === "meta" ? 1 : undefined)
+          .filter(([prefix, name]) => matchesAny(prefixes, prefix) && matchesAny(names, name))
+          .map(([prefix, name]) => new RedisQueue(redis, prefix, name))[0];
+        if (queue === undefined || found.has(queue.base)) continue;
+        // Other programs have such keys too, and so has a job with the id `meta`.
+        if (!(await redis.run(isQueueKeyScript, key))) continue;
+        if (suffix === "meta" || (await hasQueueKeys(redis, queue))) found.set(queue.base, queue);
       }
     }
   }
   return [...found.values()].sort((a, b) => (a.base < b.base ? -1 : 1));
+}
+
+/**
+ * Returns the ways to read `prefix:name`, the likeliest first. A prefix may have colons, and so may the
+ * name of a queue of Bull.
+ */
+function splitsOf(start: string): (readonly [prefix: string, name: string])[] {
+  const splits = [...start.matchAll(/:/gu)].map(
+    ({ index }) => [start.slice(0, index), start.slice(index + 1)] as const,
+  );
+  return splits.filter(([, name]) => name !== "").reverse();
+}
+
+const sectionTypes = {
+  wait: "list",
+  paused: "list",
+  active: "list",
+  delayed: "zset",
+  failed: "zset",
+  completed: "zset",
+  repeat: "zset",
+  events: "stream",
+  "stalled-check": "string",
+  "meta-paused": "string",
+} as const;
+
+/** Whether the keys beside an id counter are those of a queue. One that is empty may have none. */
+async function hasQueueKeys(redis: RedisConnection, { base, prefix, name }: RedisQueue) {
+  const expected = Object.values(sectionTypes);
+  const types = await redis.typesOf(Object.keys(sectionTypes).map((section) => base + section));
+  if (types.some((type, i) => type !== "none" && type !== expected[i])) return false;
+  const hasAny = types.some((type) => type !== "none");
+  // BullMQ, which has the stream, refuses such a name. The colon is then part of its prefix.
+  if (name.includes(":")) return hasAny && !types.includes("stream");
+  return hasAny || prefix === defaultPrefix;
 }
 
 export function matchesAny(patterns: readonly string[], text: string): boolean {

@@ -1,15 +1,15 @@
-/** Reads a whole queue in Redis without changing it, for a dry run or the final comparison. */
+/** Reads Redis without changing it, for a copy or the final comparison. */
 
+import { queueNameOf } from "../../clients/bullmq/job-codec.ts";
+import { hashOf } from "./bull.ts";
+import type { RedisConnection } from "./redis.ts";
 import {
-  createOperationJson,
-  queueNameOf,
-  toVisibleAscii,
-} from "../../clients/bullmq/job-codec.ts";
-import { JsonReader } from "../../common/api/json/reader.ts";
-import { constants } from "../../common/base/constants/index.ts";
-import { taskFields } from "../../common/base/task/fields.ts";
-import { convertEntry, type ImportItem, reasonOfRejection } from "./convert.ts";
-import { NamedJobs, type QueueReport, type QueueTally } from "./report.ts";
+  NamedJobs,
+  type OtherQueue,
+  type QueueReport,
+  type QueueTally,
+  totalJobs,
+} from "./report.ts";
 import type {
   NamedJob,
   RedisBatch,
@@ -20,6 +20,7 @@ import type {
   ScanCursors,
   ScanRequest,
 } from "./source.ts";
+import { findQueues } from "./source.ts";
 
 export interface ImportScope {
   readonly hasCompleted: boolean;
@@ -32,7 +33,8 @@ export function sectionsOf({ hasCompleted }: ImportScope, isMoving: boolean): Re
     // These would otherwise wait for all prioritized jobs to be moved, although they run before them.
     ...(isMoving ? (["due"] as const) : []),
     ...(["prioritized", "delayed", "repeat", "failed"] as const),
-    ...(hasCompleted ? (["completed"] as const) : []),
+    // A completed job keeps its id from being added again.
+    hasCompleted ? "completed" : "custom",
   ];
 }
 
@@ -84,54 +86,36 @@ export async function surveyQueue(
   while (!pass.isDone) {
     const batch = await pass.read();
     for (const { scheduler } of batch.entries) {
-      if (scheduler && !("ic" in scheduler.fields)) pending.add(`repeat:${scheduler.id}`);
+      if (scheduler && !("ic" in scheduler.fields)) pending.add(scheduler.id);
     }
-    for (const job of batch.left) if (!pending.has(job.id)) left.add(job);
+    for (const job of batch.left) {
+      const key = /^repeat:(.*)/su.exec(job.id)?.[1];
+      if (key === undefined || !(pending.has(key) || pending.has(hashOf(key)))) left.add(job);
+    }
     await visit(batch);
     pass.advance(batch);
   }
   return left;
 }
 
-/** Reports what an import would do. It does not contact QuorumQ. */
-export async function dryRun(queue: RedisQueue, scope: ImportScope, tally: QueueTally) {
-  const left = await surveyQueue(queue, { ...scope, mode: "read" }, ({ entries }) => {
-    for (const item of entries.map(convertEntry)) {
-      const reason = item.problem ?? expectedRejectionOf(item);
-      const id = item.job?.id ?? item.entry.id;
-      tally.record(item.entry, reason ? { kind: "rejected", reason } : { kind: "created", id });
+/** Returns the queues of all databases that are not among the `imported` ones, and have jobs to import. */
+export async function findOtherQueues(
+  redis: RedisConnection,
+  imported: { has(base: string): boolean },
+): Promise<readonly OtherQueue[]> {
+  const others: OtherQueue[] = [];
+  const search = async (connection: RedisConnection, database?: number) => {
+    for (const queue of await findQueues(connection, { prefixes: ["*"], names: ["*"] })) {
+      if (database === undefined && imported.has(queue.base)) continue;
+      const { counts, parents, batchTarget, hasGroups } = await queue.status();
+      const jobs = totalJobs(counts) - counts.completed + parents;
+      if (jobs === 0 && batchTarget === undefined && !hasGroups) continue;
+      others.push({ prefix: queue.prefix, name: queue.name, database, jobs });
     }
-  });
-  addAll(left, tally.rejected);
-  return reportOf(queue, scope, await queue.status(), tally, { left, pending: 0 });
-}
-
-const reader = new JsonReader(0);
-const operationShape = {
-  fields: new Set(["payload", "attributes", "finished", "result"]),
-  objectFields: new Set(["finished"]),
-  nestedRawFields: new Set(["payload", "result"]),
-  rawField: null,
-  keepUnknown: false,
-};
-
-/** Returns why a server with the default settings would reject a job, if it would. */
-function expectedRejectionOf({ job, placement }: ImportItem): string | undefined {
-  if (job === undefined) return undefined;
-  const isLarge = (json = "") => Buffer.byteLength(json) > constants.payloadBytes;
-  if (isLarge(job.data) || isLarge(job.returnvalue)) {
-    return "its data or result exceeds the default of limits.payloadBytes";
-  }
-  if (toVisibleAscii(`${job.opts.group?.id}`).length > taskFields.fairnessKey.charsMax) {
-    return "its group's id is too long";
-  }
-  // The server's reader also limits the depth of JSON.
-  try {
-    reader.parse(Buffer.from(createOperationJson(job, placement)), operationShape);
-    return undefined;
-  } catch (error) {
-    return reasonOfRejection((error as Error).message);
-  }
+  };
+  await search(redis);
+  for await (const [database, other] of redis.otherDatabases()) await search(other, database);
+  return others;
 }
 
 export function addAll(to: NamedJobs, from: { count: number; jobs: readonly NamedJob[] }): void {
@@ -142,14 +126,17 @@ export function addAll(to: NamedJobs, from: { count: number; jobs: readonly Name
 export function reportOf(
   { prefix, name }: RedisQueue,
   { hasCompleted }: ImportScope,
-  { counts, meta, hasMetrics }: RedisStatus,
+  { counts, meta, hasMetrics, hasGroups }: RedisStatus,
   { imported, importedEarlier, renamed, duplicates, shortened }: QueueTally,
   comparison: Pick<QueueReport, "left" | "pending" | "quorumq">,
 ): QueueReport {
+  if (hasGroups) comparison.left.add({ id: "groups", reason: "jobs in groups of BullMQ Pro" });
   const notImported = [
     "past events",
     ...(hasMetrics ? ["metrics"] : []),
-    ...(!hasCompleted && counts.completed > 0 ? ["completed jobs (see --completed)"] : []),
+    ...(!hasCompleted && counts.completed > 0
+      ? ["completed jobs without custom ids (see --completed)"]
+      : []),
   ];
   const queue = queueNameOf(name, prefix);
   const outcomes = { imported, importedEarlier, renamed, duplicates, shortened, notImported };

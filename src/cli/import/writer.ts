@@ -3,8 +3,8 @@
 import {
   createOperationJson,
   deferOperation,
+  type JobRecord,
   jobIdOf,
-  putDeduplicationKey,
   operationJson,
   referenceOf,
   toVisibleAscii,
@@ -12,8 +12,10 @@ import {
 } from "../../clients/bullmq/job-codec.ts";
 import { QuorumQError } from "../../clients/typescript/errors.ts";
 import type { Condition } from "../../clients/typescript/http/types/transactions.ts";
-import type { QueueSession } from "../../clients/typescript/transactions/session.ts";
-import type { TransactionResultRecord } from "../../common/api/generated/types.ts";
+import type {
+  QueueValueRecord,
+  TransactionResultRecord,
+} from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { ErrorCode } from "../../common/base/errors.ts";
 import {
@@ -24,8 +26,10 @@ import {
   reasonOfRejection,
   schedulerOperationsOf,
 } from "./convert.ts";
+import { type Holder, planDeduplication, readHolders } from "./deduplication.ts";
 import { errorOfTransaction, type ImportLedger, type LedgerState, markerKeys } from "./ledger.ts";
 import type { QueueTally } from "./report.ts";
+import { type ImportSession, readValues } from "./session.ts";
 import type { EntryRejection, RedisBatch, RedisEntry } from "./source.ts";
 
 interface PlannedEntry {
@@ -34,7 +38,7 @@ interface PlannedEntry {
   readonly outcome: EntryOutcome;
   /** As JSON. */
   readonly operations: readonly string[];
-  readonly condition?: Condition | undefined;
+  readonly conditions: readonly Condition[];
 }
 
 /** Returns the id under which a job with a numeric id is imported, if that is not `taken` as well. */
@@ -44,6 +48,13 @@ export function importedIdOf(id: string, { freeIds }: LedgerState, taken?: Set<s
   let chosen = Number(id) >= freeIds.first && Number(id) <= freeIds.last ? id : `redis:${id}`;
   for (let n = 1; taken?.has(chosen); n++) chosen = n === 1 ? `redis:${id}` : `redis:${id}-${n}`;
   return chosen;
+}
+
+/** Bull accepts numbers as custom ids. Such an id names the same job each time, also under a new name. */
+function idOfJob({ id, opts }: JobRecord, state: LedgerState, taken: Set<string>): string {
+  if (!("jobId" in opts) || !isGeneratedId(id)) return importedIdOf(id, state, taken);
+  const isBeyondCounter = Number(id) > state.freeIds.last + constants.importIdGap;
+  return isBeyondCounter ? id : importedIdOf(id, state);
 }
 
 function isGeneratedId(id: string): boolean {
@@ -58,14 +69,17 @@ export function markerOf({ section, id, fields, scheduler }: RedisEntry) {
 }
 
 /** A job that was copied as finished, and then retried in Redis, has yet to be imported. */
-export function isCopied(entry: RedisEntry, values: ReadonlyMap<string, string>): boolean {
+export function isCopied(
+  entry: RedisEntry,
+  values: ReadonlyMap<string, QueueValueRecord>,
+): boolean {
   const { key, value } = markerOf(entry);
-  const stored = values.get(key);
+  const stored = values.get(key)?.value;
   return stored === value || `${stored} finished` === value;
 }
 
 export class BatchWriter {
-  private readonly session: QueueSession;
+  private readonly session: ImportSession;
   private readonly ledger: ImportLedger;
   private readonly tally: QueueTally;
   /** Undefined when copying. */
@@ -75,12 +89,13 @@ export class BatchWriter {
   private readonly problems = new Map<number, string>();
   /** Job ids that are known to exist in the queue. */
   private readonly taken = new Set<string>();
-  private values = new Map<string, string>();
+  private values = new Map<string, QueueValueRecord>();
+  private holders = new Map<string, Holder>();
   private done: number;
   /** The most entries in a transaction. It shrinks to find one that the server does not name. */
   private entriesMax: number;
 
-  constructor(session: QueueSession, ledger: ImportLedger, tally: QueueTally, batch: RedisBatch) {
+  constructor(session: ImportSession, ledger: ImportLedger, tally: QueueTally, batch: RedisBatch) {
     this.session = session;
     this.ledger = ledger;
     this.tally = tally;
@@ -127,11 +142,19 @@ export class BatchWriter {
       if (this.usesMarkers) keys.push(markerOf(entry).key);
       if (scheduler) keys.push(valueKeys.scheduler(scheduler.id));
       if (entry.scheduler) keys.push(markerKeys.scheduler(entry.scheduler.id));
-      if (!job?.deduplicationId) continue;
-      keys.push(valueKeys.deduplication(job.deduplicationId));
-      if (next) keys.push(valueKeys.deduplicationNext(job.deduplicationId));
+      if (next && job?.deduplicationId) keys.push(valueKeys.deduplicationNext(job.deduplicationId));
     }
     this.values = await readValues(this.session, keys);
+    this.holders = await readHolders(this.session, this.items.slice(this.done));
+  }
+
+  /** Finds the ids of the remaining jobs that the queue has. Otherwise only a failed write shows them. */
+  async readTakenIds(): Promise<void> {
+    const ids = this.items
+      .slice(this.done)
+      .flatMap(({ job }) => (job ? idOfJob(job, this.ledger.state, this.taken) : []));
+    const { tasks } = await this.session.read({ tasks: ids.map(referenceOf) });
+    for (const task of tasks) if (task !== null) this.taken.add(jobIdOf(task));
   }
 
   /** Returns the entries of the next transaction. */
@@ -140,7 +163,7 @@ export class BatchWriter {
     let [operations, chars] = [1, 0];
     for (const item of this.items.slice(this.done, this.done + this.entriesMax)) {
       const next = this.planEntry(item, this.done + planned.length);
-      operations += next.operations.length;
+      operations += Math.max(next.operations.length, next.conditions.length);
       for (const json of next.operations) chars += json.length;
       const isFull =
         operations > constants.transactionOperations || chars > constants.importBatchBytes;
@@ -151,14 +174,29 @@ export class BatchWriter {
   }
 
   private planEntry(item: ImportItem, index: number): PlannedEntry {
-    const outcome = this.outcomeOf(item, index);
+    let outcome = this.outcomeOf(item, index);
     if (outcome.kind === "rejected") {
       this.problems.set(index, outcome.reason);
-      return { index, item, outcome, operations: [] };
+      return { index, item, outcome, operations: [], conditions: [] };
     }
-    const isCreated = outcome.kind === "created";
-    const operations = isCreated ? this.createOperations(item, outcome.id) : [];
-    const { entry, scheduler } = item;
+    const { entry, job, scheduler } = item;
+    const operations: string[] = [];
+    const conditions: Condition[] = [];
+    if (outcome.kind === "created") {
+      const { id } = outcome;
+      const isFromRedis = (jobId: string) =>
+        jobId.startsWith("redis:") ||
+        (isGeneratedId(jobId) && importedIdOf(jobId, this.ledger.state) === jobId);
+      const plan = job && planDeduplication(item, { ...job, id }, this.holders, isFromRedis);
+      for (const operation of plan?.operations ?? []) operations.push(JSON.stringify(operation));
+      conditions.push(...(plan?.conditions ?? []));
+      if (plan?.kind === "drop") {
+        outcome = { kind: "duplicate", reason: "a job in QuorumQ holds its deduplication id" };
+      } else if (job && plan?.kind === "defer") {
+        operations.push(operationJson(deferOperation({ ...job, id })));
+      } else operations.push(...this.createOperations(item, id));
+      if (scheduler) conditions.push({ key: valueKeys.scheduler(scheduler.id), revision: 0 });
+    }
     const markers = this.usesMarkers ? [markerOf(entry)] : [];
     if (this.usesMarkers && entry.scheduler && item.job) {
       markers.push({ key: markerKeys.scheduler(entry.scheduler.id), value: "" });
@@ -168,8 +206,7 @@ export class BatchWriter {
         if (outcome.kind !== "present") operations.push(JSON.stringify({ op: "put", key, value }));
       } else if (this.values.has(key)) operations.push(JSON.stringify({ op: "delete", key }));
     }
-    const key = isCreated && scheduler ? valueKeys.scheduler(scheduler.id) : undefined;
-    return { index, item, outcome, operations, condition: key ? { key, revision: 0 } : undefined };
+    return { index, item, outcome, operations, conditions };
   }
 
   private outcomeOf({ entry, job, scheduler, problem }: ImportItem, index: number): EntryOutcome {
@@ -186,7 +223,7 @@ export class BatchWriter {
         return { kind: "duplicate", reason: "QuorumQ has a job scheduler with this id" };
       }
     }
-    const id = job ? importedIdOf(job.id, this.ledger.state, taken) : entry.id;
+    const id = job ? idOfJob(job, this.ledger.state, taken) : entry.id;
     if (taken.has(id)) return { kind: "duplicate", reason: "QuorumQ has a job with this id" };
     return { kind: "created", id };
   }
@@ -196,12 +233,8 @@ export class BatchWriter {
     const later = schedulerOperationsOf(item);
     if (job === undefined) return later;
     const more: object[] = [];
-    const { logs, deduplicationTtlMs: ttlMs } = entry;
+    const { logs } = entry;
     if (logs) more.push({ op: "log", externalId: toVisibleAscii(id), lines: keptLogLines(logs) });
-    const held = ttlMs === undefined || ttlMs === 0 ? undefined : job.deduplicationId;
-    if (held && !this.values.has(valueKeys.deduplication(held))) {
-      more.push(putDeduplicationKey(held, id, ttlMs));
-    }
     const nextKey = valueKeys.deduplicationNext(job.deduplicationId ?? "");
     if (next && !this.values.has(nextKey)) {
       const deferred = { ...next, id: importedIdOf(next.id, this.ledger.state) };
@@ -222,7 +255,7 @@ export class BatchWriter {
       id === undefined
         ? { hasCopies: true }
         : { batches: [...others, { id, done, rejections }].slice(-constants.importBatchRecords) };
-    const conditions = planned.flatMap((entry) => entry.condition ?? []);
+    const conditions = planned.flatMap((entry) => entry.conditions);
     try {
       return await ledger.commit({ ...ledger.state, ...change }, operations, conditions);
     } catch (error) {
@@ -240,9 +273,7 @@ export class BatchWriter {
     if (code === "idempotency_conflict" && failedEntry?.outcome.kind === "created") {
       this.taken.add(failedEntry.outcome.id);
       // Conflicts seldom come alone, and each would cost a transaction.
-      const ids = planned.flatMap(({ outcome }) => (outcome.kind === "created" ? outcome.id : []));
-      const { tasks } = await this.session.read({ tasks: ids.map(referenceOf) });
-      for (const task of tasks) if (task !== null) this.taken.add(jobIdOf(task));
+      await this.readTakenIds();
     } else if (!isCausedByContent(code) || (failedEntry && this.problems.has(failedEntry.index))) {
       throw errorOfTransaction(result);
     } else if (failedEntry === undefined) {
@@ -256,15 +287,4 @@ export class BatchWriter {
 
 function isCausedByContent(code: string): boolean {
   return code === "invalid_argument" || code === "payload_too_large";
-}
-
-/** Returns the values that exist. A key that is too long has none. */
-export async function readValues(session: QueueSession, wanted: readonly string[]) {
-  const keys = wanted.filter((key) => Buffer.byteLength(key) <= constants.valueKeyBytes);
-  const found = new Map<string, string>();
-  if (keys.length === 0) return found;
-  for (const stored of (await session.read({ keys })).values) {
-    if (stored) found.set(stored.key, stored.value);
-  }
-  return found;
 }

@@ -19,7 +19,7 @@ export function registerImport({ program, act }: Registry): void {
     .command("import")
     .description("import jobs from another queue system (admin)")
     .command("bullmq <redis-url>")
-    .description("copy or move the queues of BullMQ 5 and 6 from Redis")
+    .description("copy or move the queues of BullMQ 5 and 6, and of Bull 4, from Redis")
     .option(
       "--prefix <prefix>",
       "key prefix; comma-separated or repeated, * matches any text (default: bull)",
@@ -30,9 +30,9 @@ export function registerImport({ program, act }: Registry): void {
       "queue; comma-separated or repeated, * matches any text (default: all)",
       appendList,
     )
-    .option("--dry-run", "only count the jobs, and list what cannot be imported")
-    .option("--completed", "also import completed jobs")
-    .option("--move", "remove the imported jobs from Redis, and follow new ones until Ctrl-C")
+    .option("--dry-run", "perform all checks, and change nothing")
+    .option("--completed", "also import the completed jobs that have no custom id")
+    .option("--move", "take the jobs from Redis and its workers, and follow new ones until Ctrl-C")
     .option("--until-idle <duration>", "end the move after this long without new or active jobs")
     .option("--redis-password-file <path>", "file with Redis' password, - for standard input")
     .option("--redis-tls-ca <path>", "PEM file with the CAs of Redis")

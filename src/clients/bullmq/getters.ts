@@ -7,7 +7,7 @@ import type {
 } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { type Connection, rangeOf, sliceRange } from "./connection.ts";
-import { jobIdOf, jobStateOf, runAtOf } from "./job-codec.ts";
+import { jobIdOf, jobStateOf, priorityMax, runAtOf } from "./job-codec.ts";
 import { countSchedulers } from "./schedulers.ts";
 
 const waiting = { section: "ready", maxRank: 0 } as const;
@@ -42,7 +42,7 @@ export async function countJobs(connection: Connection, states: string[], dueBef
 
 export function countJobsPerPriority(connection: Connection, priorities: number[]) {
   const countRank = async (rank: number) => {
-    if (!(Number.isInteger(rank) && rank >= 0 && rank < 2 ** 21)) return 0;
+    if (!(Number.isInteger(rank) && rank >= 0 && rank <= priorityMax)) return 0;
     const filter = { section: "ready", minRank: rank, maxRank: rank } as const;
     return (await connection.query("countSectionTasks", filter)).count;
   };

@@ -27,6 +27,9 @@ export const queueDeclaration = {
   failedRetentionSeconds: constants.delaySecondsMax,
 } as const satisfies DeclareQueueRequest;
 
+/** The highest rank, which is also the last priority of BullMQ up to 5.80. Bull has no bound. */
+export const priorityMax = 2 ** 21;
+
 const queueNameChars = 128;
 const backoffSecondsMax = 604_800;
 /** Half of the size limit of a task's attributes, in UTF-8 bytes. */
@@ -126,6 +129,8 @@ export interface JobPlacement {
   readonly clockOffsetMs?: number | undefined;
   readonly front?: boolean | undefined;
   readonly finished?: "completed" | "failed" | undefined;
+  /** Fields of the task for which BullMQ has no option. */
+  readonly taskFields?: JsonObject | undefined;
 }
 
 /** The attributes of a job's task. A task from a native producer may have none of them. */
@@ -228,9 +233,10 @@ export function createOperation(job: JobRecord, placement: JobPlacement = {}): C
     attributes,
     eventData: { name: job.name, dueAt },
     payload: new JsonDocument(job.data),
+    ...placement.taskFields,
   };
   const rank = job.priority ?? opts.priority ?? 0;
-  if (rank > 0) operation["rank"] = rank;
+  if (rank > 0) operation["rank"] = Math.min(rank, priorityMax);
   if (placement.front) operation["front"] = true;
   if (opts.group?.id !== undefined) operation["fairnessKey"] = toVisibleAscii(`${opts.group.id}`);
   if (maxAttempts > 1) Object.assign(operation, backoffOf(opts));

@@ -1,4 +1,5 @@
-/** `quorumq import bullmq` with a real Redis that BullMQ 5 and 6 have filled. */
+/** `quorumq import bullmq` with a real Redis that BullMQ 5 and 6 and Bull 4 have filled. */
+
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
@@ -7,18 +8,19 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { text as textOf } from "node:stream/consumers";
-import { after, before, describe, test } from "node:test";
+import { after, afterEach, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as six from "bullmq";
 import * as five from "bullmq5";
 import { Redis } from "ioredis";
-import type { QueueReport } from "../../../src/cli/import/report.ts";
+import type { ImportReport, QueueReport } from "../../../src/cli/import/report.ts";
 import { createBackendFactory } from "../../../src/clients/bullmq/index.ts";
 import { constants } from "../../../src/common/base/constants/index.ts";
-import { redisServer, requires } from "../../prerequisites.ts";
+import { redisServer, requires, variants } from "../../prerequisites.ts";
 import { assertHas, runInProcess } from "../cli/in-process.ts";
 import { startCli } from "../cli/run.ts";
 import { canary, type Env, freePort, makeDirectory, type Server, startServer } from "../process.ts";
+import { bullPackage, openBull } from "./bull.ts";
 import { startRedis, type TestRedis } from "./redis.ts";
 
 type Library = Pick<typeof six, "Queue" | "Worker" | "FlowProducer">;
@@ -78,17 +80,30 @@ async function runImport(args: string, url = redisUrl, env: Env = {}) {
     env: { QUORUMQ_URL: server.url, ...env },
   });
   assert.ok(!`${end.stdout}${end.stderr}`.includes(canary), "no password is printed");
-  const { queues = [], error = "" } = JSON.parse(end.stdout) as {
-    queues?: QueueReport[];
-    error?: string;
-  };
-  return { code: end.code, queues, report: queues[0] as QueueReport, error };
+  const printed = JSON.parse(end.stdout) as Partial<ImportReport> & { error?: string };
+  const { queues = [], otherQueues = [], error = "" } = printed;
+  return { code: end.code, queues, otherQueues, report: queues[0] as QueueReport, error };
 }
 
 async function imported(args: string, url = redisUrl, env: Env = {}): Promise<QueueReport> {
   const { code, report, error } = await runImport(args, url, env);
   assert.equal(code, 0, error || JSON.stringify(report));
   return report;
+}
+
+/** Starts a move as a process. `stop` expects it to leave nothing. */
+function startMove(name: string) {
+  const cli = startCli(["import", "bullmq", redisUrl, "-q", name, "--move"], {
+    env: { QUORUMQ_URL: server.url },
+  });
+  cleanups.push(() => cli.child.kill("SIGKILL"));
+  const stop = async () => {
+    cli.child.kill("SIGINT");
+    const { code, stdout, stderr } = await cli.ended;
+    assert.equal(code, 0, stdout + stderr);
+    return stdout;
+  };
+  return { ...cli, stop };
 }
 
 const move = "--move --until-idle 0";
@@ -156,6 +171,8 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     cleanups.push(() => redis.disconnect());
   });
 
+  afterEach(() => redis.flushall());
+
   after(async () => {
     for (const cleanup of cleanups.reverse()) await cleanup();
     server.signal("SIGKILL");
@@ -171,9 +188,12 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
       const name = `mixed-${version}`;
       const counts = await fill(name, version);
       const [expected, keys] = [await jobsOf(oldQueue(name)), await dump(`bull:${name}:`)];
-      const dry = await imported(`-q ${name} --completed --dry-run`, redisUrl, {
-        QUORUMQ_URL: "-",
-      });
+      const dry = await imported(`-q ${name} --completed --dry-run${flags}`);
+      assert.deepEqual(await dump(`bull:${name}:`), keys);
+      assert.doesNotMatch(
+        await (await fetch(`${server.url}/v1/queues`)).text(),
+        new RegExp(name, "u"),
+      );
       assertHas(dry.imported, counts);
       const report = await imported(`-q ${name} --completed${flags}`);
       assertHas(report.imported, counts);
@@ -304,7 +324,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     const queue = newQueue("cron");
     await queue.upsertJobScheduler("both", { pattern: "0 0 4 1 *" });
     const modern = await oldQueue("cron").getJobScheduler("modern");
-    assert.equal((await imported("-q cron --dry-run")).imported.schedulers, 4);
+    assert.equal((await imported("-q cron --dry-run")).imported.schedulers, 3);
     const report = await imported(`-q cron ${move}`);
     assertHas(report.redis, { delayed: 0, schedulers: 0 });
     assertHas(report.quorumq, { delayed: 4, schedulers: 4 });
@@ -388,10 +408,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
       await take(worker),
       await take(worker),
     ];
-    const cli = startCli(["import", "bullmq", redisUrl, "-q", "live", "--move"], {
-      env: { QUORUMQ_URL: server.url },
-    });
-    cleanups.push(() => cli.child.kill("SIGKILL"));
+    const cli = startMove("live");
     await cli.until("following new jobs");
     assert.equal(await queue.count(), 0);
     const id = /^id=(\d+) .*name=quorumq-import /mu.exec(`${await redis.client("LIST")}`)?.[1];
@@ -401,10 +418,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     await failing.moveToFailed(new Error("again"), "token", false);
     await redis.del(`bull:live:${stalling.id}:lock`);
     await until(async () => (await queue.count()) === 3);
-    cli.child.kill("SIGINT");
-    const { code, stdout } = await cli.ended;
-    assert.equal(code, 0, stdout);
-    assert.match(stdout, /live +moved +3 .*\n +in Redis +0 .*\n +in QuorumQ +3 /u);
+    assert.match(await cli.stop(), /live +moved +3 .*\n +in Redis +0 .*\n +in QuorumQ +3 /u);
     assert.equal((await queue.getJob(failing.id ?? ""))?.attemptsMade, 1);
     assert.deepEqual((await workOff("live")).sort(), ["1", "2", "added"]);
   });
@@ -429,6 +443,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
         env: { QUORUMQ_URL: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}` },
       });
       assert.equal((await cli.ended).code, "SIGKILL");
+      assert.equal(await oldQueue(name).isPaused(), true);
       assert.equal(await oldWorker(name).getNextJob("token", { block: false }), undefined);
       const first = await workOff(name);
       assert.equal(first.length, moment === "before" ? 0 : 4);
@@ -442,6 +457,232 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     });
   }
 
+  for (const [, version] of variants({ old: 5, new: 6 } as const)) {
+    test(`a custom id of BullMQ ${version} runs once, on whichever side it is added again`, async () => {
+      const name = `once-${version}`;
+      const [old, worker, queue] = [
+        oldQueue(name, version),
+        oldWorker(name, version),
+        newQueue(name),
+      ];
+      const ids = ["completed", "active", "waiting"];
+      const addAll = (to: six.Queue) =>
+        to.addBulk(ids.map((jobId) => ({ name: jobId, data: {}, opts: { jobId: `is-${jobId}` } })));
+      await addAll(old);
+      await (await take(worker)).moveToCompleted(null, "token", false);
+      const active = await take(worker);
+      const moving = startMove(name);
+      await moving.until("following new jobs");
+      assert.deepEqual(await workOff(name), ["waiting"]);
+      await addAll(old);
+      assert.equal(await worker.getNextJob("token", { block: false }), undefined);
+      assert.doesNotMatch(moving.output.stderr, /switch the producers/u);
+      await active.moveToCompleted(null, "token", false);
+      await moving.until("switch the producers");
+      await addAll(queue);
+      await addAll(old);
+      await until(async () => (await redis.exists(`bull:${name}:is-waiting`)) === 0);
+      await moving.stop();
+      assert.deepEqual(await workOff(name), []);
+      await old.add("afterward", {});
+      assert.equal((await take(worker)).name, "afterward");
+    });
+  }
+
+  test("deduplication spans both sides, and a debounced job keeps the last value", async () => {
+    const [old, queue] = [oldQueue("spans", 5), newQueue("spans")];
+    const options = {
+      simple: { deduplication: { id: "simple" } },
+      throttle: { deduplication: { id: "throttle", ttl: hourMs } },
+      debounce: {
+        delay: hourMs,
+        deduplication: { id: "d", ttl: hourMs, extend: true, replace: true },
+      },
+    };
+    const addAll = async (to: six.Queue, round: number) => {
+      for (const [name, opts] of Object.entries(options))
+        await to.add(`${name} ${round}`, {}, opts);
+    };
+    await addAll(queue, 1);
+    await addAll(old, 2);
+    assert.equal((await imported("-q spans --dry-run")).duplicates.count, 2);
+    assert.equal((await imported(`-q spans ${move}`)).duplicates.count, 2);
+    await addAll(old, 3);
+    await imported(`-q spans ${move}`);
+    assert.equal((await queue.getDelayed())[0]?.name, "debounce 3");
+    await old.add("overtaken", {}, { ...options.debounce, timestamp: Date.now() - 1000 });
+    await queue.add("debounce 4", {}, options.debounce);
+    await imported(`-q spans ${move}`);
+    await old.add("too late to replace", {}, options.debounce);
+    await queue.promoteJobs();
+    assert.deepEqual(await workOff("spans"), ["simple 1", "throttle 1", "debounce 4"]);
+    await old.add("simple 5", {}, options.simple);
+    await imported(`-q spans ${move}`);
+    await queue.promoteJobs();
+    assert.deepEqual(await workOff("spans"), ["simple 5", "too late to replace"]);
+  });
+
+  test("a queue with a global concurrency is moved only when its active jobs have finished", async () => {
+    const old = oldQueue("limited", 5);
+    await old.setGlobalConcurrency(1);
+    await old.addBulk(bulk(2));
+    const active = await take(oldWorker("limited", 5));
+    const moving = startMove("limited");
+    await moving.until("waiting for its 1 active jobs");
+    assert.deepEqual(await workOff("limited"), []);
+    await active.moveToCompleted(null, "token", false);
+    await moving.until("switch the producers");
+    await moving.stop();
+    assert.deepEqual(await workOff("limited"), ["1"]);
+  });
+
+  test("jobs beyond what is left of a long window of the rate limit are delayed until its end", async () => {
+    const old = oldQueue("window", 5);
+    await old.setGlobalRateLimit(2, hourMs);
+    await old.addBulk(bulk(4));
+    await (await take(oldWorker("window", 5))).moveToCompleted(null, "token", false);
+    assertHas((await imported(`-q window ${move}`)).quorumq, { waiting: 1, delayed: 2 });
+  });
+
+  test("the last priority of BullMQ up to 5.80 is imported", async () => {
+    const old = oldQueue("lowest", 5);
+    const { id } = await old.add("lowest", {}, { priority: 1 });
+    await redis.hset(`bull:lowest:${id}`, "priority", 2 ** 21);
+    await old.add("low", {}, { priority: 2 ** 21 - 1 });
+    for (const flags of ["--dry-run", move]) await imported(`-q lowest ${flags}`);
+    assert.equal((await newQueue("lowest").getJob(id ?? ""))?.priority, 2 ** 21);
+    assert.deepEqual(await workOff("lowest"), ["low", "lowest"]);
+  });
+
+  test("a dry run finds the same jobs and queues unacceptable as the move", async () => {
+    await oldQueue("checked").add("long key", {}, { deduplication: { id: "x".repeat(2000) } });
+    await oldQueue("checked").add("long name".repeat(40_000), {});
+    await oldQueue("checked").add("taken", {}, { jobId: "x" });
+    await newQueue("checked").add("first", {}, { jobId: "x" });
+    await oldQueue("native").add("one", {});
+    await runInProcess("enqueue native {}", { env: { QUORUMQ_URL: server.url } });
+    const outcomes = [];
+    for (const flags of ["--dry-run", move]) {
+      const { report } = await runImport(`-q checked ${flags}`);
+      const { code, error } = await runImport(`-q native ${flags}`);
+      outcomes.push([idsOf(report.left.jobs), idsOf(report.duplicates.jobs), code, error]);
+    }
+    assert.deepEqual(outcomes[0], outcomes[1]);
+    assert.deepEqual(outcomes[0]?.slice(0, 3), [["1", "2"], ["x"], 65]);
+  });
+
+  test("the exit code is 0 only if no other queue of any prefix or database has jobs", async () => {
+    await oldQueue("chosen").add("one", {});
+    await oldQueue("empty").waitUntilReady();
+    await oldQueue("a", 5, { prefix: "bull:other" }).add("one", {});
+    await oldQueue("b", 6, { connection: { ...connection, db: 2 } }).add("one", {});
+    await redis.set("user:7:id", 7);
+    for (const flags of ["--dry-run", move]) {
+      const { code, otherQueues } = await runImport(flags);
+      assert.equal(code, 1);
+      assert.deepEqual(otherQueues, [
+        { prefix: "bull:other", name: "a", jobs: 1 },
+        { prefix: "bull", name: "b", database: 2, jobs: 1 },
+      ]);
+    }
+    await runImport(move, `${redisUrl}/2`);
+    await imported(`--prefix * ${move}`);
+    await redis.zadd("bull:chosen:groups", 1, "tenant");
+    assert.match(`${(await runImport(move)).report.left.jobs[0]?.reason}`, /BullMQ Pro/u);
+  });
+
+  test("jobs of Bull 4 arrive in every state, in Bull's order", requires(bullPackage), async () => {
+    const old = closing(openBull("four", connection));
+    await old.add("completed", {});
+    await (await old.getNextJob()).moveToCompleted({ sent: true }, false, true);
+    await (await old.add("failed", { a: 1 })).log("line");
+    await (await old.getNextJob()).moveToFailed(new Error("boom"));
+    await old.add("backoff", {}, { attempts: 2, backoff: hourMs });
+    await (await old.getNextJob()).moveToFailed(new Error("once"));
+    await old.add("stalled", {});
+    await (await old.getNextJob()).releaseLock();
+    await old.add("plain", {}, { jobId: 77, timeout: 1500, debounce: { id: "only" } });
+    await old.add("low", {}, { priority: 2 ** 31 });
+    await old.add("high", {}, { priority: 1 });
+    await old.add("later", {}, { delay: 2 * hourMs });
+    await old.add("large", "x".repeat(constants.payloadBytes), { priority: 5 });
+    for (const flags of ["--dry-run", move]) {
+      const { code, report } = await runImport(`--completed ${flags}`);
+      assertHas(report.imported, { waiting: 4, delayed: 2, failed: 1, completed: 1 });
+      assert.deepEqual([code, report.left.jobs.map(({ name }) => name)], [1, ["large"]]);
+    }
+    assert.deepEqual(await redis.zrange("bull:four:priority", 0, "-1"), ["9"]);
+    assert.equal((await old.getNextJob()).name, "large");
+    await redis.del("bull:four:active", "bull:four:9");
+    const queue = newQueue("four");
+    assertHas(await queue.getJob("1"), { returnvalue: { sent: true } });
+    assertHas(await queue.getJob("2"), { data: { a: 1 }, failedReason: "boom", attemptsMade: 1 });
+    assert.deepEqual((await queue.getJobLogs("2")).logs, ["line"]);
+    const page = await fetch(`${server.url}/v1/queues/four/tasks?section=ready`);
+    assert.match(await page.text(), /"timeLimitSeconds":1\.5/u);
+    await old.add("same id", {}, { jobId: 77 });
+    await old.add("debounced", {}, { debounce: { id: "only" } });
+    assert.equal((await imported(move)).duplicates.count, 2);
+    await queue.promoteJobs();
+    assert.deepEqual(await workOff("four"), [
+      "high",
+      "low",
+      "stalled",
+      "plain",
+      "backoff",
+      "later",
+    ]);
+  });
+
+  test("repeatable jobs and the pause of Bull 4 are imported", requires(bullPackage), async () => {
+    const old = closing(openBull("four:cron", connection));
+    await old.add("cron", { a: 1 }, { repeat: { cron: "0 0 1 1 *", tz: "Asia/Tokyo" } });
+    await old.add("every", {}, { jobId: "x", repeat: { every: 1000 * hourMs } });
+    await old.add("waiting", {});
+    await old.pause();
+    const report = await imported(move);
+    assertHas(report.redis, { waiting: 0, delayed: 0, schedulers: 0 });
+    assertHas(report.quorumq, { waiting: 1, schedulers: 2 });
+    const isPaused = async () => {
+      const read = await fetch(`${server.url}/v1/queues/${report.queue}/read`, {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: "{}",
+      });
+      return ((await read.json()) as { paused: boolean }).paused;
+    };
+    assert.deepEqual([await old.isPaused(), await isPaused()], [true, true]);
+    await old.resume();
+    await imported(`-q four:cron ${move}`);
+    assert.deepEqual([await old.isPaused(), await isPaused()], [false, false]);
+    const own = closing(openBull("repeats", connection));
+    await own.add("cron", { a: 1 }, { repeat: { cron: "0 0 1 1 *", tz: "Asia/Tokyo" } });
+    await own.add("every", {}, { repeat: { every: 1000 * hourMs } });
+    await imported(move);
+    const schedulers = await newQueue("repeats").getJobSchedulers();
+    const named = (wanted: string) => schedulers.find(({ name }) => name === wanted);
+    assertHas(named("cron"), { pattern: "0 0 1 1 *", tz: "Asia/Tokyo" });
+    assert.deepEqual(named("cron")?.template?.data, { a: 1 });
+    assertHas(named("every"), { every: 1000 * hourMs });
+  });
+
+  test("workers of Bull 4 get no job during a move", requires(bullPackage), async () => {
+    const old = closing(openBull("fenced", connection));
+    const ran: string[] = [];
+    await old.add("before", {}, { jobId: "x" });
+    void old.process("*", async ({ name }) => ran.push(name));
+    await until(async () => ran.length > 0);
+    const moving = startMove("fenced");
+    await moving.until("switch the producers");
+    await old.add("again", {}, { jobId: "x" });
+    await old.add("during", {});
+    await until(() => newQueue("fenced").count());
+    await moving.stop();
+    await old.add("after", {});
+    await until(async () => ran.length > 1);
+    assert.deepEqual([ran, await workOff("fenced")], [["before", "after"], ["during"]]);
+  });
+
   test("two importers at once create each job once, in order", async () => {
     const count = 3 * constants.importBatchJobs;
     const jobs = await oldQueue("twice").addBulk(bulk(count));
@@ -453,7 +694,9 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
   test("a move takes no job if the queue does not accept tasks", async () => {
     await oldQueue("closed").add("stays", {});
     assert.ok((await fetch(`${server.url}/v1/queues/closed/close`, { method: "POST" })).ok);
-    assert.match((await runImport(`-q closed ${move}`)).error, /closed/u);
+    for (const flags of ["--dry-run", move])
+      assert.match((await runImport(`-q closed ${flags}`)).error, /closed/u);
+    assert.equal(await oldQueue("closed").isPaused(), false);
     assert.equal(await oldQueue("closed").getWaitingCount(), 1);
   });
 

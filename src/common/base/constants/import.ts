@@ -19,6 +19,10 @@ export const importConstants = {
   importPollMsMax: 320,
   /** Minimum time before the jobs that were passed over in Redis are examined again. */
   importRescanMs: 1_000,
+  /** Bull's workers lock a job a round trip after they take it, which is assumed to last at most this long. */
+  importBullLockMs: 2_000,
+  /** The longest rest of a rate limit's window in Redis for which a move waits. */
+  importWindowMs: 10_000,
   /** Minimum interval between searches for new queues, each of which scans all keys. */
   importDiscoveryMs: 10_000,
   /** How long Redis may be unreachable, or the server overloaded, before an import fails. */
