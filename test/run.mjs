@@ -45,6 +45,7 @@ const nightlyOnly = [
   "small-machine.",
   "batches/modes.",
   "bullmq/nestjs.",
+  "bullmq/switch.",
   "cli/bad-command.",
   "cli/bad-input.",
   "cli/placement.",

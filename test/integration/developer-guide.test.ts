@@ -116,7 +116,7 @@ async function runSession(text: string, folder: string, url: string): Promise<vo
   assert.match(await runShell(script, folder, url), new RegExp(`^${parts.join("[^]*?")}$`));
 }
 
-/** Its commands need Redis, so bullmq/import.test.ts runs them. */
+/** Its commands need Redis, so bullmq/import.test.ts and bullmq/switch.test.ts run them. */
 const importPage = "bullmq-import.md";
 
 createProject();
