@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { present } from "../../../src/common/base/assert.ts";
 import { toShardId } from "../../../src/common/base/brand.ts";
+import { readDivergence } from "../../../src/engine/storage/divergence-file.ts";
 import { readReplicaRecord, recordedIdentities } from "../../../src/engine/storage/replica-file.ts";
 import { exitCodeOf, exitCodes } from "../../../src/server/config/exit-code.ts";
 import type { RecoveryReport } from "../../../src/server/features/placement/recovery-report.ts";
@@ -69,6 +70,33 @@ test("the writes of a former majority are set aside, and reported until they are
     for (const { disk } of [n1, n2]) createMemoryFiles(disk).removeSync("/data/diverged-1");
     await cluster.sleep(6_000);
     assert.doesNotMatch(await problemsOf(n3), /diverged/u);
+  }));
+
+test("a diverged replica records the source's last write, even one not known to be committed", () =>
+  NodeCluster.run(setup, async (cluster) => {
+    const [n1, n2, n3] = cluster.nodes as Nodes;
+    const kept = await create(cluster, n1, "kept");
+    for (const node of [n1, n2]) node.kill();
+    await recover(cluster, n3);
+    await create(cluster, n3, "later");
+    type Task = { createdAt: string };
+    const keptMs: number[] = [];
+    for (const id of kept) {
+      if ((await countStored(n3, [id])) === 0) continue;
+      keptMs.push(Date.parse((await n3.call<Task>(`GET /v1/tasks/${id}`)).createdAt));
+    }
+    n3.kill();
+    await Promise.all([n1.start(), n2.start()]);
+    const [lost] = await create(cluster, n1, "lost");
+    const lostMs = Date.parse((await n1.call<Task>(`GET /v1/tasks/${lost}`)).createdAt);
+    await n3.start();
+    await cluster.sleep(2_000);
+    await untilWhole(cluster, n3, 3);
+    const found = [0, 1].map((shard) =>
+      present(readDivergence(createMemoryFiles(n1.disk), `/data/diverged-1/shard-${shard}`), "it"),
+    );
+    assert.ok(found.every(({ lostAfterMs, isExact }) => isExact && lostAfterMs < lostMs));
+    assert.ok(Math.max(...found.map(({ lostAfterMs }) => lostAfterMs)) >= Math.max(...keptMs));
   }));
 
 test("a replica that has nothing more than the recovered shard is deleted without a warning", () =>

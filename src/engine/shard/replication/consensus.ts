@@ -9,7 +9,7 @@
  * Every two seconds, a *full tick* sends real heartbeats, which carry the clocks.
  */
 
-import type { LogIndex, StoreId } from "../../../common/base/brand.ts";
+import { type LogIndex, type StoreId, toLogIndex } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Logger, TimerHandle } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
@@ -380,6 +380,16 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   get lastEntry(): AppliedPoint {
     const index = this.deps.log.lastIndex();
     return { index, term: this.deps.log.term(index) };
+  }
+
+  /** The data of the last log entry that has commands, committed or not; null if the log has none. */
+  get lastCommands(): Entry["data"] | null {
+    const { log } = this.deps;
+    for (let index: number = log.lastIndex(); index >= log.firstIndex(); index--) {
+      const [entry] = log.entries(toLogIndex(index), toLogIndex(index + 1), 0);
+      if (entry?.type === "normal" && entry.data.length > 0) return entry.data;
+    }
+    return null;
   }
 
   /** Returns what this replica has promised to its group. Call it after `stop`. */

@@ -10,6 +10,7 @@ import { assert } from "../../../common/base/assert.ts";
 import type { ShardId, StoreId } from "../../../common/base/brand.ts";
 import { decodeWith } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { EntryReader } from "../../queue/command-codec.ts";
 import type { Tombstone } from "../../storage/replica-file.ts";
 import type { StoreCopier, StoreCopy } from "../../storage/store-copy.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
@@ -85,6 +86,15 @@ export class Replica implements GroupReceiver {
   get lastEntry(): AppliedPoint {
     assert(this.current !== null, "an open replica", this.id);
     return this.current.shard.consensus.lastEntry;
+  }
+
+  /** The wall time of the last write in its log, committed or not; 0 if there is none. */
+  get lastWriteMs(): number {
+    assert(this.current !== null, "an open replica", this.id);
+    const { consensus, state } = this.current.shard;
+    const data = consensus.lastCommands;
+    const loggedMs = data ? new EntryReader(this.deps.registry, data).timeMs : 0;
+    return state.wall.of(Math.max(state.counters.timeMs, loggedMs));
   }
 
   snapshotStatus(): SnapshotStatus {

@@ -66,6 +66,8 @@ export interface Incarnation {
   /** The last log entry of the source. */
   readonly lastIndex: number;
   readonly lastTerm: number;
+  /** The source has no write from after this time, Unix ms. */
+  readonly lastWriteMs: number;
   /** The source has every write that was acknowledged before this time, Unix ms. */
   readonly completeMs: number;
   readonly beganMs: number;

@@ -130,11 +130,11 @@ export class RecoveryAgent implements FormerReplicas {
   private async reportOn(shard: ShardId): Promise<ReplicaReport | null> {
     const replica = this.deps.replicas.openReplicaOf(shard);
     if (!replica) return (await this.readStopped(shard))?.report ?? null;
-    const { incarnation, lastEntry: last } = replica;
+    const { incarnation, lastEntry: last, lastWriteMs } = replica;
     const { state, group } = replica.shard;
     const { voters, votersOutgoing } = group.status().membership;
     const quorums = votersOutgoing.length > 0 ? [voters, votersOutgoing] : [voters];
-    return { incarnation, last, wallMs: state.wallMs, quorums };
+    return { incarnation, last, wallMs: state.wallMs, lastWriteMs, quorums };
   }
 
   private readStopped(shard: ShardId) {

@@ -7,6 +7,7 @@ import type { StoreId } from "../../../common/base/brand.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { hasMajority } from "../../../common/base/majority.ts";
 import type { AppliedPoint } from "../../../engine/shard/checkpoint.ts";
+import { type Divergence, unknownDivergence } from "../../../engine/storage/divergence-file.ts";
 import type { Announcements } from "../placement/layout.ts";
 import {
   holdersOf,
@@ -25,6 +26,8 @@ export interface ReplicaReport {
   readonly last: AppliedPoint;
   /** The wall time of the last entry that it knows to be committed; 0 if none has a time. */
   readonly wallMs: number;
+  /** The wall time of the last write in its log, which a recovery would commit. */
+  readonly lastWriteMs: number;
   /** The sets of which a leader needs a majority: two during a change of voters. */
   readonly quorums: readonly (readonly StoreId[])[];
 }
@@ -120,7 +123,7 @@ export function beginIncarnations(
  * @param current - absent if the shard continues with its original group
  */
 export function isContainedIn(
-  { incarnation, last, wallMs }: Omit<ReplicaReport, "quorums">,
+  { incarnation, last, wallMs }: Pick<ReplicaReport, "incarnation" | "last" | "wallMs">,
   current: Incarnation | undefined,
 ): boolean {
   // Index 1 stands for the bootstrap.
@@ -129,6 +132,16 @@ export function isContainedIn(
   // A backup may be of another group, so that its log position alone proves nothing.
   if (current.source === "backup" && wallMs > current.completeMs) return false;
   return (last.term - current.lastTerm || last.index - current.lastIndex) <= 0;
+}
+
+/**
+ * Returns which tasks of a diverged replica the shard has never had. If the replica is of another
+ * incarnation than the source, their histories may have parted before the source's last write.
+ */
+export function divergenceOf(incarnation: number, current: Incarnation | undefined): Divergence {
+  if (!current || (current.source === "replica" && current.lastIndex === 0))
+    return unknownDivergence;
+  return { lostAfterMs: current.lastWriteMs, isExact: current.follows === incarnation };
 }
 
 /** 2025-01-01. The terms and table versions of recoveries count time from here. */

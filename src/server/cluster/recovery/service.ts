@@ -289,6 +289,7 @@ export class RecoveryService {
       follows: replica?.incarnation ?? current,
       lastIndex: (replica ?? backup)?.last.index ?? 0,
       lastTerm: (replica ?? backup)?.last.term ?? 0,
+      lastWriteMs: replica?.lastWriteMs ?? backup?.wallMs ?? 0,
       completeMs: (replica ?? backup)?.wallMs ?? 0,
       beganMs: this.deps.clock.wallMs(),
       minToken,

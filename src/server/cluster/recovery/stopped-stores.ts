@@ -17,6 +17,7 @@ import { copySettings, type SettingsCopy } from "../../../engine/shard/rebuild/s
 import { bootstrapLogStart, emptyLogStart } from "../../../engine/shard/recovery.ts";
 import { generationPath, writeCurrent } from "../../../engine/storage/current-file.ts";
 import { formatVersion } from "../../../engine/storage/directory-format.ts";
+import { writeDivergence } from "../../../engine/storage/divergence-file.ts";
 import type { StoreIdentity } from "../../../engine/storage/header-file.ts";
 import { type Kv, StorageError } from "../../../engine/storage/kv.ts";
 import {
@@ -37,7 +38,7 @@ import {
 import { createVoteFile, type Vote } from "../../../engine/storage/vote-file.ts";
 import type { StoreAccess } from "../../ops/recover/recover.ts";
 import type { Incarnation } from "../placement/table.ts";
-import { isContainedIn, type ReplicaReport, recoveryEpochMs } from "./plan.ts";
+import { divergenceOf, isContainedIn, type ReplicaReport, recoveryEpochMs } from "./plan.ts";
 
 export interface StoppedStoresDeps extends StoreAccess {
   readonly logger: Logger;
@@ -112,10 +113,10 @@ export class StoppedStores {
       if (incarnation === current && !isUnfinished)
         throw new StorageError("locked", `shard ${shard} is opening`);
       return this.withStore(directory, async (kv, vote) => {
-        const { last } = await inspectGroup(kv, vote, emptyLogStart, registry);
+        const { last, wallMs: lastWriteMs } = await inspectGroup(kv, vote, emptyLogStart, registry);
         const home = { shard, shards: identity.shardCount };
         const { state } = await readState(kv, emptyLogStart, registry, home);
-        const report = { incarnation, last, wallMs: state.wallMs, quorums: [] };
+        const report = { incarnation, last, wallMs: state.wallMs, lastWriteMs, quorums: [] };
         return { report, settings: copySettings(registry, state) };
       });
     });
@@ -136,6 +137,8 @@ export class StoppedStores {
     const isDiverged = await this.hasDiverged(directory, current);
     if (isDiverged) {
       logger.warn("setting aside a replica with writes that its shard's recovery lacks", { shard });
+      const divergence = divergenceOf(directory.incarnation, current);
+      writeDivergence(this.deps.files, directory.path, divergence);
     } else {
       logger.warn("discarding a replica from before its shard's recovery", { shard });
     }

@@ -29,7 +29,14 @@ const nodes = ids.map((storeId) => ({
   grpc: "",
 }));
 const table = { ...initialTable(nodes, 2, 3, "c"), version: 4 };
-const source = { source: "empty", follows: 0, lastIndex: 0, lastTerm: 0, completeMs: 0 } as const;
+const source = {
+  source: "empty",
+  follows: 0,
+  lastIndex: 0,
+  lastTerm: 0,
+  lastWriteMs: 0,
+  completeMs: 0,
+} as const;
 const begun = { ...source, shard: 1, firstVoter: other, nodeId: "n3", beganMs: 0, minToken: 0 };
 const recovered = beginIncarnations(table, 5, [begun], { announcementOf: () => null });
 

@@ -45,13 +45,20 @@ const begun = {
   follows: 0,
   lastIndex: 9,
   lastTerm: 2,
+  lastWriteMs: 1,
   completeMs: 1,
   beganMs: 2,
   minToken: 0,
 };
 
 function holding(replica: Partial<ReplicaReport> | null, more: Partial<ShardInspection> = {}) {
-  const usual = { incarnation: 0, last: { term: 2, index: 9 }, wallMs: 1, quorums: [ids] };
+  const usual = {
+    incarnation: 0,
+    last: { term: 2, index: 9 },
+    wallMs: 1,
+    lastWriteMs: 1,
+    quorums: [ids],
+  };
   const own = replica && { ...usual, ...replica };
   return { replica: own, connected: [], isLed: false, reserved: 0, ...more };
 }

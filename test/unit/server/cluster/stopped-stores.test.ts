@@ -98,6 +98,7 @@ async function prepare(source: Incarnation["source"]) {
     follows: 0,
     lastIndex: last.index,
     lastTerm: last.term,
+    lastWriteMs: 0,
     completeMs: 0,
     beganMs: nowMs,
     minToken: 0,

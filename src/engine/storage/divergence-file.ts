@@ -1,0 +1,34 @@
+/** The file `divergence` of a replica that is set aside. It tells `restore` which tasks were lost. */
+import { formatVersion } from "./directory-format.ts";
+import type { Files } from "./files.ts";
+import { StorageError } from "./kv.ts";
+import { readSealedFile, writeSealedFile } from "./sealed-file.ts";
+
+export interface Divergence {
+  /** The shard has never had the replica's tasks that were created after this time, Unix ms. */
+  readonly lostAfterMs: number;
+  /** Whether it has had all earlier ones. */
+  readonly isExact: boolean;
+}
+
+/** Any task may or may not have been lost. */
+export const unknownDivergence: Divergence = {
+  lostAfterMs: Number.MAX_SAFE_INTEGER,
+  isExact: false,
+};
+
+const name = "divergence";
+
+export function writeDivergence(files: Files, directory: string, divergence: Divergence): void {
+  writeSealedFile(files, directory, name, formatVersion, divergence);
+}
+
+/** Returns null unless the replica has diverged. @throws StorageError */
+export function readDivergence(files: Files, directory: string): Divergence | null {
+  if (!files.existsSync(`${directory}/${name}`)) return null;
+  const content = readSealedFile(files, directory, name, formatVersion);
+  const { lostAfterMs, isExact } = (content ?? {}) as Partial<Divergence>;
+  if (typeof lostAfterMs === "number" && typeof isExact === "boolean")
+    return { lostAfterMs, isExact };
+  throw new StorageError("corrupt", `${directory}/${name}: a field is missing or malformed`);
+}
