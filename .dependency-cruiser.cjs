@@ -67,7 +67,7 @@ const layers = {
     src: [
       belowFeatures,
       "server/node/(features|node-tls|open-replica)\\.ts",
-      "server/features/ordering/queries\\.ts",
+      "server/features/((ordering|unique)/queries|schedules/state)\\.ts",
       "server/features/transactions/(ranks|section-queries)\\.ts",
     ],
   },

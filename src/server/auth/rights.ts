@@ -3,7 +3,7 @@
  * or stream. Both edges enforce this table (server/edge/http/authorize.ts, server/edge/grpc/field-rights.ts).
  */
 
-import { backfillKeyPrefix } from "../../common/base/task/id.ts";
+import { backfillKeyPrefix, restoredKeyPrefix } from "../../common/base/task/id.ts";
 import type { Reference } from "../../common/base/task/references.ts";
 import type { Identity } from "./authenticator.ts";
 
@@ -42,10 +42,15 @@ export const rights = {
     allows: (identity, name) => identity.mayUse(name),
     denial: (name = "") => `the token does not allow the name ${name}`,
   },
-  // A task with such a key would take the place of a run of any queue's schedule.
   idempotencyKey: {
-    allows: ({ queues }, key) => queues === null || !key.startsWith(backfillKeyPrefix),
-    denial: () => `keys that start with ${backfillKeyPrefix} need a token for all queues`,
+    allows(identity, key) {
+      // It can name the id of any tenant's task.
+      if (key.startsWith(restoredKeyPrefix)) return identity.hasRole("operator");
+      // A task with such a key would take the place of a run of any queue's schedule.
+      return identity.queues === null || !key.startsWith(backfillKeyPrefix);
+    },
+    denial: () =>
+      `keys that start with ${backfillKeyPrefix} need a token for all queues, and those with ${restoredKeyPrefix} the role operator`,
   },
   webhook: {
     allows: (identity) => webhookRoles.some((role) => identity.hasRole(role)),

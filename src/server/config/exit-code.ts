@@ -15,7 +15,7 @@ export const exitCodes = {
   ok: 0,
   /** `recover` printed its plan and changed nothing. */
   planned: 3,
-  /** A verified backup lacks the shards that were unavailable. */
+  /** A verified backup lacks the shards that were unavailable, or a diverged replica is still needed. */
   incomplete: 6,
   usage: 64,
   /** Another server cannot be reached. */

@@ -3,7 +3,14 @@
 import { hash } from "node:crypto";
 import { ByteWriter } from "../../common/base/bytes.ts";
 import { shardNamedBy } from "../../common/base/task/home-shard.ts";
-import { blockKeyBytes, keyedIdIn, taskIdBytes } from "../../common/base/task/id.ts";
+import {
+  blockKeyBytes,
+  keyedIdIn,
+  parseTaskId,
+  restoredKeyPrefix,
+  taskIdBytes,
+  taskIdVersion,
+} from "../../common/base/task/id.ts";
 
 /** Collects the input of one digest. */
 const scratch = new ByteWriter(2048);
@@ -30,8 +37,13 @@ export function keyedTaskId(tenant: string, key: string): Buffer {
   return idOfScratch();
 }
 
-/** Like `keyedTaskId`, but a key that names a shard gets its id there. */
+/** Like `keyedTaskId`, but a key that names a shard gets its id there, and one that names an id gets that. */
 export function baseIdOf(tenant: string, key: string, shardCount: number): Buffer {
+  if (key.startsWith(restoredKeyPrefix)) {
+    const named = Buffer.alloc(taskIdBytes);
+    const isId = parseTaskId(key.slice(restoredKeyPrefix.length), named);
+    if (isId && taskIdVersion(named) === 8) return named;
+  }
   const id = keyedTaskId(tenant, key);
   const shard = shardNamedBy(key);
   return shard === null ? id : keyedIdIn(id, shard % shardCount, shardCount);

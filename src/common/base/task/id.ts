@@ -308,3 +308,9 @@ export function isDerivedBlock(id: Uint8Array): boolean {
 
 /** The start of the idempotency keys of backfilled runs (features/schedules). */
 export const backfillKeyPrefix = "$backfill/";
+
+/**
+ * Followed by a version 8 id, it is an idempotency key that stands for the key from which the id was
+ * derived. Only the id is stored, so this is how `restore` gives a task its key again.
+ */
+export const restoredKeyPrefix = "$restored/";

@@ -71,6 +71,12 @@ function optionsIn(rules: Buffer | null | undefined): UniqueOptions {
   );
 }
 
+/** Returns the key and the options with which a task was created; null unless it is unique. */
+export function uniqueRuleAt({ rules, ownerIds }: TaskBlock, offset: number): UniqueRule | null {
+  if (rules?.owner?.kind !== "unique") return null;
+  return { key: ownerIds?.[offset] as string, ...optionsIn(rules.bytes) };
+}
+
 /** Points to the task of a key that was created or retried last. */
 interface HolderRow {
   readonly blockKey: string;

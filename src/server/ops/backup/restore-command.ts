@@ -7,7 +7,7 @@ import type { Readable } from "node:stream";
 import { formatAge } from "../../../common/base/age.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { missingShardsText } from "../../../common/base/missing-shards.ts";
-import { formatTime } from "../../../common/base/rfc3339.ts";
+import { formatTime, parseTime } from "../../../common/base/rfc3339.ts";
 import { explainError } from "../../../common/base/system-errors.ts";
 import { systemTenant } from "../../../common/base/webhooks.ts";
 import { makeDirectories } from "../../../common/platform/directories.ts";
@@ -41,6 +41,7 @@ import { exitCodes, reportError } from "../../config/exit-code.ts";
 import type { NodeEffects } from "../../config/node-environment.ts";
 import { createSystemFiles } from "../../config/system-files.ts";
 import { type ArchivedFile, readArchive } from "./archive.ts";
+import { DivergedDirectory } from "./diverged-directory.ts";
 import { type RestoreResult, type RestoreSource, restoreDirectory } from "./restore.ts";
 import { QueuesRestorer, type QueuesTarget, type RestoreCounts } from "./restore-queues.ts";
 import { findPeersInCluster } from "./running-peers.ts";
@@ -61,7 +62,11 @@ Creates the data directory of a stopped node. Takes the same file, environment a
 
   --queue <name> --to <url>
              add this queue's queued tasks to a running server, for example to undo a
-             purge. --queue may be repeated; --tenant <name> selects a tenant; the token is read from QUORUMQ_TOKEN
+             purge. --queue may be repeated; --tenant <name> selects a tenant; the token is read from QUORUMQ_TOKEN.
+             For a directory of diverged replicas, --to also lists what only it has, and exits with 6 if there is any
+  --created-after <time>
+             add only the tasks created after this RFC 3339 time. Default: all tasks of a backup, and those
+             of a diverged replica that its cluster has never had
 
 The directory must not contain a store. Tasks keep their ids, keys, times and results; leases are released.
 In a cluster, stop all nodes, restore one, and empty the directories of the others. Then start all, in any
@@ -122,23 +127,49 @@ function extractAcceptedMissing(flags: string[]): number[] {
 }
 
 /**
- * Removes --queue, --to and --tenant from `flags` and parses them.
+ * Removes --to and the flags that go with it from `flags` and parses them.
  * @returns null if a data directory is to be restored
  * @throws ConfigError
  */
 function extractTarget(flags: string[]): QueuesTarget | null {
-  const [queues, [url], [tenant = defaultTenant]] = [
+  const [queues, [url], [tenant = defaultTenant], [time]] = [
     take(flags, "--queue"),
     take(flags, "--to"),
     take(flags, "--tenant"),
+    take(flags, "--created-after"),
   ];
-  if (queues.length === 0 && url === undefined) return null;
-  if (queues.length === 0 || url === undefined) {
-    throw new ConfigError(["--queue and --to must be used together"]);
-  }
+  if (queues.length === 0 && url === undefined && time === undefined) return null;
+  if (url === undefined) throw new ConfigError(["--queue and --created-after need --to"]);
+  const createdAfterMs = time === undefined ? undefined : parseTime(time);
+  if (time !== undefined && createdAfterMs === undefined)
+    throw new ConfigError([`--created-after: ${time} is not an RFC 3339 time`]);
   if (!URL.canParse(url)) throw new ConfigError([`--to: ${url} is not a URL`]);
   const token = process.env["QUORUMQ_TOKEN"] ?? "";
-  return { url: url.replace(/\/+$/u, ""), token, tenant, queues: new Set(queues) };
+  return {
+    url: url.replace(/\/+$/u, ""),
+    token,
+    tenant,
+    queues: new Set(queues),
+    ...(createdAfterMs !== undefined && { createdAfterMs }),
+  };
+}
+
+/** Returns null unless the source is a directory of diverged replicas. @throws ConfigError, StorageError */
+function findDiverged(
+  files: Files,
+  paths: readonly string[],
+  sources: readonly RestoreSource[],
+  { queues }: QueuesTarget,
+): DivergedDirectory | null {
+  const [diverged = null] = paths.flatMap((path, i) => {
+    const shards = sources[i]?.manifest.shards ?? [];
+    return (isDirectory(path) && DivergedDirectory.open(files, path, shards)) || [];
+  });
+  // Only the longest copy of a shard would be read, and the others may have another history.
+  if (diverged && paths.length > 1)
+    throw new ConfigError(["--to: name one directory of diverged replicas at a time"]);
+  if (!diverged && queues.size === 0) throw new ConfigError(["--to: needs --queue"]);
+  return diverged;
 }
 
 interface RestoreOptions {
@@ -159,7 +190,11 @@ async function restore(
   const parsed = parseConfig({ argv, env: process.env, files: createSystemFiles() });
   const { storage, log } = parsed.config;
   const files = createNodeFiles();
-  const restorer = target && new QueuesRestorer(target, createTimers(), warn);
+  const sources: RestoreSource[] = [];
+  for (const path of paths) sources.push(await readBackupSource(files, path));
+  const diverged = target && findDiverged(files, paths, sources, target);
+  const time = { clock: createClock(), timers: createTimers() };
+  const restorer = target && new QueuesRestorer(target, time, warn, diverged);
   const isKept = !isCheck && !target;
   const deps = {
     ...(restorer && { visit: (shard: Shard) => restorer.restoreShard(shard) }),
@@ -169,16 +204,13 @@ async function restore(
     minToken,
     acceptedMissing,
     effects: {
-      clock: createClock(),
-      timers: createTimers(),
+      ...time,
       random: createRandom(),
       logger: createLogger({ ...log, level: "error" }),
       metrics: createMetrics(),
       configFiles: createSystemFiles(),
     },
   };
-  const sources: RestoreSource[] = [];
-  for (const path of paths) sources.push(await readBackupSource(files, path));
   const into = async (to: string): Promise<number> => {
     const config = { ...parsed.config, storage: { ...storage, path: to } };
     const restored = await restoreDirectory(deps, config, sources, isKept);
@@ -186,8 +218,10 @@ async function restore(
     const lines = counts ? describeCounts(counts) : describe(restored, to, isCheck);
     if (restored.end) reportClock(restored.end, deps.effects.clock.wallMs(), minToken);
     for (const line of lines) console.log(line);
-    if (counts) restorer?.finish();
     if (restored.damages.length > 0) return exitCodes.storage;
+    for (const line of diverged?.describe() ?? []) console.log(line);
+    restorer?.finish();
+    if (diverged?.isNeeded) return exitCodes.incomplete;
     return isCheck && restored.missingShards.length > 0 ? exitCodes.incomplete : exitCodes.ok;
   };
   if (isKept) {
@@ -288,11 +322,22 @@ function isDirectory(path: string): boolean {
   }
 }
 
-function describeCounts({ restored, known, skipped }: RestoreCounts): readonly string[] {
+function describeCounts({
+  restored,
+  known,
+  skipped,
+  held,
+  earlier,
+}: RestoreCounts): readonly string[] {
   const lines = [`${restored} tasks restored, ${known} already on the server and left unchanged`];
   if (skipped > 0)
     lines.push(
       `${skipped} skipped: tasks with a workflow, a parent or steps, or payloads that are not JSON`,
+    );
+  if (held > 0) lines.push(`${held} skipped: other tasks hold their keys`);
+  if (earlier > 0)
+    lines.push(
+      `${earlier} skipped: earlier tasks, which the server may have finished or purged; --created-after <time> restores them, and they may then run twice`,
     );
   return lines;
 }

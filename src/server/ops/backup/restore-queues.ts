@@ -1,16 +1,26 @@
 /**
  * Restores tasks from a backup into the queues of a running server, for example to undo an
  * accidental purge. Tasks that still exist on the server are left unchanged. Each restored task
- * keeps its external id, or else gets an idempotency key derived from its old id, so the command can
- * be repeated without creating duplicates.
+ * keeps its external id, its unique key or its idempotency key, or else gets an idempotency key derived
+ * from its old id, so the command can be repeated without creating duplicates.
  */
 
-import type { Timers } from "../../../common/base/effects.ts";
-import { formatTime } from "../../../common/base/rfc3339.ts";
+import type { Effects } from "../../../common/base/effects.ts";
+import { formatTime, parseTime } from "../../../common/base/rfc3339.ts";
 import { mergeAttributes, type TaskAttributes } from "../../../common/base/task/attributes.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
-import { formatTaskId, parseTaskId, taskIdBytes } from "../../../common/base/task/id.ts";
+import {
+  addressOfId,
+  formatTaskId,
+  parseTaskId,
+  restoredKeyPrefix,
+  taskIdBytes,
+  taskIdVersion,
+} from "../../../common/base/task/id.ts";
 import { decodeMetadata } from "../../../common/base/task/metadata.ts";
+import { taskStates, unfinishedStates } from "../../../common/base/task/state.ts";
+import type { UniqueRule } from "../../../common/base/task/unique.ts";
+import { systemTenant } from "../../../common/base/webhooks.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { Scan } from "../../../engine/shard/queries/listing.ts";
 import { maskOf, type TaskRead } from "../../../engine/shard/queries/task-reads.ts";
@@ -22,13 +32,16 @@ import {
   positionedTasksQuery,
   unpositionedTasksQuery,
 } from "../../features/ordering/queries.ts";
+import { schedulesOf } from "../../features/schedules/state.ts";
 import { rankMax } from "../../features/transactions/ranks.ts";
 import {
   type SectionCursor,
   type SectionPageView,
   sectionPageQuery,
 } from "../../features/transactions/section-queries.ts";
+import { uniqueRulesQuery } from "../../features/unique/queries.ts";
 import { locateTask } from "../../router/task-reads.ts";
+import type { DivergedDirectory } from "./diverged-directory.ts";
 import { listInBlockOrder, readTaskPages } from "./release-leases.ts";
 
 export interface QueuesTarget {
@@ -38,6 +51,8 @@ export interface QueuesTarget {
   readonly token: string;
   readonly tenant: string;
   readonly queues: ReadonlySet<string>;
+  /** Only later tasks are restored, Unix ms. Default: all, or those that a diverged replica alone had. */
+  readonly createdAfterMs?: number;
 }
 
 export interface RestoreCounts {
@@ -48,11 +63,26 @@ export interface RestoreCounts {
   conflicting: number;
   /** Workflow and child tasks, tasks with steps, and tasks whose payload is not JSON. */
   skipped: number;
+  /** Tasks whose unique or idempotency key another task holds. */
+  held: number;
+  /** Tasks that the server lacks, but that were not created after `createdAfterMs`. */
+  earlier: number;
+}
+
+/** What the server had in a queue before it got the first task for which that matters. */
+interface QueueSurvey {
+  /** The `restoredFrom` attributes of its tasks. */
+  readonly origins: Set<unknown>;
+  /** By fairness key, the creation time of its newest task, Unix ms. */
+  readonly newestMs: Map<string, number>;
 }
 
 interface RestorableTask {
   readonly id: string;
+  readonly createdAtMs: number;
   readonly fairnessKey: string | undefined;
+  /** The `restoredFrom` of a unique task, which cannot have an idempotency key. */
+  readonly uniqueOrigin: string | null;
   /** The external id and the `originOf` of a task that has one. */
   readonly external: { readonly id: string; readonly origin: string } | null;
   /** The JSON body for `POST /v1/tasks`, or with an external id, of the operation `create`. */
@@ -79,22 +109,41 @@ const attemptsMax = 30;
 const retryMs = 1000;
 
 export class QueuesRestorer {
-  readonly counts: RestoreCounts = { restored: 0, known: 0, conflicting: 0, skipped: 0 };
+  readonly counts: RestoreCounts = {
+    restored: 0,
+    known: 0,
+    conflicting: 0,
+    skipped: 0,
+    held: 0,
+    earlier: 0,
+  };
   private readonly target: QueuesTarget;
-  private readonly timers: Timers;
+  private readonly effects: Pick<Effects, "clock" | "timers">;
+  private readonly diverged: DivergedDirectory | null;
+  private readonly surveys = new Map<string, Promise<QueueSurvey>>();
   private readonly warn: (text: string) => void;
   /** The queues that the backup has, among those to restore. */
   private readonly seen = new Set<string>();
 
-  constructor(target: QueuesTarget, timers: Timers, warn: (text: string) => void) {
+  constructor(
+    target: QueuesTarget,
+    effects: QueuesRestorer["effects"],
+    warn: (text: string) => void,
+    diverged: DivergedDirectory | null = null,
+  ) {
     this.target = target;
-    this.timers = timers;
+    this.effects = effects;
+    this.diverged = diverged;
     this.warn = warn;
   }
 
   /** Restores the tasks of one shard, whose leases have been released. @throws ConfigError */
   async restoreShard(shard: Shard): Promise<void> {
-    const { tenant, queues } = this.target;
+    const { diverged } = this;
+    const { tenant, queues, createdAfterMs } = this.target;
+    const afterMs = createdAfterMs ?? diverged?.divergenceOf(shard.id).lostAfterMs ?? 0;
+    // Fail before the first task if the directory is read-only.
+    diverged?.markRestored([]);
     for (const name of queues) {
       const queue = shard.state.findQueue(tenant, name);
       if (!queue) continue;
@@ -102,14 +151,61 @@ export class QueuesRestorer {
       if (isOrdered) await this.checkOrder(shard, name);
       this.seen.add(name);
       for await (const page of readTaskPages(shard, tenant, listQueued(shard, queue))) {
+        const tasks = page.map(({ id }) => addressOfId(id));
+        const rules = await shard.reads.query(uniqueRulesQuery, { tasks });
+        const context = { isOrdered, nowMs: this.effects.clock.wallMs() };
         const found: RestorableTask[] = [];
-        for (const { id: bytes, task } of page) {
-          const restorable = task && restorableOf(task, formatTaskId(bytes));
+        for (const [i, { id, task }] of page.entries()) {
+          const restorable = task && restorableOf(task, id, rules[i] ?? null, context);
           if (restorable === null) this.counts.skipped++;
+          else if (diverged?.isRestored(restorable.id)) this.counts.known++;
           else found.push(restorable);
         }
-        await this.send(name, found, isOrdered);
+        await this.send(name, found, isOrdered, afterMs);
       }
+    }
+    if (!diverged) return;
+    for (const queue of shard.state.queues.values())
+      await this.findRemainingTasks(diverged, shard, queue);
+    await this.findRemainingSchedules(diverged, shard);
+  }
+
+  /** Finds the tasks in any state that the recovery may have lost, and that the server still lacks. */
+  private async findRemainingTasks(diverged: DivergedDirectory, shard: Shard, queue: Queue) {
+    const [tenant, name] = [queue.tenant.name, queue.name];
+    const { lostAfterMs, isExact } = diverged.divergenceOf(shard.id);
+    const isNamed = tenant === this.target.tenant && this.target.queues.has(name);
+    const where =
+      tenant === systemTenant
+        ? `webhook calls of tenant "${name}"`
+        : `queue ${name} of tenant "${tenant}"${isNamed ? "" : " (not named)"}`;
+    const filter = { tenant, queue: name, states: maskOf(taskStates), tag: null };
+    const pages = listInBlockOrder(shard, filter, concurrentLookups);
+    for await (const page of readTaskPages(shard, tenant, pages)) {
+      const checks = page.map(async ({ id: bytes, task }) => {
+        const id = formatTaskId(bytes);
+        if (!task || diverged.isRestored(id)) return [];
+        if (isExact && task.createdAtMs <= lostAfterMs) return [];
+        const wanted = { id, external: externalOf(task), uniqueOrigin: null };
+        if (isNamed && (await this.lookUp(name, wanted)) === "known") return [id];
+        const state = unfinishedStates.includes(task.state) ? "unfinished" : task.state;
+        diverged.addRemaining(`${where}, ${state} tasks`, id);
+        return [];
+      });
+      const known = (await Promise.all(checks)).flat();
+      if (known.length > 0) diverged.markRestored(known);
+    }
+  }
+
+  private async findRemainingSchedules(diverged: DivergedDirectory, shard: Shard) {
+    for (const { definition } of schedulesOf(shard.state).all()) {
+      const { tenant, name } = definition;
+      const entry = `schedule ${tenant} ${name}`;
+      if (diverged.isRestored(entry)) continue;
+      const path = `/v1/schedules/${encodeURIComponent(name)}`;
+      const exists = tenant === this.target.tenant && (await this.request(path, { nullOn: 404 }));
+      if (exists) diverged.markRestored([entry]);
+      else diverged.addRemaining(`schedules of tenant "${tenant}"`, name);
     }
   }
 
@@ -161,18 +257,72 @@ export class QueuesRestorer {
     queue: string,
     found: readonly RestorableTask[],
     isOrdered: boolean,
+    afterMs: number,
   ): Promise<void> {
     const missing: RestorableTask[] = [];
     for (let at = 0; at < found.length; at += concurrentLookups) {
       const some = found.slice(at, at + concurrentLookups);
       const outcomes = await Promise.all(some.map((task) => this.lookUp(queue, task)));
       for (const [i, outcome] of outcomes.entries()) {
-        if (outcome === "missing") missing.push(some[i] as RestorableTask);
-        else this.counts[outcome]++;
+        const task = some[i] as RestorableTask;
+        if (outcome !== "missing") this.record(queue, task, outcome);
+        else if (task.createdAtMs > afterMs) missing.push(task);
+        else this.counts.earlier++;
       }
     }
+    if (isOrdered) await this.reportOvertaken(queue, missing);
     for (const round of isOrdered ? oneOfEachKey(missing) : [missing])
       await this.create(queue, round);
+  }
+
+  private record(
+    queue: string,
+    { id, external }: RestorableTask,
+    outcome: "restored" | "known" | "held" | "conflicting",
+  ): void {
+    this.counts[outcome]++;
+    if (outcome === "held")
+      this.warn(`task ${id} of ${queue} is skipped: another task holds its key`);
+    if (outcome === "conflicting")
+      this.warn(`another task of ${queue} has the external id ${external?.id}`);
+    else this.diverged?.markRestored([id]);
+  }
+
+  /** Warns once about each key whose restored tasks go behind later ones. */
+  private async reportOvertaken(queue: string, missing: readonly RestorableTask[]): Promise<void> {
+    for (const { fairnessKey: key, createdAtMs } of missing) {
+      if (key === undefined) continue;
+      const { newestMs } = await this.surveyOf(queue);
+      if ((newestMs.get(key) ?? 0) < createdAtMs) continue;
+      newestMs.delete(key);
+      this.warn(
+        `key ${key} of ${queue} is out of order: later tasks have already run, or are ahead of the restored ones`,
+      );
+    }
+  }
+
+  private surveyOf(queue: string): Promise<QueueSurvey> {
+    const survey = this.surveys.get(queue) ?? this.survey(queue);
+    this.surveys.set(queue, survey);
+    return survey;
+  }
+
+  private async survey(queue: string): Promise<QueueSurvey> {
+    const survey: QueueSurvey = { origins: new Set(), newestMs: new Map() };
+    const query = new URLSearchParams({ queue, limit: "1000", payloadBytes: "0" });
+    type Page = { tasks: readonly (Created & { fairnessKey?: string })[]; cursor?: string };
+    for (;;) {
+      const page = await this.request<Page>(`/v1/tasks?${query}`, {});
+      for (const { attributes, fairnessKey: key = "", createdAt } of page?.tasks ?? []) {
+        survey.origins.add(attributes?.["restoredFrom"]);
+        survey.newestMs.set(
+          key,
+          Math.max(survey.newestMs.get(key) ?? 0, parseTime(createdAt) ?? 0),
+        );
+      }
+      if (!page?.cursor) return survey;
+      query.set("cursor", page.cursor);
+    }
   }
 
   private async create(queue: string, missing: RestorableTask[]): Promise<void> {
@@ -181,23 +331,25 @@ export class QueuesRestorer {
       const isExternal = missing[0].external !== null;
       const end = missing.findIndex(({ external }) => (external !== null) !== isExternal);
       const batch = missing.splice(0, end < 0 ? missing.length : end);
-      await (isExternal ? this.createInTransactions(queue, batch) : this.createInBatch(batch));
+      await (isExternal
+        ? this.createInTransactions(queue, batch)
+        : this.createInBatch(queue, batch));
     }
   }
 
-  /** Looks for a task on the server, and warns if another one has its external id. */
+  /** Looks for a task on the server. */
   private async lookUp(
     queue: string,
-    { id, external }: RestorableTask,
+    { id, external, uniqueOrigin }: Pick<RestorableTask, "id" | "external" | "uniqueOrigin">,
   ): Promise<"known" | "conflicting" | "missing"> {
+    if (uniqueOrigin !== null && (await this.surveyOf(queue)).origins.has(uniqueOrigin))
+      return "known";
     if (external === null) return (await this.hasTask(id)) ? "known" : "missing";
     const path = `${queuePath(queue)}/read`;
     const body = JSON.stringify({ tasks: [{ externalId: external.id }] });
     const task = (await this.request<{ tasks: (Created | null)[] }>(path, { body }))?.tasks[0];
     if (!task) return "missing";
-    if (originOf(task) === external.origin) return "known";
-    this.warn(`another task of ${queue} has the external id ${external.id}`);
-    return "conflicting";
+    return originOf(task) === external.origin ? "known" : "conflicting";
   }
 
   private async createInTransactions(
@@ -209,24 +361,28 @@ export class QueuesRestorer {
     const response = await this.request<Results>(`${queuePath(queue)}/transactions`, { body });
     const results = response?.results ?? [];
     for (const [i, { code }] of results.entries()) {
-      if (code === undefined) this.counts.restored++;
+      const task = missing[i] as RestorableTask;
+      if (code === undefined) this.record(queue, task, "restored");
       if (code !== "idempotency_conflict") continue;
       // An earlier attempt of this request has created it, or a producer has just taken the id.
-      const outcome = await this.lookUp(queue, missing[i] as RestorableTask);
-      this.counts[outcome === "missing" ? "known" : outcome]++;
+      const outcome = await this.lookUp(queue, task);
+      this.record(queue, task, outcome === "missing" ? "known" : outcome);
     }
     const rejected = results.find(({ code }) => code && code !== "idempotency_conflict");
     if (rejected) throw this.rejection(rejected.error);
   }
 
-  private async createInBatch(missing: readonly RestorableTask[]): Promise<void> {
+  private async createInBatch(queue: string, missing: readonly RestorableTask[]): Promise<void> {
     const body = `{"tasks":[${missing.map(({ task }) => task).join()}]}`;
-    type Results = { results: readonly { task?: { duplicate?: boolean }; error?: string }[] };
+    type Result = { task?: { duplicate?: boolean }; code?: string; error?: string };
+    type Results = { results: readonly Result[] };
     const results = (await this.request<Results>("/v1/tasks/bulk", { body }))?.results ?? [];
-    for (const { task } of results) {
-      if (task) this.counts[task.duplicate === true ? "known" : "restored"]++;
+    for (const [i, { task, code }] of results.entries()) {
+      const sent = missing[i] as RestorableTask;
+      if (task) this.record(queue, sent, task.duplicate === true ? "known" : "restored");
+      else if (code === "idempotency_conflict") this.record(queue, sent, "held");
     }
-    const rejected = results.find(({ error }) => error !== undefined);
+    const rejected = results.find(({ code }) => code && code !== "idempotency_conflict");
     if (rejected) throw this.rejection(rejected.error);
   }
 
@@ -264,7 +420,7 @@ export class QueuesRestorer {
           response instanceof Error ? response.message : `HTTP status ${response.status}`;
         throw new ConfigError([`--to: ${url}: ${reason}`]);
       }
-      await new Promise<void>((resolve) => this.timers.after(retryMs, resolve));
+      await new Promise<void>((resolve) => this.effects.timers.after(retryMs, resolve));
     }
   }
 
@@ -342,8 +498,32 @@ async function* listInQueueOrder(
   }
 }
 
+function externalOf({ metadata, createdAtMs }: TaskRead): RestorableTask["external"] {
+  const { externalId: id, attributes = "{}" } = metadata === null ? {} : decodeMetadata(metadata);
+  if (id === undefined) return null;
+  const created = { createdAt: formatTime(createdAtMs), attributes: JSON.parse(attributes) };
+  return { id, origin: originOf(created) };
+}
+
+/** Returns the members of a create that makes a task unique for the rest of its time. */
+function uniqueMembersOf(task: TaskRead, { key, scope, windowMs }: UniqueRule, nowMs: number) {
+  const leftMs = Math.min(windowMs, task.createdAtMs + windowMs - nowMs);
+  return {
+    uniqueKey: Buffer.from(key, "latin1").toString(),
+    uniqueFor: scope,
+    onDuplicate: "reject",
+    ...(leftMs >= 1 && { uniqueSeconds: leftMs / 1000 }),
+    ...(task.runAtMs > nowMs && { delaySeconds: (task.runAtMs - nowMs) / 1000 }),
+  };
+}
+
 /** Returns the create request for a task, or null if it cannot be recreated over HTTP. */
-function restorableOf(task: TaskRead, id: string): RestorableTask | null {
+function restorableOf(
+  task: TaskRead,
+  idBytes: Buffer,
+  rule: UniqueRule | null,
+  { isOrdered, nowMs }: { readonly isOrdered: boolean; readonly nowMs: number },
+): RestorableTask | null {
   const {
     schedule: _,
     scheduledAt: __,
@@ -362,6 +542,11 @@ function restorableOf(task: TaskRead, id: string): RestorableTask | null {
   } catch {
     return null;
   }
+  const id = formatTaskId(idBytes);
+  const { fairnessKey } = fields;
+  // A unique task with a fairness key is older than its queue's order, which allows no new ones.
+  const unique = isOrdered && fairnessKey !== undefined ? null : rule;
+  const idempotencyKey = taskIdVersion(idBytes) === 8 ? restoredKeyPrefix + id : `restored:${id}`;
   const members = JSON.stringify({
     ...fields,
     // A dead-letter copy may have one tag more than a request allows.
@@ -369,20 +554,22 @@ function restorableOf(task: TaskRead, id: string): RestorableTask | null {
     priority: task.priority,
     maxAttempts: task.maxAttempts,
     ...(externalId === undefined
-      ? { queue: task.queue, idempotencyKey: `restored:${id}` }
+      ? {
+          queue: task.queue,
+          ...(unique ? uniqueMembersOf(task, unique, nowMs) : { idempotencyKey }),
+        }
       : { op: "create", externalId, rank: task.rank }),
-    ...(task.runAtMs > 0 && { runAt: formatTime(task.runAtMs) }),
+    ...(!unique && task.runAtMs > 0 && { runAt: formatTime(task.runAtMs) }),
   });
-  const created = {
-    createdAt: formatTime(task.createdAtMs),
-    attributes: JSON.parse(attributes ?? "{}"),
-  };
-  const external = externalId === undefined ? null : { id: externalId, origin: originOf(created) };
-  const kept = external
-    ? mergeAttributes(attributes, JSON.stringify({ restoredFrom: external.origin }))
+  const external = externalOf(task);
+  const uniqueOrigin =
+    unique && String(JSON.parse(attributes ?? "{}").restoredFrom ?? idBytes.toString("hex"));
+  const restoredFrom = external?.origin ?? uniqueOrigin;
+  const kept = restoredFrom
+    ? mergeAttributes(attributes, JSON.stringify({ restoredFrom }))
     : attributes;
   // Insert the texts verbatim: parsing them would round long numbers.
   const more = kept === undefined ? "" : `,"attributes":${kept}`;
   const body = `${members.slice(0, -1)}${more},"payload":${payload}}`;
-  return { id, fairnessKey: fields.fairnessKey, external, task: body };
+  return { id, createdAtMs: task.createdAtMs, fairnessKey, uniqueOrigin, external, task: body };
 }

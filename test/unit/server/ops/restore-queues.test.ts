@@ -1,0 +1,155 @@
+/** What `restore --to` adds to a server, from a backup or from a diverged replica. */
+import assert from "node:assert/strict";
+import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { type TestContext, test } from "node:test";
+import { createTimers } from "../../../../src/common/platform/system.ts";
+import { writeDivergence } from "../../../../src/engine/storage/divergence-file.ts";
+import { createNodeFiles } from "../../../../src/engine/storage/node-files.ts";
+import { rights } from "../../../../src/server/auth/rights.ts";
+import { DivergedDirectory } from "../../../../src/server/ops/backup/diverged-directory.ts";
+import { QueuesRestorer } from "../../../../src/server/ops/backup/restore-queues.ts";
+import { createTestServer } from "../../../../src/testing/index.ts";
+import { BatchNode, restrictedTo } from "../features/batches/node.ts";
+
+async function start(t: TestContext) {
+  const source = await BatchNode.start(1);
+  const server = await createTestServer({ startAt: source.loop.wallMs() + 60_000 });
+  const path = mkdtempSync(join(tmpdir(), "quorumq-diverged-"));
+  t.after(() => rmSync(path, { recursive: true }));
+  t.after(server.close);
+  const files = createNodeFiles();
+  const [shard] = source.shards;
+  assert.ok(shard);
+  const warnings: string[] = [];
+  const effects = { clock: source.loop, timers: createTimers() };
+  return {
+    source,
+    server,
+    warnings,
+    add: (payload: string, fields: object = {}) =>
+      source.ok("POST /tasks", { body: { queue: "q", payload, ...fields } }),
+    payloads: async () => (await server.enqueued("q")).map(({ payload }) => payload).sort(),
+    /** Makes the source a replica whose later writes are lost. */
+    async diverge(isExact = true) {
+      mkdirSync(`${path}/shard-0`);
+      writeDivergence(files, `${path}/shard-0`, { lostAfterMs: shard.state.wallMs, isExact });
+      await source.loop.finish(new Promise<void>((resolve) => source.loop.after(10, resolve)));
+    },
+    async restore(queues = ["q"], more: { createdAfterMs?: number } = {}) {
+      const tenant = [...shard.queues()][0]?.tenant.name ?? "";
+      const target = { url: server.url, token: "", tenant, queues: new Set(queues), ...more };
+      const diverged = DivergedDirectory.open(files, path, [0]);
+      const restorer = new QueuesRestorer(target, effects, (text) => warnings.push(text), diverged);
+      const query: typeof shard.reads.query = (...args) =>
+        source.loop.finish(shard.reads.query(...args));
+      await restorer.restoreShard(Object.create(shard, { reads: { value: { query } } }));
+      const report = diverged?.describe().join("\n") ?? "";
+      return { ...restorer.counts, isNeeded: diverged?.isNeeded, report };
+    },
+  };
+}
+
+test("a diverged replica gives back only the tasks that the cluster has never had", async (t) => {
+  const { add, diverge, restore, payloads } = await start(t);
+  await add("finished since");
+  await diverge();
+  await add("lost");
+  const { restored, earlier, isNeeded, report } = await restore();
+  assert.deepEqual([restored, earlier, isNeeded], [1, 1, false]);
+  assert.match(report, /can be deleted/u);
+  assert.deepEqual(await payloads(), ["lost"]);
+  await restore(["q"], { createdAfterMs: 0 });
+  assert.deepEqual(await payloads(), ["finished since", "lost"]);
+});
+
+test("a task is not restored again after the server has forgotten it", async (t) => {
+  const { add, diverge, restore, payloads, server } = await start(t);
+  await diverge();
+  await add("lost");
+  await restore();
+  await server.client.queues.purge("q", { states: ["ready"] });
+  assert.equal((await restore()).isNeeded, false);
+  assert.deepEqual(await payloads(), []);
+});
+
+test("earlier tasks keep a directory needed if the histories may have parted before them", async (t) => {
+  const { add, diverge, restore } = await start(t);
+  await add("perhaps lost");
+  await diverge(false);
+  const { restored, isNeeded } = await restore();
+  assert.deepEqual([restored, isNeeded], [0, true]);
+});
+
+test("failed tasks, schedules and other queues keep a directory needed", async (t) => {
+  const { add, diverge, restore, source } = await start(t);
+  await diverge();
+  await add("failed");
+  const { id, leaseToken } = await source.ok("POST /tasks/claim", { body: { queues: ["q"] } });
+  const body = { state: "failed", error: "broken", leaseToken };
+  await source.ok("POST /tasks/:id/result", { params: { id: String(id) }, body });
+  await add("other", { queue: "other" });
+  const schedule = { queue: "s", payload: 1, cron: "0 6 * * *" };
+  await source.ok("PUT /schedules/:name", { params: { name: "nightly" }, body: schedule });
+  const { isNeeded, report } = await restore();
+  assert.equal(isNeeded, true);
+  assert.doesNotMatch(report, /can be deleted/u);
+  assert.match(report, new RegExp(`queue q .*failed tasks: 1 \\(${id}\\)`, "u"));
+  assert.match(report, /queue other .*not named.*unfinished tasks: 1/u);
+  assert.match(report, /schedules .*: 1 \(nightly\)/u);
+  await restore(["other"]);
+  assert.doesNotMatch((await restore([])).report, /queue other/u);
+});
+
+test("a restored task keeps its idempotency key", async (t) => {
+  const { source, restore, payloads, server } = await start(t);
+  // An id depends on the tenant, which must be that of the server.
+  const owner = { ...restrictedTo("q"), tenant: "default" };
+  const keys = [{ idempotencyKey: "a" }, { idempotencyKey: "b", fairnessKey: "k" }];
+  for (const key of keys)
+    await source.ok(
+      "POST /tasks",
+      { body: { queue: "q", payload: key.idempotencyKey, ...key } },
+      owner,
+    );
+  assert.equal((await restore()).restored, 2);
+  for (const key of keys) await server.client.tasks.enqueue("q", key.idempotencyKey, key);
+  assert.deepEqual(await payloads(), ["a", "b"]);
+});
+
+test("only an operator may name a task's id in an idempotency key", () => {
+  const as = (own: string) => ({ ...restrictedTo("q"), hasRole: (role: string) => role === own });
+  const allowed = ["admin", "operator"].map((role) =>
+    rights.idempotencyKey.allows(as(role), "$restored/x"),
+  );
+  assert.deepEqual(allowed, [false, true]);
+});
+
+test("a restored task keeps its unique key, unless another task holds it", async (t) => {
+  const { add, restore, payloads, server, warnings } = await start(t);
+  await add("free", { uniqueKey: "ä", uniqueSeconds: 600, delaySeconds: 60 });
+  await add("old", { uniqueKey: "taken" });
+  await server.client.tasks.enqueue("q", "holder", { uniqueKey: "taken" });
+  const { restored, held } = await restore();
+  assert.deepEqual([restored, held], [1, 1]);
+  assert.match(warnings.join(), /another task holds its key/u);
+  await server.client.tasks.enqueue("q", "resent", { uniqueKey: "ä" });
+  const free = (await server.enqueued("q")).find(({ payload }) => payload === "free");
+  assert.equal(free?.state, "delayed");
+  await server.client.tasks.cancel(free.id);
+  assert.equal((await restore()).known, 1);
+  assert.deepEqual(await payloads(), ["free", "holder"]);
+});
+
+test("an ordered key whose later tasks are ahead is reported once", async (t) => {
+  const { add, restore, source, server, warnings } = await start(t);
+  await source.ok("PUT /queues/:queue", { params: { queue: "q" }, body: { ordered: true } });
+  for (const fairnessKey of ["a", "a", "b"]) await add("early", { fairnessKey });
+  const headers = { "content-type": "application/json" };
+  await fetch(`${server.url}/v1/queues/q`, { method: "PUT", headers, body: '{"ordered":true}' });
+  await server.client.tasks.enqueue("q", "late", { fairnessKey: "a" });
+  await restore();
+  assert.equal(warnings.length, 1);
+  assert.match(warnings.join(), /^key a of q is out of order/u);
+});
