@@ -103,13 +103,13 @@ test("a key of a single-shard queue keeps its order, with and without external i
   assert.deepEqual(await drain(queue, 20), { a: range(20) });
 });
 
-test("a task that is delayed, and older than the order, does not hold back its key", async () => {
+test("a task that is delayed, and older than the order, keeps the first position of its key", async () => {
   const queue = "late";
-  await call("/tasks", { queue, fairnessKey: "a", payload: -1, delaySeconds: 3600 });
+  await call("/tasks", { queue, fairnessKey: "a", payload: -1, delaySeconds: 5 });
   await quorumq("queue", "set", queue, "--ordered", "--url", server.url);
   for (const payload of range(2)) await call("/tasks", { queue, fairnessKey: "a", payload });
   await purgeAndRestore(queue, 3);
-  assert.deepEqual(await drain(queue, 2), { a: [0, 1] });
+  assert.deepEqual(await drain(queue, 3), { a: [-1, 0, 1] });
 });
 
 test("a task that the server rejects is not overtaken by the later ones of its key", async () => {
