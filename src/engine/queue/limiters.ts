@@ -63,6 +63,11 @@ export interface Limiters {
   tasksStarted(block: TaskBlock, key: string, count: number, offset: number): void;
   /** Replaces the cost that a leased task was charged. A resumed task gets no refund. */
   correctCost(block: TaskBlock, offset: number, cost: number): void;
+  /**
+   * Lets a queue's own rate limit, if it has one, admit no start for this long, in place of any earlier delay.
+   * @param resetsStarts - whether the starts so far no longer count
+   */
+  throttle(queue: Queue, delayMs: number, resetsStarts: boolean): void;
   /** Reports the outcome of a lease to the circuit breakers. */
   leaseEnded(queue: Queue, key: string, leaseToken: number, outcome: LeaseOutcome): void;
   /** Applies the limits, key weights and breaker rule in the queue's settings. */

@@ -23,6 +23,10 @@ const bucketsPerWindow = 100;
 /** Keeps expiry times within what a row can store. */
 const untilMsMax = 2 ** 48;
 
+/** The permits that stand for a block. Half as many are still more than a window can otherwise hold. */
+const blockPermits = 2 ** 48;
+const isBlock = (count: number) => count > blockPermits / 2;
+
 /** Returns when permits that are used now become free, rounded up to a bucket. */
 export function windowEnd(nowMs: number, windowMs: number): number {
   const step = Math.max(1, Math.floor(windowMs / bucketsPerWindow));
@@ -130,21 +134,40 @@ export class SlidingWindow {
    */
   retime(before: Rate, after: Rate, nowMs: number): void {
     if (before.permits === after.permits && before.windowMs === after.windowMs) return;
-    const [times, counts] = [this.times.splice(0), this.counts.splice(0)];
-    this.total = 0;
-    this.expired = [];
+    const [times, counts] = [[...this.times], [...this.counts]];
+    this.clear();
     if (Math.max(before.permits, after.permits) === Number.POSITIVE_INFINITY) return;
     const lastMs = windowEnd(nowMs, before.windowMs);
     for (const [i, atMs] of times.entries()) {
       const count = counts[i] as number;
       let until = windowEnd(Math.min(nowMs, atMs - before.windowMs), after.windowMs);
-      if (atMs > lastMs) {
+      if (isBlock(count)) until = atMs;
+      else if (atMs > lastMs) {
         // Cost that was charged to later periods is paid off at the new rate.
         const windows = ((atMs - lastMs) / before.windowMs) * (before.permits / after.permits);
         until = windowEnd(nowMs, Math.ceil((1 + windows) * after.windowMs));
       }
       if (until > nowMs) this.add(Math.min(until, untilMsMax), count);
     }
+  }
+
+  clear(): void {
+    this.times.length = 0;
+    this.counts.length = 0;
+    this.total = 0;
+    this.expired = [];
+  }
+
+  /** Uses up all permits until a time, whatever the rate is or becomes. 0 only ends an earlier block. */
+  blockUntil(untilMs: number): void {
+    const at = this.counts.findIndex(isBlock);
+    if (at >= 0) {
+      const [count = 0] = this.counts.splice(at, 1);
+      const [atMs = 0] = this.times.splice(at, 1);
+      this.total -= count;
+      if (count > blockPermits) this.add(atMs, count - blockPermits);
+    }
+    if (untilMs > 0) this.add(untilMs, blockPermits);
   }
 
   private add(until: number, count: number): void {

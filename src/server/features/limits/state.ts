@@ -281,6 +281,14 @@ export class ShardLimiters implements Limiters, ActiveState {
     }
   }
 
+  throttle({ tenant, name }: Queue, delayMs: number, resetsStarts: boolean): void {
+    const pool = this.limits.get(limitKey(tenant.name, queueLimitPrefix + name))?.all;
+    if (pool?.rule.rate === undefined) return;
+    if (resetsStarts) pool.window.clear();
+    pool.window.blockUntil(delayMs === 0 ? 0 : this.host.counters.timeMs + delayMs);
+    this.markPool(pool);
+  }
+
   leaseEnded(queue: Queue, key: string, leaseToken: number, attempt: LeaseOutcome): void {
     const limiter = this.byQueue.get(queue);
     if (limiter && limiter.breakerRule !== null)

@@ -31,6 +31,7 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import { logKey } from "../../../engine/queue/state/task-history.ts";
 import { fairnessKeysIn } from "../../../engine/queue/state/task-record.ts";
 import { transactionConstants } from "./constants.ts";
+import { dueRepeatsState } from "./due-repeats.ts";
 import type {
   LoggedCondition,
   LoggedCreate,
@@ -115,6 +116,10 @@ export const notAnInteger = rejection(
   "precondition_failed",
   "the value and the sum must be decimal integers within ±(2^53 - 1)",
   "key",
+);
+const tooManyDueRepeats = rejection(
+  "overloaded",
+  `${transactionConstants.dueRepeatsPerTenant} repeats of the tenant cannot create their next task: see the health warning blocked_schedule`,
 );
 export const tooManyValues = rejection(
   "overloaded",
@@ -247,10 +252,11 @@ export class TransactionCheck {
       case "increment":
         return this.checkValue(operation);
       case "defer":
-        return this.checkAccepts(operation.task) ?? this.checkValue(operation);
+        return this.checkDefer(operation);
       case "publish":
         return this.queue.settings?.eventLogSize ? null : noEventLog;
       case "trimEvents":
+      case "throttle":
         return null;
       default: {
         const task = this.findTask(operation);
@@ -259,6 +265,14 @@ export class TransactionCheck {
         return rejected && withState(rejected, state);
       }
     }
+  }
+
+  private checkDefer(operation: LoggedDefer): Rejection | null {
+    const { counts } = this.state.moduleState(dueRepeatsState);
+    const isFull = counts.of(this.queue.tenant.name) >= transactionConstants.dueRepeatsPerTenant;
+    if (isFull && operation.repeat !== null && this.readValue(operation.key) === null)
+      return tooManyDueRepeats;
+    return this.checkAccepts(operation.task) ?? this.checkValue(operation);
   }
 
   private checkValue(operation: ValueOperation | LoggedDefer): Rejection | null {

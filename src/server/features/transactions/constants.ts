@@ -38,6 +38,11 @@ export const transactionConstants = {
   sweepBytes: 4 * MiB,
   /** The repeats that one command continues: a few ms. */
   repeatMoves: 128,
+  /**
+   * The repeats that may wait in a shard's memory for their next task before their tenant can add no more:
+   * a few MB. Each of its other repeats has a pending task, which counts toward its quota.
+   */
+  dueRepeatsPerTenant: 10_000,
   /** Values per queue. They are on disk; the bound only stops a runaway client. */
   valuesPerQueue: 10_000_000,
 } as const;

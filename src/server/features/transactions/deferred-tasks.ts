@@ -5,26 +5,32 @@
  * - A value `repeat:<name>` is a *repeat*. It has one pending task at a time, with the external id
  *   `repeat:<name>:<time>`, and is *due* from the start of that task until it has the next (repeats.ts).
  *
- * The tasks, the repeats' index by time and their count are values with reserved keys. Only the due
- * repeats are in memory.
+ * The tasks, the repeats' index by time and their count are values with reserved keys.
  */
-import { decodeWith, encodeRow, field } from "../../../common/base/codec.ts";
+import { decodeWith, encodeRow } from "../../../common/base/codec.ts";
 import { externalIdIn } from "../../../common/base/task/metadata.ts";
 import { create } from "../../../engine/queue/commands/create.ts";
 import { storeOutcome } from "../../../engine/queue/commands/settle.ts";
+import type { PutRow } from "../../../engine/queue/module.ts";
 import type { TaskBlock } from "../../../engine/queue/state/block.ts";
-import { u32String } from "../../../engine/queue/state/keys.ts";
+import { readU32 } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { RecordCursor } from "../../../engine/queue/state/task-record.ts";
 import { finalStateOf, integerOf } from "./check.ts";
+import { putDueRepeat, unmarkRepeat } from "./due-repeats.ts";
 import { type DeferredTask, deferredTaskCodec, type LoggedCreate } from "./operations.ts";
-import { deleteValue, putValue, readValue } from "./values.ts";
+import {
+  decodeStoredValue,
+  deleteValue,
+  putValue,
+  readValue,
+  storedValueKey,
+  valueRowPrefix,
+} from "./values.ts";
 
 export const repeatKeyPrefix = "repeat:";
 export const nextKeyPrefix = "next:";
-/** The prefix of the rows of due repeats. */
-export const dueRepeatPrefix = ";";
 
 /** No session has a control character in its name, which is also a reserved key. */
 export const repeatIndexPrefix = "\0i";
@@ -35,39 +41,22 @@ const indexKeyOf = (key: string, atMs: number) => ({
   reserved: repeatIndexPrefix + `${atMs}`.padStart(repeatTimeDigits, "0") + key,
 });
 
-export interface DueRepeat {
-  readonly queueId: number;
-  readonly key: string;
-  /** The wall time after which its next task is. */
-  readonly afterMs: number;
+export function mayHaveDeferredTask(key: string): boolean {
+  return key.startsWith(repeatKeyPrefix) || key.startsWith(nextKeyPrefix);
 }
 
-class DueRepeats {
-  /** By the key of their row. */
-  readonly all = new Map<string, DueRepeat>();
-  /** Those whose task is not admitted, until the queue time `retryMs`. Only the leader has any. */
-  readonly blocked = new Set<DueRepeat>();
-  retryMs = 0;
-}
-
-export const dueRepeatsState = {
-  memory: { boundedBy: "one key per repeat, until the leader's next command" },
-  create: () => new DueRepeats(),
-};
-
-export function dueRepeatRowKey(queueId: number, key: string): string {
-  return dueRepeatPrefix + u32String(queueId) + key;
-}
-
-export function markRepeatDue(state: State, repeat: DueRepeat): void {
-  const rowKey = dueRepeatRowKey(repeat.queueId, repeat.key);
-  state.moduleState(dueRepeatsState).all.set(rowKey, repeat);
-  state.overlay.replace(rowKey, encodeRow(field.u48, repeat.afterMs));
-}
-
-export function unmarkRepeat(state: State, queueId: number, key: string): void {
-  const rowKey = dueRepeatRowKey(queueId, key);
-  if (state.moduleState(dueRepeatsState).all.delete(rowKey)) state.overlay.remove(rowKey);
+/**
+ * Makes a repeat due in a store that `recover` rebuilds, because its pending task may be lost. It ignores
+ * the rows of other values.
+ * @throws DecodeError
+ */
+export function recoverDeferredTask(rowKey: string, row: Buffer, put: PutRow): void {
+  const queueId = readU32(rowKey, 1);
+  const prefix = valueRowPrefix(queueId) + storedValueKey(taskKeyOf(""));
+  if (!rowKey.startsWith(prefix)) return;
+  const { repeat } = decodeWith(deferredTaskCodec, decodeStoredValue(row).value);
+  const key = rowKey.slice(prefix.length);
+  if (repeat !== null) putDueRepeat({ queueId, key, tenant: "", afterMs: repeat.atMs }, put);
 }
 
 /** Returns the task that is stored beside a value, with a revision of its own; null if there is none. */
@@ -86,7 +75,7 @@ export function storeDeferredTask(state: State, queue: Queue, key: string, task:
 
 /** Deletes the task that is stored beside a value, if there is one. */
 export function dropDeferredTask(state: State, queue: Queue, key: string): void {
-  if (!key.startsWith(repeatKeyPrefix) && !key.startsWith(nextKeyPrefix)) return;
+  if (!mayHaveDeferredTask(key)) return;
   const stored = readDeferredTask(state, queue, key);
   if (stored === null) return;
   deleteValue(state, queue, taskKeyOf(key));

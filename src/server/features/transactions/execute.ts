@@ -18,7 +18,7 @@ import {
 import { integerOf } from "./check.ts";
 import { createTask, dropDeferredTask, storeDeferredTask } from "./deferred-tasks.ts";
 import { logEvent, trimEvents } from "./event-log.ts";
-import { passOnHeldValue } from "./held-values.ts";
+import { passOnEndedValues, passOnHeldValue } from "./held-values.ts";
 import type {
   LoggedCreate,
   LoggedDefer,
@@ -29,7 +29,7 @@ import type {
   TaskOperation,
   ValueOperation,
 } from "./operations.ts";
-import { resumeIfEnded } from "./repeats.ts";
+import { resumeUnlessPending } from "./repeats.ts";
 import { setRank } from "./section-module.ts";
 import { keepAtMost } from "./trim-commands.ts";
 import { deleteValue, putValue, readValue } from "./values.ts";
@@ -50,6 +50,8 @@ export class TransactionExecutor {
   /** Retention by count waits for the end of a transaction, whose other operations need the tasks. */
   private readonly retained: (readonly [block: TaskBlock, offset: number, count: number])[] = [];
 
+  private isLastOperation = false;
+
   constructor(state: State, queue: Queue) {
     this.state = state;
     this.queue = queue;
@@ -59,11 +61,13 @@ export class TransactionExecutor {
   run(all: readonly LoggedOperation[]): object[] | null {
     let outputs: object[] | null = null;
     for (let i = 0; i < all.length; i++) {
+      this.isLastOperation = i === all.length - 1;
       const output = this.execute(all[i] as LoggedOperation);
       if (output === null) continue;
       outputs ??= new Array<object>(all.length).fill({});
       outputs[i] = output;
     }
+    passOnEndedValues(this.state);
     if (this.retained.length === 0) return outputs;
     for (const [block, offset, count] of this.retained.splice(0)) {
       keepAtMost(this.state, block, offset, count);
@@ -88,6 +92,9 @@ export class TransactionExecutor {
         return {
           cursor: logEvent(state, queue, { operation: "publish", data: operation.data }) ?? "",
         };
+      case "throttle":
+        state.limiters.throttle(queue, operation.delayMs, operation.resetsStarts);
+        return null;
       case "trimEvents":
         return { count: trimEvents(state, queue, operation.keep) };
       default: {
@@ -143,14 +150,16 @@ export class TransactionExecutor {
   private defer({ key, value, task, repeat }: LoggedDefer): Output {
     const { state, queue } = this;
     storeDeferredTask(state, queue, key, { task, repeat });
-    if (repeat !== null) resumeIfEnded(state, queue, key, task, repeat);
+    resumeUnlessPending(state, queue, key, { task, repeat });
     return { revision: putValue(state, queue, key, value) };
   }
 
   private settle(operation: LoggedSettle, block: TaskBlock): void {
     const { op, offset, keepCount } = operation;
-    // The task that follows exists by the time that this one is seen to finish.
-    if (op === settleOps.complete || op === settleOps.fail) passOnHeldValue(this.state, block);
+    // The task that follows is created before this one is seen to finish. That must wait if there are
+    // further operations, which were checked without it.
+    if (this.isLastOperation && (op === settleOps.complete || op === settleOps.fail))
+      passOnHeldValue(this.state, block, offset);
     settleTask(this.state, block, offset, operation.group, {
       front: operation.front,
       eventData: operation.eventData ?? undefined,

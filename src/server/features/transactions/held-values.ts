@@ -3,6 +3,7 @@
  * released, and passes to the task that was deferred until then (deferred-tasks.ts).
  */
 import { internalItems, itemIn } from "../../../common/base/task/metadata.ts";
+import { hasAttachment } from "../../../engine/queue/attachments.ts";
 import type { FollowUp, QueueModule } from "../../../engine/queue/module.ts";
 import type { TaskObserver } from "../../../engine/queue/observer.ts";
 import { isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
@@ -57,10 +58,22 @@ function passOn(state: State, queue: Queue, hold: Hold): void {
   createTask(state, queue, task);
 }
 
-/** Releases the value of a task that is about to finish, and creates the task that follows it. */
-export function passOnHeldValue(state: State, block: TaskBlock): void {
+/** Releases the value of a task that is about to be settled for good, and creates the task that follows it. */
+export function passOnHeldValue(state: State, block: TaskBlock, offset: number): void {
   const hold = holdIn(block.rules?.bytes);
-  if (hold !== null) passOn(state, block.queue, hold);
+  // A task with steps may need a cleanup first.
+  if (hold !== null && !hasAttachment(block, offset)) passOn(state, block.queue, hold);
+}
+
+/** The same for the tasks that have finished since the last call. */
+export function passOnEndedValues(state: State): void {
+  if (!state.pendingFollowUps.has(followUpKey)) return;
+  state.pendingFollowUps.delete(followUpKey);
+  passOnAll(state);
+}
+
+function passOnAll(state: State): void {
+  for (const [queue, hold] of state.moduleState(ended).splice(0)) passOn(state, queue, hold);
 }
 
 function createObserver(state: State): TaskObserver {
@@ -83,13 +96,7 @@ function createObserver(state: State): TaskObserver {
   };
 }
 
-const followUp: FollowUp = {
-  prefix: followUpKey,
-  prefetch: () => null,
-  apply(state) {
-    for (const [queue, hold] of state.moduleState(ended).splice(0)) passOn(state, queue, hold);
-  },
-};
+const followUp: FollowUp = { prefix: followUpKey, prefetch: () => null, apply: passOnAll };
 
 export const heldValuesModule = {
   commands: [],

@@ -5,6 +5,7 @@ import { eventLogModule } from "./event-commands.ts";
 import { claimableQuery, eventLogQuery } from "./event-queries.ts";
 import { eventLogRoutes } from "./event-routes.ts";
 import { grantQuery } from "./grant-queries.ts";
+import { findBlockedRepeats } from "./health.ts";
 import { heldValuesModule } from "./held-values.ts";
 import { isClosedQuery, isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
 import { repeatPageQuery } from "./repeat-queries.ts";
@@ -45,6 +46,10 @@ export const transactionsFeature: Feature<TransactionService> = {
     grantQuery,
   ],
   checkQueueSettings: checkSingleShard,
+  async checkHealth({ shards }) {
+    const led = shards.routes.replicas().filter(({ leads }) => leads);
+    return led.flatMap(({ state }) => findBlockedRepeats(state));
+  },
   createService: (context) => new TransactionService(context),
   routes: [...sectionRoutes, ...transactionRoutes, ...eventLogRoutes],
 };

@@ -119,7 +119,7 @@ export interface Repeat {
 
 /** A task that the server creates later (deferred-tasks.ts). */
 export interface DeferredTask {
-  /** For a repeat, its address is that of the task which was pending when it was stored. */
+  /** For a repeat, its address is that of the pending task. */
   readonly task: LoggedCreate;
   readonly repeat: Repeat | null;
 }
@@ -136,7 +136,8 @@ export type LoggedOperation =
   | TaskOperation
   | ValueOperation
   | { readonly kind: "publish"; readonly data: Buffer }
-  | { readonly kind: "trimEvents"; readonly keep: number };
+  | { readonly kind: "trimEvents"; readonly keep: number }
+  | { readonly kind: "throttle"; readonly delayMs: number; readonly resetsStarts: boolean };
 
 export interface LoggedTransaction {
   /**
@@ -262,6 +263,7 @@ const operationCodec = unionOf<LoggedOperation>({
   publish: { data: sized },
   trimEvents: { keep: varint },
   defer: { key: utf8, value: sized, ...deferredFields },
+  throttle: { delayMs: varint, resetsStarts: bool },
 });
 
 export const transactionCodec = recordOf<LoggedTransaction>({

@@ -3,7 +3,7 @@
  * or removed. The leader then computes the next time, and logs the command that creates the next task.
  */
 import { ByteWriter } from "../../../common/base/bytes.ts";
-import { decodeWith, field, listOf, recordOf, structCodec } from "../../../common/base/codec.ts";
+import { field, listOf, recordOf, structCodec } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { finishSlices } from "../../../common/base/fair-scheduler.ts";
@@ -27,11 +27,9 @@ import {
   type LeaderJob,
   type LeaderTime,
   type QueueModule,
-  recoverIfValid,
 } from "../../../engine/queue/module.ts";
 import type { TaskMove, TaskObserver } from "../../../engine/queue/observer.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
-import { readU32 } from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../../../engine/queue/state/task-record.ts";
@@ -39,36 +37,48 @@ import { findQueueTask } from "./check.ts";
 import { transactionConstants } from "./constants.ts";
 import {
   createTask,
-  type DueRepeat,
-  dueRepeatPrefix,
-  dueRepeatsState,
-  markRepeatDue,
   readDeferredTask,
   repeatKeyPrefix,
   storeDeferredTask,
-  unmarkRepeat,
 } from "./deferred-tasks.ts";
-import type { LoggedCreate, Repeat } from "./operations.ts";
+import {
+  type DueRepeat,
+  dueRepeatRows,
+  dueRepeatsState,
+  markRepeatDue,
+  unmarkRepeat,
+} from "./due-repeats.ts";
+import type { DeferredTask, LoggedCreate, Repeat } from "./operations.ts";
 import { putValue, readValue } from "./values.ts";
 
 /** Returns the id of a task with an external id, before it is moved to its queue's shard. */
 type ExternalTaskId = (tenant: string, queue: string, externalId: string) => Buffer;
 
-function mayContinue({ everyMs, cron, added, maxAdded }: Repeat): boolean {
-  return (everyMs > 0 || cron !== "") && added < (maxAdded ?? Number.POSITIVE_INFINITY);
+/** One that only its workers can continue becomes due too, and is then reported as blocked. */
+function mayContinue({ everyMs, cron, workerPrefix, added, maxAdded }: Repeat): boolean {
+  const hasTimes = everyMs > 0 || cron !== "" || workerPrefix !== "";
+  return hasTimes && added < (maxAdded ?? Number.POSITIVE_INFINITY);
 }
 
-/** Makes a repeat that was just stored due, unless it has a task that is yet to finish. */
-export function resumeIfEnded(
-  state: State,
-  queue: Queue,
-  key: string,
-  task: LoggedCreate,
-  repeat: Repeat,
-): void {
+function isLeftToWorker({ workerPrefix }: Repeat, block: TaskBlock, offset: number): boolean {
+  return workerPrefix !== "" && block.workerOf(offset).startsWith(workerPrefix);
+}
+
+/** Returns whether a repeat's task has started or ended, and no worker is about to add the next one. */
+function needsTask(state: State, queue: Queue, { task, repeat }: DeferredTask): boolean {
+  if (repeat === null || !mayContinue(repeat)) return false;
   const { block, offset } = findQueueTask(state, queue, task);
-  if (!mayContinue(repeat) || (block && !isFinished(block.get(col.STATE, offset)))) return;
-  markRepeatDue(state, { queueId: queue.id, key, afterMs: repeat.atMs });
+  if (block === null) return true;
+  const current = block.get(col.STATE, offset);
+  if (current === taskState.leased) return !isLeftToWorker(repeat, block, offset);
+  return isFinished(current) || block.hasStarted(offset);
+}
+
+/** Makes a repeat that was just stored due, unless its task is pending. */
+export function resumeUnlessPending(state: State, queue: Queue, key: string, stored: DeferredTask) {
+  if (stored.repeat === null || !needsTask(state, queue, stored)) return;
+  const { id: queueId, tenant } = queue;
+  markRepeatDue(state, { queueId, key, tenant: tenant.name, afterMs: stored.repeat.atMs });
 }
 
 /** Whether a task is claimed, or ends without a settle. A settle follows a claim, which has counted. */
@@ -84,14 +94,13 @@ function observeMove(state: State, block: TaskBlock, offset: number, move: TaskM
   const key = externalId.slice(0, externalId.lastIndexOf(":"));
   const repeat = readDeferredTask(state, block.queue, key)?.repeat;
   if (!repeat || externalId !== `${key}:${repeat.atMs}` || !mayContinue(repeat)) return;
-  const { atMs, workerPrefix } = repeat;
-  const isClaim = move.to === taskState.leased;
-  if (isClaim && workerPrefix !== "" && block.workerOf(offset).startsWith(workerPrefix)) return;
+  if (move.to === taskState.leased && isLeftToWorker(repeat, block, offset)) return;
+  const { atMs } = repeat;
   // Times that passed while the task waited for a worker are skipped. Those of an outage are not.
   const waitedMs =
     move.from === taskState.ready ? state.counters.timeMs - block.get(col.UPDATED, offset) : 0;
   const afterMs = Math.floor(Math.max(atMs, Math.min(atMs + waitedMs, state.wallMs)));
-  markRepeatDue(state, { queueId: block.queue.id, key, afterMs });
+  markRepeatDue(state, { queueId: block.queue.id, key, tenant: block.queue.tenant.name, afterMs });
 }
 
 function createObserver(state: State): TaskObserver {
@@ -105,7 +114,7 @@ function createObserver(state: State): TaskObserver {
 interface RepeatMove {
   readonly queueId: number;
   readonly key: string;
-  /** That of the stored task. The move is ignored if the repeat has changed since. */
+  /** That of the stored task, or 0 if it needed no task. The move is ignored if the repeat has changed since. */
   readonly revision: number;
   /** The time of the next task, and its id; 0 and "" if there is none. */
   readonly atMs: number;
@@ -139,18 +148,20 @@ const moveRepeats: CommandType<MoveRepeatsCommand, DoneResult> = {
 function applyMove(state: State, { queueId, key, revision, atMs, blockKey }: RepeatMove): void {
   const queue = state.queues.get(queueId);
   const stored = queue && readDeferredTask(state, queue, key);
-  if (stored && stored.revision !== revision) return;
+  const isNeeded = !!stored && needsTask(state, queue, stored);
+  if (isNeeded && stored.revision !== revision) return;
   unmarkRepeat(state, queueId, key);
-  if (!queue || !stored?.repeat || atMs === 0) return;
-  const isTaken = findQueueTask(state, queue, { blockKey, offset: 0 }).block !== null;
+  if (!isNeeded || stored.repeat === null || atMs === 0) return;
+  const task = { ...stored.task, blockKey };
+  const isTaken = findQueueTask(state, queue, task).block !== null;
   const added = stored.repeat.added + (isTaken ? 0 : 1);
-  const repeat = { ...stored.repeat, atMs, added };
-  storeDeferredTask(state, queue, key, { task: stored.task, repeat });
+  const next = { task, repeat: { ...stored.repeat, atMs, added } };
+  storeDeferredTask(state, queue, key, next);
   const progress = JSON.stringify({ atMs, added });
   const text = mergeAttributes(readValue(state, queue, key)?.value.toString(), progress);
   putValue(state, queue, key, Buffer.from(text ?? progress));
-  if (isTaken) markRepeatDue(state, { queueId, key, afterMs: atMs });
-  else createTask(state, queue, { ...taskAt(stored.task, key, atMs, progress), blockKey });
+  if (isTaken) resumeUnlessPending(state, queue, key, next);
+  else createTask(state, queue, taskAt(task, key, atMs, progress));
 }
 
 /** Returns the stored task with the external id, the due time and the attribute of one repetition. */
@@ -167,23 +178,22 @@ function taskAt(task: LoggedCreate, key: string, atMs: number, progress: string)
   return { ...task, record: out.finish(), rules: rulesIn(metadata) };
 }
 
-/** Returns the time of a repeat's next task; 0 if there is none, and null if this node cannot tell. */
+/** Returns the time of a repeat's next task, 0 if there is none, or why this node cannot tell. */
 function nextTimeOf(repeat: Repeat, due: DueRepeat, { wallMs, calendar }: LeaderTime) {
-  const { atMs, everyMs, cron, endAtMs } = repeat;
+  const { atMs, everyMs, cron, endAtMs, workerPrefix } = repeat;
   // As for a schedule, times that are this late count as missed.
   const afterMs = wallMs - due.afterMs > constants.scheduleLateMs ? wallMs : due.afterMs;
-  const isInRange = (timeMs: number) =>
-    timeMs <= (endAtMs ?? timeMs) && timeMs <= wallMs + constants.delaySecondsMax * 1000;
+  const lastMs = wallMs + constants.delaySecondsMax * 1000;
+  const ifInRange = (timeMs: number) =>
+    timeMs <= Math.min(endAtMs ?? lastMs, lastMs) ? timeMs : 0;
+  if (ifInRange(afterMs + 1) === 0) return 0;
+  if (everyMs > 0) return ifInRange(atMs + (Math.floor((afterMs - atMs) / everyMs) + 1) * everyMs);
+  if (cron === "" || !calendar)
+    return `only workers whose id starts with ${workerPrefix} compute its times, and none of them took its last task: store it again, with a cron expression or an interval if other workers run it`;
   try {
-    const nextMs =
-      everyMs > 0
-        ? atMs + (Math.floor((afterMs - atMs) / everyMs) + 1) * everyMs
-        : calendar && finishSlices(calendar.next(cron, afterMs));
-    if (nextMs === undefined) return null;
-    return isInRange(nextMs) ? nextMs : 0;
+    return ifInRange(finishSlices(calendar.next(cron, afterMs)));
   } catch (error) {
-    // The node's rules lack the time zone.
-    if (error instanceof QueueError) return null;
+    if (error instanceof QueueError) return `${error.message}: update the leader's time zones`;
     throw error;
   }
 }
@@ -207,10 +217,14 @@ class RepeatJob implements LeaderJob<MoveRepeatsCommand> {
     let examined = 0;
     for (const due of all.values()) {
       if (blocked.has(due)) continue;
-      if (this.plan(state, due, now, "check") !== null) return 0;
+      const planned = this.plan(state, due, now, "check");
+      if (typeof planned !== "string") return 0;
       if (blocked.size === 0) repeats.retryMs = now.queueMs + constants.admissionRetryMs;
-      blocked.add(due);
-      if (++examined === transactionConstants.repeatMoves) return 1;
+      blocked.set(due, planned);
+      if (++examined < transactionConstants.repeatMoves) continue;
+      // A pass ends before the next begins, or the last of many repeats would never be examined.
+      repeats.retryMs = now.queueMs + constants.admissionRetryMs;
+      return 1;
     }
     return blocked.size > 0 ? repeats.retryMs - now.queueMs : Number.POSITIVE_INFINITY;
   }
@@ -224,53 +238,46 @@ class RepeatJob implements LeaderJob<MoveRepeatsCommand> {
     for (const due of all.values()) {
       if (blocked.has(due)) continue;
       const planned = this.plan(state, due, now, "admit");
-      if (planned !== null) moves.push(planned.move);
-      bytes += planned?.bytes ?? 0;
+      if (typeof planned !== "string") {
+        moves.push(planned.move);
+        bytes += planned.bytes;
+      }
       const isFull = ++examined === repeatMoves || bytes > transactionWorkBytes;
       if (isFull || (now.calendar?.computed ?? 0) > computedMax) break;
     }
     return { kind: "moveRepeats", moves };
   }
 
-  /** Returns null if the repeat must wait, because its queue is closed or its task is not admitted. */
+  /** Returns the next move of a repeat, or why it must wait. */
   private plan(state: State, due: DueRepeat, now: LeaderTime, step: "check" | "admit") {
     const { queueId, key } = due;
     const queue = state.queues.get(queueId);
     const stored = queue && readDeferredTask(state, queue, key);
-    const end = { queueId, key, revision: stored?.revision ?? 0, atMs: 0, blockKey: "" };
-    const atMs = stored?.repeat ? nextTimeOf(stored.repeat, due, now) : 0;
-    if (!queue || !stored || atMs === 0) return { move: end, bytes: 0 };
+    const none = { queueId, key, revision: 0, atMs: 0, blockKey: "" };
+    if (!stored?.repeat || !queue || !needsTask(state, queue, stored))
+      return { move: none, bytes: 0 };
+    const end = { ...none, revision: stored.revision };
+    const atMs = nextTimeOf(stored.repeat, due, now);
+    if (typeof atMs === "string") return atMs;
+    if (atMs === 0) return { move: end, bytes: 0 };
     const { priority, record } = stored.task;
     const placed = { tenant: queue.tenant.name, queue: queue.name, priority };
-    if (atMs === null || checkQueueAccepts(state, placed) !== 0) return null;
+    if (checkQueueAccepts(state, placed) !== 0)
+      return "the queue is closed, or lacks the task's priority: open it, or delete the repeat";
     const footprint = { ...footprintOfTasks(state, placed, 1, record.length), mayExceed: true };
-    if (now.admission?.[step](placed.tenant, footprint)) return null;
+    const refusal = now.admission?.[step](placed.tenant, footprint);
+    if (refusal) return `${refusal.message}: free or add capacity`;
     const id = this.externalTaskId(placed.tenant, queue.name, `${key}:${atMs}`);
     const blockKey = keyedIdIn(id, state.home.shard, state.home.shards).toString("latin1");
     return { move: { ...end, atMs, blockKey }, bytes: record.length };
   }
 }
 
-const decodeDue = (key: string, row: Buffer): DueRepeat => ({
-  queueId: readU32(key, 1),
-  key: key.slice(5),
-  afterMs: decodeWith(field.u48, row),
-});
-
 /** @param externalTaskId - a hash, which the state machine cannot compute */
 export function createRepeatsModule(externalTaskId: ExternalTaskId) {
   return {
     commands: [moveRepeats],
-    rows: [
-      {
-        prefix: dueRepeatPrefix,
-        memory: dueRepeatsState.memory,
-        load: (state, key, row) => {
-          state.moduleState(dueRepeatsState).all.set(key, decodeDue(key, row));
-        },
-        recover: recoverIfValid(decodeDue),
-      },
-    ],
+    rows: [dueRepeatRows],
     leaderJob: new RepeatJob(externalTaskId),
     createObserver,
   } as const satisfies QueueModule;

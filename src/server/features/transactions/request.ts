@@ -42,7 +42,12 @@ import { locateTask } from "../../router/task-reads.ts";
 import { identityIn, type QueueCall, type QueueRole } from "./calls.ts";
 import type { LoggedClaim } from "./commands.ts";
 import { transactionConstants } from "./constants.ts";
-import { nextKeyPrefix, repeatKeyPrefix, repeatTimeDigits } from "./deferred-tasks.ts";
+import {
+  mayHaveDeferredTask,
+  nextKeyPrefix,
+  repeatKeyPrefix,
+  repeatTimeDigits,
+} from "./deferred-tasks.ts";
 import {
   countNames,
   type LoggedCondition,
@@ -68,8 +73,8 @@ type OperationBody = Type.Static<typeof operationBody>;
 type ConditionBody = Type.Static<typeof conditionBody>;
 type TaskReference = Pick<OperationBody, "id" | "externalId">;
 
-/** The role `producer`, or a scope of the role `worker`. */
-type OperationRight = "producer" | Scope;
+/** A role, or a scope of the role `worker`. */
+type OperationRight = "producer" | "admin" | Scope;
 
 interface OperationRule {
   /** Null if the rights of the route suffice. */
@@ -121,6 +126,7 @@ const rules: Readonly<Record<OperationBody["op"], OperationRule>> = {
   increment: rule(null, ["key", "by"], ["ttlSeconds"]),
   publish: rule(null, ["data"]),
   trimEvents: rule(null, ["keep"]),
+  throttle: rule(null, ["delaySeconds"], ["resetStarts"]),
 };
 
 const noTask: TaskAddress = { blockKey: "", offset: 0 };
@@ -188,12 +194,13 @@ export class RequestConverter {
 
   /** Returns why the token lacks a right in this queue, or null. */
   denialOf(right: OperationRight, field: string): QueueError | null {
-    const role = right === "producer" ? right : "worker";
+    const isRole = right === "producer" || right === "admin";
+    const role = isRole ? right : "worker";
     const identity = this.identityOf(role);
     const { queue } = this.name;
     let text = `the token has no role ${role} for the queue ${queue}`;
     if (identity) {
-      if (right === "producer" || identity.can(right)) return null;
+      if (isRole || identity.can(right)) return null;
       text = `the token has no scope ${right}`;
     }
     return new QueueError("permission_denied", text, { field });
@@ -276,6 +283,12 @@ export class RequestConverter {
       }
       case "trimEvents":
         return { kind: "trimEvents", keep: body.keep ?? 0 };
+      case "throttle": {
+        const resetsStarts = body.resetStarts === true;
+        const refusal = resetsStarts && this.denialOf("admin", `${path}.resetStarts`);
+        if (refusal) throw refusal;
+        return { kind: "throttle", delayMs: delayMsOf(body.delaySeconds ?? 0), resetsStarts };
+      }
       case "defer": {
         const task = this.taskOperation({ ...body, op: "create" }, path) as LoggedCreate;
         const next = checkValueKey(nextKeyPrefix + body.holds?.key, `${path}.holds.key`);
@@ -391,6 +404,10 @@ export class RequestConverter {
     metadata = withNumberItem(metadata, internalItems.keepFailed, body.keepFailed);
     if (body.holds !== undefined) {
       const key = checkValueKey(body.holds.key, `${path}.holds.key`);
+      if (mayHaveDeferredTask(key)) {
+        const text = `must not start with ${repeatKeyPrefix} or ${nextKeyPrefix}`;
+        throw fieldError(`${path}.holds.key`, text);
+      }
       metadata = withItem(metadata, internalItems.heldKey, Buffer.from(key));
       metadata = withItem(metadata, internalItems.heldValue, Buffer.from(body.holds.value));
     }

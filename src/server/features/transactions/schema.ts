@@ -44,6 +44,7 @@ export const operationNames = [
   "trimEvents",
   "defer",
   "repeat",
+  "throttle",
 ] as const;
 
 export const conditionStates = ["absent", ...taskStates] as const;
@@ -193,6 +194,9 @@ export const operationBody = strictObject({
   value: Optional(text("put, repeat: the text to store")),
   ttlSeconds: Optional(ttlSeconds),
   keepTtl: Optional(apiField.boolean("put: keep the value's expiry, if it has one")),
+  resetStarts: Optional(
+    apiField.boolean("throttle: forget the starts that count toward maxStarts"),
+  ),
   by: Optional(apiField.integer("increment: the number to add")),
   data: Optional(apiField.raw("publish: an object for the data of the event")),
   ...taskOptionFields,

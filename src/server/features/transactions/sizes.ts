@@ -37,6 +37,7 @@ function storedBytesOf(operation: LoggedOperation): number {
       return operation.data.length;
     case "delete":
     case "trimEvents":
+    case "throttle":
       return 0;
     default:
       return sizeOf(operation.eventData);

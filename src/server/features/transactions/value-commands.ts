@@ -19,6 +19,7 @@ import { type RowRange, rangeAfter, rowKeysIn } from "../../../engine/queue/stat
 import type { State } from "../../../engine/queue/state/state.ts";
 import { queueInKey } from "../../../engine/queue/state/stored-bytes.ts";
 import { transactionConstants } from "./constants.ts";
+import { recoverDeferredTask } from "./deferred-tasks.ts";
 import {
   decodeStoredValue,
   deleteValueRow,
@@ -142,6 +143,7 @@ function timerKeyOf(rowKey: string, row: Uint8Array): string | null {
 
 function recoverValue(key: string, row: Buffer, put: PutRow): void {
   const timerKey = timerKeyOf(key, row);
+  recoverDeferredTask(key, row, put);
   put(key, row);
   if (timerKey !== null) put(timerKey, Buffer.alloc(0));
 }

@@ -177,7 +177,12 @@ export type TransactionOperation =
   /** Appends an event with the operation `publish` to the log. Returns its `cursor`. */
   | { readonly op: "publish"; readonly data: JsonObject }
   /** Drops the oldest events until about `keep` remain; all if it is 0. Returns their `count`. */
-  | { readonly op: "trimEvents"; readonly keep: number };
+  | { readonly op: "trimEvents"; readonly keep: number }
+  /**
+   * Lets the queue's `maxStarts`, if it has one, admit no start for this long; 0 ends that. `resetStarts`
+   * also forgets the starts so far, and needs the role `admin`.
+   */
+  | { readonly op: "throttle"; readonly delaySeconds: number; readonly resetStarts?: boolean };
 
 /** Operations that take effect together, in order, or not at all. */
 export interface Transaction {

@@ -20,7 +20,8 @@ import { Product } from "../../../../spec/product/product.ts";
 type Fields = Record<string, unknown>;
 
 const queue = "q";
-const externalIds = [..."abcde"];
+const repeatKey = "repeat:r";
+const externalIds = [..."abcde", `${repeatKey}:0`];
 const keys = ["k", "n"];
 const variants: readonly Fields[] = [
   {},
@@ -29,6 +30,8 @@ const variants: readonly Fields[] = [
   { ordered: true, onFailure: "skip", maxFailed: 0 },
   { maxCompleted: 0, maxFailed: 2, deadLetterQueue: "dead" },
   { maxCompleted: 2, copyTo: ["copy"], limits: ["l"], startWithinSeconds: 3 },
+  { maxLeased: 3, maxStarts: 4, startsPeriodSeconds: 2, deadLetterQueue: "dead" },
+  { maxStarts: 6, limits: ["l"] },
 ];
 
 class Scenario {
@@ -182,6 +185,7 @@ class Scenario {
     const isHeld = this.leased.length > 0 && this.below(4) > 0;
     const held = { ...(isHeld ? { id: this.pick(this.leased) } : task), workerId: "w" };
     const large = "x".repeat(this.pick([1, 200, 2000]));
+    const holds = () => ({ holds: { key: this.pick(keys), value: this.pick(["v", "1"]) } });
     const create = () => ({
       op: "create",
       externalId: task["externalId"] ?? this.pick(externalIds),
@@ -194,6 +198,9 @@ class Scenario {
         { maxAttempts: 1 },
         { priority: 1 },
         { attributes: { a: 1 } },
+        { keepCompleted: this.below(2) },
+        { keepFailed: this.below(2) },
+        holds(),
       ),
       ...(this.below(8) === 0 && { webhook: "https://example.org/" }),
       ...(this.below(8) === 0 && {
@@ -207,6 +214,21 @@ class Scenario {
       create,
       create,
       create,
+      () => ({ ...create(), op: "defer", finished: undefined, ...holds() }),
+      () => ({
+        ...create(),
+        op: "repeat",
+        externalId: repeatKey,
+        finished: undefined,
+        delaySeconds: undefined,
+        value: "{}",
+        timing: {
+          atMs: 0,
+          maxAdded: 5,
+          ...this.pick([{ everyMs: 700 }, { cron: "* * * * * *" }, {}]),
+          ...this.some({ workerPrefix: "w" }),
+        },
+      }),
       () => ({ op: "complete", ...held, result: 1, ...kept() }),
       () => ({ op: "complete", ...held, ...kept() }),
       () => ({ op: "fail", ...held, error: "e", exception: { type: "E" }, ...kept() }),
@@ -232,7 +254,9 @@ class Scenario {
       () =>
         this.pick([
           { op: "put", key: "k", value: "v", ttlSeconds: 1 },
-          { op: "delete", key: "k" },
+          { op: "put", key: "k", value: "v" },
+          { op: "delete", key: this.pick(["k", "next:k", repeatKey]) },
+          { op: "throttle", delaySeconds: this.below(2), ...this.some({ resetStarts: true }) },
         ]),
       () =>
         this.pick([

@@ -29,8 +29,11 @@ const operations = [
   { op: "increment", key: "k", by: 1 },
   { op: "publish", data: {} },
   { op: "trimEvents", keep: 0 },
+  { op: "defer", ...task, payload: 1, holds: { key: "k", value: "a" } },
+  { op: "repeat", externalId: "repeat:a", payload: 1, value: "{}", timing: { atMs: 0 } },
+  { op: "throttle", delaySeconds: 1 },
 ];
-const ofProducers = ["create", "remove", "reschedule", "rank", "retry"];
+const ofProducers = ["create", "remove", "reschedule", "rank", "retry", "defer", "repeat"];
 const ofWorkers = ["complete", "fail", "nack", "release", "extend", "claim"];
 let http: Harness;
 
@@ -65,8 +68,15 @@ async function deniedTo(who: string): Promise<string[]> {
 test("each operation needs its role and scope, and fails alone without them", async () => {
   deepEqual(await deniedTo("producer"), ofWorkers);
   deepEqual(await deniedTo("worker"), ofProducers);
-  deepEqual(await deniedTo("admin"), [...ofProducers, ...ofWorkers]);
-  deepEqual(await deniedTo("scoped"), [...ofProducers, "nack", "release", "extend"]);
+  deepEqual(new Set(await deniedTo("admin")), new Set([...ofProducers, ...ofWorkers]));
+  const unscoped = ["nack", "release", "extend"];
+  deepEqual(new Set(await deniedTo("scoped")), new Set([...ofProducers, ...unscoped]));
+});
+
+test("only an admin lets a queue's rate limit forget its starts", async () => {
+  const transactions = [{ operations: [{ op: "throttle", delaySeconds: 0, resetStarts: true }] }];
+  match((await post("producer", "q/transactions", { transactions })).text, /no role admin/u);
+  match((await post("admin", "q/transactions", { transactions })).text, /"results":\[\{\}\]/u);
 });
 
 test("a webhook needs its right, before anything else is checked", async () => {
