@@ -144,7 +144,7 @@ function withScheduler(item: ImportItem, stored: StoredOptions): ImportItem {
 }
 
 /** Returns the operation that stores an item's scheduler, if it has one. It follows that of the job. */
-export function schedulerOperationsOf({ job, scheduler }: ImportItem): string[] {
+export function schedulerOperationsOf({ entry, job, scheduler }: ImportItem): string[] {
   if (scheduler === undefined) return [];
   const { id, record } = scheduler;
   const { name, data, opts = "{}", ic, ...timing } = record.fields;
@@ -152,7 +152,8 @@ export function schedulerOperationsOf({ job, scheduler }: ImportItem): string[] 
   const repeat = { ...Object.fromEntries(numbers), count: Number(ic ?? 1) };
   const options = job?.opts ?? { ...publicOptions((parsed(opts) ?? {}) as StoredOptions), repeat };
   // A repeatable job that has no pending job has lost its data, and has ended in Redis too.
-  return [operationJson(repeatOperation(id, record, options, ic !== undefined))];
+  const operation = repeatOperation(id, record, options, ic === undefined ? "none" : "server");
+  return [operationJson({ ...operation, ...entry.taskFields })];
 }
 
 /**

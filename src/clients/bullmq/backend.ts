@@ -441,16 +441,16 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   }
 
   async getQueueMetaFields(fields: string[]): Promise<(string | null)[]> {
-    const all = await this.getQueueMeta();
+    const all = await meta.readMeta(this.connection, fields);
     return fields.map((field) => all[field] ?? null);
   }
 
   async getQueueMetaField(field: string): Promise<string | null> {
-    return (await this.getQueueMeta())[field] ?? null;
+    return (await meta.readMeta(this.connection, [field]))[field] ?? null;
   }
 
   async hasQueueMetaField(field: string): Promise<boolean> {
-    return field in (await this.getQueueMeta());
+    return field in (await meta.readMeta(this.connection, [field]));
   }
 
   setRateLimit(expireTimeMs: number) {

@@ -7,6 +7,7 @@ import type { WorkerOptions } from "bullmq";
 import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../common/base/effects.ts";
+import { limitRanges } from "../../common/base/limit-rules.ts";
 import type { QueueClaim } from "../typescript/http/types/transactions.ts";
 import { type Connection, isClockFaked, unchanged, waitSecondsOf } from "./connection.ts";
 import { connectionClosed, errorOfResult } from "./errors.ts";
@@ -186,12 +187,13 @@ export class JobClaims {
   private currentLimits(): Pick<QueueClaim, "window"> {
     if (this.limits) return this.limits;
     const { limiter } = this.options;
-    const { max = limiter?.max, duration = limiter?.duration } = parseMeta(this.meta);
-    const whole = (value: string | number) => Math.max(Math.ceil(Number(value)), 0);
+    const { max: globalMax, duration = limiter?.duration } = parseMeta(this.meta);
+    // The server enforces a global limit. The window then only counts, for `getRateLimitTtl`.
+    const max = globalMax === undefined ? limiter?.max : limitRanges.rate.maximum;
     const ttlSeconds = Math.max(Math.floor(Math.abs(Number(duration))) || 0, 1) / 1000;
     this.limits = {
       ...(max !== undefined && {
-        window: { key: valueKeys.limiter, max: Math.max(whole(max), 1), ttlSeconds },
+        window: { key: valueKeys.limiter, max: Math.max(Math.ceil(Number(max)), 1), ttlSeconds },
       }),
     };
     return this.limits;

@@ -38,7 +38,7 @@ const stackTraceBytes = 128 * 1024;
 /** The options of a job that affect its task. The others are stored as they are. */
 export interface JobOptions {
   readonly attempts?: number | undefined;
-  readonly backoff?: number | { readonly type: string; readonly delay?: number } | undefined;
+  readonly backoff?: number | Backoff | undefined;
   readonly delay?: number | undefined;
   readonly priority?: number | undefined;
   readonly lifo?: boolean | undefined;
@@ -47,6 +47,12 @@ export interface JobOptions {
   readonly removeOnComplete?: RemoveOption | undefined;
   readonly removeOnFail?: RemoveOption | undefined;
   readonly repeat?: { readonly count?: number | undefined; readonly utc?: boolean } | undefined;
+}
+
+interface Backoff {
+  readonly type: string;
+  readonly delay?: number;
+  readonly jitter?: number;
 }
 
 /** Which finished jobs stay. `age` is in seconds, and `limit` bounds the removals by age. */
@@ -239,7 +245,7 @@ export function createOperation(job: JobRecord, placement: JobPlacement = {}): C
   if (rank > 0) operation["rank"] = Math.min(rank, priorityMax);
   if (placement.front) operation["front"] = true;
   if (opts.group?.id !== undefined) operation["fairnessKey"] = toVisibleAscii(`${opts.group.id}`);
-  if (maxAttempts > 1) Object.assign(operation, backoffOf(opts));
+  if (maxAttempts > 1) Object.assign(operation, backoffOf(opts, job.attemptsMade ?? 0));
   if (opts.removeOnComplete !== undefined || opts.removeOnFail !== undefined) {
     Object.assign(operation, retentionOf(opts));
   }
@@ -352,15 +358,22 @@ export function storedTracesOf(stacktrace: string): string[] {
   return kept.reverse();
 }
 
-/** The backoff that applies when a native worker fails the job. BullMQ's workers compute their own. */
-function backoffOf({ backoff }: JobOptions): JsonObject {
-  const { type, delay = 0 } =
-    typeof backoff === "number"
-      ? { type: "fixed", delay: backoff }
-      : (backoff ?? { type: "fixed" });
+/**
+ * The backoff that applies when a native worker fails the job. BullMQ's workers compute their own. Of the
+ * server's jitters, it has the widest that stays within the job's.
+ */
+function backoffOf({ backoff }: JobOptions, attemptsMade: number): JsonObject {
+  const given = typeof backoff === "number" ? { type: "fixed", delay: backoff } : backoff;
+  const { type = "fixed", delay = 0, jitter = 0 }: Partial<Backoff> = given ?? {};
   if (type !== "fixed" && type !== "exponential") return {};
-  const backoffSeconds = Math.min(Math.max(delay / 1000 || 0, 0.001), backoffSecondsMax);
-  return { backoffPolicy: type, backoffSeconds, backoffMaxSeconds: backoffSecondsMax };
+  const firstMs = type === "fixed" ? delay : delay * 2 ** attemptsMade;
+  const backoffSeconds = Math.min(Math.max(firstMs / 1000 || 0, 0.001), backoffSecondsMax);
+  const jittered = jitter >= 1 ? "exp_full_jitter" : "exp_equal_jitter";
+  return {
+    backoffPolicy: jitter >= 0.5 ? jittered : type,
+    backoffSeconds,
+    backoffMaxSeconds: type === "fixed" ? backoffSeconds : backoffSecondsMax,
+  };
 }
 
 export function attributesOf(task: QueueTaskRecord): JobAttributes {

@@ -2,12 +2,17 @@
 
 import type { QueueValueRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import { QuorumQError } from "../typescript/errors.ts";
 import { type Connection, unchanged } from "./connection.ts";
 import { publish } from "./events.ts";
 import { putMeta, type QueueMeta, queueDeclaration, valueKeys } from "./job-codec.ts";
-import { applyGlobalLimits, changeSettings } from "./settings.ts";
+import {
+  applyGlobalLimits,
+  changeSettings,
+  globalLimitFields,
+  readSettings,
+  withGlobalLimits,
+} from "./settings.ts";
 
 const eventLogSizeField = "opts.maxLenEvents";
 
@@ -15,9 +20,15 @@ export function parseMeta(value: QueueValueRecord | null | undefined): QueueMeta
   return value ? JSON.parse(value.value) : {};
 }
 
-export async function readMeta({ session }: Connection): Promise<Record<string, string>> {
-  const { values, paused } = await session.read({ keys: [valueKeys.meta] });
-  return { ...parseMeta(values[0]), ...(paused && { paused: "1" }) };
+/** @param fields - those that the caller needs */
+export async function readMeta(
+  connection: Connection,
+  fields = globalLimitFields,
+): Promise<Record<string, string>> {
+  const { values, paused } = await connection.session.read({ keys: [valueKeys.meta] });
+  const meta = { ...parseMeta(values[0]), ...(paused && { paused: "1" }) };
+  if (!fields.some((field) => globalLimitFields.includes(field))) return meta;
+  return withGlobalLimits(meta, await readSettings(connection));
 }
 
 /**
@@ -52,17 +63,13 @@ export async function changeMeta(
 
 /** @returns false if it is denied. That is emitted as an error, because `Queue` ignores a rejection. */
 async function resizeEventLog(connection: Connection, eventLogSize: number): Promise<boolean> {
-  const { http, queue } = connection;
-  // Any role can read the settings in this way.
-  const settings = await http.call("declareQueue", [queue], { fields: queueDeclaration });
-  if ((settings as QueueSettings).eventLogSize === eventLogSize) return true;
   try {
     await changeSettings(connection, () => ({ eventLogSize }));
     return true;
   } catch (error) {
     if (!(error instanceof QuorumQError && error.code === "permission_denied")) throw error;
     const text = `streams.events.maxLen cannot be changed to ${eventLogSize}: ${error.message}`;
-    http.onError?.(new QuorumQError(error.code, text, { cause: error }));
+    connection.http.onError?.(new QuorumQError(error.code, text, { cause: error }));
     return false;
   }
 }
@@ -78,15 +85,18 @@ export async function pauseOrResume(connection: Connection, isPaused: boolean): 
   await connection.run(publish({ event: isPaused ? "paused" : "resumed" }));
 }
 
-export async function isMaxed({ session }: Connection): Promise<boolean> {
-  const { values, counts } = await session.read({ keys: [valueKeys.meta] });
-  return counts.leased >= Number(parseMeta(values[0])["concurrency"]);
+export async function isMaxed(connection: Connection): Promise<boolean> {
+  const { counts } = await connection.session.read();
+  return counts.leased >= ((await readSettings(connection)).maxLeased ?? Number.POSITIVE_INFINITY);
 }
 
-/** Uses up the window of the rate limit for this long. */
+/** Uses up the window of the workers' `limiter`, and that of the global rate limit, for this long. */
 export async function setRateLimit(connection: Connection, durationMs: number): Promise<void> {
-  const value = `${Number.MAX_SAFE_INTEGER}`;
-  await connection.run({ op: "put", key: valueKeys.limiter, value, ttlSeconds: durationMs / 1000 });
+  const [value, seconds] = [`${Number.MAX_SAFE_INTEGER}`, durationMs / 1000];
+  await connection.run(
+    { op: "put", key: valueKeys.limiter, value, ttlSeconds: seconds },
+    { op: "throttle", delaySeconds: seconds },
+  );
 }
 
 /**
@@ -103,13 +113,12 @@ export async function readRateLimitTtl({ session }: Connection, maxJobs?: number
 
 /** Ends the window of the rate limit. @returns 1 if there was one, otherwise 0 */
 export async function resetRateLimit(connection: Connection): Promise<number> {
-  const meta = parseMeta(await connection.readValue(valueKeys.meta));
-  if (meta["max"] !== undefined) {
-    // A limit forgets its starts when it is removed.
-    await applyGlobalLimits(connection, {}, ["max"]);
-    await applyGlobalLimits(connection, meta, ["max"]);
-  }
-  return deleteKey(connection, valueKeys.limiter);
+  const resetStarts = (await readSettings(connection)).maxStarts !== undefined;
+  const { outputs } = await connection.run(
+    { op: "delete", key: valueKeys.limiter },
+    { op: "throttle", delaySeconds: 0, resetStarts },
+  );
+  return outputs?.[0]?.count ?? 0;
 }
 
 /** @returns 1 if the value existed, otherwise 0 */

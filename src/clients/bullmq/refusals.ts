@@ -30,6 +30,7 @@ const usualTerms: Terms = {
 
 const schedulerId = "jobSchedulerId";
 const scheduler = { externalId: schedulerId, key: schedulerId, keys: schedulerId };
+const expireTime = "expireTimeMs (in seconds)";
 const limiter = { max: "limiter.max", ttlSeconds: "limiter.duration (in seconds)" };
 
 const termsByCall: Partial<Record<BackendCall, Terms>> = {
@@ -41,7 +42,7 @@ const termsByCall: Partial<Record<BackendCall, Terms>> = {
   updateProgress: { eventData: "progress", body: "progress" },
   addLog: { body: "logRow" },
   publishEvent: { data: "the event", body: "the event" },
-  setRateLimit: { ttlSeconds: "expireTimeMs (in seconds)" },
+  setRateLimit: { ttlSeconds: expireTime, delaySeconds: expireTime },
   trimEvents: { keep: "maxLength" },
 };
 

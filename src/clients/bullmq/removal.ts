@@ -16,9 +16,8 @@ import {
   jobOfTask,
   valueKeys,
 } from "./job-codec.ts";
-import { readMeta } from "./meta.ts";
 import { removalConditionsOf } from "./schedulers.ts";
-import { applyGlobalLimits } from "./settings.ts";
+import { applyGlobalLimits, globalLimitFields } from "./settings.ts";
 
 const obliteratePasses = 8;
 
@@ -120,7 +119,7 @@ export async function obliterate(connection: Connection, force: boolean): Promis
     }
     left = (await connection.session.read()).counts;
   }
-  await applyGlobalLimits(connection, {}, Object.keys(await readMeta(connection)));
+  await applyGlobalLimits(connection, {}, globalLimitFields);
   await deleteValues(connection, "");
   await connection.run({ op: "trimEvents", keep: 0 });
   await connection.http.call("resumeQueue", [connection.queue]);

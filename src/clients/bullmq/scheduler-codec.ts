@@ -37,13 +37,14 @@ export function parseScheduler(value: QueueValueRecord | null): SchedulerRecord 
 /**
  * Returns the operation that stores a scheduler. It must follow the creation of the current job.
  * @param opts - the options of that job, from which those of the later ones derive
- * @param isTimed - false if only BullMQ's `Worker` can compute the times
+ * @param timer - who can compute the times. With `worker`, the server reports the scheduler as blocked
+ *   once BullMQ's `Worker` is passed over. With `none`, it does not watch the scheduler.
  */
 export function repeatOperation(
   id: string,
   { next, fields }: SchedulerRecord,
   opts: JobOptions,
-  isTimed: boolean,
+  timer: "server" | "worker" | "none",
 ): DeferOperation {
   const { name = "", data = "{}" } = fields;
   const stored: StoredScheduler = { atMs: next, fields };
@@ -55,18 +56,23 @@ export function repeatOperation(
     attributes: { name, opts, repeatJobKey: id },
     holds: undefined,
     value: JSON.stringify(stored),
-    timing: { atMs: Math.floor(next), ...(isTimed && timingOf(fields, opts)) },
+    timing: {
+      atMs: Math.floor(next),
+      ...(timer === "server" && timesOf(fields, opts)),
+      ...(timer !== "none" && boundsOf(fields, opts)),
+    },
   };
 }
 
-function timingOf(fields: SchedulerRecord["fields"], { repeat }: JobOptions) {
-  const { every, pattern, tz, endDate, limit } = fields;
+function timesOf({ every, pattern, tz }: SchedulerRecord["fields"], { repeat }: JobOptions) {
+  if (Number(every) > 0) return { everyMs: Math.max(Math.floor(Number(every)), 1) };
   // Without a time zone, BullMQ reads a pattern in that of its process.
   const timeZone = tz || (repeat?.utc ? "UTC" : Intl.DateTimeFormat().resolvedOptions().timeZone);
+  return { cron: pattern?.replaceAll("?", "*"), timeZone };
+}
+
+function boundsOf({ endDate, limit }: SchedulerRecord["fields"], { repeat }: JobOptions) {
   return {
-    ...(Number(every) > 0
-      ? { everyMs: Math.max(Math.floor(Number(every)), 1) }
-      : { cron: pattern?.replaceAll("?", "*"), timeZone }),
     ...(Number(endDate) > 0 && { endAtMs: Math.min(Math.floor(Number(endDate)), 2 ** 47) }),
     ...(Number.isSafeInteger(Number(limit)) && {
       maxAdded: Math.max(Number(limit) - (repeat?.count ?? 1), 0),

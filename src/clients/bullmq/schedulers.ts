@@ -119,17 +119,18 @@ function startIteration(
   const increment = { op: "increment", key: valueKeys.id, by: 1 } as const;
   /** @returns false if a condition failed */
   const commit = async (conditions: Condition[], ...first: TransactionOperation[]) => {
-    const attempt = (isTimed: boolean) => {
-      const repeat = repeatOperation(id, scheduler, opts, isTimed);
+    const attempt = (timer: "server" | "worker" | "none") => {
+      const repeat = repeatOperation(id, scheduler, opts, timer);
       return connection.attempt({ conditions, operations: [...first, increment, create, repeat] });
     };
     try {
-      return await attempt(!isClockFaked() && !(iteration.hasStrategy && "pattern" in fields));
+      if (isClockFaked()) return await attempt("none");
+      return await attempt(iteration.hasStrategy && "pattern" in fields ? "worker" : "server");
     } catch (error) {
       if (!(error instanceof QuorumQError && error.field?.includes(".timing"))) throw error;
       const text = `The job scheduler ${id} continues only with BullMQ's Worker: ${error.message}`;
       if (opts.repeat?.count === 1) connection.http.onError?.(new QuorumQError(error.code, text));
-      return attempt(false);
+      return attempt("worker");
     }
   };
   return { jobId, delay, commit };

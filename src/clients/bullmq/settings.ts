@@ -13,16 +13,20 @@ export interface QueueLink {
 /** A setting that is undefined is removed. */
 type SettingsChange = { readonly [Name in keyof QueueSettings]?: QueueSettings[Name] | undefined };
 
+/** Any role may declare the queue again, which returns its settings. */
+export async function readSettings({ http, queue }: QueueLink): Promise<QueueSettings> {
+  const declared = await http.call("declareQueue", [queue], { fields: queueDeclaration });
+  return pickQueueSettings(declared as object) ?? {};
+}
+
 /** Changes some of the queue's settings. It needs the role `admin`, unless they are so already. */
 export async function changeSettings(
-  { http, queue }: QueueLink,
+  link: QueueLink,
   change: (current: QueueSettings) => SettingsChange,
 ): Promise<void> {
-  // Any role may declare the queue again, which returns its settings.
-  const declared = await http.call("declareQueue", [queue], { fields: queueDeclaration });
-  const before = pickQueueSettings(declared as object) ?? {};
+  const before = await readSettings(link);
   if (JSON.stringify({ ...before, ...change(before) }) === JSON.stringify(before)) return;
-  await http.update(operationPath("setQueue", [queue]), async (body) => {
+  await link.http.update(operationPath("setQueue", [link.queue]), async (body) => {
     const current = pickQueueSettings(body ?? {}) ?? {};
     return { ...current, ...change(current) };
   });
@@ -42,6 +46,22 @@ export async function applyGlobalLimits(
     ...((fields.includes("max") || fields.includes("duration")) && rateOf(meta)),
   };
   if (Object.keys(change).length > 0) await changeSettings(link, () => change);
+}
+
+export const globalLimitFields: readonly string[] = ["concurrency", "max", "duration"];
+
+/** Returns `meta` with the limits that are in force, which an operator may have changed. */
+export function withGlobalLimits(meta: QueueMeta, settings: QueueSettings): QueueMeta {
+  const { maxLeased, maxStarts, startsPeriodSeconds = 1 } = settings;
+  const fields: Record<string, string | number | undefined> = { ...meta };
+  if (concurrencyOf(meta).maxLeased !== maxLeased) fields["concurrency"] = maxLeased;
+  const rate = rateOf(meta);
+  if (rate.maxStarts !== maxStarts || (rate.startsPeriodSeconds ?? 1) !== startsPeriodSeconds) {
+    fields["max"] = maxStarts;
+    fields["duration"] = maxStarts && Math.round(startsPeriodSeconds * 1000);
+  }
+  const present = Object.entries(fields).filter(([, value]) => value !== undefined);
+  return Object.fromEntries(present.map(([name, value]) => [name, `${value}`]));
 }
 
 function concurrencyOf({ concurrency }: QueueMeta): SettingsChange {

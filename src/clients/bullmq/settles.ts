@@ -49,7 +49,7 @@ export interface FinishedJob {
 
 interface Settled {
   readonly next: NextJob | [];
-  /** The output of the last operation. */
+  /** The output of the first operation. */
   readonly count: number | undefined;
 }
 
@@ -121,7 +121,8 @@ export class Settles {
     const counting = dataPoints
       ? [{ op: "increment", key: valueKeys.finishedCount(state), by: 1 } as const]
       : [];
-    const operations = [...own, ...counting];
+    // The settle comes last, so that the event of a deferred job precedes its own, as in Redis.
+    const operations = [...counting, ...own];
     const settled = await this.send(jobId, command, operations, finish.fetchNext ? token : null);
     // The job has finished, so neither of these may fail it. The next job catches up on both.
     const { onError = ignore } = this.connection.http;
@@ -204,7 +205,7 @@ export class Settles {
         next = claims.take(batch, isSettled ? nextToken : null);
       }
     }
-    if (isSettled) return { next, count: result.outputs?.at(-1)?.count };
+    if (isSettled) return { next, count: result.outputs?.[0]?.count };
     throw errorOfLock(result, jobId, command);
   }
 }

@@ -1,7 +1,8 @@
 /** BullMQ's rules hold for native workers: a `Queue` adds the jobs, and the SDK claims them. */
-import { deepEqual, equal, rejects } from "node:assert/strict";
+import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { Queue } from "bullmq";
+import { schedulerOperationsOf } from "../../../../../src/cli/import/convert.ts";
 import { createBackendFactory } from "../../../../../src/clients/bullmq/index.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";
 
@@ -77,6 +78,48 @@ test("the global concurrency and rate limit hold until they are removed", async 
   await rejects(client.queues.set("spread", { maxLeased: 1 }), { field: "maxLeased" });
 });
 
+test("rateLimit stops native workers under a global rate limit, until it ends or is removed", async (t) => {
+  const { queue, client, advance, work } = await start(t);
+  await queue.addBulk([..."abc"].map((jobId) => ({ name: "job", data: {}, opts: { jobId } })));
+  await queue.setGlobalRateLimit(100, 1000);
+  await queue.rateLimit(hourMs);
+  await queue.rateLimit(10_000);
+  await client.queues.set("q", { ...(await client.queues.getSettings("q")), maxStarts: 1000 });
+  await advance(9);
+  equal(await work(), undefined);
+  await advance(2);
+  equal(await work(), "a");
+  await queue.rateLimit(hourMs);
+  equal(await work(), undefined);
+  await queue.removeRateLimitKey();
+  equal(await work(), "b");
+});
+
+test("a Queue reports the global limits that an operator has changed", async (t) => {
+  const { queue, client } = await start(t);
+  await queue.setGlobalConcurrency(2);
+  await queue.setGlobalRateLimit(1, 5);
+  const limits = async () => [await queue.getGlobalConcurrency(), await queue.getGlobalRateLimit()];
+  deepEqual(await limits(), [2, { max: 1, duration: 5 }]);
+  const { maxLeased: _, ...settings } = await client.queues.getSettings("q");
+  await client.queues.set("q", { ...settings, maxStarts: 7, startsPeriodSeconds: 3 });
+  deepEqual(await limits(), [null, { max: 7, duration: 3000 }]);
+});
+
+test("a native worker's retries have the job's backoff and jitter", async (t) => {
+  const { queue, client, claim } = await start(t);
+  const backoff = { type: "fixed", delay: hourMs, jitter: 0.5 };
+  const delays = new Set<number>();
+  for (let i = 0; i < 5; i++) {
+    await queue.add("job", {}, { attempts: 2, backoff });
+    const { id = "", leaseToken = "" } = (await claim()) ?? {};
+    await client.workers.nack(id, { leaseToken });
+    const { runAt, updatedAt } = await client.tasks.get(id);
+    delays.add(Number(new Date(runAt ?? 0)) - Number(new Date(updatedAt)));
+  }
+  ok(delays.size > 1 && [...delays].every((ms) => ms >= hourMs / 2 && ms <= hourMs));
+});
+
 test("a native worker frees a deduplication id, and is followed by the deferred job", async (t) => {
   const { queue, client, claim, complete, work } = await start(t);
   const deduplication = { id: "d", keepLastIfActive: true };
@@ -116,6 +159,17 @@ test("a scheduler continues with a native worker up to its limit, and skips what
   equal(hours(await work()), 4);
   await advance(2 * 3600);
   deepEqual([await work(), await idsOf("delayed")], [undefined, []]);
+});
+
+test("the later jobs of a repeatable job from Bull keep its timeout", async (t) => {
+  const { client, advance, claim } = await start(t);
+  const record = { next: Date.now(), fields: { name: "job", every: "10000", ic: "1" } };
+  const taskFields = { timeLimitSeconds: 1.5 };
+  const entry = { section: "delayed", id: "1", fields: {}, taskFields } as const;
+  const operations = schedulerOperationsOf({ entry, scheduler: { id: "s", record } });
+  await client.queues.openSession("q").transactJson(`{"operations":[${operations.join()}]}`, 1);
+  await advance(30);
+  equal((await claim())?.timeLimitSeconds, 1.5);
 });
 
 test("a scheduler survives a cancel, a purge and a closed queue, but not its removal", async (t) => {
