@@ -64,7 +64,7 @@ test("a refusal names BullMQ's option, and the setting that raises its bound", a
     [() => queue.rateLimit(-1), "expireTimeMs "],
     [() => job.updateData(large), `data is larger${raised}`],
     [() => job.updateProgress("x".repeat(70_000)), "progress is larger"],
-    [() => job.changePriority({ priority: 2 ** 21 }), "priority must "],
+    [() => job.changePriority({ priority: 2 ** 21 + 1 }), "priority must "],
     [() => job.moveToCompleted(large, "token"), `.*: the return value is larger${raised}`],
   ];
   for (const [call, start] of refusals) {
