@@ -5,7 +5,14 @@
 import type { JobSchedulerTemplateOptions, JobsOptions, RepeatOptions } from "bullmq";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
 import { withoutOverwriting, withoutRevival } from "./known-differences.ts";
-import { hourMs, type JobArguments, type JobReference, type State, states } from "./subject.ts";
+import {
+  hourMs,
+  type JobArguments,
+  type JobReference,
+  looseId,
+  type State,
+  states,
+} from "./subject.ts";
 
 /** An episode uses a random subset of these, so that those which it has meet often. */
 const features = [
@@ -20,6 +27,8 @@ const features = [
   "pauses",
   "cleaning",
   "updates",
+  "longPauses",
+  "looseTypes",
 ] as const;
 export type Feature = (typeof features)[number];
 
@@ -69,6 +78,16 @@ export class Generator {
     return isEnabled && this.chance(probability) ? fields : undefined;
   }
 
+  /** Sometimes returns a number as a string, as applications do with settings and query strings. */
+  loose(value: number): number {
+    return this.maybe("looseTypes", 0.4, `${value}` as unknown as number) ?? value;
+  }
+
+  /** Sometimes returns a number in place of a string, such as the id of a row. */
+  looseText(value: string): string {
+    return this.maybe("looseTypes", 0.4, Number(looseId) as unknown as string) ?? value;
+  }
+
   value(): unknown {
     return this.pick(...values);
   }
@@ -86,16 +105,21 @@ export class Generator {
   }
 
   deduplicationId(): string {
-    return this.pick("d1", "d1", "d 2");
+    return this.looseText(this.pick("d1", "d1", "d 2", looseId));
   }
 
   schedulerId(): string {
-    return this.pick("s1", "s1", "s2", "s:3");
+    return this.looseText(this.pick("s1", "s1", "s2", "s:3", looseId));
   }
 
   /** Returns a range of a list, as `start` and `end`. */
   range(): [number, number] {
     return this.chance(0.3) ? [0, -1] : [this.pick(0, 0, 1, 3, -2), this.pick(0, 1, 4, -1, -2)];
+  }
+
+  looseRange(): [number, number] {
+    const [start, end] = this.range();
+    return [this.loose(start), this.loose(end)];
   }
 
   /** Returns a job that is usually in one of these states, and otherwise any recent job. */
@@ -109,31 +133,31 @@ export class Generator {
       ...this.templateOptions(),
       ...this.maybe("customIds", 0.4, { jobId: this.pick(...customIds) }),
       ...this.maybe("delays", 0.35, { delay: this.pick(0, this.delay(), this.delay()) }),
-      ...this.maybe("cleaning", 0.3, { timestamp: this.startMs - 2 * hourMs }),
+      ...this.maybe("cleaning", 0.3, { timestamp: this.loose(this.startMs - 2 * hourMs) }),
       ...this.maybe("deduplication", 0.5, { deduplication: withoutRevival(this.deduplication()) }),
       ...this.maybe("priorities", 0.02, { priority: 2_097_152 }),
       ...this.maybe(null, 0.02, { sizeLimit: 10 }),
     };
     const data = this.chance(0.05) ? undefined : this.value();
-    const name = this.pick("mail", "résumé", "");
+    const name = this.looseText(this.pick("mail", "résumé", ""));
     return withoutOverwriting({ label: `j${++this.jobs}`, name, data, opts });
   }
 
   templateOptions(): JobSchedulerTemplateOptions {
     const backoff = this.pick(
       this.delay(),
-      { type: "fixed", delay: this.delay() },
+      { type: "fixed", delay: this.loose(this.delay()) },
       { type: "exponential", delay: 10 * hourMs },
     );
     return {
       ...this.maybe("priorities", 0.5, { priority: this.priority() }),
       ...this.maybe("priorities", 0.2, { lifo: true }),
-      ...this.maybe("retries", 0.7, { attempts: this.pick(1, 2, 3, 4) }),
+      ...this.maybe("retries", 0.7, { attempts: this.loose(this.pick(1, 2, 3, 4)) }),
       ...this.maybe("retries", 0.4, { backoff }),
       ...this.maybe("retries", 0.2, { stackTraceLimit: this.pick(0, 1) }),
       ...this.maybe("removal", 0.4, { removeOnComplete: this.removal() }),
       ...this.maybe("removal", 0.4, { removeOnFail: this.removal() }),
-      ...this.maybe("updates", 0.3, { keepLogs: this.pick(1, 2) }),
+      ...this.maybe("updates", 0.3, { keepLogs: this.loose(this.pick(1, 2)) }),
     };
   }
 
@@ -147,14 +171,15 @@ export class Generator {
     );
     return {
       ...schedule,
-      ...this.maybe(null, 0.3, { limit: this.pick(1, 2, 3) }),
+      ...this.maybe(null, 0.3, { limit: this.loose(this.pick(1, 2, 3)) }),
       ...this.maybe(null, 0.2, { endDate: this.startMs + 20_000 * hourMs }),
     };
   }
 
   private removal() {
     const count = this.below(4);
-    return this.pick(true, false, count, { count }, { age: 36_000 }, { age: 36_000, count });
+    const age = this.loose(36_000);
+    return this.pick(true, false, this.loose(count), { count }, { age }, { age, count });
   }
 
   private deduplication() {

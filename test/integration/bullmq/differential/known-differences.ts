@@ -1,6 +1,6 @@
 /**
- * Keeps the test away from the differences that docs/guide/bullmq.md lists. Automatic ids are the only
- * other one: `Subject` replaces them with labels.
+ * Keeps the test away from the differences that docs/guide/bullmq.md lists. `Subject` hides two others:
+ * it replaces automatic ids with labels, and converts the options of jobs.
  */
 import type { DeduplicationOptions, Job } from "bullmq";
 import type { JobArguments, Subject } from "./subject.ts";

@@ -6,6 +6,7 @@ import {
   hourMs,
   type JobArguments,
   type JobReference,
+  looseId,
   type State,
   type Subject,
   states,
@@ -114,6 +115,13 @@ const producing = {
         : subject.register(`${jobs[i]?.label}`, added.value),
     );
   }),
+  addWithoutNumber: operation(
+    0.5,
+    "looseTypes",
+    (g) => [g.pick("delay", "attempts", "keepLogs"), g.pick("NaN", "-Infinity")],
+    ({ queue }, option, value) =>
+      queue.add("job", {}, { [option]: Number(value) }).catch(() => "refused"),
+  ),
   upsertJobScheduler: operation(
     4,
     "schedulers",
@@ -168,7 +176,12 @@ const working = {
     const { priority } = (await subject.queue.getJob(job.id as string)) ?? job;
     return (await known.mayMoveToFront(subject, job, priority)) && job.moveToWait(token);
   }),
-  extendLock: lockOperation(1, null, none, (job, _, token) => job.extendLock(token, 20 * hourMs)),
+  extendLock: lockOperation(
+    1,
+    null,
+    (g) => [g.loose(20 * hourMs)],
+    (job, _, token, ms) => job.extendLock(token, ms),
+  ),
 };
 
 const changingJobs = {
@@ -177,14 +190,14 @@ const changingJobs = {
     2,
     "delays",
     ["delayed"],
-    (g) => [g.delay()],
+    (g) => [g.loose(g.delay())],
     (job, _, delay) => job.changeDelay(delay),
   ),
   changePriority: jobOperation(
     3,
     "priorities",
     ["waiting", "prioritized", ...states],
-    (g) => [{ priority: g.priority(), lifo: g.chance(0.3) }],
+    (g) => [{ priority: g.loose(g.priority()), lifo: g.chance(0.3) }],
     async (job, subject, { priority, lifo }) =>
       job.changePriority({
         priority,
@@ -228,7 +241,7 @@ const changingJobs = {
     0.5,
     "updates",
     ["active"],
-    (g) => [g.below(3)],
+    (g) => [g.loose(g.below(3))],
     (job, _, keep) => job.clearLogs(keep),
   ),
   releaseDeduplicationKey: jobOperation(1, "deduplication", [], none, (job) =>
@@ -238,6 +251,8 @@ const changingJobs = {
 
 const changingQueue = {
   pause: operation(1, "pauses", none, ({ queue }) => queue.pause()),
+  pauseOften: operation(6, "longPauses", none, ({ queue }) => queue.pause()),
+  resumeRarely: operation(2, "longPauses", none, ({ queue }) => queue.resume()),
   resume: operation(3, "pauses", none, ({ queue }) => queue.resume()),
   drain: operation(
     0.7,
@@ -248,7 +263,11 @@ const changingQueue = {
   clean: operation(
     3,
     "cleaning",
-    (g) => [g.pick(0, hourMs), g.pick(0, 1, 2, 100), g.pick("wait", "paused", ...states)],
+    (g) => [
+      g.loose(g.pick(0, hourMs)),
+      g.pick(0, g.loose(1), 2, 100),
+      g.pick("wait", "paused", ...states),
+    ],
     async ({ queue }, grace, limit, type) => ({ ids: await queue.clean(grace, limit, type) }),
   ),
   retryJobs: operation(
@@ -267,7 +286,7 @@ const changingQueue = {
   setGlobalConcurrency: operation(
     1,
     "limits",
-    (g) => [1 + g.below(4)],
+    (g) => [g.loose(1 + g.below(4))],
     ({ queue }, max) => queue.setGlobalConcurrency(max),
   ),
   removeGlobalConcurrency: operation(1, "limits", none, ({ queue }) =>
@@ -276,14 +295,14 @@ const changingQueue = {
   setGlobalRateLimit: operation(
     1,
     "limits",
-    (g) => [1 + g.below(4), g.delay()],
+    (g) => [g.loose(1 + g.below(4)), g.loose(g.delay())],
     ({ queue }, max, duration) => queue.setGlobalRateLimit(max, duration),
   ),
   removeGlobalRateLimit: operation(1, "limits", none, ({ queue }) => queue.removeGlobalRateLimit()),
   rateLimit: operation(
     0.5,
     "limits",
-    (g) => [g.delay()],
+    (g) => [g.loose(g.delay())],
     ({ queue }, ms) => queue.rateLimit(ms),
   ),
   removeRateLimitKey: operation(2, "limits", none, (subject) => {
@@ -297,7 +316,7 @@ const reading = {
   getJobs: operation(
     3,
     null,
-    (g) => [[g.pick(...states), g.pick("wait", ...states)], ...g.range(), g.chance(0.5)],
+    (g) => [[g.pick(...states), g.pick("wait", ...states)], ...g.looseRange(), g.chance(0.5)],
     ({ queue }, types, start, end, asc) => queue.getJobs([...types], start, end, asc),
   ),
   getJobsOfState: operation(
@@ -305,7 +324,7 @@ const reading = {
     null,
     (g) => [
       g.pick("Waiting", "Prioritized", "Delayed", "Active", "Completed", "Failed"),
-      ...g.range(),
+      ...g.looseRange(),
     ],
     ({ queue }, state, start, end) => queue[`get${state}`](start, end),
   ),
@@ -313,7 +332,9 @@ const reading = {
     2,
     "updates",
     ["active"],
-    (g) => [...g.range(), g.chance(0.5)],
+    // For the descending order, BullMQ's own code adds 1 to a string.
+    (g): [number, number, boolean] =>
+      g.chance(0.5) ? [...g.looseRange(), true] : [...g.range(), false],
     (job, { queue }, start, end, asc) => queue.getJobLogs(job.id as string, start, end, asc),
   ),
   isInState: jobOperation(1, null, [], none, (job) =>
@@ -341,7 +362,7 @@ const reading = {
   getJobSchedulers: operation(
     1,
     "schedulers",
-    (g) => [...g.range(), g.chance(0.5)],
+    (g) => [...g.looseRange(), g.chance(0.5)],
     ({ queue }, start, end, asc) => queue.getJobSchedulers(start, end, asc),
   ),
   getLimits: operation(2, "limits", none, async ({ queue }) => ({
@@ -390,7 +411,9 @@ export const inspection: Step = {
       meta: queue.getMeta(),
       schedulers: queue.getJobSchedulers(),
       schedulerCount: queue.getJobSchedulersCount(),
-      deduplicationJobId: Promise.all(["d1", "d 2"].map((id) => queue.getDeduplicationJobId(id))),
+      deduplicationJobId: Promise.all(
+        ["d1", "d 2", looseId].map((id) => queue.getDeduplicationJobId(id)),
+      ),
     };
     const results = await Promise.all(Object.values(reads));
     return Object.fromEntries(Object.keys(reads).map((name, i) => [name, results[i]]));

@@ -43,6 +43,8 @@ export interface JobArguments {
   readonly opts: JobsOptions;
 }
 
+/** Stands for a scheduler's or a deduplication id. No job gets an automatic id that is as high. */
+export const looseId = "170017";
 const marker = "marker";
 const eventTimeoutMs = 60_000;
 const automaticId = /^[1-9]\d*$/;
@@ -167,13 +169,15 @@ export class Subject {
       return this.describe(fields);
     }
     if (Array.isArray(value)) return value.map((item) => this.describe(item, key));
-    if (typeof value === "string") return /^ids?$|Id$/.test(key) ? this.labelOf(value) : value;
+    const isJobId = /^ids?$|[jJ]obId$/.test(key) && value !== looseId;
+    if (typeof value === "string") return isJobId ? this.labelOf(value) : value;
     // The offset of an interval depends on the millisecond in which its scheduler was created.
     if (typeof value === "number" && key === "offset") return "(a number)";
     if (typeof value !== "object" || value === null) return value;
     // The order of keys is a part of the application's data.
     if (["data", "returnvalue", "progress"].includes(key)) return `JSON ${JSON.stringify(value)}`;
-    const entries = Object.entries(value).filter(([, member]) => member !== undefined);
+    const members = key === "opts" ? convertedOptions(value) : value;
+    const entries = Object.entries(members).filter(([, member]) => member !== undefined);
     return Object.fromEntries(entries.map(([name, one]) => [name, this.describe(one, name)]));
   }
 
@@ -181,4 +185,14 @@ export class Subject {
     const all = [this.events, this.publisher, this.queue, ...this.workers];
     await Promise.all(all.map((one) => one.close()));
   }
+}
+
+/** A job's stored options show what Redis makes of them, while Redis shows what they were given as. */
+function convertedOptions(options: object): object {
+  return JSON.parse(JSON.stringify(options), (key, value) => {
+    if (key === "id") return `${value}`;
+    if (typeof value !== "string") return value;
+    if (key === "removeOnComplete" || key === "removeOnFail") return true;
+    return key !== "jobId" && /^\d+$/.test(value) ? Number(value) : value;
+  });
 }
