@@ -46,6 +46,7 @@ export interface JobOptions {
   readonly deduplication?: DeduplicationOptions | undefined;
   readonly removeOnComplete?: RemoveOption | undefined;
   readonly removeOnFail?: RemoveOption | undefined;
+  readonly prevMillis?: number | undefined;
   readonly repeat?: { readonly count?: number | undefined; readonly utc?: boolean } | undefined;
 }
 
@@ -384,7 +385,9 @@ function optionsOf(task: QueueTaskRecord): JobOptions {
   const { opts = { attempts: task.maxAttempts }, repetition } = attributesOf(task);
   if (repetition === undefined) return opts;
   const timestamp = Date.parse(task.createdAt);
-  const iteration = { jobId: jobIdOf(task), prevMillis: repetition.atMs, timestamp };
+  // BullMQ sets `prevMillis` only for a pattern.
+  const time = opts.prevMillis === undefined ? {} : { prevMillis: repetition.atMs };
+  const iteration = { jobId: jobIdOf(task), ...time, timestamp };
   const repeat = { ...opts.repeat, count: (opts.repeat?.count ?? 1) + repetition.added };
   return { ...opts, ...iteration, delay: Math.max(repetition.atMs - timestamp, 0), repeat };
 }
