@@ -10,12 +10,18 @@ import { convertOptions } from "./arguments.ts";
 import { type BullOptions, QueueBackend } from "./backend.ts";
 import { failFastOf } from "./fail-fast.ts";
 import type { GroupRules } from "./groups.ts";
-import { checkCopies, prepareSandboxes, registerFactory } from "./sandboxes.ts";
+import { checkCopies, prepareSandboxes, refuseSandboxes, registerFactory } from "./sandboxes.ts";
 
 export type { GroupRules };
 
 /** How the backend reaches the server. */
-export type BackendOptions = Pick<HttpClientOptions, "token" | "tls" | "discover">;
+export interface BackendOptions extends Pick<HttpClientOptions, "token" | "tls" | "discover"> {
+  /**
+   * Declares that the file of each sandboxed processor sets the backend itself. Without it, sandboxes
+   * are refused if BullMQ is bundled, because they cannot inherit the backend then.
+   */
+  readonly sandboxesSetBackend?: boolean;
+}
 
 /**
  * Returns a factory for BullMQ's `setDefaultBackendFactory`, or for the last argument of its
@@ -31,20 +37,22 @@ export function createBackendFactory(
 ): BackendFactory<IQueueBackend, unknown> {
   checkOptions(options, optionNames);
   const urls = parseUrls(endpoints);
-  const server = { ...options, endpoints: urls, discover: options.discover ?? true };
+  const { sandboxesSetBackend = false, ...client } = options;
+  const server = { ...client, endpoints: urls, discover: options.discover ?? true };
   const factory: BackendFactory<IQueueBackend, unknown> = (name, owner, use = {}) => {
     const { blocking = false, withBlockingConnection: isWorker = false } = use;
     checkCopies();
-    if (isWorker) prepareSandboxes(owner as BullOptions, createBackendFactory);
+    if (isWorker && !prepareSandboxes(createBackendFactory)) refuseSandboxes(owner);
     // A worker that gave up would run jobs twice, and a QueueEvents has no caller to fail.
     const failFast = isWorker || blocking ? undefined : failFastOf(owner);
     return new QueueBackend(server, name, convertOptions(owner as BullOptions), isWorker, failFast);
   };
-  registerFactory(factory, [urls, options]);
+  registerFactory(factory, [urls, client], sandboxesSetBackend);
+  prepareSandboxes(createBackendFactory);
   return factory;
 }
 
-const optionNames = new Set(["token", "tls", "discover"]);
+const optionNames = new Set(["token", "tls", "discover", "sandboxesSetBackend"]);
 
 declare module "bullmq" {
   interface BaseJobOptions {

@@ -2,9 +2,11 @@
  * Takes the default backend to the parts of an application that have a BullMQ of their own, in which
  * it would be Redis: sandboxed processors, and second copies of the package.
  */
+import { readFileSync, statSync } from "node:fs";
 import { createRequire } from "node:module";
+import { dirname } from "node:path";
 import { setEnvironmentData } from "node:worker_threads";
-import type { WorkerOptions } from "bullmq";
+import type { SandboxedOptions } from "bullmq";
 import type { HttpClientOptions } from "../typescript/http/types/client.ts";
 
 /** The arguments of `createBackendFactory`. */
@@ -45,12 +47,33 @@ const refusal =
   "createBackendFactory, quorumq is not bundled, and neither token nor tls is a function. " +
   "Call setDefaultBackendFactory in the processor's file.";
 
+const bundledRefusal =
+  "BullMQ is bundled, so a sandboxed processor would add its jobs to Redis. Keep bullmq out of the " +
+  "bundle, or call setDefaultBackendFactory in the processor's file and pass sandboxesSetBackend: true " +
+  "to createBackendFactory.";
+
+/**
+ * An error of BullMQ's queues, which shows that a file contains their code even if it is minified. It is
+ * a pattern so that a bundle with only this file does not match.
+ */
+const bundledText = /Queue name must be\sprovided/u;
+
+/** BullMQ's `Child`, which starts one sandbox. */
+interface Child {
+  readonly processFile: string;
+  opts: SandboxedOptions;
+  init(): Promise<void>;
+}
+
 /** The factories that `createBackendFactory` has returned. */
 const factories = new WeakMap<object, FactoryArguments>();
+const preparedClasses = new WeakSet<Child>();
 let hasCheckedCopies = false;
+let acceptsBundles = false;
 
-export function registerFactory(factory: object, args: FactoryArguments): void {
+export function registerFactory(factory: object, args: FactoryArguments, setsBackend: boolean) {
   factories.set(factory, args);
+  acceptsBundles ||= setsBackend;
 }
 
 interface LoadedModule {
@@ -58,6 +81,7 @@ interface LoadedModule {
   readonly exports: {
     readonly getDefaultBackendFactory?: () => object;
     readonly createRedisBackend?: object;
+    readonly Child?: { readonly prototype: Child };
     readonly createBackendFactory?: object;
   };
 }
@@ -91,38 +115,68 @@ export function checkCopies(): void {
 }
 
 /**
- * Changes the options of a new `Worker` so that its sandboxes start with this process' default backend.
+ * Makes every sandbox start with the backend that is then this process' default. BullMQ has no hook for
+ * that, and a `Worker` on another backend never calls this one, so this wraps the start of a sandbox.
  * @param createBackendFactory - identifies the file of this backend
+ * @returns false if no BullMQ was found
  */
-export function prepareSandboxes(options: Partial<WorkerOptions>, createBackendFactory: object) {
-  const setup = setupOf(createBackendFactory);
-  if (setup === undefined) return;
+export function prepareSandboxes(createBackendFactory: object): boolean {
+  const copies = loadedModules(/[\\/]dist[\\/]cjs[\\/]classes[\\/]child\.js$/u);
+  for (const { file, exports } of copies) {
+    const prototype = exports.Child?.prototype;
+    if (prototype?.init === undefined || preparedClasses.has(prototype)) continue;
+    preparedClasses.add(prototype);
+    const { init } = prototype;
+    prototype.init = async function (this: Child) {
+      const setup = setupOf(dirname(dirname(file)), createBackendFactory);
+      if (setup !== undefined) {
+        if (!acceptsBundles && containsBullMq(this.processFile)) throw new Error(bundledRefusal);
+        this.opts = withSetup(this.opts, setup);
+      }
+      return init.call(this);
+    };
+  }
+  return copies.length > 0;
+}
+
+/** Fails the constructor of a bundled `Worker`, which reads this option only if it has sandboxes. */
+export function refuseSandboxes(workerOptions: object): void {
+  if (acceptsBundles) return;
+  Object.defineProperty(workerOptions, "workerForkOptions", {
+    enumerable: false,
+    get() {
+      throw new Error(bundledRefusal);
+    },
+  });
+}
+
+/** @param file - a URL, or a path that may lack its extension */
+function containsBullMq(file: string): boolean {
+  const paths = file.startsWith("file:") ? [new URL(file)] : [file, `${file}.js`];
+  const path = paths.find((one) => statSync(one, { throwIfNoEntry: false })?.isFile());
+  return path !== undefined && bundledText.test(readFileSync(path, "latin1"));
+}
+
+function withSetup(options: SandboxedOptions, setup: SandboxSetup): SandboxedOptions {
   // Certificates may be buffers.
   const json = JSON.stringify(setup, (_, value) =>
     value?.type === "Buffer" ? Buffer.from(value.data).toString() : value,
   );
+  const { workerThreadsOptions: thread, workerForkOptions: fork } = options;
   if (options.useWorkerThreads) {
-    const given = options.workerThreadsOptions;
     setEnvironmentData(setupName, json);
-    options.workerThreadsOptions = { ...given, execArgv: withPreload(given?.execArgv) };
-    return;
+    const execArgv = withPreload(thread?.execArgv);
+    return { ...options, workerThreadsOptions: { ...thread, execArgv } };
   }
-  const given = options.workerForkOptions;
-  const environment = () => ({ ...(given?.env ?? process.env), [setupName]: json });
-  options.workerForkOptions = {
-    ...given,
-    execArgv: withPreload(given?.execArgv),
-    // It is read at each start of a sandbox. An application that logs its options shows none of it.
-    get env() {
-      return Object.defineProperty(environment(), "toJSON", { value: () => undefined });
-    },
-  };
+  const env = { ...(fork?.env ?? process.env), [setupName]: json };
+  return { ...options, workerForkOptions: { ...fork, execArgv: withPreload(fork?.execArgv), env } };
 }
 
-function setupOf(createBackendFactory: object): SandboxSetup | undefined {
-  const modules = loadedModules(/[\\/]bullmq[\\/.]/u);
+/** @param directory - that of one copy of BullMQ */
+function setupOf(directory: string, createBackendFactory: object): SandboxSetup | undefined {
+  const modules = loadedModules(/bullmq/u);
   // The package's index comes first, and would make each sandbox load all of BullMQ.
-  const bullmq = modules.findLast(otherDefaultOf);
+  const bullmq = modules.findLast((one) => one.file.startsWith(directory) && otherDefaultOf(one));
   if (bullmq === undefined) return undefined;
   const args = factories.get(otherDefaultOf(bullmq) as object);
   const backend = modules.find(

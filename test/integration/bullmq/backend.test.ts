@@ -550,7 +550,7 @@ describe("beyond BullMQ", concurrently, () => {
   test("sandboxes inherit the default backend, or refuse to use another", async () => {
     const program = fileURLToPath(new URL("sandboxes-child.mjs", import.meta.url));
     const { stdout } = await promisify(execFile)(process.execPath, [program, server.url]);
-    const { process: forked, thread, tokenFunction, notDefault } = JSON.parse(stdout);
+    const { process: forked, thread, tokenFunction, notDefault, ...bundles } = JSON.parse(stdout);
     assert.deepEqual(
       [forked, thread],
       [
@@ -560,6 +560,8 @@ describe("beyond BullMQ", concurrently, () => {
     );
     assert.match(tokenFunction, /Call setDefaultBackendFactory in the processor's file/);
     assert.equal(notDefault, "Redis");
+    assert.match(bundles.bundled, /^BullMQ is bundled/);
+    assert.match(bundles.bundledProcessor, /^BullMQ is bundled/);
   });
 
   test("the package loads with import and require, and lets the process end", async () => {

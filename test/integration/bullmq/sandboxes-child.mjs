@@ -2,6 +2,7 @@
  * An application on the built package, whose sandboxes add a job. It is also their processor, and prints
  * what became of each job.
  */
+import { createRequire } from "node:module";
 import { isMainThread } from "node:worker_threads";
 import * as bullmq from "bullmq";
 
@@ -17,8 +18,8 @@ export default async function processor() {
   return [state, process.env.SETTING];
 }
 
-async function runSandbox(name, options, factory) {
-  const worker = new Worker(name, new URL(import.meta.url), { connection, ...options }, factory);
+async function runSandbox(name, options, factory, file = new URL(import.meta.url)) {
+  const worker = new Worker(name, file, { connection, ...options }, factory);
   const outcome = new Promise((resolve) => {
     worker.on("completed", (_, result) => resolve(result));
     worker.on("failed", (_, error) => resolve(error.message));
@@ -34,11 +35,26 @@ if (isMainThread && !process.send) {
   const { createBackendFactory } = await import("quorumq/bullmq");
   const url = process.argv[2];
   const own = { env: { SETTING: "own" }, execArgv: [] };
-  const runs = [runSandbox("notDefault", { useWorkerThreads: true }, createBackendFactory(url))];
+  const threads = { useWorkerThreads: true };
+  const outcomes = [await runSandbox("notDefault", threads, createBackendFactory(url))];
   bullmq.setDefaultBackendFactory(createBackendFactory(url, { token: () => "" }));
-  runs.push(runSandbox("tokenFunction", {}));
+  outcomes.push(await runSandbox("tokenFunction", threads));
   bullmq.setDefaultBackendFactory(createBackendFactory(url));
-  runs.push(runSandbox("process", { workerForkOptions: own }));
-  runs.push(runSandbox("thread", { useWorkerThreads: true, workerThreadsOptions: own }));
-  console.log(JSON.stringify(Object.fromEntries(await Promise.all(runs))));
+  // Like Redis, this factory leaves the options of its `Worker` alone.
+  const otherFactory = (name, options, use) => createBackendFactory(url)(name, { ...options }, use);
+  const require = createRequire(import.meta.url);
+  const bundle = require.resolve("bullmq/dist/cjs/classes/queue-base.js");
+  const runs = [
+    runSandbox("process", { workerForkOptions: own }, otherFactory),
+    runSandbox("thread", { ...threads, workerThreadsOptions: own }),
+    runSandbox("bundledProcessor", {}, undefined, bundle),
+  ];
+  outcomes.push(...(await Promise.all(runs)));
+  // A bundled BullMQ is not among the loaded modules.
+  for (const file of Object.keys(require.cache)) delete require.cache[file];
+  const bundled = await runSandbox("bundled", {}).catch((error) => ["bundled", error.message]);
+  outcomes.push(bundled);
+  console.log(JSON.stringify(Object.fromEntries(outcomes)));
+  // BullMQ does not close the backend of a `Worker` whose constructor has failed.
+  process.exit();
 }
