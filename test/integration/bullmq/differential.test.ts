@@ -1,13 +1,14 @@
 /**
  * Runs the same random operations through BullMQ's public API on Redis and on QuorumQ, and compares all
  * results, errors and events. Each seed is an episode on a queue of its own. `SEED=7` repeats one, and
- * `SEED=1-1000` runs a range. Lock expiry and the end of delays depend on time, and have other tests.
+ * `SEED=1-1000` runs a range. Lock expiry depends on time, and has other tests.
  */
 import assert from "node:assert/strict";
 import { randomInt } from "node:crypto";
 import { test } from "node:test";
 import { createRedisBackend } from "bullmq";
 import { createBackendFactory } from "../../../src/clients/bullmq/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { isNightly, redisServer, requires } from "../../prerequisites.ts";
 import { makeDirectory, startServer } from "../process.ts";
 import {
@@ -34,14 +35,16 @@ test("BullMQ behaves on QuorumQ as it does on Redis", requires(redisServer()), a
   t.after(() => redis.stop());
   const directory = makeDirectory();
   const node = await startServer(directory.path, { QUORUMQ_STORAGE_NUM_SHARDS: "4" });
+  const client = createClient(node.url, { transport: "http" });
   t.after(async () => {
+    await client.close();
     node.signal("SIGKILL");
     await node.ended;
     directory.remove();
   });
   const backends = {
     expected: { connection: { host: "127.0.0.1", port: redis.port }, factory: createRedisBackend },
-    actual: { connection: {}, factory: createBackendFactory(node.url) },
+    actual: { connection: {}, factory: createBackendFactory(node.url), client },
   };
 
   const failures = new Map<number, Failure>();

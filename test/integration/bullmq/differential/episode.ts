@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import type { WorkerOptions } from "bullmq";
 import { Generator } from "./generator.ts";
 import { drawStep, inspection, obliteration, type Step } from "./operations.ts";
-import { type Backend, hourMs, Subject } from "./subject.ts";
+import { type Backend, hourMs, nativeWorkerId, Subject } from "./subject.ts";
 
 export const stepsPerEpisode = 100;
 const stepsPerInspection = 25;
@@ -28,13 +28,14 @@ export interface Failure {
 
 function drawEpisode(seed: number): Episode {
   const generator = new Generator(seed);
-  const worker = {
+  const options = {
     ...generator.maybe(null, 0.5, { name: "worker 1" }),
     ...generator.maybe(null, 0.2, { metrics: { maxDataPoints: 10 } }),
-    ...generator.maybe("limits", 0.4, { limiter: { max: 4, duration: 10 * hourMs } }),
+    ...generator.maybe("rateLimits", 0.4, { limiter: { max: 4, duration: 10 * hourMs } }),
     ...generator.maybe("removal", 0.2, { removeOnComplete: { count: 2 } }),
     ...generator.maybe("removal", 0.2, { removeOnFail: { count: 1 } }),
   };
+  const worker = generator.features.has("workerOptions") ? options : { name: nativeWorkerId };
   const steps: Step[] = [];
   for (let i = 1; i <= stepsPerEpisode; i++) {
     steps.push(drawStep(generator));

@@ -1,6 +1,6 @@
 /**
  * Draws the arguments of operations. Every duration is a whole number of hours, so nothing becomes due
- * or expires during a test, and the order of due times does not depend on how fast it runs.
+ * or expires by itself, and the order of due times does not depend on how fast it runs.
  */
 import type { JobSchedulerTemplateOptions, JobsOptions, RepeatOptions } from "bullmq";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
@@ -29,8 +29,10 @@ const features = [
   "updates",
   "longPauses",
   "looseTypes",
+  "dueJobs",
 ] as const;
-export type Feature = (typeof features)[number];
+/** The options of a `Worker` and the windows of its rate limit do not apply to native workers. */
+export type Feature = (typeof features)[number] | "nativeWorkers" | "workerOptions" | "rateLimits";
 
 const customIds = ["a", "b", "c", "042", "x:y:z", "é ü/%20", "42", "a:b"];
 const values = [
@@ -57,7 +59,10 @@ export class Generator {
 
   constructor(seed: number) {
     this.random = createSeededRandom(seed);
-    this.features = new Set(features.filter(() => this.chance(0.6)));
+    const chosen = new Set<Feature>(features.filter(() => this.chance(0.6)));
+    chosen.add(this.chance(0.35) ? "nativeWorkers" : "workerOptions");
+    if (chosen.has("limits") && chosen.has("workerOptions")) chosen.add("rateLimits");
+    this.features = chosen;
   }
 
   below(limit: number): number {

@@ -2,6 +2,8 @@
  * Keeps the test away from the differences that docs/guide/bullmq.md lists. `Subject` hides two others:
  * it replaces automatic ids with labels, and converts the options of jobs.
  */
+import assert from "node:assert/strict";
+import { setTimeout } from "node:timers/promises";
 import type { DeduplicationOptions, Job } from "bullmq";
 import type { JobArguments, Subject } from "./subject.ts";
 
@@ -83,4 +85,29 @@ export function withoutRevival(options: DeduplicationOptions): DeduplicationOpti
 export function withoutOverwriting(job: JobArguments): JobArguments {
   if (!job.opts.jobId || !job.opts.deduplication?.keepLastIfActive) return job;
   return { ...job, opts: { ...job.opts, jobId: `id-of-${job.label}` } };
+}
+
+/**
+ * Runs a change while a job is due that no worker has asked for. Redis still lists that job as delayed,
+ * so it is promoted afterwards, and the events differ.
+ */
+export async function whileDue(subject: Subject, job: Job, change: () => Promise<unknown>) {
+  const { queue, isRedis } = subject;
+  const id = job.id as string;
+  const isDue = async () => {
+    const stored = await queue.getJob(id);
+    return stored?.delay === 1 && (await stored.isDelayed());
+  };
+  const events = await subject.takeEvents();
+  await job.changeDelay(1);
+  do await setTimeout(5);
+  while (!isRedis && (await isDue()));
+  const result = await change().catch((error) => error);
+  // QuorumQ does not show whether a waiting job is still due, and refuses to promote it if it is not.
+  const state = await job.getState();
+  if (isRedis && (await isDue())) await job.promote();
+  else if (!isRedis && (state === "waiting" || state === "prioritized"))
+    await job.promote().catch((error) => assert.match(error.message, /not in the delayed state/u));
+  await subject.takeEvents();
+  return { events, result };
 }

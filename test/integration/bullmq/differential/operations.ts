@@ -2,6 +2,7 @@
 import { Job, type JobJson, UnrecoverableError } from "bullmq";
 import type { Feature, Generator } from "./generator.ts";
 import * as known from "./known-differences.ts";
+import { workNatively } from "./native.ts";
 import {
   hourMs,
   type JobArguments,
@@ -145,6 +146,12 @@ const producing = {
 };
 
 const working = {
+  workNatively: operation(
+    12,
+    "nativeWorkers",
+    (g) => [g.chance(0.7) ? { result: g.value() } : { error: "boom" }],
+    async (subject, outcome) => [await subject.takeEvents(), await workNatively(subject, outcome)],
+  ),
   getNextJob: operation(
     18,
     null,
@@ -181,6 +188,45 @@ const working = {
     null,
     (g) => [g.loose(20 * hourMs)],
     (job, _, token, ms) => job.extendLock(token, ms),
+  ),
+};
+
+/** An operation on a job that has become due while the workers are busy, paused or absent. */
+function dueOperation<const Args extends readonly unknown[]>(
+  draw: (generator: Generator) => Args,
+  run: (job: Job, subject: Subject, ...args: Args) => Promise<unknown>,
+): Operation {
+  return jobOperation(
+    1.5,
+    "dueJobs",
+    ["delayed"],
+    draw,
+    async (job, subject, ...args) =>
+      (await job.isDelayed()) && known.whileDue(subject, job, () => run(job, subject, ...args)),
+  );
+}
+
+const changingDueJobs = {
+  promoteDue: dueOperation(none, (job) => job.promote()),
+  changeDelayOfDue: dueOperation(
+    (g) => [g.delay()],
+    (job, _, delay) => job.changeDelay(delay),
+  ),
+  removeDue: dueOperation(none, (job) => job.remove()),
+  debounceDue: dueOperation(
+    (g) => [g.job(), g.delay()],
+    async ({ deduplicationId: id }, subject, job, delay) =>
+      id !== undefined &&
+      add(subject, { ...job, opts: { delay, deduplication: { id, replace: true } } }),
+  ),
+  removeSchedulerOfDue: dueOperation(
+    none,
+    async ({ repeatJobKey: id }, { queue }) => id !== undefined && queue.removeJobScheduler(id),
+  ),
+  upsertSchedulerOfDue: dueOperation(
+    (g) => [{ every: g.delay(), startDate: g.startMs + g.delay() }],
+    async ({ repeatJobKey: id }, { queue }, repeat) =>
+      id !== undefined && queue.upsertJobScheduler(id, repeat),
   ),
 };
 
@@ -294,18 +340,20 @@ const changingQueue = {
   ),
   setGlobalRateLimit: operation(
     1,
-    "limits",
+    "rateLimits",
     (g) => [g.loose(1 + g.below(4)), g.loose(g.delay())],
     ({ queue }, max, duration) => queue.setGlobalRateLimit(max, duration),
   ),
-  removeGlobalRateLimit: operation(1, "limits", none, ({ queue }) => queue.removeGlobalRateLimit()),
+  removeGlobalRateLimit: operation(1, "rateLimits", none, ({ queue }) =>
+    queue.removeGlobalRateLimit(),
+  ),
   rateLimit: operation(
     0.5,
-    "limits",
+    "rateLimits",
     (g) => [g.loose(g.delay())],
     ({ queue }, ms) => queue.rateLimit(ms),
   ),
-  removeRateLimitKey: operation(2, "limits", none, (subject) => {
+  removeRateLimitKey: operation(2, "rateLimits", none, (subject) => {
     // A worker that has met the limit does not ask again until the limit would have ended.
     subject.startWorker();
     return subject.queue.removeRateLimitKey();
@@ -381,6 +429,7 @@ const operations = Object.entries({
   ...producing,
   ...working,
   ...changingJobs,
+  ...changingDueJobs,
   ...changingQueue,
   ...reading,
 });

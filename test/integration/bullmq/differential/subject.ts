@@ -13,6 +13,7 @@ import {
   Worker,
   type WorkerOptions,
 } from "bullmq";
+import type { Client } from "../../../../src/clients/typescript/index.ts";
 
 export const hourMs = 3_600_000;
 export const states = [
@@ -28,6 +29,8 @@ export type State = (typeof states)[number];
 export interface Backend {
   readonly connection: ConnectionOptions;
   readonly factory: BackendFactory;
+  /** For native workers. Redis has none. */
+  readonly client?: Client;
 }
 
 /**
@@ -45,6 +48,8 @@ export interface JobArguments {
 
 /** Stands for a scheduler's or a deduplication id. No job gets an automatic id that is as high. */
 export const looseId = "170017";
+/** The name of all workers in an episode with native ones. */
+export const nativeWorkerId = "native";
 const marker = "marker";
 const eventTimeoutMs = 60_000;
 const automaticId = /^[1-9]\d*$/;
@@ -65,12 +70,12 @@ class EventRecorder extends QueueEvents {
 
 export class Subject {
   readonly queue: Queue;
+  readonly backend: Backend;
   /** The jobs that were fetched, by id, with the token of their last lock. */
   readonly fetched = new Map<string, Job>();
   /** The ids of the jobs that have moved to the front of a priority. */
   readonly movedToFront = new Set<string>();
   private readonly name: string;
-  private readonly backend: Backend;
   private readonly factory: BackendFactory<RedisQueueBackend>;
   private readonly events: EventRecorder;
   private readonly publisher: QueueEventsProducer;
@@ -143,7 +148,7 @@ export class Subject {
   }
 
   /** Returns the events since the last call. */
-  async takeEvents(): Promise<unknown[]> {
+  async takeEvents(): Promise<{ readonly event: string }[]> {
     const signal = AbortSignal.timeout(eventTimeoutMs);
     await Promise.all([
       once(this.events.markers, marker, { signal }),
