@@ -17,7 +17,7 @@ const routes = [coreRoutes, ...features].flatMap(({ routes = [] }): readonly Htt
 
 /** Routes that submit no command. Changes to the cluster are tested with their services. */
 const readOnly =
-  /^GET |\/(link|count|read|watch|preview)$|\/admin\/(members|placement|leader|compaction)/u;
+  /^GET |\/(link|count|read|check|watch|preview)$|\/admin\/(members|placement|leader|compaction)/u;
 
 const names = {
   queue: "mail",
