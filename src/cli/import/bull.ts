@@ -1,7 +1,12 @@
 /** Gives the jobs of Bull 4 the form that BullMQ 5 stores. Their hashes are otherwise alike. */
 import { createHash } from "node:crypto";
 import { taskFields } from "../../common/base/task/fields.ts";
-import type { RedisEntry } from "./source.ts";
+
+/** The parts of a `RedisEntry` in which Bull differs. */
+interface BullEntry {
+  readonly fields: Readonly<Record<string, string | undefined>>;
+  readonly scheduler?: { readonly id: string };
+}
 
 interface BullOptions {
   readonly debounce?: unknown;
@@ -9,7 +14,7 @@ interface BullOptions {
   readonly timeout?: unknown;
 }
 
-export function fromBull(entry: RedisEntry): RedisEntry {
+export function fromBull<Entry extends BullEntry>(entry: Entry): Entry {
   const { fields, scheduler } = entry;
   let options: BullOptions;
   try {

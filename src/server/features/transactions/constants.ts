@@ -5,6 +5,8 @@ export const transactionConstants = {
   /** The `data` of an event. */
   eventDataBytes: 64 * KiB,
   sessionChars: 128,
+  /** The highest rank. With more, sequence numbers would not fit into 53 bits (ranks.ts). */
+  rankMax: 2 ** 21,
   /** The transactions in one command, unless it has a single one. It must fit in a peer frame. */
   transactionCommandBytes: 4 * MiB,
   /** The operations in one command, unless it has a single transaction: about 10 ms. */

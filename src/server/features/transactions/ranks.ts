@@ -11,8 +11,9 @@
  * before all ranks, and those of other queues.
  */
 
-/** The highest rank. With more, sequence numbers would not fit into 53 bits. */
-export const rankMax = 2 ** 21;
+import { transactionConstants } from "./constants.ts";
+
+export const { rankMax } = transactionConstants;
 
 const firstSeq = 2 ** 49;
 const unrankedOrigin = 2 ** 50;

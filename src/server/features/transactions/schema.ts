@@ -22,7 +22,6 @@ import { taskFields } from "../../../common/base/task/fields.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
 import { transactionConstants } from "./constants.ts";
 import { valuePageSchema } from "./event-schema.ts";
-import { rankMax } from "./ranks.ts";
 
 export const operationNames = [
   "create",
@@ -121,7 +120,7 @@ export const operationBody = strictObject({
   rank: Optional(
     apiField.integer("create, rank: smaller ranks are claimed first", {
       minimum: 0,
-      maximum: rankMax,
+      maximum: transactionConstants.rankMax,
     }),
   ),
   runAt: Optional(apiField.timeInput("When the task becomes ready")),
