@@ -114,16 +114,11 @@ export class Connection {
   }
 
   /** @returns false if a condition failed @throws QuorumQError if an operation failed */
-  async attempt(transaction: Transaction | RawTransaction): Promise<boolean> {
-    const result = await this.transact(transaction);
+  async attempt(transaction: Transaction): Promise<boolean> {
+    const result = await this.session.transact(transaction);
     if (result.code === undefined) return true;
     if (result.condition !== undefined && result.code === "precondition_failed") return false;
     throw errorOfResult(result);
-  }
-
-  transact({ conditions, operations }: Transaction | RawTransaction) {
-    const parsed = operations.map((one) => (typeof one === "string" ? JSON.parse(one) : one));
-    return this.session.transact({ ...(conditions && { conditions }), operations: parsed });
   }
 
   async readTask(jobId: string): Promise<QueueTaskRecord | null> {
@@ -173,12 +168,6 @@ export class Connection {
 /** Returns the `waitSeconds` of a long poll that should last this long. It takes whole seconds. */
 export function waitSecondsOf(waitMs: number): number {
   return Math.min(Math.ceil(waitMs / 1000), constants.clientPollSeconds);
-}
-
-/** A transaction in which operations may be JSON text, which keeps a job's data exact. */
-export interface RawTransaction {
-  readonly conditions?: Transaction["conditions"];
-  readonly operations: readonly (TransactionOperation | string)[];
 }
 
 /** The condition that a value is still as it was read. */

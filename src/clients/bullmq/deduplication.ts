@@ -5,11 +5,11 @@
  */
 import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generated/types.ts";
 import type { Transaction } from "../typescript/http/types/transactions.ts";
-import { type Connection, inSameState, type RawTransaction, unchanged } from "./connection.ts";
+import { type Connection, inSameState, unchanged } from "./connection.ts";
 import { errorOfResult } from "./errors.ts";
 import { publish } from "./events.ts";
 import {
-  createOperationJson,
+  createOperation,
   type DeduplicationOptions,
   deferOperation,
   delayFieldsOf,
@@ -29,7 +29,7 @@ interface Holder {
 
 /** What an add does, and the id that it returns. */
 interface Outcome {
-  readonly operations: RawTransaction["operations"];
+  readonly operations: Transaction["operations"];
   readonly jobId: string;
 }
 
@@ -64,7 +64,7 @@ export async function addDeduplicated(
       unchanged(valueKeys.deduplication(options.id), holder.key),
       ...(holder.key ? [inSameState(holder.key.value, holder.task)] : []),
     ];
-    const result = await connection.transact({ conditions, operations });
+    const result = await connection.session.transact({ conditions, operations });
     if (result.code === undefined) return jobId;
     if (result.code !== "precondition_failed" || result.condition === undefined) {
       throw errorOfResult(result);
@@ -81,7 +81,7 @@ function planAdd(
   clockOffsetMs: number,
 ): Outcome {
   const { id, ttl = 0, extend, keepLastIfActive } = options;
-  const create = () => createOperationJson(job, placementOf(job, clockOffsetMs));
+  const create = () => createOperation(job, placementOf(job, clockOffsetMs));
   const dropNext = { op: "delete", key: valueKeys.deduplicationNext(id) } as const;
   const event = (jobId: string, deduplicatedJobId: string) =>
     publish({ event: "deduplicated", jobId, deduplicationId: id, deduplicatedJobId });

@@ -3,9 +3,9 @@ import type { MoveToDelayedOpts, WorkerOptions } from "bullmq";
 import { constants } from "../../common/base/constants/index.ts";
 import { wellFormed } from "../typescript/error-text.ts";
 import { QuorumQError } from "../typescript/errors.ts";
-import type { JsonObject, TransactionOperation } from "../typescript/http/types/transactions.ts";
+import type { JsonObject, Transaction, TransactionOperation } from "../typescript/http/types/transactions.ts";
 import type { JobClaims, NextJob } from "./claims.ts";
-import { type Connection, isClockFaked, type RawTransaction } from "./connection.ts";
+import { type Connection, isClockFaked } from "./connection.ts";
 import { connectionClosed, isConnectionClosed } from "./errors.ts";
 import { publish } from "./events.ts";
 import {
@@ -57,7 +57,7 @@ interface Settled {
  * Redis adds this event when a job finishes and leaves the queue with nothing to do. Delayed jobs count
  * only if the worker asks for its next job.
  */
-function drained(fetchesNext: boolean): RawTransaction {
+function drained(fetchesNext: boolean): Transaction {
   return {
     conditions: [{ atMost: { ready: 0, leased: 0, ...(fetchesNext && { delayed: 0 }) } }],
     operations: [publish({ event: "drained" })],
@@ -187,10 +187,10 @@ export class Settles {
     nextToken: string | null,
   ): Promise<Settled> {
     const { connection, claims } = this;
-    const sent = connection.transact({ operations });
+    const sent = connection.session.transact({ operations });
     this.locks.delete(jobId);
     if (command === "moveToFinished" && this.locks.size === 0) {
-      connection.transact(drained(nextToken !== null)).catch(ignore);
+      connection.session.transact(drained(nextToken !== null)).catch(ignore);
     }
     const batch = nextToken === null ? null : claims.join(workerIdOf(nextToken, this.options.name));
     let isSettled = false;
@@ -238,23 +238,21 @@ function finishOperations(
   keep: KeptJobs,
   finishedOn: number,
 ): TransactionOperation[] {
-  const reference = referenceOf(finish.jobId);
   const { priorAttempts = 0, opts } = attributesOf(lock.task);
   const stored = finish.state === "completed" ? opts?.removeOnComplete : opts?.removeOnFail;
   // A processor may change the job's options in order to keep it.
   const isSpared = Boolean(stored) && keep.count === undefined && keep.age === undefined;
   const keepCount = isSpared ? constants.retainedCountMax : keep.count;
-  const common = {
-    ...reference,
-    ...proofOf(lock),
+  // A spread that is followed by more properties takes several times as long.
+  const common = Object.assign(referenceOf(finish.jobId), proofOf(lock), {
     ...(keepCount !== undefined && { keepCount }),
     ...(isSpared && { retentionSeconds: constants.delaySecondsMax }),
-  };
+  });
   let attributes: JsonObject | undefined;
   if (isClockFaked()) attributes = { fakeTimes: { processedOn: lock.processedOn, finishedOn } };
   let operation: TransactionOperation;
   if (finish.state === "completed") {
-    operation = { op: "complete", ...common, result: finish.result };
+    operation = Object.assign(common, { op: "complete" as const, result: finish.result });
   } else {
     const failure = describeFailure(finish.failure);
     const attemptsMade = priorAttempts + lock.task.attempts;
@@ -264,7 +262,7 @@ function finishOperations(
     attributes = { ...attributes, ...failure.attributes, deferredFailure: null };
   }
   if (attributes === undefined || keepCount === 0) return [operation];
-  return [{ op: "update", ...reference, attributes }, operation];
+  return [{ op: "update", ...referenceOf(finish.jobId), attributes }, operation];
 }
 
 /** Queues a job again. Without a failure its attempt is refunded, but it still counts as started. */

@@ -22,8 +22,9 @@ import {
   Worker,
   type WorkerOptions,
 } from "bullmq";
-import type { Connection, RawTransaction } from "../../../src/clients/bullmq/connection.ts";
+import type { Connection } from "../../../src/clients/bullmq/connection.ts";
 import { createBackendFactory, type GroupRules } from "../../../src/clients/bullmq/index.ts";
+import type { Transaction } from "../../../src/clients/typescript/http/types/transactions.ts";
 import { type Client, createClient } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
@@ -394,7 +395,7 @@ describe("workers", concurrently, () => {
     await queue.upsertJobScheduler("fast", { every: 1 });
     const link = Reflect.get(queue.getBackend(), "connection") as unknown as Connection;
     const attempt = link.attempt.bind(link);
-    const { mock } = t.mock.method(link, "attempt", async (transaction: RawTransaction) => {
+    const { mock } = t.mock.method(link, "attempt", async (transaction: Transaction) => {
       if (mock.callCount() < 3) await eventually(next);
       return attempt(transaction);
     });

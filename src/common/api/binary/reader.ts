@@ -47,6 +47,8 @@ export class BinaryReader {
   private readonly shape: BodyShape;
   private readonly open: Container[] = [];
   private containers = 0;
+  /** The offset at which the current step ends. */
+  private pauseAt = 0;
   private body: Fields | null = null;
   /** Set while a document is being scanned. */
   private scanner: DocumentScanner | null = null;
@@ -57,13 +59,13 @@ export class BinaryReader {
   }
 
   /**
-   * Reads about `stepBytes` more.
+   * Reads about `stepBytes` more, not counting payloads.
    * @returns the body, or null while it is incomplete
    * @throws QueueError invalid_argument
    */
   step(stepBytes: number): Fields | null {
     const { input, open } = this;
-    const pauseAt = input.at + stepBytes;
+    this.pauseAt = input.at + stepBytes;
     try {
       if (this.body === null) {
         if (input.u8() !== valueTags.object) this.reject("must be an object");
@@ -75,7 +77,7 @@ export class BinaryReader {
           if (input.left > 0) this.reject(`has ${input.left} bytes after its end`);
           return this.body;
         }
-        if (input.at > pauseAt) break;
+        if (input.at > this.pauseAt) break;
         if (container.left-- === 0) open.pop();
         else this.readMember(container);
       }
@@ -160,7 +162,10 @@ export class BinaryReader {
     this.input.at = start;
     const from = this.skipSized();
     const to = this.input.at;
-    if (name === "payload") return { bytes, from, to };
+    if (name === "payload") {
+      this.pauseAt += to - from;
+      return { bytes, from, to };
+    }
     if (text === null) this.checkUtf8(from);
     this.scanner = idleScanner ?? new DocumentScanner(0);
     idleScanner = null;

@@ -348,15 +348,15 @@ function keyedAppender(
     hasRoom(block, cursor.size)
   ) {
     const needed = Math.min(block.count + count, tasksMax);
-    if (needed > block.capacity)
-      state.resize(block, Math.min(Math.max(needed, 4 * block.capacity), tasksMax));
+    const ample = queue.index === null ? Math.max(needed, 4 * block.capacity) : tasksMax;
+    if (needed > block.capacity) state.resize(block, Math.min(ample, tasksMax));
     // An indexed task keeps its ready row to itself, even after the index was disabled.
     const mayJoinRow = open.lastSeq !== 0 && queue.index === null;
     const readySeq = mayJoinRow && block.findReady(open.lastSeq, 0) >= 0 ? open.lastSeq : 0;
     return new Appender(state, group, block, from, how, readySeq);
   }
   const capacity = Math.min(count, tasksMax);
-  const rest = { ...group, records: group.records.subarray(from) };
+  const rest = from === 0 ? group : { ...group, records: group.records.subarray(from) };
   block = emptyBlock(state, rest, newBlockKey(state, 8), capacity, isRepeatable);
   // An owner sweeps its blocks in order, and would miss a task that joins one that it has passed.
   if (mayShare && (!block.rules?.owner || block.ownerIds))

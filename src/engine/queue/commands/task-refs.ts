@@ -51,7 +51,7 @@ export function prefetchedTask(
 
 /** Loads a task without a prefetch; null if it does not exist. */
 export function loadTask(state: State, address: TaskAddress): TaskPlace | null {
-  const { blockKey, offset } = state.ids.locate(address);
+  const { blockKey, offset } = state.ids.placeOf(address);
   if (blockKey.length === blockKeyBytes) state.loadBlock(blockKey);
   const block = state.block(blockKey);
   return hasTask(block, offset) ? { block, offset } : null;

@@ -6,7 +6,7 @@
  * Claims leave hints in memory, so that settles read no row. A hint counts only if the block confirms
  * it, so hints never change a result.
  */
-import { latin1Bytes, putLatin1 } from "../../../common/base/bytes.ts";
+import { putLatin1 } from "../../../common/base/bytes.ts";
 import { blockKeyBytes, type TaskAddress, taskIdBytes } from "../../../common/base/task/id.ts";
 import { keyedItemBytes, type TaskBlock, taskState } from "./block.ts";
 import { prefixes } from "./keys.ts";
@@ -40,7 +40,10 @@ export function idRowOf(block: TaskBlock, offset: number): [string, Buffer] {
 }
 
 function placeRow({ key }: TaskBlock, offset: number): Buffer {
-  return latin1Bytes(key + String.fromCharCode(offset));
+  const row = Buffer.allocUnsafe(key.length + 1);
+  putLatin1(key, row);
+  row[key.length] = offset;
+  return row;
 }
 
 export class IdIndex {
@@ -77,10 +80,15 @@ export class IdIndex {
    * and no block has that key.
    */
   locate<Address extends TaskAddress>(address: Address): Address {
+    const place = this.placeOf(address);
+    return place === address ? address : { ...address, ...place };
+  }
+
+  /** Like `locate`, without copying the address's other properties. */
+  placeOf(address: TaskAddress): TaskAddress {
     if (address.blockKey.length !== taskIdBytes) return address;
     putLatin1(address.blockKey, scratchId);
-    if (!this.find(scratchId, 0)) return address;
-    return { ...address, blockKey: this.blockKey, offset: this.offset };
+    return this.find(scratchId, 0) ? { blockKey: this.blockKey, offset: this.offset } : address;
   }
 
   /**

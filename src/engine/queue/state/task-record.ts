@@ -51,7 +51,7 @@ export function encodeTaskRecord(
   if (size > 0) {
     if (size < 96)
       for (let i = 0; i < size; i++) out.buffer[out.length + i] = bytes[from + i] as number;
-    else out.buffer.set(bytes.subarray(from, to), out.length);
+    else out.buffer.set(size === bytes.length ? bytes : bytes.subarray(from, to), out.length);
     out.length += size;
   }
 }

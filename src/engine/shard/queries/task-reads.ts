@@ -238,7 +238,7 @@ export function findTask(
   shard: ShardData,
   address: TaskAddress,
 ): { readonly block: TaskBlock | null; readonly offset: number } {
-  const { blockKey, offset } = shard.state.ids.locate(address);
+  const { blockKey, offset } = shard.state.ids.placeOf(address);
   const block = findBlock(shard, blockKey);
   return { block: hasTask(block, offset) ? block : null, offset };
 }

@@ -72,6 +72,8 @@ interface PlannedTask {
   /** `ready` stands for `delayed` too, once the task has moved. */
   state: number;
   hasMoved: boolean;
+  /** Whether a task of another queue has the id. */
+  readonly isForeign: boolean;
 }
 
 const stateNames = ["absent", ...taskStates];
@@ -237,9 +239,15 @@ export class TransactionCheck {
     const name = this.tasks === null ? "" : taskNameOf(address);
     let task = this.tasks?.get(name);
     if (task === undefined) {
-      const { block, offset } = findQueueTask(this.state, this.queue, address);
-      const state = block === null ? taskState.removed : block.get(col.STATE, offset);
-      task = { block, offset, state, hasMoved: false };
+      const found = loadTask(this.state, address);
+      if (found?.block.queue === this.queue) {
+        const { block, offset } = found;
+        const state = block.get(col.STATE, offset);
+        task = { block, offset, state, hasMoved: false, isForeign: false };
+      } else {
+        const isForeign = found !== null;
+        task = { block: null, offset: 0, state: taskState.removed, hasMoved: false, isForeign };
+      }
       this.tasks?.set(name, task);
     }
     return task;
@@ -345,13 +353,12 @@ export class TransactionCheck {
 
   private checkCreate(operation: LoggedCreate, task: PlannedTask): Rejection | null {
     const { state, queue } = this;
-    const { blockKey } = state.ids.locate(operation);
-    const owner = state.block(blockKey)?.queue ?? queue;
-    if (task.state !== taskState.removed || owner !== queue) return exists;
-    const placed = { tenant: queue.tenant.name, queue: queue.name, priority: operation.priority };
+    if (task.state !== taskState.removed || task.isForeign) return exists;
+    const { priority, record: records } = operation;
+    const placed = { tenant: queue.tenant.name, queue: queue.name, priority, records };
     const refusal = this.checkAccepts(operation);
     if (refusal !== null) return refusal;
-    if (checkHomeShard(state, { ...placed, records: operation.record }) !== 0)
+    if (checkHomeShard(state, placed) !== 0)
       return rejection("no_leader", changingHomeMessage);
     const fanOut = fanOutOf(state, placed);
     // Any operation before this one may add a key as well.

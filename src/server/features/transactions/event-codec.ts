@@ -1,6 +1,7 @@
 /** The stored form of an event of a queue's log (event-log.ts). */
 import type { ByteReader, ByteWriter } from "../../../common/base/bytes.ts";
-import type { TaskBlock } from "../../../engine/queue/state/block.ts";
+import { taskIdBytes } from "../../../common/base/task/id.ts";
+import { keyedItemBytes, type TaskBlock } from "../../../engine/queue/state/block.ts";
 
 /** An event to append. */
 export interface NewEvent {
@@ -43,16 +44,27 @@ export function encodeEvent(out: ByteWriter, event: NewEvent, atMs: number): voi
   out.u32(0);
   out.latin1(event.operation);
   out.u48(atMs);
-  const task = event.block?.addressOf(event.offset ?? 0);
-  out.latin1(task?.blockKey ?? "");
-  out.u8(task?.offset ?? 0);
-  out.latin1(event.block?.externalIds?.[event.offset ?? 0] ?? "");
+  const { block, offset = 0 } = event;
+  writeAddress(out, block, offset);
+  out.latin1(block?.externalIds?.[offset] ?? "");
   out.u8(((event.from ?? 0) << 4) | (event.to ?? 0));
   out.varint(event.runAtMs ?? 0);
   writeOptional(out, event.result);
   writeOptional(out, event.error);
   writeOptional(out, event.data);
   out.buffer.writeUInt32BE(out.length - start - 4, start);
+}
+
+/** Writes `TaskBlock.addressOf`, without making a string of a keyed task's id. */
+function writeAddress(out: ByteWriter, block: TaskBlock | undefined, offset: number): void {
+  if (block?.ids) {
+    out.varint(taskIdBytes);
+    out.range(block.ids, offset * keyedItemBytes, offset * keyedItemBytes + taskIdBytes);
+    out.u8(0);
+  } else {
+    out.latin1(block?.key ?? "");
+    out.u8(block ? offset : 0);
+  }
 }
 
 function writeOptional(out: ByteWriter, bytes: Uint8Array | null | undefined): void {

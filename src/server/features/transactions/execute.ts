@@ -98,8 +98,8 @@ export class TransactionExecutor {
       case "trimEvents":
         return { count: trimEvents(state, queue, operation.keep) };
       default: {
-        const located = state.ids.locate(operation);
-        return this.changeTask(located, state.block(located.blockKey) as TaskBlock);
+        const { blockKey, offset } = state.ids.placeOf(operation);
+        return this.changeTask(operation, state.block(blockKey) as TaskBlock, offset);
       }
     }
   }
@@ -107,9 +107,9 @@ export class TransactionExecutor {
   private changeTask(
     operation: Exclude<TaskOperation, LoggedCreate>,
     block: TaskBlock,
+    offset: number,
   ): Output | null {
     const { state } = this;
-    const { offset } = operation;
     if (operation.kind === "log") {
       const { lines } = decodeProgressReport(operation.report);
       return { count: appendLog(state, block, offset, lines, operation.keep) };
@@ -117,7 +117,7 @@ export class TransactionExecutor {
     const eventData = operation.eventData ?? undefined;
     switch (operation.kind) {
       case "settle":
-        this.settle(operation, block);
+        this.settle(operation, block, offset);
         break;
       case "reschedule": {
         const [dueMs, { front }] = [this.dueOf(operation), operation];
@@ -137,7 +137,7 @@ export class TransactionExecutor {
         moveTask(state, operations.purge, block, offset, taskState.removed, { eventData });
         break;
       case "update":
-        this.update(operation, block);
+        this.update(operation, block, offset);
         this.logUpdate(block, offset, eventData);
     }
     return null;
@@ -154,8 +154,8 @@ export class TransactionExecutor {
     return { revision: putValue(state, queue, key, value) };
   }
 
-  private settle(operation: LoggedSettle, block: TaskBlock): void {
-    const { op, offset, keepCount } = operation;
+  private settle(operation: LoggedSettle, block: TaskBlock, offset: number): void {
+    const { op, keepCount } = operation;
     // The task that follows is created before this one is seen to finish. That must wait if there are
     // further operations, which were checked without it.
     if (this.isLastOperation && (op === settleOps.complete || op === settleOps.fail))
@@ -172,7 +172,7 @@ export class TransactionExecutor {
     this.settled++;
   }
 
-  private update({ offset, payload, attributes, report }: LoggedUpdate, block: TaskBlock): void {
+  private update({ payload, attributes, report }: LoggedUpdate, block: TaskBlock, offset: number): void {
     const { state } = this;
     updateTask(state, block, offset, {
       payload: payload ?? undefined,

@@ -5,7 +5,7 @@ import { isRawNull, type RawJson } from "../../../common/api/json/reader.ts";
 import { taskOptionFields } from "../../../common/api/schemas/tasks.ts";
 import { ByteWriter, exceedsBytes } from "../../../common/base/bytes.ts";
 import type { ScheduleSpec } from "../../../common/base/calendar.ts";
-import { constants } from "../../../common/base/constants/index.ts";
+import { constants, KiB } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { finishSlices } from "../../../common/base/fair-scheduler.ts";
 import { isJsonObjectText } from "../../../common/base/task/attributes.ts";
@@ -129,6 +129,7 @@ const rules: Readonly<Record<OperationBody["op"], OperationRule>> = {
   throttle: rule(null, ["delaySeconds"], ["resetStarts"]),
 };
 
+const recordChunkBytes = 64 * KiB;
 const noTask: TaskAddress = { blockKey: "", offset: 0 };
 const noBytes = Buffer.alloc(0);
 /** The task of the settle group that is being written, or the id that is being parsed. */
@@ -139,6 +140,8 @@ export class RequestConverter {
   private readonly call: QueueCall;
   private readonly name: QueueName;
   private readonly home: number;
+  /** Has the records of the request's new tasks, which thus share few allocations. */
+  private records = new ByteWriter(0);
   private readonly identities = new Map<QueueRole, Identity | null>();
 
   constructor(call: QueueCall, name: QueueName) {
@@ -415,14 +418,9 @@ export class RequestConverter {
     const inherited = inheritedAttempts(maxAttemptsDefault);
     const maxAttempts = clampOrDefault(body.maxAttempts, constants.maxAttemptsMax, inherited);
     const { runAtMs, delayMs } = this.timeOf(body, path);
-    const record = new ByteWriter(payload.length + metadata.length + 48);
-    encodeTaskRecord(
-      record,
-      { maxAttempts, delayMs, runAtMs, metadata },
-      payload,
-      0,
-      payload.length,
-    );
+    const out = this.recordWriter(payload.length + metadata.length + 48);
+    const from = out.length;
+    encodeTaskRecord(out, { maxAttempts, delayMs, runAtMs, metadata }, payload, 0, payload.length);
     return {
       kind: "create",
       blockKey,
@@ -431,10 +429,18 @@ export class RequestConverter {
       priority: Math.min(Math.max(body.priority ?? 0, 0), constants.priorityMax),
       rank: body.rank ?? 0,
       front: body.front === true,
-      record: record.finish(),
+      record: out.buffer.subarray(from, out.length),
       rules: rulesIn(metadata),
       outcome: finished ? this.outcome(finished, `${path}.finished`) : null,
     };
+  }
+
+  /** Returns a writer that need not grow for this many bytes. */
+  private recordWriter(bytes: number): ByteWriter {
+    const { buffer, length } = this.records;
+    if (length + bytes > buffer.length)
+      this.records = new ByteWriter(Math.max(bytes, Math.min(4 * buffer.length, recordChunkBytes)));
+    return this.records;
   }
 
   private outcome(finished: NonNullable<OperationBody["finished"]>, path: string): Buffer {
