@@ -1,5 +1,6 @@
 /** Compares BullMQ's backends through BullMQ's own classes. See "BullMQ's backends" in README.md. */
 import { join } from "node:path";
+import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 import { type Candidate, measure } from "./everyday-measure.ts";
 import type { Period } from "./everyday-results.ts";
@@ -7,12 +8,14 @@ import type { Shape } from "./load/everyday-shapes.ts";
 import { buildLoad } from "./load-build.ts";
 import { median } from "./measurement.ts";
 import { NodeProcess } from "./node-process.ts";
+import { distFolder } from "./paths.ts";
 import { postgresVersion, startPostgresServer } from "./peers/postgres-server.ts";
 import { RedisServer, redisVersion } from "./peers/redis-server.ts";
 
 const { values } = parseArgs({
   options: {
     systems: { type: "string", default: "quorumq,sdk,redis,postgres" },
+    other: { type: "string", multiple: true, default: [] },
     jobs: { type: "string", default: "40000" },
     rounds: { type: "string", default: "3" },
     data: { type: "string", default: "/var/tmp" },
@@ -25,18 +28,25 @@ const profileFlags = (process: string) =>
 
 const sdkName = "QuorumQ's SDK without BullMQ";
 
-const systems: Readonly<Record<string, () => Candidate>> = {
-  quorumq: () => ({
-    name: "QuorumQ",
+/** Runs the node and the backend of one build. */
+function quorumq(name: string, dist: URL): Candidate {
+  const flagsOf = (process: string) => (dist === distFolder ? profileFlags(process) : []);
+  return {
+    name,
     durability: "fsync before every ack",
-    execArgv: profileFlags("client"),
+    dist,
+    execArgv: flagsOf("client"),
     async start() {
-      const execArgv = profileFlags("node");
-      const node = await NodeProcess.start({ folder: values.data, env: {}, execArgv });
+      const execArgv = flagsOf("node");
+      const node = await NodeProcess.start({ folder: values.data, dist, env: {}, execArgv });
       const target = { system: "bullmq on quorumq", node: node.target } as const;
       return { target, pids: [node.pid], stop: () => node.stop() };
     },
-  }),
+  };
+}
+
+const systems: Readonly<Record<string, () => Candidate>> = {
+  quorumq: () => quorumq("QuorumQ", distFolder),
   /** The same tasks without BullMQ, which bounds what any backend can reach on this server. */
   sdk: () => ({
     name: sdkName,
@@ -82,6 +92,7 @@ function countOf(option: "jobs" | "rounds"): number {
 const candidates = values.systems
   .split(",")
   .map((name) => systems[name]?.() ?? usageError(`--systems: must be of ${Object.keys(systems)}`));
+candidates.splice(1, 0, ...values.other.map((dist) => quorumq(dist, pathToFileURL(`${dist}/`))));
 const rounds = countOf("rounds");
 const shape: Shape = {
   title: "jobId, 1 KB, result",
