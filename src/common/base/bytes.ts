@@ -133,7 +133,15 @@ export class ByteWriter {
   /** Writes the byte length as a varint, then the string in UTF-8. */
   utf8(value: string): void {
     if (value.length < shortString && this.tryWriteAscii(value)) return;
-    const size = Buffer.byteLength(value);
+    const at = this.length;
+    let size: number;
+    if (at + 8 + 3 * value.length <= this.buffer.length) {
+      // Most texts are ASCII, and then need no pass that measures them.
+      this.varint(value.length);
+      size = this.buffer.write(value, this.length);
+      this.length = size === value.length ? this.length + size : at;
+      if (size === value.length) return;
+    } else size = Buffer.byteLength(value);
     this.varint(size);
     this.reserve(size);
     this.length += this.buffer.write(value, this.length, "utf8");

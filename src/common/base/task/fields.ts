@@ -448,16 +448,16 @@ export function setFieldsOf(from: AnyFields): readonly TaskField[] {
   if (Object.getPrototypeOf(from) !== Object.prototype) {
     return taskFieldList.filter(({ name }) => from[name] !== undefined);
   }
-  let found: TaskField[] | null = null;
+  let found: number[] | null = null;
   for (const name in from) {
     const position = positions.get(name);
     if (position === undefined || from[name as FieldName] === undefined) continue;
-    const field = taskFieldList[position] as TaskField;
-    if (found === null) found = [field];
-    else found.push(field);
+    found ??= [];
+    let at = found.length;
+    for (; at > 0 && (found[at - 1] as number) > position; at--) found[at] = found[at - 1] as number;
+    found[at] = position;
   }
-  if (found === null) return noFields;
-  return found.length === 1 ? found : taskFieldList.filter((field) => found.includes(field));
+  return found?.map((position) => taskFieldList[position] as TaskField) ?? noFields;
 }
 
 /** Extracts the task fields from an object. Returns null if it has none. */

@@ -150,15 +150,16 @@ export interface LoggedTransaction {
 }
 
 type FieldsByKind<T extends { readonly kind: string }> = {
-  readonly [One in T as One["kind"]]: {
-    readonly [Name in Exclude<keyof One, "kind">]: Codec<One[Name]>;
-  };
+  readonly [One in T as One["kind"]]:
+    | Codec<One>
+    | { readonly [Name in Exclude<keyof One, "kind">]: Codec<One[Name]> };
 };
 
-/** Returns the codec of a union: the position of the kind in `kinds` as a byte, and then its fields. */
+/** Returns the codec of a union: the position of the kind in `kinds` as a byte, and then its fields or its own codec. */
 function unionOf<T extends { readonly kind: string }>(kinds: FieldsByKind<T>): Codec<T> {
   const numbers = new Map(Object.keys(kinds).map((kind, number) => [kind, number]));
   const codecs = Object.entries<object>(kinds).map(([kind, fields]) => {
+    if ("read" in fields) return fields as Codec<T>;
     const implied = { write: () => undefined, read: () => kind };
     return recordOf<T>({ kind: implied, ...fields } as never);
   });
@@ -205,18 +206,71 @@ export const conditionsCodec = listOf(
   }),
 );
 
-const createFields = {
-  ...change,
-  priority: u8,
-  rank: varint,
-  front: bool,
-  record: sized,
-  rules: field.sizedOrNull,
-  outcome: bytes,
+// Every task passes through these codecs. Written out, they are several times as fast as `recordOf`.
+const createCodec: Codec<LoggedCreate> = {
+  write(out, create) {
+    out.latin1(create.blockKey);
+    out.u8(create.offset);
+    bytes.write(out, create.eventData);
+    out.u8(create.priority);
+    out.varint(create.rank);
+    bool.write(out, create.front);
+    out.sized(create.record);
+    field.sizedOrNull.write(out, create.rules);
+    bytes.write(out, create.outcome);
+  },
+  read: (input) => ({
+    kind: "create",
+    blockKey: blockKey.read(input),
+    offset: input.u8(),
+    eventData: bytes.read(input),
+    priority: input.u8(),
+    rank: input.varint(),
+    front: bool.read(input),
+    record: input.sized(),
+    rules: field.sizedOrNull.read(input),
+    outcome: bytes.read(input),
+  }),
+};
+
+const optionalCount = nullable(varint);
+
+const settleCodec: Codec<LoggedSettle> = {
+  write(out, settle) {
+    out.latin1(settle.blockKey);
+    out.u8(settle.offset);
+    bytes.write(out, settle.eventData);
+    out.varint(settle.runAtMs);
+    out.varint(settle.delayMs);
+    bool.write(out, settle.front);
+    out.u8(settle.op);
+    out.sized(settle.group);
+    out.varint(settle.token);
+    out.utf8(settle.workerId);
+    bytes.write(out, settle.exception);
+    optionalCount.write(out, settle.keepCount);
+    optionalCount.write(out, settle.retentionMs);
+  },
+  read: (input) => ({
+    kind: "settle",
+    blockKey: blockKey.read(input),
+    offset: input.u8(),
+    eventData: bytes.read(input),
+    runAtMs: input.varint(),
+    delayMs: input.varint(),
+    front: bool.read(input),
+    op: input.u8(),
+    group: input.sized(),
+    token: input.varint(),
+    workerId: input.utf8(),
+    exception: bytes.read(input),
+    keepCount: optionalCount.read(input),
+    retentionMs: optionalCount.read(input),
+  }),
 };
 
 const deferredFields = {
-  task: unionOf<LoggedCreate>({ create: createFields }),
+  task: unionOf<LoggedCreate>({ create: createCodec }),
   repeat: nullable(
     recordOf<Repeat>({
       atMs: varint,
@@ -233,18 +287,8 @@ const deferredFields = {
 export const deferredTaskCodec = recordOf<DeferredTask>(deferredFields);
 
 const operationCodec = unionOf<LoggedOperation>({
-  create: createFields,
-  settle: {
-    ...change,
-    ...placement,
-    op: u8,
-    group: sized,
-    token: varint,
-    workerId: utf8,
-    exception: bytes,
-    keepCount: nullable(varint),
-    retentionMs: nullable(varint),
-  },
+  create: createCodec,
+  settle: settleCodec,
   reschedule: { ...change, ...placement },
   rank: { ...change, rank: varint, front: bool },
   retry: { ...change, front: bool },
@@ -266,11 +310,21 @@ const operationCodec = unionOf<LoggedOperation>({
   throttle: { delayMs: varint, resetsStarts: bool },
 });
 
-export const transactionCodec = recordOf<LoggedTransaction>({
-  rejection: nullable(utf8),
-  conditions: conditionsCodec,
-  operations: listOf(operationCodec),
-});
+const rejectionCodec = nullable(utf8);
+const operationsCodec = listOf(operationCodec);
+
+export const transactionCodec: Codec<LoggedTransaction> = {
+  write(out, { rejection, conditions, operations }) {
+    rejectionCodec.write(out, rejection);
+    conditionsCodec.write(out, conditions);
+    operationsCodec.write(out, operations);
+  },
+  read: (input) => ({
+    rejection: rejectionCodec.read(input),
+    conditions: conditionsCodec.read(input),
+    operations: operationsCodec.read(input),
+  }),
+};
 
 /** Returns a transaction that does nothing, and has this error as its result. */
 export function rejectedTransaction(error: {

@@ -10,7 +10,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import { finishSlices } from "../../../common/base/fair-scheduler.ts";
 import { isJsonObjectText } from "../../../common/base/task/attributes.ts";
 import { boundException } from "../../../common/base/task/exception.ts";
-import { pickTaskFields, type TaskFields, taskFields } from "../../../common/base/task/fields.ts";
+import { type TaskFields, taskFields } from "../../../common/base/task/fields.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { keyedIdIn, parseTaskId, shardOfTask, taskIdBytes } from "../../../common/base/task/id.ts";
 import {
@@ -402,7 +402,7 @@ export class RequestConverter {
     if (leaseSeconds < taskFields.leaseSeconds.minimum)
       throw fieldError(`${path}.leaseSeconds`, "must be >= 1");
     const payload = this.bytes(body.payload, path, "payload") as Buffer;
-    let metadata = encodeMetadata(pickTaskFields(body) as TaskFields) as Buffer;
+    let metadata = encodeMetadata(body as TaskFields) as Buffer;
     metadata = withNumberItem(metadata, internalItems.keepCompleted, body.keepCompleted);
     metadata = withNumberItem(metadata, internalItems.keepFailed, body.keepFailed);
     if (body.holds !== undefined) {

@@ -83,8 +83,13 @@ export function sizeOfConditions(conditions: readonly LoggedCondition[]): number
 
 export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSize {
   const { rejection, conditions, operations } = transaction;
-  let [created, unfinished, storedBytes, frees, settles] = [0, 0, 0, false, false];
-  let [createdBytes, writes] = [0, 0];
+  let created = 0;
+  let unfinished = 0;
+  let storedBytes = 0;
+  let createdBytes = 0;
+  let writes = 0;
+  let frees = false;
+  let settles = false;
   let otherBytes =
     (rejection?.length ?? 0) + sizeOfConditions(conditions) + overheadBytes * operations.length;
   for (const operation of operations) {
