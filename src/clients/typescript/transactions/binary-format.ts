@@ -160,14 +160,15 @@ function recordOf({ tenant, queue, workerId }: GrantHead, task: GrantedTask): Qu
 export const binaryFormat: SessionFormat<Uint8Array> = {
   part,
   partOfJson: (json) => part(JSON.parse(json)),
-  request({ session, sequence, transactions, claim }) {
+  request({ session, sequence, follows, transactions, claim }) {
     let bytes = 256 + (claim?.length ?? 0);
     for (const { length } of transactions) bytes += length;
     const out = new ByteWriter(bytes);
     out.u8(valueTags.object);
-    out.u8(claim ? 4 : 3);
+    out.u8(3 + (follows ? 1 : 0) + (claim ? 1 : 0));
     writeField(out, "session", session);
     writeField(out, "sequence", sequence);
+    writeField(out, "follows", follows);
     out.latin1("transactions");
     out.u8(valueTags.list);
     out.varint(transactions.length);

@@ -9,6 +9,8 @@ export type Serialized = string | Uint8Array;
 export interface SessionRequest<Part> {
   readonly session: string;
   readonly sequence: number;
+  /** The session's previous request, if its response has not arrived. */
+  readonly follows?: { readonly sequence: number; readonly calls: number } | undefined;
   readonly transactions: readonly Part[];
   readonly claim: Part | undefined;
 }
@@ -26,8 +28,8 @@ export interface SessionFormat<Part extends Serialized = Serialized> {
 export const jsonFormat: SessionFormat<string> = {
   part: jsonOfFields,
   partOfJson: (json) => json,
-  request({ session, sequence, transactions, claim }) {
-    const head = `{"session":"${session}","sequence":${sequence}`;
+  request({ session, sequence, follows, transactions, claim }) {
+    const head = JSON.stringify({ session, sequence, follows }).slice(0, -1);
     return `${head},"transactions":[${transactions.join()}]${claim ? `,"claim":${claim}` : ""}}`;
   },
   response: (body) => body as TransactionResponseRecord,

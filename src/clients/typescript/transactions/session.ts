@@ -1,10 +1,11 @@
 /**
- * The pipeline of calls on one single-shard queue. Calls of one tick share a request. One request with
- * writes is in flight at a time, and carries the session's id and a sequence number, so it can be
- * repeated through failovers while each transaction takes effect once and in order.
+ * The pipeline of calls on one single-shard queue. Calls of one tick share a request. A request with
+ * writes carries the session's id and a sequence number, so it can be repeated through failovers while
+ * each transaction takes effect once and in order.
  *
- * Many writes are sent in halves, and the results of one half are delivered after the other has left. The
- * application and the server then work at the same time.
+ * Many writes are sent in halves, so that the application and the server work at the same time. The
+ * second request names the first in `follows`, and runs only if that one is complete. Otherwise it is sent
+ * again once the first has succeeded or failed. Results are delivered in order.
  */
 
 import type {
@@ -12,15 +13,15 @@ import type {
   QueueClaimRecord,
   QueueReadRecord,
   ReadQueueRequest,
-  TransactionResponseRecord,
   TransactionResultRecord,
 } from "../../../common/api/generated/types.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { describeThrown } from "../error-text.ts";
 import { clientClosed, QuorumQError } from "../errors.ts";
 import { jsonOfFields, operationPath, randomHex } from "../http/encode.ts";
 import type { HttpRequester } from "../http/request.ts";
 import type { QueueClaim, Transaction } from "../http/types/transactions.ts";
-import { jsonFormat, type Serialized, type SessionFormat } from "./format.ts";
+import { jsonFormat, type Serialized, type SessionFormat, type SessionRequest } from "./format.ts";
 
 interface Pending<Value> {
   resolve(value: Value): void;
@@ -42,12 +43,18 @@ interface Read extends Pending<QueueReadRecord> {
   readonly after: number;
 }
 
+/** A request with writes whose calls have not finished. */
+interface Flight {
+  readonly sequence: number;
+  readonly calls: number;
+  /** Never rejects. */
+  readonly done: Promise<void>;
+}
+
 /** Calls that wait for their request, in order. */
 class CallQueue<Call> {
   private calls: Call[] = [];
   private head = 0;
-  /** Whether a request is in flight, or is about to be sent. */
-  isBusy = false;
 
   get first(): Call | undefined {
     return this.calls[this.head];
@@ -87,8 +94,12 @@ export class QueueSession {
   private sequence = 0;
   private submittedWrites = 0;
   private finishedWrites = 0;
-  /** The results that wait until the next request has left. */
-  private undelivered: { readonly count: number; readonly done: Promise<void> } | null = null;
+  /** At most two, the older first. */
+  private readonly flights: Flight[] = [];
+  private isAboutToWrite = false;
+  private isReading = false;
+  /** The fewest writes that are worth a request of their own. It falls with the fastest round trip. */
+  private overlapWrites = Number.POSITIVE_INFINITY;
   private declared: Promise<unknown> | null = null;
   /** The server's wall time minus that of this process. */
   private offsetMs = 0;
@@ -151,7 +162,7 @@ export class QueueSession {
 
   /** Resolves when no call is in progress. */
   idle(): Promise<void> {
-    if (!this.writes.isBusy && !this.reads.isBusy) return Promise.resolve();
+    if (this.isIdle) return Promise.resolve();
     return new Promise((resolve) => this.idleWaiters.push(resolve));
   }
 
@@ -172,70 +183,105 @@ export class QueueSession {
     });
   }
 
+  private get isIdle(): boolean {
+    return !this.isAboutToWrite && this.flights.length === 0 && !this.isReading;
+  }
+
   /** Sends the next requests once the callers have had their turn to add to them. */
   private schedule(): void {
-    const { writes, reads } = this;
-    if (!writes.isBusy && writes.first) this.start(writes, () => this.sendNextWrites());
-    const isReadable = reads.first !== undefined && reads.first.after <= this.finishedWrites;
-    if (!reads.isBusy && isReadable) this.start(reads, () => this.sendNextReads());
-    if (!writes.isBusy && !reads.isBusy)
-      for (const resolve of this.idleWaiters.splice(0)) resolve();
-  }
-
-  private start(queue: CallQueue<unknown>, send: () => Promise<void>): void {
-    queue.isBusy = true;
-    this.http.effects.timers.soon(() => {
-      void send().then(() => {
-        queue.isBusy = false;
+    const { writes, reads, flights } = this;
+    const { timers } = this.http.effects;
+    const writesMin = flights.length === 0 ? 1 : this.overlapWrites;
+    if (!this.isAboutToWrite && flights.length < 2 && writes.length >= writesMin) {
+      this.isAboutToWrite = true;
+      timers.soon(() => {
+        this.isAboutToWrite = false;
+        this.sendNextWrites();
         this.schedule();
       });
-    });
+    }
+    if (!this.isReading && reads.first && reads.first.after <= this.finishedWrites) {
+      this.isReading = true;
+      timers.soon(() => {
+        void this.sendNextReads().then(() => {
+          this.isReading = false;
+          this.schedule();
+        });
+      });
+    }
+    if (this.isIdle) for (const resolve of this.idleWaiters.splice(0)) resolve();
   }
 
-  private async sendNextWrites(): Promise<void> {
-    const half = Math.ceil((this.writes.length + (this.undelivered?.count ?? 0)) / 2);
-    const countMax = Math.max(half, constants.sessionOverlapWrites);
+  private sendNextWrites(): void {
+    const { writes, flights } = this;
+    const [earlier] = flights;
+    const half = Math.ceil((writes.length + (earlier?.calls ?? 0)) / 2);
+    const countMax = writes.length - half >= this.overlapWrites ? half : writes.length;
     let [count, operations, size, claims] = [0, 0, 0, 0];
-    const batch = this.writes.take(({ part, operations: own }) => {
+    const batch = writes.take(({ part, operations: own }) => {
       operations += own;
       if (typeof part === "function") claims++;
-      else [count, size] = [count + 1, size + part.length];
+      else size += part.length;
       const isFull =
         operations > constants.transactionOperations || size > constants.sessionRequestChars;
-      return claims <= 1 && count <= countMax && !isFull;
+      return claims <= 1 && ++count <= countMax && !isFull;
     });
-    await bisectOnError(batch, (part) => this.sendWrites(part));
-    this.finishedWrites += batch.length;
+    const sequence = this.sequence + 1;
+    // If the batch is bisected, its parts need numbers below that of the next batch.
+    this.sequence += 2 * batch.length - 1;
+    let next = sequence;
+    const done = bisectOnError(batch, (part) =>
+      this.sendWrites(part, next++, part === batch ? earlier : undefined),
+    ).then(() => {
+      flights.shift();
+      this.finishedWrites += batch.length;
+      this.schedule();
+    });
+    flights.push({ sequence, calls: batch.length, done });
   }
 
-  private async sendWrites(batch: readonly Write[]): Promise<void> {
+  private async sendWrites(batch: readonly Write[], sequence: number, earlier: Flight | undefined) {
     const transactions = batch.filter(({ part }) => typeof part !== "function");
     const claim = batch.find(({ part }) => typeof part === "function");
-    const earlier = this.undelivered;
-    let response: TransactionResponseRecord;
+    let request: SessionRequest<Serialized>;
+    let sent: Awaited<ReturnType<typeof this.postWrites>>;
     try {
-      const body = this.format.request({
+      request = {
         session: this.id,
-        sequence: ++this.sequence,
+        sequence,
+        follows: earlier && { sequence: earlier.sequence, calls: earlier.calls },
         transactions: transactions.map(({ part }) => part as Serialized),
         claim: typeof claim?.part === "function" ? claim.part() : undefined,
-      });
-      response = await this.post("transactions", body, this.format.response);
+      };
+      sent = await this.postWrites(request);
     } finally {
-      this.undelivered = null;
       await earlier?.done;
     }
-    const deliver = () => {
-      for (const [i, write] of transactions.entries()) write.resolve(response.results[i] as never);
-      claim?.resolve(response.claim as never);
-    };
-    if (this.writes.length < constants.sessionOverlapWrites) return deliver();
-    // The next request starts in the first of these turns.
-    const { timers } = this.http.effects;
-    const done = new Promise<void>((resolve) => timers.soon(() => timers.soon(resolve))).then(
-      deliver,
+    if (sent.response.isEarly) {
+      const { isInDoubt } = sent;
+      sent = await this.postWrites({ ...request, follows: undefined }).catch((cause: unknown) => {
+        // An attempt without a response may have arrived after the one that was early.
+        if (!isInDoubt) throw cause;
+        const message = `the request may have taken effect: ${describeThrown(cause, 0)}`;
+        throw new QuorumQError("unknown_outcome", message, { cause });
+      });
+    }
+    const { results, claim: claimed } = sent.response;
+    let index = 0;
+    for (const write of transactions) write.resolve(results[index++] as never);
+    claim?.resolve(claimed as never);
+  }
+
+  private async postWrites(request: SessionRequest<Serialized>) {
+    const { format, http } = this;
+    const sentMs = http.clock.monotonicMs();
+    const sent = await this.post("transactions", format.request(request), format.response);
+    const worthwhile = (http.clock.monotonicMs() - sentMs) * constants.sessionOverlapWritesPerMs;
+    this.overlapWrites = Math.max(
+      Math.min(this.overlapWrites, worthwhile),
+      constants.sessionOverlapWrites,
     );
-    this.undelivered = { count: batch.length, done };
+    return sent;
   }
 
   private sendNextReads(): Promise<void> {
@@ -257,10 +303,8 @@ export class QueueSession {
     do {
       const keys = wantedKeys.slice(values.length, values.length + constants.batchItems);
       const end = tasks.length + constants.batchItems - keys.length;
-      last = await this.post(
-        "read",
-        jsonOfFields({ tasks: wanted.slice(tasks.length, end), keys }),
-      );
+      const body = jsonOfFields({ tasks: wanted.slice(tasks.length, end), keys });
+      last = (await this.post<QueueReadRecord>("read", body)).response;
       tasks.push(...last.tasks);
       values.push(...last.values);
     } while (tasks.length < wanted.length || values.length < wantedKeys.length);
@@ -274,7 +318,7 @@ export class QueueSession {
     route: "transactions" | "read",
     body: Serialized,
     decode = (response: unknown) => response as Response,
-  ): Promise<Response> {
+  ): Promise<{ readonly response: Response; readonly isInDoubt: boolean }> {
     const { http } = this;
     const path = operationPath(route === "read" ? "readQueue" : "runTransactions", [this.queue]);
     const changes = route === "transactions";
@@ -284,22 +328,21 @@ export class QueueSession {
     const options = { timeoutMs: Math.min(ownMs, constants.sessionMs / 2) };
     const send = async () => {
       if (this.declaration) await this.declare();
-      return http.request(request, options);
+      return http.exchange(request, options);
     };
     const sentMs = http.clock.wallMs();
-    const response = decode(
-      await send().catch((error: unknown) => {
-        const isUndeclared = error instanceof QuorumQError && error.field === "singleShard";
-        if (!isUndeclared || this.declared === null) throw error;
-        this.declared = null;
-        return send();
-      }),
-    );
+    const { body: received, isInDoubt } = await send().catch((error: unknown) => {
+      const isUndeclared = error instanceof QuorumQError && error.field === "singleShard";
+      if (!isUndeclared || this.declared === null) throw error;
+      this.declared = null;
+      return send();
+    });
+    const response = decode(received);
     // The server has read its clock at some time during the request. An estimate that agrees with that
     // stays, so that a late response is not taken for a difference between the clocks.
     const [lowMs, highMs] = [response.nowMs - http.clock.wallMs(), response.nowMs - sentMs];
     this.offsetMs = Math.max(Math.min(this.offsetMs, highMs), lowMs);
-    return response;
+    return { response, isInDoubt };
   }
 
   private declare(): Promise<unknown> {

@@ -88,7 +88,7 @@ export interface ClaimInQueueCommand extends RequestPart, LoggedClaim {
   readonly kind: "claimInQueue";
 }
 
-const statuses = ["applied", "repeated", "notSingleShard", "outOfOrder"] as const;
+const statuses = ["applied", "repeated", "notSingleShard", "outOfOrder", "early"] as const;
 
 export interface RequestResult {
   readonly kind: "requestPart";
@@ -120,8 +120,9 @@ function resultOf(
   status: RequestResult["status"],
   more: Partial<RequestResult> = {},
 ): RequestResult {
-  const empty = { count: 0, outcomes: [], claim: null, created: 0, settled: 0 };
-  return { kind: "requestPart", status, nowMs: state.wallMs, ...empty, ...more };
+  const { count = 0, outcomes = [], claim = null, created = 0, settled = 0 } = more;
+  const nowMs = state.wallMs;
+  return { kind: "requestPart", status, nowMs, count, outcomes, claim, created, settled };
 }
 
 /** Runs the transactions of one command. */
@@ -192,13 +193,19 @@ class TransactionRunner {
 function transact(state: State, command: TransactCommand): RequestResult {
   const queue = findSingleShardQueue(state, command);
   if (queue === null) return resultOf(state, "notSingleShard");
-  const progress = readRequestProgress(state, queue, command);
-  if (progress === null) return resultOf(state, "outOfOrder");
   const { position, transactions } = command;
+  const end = position + transactions.length;
+  const progress = readRequestProgress(
+    state,
+    queue,
+    command,
+    ({ count }) => transactions.length > 0 && count >= end,
+  );
+  if (typeof progress === "string") return resultOf(state, progress);
   const runner = new TransactionRunner(state, queue);
   const all = [...progress.outcomes];
   let { count } = progress;
-  for (; count < position + transactions.length; count++) {
+  for (; count < end; count++) {
     const transaction = transactions[count - position] as LoggedTransaction;
     if (count > progress.count && runner.mustStopAt(transaction)) break;
     const json = runner.run(transaction);
@@ -232,8 +239,12 @@ function footprintOfTransact(state: State, command: TransactCommand): Footprint 
 }
 
 function resultBytesOf({ transactions }: TransactCommand): number {
-  const sizes = transactions.map(sizeOfTransaction);
-  return Math.max(0, ...sizes.map(({ grows, storedBytes }) => (grows ? 0 : storedBytes)));
+  let bytes = 0;
+  for (const transaction of transactions) {
+    const { grows, storedBytes } = sizeOfTransaction(transaction);
+    if (!grows) bytes = Math.max(bytes, storedBytes);
+  }
+  return bytes;
 }
 
 function removes({ operations }: LoggedTransaction): boolean {
@@ -323,11 +334,14 @@ const plannedClaim = {
   }),
 };
 
+const hasClaim = ({ claim }: Pick<RequestResult, "claim">) => claim !== null;
+
 function prefetchClaim(state: State, command: ClaimInQueueCommand) {
   const planned = state.moduleState(plannedClaim);
   if (planned.command !== command) {
     const queue = findSingleShardQueue(state, command);
-    const isDue = queue !== null && readRequestProgress(state, queue, command)?.claim === null;
+    const progress = queue && readRequestProgress(state, queue, command, hasClaim);
+    const isDue = queue !== null && typeof progress === "object" && progress?.claim === null;
     const allowance = isDue ? allowanceOf(state, queue, command) : 0;
     const count = typeof allowance === "number" ? allowance : 0;
     const { tenant, bytesMax, leaseMs, workerId } = command;
@@ -346,8 +360,8 @@ function claimInQueue(state: State, command: ClaimInQueueCommand, at: LogPositio
   [planned.command, planned.planner] = [null, null];
   const queue = findSingleShardQueue(state, command);
   if (queue === null) return resultOf(state, "notSingleShard");
-  const progress = readRequestProgress(state, queue, command);
-  if (progress === null) return resultOf(state, "outOfOrder");
+  const progress = readRequestProgress(state, queue, command, hasClaim);
+  if (typeof progress === "string") return resultOf(state, progress);
   if (progress.claim !== null) return resultOf(state, "repeated", { claim: progress.claim });
   const leaseToken = state.tokenAt(at.index, at.position);
   const tasks: TaskAddress[] = [];

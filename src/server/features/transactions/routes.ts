@@ -169,7 +169,9 @@ async function checkTransactions(call: QueueCall<Type.Static<typeof checkTransac
   };
 }
 
-async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBody>>) {
+type TransactionsCall = QueueCall<Type.Static<typeof transactionsBody>>;
+
+async function runTransactions(call: TransactionsCall) {
   const { body } = call;
   if ((body.session === undefined) !== (body.sequence === undefined)) {
     throw fieldError(
@@ -177,19 +179,29 @@ async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBo
       "is required: send both session and sequence, or neither",
     );
   }
-  const { session = "", sequence = 0 } = body;
+  const { session = "", sequence = 0, follows } = body;
+  if (follows && follows.sequence >= sequence)
+    throw fieldError("follows.sequence", "must be lower than the request's own sequence");
+  const { tenant, queue } = nameOf(call);
+  return call.service.holdFollower({ tenant, queue, session, sequence }, submitAll(call));
+}
+
+async function submitAll(call: TransactionsCall) {
+  const { body } = call;
+  const { session = "", sequence = 0, follows = null } = body;
   const name = nameOf(call);
+  const { tenant, queue } = name;
   const converter = new RequestConverter(call, name);
   const denial = body.claim && converter.denialOf("codeq:claim", "claim");
   const claim = body.claim && !denial ? converter.claim(body.claim) : null;
   const transactions = await inSlices(call, convertAll(converter, body.transactions));
-  const worker = claim && { tenant: name.tenant, queues: [name.queue], workerId: claim.workerId };
+  const worker = claim && { tenant, queues: [queue], workerId: claim.workerId };
   // The claim does not wait, so the worker counts as connected from now on for a while.
   if (worker) call.deps.workers.claimStarted(worker, () => originOfRequest(call.request))(false);
   const isBinary = hasBinaryBody(call.request);
-  const request = { ...name, session, sequence, transactions, claim, isBinary };
+  const request = { tenant, queue, session, sequence, follows, transactions, claim, isBinary };
   const response = await call.service.submit(request);
-  const claimed = denial ?? response.claim;
+  const claimed = response.isEarly ? null : (denial ?? response.claim);
   const workerId = claim?.workerId ?? "";
   let json = `{"nowMs":${response.nowMs},"results":[${response.results.join()}]`;
   let grant: Buffer | null = null;
@@ -199,14 +211,14 @@ async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBo
     json += `,"claim":${claimJson(call, claimed, workerId)}`;
     if (typeof claimed.serialized !== "string") grant = claimed.serialized;
   }
-  json += "}";
+  json += response.isEarly ? ',"isEarly":true}' : "}";
   // Other responses to writes are small, and never dropped. A session repeats this one.
   if (claim) holdResponse(call, json.length + (grant?.length ?? 0));
   if (!isBinary) return new JsonText(json);
   const out = new ByteWriter(json.length + (grant?.length ?? 0) + 1024);
   out.utf8(json);
   if (grant) {
-    writeGrantHead(out, { ...name, workerId });
+    writeGrantHead(out, { tenant, queue, workerId });
     out.bytes(grant);
   }
   return new BinaryResponse(out.finish());
@@ -241,8 +253,9 @@ function claimJson(call: QueueCall, claimed: ClaimedInQueue, workerId: string): 
   const { deps, tenant } = call;
   const origin = originOfRequest(call.request);
   const shard = call.service.shards.shardOf(tenant, requestedQueue(call));
+  const home = { shard, shards: deps.router.shardCount };
   for (const task of tasks) {
-    const id = formatTaskAt(task, { shard, shards: deps.router.shardCount });
+    const id = formatTaskAt(task, home);
     deps.holders.record({ tenant, id, leaseToken, workerId }, origin);
   }
   const texts = typeof serialized === "string" ? serialized : "";

@@ -237,6 +237,12 @@ export const transactionsBody = strictObject({
     ),
   ),
   sequence: count("With session: higher for each new request, and equal for a repeated one"),
+  follows: Optional(
+    strictObject({
+      sequence: apiField.count("The session's previous request, whose response has not arrived"),
+      calls: apiField.count("The number of its transactions, plus 1 if it has a claim"),
+    }),
+  ),
   transactions: Type.Array(plain(Type.Unknown()), {
     maxItems: constants.transactionOperations,
     description: "They run in order; each succeeds or fails individually",
@@ -287,6 +293,9 @@ export const transactionsSchema = namedObject("TransactionResponse", {
       retryAfterMs: count("If the window is used up, the time until it ends"),
       ...failureFields,
     }),
+  ),
+  isEarly: Optional(
+    apiField.boolean("Set if nothing has run, because the request in follows is not complete"),
   ),
 });
 

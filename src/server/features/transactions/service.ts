@@ -2,9 +2,19 @@
 import type { QueueError } from "../../../common/base/errors.ts";
 import type { Query } from "../../../engine/shard/queries/query.ts";
 import type { ShardClient } from "../../router/shard-client.ts";
+import type { ShardRoutes } from "../../router/shard-routes.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { QueueName } from "./single-shard.ts";
 import { type QueueRequest, type QueueResponse, Submission } from "./submission.ts";
+
+type RequestName = Pick<QueueRequest, "tenant" | "queue" | "session" | "sequence">;
+
+/** The requests of sessions that each node is handling. A service exists for only one request. */
+const runningByNode = new WeakMap<ShardRoutes, Map<string, Promise<unknown>>>();
+
+function keyOf({ tenant, queue, session }: RequestName, sequence: number): string {
+  return `${tenant}\0${queue}\0${sequence}\0${session}`;
+}
 
 export class TransactionService {
   readonly context: FeatureContext;
@@ -20,8 +30,33 @@ export class TransactionService {
     return this.shards.shardOf(tenant, queue);
   }
 
+  private get running(): Map<string, Promise<unknown>> {
+    const { routes } = this.shards;
+    let running = runningByNode.get(routes);
+    if (running === undefined) {
+      running = new Map();
+      runningByNode.set(routes, running);
+    }
+    return running;
+  }
+
+  /** Makes a request that follows this one wait for `handling`, rather than be logged too early. */
+  async holdFollower<Result>(request: RequestName, handling: Promise<Result>): Promise<Result> {
+    if (request.session === "") return handling;
+    const { running } = this;
+    const key = keyOf(request, request.sequence);
+    running.set(key, handling);
+    try {
+      return await handling;
+    } finally {
+      if (running.get(key) === handling) running.delete(key);
+    }
+  }
+
   /** Runs a request's transactions and its claim. @throws QueueError precondition_failed */
   async submit(request: QueueRequest): Promise<QueueResponse> {
+    const earlier = request.follows && this.running.get(keyOf(request, request.follows.sequence));
+    if (earlier) await earlier.catch(() => undefined);
     return new Submission(this.context, this.homeOf(request), request).run();
   }
 

@@ -42,6 +42,8 @@ export interface QueueResponse {
   readonly results: readonly string[];
   /** An error means that admission has rejected the claim. */
   readonly claim: ClaimedInQueue | QueueError | null;
+  /** Set if nothing has run, because the request that this one follows is not complete. */
+  readonly isEarly?: true;
 }
 
 /** @param hasSettles - whether small settles of the request have yet to run */
@@ -74,6 +76,13 @@ const outOfOrder = new QueueError(
   "sequence is lower than that of the session's last request",
   { field: "sequence" },
 );
+
+const earlyResponse = ({ nowMs }: RequestResult): QueueResponse => ({
+  nowMs,
+  results: [],
+  claim: null,
+  isEarly: true,
+});
 
 const hasEffect = ({ status }: RequestResult) => status === "applied";
 
@@ -122,6 +131,7 @@ export class Submission {
         claiming ??= this.claim(claim);
       const result = await submitted;
       if (result instanceof QueueError) this.rejectGrowth(result, transactions.length);
+      else if (result.status === "early") return earlyResponse(result);
       else countMax = 2 * (this.accept(result) - from);
     }
     if (claim === null) return { nowMs: this.nowMs, results: this.results, claim: null };
@@ -129,6 +139,7 @@ export class Submission {
     if (result === null || result instanceof QueueError || result.status === "outOfOrder") {
       result = await this.claim(claim);
     }
+    if (!(result instanceof QueueError) && result.status === "early") return earlyResponse(result);
     const claimed = await this.readClaim(claim, result);
     return {
       nowMs: this.nowMs || this.context.clock.wallMs(),
@@ -163,8 +174,8 @@ export class Submission {
   }
 
   private partAt(position: number): RequestPart {
-    const { tenant, queue, session, sequence } = this.request;
-    return { tenant, queue, session, sequence, position };
+    const { tenant, queue, session, sequence, follows } = this.request;
+    return { tenant, queue, session, sequence, follows, position };
   }
 
   private submit(command: TransactCommand | ClaimInQueueCommand, bytes: number) {
@@ -240,9 +251,10 @@ export class Submission {
     if (addresses.length === 0) return this.claimError ?? { ...outcome, serialized: "" };
     if (hasEffect(result)) this.observe(this.router.metrics.claim, addresses.length);
     const args = { tenant, queue, addresses, view: "full", leaseToken } as const;
-    if (this.request.isBinary) return { ...outcome, serialized: await this.read(grantQuery, args) };
-    const texts = await this.read(queueTasksQuery, args);
-    return { ...outcome, serialized: texts.filter((text) => text !== null).join() };
+    const serialized = this.request.isBinary
+      ? await this.read(grantQuery, args)
+      : (await this.read(queueTasksQuery, args)).filter((text) => text !== null).join();
+    return { tasks: addresses, leaseToken, json: outcome.json, serialized };
   }
 
   /** Runs a query that must see the claim. */

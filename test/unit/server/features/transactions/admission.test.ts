@@ -62,7 +62,7 @@ async function start(t: TestContext, shardCount = 1) {
   /** Runs each operation as a transaction, and returns their error codes. */
   const run = async (...operations: LoggedOperation[]) => {
     const transactions = operations.map((one) => alone(one));
-    const { results } = await service.submit({ ...part, transactions, claim: null });
+    const { results } = await service.submit({ ...part, follows: null, transactions, claim: null });
     return results.map((json) => (JSON.parse(json) as { code?: string }).code ?? "");
   };
   const { admission } = router;

@@ -18,26 +18,28 @@ import { BinaryReader } from "../../../../../src/common/api/binary/reader.ts";
 import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { QueueError } from "../../../../../src/common/base/errors.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";
-import { jsonOfBody, shape } from "./bodies.ts";
+import { shape } from "./bodies.ts";
 
 const create = (externalId: string, fields: object = {}) =>
   ({ op: "create", externalId, payload: { externalId }, ...fields }) as const;
 const alone = (...operations: object[]) => ({ operations }) as Transaction;
 const worker = { count: 100, leaseSeconds: 30, workerId: "w" };
 
+type Sent = ReturnType<TestServerLink["send"]>;
+
 async function start(t: TestContext) {
   const server = await createTestServer({ startAt: "2030-01-01T00:00:00Z" });
   t.after(server.close);
   await server.client.queues.declare("q", { eventLogSize: 100, requeueExpiredLeases: true });
   const link = testServerEffects().get(server.url)?.testServer as TestServerLink;
-  const hooks = { requests: 0, afterResponse: (_body?: string | Uint8Array): void => undefined };
-  const send: TestServerLink["send"] = async (request) => {
-    hooks.requests++;
-    const response = await link.send(request);
-    hooks.afterResponse(request.body);
-    return response;
-  };
-  const effects = { ...createClientEffects(), testServer: { ...link, send } };
+  /** `around` is called in place of each request, with its body and a function that sends it. */
+  const hooks = { around: (_body: string | Uint8Array | undefined, send: () => Sent) => send() };
+  const send: TestServerLink["send"] = (request) =>
+    hooks.around(request.body, () => link.send(request));
+  const real = createClientEffects();
+  // Round trips take no time, so a session overlaps its requests whatever the machine.
+  const clock = { wallMs: () => real.clock.wallMs(), monotonicMs: () => 0 };
+  const effects = { ...real, clock, testServer: { ...link, send } };
   const http = new HttpRequester({ endpoints: server.url, effects });
   const post = (path: string, body: Uint8Array) =>
     fetch(`${server.url}/v1/${path}`, {
@@ -162,28 +164,118 @@ test("a repeated claim grants the tasks that it still holds", async (t) => {
   deepEqual(await claim(), ["b"]);
 });
 
-test("half of many writes is in flight while the other's results are delivered, in order", async (t) => {
-  const { binary, hooks } = await start(t);
-  const half = 2 * constants.sessionOverlapWrites;
-  const counts: unknown[] = [];
-  const sent: number[] = [];
-  hooks.afterResponse = (body) => {
-    if (sent.push(JSON.parse(jsonOfBody(body)).transactions.length) === 2) throw new Error("reset");
+const half = constants.sessionOverlapWrites + 1;
+const increment = alone({ op: "increment", key: "n", by: 1 });
+const forbidden = { status: 403, headers: {}, text: "{}" };
+const reset = () => Promise.reject(new Error("reset"));
+const numbers = (length: number, from = 1) => Array.from({ length }, (_, i) => from + i);
+
+/** @param secondHasRun - resolves when the server has responded to the second half */
+type Fault = (send: () => Sent, secondHasRun: Promise<void>) => Sent;
+const afterSecond: Fault = (send, secondHasRun) => secondHasRun.then(send);
+const lostAfterSecond: Fault = (send, secondHasRun) =>
+  send().then(() => secondHasRun.then(reset));
+
+/**
+ * Submits two halves of increments, the first with a claim. The faults apply to each half's attempts.
+ * @returns the counts or error codes in the order of their delivery, and the attempts of the second half
+ */
+async function sendHalves(
+  t: TestContext,
+  form: "json" | "binary",
+  faults: { first?: Fault[]; second?: Fault[]; opening?: Transaction },
+) {
+  const { [form]: session, hooks } = await start(t);
+  await session.transact(alone(create("a"), create("b")));
+  const { first = [], second = [], opening = increment } = faults;
+  const attempts: string[] = [];
+  let onSecond = (): void => undefined;
+  const secondHasRun = new Promise<void>((resolve) => {
+    onSecond = resolve;
+  });
+  let firstHasRun: Promise<unknown> = Promise.resolve();
+  hooks.around = (body, send) => {
+    const text = typeof body === "string" ? body : Buffer.from(body ?? []).toString("latin1");
+    if (!text.includes("second")) {
+      const run = () => {
+        const sent = send();
+        firstHasRun = sent;
+        return sent;
+      };
+      return first.shift()?.(run, secondHasRun) ?? run();
+    }
+    attempts.push(text.includes("follows") ? "follows" : "alone");
+    const run = () => firstHasRun.then(send).finally(onSecond);
+    return second.shift()?.(run, secondHasRun) ?? run();
   };
-  let requestsAtFirstResult = 0;
-  for (let i = 0; i < 2 * half; i++) {
-    const call = binary.transact(alone({ op: "increment", key: "n", by: 1 }));
-    void call.then(({ outputs }) => {
-      requestsAtFirstResult ||= hooks.requests;
-      counts.push(outputs?.[0]?.count);
-    });
-  }
-  await binary.close();
-  deepEqual([sent, requestsAtFirstResult], [[half, half, half], 2]);
-  deepEqual(
-    counts,
-    Array.from({ length: 2 * half }, (_, i) => i + 1),
-  );
+  const outcomes: unknown[] = [];
+  const note = (call: Promise<unknown>) =>
+    call.then(
+      (outcome) => outcomes.push(outcome),
+      (error) => outcomes.push(error.code),
+    );
+  const count = (one: Transaction) =>
+    void note(session.transact(one).then(({ outputs }) => outputs?.[0]?.count));
+  count(opening);
+  const claiming = session.claim({ ...worker, count: 1 }).catch(() => null);
+  for (let i = 2; i < half; i++) count(increment);
+  const marked = { ...increment, conditions: [{ key: "second", revision: 0 }] };
+  for (let i = 0; i < half; i++) count(marked);
+  await session.close();
+  const claimed = (await claiming)?.tasks.map(({ externalId }) => externalId);
+  return { outcomes, claimed, attempts };
+}
+
+for (const form of ["binary", "json"] as const) {
+  const complete = { outcomes: numbers(2 * half - 1), claimed: ["a"] };
+
+  test(`${form}: a request is repeated with its results after the next one has run`, async (t) => {
+    const sent = await sendHalves(t, form, { first: [lostAfterSecond] });
+    deepEqual(sent, { ...complete, attempts: ["follows"] });
+  });
+
+  test(`${form}: a request that overtakes the one that it follows is sent again`, async (t) => {
+    const sent = await sendHalves(t, form, { first: [afterSecond] });
+    deepEqual(sent, { ...complete, attempts: ["follows", "alone"] });
+  });
+}
+
+test("a request runs after the one that it follows has failed", async (t) => {
+  const { outcomes } = await sendHalves(t, "binary", { first: [async () => forbidden] });
+  deepEqual(outcomes, [...new Array(half - 1).fill("permission_denied"), ...numbers(half)]);
+});
+
+test("a request runs after all parts of a bisected one", async (t) => {
+  const opening = alone(create("c", { attributes: new JsonDocument("{") }));
+  const { outcomes, claimed } = await sendHalves(t, "binary", { opening });
+  deepEqual([outcomes, claimed], [["invalid_argument", ...numbers(2 * half - 2)], ["a"]]);
+});
+
+test("a request that was early stays in doubt if another attempt had no response", async (t) => {
+  const second: Fault[] = [reset, (send) => send(), async () => forbidden];
+  const { outcomes } = await sendHalves(t, "binary", { first: [afterSecond], second });
+  deepEqual(outcomes, [...numbers(half - 1), ...new Array(half).fill("unknown_outcome")]);
+});
+
+test("a request follows only a complete one, to which nothing is added afterward", async (t) => {
+  const { post } = await start(t);
+  const send = async (sequence: number, fields: object) => {
+    const body = binaryFormat.part({ session: "s", sequence, transactions: [increment], ...fields });
+    const response = await post("queues/q/transactions", body);
+    if (!response.ok) return ((await response.json()) as { code: string }).code;
+    const { isEarly, results } = binaryFormat.response(new Uint8Array(await response.arrayBuffer()));
+    return isEarly ? "early" : results[0]?.outputs?.[0]?.count;
+  };
+  const follows = { sequence: 1, calls: 1 };
+  equal(await send(2, { follows, transactions: [], claim: worker }), "early");
+  equal(await send(1, {}), 1);
+  equal(await send(2, { follows: { ...follows, calls: 2 }, claim: worker }), "early");
+  deepEqual([await send(2, { follows }), await send(1, {})], [2, 1]);
+  const additions = [{ transactions: [increment, increment] }, { claim: worker }, { transactions: [] }];
+  for (const fields of additions) equal(await send(1, fields), "precondition_failed");
+  equal(await send(1, { follows }), "invalid_argument");
+  deepEqual([await send(2, { follows }), await send(3, {})], [2, 3]);
+  equal(await send(2, {}), "precondition_failed");
 });
 
 test("tasks that share a block keep their own external ids, which copies do not get", async (t) => {

@@ -1,6 +1,8 @@
 /** The rights of each operation of a transaction. random.test.ts names the tasks of other queues. */
 import { deepEqual, equal, match } from "node:assert/strict";
 import { after, before, test } from "node:test";
+import { binaryFormat } from "../../../../../src/clients/typescript/transactions/binary-format.ts";
+import { binaryMediaType } from "../../../../../src/common/api/binary/format.ts";
 import type { TransactionResponseRecord } from "../../../../../src/common/api/generated/types.ts";
 import { sha256OfToken, type TokenEntry } from "../../../../../src/server/auth/token-entries.ts";
 import { closeAll, type Harness, startHttp } from "../../edge/http/harness.ts";
@@ -54,13 +56,24 @@ after(closeAll);
 const post = (who: string, path: string, body: object) =>
   http.post(`/v1/queues/${path}`, body, { authorization: `Bearer ${who}` });
 
+const postBinary = (who: string, queue: string, body: object) =>
+  fetch(`http://127.0.0.1:${http.port}/v1/queues/${queue}/transactions`, {
+    method: "POST",
+    headers: { authorization: `Bearer ${who}`, "content-type": binaryMediaType },
+    body: binaryFormat.part(body),
+  });
+
 async function deniedTo(who: string): Promise<string[]> {
   const transactions = operations.map((one) => ({ operations: [one] }));
-  const { body } = await post(who, "q/transactions", {
-    transactions,
-    claim: { count: 1, leaseSeconds: 1 },
-  });
-  const { results, claim } = body as unknown as TransactionResponseRecord;
+  const request = { transactions, claim: { count: 1, leaseSeconds: 1 } };
+  const { body } = await post(who, "q/transactions", request);
+  const denied = deniedIn(body as unknown as TransactionResponseRecord);
+  const bytes = await (await postBinary(who, "q", request)).arrayBuffer();
+  deepEqual(deniedIn(binaryFormat.response(new Uint8Array(bytes))), denied);
+  return denied;
+}
+
+function deniedIn({ results, claim }: TransactionResponseRecord): string[] {
   const names = [...operations.map(({ op }) => op), "claim"];
   return names.filter((_, i) => (results[i] ?? claim)?.code === "permission_denied");
 }
@@ -89,6 +102,7 @@ test("a webhook needs its right, before anything else is checked", async () => {
 
 test("a role for one queue does not count for another", async () => {
   deepEqual(await deniedTo("mixed"), ofProducers);
+  equal((await postBinary("mixed", "third", { transactions: [] })).status, 403);
   for (const route of ["transactions", "read", "declare"]) {
     const body = route === "transactions" ? { transactions: [] } : {};
     equal((await post("mixed", `third/${route}`, body)).status, 403);
