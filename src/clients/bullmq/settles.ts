@@ -3,7 +3,11 @@ import type { MoveToDelayedOpts, WorkerOptions } from "bullmq";
 import { constants } from "../../common/base/constants/index.ts";
 import { wellFormed } from "../typescript/error-text.ts";
 import { QuorumQError } from "../typescript/errors.ts";
-import type { JsonObject, Transaction, TransactionOperation } from "../typescript/http/types/transactions.ts";
+import type {
+  JsonObject,
+  Transaction,
+  TransactionOperation,
+} from "../typescript/http/types/transactions.ts";
 import type { JobClaims, NextJob } from "./claims.ts";
 import { type Connection, isClockFaked } from "./connection.ts";
 import { connectionClosed, isConnectionClosed } from "./errors.ts";

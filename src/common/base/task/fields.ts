@@ -454,7 +454,8 @@ export function setFieldsOf(from: AnyFields): readonly TaskField[] {
     if (position === undefined || from[name as FieldName] === undefined) continue;
     found ??= [];
     let at = found.length;
-    for (; at > 0 && (found[at - 1] as number) > position; at--) found[at] = found[at - 1] as number;
+    for (; at > 0 && (found[at - 1] as number) > position; at--)
+      found[at] = found[at - 1] as number;
     found[at] = position;
   }
   return found?.map((position) => taskFieldList[position] as TaskField) ?? noFields;

@@ -358,8 +358,7 @@ export class TransactionCheck {
     const placed = { tenant: queue.tenant.name, queue: queue.name, priority, records };
     const refusal = this.checkAccepts(operation);
     if (refusal !== null) return refusal;
-    if (checkHomeShard(state, placed) !== 0)
-      return rejection("no_leader", changingHomeMessage);
+    if (checkHomeShard(state, placed) !== 0) return rejection("no_leader", changingHomeMessage);
     const fanOut = fanOutOf(state, placed);
     // Any operation before this one may add a key as well.
     if (

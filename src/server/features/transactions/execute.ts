@@ -172,7 +172,11 @@ export class TransactionExecutor {
     this.settled++;
   }
 
-  private update({ payload, attributes, report }: LoggedUpdate, block: TaskBlock, offset: number): void {
+  private update(
+    { payload, attributes, report }: LoggedUpdate,
+    block: TaskBlock,
+    offset: number,
+  ): void {
     const { state } = this;
     updateTask(state, block, offset, {
       payload: payload ?? undefined,

@@ -29,7 +29,7 @@ import { openShards } from "../../router/shards.ts";
 
 const [tenant, queue] = ["acme", "q"];
 const effects = { clock: createClock(), timers: createTimers() };
-const part = { tenant, queue, session: "", sequence: 0, position: 0 };
+const part = { tenant, queue, session: "", sequence: 0, follows: null, position: 0 };
 const task = { blockKey: blockKeyOf(1, true), offset: 0, eventData: null };
 const remove = { kind: "remove", ...task } as const;
 const alone = (...operations: LoggedOperation[]) => ({
@@ -62,7 +62,7 @@ async function start(t: TestContext, shardCount = 1) {
   /** Runs each operation as a transaction, and returns their error codes. */
   const run = async (...operations: LoggedOperation[]) => {
     const transactions = operations.map((one) => alone(one));
-    const { results } = await service.submit({ ...part, follows: null, transactions, claim: null });
+    const { results } = await service.submit({ ...part, transactions, claim: null });
     return results.map((json) => (JSON.parse(json) as { code?: string }).code ?? "");
   };
   const { admission } = router;

@@ -173,8 +173,7 @@ const numbers = (length: number, from = 1) => Array.from({ length }, (_, i) => f
 /** @param secondHasRun - resolves when the server has responded to the second half */
 type Fault = (send: () => Sent, secondHasRun: Promise<void>) => Sent;
 const afterSecond: Fault = (send, secondHasRun) => secondHasRun.then(send);
-const lostAfterSecond: Fault = (send, secondHasRun) =>
-  send().then(() => secondHasRun.then(reset));
+const lostAfterSecond: Fault = (send, secondHasRun) => send().then(() => secondHasRun.then(reset));
 
 /**
  * Submits two halves of increments, the first with a claim. The faults apply to each half's attempts.
@@ -260,10 +259,17 @@ test("a request that was early stays in doubt if another attempt had no response
 test("a request follows only a complete one, to which nothing is added afterward", async (t) => {
   const { post } = await start(t);
   const send = async (sequence: number, fields: object) => {
-    const body = binaryFormat.part({ session: "s", sequence, transactions: [increment], ...fields });
+    const body = binaryFormat.part({
+      session: "s",
+      sequence,
+      transactions: [increment],
+      ...fields,
+    });
     const response = await post("queues/q/transactions", body);
     if (!response.ok) return ((await response.json()) as { code: string }).code;
-    const { isEarly, results } = binaryFormat.response(new Uint8Array(await response.arrayBuffer()));
+    const { isEarly, results } = binaryFormat.response(
+      new Uint8Array(await response.arrayBuffer()),
+    );
     return isEarly ? "early" : results[0]?.outputs?.[0]?.count;
   };
   const follows = { sequence: 1, calls: 1 };
@@ -271,7 +277,11 @@ test("a request follows only a complete one, to which nothing is added afterward
   equal(await send(1, {}), 1);
   equal(await send(2, { follows: { ...follows, calls: 2 }, claim: worker }), "early");
   deepEqual([await send(2, { follows }), await send(1, {})], [2, 1]);
-  const additions = [{ transactions: [increment, increment] }, { claim: worker }, { transactions: [] }];
+  const additions = [
+    { transactions: [increment, increment] },
+    { claim: worker },
+    { transactions: [] },
+  ];
   for (const fields of additions) equal(await send(1, fields), "precondition_failed");
   equal(await send(1, { follows }), "invalid_argument");
   deepEqual([await send(2, { follows }), await send(3, {})], [2, 3]);

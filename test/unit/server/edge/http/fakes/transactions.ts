@@ -11,9 +11,10 @@ const results: Readonly<Record<string, unknown>> = {
 
 export const fakeTransactions: Pick<
   TransactionService,
-  "homeOf" | "submit" | "checkResultSize" | "query"
+  "homeOf" | "holdFollower" | "submit" | "checkResultSize" | "query"
 > = {
   homeOf: () => 0,
+  holdFollower: (_request, handling) => handling,
   submit: async ({ transactions }) => ({
     nowMs,
     results: transactions.map(({ rejection }) => rejection ?? "{}"),
