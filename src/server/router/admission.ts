@@ -334,6 +334,12 @@ export class Admission {
     };
   }
 
+  /** Returns why the node's condition keeps a tenant from adding anything to a shard now, or null. */
+  checkGrowth(shard: number, tenant: string): QueueError | null {
+    const diskError = this.deps.shards[shard]?.leads ? this.reserveError : null;
+    return this.drainError ?? diskError ?? this.memoryErrorOf(tenant);
+  }
+
   /** Returns how many more tasks the tenant's quota allows; Infinity without a quota. */
   freeTasks(tenant: string): number {
     const { tasksMax } = this;

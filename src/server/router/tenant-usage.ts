@@ -153,14 +153,24 @@ export class TenantUsage {
     const reserved = this.reserved.get(tenant)?.queues;
     const added = new Set(names.filter((name) => !reserved?.has(name))).size;
     if (added === 0) return false;
-    const parts: ShardNames[] = [
-      ...this.shards.flatMap((shard) => (shard ? queueNamesIn(shard, tenant) : [])),
-      ...this.remoteShards().flatMap(({ tenants }) => tenants.get(tenant)?.queues ?? []),
-    ];
+    const parts = this.namesOf(tenant);
     const exceeds = (used: number) => used + (reserved?.size ?? 0) + added > max;
     // A name may be in several shards, so the sum is an upper bound.
     const sum = parts.reduce((total, { size }) => total + size, 0);
     return exceeds(sum) && exceeds(this.distinctNames(tenant, parts));
+  }
+
+  /** Returns the number of names that the tenant uses or has reserved. */
+  queues(tenant: string): number {
+    const used = this.distinctNames(tenant, this.namesOf(tenant));
+    return used + (this.reserved.get(tenant)?.queues.size ?? 0);
+  }
+
+  private namesOf(tenant: string): ShardNames[] {
+    return [
+      ...this.shards.flatMap((shard) => (shard ? queueNamesIn(shard, tenant) : [])),
+      ...this.remoteShards().flatMap(({ tenants }) => tenants.get(tenant)?.queues ?? []),
+    ];
   }
 
   /** Counts the names once, and then follows their changes until one of the parts is replaced. */

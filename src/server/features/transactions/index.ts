@@ -7,7 +7,12 @@ import { eventLogRoutes } from "./event-routes.ts";
 import { grantQuery } from "./grant-queries.ts";
 import { findBlockedRepeats } from "./health.ts";
 import { heldValuesModule } from "./held-values.ts";
-import { isClosedQuery, isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
+import {
+  isSingleShardQuery,
+  queueCapacityQuery,
+  queueReadQuery,
+  queueTasksQuery,
+} from "./queries.ts";
 import { repeatPageQuery } from "./repeat-queries.ts";
 import { createRepeatsModule } from "./repeats.ts";
 import { transactionRoutes } from "./routes.ts";
@@ -33,7 +38,7 @@ export const transactionsFeature: Feature<TransactionService> = {
   ],
   queries: [
     isSingleShardQuery,
-    isClosedQuery,
+    queueCapacityQuery,
     queueReadQuery,
     sectionPageQuery,
     sectionCountQuery,

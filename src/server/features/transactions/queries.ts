@@ -25,6 +25,7 @@ import { transactionConstants } from "./constants.ts";
 import { sectionCounts } from "./section-index.ts";
 import { findSingleShardQueue, type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 import { valuesQuery } from "./value-queries.ts";
+import { freeValues } from "./values.ts";
 
 /** `ids` leaves out payload, attributes and result. */
 export type TaskDetail = "ids" | "full";
@@ -164,7 +165,14 @@ export const isSingleShardQuery: Query<QueueName, boolean> = {
   run: ({ state }, name) => findSingleShardQueue(state, name) !== null,
 };
 
-export const isClosedQuery: Query<QueueName, boolean> = {
-  name: "isQueueClosed",
-  run: ({ state }, { tenant, queue }) => isClosed(state, tenant, queue),
+/** Returns what a queue accepts, also before it is declared. */
+export const queueCapacityQuery: Query<QueueName, { isClosed: boolean; values: number }> = {
+  name: "queueCapacity",
+  run({ state }, name) {
+    const queue = findSingleShardQueue(state, name);
+    return {
+      isClosed: isClosed(state, name.tenant, name.queue),
+      values: queue === null ? transactionConstants.valuesPerQueue : freeValues(state, queue),
+    };
+  },
 };

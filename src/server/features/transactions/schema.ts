@@ -346,9 +346,13 @@ export const transactionCheckSchema = namedObject("TransactionCheck", {
   needed: namedObject("QuotaNeeds", {
     tasks: apiField.count("What the valid transactions would use of tenants.tasks"),
     storedBytes: apiField.count("What they would use of tenants.storedBytes"),
+    queues: apiField.count("1 if the queue does not count toward tenants.queues yet, or else 0"),
+    values: apiField.count("The values that they would write, of which some may exist"),
   }),
   free: namedObject("FreeQuotas", {
     tasks: count("What is left of tenants.tasks, if that is set"),
     storedBytes: count("What is left of tenants.storedBytes, if that is set"),
+    queues: apiField.count("What is left of tenants.queues"),
+    values: apiField.count("How many more values the queue can have"),
   }),
 });

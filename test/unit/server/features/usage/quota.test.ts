@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { present } from "../../../../../src/common/base/assert.ts";
 import { KiB, MiB } from "../../../../../src/common/base/constants/index.ts";
+import { transactionConstants } from "../../../../../src/server/features/transactions/constants.ts";
 import { findFullQuotas } from "../../../../../src/server/features/usage/health.ts";
 import { specIdentity } from "../../../../spec/product/http-api.ts";
 import { assertHas, type Body, StepNode, setConstants, times } from "../steps/harness.ts";
@@ -341,13 +342,17 @@ test("a node that leads no shard does not judge results or progress by its own d
 });
 
 test("a check reports what transactions need of the quotas, and has no effect", async () => {
-  const node = await StepNode.start(4, { tasks: 10 });
+  const node = await StepNode.start(4, { tasks: 10, queues: 3 });
   const transactions = ["a", "not an id"].map((externalId) => ({
-    operations: [{ op: "create", externalId, payload: 1 }],
+    operations: [
+      { op: "create", externalId, payload: 1 },
+      { op: "put", key: "last", value: externalId },
+    ],
   }));
   const check = await node.must("POST /queues/:queue/check", "log", { transactions });
-  assertHas(check, { isDeclared: false, free: { tasks: 10 } });
-  assertHas(check["needed"] as Body, { tasks: 1 });
+  const values = transactionConstants.valuesPerQueue;
+  assertHas(check, { isDeclared: false, free: { tasks: 10, queues: 3, values } });
+  assertHas(check["needed"] as Body, { tasks: 1, queues: 1, values: 1 });
   const codes = (check["results"] as Body[]).map((result) => result["code"]);
   assert.deepEqual(codes, [undefined, "invalid_argument"]);
   assert.equal(await used(node), 0);
