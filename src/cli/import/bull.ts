@@ -24,7 +24,7 @@ export function fromBull<Entry extends BullEntry>(entry: Entry): Entry {
     return entry;
   }
   const { debounce, ...rest } = options;
-  const key = options.repeat?.key;
+  const key = scheduler?.id ?? options.repeat?.key;
   const timeoutSeconds = Math.min(
     Math.ceil(Number(rest.timeout)) / 1000,
     taskFields.timeLimitSeconds.maximum,

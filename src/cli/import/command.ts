@@ -54,7 +54,7 @@ export async function runImport(cli: CliSession, url: string, flags: ImportFlags
   const redis = await RedisConnection.open(cli, url, flags);
   try {
     const queues = await selectQueues(redis, selection);
-    const dryRun = flags.dryRun ? { isOfMove, quotas: new QuotaTally() } : undefined;
+    const dryRun = flags.dryRun ? { isOfMove } : undefined;
     const http = await requesterOf(cli);
     const context = { ...scope, cli, http, isMoving: mode === "move", dryRun };
     const idleMs = (idleSeconds ?? Number.POSITIVE_INFINITY) * 1000;
@@ -185,8 +185,12 @@ class ImportRun {
   private async add(queues: readonly RedisQueue[]): Promise<void> {
     const { context } = this;
     const sessions = new Map<RedisQueue, ImportSession>();
+    const quotas = new QuotaTally();
     for (const queue of queues.filter(({ base }) => !this.has(base))) {
-      sessions.set(queue, await withRetries(context, () => QueueImport.check(context, queue)));
+      sessions.set(
+        queue,
+        await withRetries(context, () => QueueImport.check(context, queue, quotas)),
+      );
     }
     if (sessions.size === 0) return;
     this.hasFenced = context.isMoving;
@@ -195,8 +199,7 @@ class ImportRun {
       const open = () => QueueImport.open(context, queue, session);
       added.set(queue.base, await withRetries(context, open));
     }
-    // A throttle cannot be rejected.
-    if (!context.dryRun) await this.importThrottles(added);
+    await this.importThrottles(added);
     for (const [base, one] of added) {
       this.imports.set(base, one);
       this.loops.push(this.guarded(() => this.importQueue(one)));

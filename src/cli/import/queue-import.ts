@@ -9,6 +9,7 @@
  * A dry run is a copy whose transactions the server only checks.
  */
 
+import { randomUUID } from "node:crypto";
 import {
   putDeduplicationKey,
   putMeta,
@@ -31,7 +32,7 @@ import {
   checkTransaction,
   DryRunSession,
   type ImportSession,
-  QuotaTally,
+  type QuotaTally,
   readValues,
 } from "./session.ts";
 import type {
@@ -59,7 +60,7 @@ export interface ImportContext extends ImportScope {
   readonly http: HttpRequester;
   readonly isMoving: boolean;
   /** Present in a dry run, which must change neither side. */
-  readonly dryRun: { readonly isOfMove: boolean; readonly quotas: QuotaTally } | undefined;
+  readonly dryRun: { readonly isOfMove: boolean } | undefined;
   /** Aborted when the import is to end. */
   readonly signal: AbortSignal;
   /** Prints a line for the operator. */
@@ -121,7 +122,11 @@ export class QueueImport {
    * @returns the session for `open`
    * @throws CliError; QuorumQError
    */
-  static async check(context: ImportContext, source: RedisQueue): Promise<ImportSession> {
+  static async check(
+    context: ImportContext,
+    source: RedisQueue,
+    quotas: QuotaTally,
+  ): Promise<ImportSession> {
     const { http, isMoving, dryRun } = context;
     const status = await source.status();
     if (isMoving || dryRun?.isOfMove) await source.checkWritable();
@@ -130,7 +135,7 @@ export class QueueImport {
     const create = '{"operations":[{"op":"create","externalId":"import:check","payload":{}}]}';
     const checked = await checkTransaction(http, queue, create);
     if (checked.results[0]?.code !== undefined) throw errorOfTransaction(checked.results[0]);
-    const preview = new DryRunSession(http, queue, checked, dryRun?.quotas ?? new QuotaTally());
+    const preview = new DryRunSession(http, queue, checked, quotas);
     const { ledger } = await QueueImport.open({ ...context, isMoving: false }, source, preview);
     if (status.batchTarget && status.batchTarget !== ledger.state.id) throw foreignBatch(source);
     return dryRun ? preview : new QueueSession(http, queue, queueDeclaration);
@@ -188,7 +193,13 @@ export class QueueImport {
     if (!isIdle) this.lastBusyMs = this.nowMs;
     this.idleMs = isIdle && moved?.isLast ? this.nowMs - this.lastBusyMs : null;
     const entries = this.window.delayExcess(batch.entries, this.wallMs);
-    const writer = new BatchWriter(this.session, ledger, this.tally, { ...batch, entries });
+    // The writer treats a batch without an id as a copy, whose markers count toward the quotas.
+    const written = {
+      ...batch,
+      entries,
+      ...(this.context.dryRun?.isOfMove && { id: randomUUID() }),
+    };
+    const writer = new BatchWriter(this.session, ledger, this.tally, written);
     const write = async () => {
       if (this.context.dryRun) await writer.readTakenIds();
       return (await this.importSettings(batch.meta)) && writer.write();
@@ -199,11 +210,9 @@ export class QueueImport {
       return true;
     }
     if (batch.id === undefined) this.pass.advance(batch);
-    else if (hasEntries) {
-      await source.release(batch.id, writer.rejections);
-      const batches = ledger.state.batches.filter(({ id }) => id !== batch.id);
-      ledger.state = { ...ledger.state, batches };
-    }
+    else if (hasEntries) await source.release(batch.id, writer.rejections);
+    const batches = ledger.state.batches.filter(({ id }) => id !== written.id);
+    ledger.state = { ...ledger.state, batches };
     this.isCaughtUp = moved?.isLast ?? this.pass.isDone;
     this.isHandedOver ||= this.isCaughtUp && batch.active === 0;
     return hasEntries;

@@ -9,7 +9,8 @@
  *
  * A move also *fences* the queue: it pauses it in Redis, so that every job passes through QuorumQ, which
  * alone can then tell whether an id is taken or a limit is reached. The pause flags get a value of their
- * own, which the application's `pause` overwrites.
+ * own, which the application's `pause` overwrites. Its `resume` removes them until the next `take`, so the
+ * fence also negates BullMQ's global concurrency, which then lets no worker start a job.
  */
 
 const prelude = `
@@ -25,11 +26,18 @@ end
 
 local metaKey, bullPauseKey, fenced = base .. 'meta', base .. 'meta-paused', 'quorumq'
 local waitKey, pausedKey = base .. 'wait', base .. 'paused'
+local noConcurrency = '0.0'
+
+local function isNegated(concurrency)
+  return concurrency and concurrency:sub(1, 1) == '-'
+end
 
 -- The settings without the fence. Only a queue that does not exist has none.
 local function readMeta()
   local meta, bullPause = hashOf(metaKey), call('GET', bullPauseKey)
   if meta.paused == fenced then meta.paused = nil end
+  if isNegated(meta.concurrency) then meta.concurrency = meta.concurrency:sub(2) end
+  if meta.concurrency == noConcurrency then meta.concurrency = nil end
   if bullPause and bullPause ~= fenced then meta.paused = '1' end
   if not next(meta) and call('EXISTS', base .. 'id') == 1 then meta.version = 'bull' end
   return meta
@@ -41,8 +49,11 @@ local function beginWriting()
 end
 
 local function fence()
-  if call('HEXISTS', metaKey, 'paused') + call('EXISTS', bullPauseKey) == 2 then return end
+  local concurrency = call('HGET', metaKey, 'concurrency')
+  local isPaused = call('HEXISTS', metaKey, 'paused') + call('EXISTS', bullPauseKey) == 2
+  if isPaused and isNegated(concurrency) then return end
   beginWriting()
+  if not isNegated(concurrency) then call('HSET', metaKey, 'concurrency', '-' .. (concurrency or noConcurrency)) end
   -- Bull's workers ignore the flag, and a pause or resume of version 5 overwrites one list with the other.
   if not readMeta().paused and call('EXISTS', waitKey) == 1 then call('RENAMENX', waitKey, pausedKey) end
   call('HSETNX', metaKey, 'paused', fenced)
@@ -65,7 +76,10 @@ export const unfenceScript = `${prelude}
 beginWriting()
 if call('HGET', metaKey, 'paused') == fenced then call('HDEL', metaKey, 'paused') end
 if call('GET', bullPauseKey) == fenced then call('DEL', bullPauseKey) end
-if readMeta().paused then return end
+local meta = readMeta()
+call('HDEL', metaKey, 'concurrency')
+if meta.concurrency then call('HSET', metaKey, 'concurrency', meta.concurrency) end
+if meta.paused then return end
 if call('EXISTS', pausedKey) == 1 then call('RENAMENX', pausedKey, waitKey) end
 while call('EXISTS', pausedKey) == 1 do call('LMOVE', pausedKey, waitKey, 'LEFT', 'RIGHT') end
 if call('EXISTS', base .. 'events') == 1 then call('ZADD', base .. 'marker', 0, '0') end
@@ -143,10 +157,21 @@ local function takeDeduplication(entry)
   end
 end
 
--- Bull names a job's repeatable job only in its options.
-local function bullRepeatKeyOf(id, opts)
+-- Bull names a job's repeatable job only in its options. Early versions have just the parts of
+-- its key there, which is name:id:endDate: followed by the interval, or by timeZone:cron.
+local function findBullRepeatKey(id, fields)
+  local given, due = cjson.decode(fields.opts)['repeat'], id:match('%d+$')
+  if given.key then return given.key end
+  local head = fields.name .. ':' .. (given.jobId or '') .. ':'
+  local tail = ':' .. (given.cron and (given.tz or '') .. ':' .. given.cron or given.every)
+  for _, key in ipairs(call('ZRANGEBYSCORE', repeatKey, due, due)) do
+    if key:sub(1, #head) == head and key:sub(-#tail) == tail and not seen[repeatKey .. key] then return key end
+  end
+end
+
+local function bullRepeatKeyOf(id, fields)
   if id:sub(1, 7) ~= 'repeat:' then return end
-  local isRead, key = pcall(function() return cjson.decode(opts)['repeat'].key end)
+  local isRead, key = pcall(findBullRepeatKey, id, fields)
   return isRead and type(key) == 'string' and key
 end
 
@@ -182,7 +207,7 @@ local function visitJob(section, id, score)
   -- Bull has no event stream, and puts a timestamp into the options of every job.
   local opts = fields.opts or ''
   if not hasEvents and not fields.rjk and opts:find('"timestamp":', 1, true) then entry.isBull = true end
-  local rjk = fields.rjk or (entry.isBull and bullRepeatKeyOf(id, opts))
+  local rjk = fields.rjk or (entry.isBull and bullRepeatKeyOf(id, fields))
   local due = rjk and not fields.finishedOn and call('ZSCORE', repeatKey, rjk)
   if due and isIteration(id, due) then entry.scheduler = schedulerOf(rjk, due) end
   -- Bull finds the place of a new job in the list by counting this set.

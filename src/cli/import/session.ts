@@ -22,17 +22,32 @@ export async function checkTransaction(http: HttpRequester, queue: string, json:
   return (await http.request(request, {})) as TransactionCheckRecord;
 }
 
-/** What the queues of a dry run would together use of the tenant's quotas. */
+/** What the checked transactions of several queues would together use of the quotas. */
 export class QuotaTally {
   private tasks = 0;
   private storedBytes = 0;
+  private readonly newQueues = new Map<string, number>();
+  private queues = 0;
+  private readonly values = new Map<string, number>();
 
   /** @throws CliError rate_limited */
-  add({ needed, free }: TransactionCheckRecord): void {
-    for (const name of ["tasks", "storedBytes"] as const) {
-      this[name] += needed[name];
-      if (needed[name] === 0 || this[name] <= (free[name] ?? Number.POSITIVE_INFINITY)) continue;
-      const text = `the jobs need more than the ${free[name]} that are free of the quota tenants.${name}`;
+  add(queue: string, { needed, free }: TransactionCheckRecord): void {
+    this.tasks += needed.tasks;
+    this.storedBytes += needed.storedBytes;
+    this.queues += needed.queues - (this.newQueues.get(queue) ?? 0);
+    this.newQueues.set(queue, needed.queues);
+    const values = (this.values.get(queue) ?? 0) + needed.values;
+    this.values.set(queue, values);
+    const totals = {
+      tasks: this.tasks,
+      storedBytes: this.storedBytes,
+      queues: this.queues,
+      values,
+    };
+    for (const name of ["tasks", "storedBytes", "queues", "values"] as const) {
+      if (needed[name] === 0 || totals[name] <= (free[name] ?? Number.POSITIVE_INFINITY)) continue;
+      const what = name === "values" ? `the values of ${queue}` : `the quota tenants.${name}`;
+      const text = `the import needs more than the ${free[name]} that are free of ${what}`;
       throw new CliError(cliExitCodes.unavailable, "rate_limited", text);
     }
   }
@@ -81,7 +96,7 @@ export class DryRunSession implements ImportSession {
 
   async transactJson(json: string): Promise<TransactionResultRecord> {
     const check = await checkTransaction(this.http, this.queue, json);
-    this.quotas.add(check);
+    this.quotas.add(this.queue, check);
     return check.results[0] ?? {};
   }
 }

@@ -489,6 +489,28 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     });
   }
 
+  for (const [, version] of variants({ old: 5, new: 6 } as const)) {
+    test(`a resume of BullMQ ${version} during a move lets no job start in Redis`, async () => {
+      for (const concurrency of [null, 2]) {
+        const name = `resumed-${version}-${concurrency}`;
+        const [old, worker] = [oldQueue(name, version), oldWorker(name, version)];
+        if (concurrency !== null) await old.setGlobalConcurrency(concurrency);
+        await old.add("moved", {}, { jobId: "x" });
+        const moving = startMove(name);
+        await moving.until("switch the producers");
+        moving.child.kill("SIGKILL");
+        await moving.ended;
+        await old.resume();
+        await old.add("again", {}, { jobId: "x" });
+        assert.equal(await worker.getNextJob("token", { block: false }), undefined);
+        await imported(`-q ${name} ${move}`);
+        assert.deepEqual(await workOff(name), ["moved"]);
+        for (const queue of [old, newQueue(name)])
+          assert.equal(await queue.getGlobalConcurrency(), concurrency);
+      }
+    });
+  }
+
   test("deduplication spans both sides, and a debounced job keeps the last value", async () => {
     const [old, queue] = [oldQueue("spans", 5), newQueue("spans")];
     const options = {
@@ -569,6 +591,34 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     }
     assert.deepEqual(outcomes[0], outcomes[1]);
     assert.deepEqual(outcomes[0]?.slice(0, 3), [["1", "2"], ["x"], 65]);
+  });
+
+  test("a dry run fails at each quota that the queues would exceed together", async (t) => {
+    const limited = await startServer(join(directory.path, "limited"), {
+      QUORUMQ_TENANTS_QUEUES: "2",
+      QUORUMQ_TENANTS_TASKS: "5",
+      QUORUMQ_TENANTS_STORED_BYTES: `${2 ** 20}`,
+    });
+    t.after(async () => {
+      limited.signal("SIGKILL");
+      await limited.ended;
+    });
+    const errorOf = async (args: string) =>
+      (await runImport(args, redisUrl, { QUORUMQ_URL: limited.url })).error;
+    for (const n of [1, 2, 3]) await oldQueue(`queues-${n}`).add("one", {});
+    for (const n of [1, 2]) {
+      await oldQueue(`tasks-${n}`).addBulk(bulk(3));
+      await oldQueue(`storedBytes-${n}`).add("large", "x".repeat(600_000));
+    }
+    for (const quota of ["queues", "tasks", "storedBytes"]) {
+      assert.equal(await errorOf(`-q ${quota}-1 --dry-run --move`), "");
+      const error = await errorOf(`-q ${quota}-* --dry-run --move`);
+      assert.match(error, new RegExp(`tenants.${quota}$`, "u"));
+    }
+    assert.equal(await errorOf(`-q queues-1 -q queues-2 ${move}`), "");
+    assert.match(await errorOf(`-q queues-3 ${move}`), /tenants.queues/u);
+    assert.equal(await oldQueue("queues-3").isPaused(), false);
+    assert.equal(await errorOf("-q queues-1 --dry-run"), "");
   });
 
   test("the exit code is 0 only if no other queue of any prefix or database has jobs", async () => {
@@ -664,6 +714,30 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     assertHas(named("cron"), { pattern: "0 0 1 1 *", tz: "Asia/Tokyo" });
     assert.deepEqual(named("cron")?.template?.data, { a: 1 });
     assertHas(named("every"), { every: 1000 * hourMs });
+  });
+
+  test("a repeatable job of Bull is imported or fails the run", requires(bullPackage), async () => {
+    const old = closing(openBull("early", connection));
+    const repeat = { cron: "0 0 1 1 *", tz: "Asia/Tokyo" };
+    // Early versions do not store the key with the job.
+    for (const name of ["a", "b"]) {
+      const key = `bull:early:${(await old.add(name, {}, { repeat })).id}`;
+      const opts = JSON.parse((await redis.hget(key, "opts")) ?? "");
+      const early = { ...opts, repeat: { ...opts.repeat, key: undefined } };
+      await redis.hset(key, "opts", JSON.stringify(early));
+    }
+    const lost = await old.add("lost", {}, { repeat });
+    await redis.zrem("bull:early:delayed", lost.id);
+    await old.add("large", "x".repeat(constants.payloadBytes), { repeat });
+    for (const flags of ["--dry-run", "", move]) {
+      const { code, report } = await runImport(flags);
+      assert.equal(code, 1, flags);
+      assert.match(idsOf(report.left.jobs).join(), /repeat:lost:/u);
+      assert.ok(report.left.jobs.some(({ name }) => name === "large"));
+    }
+    const schedulers = await newQueue("early").getJobSchedulers();
+    assert.deepEqual(schedulers.map(({ name }) => name).sort(), ["a", "b"]);
+    assert.equal(await redis.zcard("bull:early:repeat"), 2);
   });
 
   test("workers of Bull 4 get no job during a move", requires(bullPackage), async () => {
