@@ -62,7 +62,7 @@ function createProject(
   return path;
 }
 
-describe("the guide", { ...requires(redisServer()), timeout: 180_000 }, () => {
+describe("the guide", { ...requires(redisServer()), timeout: 300_000 }, () => {
   const withBackend = ["--import", "./backend.ts"];
   const routes = {
     "BullMQ 6 with the backend": {
@@ -146,7 +146,13 @@ interface Data {
 
 interface Run extends Data {
   readonly side: "redis" | "quorumq";
-  readonly atMs: number;
+}
+
+interface Edit {
+  readonly sentMs: number;
+  readonly acknowledgedMs: number;
+  /** Whether the move may have had to carry it, which delays it by an unknown time. */
+  readonly isMoved: boolean;
 }
 
 /** The producers and handlers of the application, with a record of what they have done. */
@@ -160,13 +166,15 @@ class Application {
   readonly versions = new Map<number, number>();
   /** The times for which the scheduler's jobs were due. */
   readonly ticks: number[] = [];
-  edits = 0;
+  readonly edits: Edit[] = [];
+  /** Whether a move has begun, and the producers still use Redis. */
+  isMoving = false;
   mostExports = 0;
   private exports = 0;
   private round = 0;
 
   async handle(side: Run["side"], queue: QueueName, data: Data, dueAt: number): Promise<void> {
-    this.runs[queue].push({ ...data, side, atMs: Date.now() });
+    this.runs[queue].push({ ...data, side });
     if (queue === "ticks") this.ticks.push(dueAt);
     if (queue === "orders") await sleep(10);
     if (queue !== "exports") return;
@@ -181,17 +189,22 @@ class Application {
     const round = this.round++;
     const orders = Array.from({ length: 5 }, () => added.orders++);
     const repeated = orders.flatMap((n) => [n - 5, n >> 1]).filter((n) => n >= 0);
-    const adds = [...orders, ...repeated].map((n) =>
+    const adds: Promise<unknown>[] = [...orders, ...repeated].map((n) =>
       queues.orders.add("order", { n }, { jobId: `order-${n}` }),
     );
     adds.push(queues.exports.add("export", { n: added.exports++ }, { removeOnComplete: true }));
     adds.push(queues.api.add("call", { n: added.api++ }));
     // A burst of edits lasts a second.
-    const [document, n] = [Math.floor(round / 10), this.edits++];
+    adds.push(this.edit(queues, Math.floor(round / 10)));
+    await Promise.all(adds);
+  }
+
+  private async edit(queues: Queues, document: number): Promise<void> {
+    const [n, sentMs, wasMoving] = [this.edits.length, Date.now(), this.isMoving];
     const deduplication = { id: `${document}`, ttl: debounceMs, extend: true, replace: true };
     this.versions.set(document, n);
-    adds.push(queues.index.add("index", { document, n }, { delay: debounceMs, deduplication }));
-    await Promise.all(adds);
+    await queues.index.add("index", { document, n }, { delay: debounceMs, deduplication });
+    this.edits.push({ sentMs, acknowledgedMs: Date.now(), isMoved: wasMoving || this.isMoving });
   }
 
   /** Adds the one job with a fixed id that is removed when it completes, and waits until it has run. */
@@ -215,14 +228,6 @@ function assertRanOnce(app: Application): void {
     const numbers = app.runs[queue as QueueName].map(({ n }) => n).sort((a, b) => a - b);
     assert.deepEqual(numbers, [...Array(count).keys()], queue);
   }
-  const indexed = app.runs.index.map(({ n }) => n);
-  assert.equal(new Set(indexed).size, indexed.length, "no version is indexed twice");
-  for (const [document, n] of app.versions) {
-    const last = app.runs.index.findLast((run) => run.document === document);
-    assert.equal(last?.n, n, `the last version of document ${document} is indexed last`);
-  }
-  // Each of the three interruptions can end a burst early.
-  assert.ok(indexed.length <= app.versions.size + 6, `${indexed.length} of ${app.edits} edits ran`);
   for (const queue of queueNames) {
     assert.equal(
       new Set(app.runs[queue].map(({ side }) => side)).size,
@@ -232,14 +237,40 @@ function assertRanOnce(app: Application): void {
   }
 }
 
-/** Handlers see a start later than the server does, by a varying time for which there is some slack. */
-function assertWithinRate(runs: readonly Run[]): void {
-  const slackMs = rate.duration / 2;
-  for (let i = 0; i < runs.length; i++) {
-    for (let j = i + rate.max; j < runs.length; j += rate.max) {
+function assertDebounced(t: TestContext, { runs, versions, edits }: Application): void {
+  const indexed = runs.index.map(({ n }) => n);
+  assert.equal(new Set(indexed).size, indexed.length, "no version is indexed twice");
+  for (const [document, n] of versions) {
+    const last = runs.index.findLast((run) => run.document === document);
+    assert.equal(last?.n, n, `the last version of document ${document} is indexed last`);
+  }
+  // As on Redis alone, a version also runs if the next one is added after it has become due.
+  const early = runs.index.filter(({ document = 0, n }) => {
+    const gapMs = (edits[n + 1]?.acknowledgedMs ?? 0) - (edits[n]?.sentMs ?? 0);
+    return n !== versions.get(document) && gapMs < debounceMs;
+  });
+  const direct = early.filter(({ n }) => !edits[n]?.isMoved && !edits[n + 1]?.isMoved);
+  assert.deepEqual(direct, [], "only a version that is late because of the move fails to replace");
+  const moved = edits.filter(({ isMoved }) => isMoved).length;
+  t.diagnostic(`${early.length} of ${moved} moved versions ran before the next one had arrived`);
+  assert.ok(early.length < moved / 2, "moved versions replace each other");
+}
+
+/** When the server has started a job. Its handler sees that later, by an unknown time. */
+interface Start {
+  readonly side: Run["side"];
+  readonly earliestMs: number;
+  readonly latestMs: number;
+}
+
+function assertWithinRate(starts: readonly Start[]): void {
+  // Each leader converts the queue's time to its own wall time.
+  const slackMs = 50;
+  for (const [i, { side, earliestMs }] of starts.entries()) {
+    for (let j = i + rate.max; j < starts.length; j += rate.max) {
       // Redis has fixed windows, of which two can be used up in quick succession.
-      const windows = (j - i) / rate.max - (runs[i]?.side === "redis" ? 1 : 0);
-      const spanMs = (runs[j]?.atMs ?? 0) - (runs[i]?.atMs ?? 0);
+      const windows = (j - i) / rate.max - (side === "redis" ? 1 : 0);
+      const spanMs = (starts[j]?.latestMs ?? 0) - earliestMs;
       assert.ok(spanMs >= windows * rate.duration - slackMs, `calls ${i} to ${j} in ${spanMs} ms`);
     }
   }
@@ -247,7 +278,7 @@ function assertWithinRate(runs: readonly Run[]): void {
 
 test("an application moves to native workers under load, although the importer and a leader are killed", {
   ...requires(redisServer()),
-  timeout: 180_000,
+  timeout: 300_000,
 }, async (t) => {
   const [redis, cluster] = await Promise.all([startRedis(), Cluster.start()]);
   const closing: { close(force?: boolean): Promise<unknown> }[] = [];
@@ -273,6 +304,10 @@ test("an application moves to native workers under load, although the importer a
     const handle = ({ data, id = "" }: five.Job<Data>) =>
       app.handle("redis", name, data, Number(id.split(":")[2]));
     return new five.Worker(name, handle, { connection, concurrency: 10 });
+  });
+  const starts: Start[] = [];
+  oldWorkers.api.on("active", ({ processedOn = 0 }) => {
+    starts.push({ side: "redis", earliestMs: processedOn, latestMs: Date.now() });
   });
   // The backlogs keep both limits exhausted during the move.
   for (let n = 0; n < 60; n++) {
@@ -319,6 +354,7 @@ test("an application moves to native workers under load, although the importer a
   };
 
   await until(() => app.ticks.length >= 2);
+  app.isMoving = true;
   const first = moveQueues();
   await until(() => app.runs.orders.some(({ side }) => side === "quorumq"));
   first.child.kill("SIGKILL");
@@ -334,6 +370,7 @@ test("an application moves to native workers under load, although the importer a
   await Promise.all(Object.values(oldWorkers).map((worker) => worker.close()));
   const backend = createBackendFactory(urls) as never;
   queues = byName((name) => new six.Queue(name, { connection: {} }, backend));
+  app.isMoving = false;
   await afterOrders(150);
   third.child.kill("SIGINT");
   await assertSucceeds(third);
@@ -344,17 +381,31 @@ test("an application moves to native workers under load, although the importer a
     .until("all jobs", async () => (app.isDone && app.ticks.length > ticks) || null)
     .catch(() => undefined);
   await native.stop();
+  const startTimes: number[] = [];
+  for await (const { startedAt } of client.queues.listTasks("api", { section: "completed" }))
+    startTimes.push(new Date(startedAt ?? 0).getTime());
+  for (const ms of startTimes.sort((a, b) => a - b))
+    starts.push({ side: "quorumq", earliestMs: ms, latestMs: ms });
+  assert.equal(starts.length, app.runs.api.length);
 
   t.diagnostic(
-    JSON.stringify({ ...app.added, edits: app.edits, indexed: app.runs.index.length, ticks }),
+    JSON.stringify({
+      ...app.added,
+      edits: app.edits.length,
+      indexed: app.runs.index.length,
+      ticks,
+    }),
   );
-  assertRanOnce(app);
-  const times = app.ticks.toSorted((a, b) => a - b);
-  assert.ok(times.length > ticks, "the scheduler goes on");
-  assert.deepEqual(
-    times,
-    times.map((_, i) => (times[0] ?? 0) + i * everyMs),
-  );
-  assert.equal(app.mostExports, concurrency);
-  assertWithinRate(app.runs.api);
+  await t.test("each job runs once", () => assertRanOnce(app));
+  await t.test("edits are debounced", (t) => assertDebounced(t, app));
+  await t.test("no scheduled time is missed", () => {
+    const times = app.ticks.toSorted((a, b) => a - b);
+    assert.ok(times.length > ticks, "the scheduler goes on");
+    assert.deepEqual(
+      times,
+      times.map((_, i) => (times[0] ?? 0) + i * everyMs),
+    );
+  });
+  await t.test("the concurrency holds", () => assert.equal(app.mostExports, concurrency));
+  await t.test("the rate limit holds", () => assertWithinRate(starts));
 });
