@@ -21,7 +21,7 @@ import { fieldError } from "../../edge/http/validation.ts";
 import { anyQueueUser, identityIn, nameOf, type QueueCall, queueRoute } from "./calls.ts";
 import { closedQueue, unknownPriority } from "./check.ts";
 import type { LoggedTransaction } from "./operations.ts";
-import { isSingleShardQuery, queueCapacityQuery, queueReadQuery } from "./queries.ts";
+import { isSingleShardQuery, queueReadQuery } from "./queries.ts";
 import { checkValueKey, RequestConverter } from "./request.ts";
 import {
   checkTransactionsBody,
@@ -135,16 +135,12 @@ async function checkTransactions(call: QueueCall<Type.Static<typeof checkTransac
   const { body, deps, service } = call;
   const name = nameOf(call);
   const { tenant, queue } = name;
-  const { router } = service.context;
-  const { isClosed, values } = await service.query(queueCapacityQuery, name);
-  const stored = (await router.routes.currentSettings()).tenant(tenant)?.queues.get(queue);
-  const current = pickQueueSettings(stored?.settings ?? {}) ?? {};
+  const { isClosed, isNew, refusal, free } = await service.capacityOf(name);
+  const current = pickQueueSettings(await deps.admin.queueSettings(tenant, queue)) ?? {};
   const settings = declaredSettings(call, current, body.declaration);
   if (!current.singleShard) await deps.admin.checkQueue(tenant, queue, settings);
   const converter = new RequestConverter(call, name);
-  const { admission } = router;
-  const queues = admission.usage.hasQueue(tenant, queue) ? 0 : 1;
-  const needed = { tasks: 0, storedBytes: 0, queues, values: 0 };
+  const needed = { tasks: 0, storedBytes: 0, queues: isNew ? 1 : 0, values: 0 };
   const results = (await inSlices(call, convertAll(converter, body.transactions))).map((one) => {
     if (one.rejection !== null) return JSON.parse(one.rejection);
     for (const operation of one.operations) {
@@ -159,20 +155,13 @@ async function checkTransactions(call: QueueCall<Type.Static<typeof checkTransac
     needed.values += one.operations.filter((op) => "key" in op && op.kind !== "delete").length;
     return {};
   });
-  const refusal = needed.storedBytes > 0 && admission.checkGrowth(service.homeOf(name), tenant);
-  if (refusal) throw refusal;
-  const [tasks, bytes] = [admission.freeTasks(tenant), admission.freeBytes(tenant)];
+  if (refusal && needed.storedBytes > 0) throw refusal;
   return {
     isDeclared: current.singleShard === true,
     roles: anyQueueUser.anyOf.roles.filter((role) => identityIn(call, role, queue)),
     results,
     needed,
-    free: {
-      ...(Number.isFinite(tasks) && { tasks: Math.max(tasks, 0) }),
-      ...(Number.isFinite(bytes) && { storedBytes: Math.max(bytes, 0) }),
-      queues: Math.max(admission.quotas.queues - admission.usage.queues(tenant), 0),
-      values,
-    },
+    free,
   };
 }
 

@@ -4,6 +4,7 @@ import type { Query } from "../../../engine/shard/queries/query.ts";
 import type { ShardClient } from "../../router/shard-client.ts";
 import type { ShardRoutes } from "../../router/shard-routes.ts";
 import type { FeatureContext } from "../feature.ts";
+import { queueCapacityQuery } from "./queries.ts";
 import type { QueueName } from "./single-shard.ts";
 import { type QueueRequest, type QueueResponse, Submission } from "./submission.ts";
 
@@ -63,6 +64,25 @@ export class TransactionService {
   /** Returns why a settle that stores this many bytes is rejected now, or null. */
   checkResultSize(tenant: string, bytes: number): QueueError | null {
     return this.context.router.admission.checkResultSize(tenant, bytes);
+  }
+
+  /** Returns what a queue and its tenant accept now. `refusal` applies to everything that is stored. */
+  async capacityOf(name: QueueName) {
+    const { tenant, queue } = name;
+    const { isClosed, values } = await this.query(queueCapacityQuery, name);
+    const { admission } = this.context.router;
+    const [tasks, bytes] = [admission.freeTasks(tenant), admission.freeBytes(tenant)];
+    return {
+      isClosed,
+      isNew: !admission.usage.hasQueue(tenant, queue),
+      refusal: admission.checkGrowth(this.homeOf(name), tenant),
+      free: {
+        ...(Number.isFinite(tasks) && { tasks: Math.max(tasks, 0) }),
+        ...(Number.isFinite(bytes) && { storedBytes: Math.max(bytes, 0) }),
+        queues: Math.max(admission.quotas.queues - admission.usage.queues(tenant), 0),
+        values,
+      },
+    };
   }
 
   /** Runs a linearizable query on the queue's home shard. */

@@ -11,7 +11,7 @@ const results: Readonly<Record<string, unknown>> = {
 
 export const fakeTransactions: Pick<
   TransactionService,
-  "homeOf" | "holdFollower" | "submit" | "checkResultSize" | "query"
+  "homeOf" | "holdFollower" | "submit" | "checkResultSize" | "capacityOf" | "query"
 > = {
   homeOf: () => 0,
   holdFollower: (_request, handling) => handling,
@@ -21,5 +21,11 @@ export const fakeTransactions: Pick<
     claim: null,
   }),
   checkResultSize: () => null,
+  capacityOf: async () => ({
+    isClosed: false,
+    isNew: false,
+    refusal: null,
+    free: { queues: 1, values: 1 },
+  }),
   query: async ({ name }) => results[name] as never,
 };
