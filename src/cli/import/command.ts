@@ -10,7 +10,7 @@ import type { CliSession } from "../session.ts";
 import { type ImportContext, QueueImport, withRetries } from "./queue-import.ts";
 import { RedisConnection, type RedisFlags } from "./redis.ts";
 import {
-  exitCodeOf,
+  exitCodeOfImport,
   type ImportReport,
   type QueueReport,
   type QueueTally,
@@ -63,7 +63,7 @@ export async function runImport(cli: CliSession, url: string, flags: ImportFlags
     const otherQueues = await findOtherQueues(redis, run);
     const report: ImportReport = { mode, queues: reports, otherQueues };
     cli.output.print(report, () => reportLines(cli.output, report));
-    return exitCodeOf(report);
+    return exitCodeOfImport(report);
   } finally {
     redis.close();
   }

@@ -164,11 +164,11 @@ function summaryOf(whole: ImportReport): string {
     [cliExitCodes.ok]: "Once no producer uses Redis, no queue needs it.",
     [cliExitCodes.failed]: "Do not shut down Redis yet.",
     [cliExitCodes.tempFail]: "Run the command again for the rest.",
-  }[exitCodeOf(whole)];
+  }[exitCodeOfImport(whole)];
   return `Jobs imported: ${imported}${rest}. ${advice}`;
 }
 
-export function exitCodeOf({ mode, queues, otherQueues }: ImportReport) {
+export function exitCodeOfImport({ mode, queues, otherQueues }: ImportReport) {
   if (mode !== "dry-run" && queues.some(needsAnotherRun)) return cliExitCodes.tempFail;
   const isLeft = otherQueues.length > 0 || queues.some(({ left }) => left.count > 0);
   return isLeft ? cliExitCodes.failed : cliExitCodes.ok;

@@ -5,7 +5,7 @@ import { operationPath } from "../typescript/http/encode.ts";
 import type { HttpRequester } from "../typescript/http/request.ts";
 import { type QueueMeta, queueDeclaration } from "./job-codec.ts";
 
-export interface QueueLink {
+export interface QueueEndpoint {
   readonly http: HttpRequester;
   readonly queue: string;
 }
@@ -14,14 +14,14 @@ export interface QueueLink {
 type SettingsChange = { readonly [Name in keyof QueueSettings]?: QueueSettings[Name] | undefined };
 
 /** Any role may declare the queue again, which returns its settings. */
-export async function readSettings({ http, queue }: QueueLink): Promise<QueueSettings> {
+export async function readSettings({ http, queue }: QueueEndpoint): Promise<QueueSettings> {
   const declared = await http.call("declareQueue", [queue], { fields: queueDeclaration });
   return pickQueueSettings(declared as object) ?? {};
 }
 
 /** Changes some of the queue's settings. It needs the role `admin`, unless they are so already. */
 export async function changeSettings(
-  link: QueueLink,
+  link: QueueEndpoint,
   change: (current: QueueSettings) => SettingsChange,
 ): Promise<void> {
   const before = await readSettings(link);
@@ -37,7 +37,7 @@ export async function changeSettings(
  * @param fields - the fields of `meta` that have changed; the settings of the others stay
  */
 export async function applyGlobalLimits(
-  link: QueueLink,
+  link: QueueEndpoint,
   meta: QueueMeta,
   fields: readonly string[],
 ): Promise<void> {

@@ -96,7 +96,7 @@ function addToRepeatCount(state: State, queue: Queue, change: number): void {
 }
 
 /** Creates the task of an operation. No task may have its external id. */
-export function createTask(state: State, queue: Queue, operation: LoggedCreate): void {
+export function createQueueTask(state: State, queue: Queue, operation: LoggedCreate): void {
   const { blockKey, priority, rank, front, outcome } = operation;
   const { record: records, rules } = operation;
   const tasks = {

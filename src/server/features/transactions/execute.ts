@@ -16,7 +16,7 @@ import {
   retryTasks,
 } from "../../../engine/queue/transition.ts";
 import { integerOf } from "./check.ts";
-import { createTask, dropDeferredTask, storeDeferredTask } from "./deferred-tasks.ts";
+import { createQueueTask, dropDeferredTask, storeDeferredTask } from "./deferred-tasks.ts";
 import { logEvent, trimEvents } from "./event-log.ts";
 import { passOnEndedValues, passOnHeldValue } from "./held-values.ts";
 import type {
@@ -79,7 +79,7 @@ export class TransactionExecutor {
     const { state, queue } = this;
     switch (operation.kind) {
       case "create":
-        createTask(state, queue, operation);
+        createQueueTask(state, queue, operation);
         this.created++;
         return null;
       case "defer":

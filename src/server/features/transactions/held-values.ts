@@ -10,7 +10,7 @@ import { isFinished, type TaskBlock, taskState } from "../../../engine/queue/sta
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { findQueueTask } from "./check.ts";
-import { createTask, dropDeferredTask, nextKeyPrefix, readDeferredTask } from "./deferred-tasks.ts";
+import { createQueueTask, dropDeferredTask, nextKeyPrefix, readDeferredTask } from "./deferred-tasks.ts";
 import { deleteValue, putValue, readValue } from "./values.ts";
 
 /** The value `key` is held for as long as its text is `value`. */
@@ -55,7 +55,7 @@ function passOn(state: State, queue: Queue, hold: Hold): void {
   if (findQueueTask(state, queue, task).block !== null) return;
   const own = holdIn(task.rules);
   if (own !== null) putValue(state, queue, own.key, own.value);
-  createTask(state, queue, task);
+  createQueueTask(state, queue, task);
 }
 
 /** Releases the value of a task that is about to be settled for good, and creates the task that follows it. */

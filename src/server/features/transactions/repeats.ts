@@ -36,7 +36,7 @@ import { encodeTaskRecord, RecordCursor } from "../../../engine/queue/state/task
 import { findQueueTask } from "./check.ts";
 import { transactionConstants } from "./constants.ts";
 import {
-  createTask,
+  createQueueTask,
   readDeferredTask,
   repeatKeyPrefix,
   storeDeferredTask,
@@ -161,7 +161,7 @@ function applyMove(state: State, { queueId, key, revision, atMs, blockKey }: Rep
   const text = mergeAttributes(readValue(state, queue, key)?.value.toString(), progress);
   putValue(state, queue, key, Buffer.from(text ?? progress));
   if (isTaken) resumeUnlessPending(state, queue, key, next);
-  else createTask(state, queue, taskAt(task, key, atMs, progress));
+  else createQueueTask(state, queue, taskAt(task, key, atMs, progress));
 }
 
 /** Returns the stored task with the external id, the due time and the attribute of one repetition. */
