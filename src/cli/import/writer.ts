@@ -61,6 +61,13 @@ function isGeneratedId(id: string): boolean {
   return /^[1-9]\d*$/u.test(id);
 }
 
+/** Returns the key of the last job that has replaced others like this one, unless that has started. */
+function lastKeyOf(job: JobRecord | undefined): string | undefined {
+  const { id, replace } = job?.opts.deduplication ?? {};
+  if (id === undefined || !replace || job?.processedOn !== undefined) return undefined;
+  return valueKeys.deduplicationLast(id);
+}
+
 /** Returns the key and the value that record an entry's copy. */
 export function markerOf({ section, id, fields, scheduler }: RedisEntry) {
   const key = section === "repeat" && scheduler ? markerKeys.scheduler(scheduler.id) : undefined;
@@ -140,6 +147,8 @@ export class BatchWriter {
     for (const { entry, job, next, scheduler, problem } of this.items.slice(this.done)) {
       if (problem !== undefined) continue;
       if (this.usesMarkers) keys.push(markerOf(entry).key);
+      const lastKey = lastKeyOf(job);
+      if (lastKey) keys.push(lastKey);
       if (scheduler) keys.push(valueKeys.scheduler(scheduler.id));
       if (entry.scheduler) keys.push(markerKeys.scheduler(entry.scheduler.id));
       if (next && job?.deduplicationId) keys.push(valueKeys.deduplicationNext(job.deduplicationId));
@@ -195,6 +204,8 @@ export class BatchWriter {
       } else if (job && plan?.kind === "defer") {
         operations.push(operationJson(deferOperation({ ...job, id })));
       } else operations.push(...this.createOperations(item, id));
+      const key = lastKeyOf(job);
+      if (key) conditions.push({ key, revision: this.values.get(key)?.revision ?? 0 });
       if (scheduler) conditions.push({ key: valueKeys.scheduler(scheduler.id), revision: 0 });
     }
     const markers = this.usesMarkers ? [markerOf(entry)] : [];
@@ -222,6 +233,10 @@ export class BatchWriter {
       if (values.has(valueKeys.scheduler(scheduler.id))) {
         return { kind: "duplicate", reason: "QuorumQ has a job scheduler with this id" };
       }
+    }
+    // Its deduplication id may have expired on both sides, but an old value must not run last.
+    if (job && Number(values.get(lastKeyOf(job) ?? "")?.value) > job.timestamp) {
+      return { kind: "duplicate", reason: "a later job in QuorumQ has replaced it" };
     }
     const id = job ? idOfJob(job, this.ledger.state, taken) : entry.id;
     if (taken.has(id)) return { kind: "duplicate", reason: "QuorumQ has a job with this id" };

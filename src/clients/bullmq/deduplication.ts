@@ -3,6 +3,7 @@
  * change is a transaction on the condition that the value and that job are as they were read. The server
  * releases the value when the job ends, and then adds the job that `keepLastIfActive` has deferred.
  */
+import { constants } from "../../common/base/constants/index.ts";
 import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generated/types.ts";
 import type { Transaction } from "../typescript/http/types/transactions.ts";
 import { type Connection, inSameState, unchanged } from "./connection.ts";
@@ -81,12 +82,15 @@ function planAdd(
   clockOffsetMs: number,
 ): Outcome {
   const { id, ttl = 0, extend, keepLastIfActive } = options;
-  const create = () => createOperation(job, placementOf(job, clockOffsetMs));
+  const create = () => [
+    createOperation(job, placementOf(job, clockOffsetMs)),
+    ...(options.replace ? [recordAsLast(id, job)] : []),
+  ];
   const dropNext = { op: "delete", key: valueKeys.deduplicationNext(id) } as const;
   const event = (jobId: string, deduplicatedJobId: string) =>
     publish({ event: "deduplicated", jobId, deduplicationId: id, deduplicatedJobId });
   if (!isHeld(holder)) {
-    const operations = [hold(options, job.id), create(), ...(holder.key ? [dropNext] : [])];
+    const operations = [hold(options, job.id), ...create(), ...(holder.key ? [dropNext] : [])];
     return { operations, jobId: job.id };
   }
   const jobId = holder.key.value;
@@ -98,7 +102,8 @@ function planAdd(
       : hold(options, job.id);
     const remove = { op: "remove", ...referenceOf(jobId) } as const;
     // The key changes first, because the removal of its holder would delete it with its `ttl`.
-    return { operations: [put, remove, event(job.id, jobId), dropNext, create()], jobId: job.id };
+    const operations = [put, remove, event(job.id, jobId), dropNext, ...create()];
+    return { operations, jobId: job.id };
   }
   if (keepLastIfActive && state === "leased") {
     const next = deferOperation(job);
@@ -118,6 +123,11 @@ function planAdd(
     operations.push({ op: "reschedule", ...reference, ...placement });
   }
   return { operations, jobId };
+}
+
+function recordAsLast(id: string, { timestamp }: JobRecord) {
+  const [key, ttlSeconds] = [valueKeys.deduplicationLast(id), constants.importLatenessSeconds];
+  return { op: "put", key, value: `${timestamp}`, ttlSeconds } as const;
 }
 
 function hold({ id, ttl, keepLastIfActive }: DeduplicationOptions, jobId: string) {

@@ -509,6 +509,8 @@ export const valueKeys = {
   deduplication: (id: string) => wellFormed(`de:${id}`),
   /** With `keepLastIfActive`, present while the server has a job to add after the active one. */
   deduplicationNext: (id: string) => wellFormed(`next:de:${id}`),
+  /** The timestamp of the last job that was added with `replace`. An import drops older ones. */
+  deduplicationLast: (id: string) => wellFormed(`dl:${id}`),
   /** A job scheduler (scheduler-codec.ts). */
   scheduler: (id: string) => toVisibleAscii(`repeat:${id}`),
   /** The position in the event log up to which workers have reported stalled jobs. */

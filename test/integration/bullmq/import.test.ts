@@ -544,6 +544,16 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     assert.deepEqual(await workOff("spans"), ["simple 5", "too late to replace"]);
   });
 
+  test("a debounced value that arrives late does not run after a newer one", async () => {
+    const options = { deduplication: { id: "d", ttl: 1, extend: true, replace: true } };
+    const [old, queue] = [oldQueue("stale", 5), newQueue("stale")];
+    await old.add("older", {}, { ...options, timestamp: Date.now() - 1000 });
+    await queue.add("newer", {}, options);
+    await until(async () => !(await queue.getDeduplicationJobId("d")));
+    assert.equal((await imported(`-q stale ${move}`)).duplicates.count, 1);
+    assert.deepEqual(await workOff("stale"), ["newer"]);
+  });
+
   test("a queue with a global concurrency is moved only when its active jobs have finished", async () => {
     const old = oldQueue("limited", 5);
     await old.setGlobalConcurrency(1);

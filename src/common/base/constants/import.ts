@@ -28,4 +28,6 @@ export const importConstants = {
   /** How long Redis may be unreachable, or the server overloaded, before an import fails. */
   importRetryMs: 60_000,
   importRetryDelayMs: 500,
+  /** For how long a job with `replace` keeps older ones that are still in Redis from being imported. */
+  importLatenessSeconds: 3_600,
 } as const;
