@@ -10,7 +10,12 @@ import { isFinished, type TaskBlock, taskState } from "../../../engine/queue/sta
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { findQueueTask } from "./check.ts";
-import { createQueueTask, dropDeferredTask, nextKeyPrefix, readDeferredTask } from "./deferred-tasks.ts";
+import {
+  createQueueTask,
+  dropDeferredTask,
+  nextKeyPrefix,
+  readDeferredTask,
+} from "./deferred-tasks.ts";
 import { deleteValue, putValue, readValue } from "./values.ts";
 
 /** The value `key` is held for as long as its text is `value`. */

@@ -14,7 +14,7 @@ import { encodeTaskRecord } from "../../../../../src/engine/queue/state/task-rec
 import { findQueueTask } from "../../../../../src/server/features/transactions/check.ts";
 import { transactionConstants } from "../../../../../src/server/features/transactions/constants.ts";
 import {
-  createTask,
+  createQueueTask,
   storeDeferredTask,
 } from "../../../../../src/server/features/transactions/deferred-tasks.ts";
 import { findBlockedRepeats } from "../../../../../src/server/features/transactions/health.ts";
@@ -190,7 +190,7 @@ test("after `recover`, a repeat continues if and only if its pending task was lo
   for (const key of keys) {
     const task = taskOf(`${key}:${atMs}`);
     storeDeferredTask(engine.state, queue(), key, { task, repeat });
-    if (key !== "repeat:lost") createTask(engine.state, queue(), task);
+    if (key !== "repeat:lost") createQueueTask(engine.state, queue(), task);
   }
   await recover(engine);
   const { leaderJob } = createRepeatsModule(externalTaskId);
