@@ -352,7 +352,8 @@ export class ShardBatches implements Owners {
   }
 
   tasksMoved(block: TaskBlock, { from, to, count }: MoveSeries): void {
-    const { row, counts } = this.changedPart(block);
+    const part = this.changedPart(block);
+    const { row, counts } = part;
     if (from === taskState.removed) row.total += count;
     else (counts.tasks[from] as number) -= count;
     if (to === taskState.removed) {
@@ -360,8 +361,11 @@ export class ShardBatches implements Owners {
       return;
     }
     (counts.tasks[to] as number) += count;
-    if (isFinished(from) || (from === taskState.removed && row.phase === "closed"))
+    if (isFinished(from) || (from === taskState.removed && row.phase === "closed")) {
       row.reruns += count;
+      // These tasks may now be held behind one that waits for the batch.
+      if (block.queue.settings?.ordered) this.state.events.changed(part.topic);
+    }
   }
 
   retains(block: TaskBlock): boolean {

@@ -60,6 +60,8 @@ const itemKinds = [
   "batch",
   /** From another shard, which has lost history. */
   "audit",
+  /** A batch for which a step waits has a task that is held behind the step's own. */
+  "deadlock",
 ] as const;
 
 /** The fields that a kind does not use are 0 or empty. */

@@ -1,7 +1,7 @@
 /**
  * The steps of a shard that wait for batches. Each has a row under its batch's key and a sequence number,
  * which is the step's `link`. The leader's job (jobs.ts) reads these batches whenever they change, and
- * logs the outcome of one that has finished.
+ * logs the outcome of one that has finished. It also ends the waits that keep their batch from finishing.
  */
 import { asBuffer, latin1Bytes } from "../../../common/base/bytes.ts";
 import { encodeRow } from "../../../common/base/codec.ts";
@@ -16,7 +16,7 @@ import { batchTopicPrefix } from "../batches/state.ts";
 import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
 import { stepFlags, stepWorkPrefixes } from "./column.ts";
 import { entryKind, entryState, type StepEntry, waitingOf } from "./entry.ts";
-import { failureCodec, plainFailure } from "./failure.ts";
+import { failureCodec, noBytes, plainFailure } from "./failure.ts";
 import type { TaskSteps } from "./state.ts";
 
 const awaitedBatches = {
@@ -29,8 +29,10 @@ export function awaitedBatchesOf(state: State): Map<string, number> {
   return state.moduleState(awaitedBatches);
 }
 
-const prefixOf = (batchKey: string) => `${stepWorkPrefixes.batchWaits}${batchKey}\0`;
+export const batchWaitsPrefix = (batchKey: string) => `${stepWorkPrefixes.batchWaits}${batchKey}\0`;
 const sequenceBytes = 6;
+
+export const numberOfBatchWait = (rowKey: string) => readU48(rowKey, rowKey.length - sequenceBytes);
 
 /** Counts a row that is loaded, added (1) or removed (-1). */
 export function countBatchWait(state: State, rowKey: string, change: 1 | -1): void {
@@ -51,7 +53,7 @@ const batchKeyFor = ({ block }: TaskSteps, { subject }: StepEntry) =>
 
 /** Removes the row of a step, if it still has one. That of a purged task stays until its batch finishes. */
 export function unwatchBatch(steps: TaskSteps, step: StepEntry): void {
-  const rowKey = prefixOf(batchKeyFor(steps, step)) + u48String(step.link);
+  const rowKey = batchWaitsPrefix(batchKeyFor(steps, step)) + u48String(step.link);
   if (steps.state.readRow(rowKey)) removeRow(steps.state, rowKey);
 }
 
@@ -61,7 +63,7 @@ export function watchBatch(steps: TaskSteps, step: StepEntry): void {
   const batchKey = batchKeyFor(steps, step);
   if (step.link > 0) unwatchBatch(steps, step);
   step.link = state.nextSeq();
-  const rowKey = prefixOf(batchKey) + u48String(step.link);
+  const rowKey = batchWaitsPrefix(batchKey) + u48String(step.link);
   state.overlay.put(rowKey, latin1Bytes(taskIdAt(state, steps)));
   countBatchWait(state, rowKey, 1);
   steps.flags |= stepFlags.hasChildren;
@@ -77,25 +79,38 @@ export interface EndBatchWaitsCommand {
   readonly before: number;
   /** The finished batch as JSON; empty if it does not exist. */
   readonly summary: Buffer;
+  /** If not empty, the batch is unfinished, and only the waits with these numbers fail. */
+  readonly deadlocked: readonly number[];
 }
 
 const rangeOf = ({ overlay }: State, { batchKey }: EndBatchWaitsCommand) =>
-  rangeAfter(overlay, prefixOf(batchKey), "", constants.stepDeliveryItems);
+  rangeAfter(overlay, batchWaitsPrefix(batchKey), "", constants.stepDeliveryItems);
 
 export function prefetchBatchWaits(state: State, command: EndBatchWaitsCommand): Prefetch[] | null {
   const range = rangeOf(state, command);
   return state.loadedRanges.has(range.gte) ? null : [{ kind: "range", ...range }];
 }
 
+/** Removes the row of a wait, if it still has one, and sends the outcome to its task. */
+function endWait(state: State, rowKey: string, item: Pick<BacklogItem, "kind" | "value">): void {
+  const row = state.readRow(rowKey);
+  if (!row) return;
+  removeRow(state, rowKey);
+  const taskId = asBuffer(row).toString("latin1");
+  sendItem(state, { ...item, taskId, number: numberOfBatchWait(rowKey) });
+}
+
 export function endBatchWaits(state: State, command: EndBatchWaitsCommand): void {
+  for (const number of command.deadlocked) {
+    const rowKey = batchWaitsPrefix(command.batchKey) + u48String(number);
+    endWait(state, rowKey, { kind: "deadlock", value: noBytes });
+  }
+  if (command.deadlocked.length > 0) return;
   const range = rangeOf(state, command);
   const keys = rowKeysIn(state.overlay, range, state.loadedRanges.get(range.gte) ?? []);
   for (const key of keys.slice(0, constants.stepDeliveryItems)) {
-    const number = readU48(key, key.length - sequenceBytes);
-    if (number >= command.before) break;
-    const taskId = asBuffer(state.requireRow(key)).toString("latin1");
-    removeRow(state, key);
-    sendItem(state, { kind: "batch", taskId, number, value: command.summary });
+    if (numberOfBatchWait(key) >= command.before) break;
+    endWait(state, key, { kind: "batch", value: command.summary });
   }
   if (awaitedBatchesOf(state).has(command.batchKey))
     state.events.changed(batchTopicPrefix + command.batchKey);
@@ -103,11 +118,16 @@ export function endBatchWaits(state: State, command: EndBatchWaitsCommand): void
 
 export const noSuchBatch = encodeRow(failureCodec, plainFailure(ownerErrorMessages.not_found));
 
-export function recordBatchOutcome(steps: TaskSteps, { number, value }: BacklogItem): void {
+const deadlockMessage =
+  "the batch has a later task of this task's ordered queue and fairnessKey, so the step could never end";
+const deadlock = encodeRow(failureCodec, plainFailure(deadlockMessage));
+
+export function recordBatchOutcome(steps: TaskSteps, { kind, number, value }: BacklogItem): void {
+  const failure = kind === "deadlock" ? deadlock : noSuchBatch;
   steps.update(waitingOf(entryKind.batch), (step) => {
     if (step.link !== number) return true;
     steps.finish(step, value.length > 0 ? entryState.completed : entryState.failed);
-    steps.setValue(step, value.length > 0 ? value : noSuchBatch);
+    steps.setValue(step, value.length > 0 ? value : failure);
     return true;
   });
   steps.commit();

@@ -408,6 +408,7 @@ const endWaitsForBatch: CommandType<EndBatchWaitsCommand, DoneResult> = {
     batchKey: field.latin1,
     before: field.varint,
     summary: field.sized,
+    deadlocked: listOf(field.varint),
   }),
   number: 87,
   purpose: () => "finish",

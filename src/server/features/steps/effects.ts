@@ -109,7 +109,8 @@ function processItem(state: State, item: BacklogItem): number {
 function continueMove(state: State, item: BacklogItem): number {
   const { kind, number } = item;
   const task = kind === "delete" ? null : loadTask(state, parseAddress(item.taskId));
-  if (!task || (kind !== "batch" && stepNumberOf(task.block, task.offset) !== number)) {
+  const endsBatchWait = kind === "batch" || kind === "deadlock";
+  if (!task || (!endsBatchWait && stepNumberOf(task.block, task.offset) !== number)) {
     if (kind !== "ended" && kind !== "delete") return 0;
     const orphaned = new StepDirectory(state, number, 0);
     if (kind === "ended") cancelChildren(orphaned);
@@ -117,7 +118,7 @@ function continueMove(state: State, item: BacklogItem): number {
     return orphaned.work;
   }
   const steps = new TaskSteps(state, task.block, task.offset);
-  if (kind === "batch") recordBatchOutcome(steps, item);
+  if (endsBatchWait) recordBatchOutcome(steps, item);
   else if (kind === "failed") healParent(steps);
   else if (kind === "repair") repair(steps);
   else {

@@ -2,14 +2,19 @@ import type { Feature } from "../feature.ts";
 import { stepsModule } from "./commands.ts";
 import { StepCourier } from "./jobs.ts";
 import { registerStepMetrics } from "./metrics.ts";
-import { createdChildrenQuery, loadStepsQuery, taskStepsQuery } from "./queries.ts";
+import {
+  createdChildrenQuery,
+  deadlockedWaitsQuery,
+  loadStepsQuery,
+  taskStepsQuery,
+} from "./queries.ts";
 import { stepRoutes } from "./routes.ts";
 import { StepService } from "./service.ts";
 
 export const stepsFeature: Feature<StepService> = {
   name: "steps",
   modules: [stepsModule],
-  queries: [createdChildrenQuery, loadStepsQuery, taskStepsQuery],
+  queries: [createdChildrenQuery, deadlockedWaitsQuery, loadStepsQuery, taskStepsQuery],
   createService: ({ shards }) => new StepService(shards),
   routes: stepRoutes,
   startJobs: (context) => [new StepCourier(context)],

@@ -12,9 +12,11 @@ import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
 import { batchResponse } from "../batches/routes.ts";
 import { BatchService } from "../batches/service.ts";
-import { batchTopicPrefix } from "../batches/state.ts";
+import { batchesOf, batchTopicPrefix } from "../batches/state.ts";
 import { awaitedBatchesOf } from "./batch-waits.ts";
+import { noBytes } from "./failure.ts";
 import { outboxesOf, outboxTopic, readOutbox } from "./outbox.ts";
+import { deadlockedWaitsQuery } from "./queries.ts";
 
 interface StepCourierDeps extends JobDeps {
   readonly router: Pick<ShardRouter, "onChanged" | "onLeadership" | "admission" | "watches">;
@@ -64,8 +66,9 @@ export class StepCourier implements Job {
 
   private checkBatch(key: string): void {
     for (const { id, state, leads } of this.deps.shards.routes.replicas()) {
-      if (leads && awaitedBatchesOf(state).has(key))
-        this.start(id, `for ${key}`, (current) => this.readBatch(current, id, key));
+      if (!leads || !awaitedBatchesOf(state).has(key)) continue;
+      this.start(id, `for ${key}`, (current) => this.readBatch(current, id, key));
+      this.start(id, `behind ${key}`, (current) => this.endDeadlocks(current, id, key));
     }
   }
 
@@ -117,8 +120,33 @@ export class StepCourier implements Job {
     if (batch?.finishedMs === 0) return shards.routes.holdsAll ? null : constants.stepBatchPollMs;
     const summary = Buffer.from(batch ? JSON.stringify(batchResponse(batch)) : "");
     const command = { kind: "endBatchWaits", tenant: "", batchKey, before, summary } as const;
-    await shards.submit(shard, command, { bytes: summary.length });
+    await shards.submit(shard, { ...command, deadlocked: [] }, { bytes: summary.length });
     return null;
+  }
+
+  /** Fails the waits whose tasks hold back a task of the batch in an ordered queue. */
+  private async endDeadlocks(
+    state: State,
+    shard: number,
+    batchKey: string,
+  ): Promise<number | null> {
+    const { shards } = this.deps;
+    const { tenant, name: batchId } = parseNamedKey(batchKey);
+    // The name "" stands for the queues that are not listed.
+    const names = batchesOf(state).queuesOf(batchKey);
+    const queues = names.includes("")
+      ? [...state.queues.values()].filter((queue) => queue.tenant.name === tenant)
+      : names.flatMap((name) => state.findQueue(tenant, name) ?? []);
+    // A queue that is becoming ordered has yet to give its tasks their positions.
+    const isChanging = [...state.pendingSettings.values()].some((one) => one.tenant === tenant);
+    if (isChanging || queues.some((queue) => queue.awaitsPositions))
+      return constants.stepBatchPollMs;
+    if (!queues.some((queue) => queue.settings?.ordered)) return null;
+    const deadlocked = await shards.query(shard, deadlockedWaitsQuery, { tenant, batchId });
+    if (deadlocked.length === 0) return null;
+    const command = { kind: "endBatchWaits", tenant: "", batchKey, before: 0 } as const;
+    await shards.submit(shard, { ...command, summary: noBytes, deadlocked }, { isInternal: true });
+    return 0;
   }
 
   stop(): void {

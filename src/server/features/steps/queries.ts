@@ -7,14 +7,24 @@ import type { QueueError } from "../../../common/base/errors.ts";
 import { mapInSlices, type Slices } from "../../../common/base/fair-scheduler.ts";
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { stepStates } from "../../../common/base/task/steps.ts";
-import { col, isFinished } from "../../../engine/queue/state/block.ts";
-import type { Query, WaitingQuery } from "../../../engine/shard/queries/query.ts";
+import { namedKey } from "../../../engine/queue/named-objects.ts";
+import {
+  col,
+  isFinished,
+  isUnfinishedState,
+  type TaskBlock,
+} from "../../../engine/queue/state/block.ts";
+import { endOfPrefix } from "../../../engine/queue/state/keys.ts";
+import { readKeys } from "../../../engine/shard/queries/listing.ts";
+import type { Query, ShardData, WaitingQuery } from "../../../engine/shard/queries/query.ts";
 import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
+import { batchBlocksPrefix, blockKeyOfEntry } from "../batches/state.ts";
+import { batchWaitsPrefix, numberOfBatchWait } from "./batch-waits.ts";
 import { createdChildrenTopic } from "./children.ts";
 import { checkHolder } from "./commands.ts";
 import { entryCodec, entryState, isStepAt, type StepEntry } from "./entry.ts";
 import { isInbox, signalAt, signalFinder } from "./inbox.ts";
-import { isEndingEntry, TaskSteps, viewOfEntry } from "./state.ts";
+import { isEndingEntry, parseAddress, rowOrNull, TaskSteps, viewOfEntry } from "./state.ts";
 
 /** The property names of the arguments are wire names. */
 export interface StepLoad extends TaskAddress {
@@ -230,3 +240,62 @@ function listSignals(steps: TaskSteps): ListedSignal[] {
   }
   return listed.sort((a, b) => a.number - b.number);
 }
+
+/** Visits the keys of all rows with a prefix, in a tenant's time slices. */
+async function visitRows(
+  shard: ShardData,
+  tenant: string,
+  prefix: string,
+  visit: (rowKey: string) => void,
+): Promise<void> {
+  function* visitEach(keys: Iterable<string>): Slices<void> {
+    for (const key of keys) {
+      visit(key);
+      yield;
+    }
+  }
+  for (let gte = prefix; gte < endOfPrefix(prefix); ) {
+    const { keys, end } = await readKeys(shard, gte, endOfPrefix(prefix));
+    await shard.inSlices(tenant, visitEach(keys));
+    gte = end;
+  }
+}
+
+/** Returns the ordered key of an unfinished task and a number that sorts its tasks; null without a position. */
+function turnOf(block: TaskBlock, offset: number) {
+  const position = block.getOptional(col.POSITION, offset);
+  if (position === 0 || !isUnfinishedState(block.get(col.STATE, offset))) return null;
+  // Tasks that were created together share a position.
+  return { key: `${block.queue.id} ${block.fairnessKeyOf(offset)}`, rank: position * 256 + offset };
+}
+
+/**
+ * Returns the numbers of some waits (batch-waits.ts) whose batch has a task that is held behind the waiting
+ * one. The tasks of an ordered key share a shard, so this shard's part of the batch is all that matters.
+ */
+export const deadlockedWaitsQuery: Query<{ tenant: string; batchId: string }, number[]> = {
+  name: "deadlockedWaits",
+  async run(shard, { tenant, batchId }) {
+    const batchKey = namedKey(tenant, batchId);
+    const waits: { key: string; rank: number; number: number }[] = [];
+    await visitRows(shard, tenant, batchWaitsPrefix(batchKey), (rowKey) => {
+      const taskId = rowOrNull(shard.state, rowKey)?.toString("latin1");
+      const task = taskId ? findTask(shard, parseAddress(taskId)) : null;
+      const turn = task?.block && turnOf(task.block, task.offset);
+      if (turn) waits.push({ ...turn, number: numberOfBatchWait(rowKey) });
+    });
+    if (waits.length === 0) return [];
+    const lastRanks = new Map(waits.map(({ key }) => [key, 0]));
+    const prefix = batchBlocksPrefix(batchKey);
+    await visitRows(shard, tenant, prefix, (rowKey) => {
+      const block = findBlock(shard, blockKeyOfEntry(rowKey.slice(prefix.length)));
+      for (let offset = 0; block && offset < block.count; offset++) {
+        const turn = turnOf(block, offset);
+        if (turn && turn.rank > (lastRanks.get(turn.key) ?? turn.rank))
+          lastRanks.set(turn.key, turn.rank);
+      }
+    });
+    const deadlocked = waits.filter(({ key, rank }) => rank < (lastRanks.get(key) ?? 0));
+    return deadlocked.slice(0, constants.stepDeliveryItems).map(({ number }) => number);
+  },
+};

@@ -102,13 +102,14 @@ export const heldNames = {
   batch: (id: string) => `b ${id}`,
 };
 
-/** Returns what the ancestors of a task hold. */
+/** Returns what the ancestors of a task hold. Of those that have not created it, only its own fairness key. */
 export function heldByAncestors(state: State, task: TaskPlace): readonly string[] {
   if ((stepFlagsOf(task.block, task.offset) & stepFlags.isWatched) === 0) return [];
   const steps = directoryOf(state, task);
-  const watcher = steps.find(watcherOf(taskIdAt(state, task)));
-  const value = watcher && steps.wholeValue(watcher);
-  return value ? decodeWith(heldCodec, value) : [];
+  return steps.select(isWatcher).flatMap((watcher) => {
+    const value = steps.wholeValue(watcher);
+    return value ? decodeWith(heldCodec, value) : [];
+  });
 }
 
 /** Returns whether a child with this fairness key would be queued behind one of its ancestors. */
@@ -294,7 +295,13 @@ function admitChild(state: State, link: Link, child: NewChild): TaskSteps | stri
   if (steps.some(watcherOf(link.linkId))) return steps;
   if (steps.select(isWatcher).length >= constants.stepParents)
     return `${constants.stepParents} steps already wait for the task that holds the unique key`;
-  addWatcher(steps, link, formatTaskId(id) === link.linkId ? child.held : []);
+  // The holder can have a fairness key from before its queue was ordered.
+  const { block, offset } = steps;
+  const ownKey = heldNames.ordered(child.queue, block.fairnessKeyOf(offset));
+  const shared = child.held.includes(ownKey) ? [ownKey] : [];
+  if (shared.length > 0 && block.getOptional(col.POSITION, offset) > 0)
+    return "the task that holds the unique key has the ordered key of this task or of an ancestor, so the step could never end";
+  addWatcher(steps, link, formatTaskId(id) === link.linkId ? child.held : shared);
   return steps;
 }
 

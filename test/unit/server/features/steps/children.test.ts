@@ -160,6 +160,36 @@ describe("a parent whose queue becomes ordered", () => {
     });
   }
 
+  const unique = { queue: "q", uniqueKey: "u" };
+
+  test("cannot begin to wait for a unique task that is held behind it", async () => {
+    const node = await StepNode.start();
+    const parent = await node.lease(keyed);
+    await node.wait(10);
+    const { id } = await node.create({ ...keyed, ...unique });
+    await order(node);
+    await node.invoke(parent, "kid", { queue: "kids" });
+    const child = await node.claim("kids");
+    for (const lease of [parent, child]) {
+      const { step } = await node.op(lease, "invoke", "same", { task: { ...unique, payload: 1 } });
+      assert.match(`${step.state} ${step["error"]}`, /^failed .*could never end/);
+    }
+    await node.finish(parent);
+    await assertRunInTurn(node, [id]);
+  });
+
+  test("runs a unique task for which it already waits as a part of itself", async () => {
+    const node = await StepNode.start();
+    const parent = await node.lease(keyed);
+    await node.wait(10);
+    const { id } = await node.create({ ...keyed, ...unique });
+    const later = await node.create(keyed);
+    assert.equal(await node.invoke(parent, "kid", unique), id);
+    await node.suspend(parent, "kid");
+    await order(node);
+    await assertRunInTurn(node, [id, parent.id, later.id]);
+  });
+
   test("does not hold back the child that its retry runs again", async () => {
     const node = await StepNode.start();
     const parent = await node.lease(keyed);
@@ -173,3 +203,69 @@ describe("a parent whose queue becomes ordered", () => {
     await node.check();
   });
 });
+
+for (const shards of [1, 4]) {
+  describe(`with ${shards} shards, a wait for a batch in an ordered queue`, () => {
+    const member = { fairnessKey: "k", batchId: "b" };
+
+    async function start(): Promise<StepNode> {
+      const node = await StepNode.start(shards);
+      await node.must("PUT /queues/:queue", "q", { ordered: true });
+      await node.must("POST /batches", "", { id: "b" });
+      return node;
+    }
+
+    async function beginWait(node: StepNode, lease: Body): Promise<void> {
+      await node.op(lease, "wait_batch", "all", { batchId: "b" });
+      await node.suspend(lease, "all");
+    }
+
+    async function assertStep(node: StepNode, { id }: Body, expected: RegExp): Promise<void> {
+      await node.wait(100);
+      const { state, error } = await node.must("GET /tasks/:id/steps/:name", `${id} all`);
+      assert.match(`${state} ${error}`, expected);
+      await node.check();
+    }
+
+    const deadlocked = /^failed .*could never end/;
+
+    test("fails if a task of the batch is held behind the waiter, and no other wait does", async () => {
+      const node = await start();
+      const lease = await node.lease({ fairnessKey: "k" });
+      const other = await node.lease({ fairnessKey: "j" });
+      await node.create({ fairnessKey: "j" });
+      await node.create(member);
+      await node.must("POST /batches/:id/close", "b");
+      for (const waiter of [other, lease]) await beginWait(node, waiter);
+      await assertStep(node, lease, deadlocked);
+      await assertStep(node, other, /^waiting/);
+      await node.finish(await node.claim());
+      await node.finish(await node.claim());
+      await assertStep(node, other, /^completed/);
+    });
+
+    test("fails if such a task joins the open batch later", async () => {
+      const node = await start();
+      const lease = await node.lease({ fairnessKey: "k" });
+      await beginWait(node, lease);
+      await node.restart();
+      await assertStep(node, lease, /^waiting/);
+      await node.create(member);
+      await node.must("POST /batches/:id/close", "b");
+      await assertStep(node, lease, deadlocked);
+    });
+
+    test("fails only when an earlier task of the batch is retried", async () => {
+      const node = await start();
+      const earlier = await node.lease(member);
+      await node.finish(earlier);
+      await node.create({ ...member, delaySeconds: 60, queue: "other" });
+      await node.must("POST /batches/:id/close", "b");
+      const lease = await node.lease({ fairnessKey: "k" });
+      await beginWait(node, lease);
+      await assertStep(node, lease, /^waiting/);
+      await node.must("POST /tasks/:id/retry", earlier.id);
+      await assertStep(node, lease, deadlocked);
+    });
+  });
+}
