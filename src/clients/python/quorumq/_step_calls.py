@@ -159,7 +159,10 @@ class StepCalls:
             call = self._call_of(name, "batch", item)
         step = await self._perform(call)
         if step["state"] == "failed":
-            error = QuorumQError("not_found", f"the step {call.name!r} has failed: {step['error']}")
+            error = QuorumQError(
+                "not_found" if step["error"] == "no such batch" else "invalid_argument",
+                f"the step {call.name!r} has failed: {step['error']}",
+            )
             raise with_origin(error, Origin(call.name, self.is_cleanup))
         return None if step["state"] == "timed_out" else parse_batch(step["result"])
 

@@ -184,7 +184,7 @@ export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
   /**
    * Waits until a batch has finished in any way.
    * @returns the batch, or undefined after the timeout
-   * @throws QuorumQError not_found
+   * @throws QuorumQError not_found. The task fails if the batch cannot finish before the task has.
    */
   waitForBatch(
     name: string,

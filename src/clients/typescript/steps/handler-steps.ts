@@ -306,7 +306,8 @@ async function waitForBatch(
     ({ op: "wait_batch", fields: fieldsOf({ batchId, timeoutSeconds }) }) as const;
   const step = unlessCanceled(execution, await perform(name, { kind: "batch", begin }));
   if (step.state !== "failed") return step.result;
-  const error = new QuorumQError("not_found", `the step "${step.name}" has failed: ${step.error}`);
+  const code = step.error === "no such batch" ? "not_found" : "invalid_argument";
+  const error = new QuorumQError(code, `the step "${step.name}" has failed: ${step.error}`);
   throw markStepError(error, {
     name: step.name,
     isCleanup: scope.isCleanup,

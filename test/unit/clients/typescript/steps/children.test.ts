@@ -97,6 +97,28 @@ test("a step waits for a batch, and for what its members add after the close", a
   assert.deepEqual(await handle.result(), [null, "not_found", "completed", 4]);
 });
 
+test("a wait for a batch that is held behind its task fails that task without a retry", async (t) => {
+  let failures = 0;
+  const entry = defineTask({
+    name: "ledger",
+    async handler(_: object, { step }) {
+      await step.waitForBatch("all", "b").catch((error) => {
+        failures += 1;
+        throw error;
+      });
+    },
+  });
+  const { advance, client } = await startTask(t, async () => 1, { others: [entry] });
+  await client.queues.set("ledger", { ordered: true });
+  const batch = await client.batches.create({ id: "b" });
+  const waiter = await client.tasks.enqueue(entry, {}, { fairnessKey: "k" });
+  await batch.add([entry.with({}, { fairnessKey: "k" })]);
+  await batch.close();
+  await advance("10m");
+  await assert.rejects(waiter.result(), /could never end/u);
+  assert.equal(failures, 1);
+});
+
 test("runHandler takes the outcomes of batches", async () => {
   const job = defineTask({
     name: "job",
