@@ -224,7 +224,8 @@ class ZonedTimes implements Timetable {
     for (let i = periodAt(this.zone, after); ; i++) {
       const offset = offsets[i] ?? 0;
       const end = ends[i] ?? Number.POSITIVE_INFINITY;
-      const localFrom = Math.max(from + offset, this.repeatedUntil(i));
+      // West of Greenwich, 1970 begins before the local time 0, which would read as no time.
+      const localFrom = Math.max(from + offset, this.repeatedUntil(i), 0);
       // A distant time is searched once, not again after every clock change before it.
       if (localFrom < asked || localFrom >= next) {
         // Every time may be skipped, in each of hundreds of years.

@@ -107,6 +107,13 @@ describe("a cron expression", () => {
     });
   }
 
+  test("may match the first midnight of 1970 west of Greenwich", () => {
+    for (const cron of ["0 0 * * *", "0 0 1 * *", "0 0 1,15 * 1", "@yearly"]) {
+      for (const timeZone of ["America/New_York", "America/Los_Angeles", "Etc/GMT+3"])
+        assert.equal(rejectionOf({ cron, timeZone }), null, `${cron} in ${timeZone}`);
+    }
+  });
+
   test("keeps its meaning if it was stored before it became invalid", () => {
     const stored = JSON.stringify({ cron: "0 12 * * ? *", timeZone: "UTC" });
     assert.deepEqual(firstTimes(stored, 2), ["1970-01-01T00:12", "1970-01-01T01:12"]);
