@@ -106,6 +106,8 @@ export type ValueOperation =
 export interface Repeat {
   /** The time of the pending task. */
   readonly atMs: number;
+  /** When a client stored it. Earlier times get no task. */
+  readonly storedAtMs: number;
   readonly everyMs: number;
   /** A result of `Calendar.normalize`, or "". */
   readonly cron: string;
@@ -274,6 +276,7 @@ const deferredFields = {
   repeat: nullable(
     recordOf<Repeat>({
       atMs: varint,
+      storedAtMs: varint,
       everyMs: varint,
       cron: utf8,
       endAtMs: nullable(varint),

@@ -77,8 +77,17 @@ function needsTask(state: State, queue: Queue, { task, repeat }: DeferredTask): 
 /** Makes a repeat that was just stored due, unless its task is pending. */
 export function resumeUnlessPending(state: State, queue: Queue, key: string, stored: DeferredTask) {
   if (stored.repeat === null || !needsTask(state, queue, stored)) return;
-  const { id: queueId, tenant } = queue;
-  markRepeatDue(state, { queueId, key, tenant: tenant.name, afterMs: stored.repeat.atMs });
+  markDue(state, queue, key, stored.repeat, 0);
+}
+
+/**
+ * Skips the times that passed before the repeat was stored, or while its task waited for a worker.
+ * Those of an outage are not skipped.
+ */
+function markDue(state: State, queue: Queue, key: string, repeat: Repeat, waitedMs: number): void {
+  const skippedToMs = Math.min(Math.max(repeat.atMs, repeat.storedAtMs) + waitedMs, state.wallMs);
+  const afterMs = Math.floor(Math.max(repeat.atMs, skippedToMs));
+  markRepeatDue(state, { queueId: queue.id, key, tenant: queue.tenant.name, afterMs });
 }
 
 /** Whether a task is claimed, or ends without a settle. A settle follows a claim, which has counted. */
@@ -95,12 +104,9 @@ function observeMove(state: State, block: TaskBlock, offset: number, move: TaskM
   const repeat = readDeferredTask(state, block.queue, key)?.repeat;
   if (!repeat || externalId !== `${key}:${repeat.atMs}` || !mayContinue(repeat)) return;
   if (move.to === taskState.leased && isLeftToWorker(repeat, block, offset)) return;
-  const { atMs } = repeat;
-  // Times that passed while the task waited for a worker are skipped. Those of an outage are not.
   const waitedMs =
     move.from === taskState.ready ? state.counters.timeMs - block.get(col.UPDATED, offset) : 0;
-  const afterMs = Math.floor(Math.max(atMs, Math.min(atMs + waitedMs, state.wallMs)));
-  markRepeatDue(state, { queueId: block.queue.id, key, tenant: block.queue.tenant.name, afterMs });
+  markDue(state, block.queue, key, repeat, waitedMs);
 }
 
 function createObserver(state: State): TaskObserver {
