@@ -25,6 +25,8 @@ export function fromBull<Entry extends BullEntry>(entry: Entry): Entry {
   }
   const { debounce, ...rest } = options;
   const key = scheduler?.id ?? options.repeat?.key;
+  // Bull ignores an offset.
+  const repeat = options.repeat && { ...options.repeat, offset: undefined };
   const timeoutSeconds = Math.min(
     Math.ceil(Number(rest.timeout)) / 1000,
     taskFields.timeLimitSeconds.maximum,
@@ -33,7 +35,7 @@ export function fromBull<Entry extends BullEntry>(entry: Entry): Entry {
     ...entry,
     fields: {
       ...fields,
-      opts: JSON.stringify({ ...rest, de: debounce }),
+      opts: JSON.stringify({ ...rest, de: debounce, repeat }),
       ats: fields["attemptsMade"] ?? "",
       ...(key !== undefined && { rjk: hashOf(key) }),
     },

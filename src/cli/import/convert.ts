@@ -13,6 +13,7 @@ import { repeatOperation, type SchedulerRecord } from "../../clients/bullmq/sche
 import { constants } from "../../common/base/constants/index.ts";
 import { taskFields } from "../../common/base/task/fields.ts";
 import { hashOf } from "./bull.ts";
+import { upgradePattern } from "./patterns.ts";
 import { type JobCounts, type RedisEntry, type RedisHash, scoresPerMs } from "./source.ts";
 
 export interface ImportItem {
@@ -23,6 +24,8 @@ export interface ImportItem {
   /** The job that `keepLastIfActive` has deferred until `job` finishes. */
   readonly next?: JobRecord | undefined;
   readonly scheduler?: { readonly id: string; readonly record: SchedulerRecord };
+  /** How the pattern of its scheduler has changed, if it has. */
+  readonly rewrite?: string;
   /** Why it cannot be imported. */
   readonly problem?: string;
 }
@@ -136,11 +139,37 @@ function publicOptions({ tm, omc, ...stored }: StoredOptions): JobOptions {
 function withScheduler(item: ImportItem, stored: StoredOptions): ImportItem {
   const { scheduler } = item.entry;
   if (scheduler === undefined) return item;
-  const { id, next, fields } = scheduler;
-  if (item.job === undefined || "ic" in fields) {
-    return { ...item, scheduler: { id, record: { next: Number(next), fields } } };
+  const { id, next, fields, library = "" } = scheduler;
+  if (item.job !== undefined && !("ic" in fields)) {
+    return withOldTimes({ ...item, ...convertRepeatable(item.job, stored, id, Number(next)) });
   }
-  return { ...item, ...convertRepeatable(item.job, stored, id, Number(next)) };
+  const converted = { ...item, scheduler: { id, record: { next: Number(next), fields } } };
+  return Number(/^bullmq:(\d+)/u.exec(library)?.[1]) >= 6 ? converted : withOldTimes(converted);
+}
+
+/** Keeps the times that a pattern had before BullMQ 6, which also ignores the option `utc`. */
+function withOldTimes(item: ImportItem): ImportItem {
+  const { entry, job, scheduler } = item;
+  const given = scheduler?.record.fields["pattern"];
+  if (scheduler === undefined || !given) return item;
+  const pattern = upgradePattern(given);
+  if (pattern === undefined) {
+    return {
+      entry,
+      problem: `no pattern of BullMQ 6 has the days of ${given}: change it in Redis`,
+    };
+  }
+  const repeat: StoredOptions = { ...job?.opts.repeat };
+  const times = { pattern, ...(Boolean(repeat["utc"]) && { tz: "UTC" }) };
+  const record = { ...scheduler.record, fields: { ...scheduler.record.fields, ...times } };
+  // BullMQ's `Worker` computes the next time from the job's options.
+  const opts = { ...job?.opts, repeat: { ...job?.opts.repeat, ...times } };
+  return {
+    ...item,
+    ...(job && { job: { ...job, opts } }),
+    scheduler: { ...scheduler, record },
+    ...(pattern !== given && { rewrite: `${given} is now ${pattern}` }),
+  };
 }
 
 /** Returns the operation that stores an item's scheduler, if it has one. It follows that of the job. */

@@ -4,8 +4,8 @@ import { constants } from "../../common/base/constants/index.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Output } from "../output.ts";
 import { printable } from "../terminal.ts";
-import { countEntry, type EntryOutcome, isShortened } from "./convert.ts";
-import { type JobCounts, jobCountNames, type NamedJob, type RedisEntry } from "./source.ts";
+import { countEntry, type EntryOutcome, type ImportItem, isShortened } from "./convert.ts";
+import { type JobCounts, jobCountNames, type NamedJob } from "./source.ts";
 
 export type ImportMode = "dry-run" | "copy" | "move";
 
@@ -33,13 +33,14 @@ export class QueueTally {
   /** Jobs that an earlier run has copied. */
   importedEarlier = 0;
   readonly renamed = new NamedJobs();
+  readonly rewritten = new NamedJobs();
   readonly duplicates = new NamedJobs();
   readonly shortened = new NamedJobs();
   readonly rejected = new NamedJobs();
   /** All entries so far. */
   handled = 0;
 
-  record(entry: RedisEntry, outcome: EntryOutcome): void {
+  record({ entry, rewrite }: ImportItem, outcome: EntryOutcome): void {
     const { id } = entry;
     const name = entry.fields["name"];
     this.handled++;
@@ -50,6 +51,7 @@ export class QueueTally {
     } else {
       countEntry(this.imported, entry);
       if (outcome.id !== id) this.renamed.add({ id, name, reason: `is now ${outcome.id}` });
+      if (rewrite !== undefined) this.rewritten.add({ id, name, reason: rewrite });
       if (isShortened(entry)) this.shortened.add({ id, name, reason: "log or stack traces" });
     }
   }
@@ -59,7 +61,7 @@ export class QueueTally {
 export interface QueueReport
   extends Pick<
     QueueTally,
-    "imported" | "importedEarlier" | "renamed" | "duplicates" | "shortened"
+    "imported" | "importedEarlier" | "renamed" | "rewritten" | "duplicates" | "shortened"
   > {
   readonly prefix: string;
   readonly name: string;
@@ -137,6 +139,7 @@ function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
   if (given.length > 0) add(`settings ${given.join(", ")}`);
   if (importedEarlier > 0) add(`${importedEarlier} imported earlier`);
   list(report.renamed, "with a new id");
+  list(report.rewritten, "with a pattern that BullMQ 6 reads differently; change your code too");
   list(report.duplicates, "skipped as duplicates");
   list(report.shortened, "shortened");
   list(report.left, "left in Redis");

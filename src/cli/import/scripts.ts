@@ -133,7 +133,8 @@ local function schedulerOf(id, score)
   seen[repeatKey .. id] = true
   remove(repeatKey, id)
   keysToDelete[#keysToDelete + 1] = repeatKey .. ':' .. id
-  return { id = id, next = score, fields = hashOf(repeatKey .. ':' .. id) }
+  local library = call('HGET', metaKey, 'version') or nil
+  return { id = id, next = score, fields = hashOf(repeatKey .. ':' .. id), library = library }
 end
 
 local function isIteration(jobId, score)

@@ -51,7 +51,13 @@ export interface RedisEntry {
   /** The job that `keepLastIfActive` has deferred until this one finishes. */
   readonly deduplicationNext?: RedisHash;
   /** The scheduler or repeatable job whose next run this is. */
-  readonly scheduler?: { readonly id: string; readonly next: string; readonly fields: RedisHash };
+  readonly scheduler?: {
+    readonly id: string;
+    readonly next: string;
+    readonly fields: RedisHash;
+    /** The last version that has opened the queue, such as `bullmq:5.81.6`. */
+    readonly library?: string;
+  };
 }
 
 /** A job that a report names. */

@@ -127,7 +127,7 @@ export function reportOf(
   { prefix, name }: RedisQueue,
   { hasCompleted }: ImportScope,
   { counts, meta, hasMetrics, hasGroups }: RedisStatus,
-  { imported, importedEarlier, renamed, duplicates, shortened }: QueueTally,
+  { imported, importedEarlier, renamed, rewritten, duplicates, shortened }: QueueTally,
   comparison: Pick<QueueReport, "left" | "pending" | "quorumq">,
 ): QueueReport {
   if (hasGroups) comparison.left.add({ id: "groups", reason: "jobs in groups of BullMQ Pro" });
@@ -139,7 +139,15 @@ export function reportOf(
       : []),
   ];
   const queue = queueNameOf(name, prefix);
-  const outcomes = { imported, importedEarlier, renamed, duplicates, shortened, notImported };
+  const outcomes = {
+    imported,
+    importedEarlier,
+    renamed,
+    rewritten,
+    duplicates,
+    shortened,
+    notImported,
+  };
   const settings = settingsOf(meta);
   return { prefix, name, queue, settings, ...outcomes, redis: counts, ...comparison };
 }

@@ -133,7 +133,7 @@ export class BatchWriter {
         continue;
       }
       this.done += planned.length;
-      for (const { item, outcome } of planned) this.tally.record(item.entry, outcome);
+      for (const { item, outcome } of planned) this.tally.record(item, outcome);
     }
     return true;
   }

@@ -47,7 +47,7 @@ export interface JobOptions {
   readonly removeOnComplete?: RemoveOption | undefined;
   readonly removeOnFail?: RemoveOption | undefined;
   readonly prevMillis?: number | undefined;
-  readonly repeat?: { readonly count?: number | undefined; readonly utc?: boolean } | undefined;
+  readonly repeat?: { readonly count?: number | undefined } | undefined;
 }
 
 interface Backoff {

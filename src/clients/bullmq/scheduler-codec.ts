@@ -11,6 +11,7 @@ import {
   valueKeys,
   workerIdPrefix,
 } from "./job-codec.ts";
+import { cronOf, timeZoneOf } from "./patterns.ts";
 
 export interface SchedulerRecord {
   /** The time of the current iteration, whose job has the id `schedulerJobId(id, next)`. */
@@ -58,17 +59,15 @@ export function repeatOperation(
     value: JSON.stringify(stored),
     timing: {
       atMs: Math.floor(next),
-      ...(timer === "server" && timesOf(fields, opts)),
+      ...(timer === "server" && timesOf(id, fields)),
       ...(timer !== "none" && boundsOf(fields, opts)),
     },
   };
 }
 
-function timesOf({ every, pattern, tz }: SchedulerRecord["fields"], { repeat }: JobOptions) {
+function timesOf(id: string, { every, pattern, tz }: SchedulerRecord["fields"]) {
   if (Number(every) > 0) return { everyMs: Math.max(Math.floor(Number(every)), 1) };
-  // Without a time zone, BullMQ reads a pattern in that of its process.
-  const timeZone = tz || (repeat?.utc ? "UTC" : Intl.DateTimeFormat().resolvedOptions().timeZone);
-  return { cron: pattern?.replaceAll("?", "*"), timeZone };
+  return { cron: pattern && cronOf(pattern, id), timeZone: timeZoneOf(tz) };
 }
 
 function boundsOf({ endDate, limit }: SchedulerRecord["fields"], { repeat }: JobOptions) {

@@ -101,6 +101,8 @@ function startIteration(
     readonly options: IterationOptions;
     readonly now: number;
     readonly hasStrategy: boolean;
+    /** Whether a `Worker` continues the scheduler, which an error would stop. */
+    readonly isAdvance?: boolean;
   },
 ) {
   const { next, fields } = scheduler;
@@ -128,9 +130,9 @@ function startIteration(
       return await attempt(iteration.hasStrategy && "pattern" in fields ? "worker" : "server");
     } catch (error) {
       if (!(error instanceof QuorumQError && error.field?.includes(".timing"))) throw error;
-      const text = `The job scheduler ${id} continues only with BullMQ's Worker: ${error.message}`;
-      if (opts.repeat?.count === 1) connection.http.onError?.(new QuorumQError(error.code, text));
-      return attempt("worker");
+      if (iteration.isAdvance) return attempt("worker");
+      const reason = error.message.replace(/^.*?\btiming\./u, "");
+      throw new QuorumQError(error.code, `QuorumQ cannot run the job scheduler ${id}: ${reason}`);
     }
   };
   return { jobId, delay, commit };
@@ -246,7 +248,7 @@ export async function advanceScheduler(
       ? nextOfInterval({ every, offset, startDate: undefined }, old.next, now)
       : nextMillis;
     const fields = { ...old.fields, ic: `${Number(old.fields["ic"] ?? 0) + 1}` };
-    const iteration = { options, now, hasStrategy };
+    const iteration = { options, now, hasStrategy, isAdvance: true };
     const { jobId, commit } = startIteration(connection, id, { next, fields }, iteration);
     if (await commit([unchanged(key, value), inSameState(jobId, null)])) return jobId;
     if (await connection.readTask(jobId)) {

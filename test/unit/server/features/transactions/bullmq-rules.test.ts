@@ -172,6 +172,32 @@ test("the later jobs of a repeatable job from Bull keep its timeout", async (t) 
   equal((await claim())?.timeLimitSeconds, 1.5);
 });
 
+test("an overdue scheduler that is imported does not make up its missed runs", async (t) => {
+  const { client, advance, work } = await start(t);
+  const session = client.queues.openSession("q");
+  for (const hasJob of [true, false]) {
+    const id = `s${hasJob}`;
+    const next = (await session.read({ keys: [] })).nowMs - 35_000;
+    const record = { next, fields: { name: "job", every: "10000", ic: "1", limit: "2" } };
+    const entry = { section: "delayed", id: "1", fields: {} } as const;
+    const job = { op: "create", externalId: `repeat:${id}:${next}`, payload: {} };
+    const repeat = schedulerOperationsOf({ entry, scheduler: { id, record } });
+    const operations = [...(hasJob ? [JSON.stringify(job)] : []), ...repeat];
+    await session.transactJson(`{"operations":[${operations.join()}]}`, 1);
+    if (hasJob) equal(timeOf(await work()), next);
+    await advance(6);
+    equal(timeOf(await work()), next + 40_000);
+  }
+});
+
+test("an upsert whose times the server cannot compute is rejected", async (t) => {
+  const { queue } = await start(t);
+  await rejects(queue.upsertJobScheduler("s", { pattern: "0 0 * * *", tz: "UTC+1:23" }), {
+    message: /^QuorumQ cannot run the job scheduler s: timeZone must be/u,
+  });
+  deepEqual([await queue.getJobSchedulersCount(), await queue.getDelayedCount()], [0, 0]);
+});
+
 test("a scheduler survives a cancel, a purge and a closed queue, but not its removal", async (t) => {
   const { queue, client, advance, idsOf, cancel } = await start(t);
   const first = await queue.upsertJobScheduler("s", { pattern: "0 0 3 ? * *", tz: "Asia/Tokyo" });
