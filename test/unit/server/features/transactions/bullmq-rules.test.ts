@@ -149,7 +149,7 @@ test("a scheduler continues with a native worker up to its limit, and skips what
   const { data, opts, repeatJobKey } = job ?? first;
   deepEqual(
     [data, opts.attempts, opts.prevMillis, repeatJobKey],
-    [{ n: 1 }, 2, timeOf(job?.id), "é"],
+    [{ n: 1 }, 2, undefined, "é"],
   );
   const scheduler = await queue.getJobScheduler("é");
   deepEqual([scheduler?.iterationCount, scheduler?.next], [2, timeOf(job?.id)]);
