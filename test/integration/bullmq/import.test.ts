@@ -345,12 +345,14 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
   });
 
   test("a pattern is rewritten, unless BullMQ 6 has stored it", async () => {
-    for (const version of [5, 6] as const)
+    const rewrites = async (version: 5 | 6) => {
       await oldQueue(`days${version}`, version).upsertJobScheduler("s", { pattern: "0 9 1 1 1-7" });
-    const { rewritten } = await imported("-q days5");
-    assert.equal(rewritten.jobs[0]?.reason, "0 9 1 1 1-7 is now 0 9 1 1 *");
+      const { rewritten } = await imported(`-q days${version} ${move}`);
+      return rewritten.jobs.map(({ reason }) => reason);
+    };
+    assert.deepEqual(await rewrites(5), ["0 9 1 1 1-7 is now 0 9 1 1 *"]);
     assert.equal((await newQueue("days5").getJobScheduler("s"))?.pattern, "0 9 1 1 *");
-    assert.equal((await imported("-q days6")).rewritten.count, 0);
+    assert.deepEqual(await rewrites(6), []);
   });
 
   test("a copy ends after an old producer has upserted a copied scheduler again", async () => {

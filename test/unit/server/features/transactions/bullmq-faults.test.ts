@@ -96,7 +96,8 @@ test("drain keeps the job of a scheduler that is created again meanwhile", async
   const { link, open } = await start(t);
   const other = open();
   const next = Date.now() + 3_600_000;
-  const upsert = () => other.addJobScheduler("s", next, "{}", {}, { name: "s", pattern: "0 0 1 1 *" }, {});
+  const upsert = () =>
+    other.addJobScheduler("s", next, "{}", {}, { name: "s", pattern: "0 0 1 1 *" }, {});
   const [jobId] = await upsert();
   const draining = open(async (request) => {
     if (has(request, '"op":"remove"')) await upsert();

@@ -147,10 +147,7 @@ test("a scheduler continues with a native worker up to its limit, and skips what
   await advance(1);
   const [job] = await queue.getDelayed();
   const { data, opts, repeatJobKey } = job ?? first;
-  deepEqual(
-    [data, opts.attempts, opts.prevMillis, repeatJobKey],
-    [{ n: 1 }, 2, undefined, "é"],
-  );
+  deepEqual([data, opts.attempts, opts.prevMillis, repeatJobKey], [{ n: 1 }, 2, undefined, "é"]);
   const scheduler = await queue.getJobScheduler("é");
   deepEqual([scheduler?.iterationCount, scheduler?.next], [2, timeOf(job?.id)]);
   await advance(3.5 * 3600);
