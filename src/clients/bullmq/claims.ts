@@ -24,7 +24,7 @@ import {
   workerIdOf,
 } from "./job-codec.ts";
 import type { HeldJob, Locks } from "./locks.ts";
-import { parseMeta } from "./meta.ts";
+import { parseMeta, readRateLimitTtl } from "./meta.ts";
 
 /** The job, its id, the ms until the rate limit allows another, and the next due time (unused). */
 export type NextJob = [JobRecord | null, string | 0, number, 0];
@@ -159,12 +159,14 @@ export class JobClaims {
       result = await connection.session.claim(build);
     }
     if (result.code !== undefined) throw errorOfResult(result);
-    const { tasks, leaseToken = "", retryAfterMs = 0 } = result;
+    const { tasks, leaseToken = "" } = result;
+    let { retryAfterMs = 0 } = result;
     const jobs = tasks.map((task) => this.locks.add(task, batch.workerId, leaseToken));
     try {
       for (const held of jobs) {
         if (held.task.expiredLeases) await this.failIfStalledTooOften(held);
       }
+      if (tasks.length < batch.callers) retryAfterMs ||= await this.globalLimitDelayMs();
     } catch (error) {
       this.keepSpare(jobs);
       this.releaseSpare();
@@ -197,6 +199,13 @@ export class JobClaims {
       }),
     };
     return this.limits;
+  }
+
+  /** Returns the ms until the window of the global rate limit ends, or 0 unless it is used up. */
+  private async globalLimitDelayMs(): Promise<number> {
+    const { max } = parseMeta(this.meta);
+    if (max === undefined) return 0;
+    return Math.max(await readRateLimitTtl(this.connection, Number(max)), 0);
   }
 
   /** The limit does not apply to the job of a scheduler that still exists. */

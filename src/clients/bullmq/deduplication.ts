@@ -3,8 +3,9 @@
  * change is a transaction on the condition that the value and that job are as they were read. The server
  * releases the value when the job ends, and then adds the job that `keepLastIfActive` has deferred.
  */
-import { constants } from "../../common/base/constants/index.ts";
+
 import type { QueueTaskRecord, QueueValueRecord } from "../../common/api/generated/types.ts";
+import { constants } from "../../common/base/constants/index.ts";
 import type { Transaction } from "../typescript/http/types/transactions.ts";
 import { type Connection, inSameState, unchanged } from "./connection.ts";
 import { errorOfResult } from "./errors.ts";

@@ -224,11 +224,7 @@ export function withNumber(
 }
 
 /** Returns a copy of the metadata with another value of a text field that is not in its head. */
-export function withText(
-  metadata: Buffer,
-  field: Pick<TaskField, "create">,
-  text: string,
-): Buffer {
+export function withText(metadata: Buffer, field: Pick<TaskField, "create">, text: string): Buffer {
   return withItem(withoutField(metadata, field), field.create, Buffer.from(text));
 }
 
