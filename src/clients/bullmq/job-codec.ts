@@ -19,10 +19,14 @@ import { JsonDocument } from "../typescript/transactions/binary-format.ts";
 
 export const defaultPrefix = "bull";
 
-/** BullMQ keeps finished jobs until it is told otherwise, so the queue has the longest retention. */
+/**
+ * BullMQ keeps finished jobs until it is told otherwise, so the queue has the longest retention.
+ * `maxCrashes` gives native workers the default of `maxStalledCount`.
+ */
 export const queueDeclaration = {
   eventLogSize: 10_000,
   requeueExpiredLeases: true,
+  maxCrashes: 2,
   doneRetentionSeconds: constants.delaySecondsMax,
   failedRetentionSeconds: constants.delaySecondsMax,
 } as const satisfies DeclareQueueRequest;
@@ -38,7 +42,7 @@ const stackTraceBytes = 128 * 1024;
 /** The options of a job that affect its task. The others are stored as they are. */
 export interface JobOptions {
   readonly attempts?: number | undefined;
-  readonly backoff?: number | Backoff | undefined;
+  readonly backoff?: number | string | Backoff | undefined;
   readonly delay?: number | undefined;
   readonly priority?: number | undefined;
   readonly lifo?: boolean | undefined;
@@ -75,6 +79,11 @@ export function keptJobsOf(option: RemoveOption | undefined): KeptJobs {
   return option ? { count: 0 } : {};
 }
 
+/** Returns the `keepCount` of a job that finishes. With an age of 0, it is at once too old itself. */
+export function ownKeepCountOf({ count, age }: KeptJobs): number | undefined {
+  return Number(age) <= 0 ? 0 : count;
+}
+
 function keepCountOf(count: number): number | undefined {
   return count >= 0 ? Math.min(Math.floor(count), constants.retainedCountMax) : undefined;
 }
@@ -85,8 +94,8 @@ function retentionOf({ removeOnComplete, removeOnFail }: JobOptions): JsonObject
   const secondsOf = ({ age }: KeptJobs) =>
     age === undefined ? age : Math.min(Math.max(Number(age) || 0, 1), constants.delaySecondsMax);
   return {
-    keepCompleted: completed.count,
-    keepFailed: failed.count,
+    keepCompleted: ownKeepCountOf(completed),
+    keepFailed: ownKeepCountOf(failed),
     doneRetentionSeconds: secondsOf(completed),
     failedRetentionSeconds: secondsOf(failed),
   };
@@ -364,9 +373,9 @@ export function storedTracesOf(stacktrace: string): string[] {
  * server's jitters, it has the widest that stays within the job's.
  */
 function backoffOf({ backoff }: JobOptions, attemptsMade: number): JsonObject {
-  const given = typeof backoff === "number" ? { type: "fixed", delay: backoff } : backoff;
-  const { type = "fixed", delay = 0, jitter = 0 }: Partial<Backoff> = given ?? {};
-  if (type !== "fixed" && type !== "exponential") return {};
+  const { type: given, delay, jitter, isCustom } = readBackoff(backoff);
+  if (isCustom && !(delay > 0)) return {};
+  const type = isCustom ? "fixed" : given;
   const firstMs = type === "fixed" ? delay : delay * 2 ** attemptsMade;
   const backoffSeconds = Math.min(Math.max(firstMs / 1000 || 0, 0.001), backoffSecondsMax);
   const jittered = jitter >= 1 ? "exp_full_jitter" : "exp_equal_jitter";
@@ -375,6 +384,28 @@ function backoffOf({ backoff }: JobOptions, attemptsMade: number): JsonObject {
     backoffSeconds,
     backoffMaxSeconds: type === "fixed" ? backoffSeconds : backoffSecondsMax,
   };
+}
+
+function readBackoff(backoff: JobOptions["backoff"]) {
+  const given = typeof backoff === "object" ? backoff : { delay: Number(backoff) || 0 };
+  const { type = "fixed", delay = 0, jitter = 0 }: Partial<Backoff> = given ?? {};
+  return { type, delay, jitter, isCustom: type !== "fixed" && type !== "exponential" };
+}
+
+/** Says how the retries of a job under native workers differ from those under BullMQ's. */
+export function approximationsOf({ opts, attemptsMade = 0 }: JobRecord): string[] {
+  const attempts = Math.ceil(opts.attempts ?? 1);
+  if (!(attempts - attemptsMade > 1)) return [];
+  const { type, delay, jitter, isCustom } = readBackoff(opts.backoff);
+  const longestMs = type === "exponential" ? delay * 2 ** (attempts - 2) : delay;
+  const substitute = delay > 0 ? `a fixed delay of ${delay} ms` : "the queue's backoffPolicy";
+  return [
+    isCustom && `the backoff "${type}" becomes ${substitute}`,
+    longestMs > backoffSecondsMax * 1000 && "the backoff is at most 7 days",
+    jitter > 0 && jitter < 1 && jitter !== 0.5 && `the jitter becomes ${jitter > 0.5 ? 0.5 : 0}`,
+    attempts - attemptsMade > constants.maxAttemptsMax &&
+      `at most ${constants.maxAttemptsMax} attempts remain`,
+  ].filter((text) => text !== false);
 }
 
 export function attributesOf(task: QueueTaskRecord): JobAttributes {
@@ -466,7 +497,7 @@ function failedReasonOf(task: QueueTaskRecord): string {
   return task.error ?? attributesOf(task).failedReason ?? "";
 }
 
-export const workerIdPrefix = "bullmq/";
+export const workerIdPrefix = constants.bullmqWorkerPrefix;
 /** The tokens that a `Worker` makes for its slots: its id and a counter. */
 const slotToken = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}:\d+$/u;
 

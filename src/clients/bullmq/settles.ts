@@ -17,6 +17,7 @@ import {
   delayFieldsOf,
   type KeptJobs,
   keptJobsOf,
+  ownKeepCountOf,
   processedByOf,
   type RemoveOption,
   referenceOf,
@@ -246,7 +247,7 @@ function finishOperations(
   const stored = finish.state === "completed" ? opts?.removeOnComplete : opts?.removeOnFail;
   // A processor may change the job's options in order to keep it.
   const isSpared = Boolean(stored) && keep.count === undefined && keep.age === undefined;
-  const keepCount = isSpared ? constants.retainedCountMax : keep.count;
+  const keepCount = isSpared ? constants.retainedCountMax : ownKeepCountOf(keep);
   // A spread that is followed by more properties takes several times as long.
   const common = Object.assign(referenceOf(finish.jobId), proofOf(lock), {
     ...(keepCount !== undefined && { keepCount }),

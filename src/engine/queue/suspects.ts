@@ -17,10 +17,13 @@ export function isSuspect(block: TaskBlock, offset: number): boolean {
 /**
  * Returns whether an expired lease is not counted as a crash. Suspects run one at a time, which is
  * too slow for all tasks of a large worker that was merely killed. They get another run together,
- * unless `maxCrashes` is 1.
+ * unless `maxCrashes` is 1. BullMQ's workers bound a task's expired leases themselves, each by its own
+ * `maxStalledCount`.
  * @param leased - the number of leases in the task's queue, including the expired ones
  */
 export function isCrashExcused(block: TaskBlock, offset: number, leased: number): boolean {
+  const requeues = block.queue.settings?.requeueExpiredLeases === true;
+  if (requeues && block.workerOf(offset).startsWith(constants.bullmqWorkerPrefix)) return true;
   const isFirst = block.get(col.RESULT, offset) !== leaseExpiredResult;
   const isMassCrash = isFirst && leased > constants.firstCrashSuspects;
   return (

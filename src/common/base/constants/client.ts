@@ -251,6 +251,8 @@ export const clientConstants = {
   bullmqClaimRetryMs: 1_000,
   /** The claimed jobs that one BullMQ worker can settle without reading them first. */
   bullmqHeldJobs: 16_384,
+  /** The start of the worker ids of BullMQ's `Worker`s. */
+  bullmqWorkerPrefix: "bullmq/",
   /** The jobs of which one BullMQ object remembers that it has reported them as missing. */
   bullmqMissingJobs: 1_024,
   /** The interval between a worker's searches for jobs past their `age`, and the jobs of each. */

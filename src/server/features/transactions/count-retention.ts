@@ -66,6 +66,8 @@ function maxRetained({ settings }: Queue, finished: number): number | undefined 
 /** Returns the `keepCompleted` or `keepFailed` with which a task was created. */
 function ownCount({ rules }: TaskBlock, finished: number): number | undefined {
   const { keepCompleted, keepFailed } = internalItems;
+  // A task that frees its external id by completing must not keep it because it was canceled.
+  if (finished === taskState.canceled && numberIn(rules?.bytes, keepCompleted) === 0) return 0;
   return numberIn(rules?.bytes, finished === taskState.completed ? keepCompleted : keepFailed);
 }
 

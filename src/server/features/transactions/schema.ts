@@ -317,12 +317,18 @@ export const queueReadSchema = namedObject("QueueRead", {
   ),
 });
 
-const { eventLogSize, requeueExpiredLeases, doneRetentionSeconds, failedRetentionSeconds } =
-  queueSettingsBody.properties;
+const {
+  eventLogSize,
+  requeueExpiredLeases,
+  maxCrashes,
+  doneRetentionSeconds,
+  failedRetentionSeconds,
+} = queueSettingsBody.properties;
 
 export const declareQueueBody = strictObject({
   eventLogSize,
   requeueExpiredLeases,
+  maxCrashes,
   doneRetentionSeconds,
   failedRetentionSeconds,
 });

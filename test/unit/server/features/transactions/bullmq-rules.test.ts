@@ -1,7 +1,7 @@
 /** BullMQ's rules hold for native workers: a `Queue` adds the jobs, and the SDK claims them. */
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
-import { Queue } from "bullmq";
+import { Queue, Worker } from "bullmq";
 import { schedulerOperationsOf } from "../../../../../src/cli/import/convert.ts";
 import { createBackendFactory } from "../../../../../src/clients/bullmq/index.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";
@@ -9,7 +9,9 @@ import { createTestServer } from "../../../../../src/testing/index.ts";
 async function start(t: TestContext) {
   const server = await createTestServer();
   const queue = new Queue("q", { connection: {} }, createBackendFactory(server.url));
+  const workers: { close(force: boolean): Promise<void> }[] = [];
   t.after(async () => {
+    for (const worker of workers) await worker.close(true);
     await queue.close();
     await server.close();
   });
@@ -29,7 +31,14 @@ async function start(t: TestContext) {
     const [task] = (await client.queues.openSession("q").read({ tasks: [{ externalId }] })).tasks;
     return client.tasks.cancel(task?.id ?? "");
   };
-  return { queue, client, advance, claim, complete, work, idsOf, cancel };
+  /** A Worker that only takes the jobs that a test asks for. */
+  const openWorker = (options: object) => {
+    const all = { connection: {}, ...options };
+    const worker = new Worker("q", null, all, createBackendFactory(server.url));
+    workers.push(worker);
+    return worker;
+  };
+  return { queue, openWorker, client, advance, claim, complete, work, idsOf, cancel };
 }
 
 test("removeOnComplete and removeOnFail free a job's id, whoever ends it", async (t) => {
@@ -44,6 +53,58 @@ test("removeOnComplete and removeOnFail free a job's id, whoever ends it", async
   equal((await cancel("a")).state, "canceled");
   await add();
   equal(await work(), "a");
+});
+
+test("a cancel frees the id of a job that has only removeOnComplete", async (t) => {
+  const { queue, work, cancel } = await start(t);
+  const add = () => queue.add("job", {}, { jobId: "a", removeOnComplete: true });
+  await add();
+  await cancel("a");
+  await add();
+  equal(await work(), "a");
+});
+
+test("an age of 0 frees a job's id at once, as an option of the Worker or of the job", async (t) => {
+  const { queue, openWorker, work } = await start(t);
+  const worker = openWorker({ removeOnComplete: { age: 0, count: 9 }, removeOnFail: { age: 0 } });
+  for (const fails of [false, true, false]) {
+    await queue.add("job", {}, { jobId: "a" });
+    const job = await worker.getNextJob("token", { block: false });
+    ok(job);
+    if (fails) await job.moveToFailed(new Error("no"), "token", false);
+    else await job.moveToCompleted(null, "token", false);
+    equal(await queue.getJobState("a"), "unknown");
+  }
+  await queue.add("job", {}, { jobId: "a", removeOnComplete: { age: 0 } });
+  await work();
+  equal(await queue.getJobState("a"), "unknown");
+});
+
+test("a job fails at its second crash of a native worker, and a Worker's stalls do not count", async (t) => {
+  const { queue, openWorker, advance, claim } = await start(t);
+  await queue.add("job", {}, { jobId: "a" });
+  const worker = openWorker({ maxStalledCount: 5 });
+  for (let stalls = 0; stalls < 4; stalls++) {
+    const job = await worker.getNextJob(`token-${stalls}`, { block: false });
+    deepEqual([job?.stalledCounter, job?.deferredFailure], [stalls, undefined]);
+    await advance(40);
+  }
+  for (const state of ["waiting", "failed"]) {
+    ok(await claim());
+    await advance(3610);
+    equal(await queue.getJobState("a"), state);
+  }
+});
+
+test("a custom backoff and one given as text keep their delay under a native worker", async (t) => {
+  const { queue, client, claim } = await start(t);
+  for (const backoff of [{ type: "custom", delay: hourMs }, `${hourMs}`]) {
+    await queue.add("job", {}, { attempts: 2, backoff: backoff as never });
+    const { id = "", leaseToken = "" } = (await claim()) ?? {};
+    await client.workers.nack(id, { leaseToken });
+    const { runAt, updatedAt } = await client.tasks.get(id);
+    equal(Number(new Date(runAt ?? 0)) - Number(new Date(updatedAt)), hourMs);
+  }
 });
 
 test("a count and an age bound the finished jobs", async (t) => {
