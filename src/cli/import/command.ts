@@ -17,6 +17,7 @@ import {
   reportLines,
   totalJobs,
 } from "./report.ts";
+import { isUndecided } from "./retention.ts";
 import { type ImportSession, QuotaTally } from "./session.ts";
 import {
   findQueues,
@@ -26,8 +27,9 @@ import {
   type RedisQueue,
 } from "./source.ts";
 import { findOtherQueues, type ImportScope } from "./survey.ts";
+import { parseWorkerFlags, type WorkerFlags } from "./worker-options.ts";
 
-export interface ImportFlags extends RedisFlags {
+export interface ImportFlags extends RedisFlags, WorkerFlags {
   readonly prefix?: readonly string[];
   readonly queue?: readonly string[];
   readonly dryRun?: boolean;
@@ -50,13 +52,14 @@ export async function runImport(cli: CliSession, url: string, flags: ImportFlags
   if (idleSeconds !== undefined && !isOfMove) throw usageError("--until-idle: requires --move");
   const selection = { prefixes: flags.prefix ?? [defaultPrefix], names: flags.queue ?? ["*"] };
   const scope = { hasCompleted: flags.completed === true };
+  const workerOptions = parseWorkerFlags(flags);
   const mode = flags.dryRun ? "dry-run" : isOfMove ? "move" : "copy";
   const redis = await RedisConnection.open(cli, url, flags);
   try {
     const queues = await selectQueues(redis, selection);
     const dryRun = flags.dryRun ? { isOfMove } : undefined;
     const http = await requesterOf(cli);
-    const context = { ...scope, cli, http, isMoving: mode === "move", dryRun };
+    const context = { ...scope, cli, http, isMoving: mode === "move", dryRun, workerOptions };
     const idleMs = (idleSeconds ?? Number.POSITIVE_INFINITY) * 1000;
     const run = new ImportRun(context, redis, selection, idleMs);
     const reports = await run.run(queues);
@@ -173,7 +176,10 @@ class ImportRun {
     for (const one of imports.values()) {
       reports.push(await withRetries(comparing, () => one.compare()));
     }
-    if (context.isMoving) for (const { source } of imports.values()) await source.unfence();
+    for (const [i, { source }] of [...imports.values()].entries()) {
+      // An old worker would run a job that may be a duplicate.
+      if (context.isMoving && !reports[i]?.left.jobs.some(isUndecided)) await source.unfence();
+    }
     return reports;
   }
 

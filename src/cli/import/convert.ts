@@ -35,7 +35,7 @@ export type EntryOutcome =
   | { readonly kind: "created"; readonly id: string }
   /** An earlier import has copied it. */
   | { readonly kind: "present" }
-  | { readonly kind: "duplicate" | "rejected"; readonly reason: string };
+  | { readonly kind: "duplicate" | "rejected" | "removed"; readonly reason: string };
 
 type StoredOptions = Record<string, unknown>;
 
@@ -258,7 +258,7 @@ export function reasonOfRejection(error: string): string {
   return `rejected: ${reason.slice(0, reasonChars).replace(/\p{Cs}/gu, "")}`;
 }
 
-function parsed(json: string): unknown {
+export function parsed(json: string): unknown {
   try {
     return JSON.parse(json);
   } catch {

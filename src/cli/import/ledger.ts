@@ -14,7 +14,7 @@ import type { TransactionResultRecord } from "../../common/api/generated/types.t
 import { constants } from "../../common/base/constants/index.ts";
 import { CliError, cliExitCodes } from "../exit-codes.ts";
 import type { ImportSession } from "./session.ts";
-import type { EntryRejection, RedisHash, RedisStatus } from "./source.ts";
+import type { EntryRejection, RedisHash, RedisPast, RedisQueue, RedisStatus } from "./source.ts";
 
 export interface BatchProgress {
   readonly id: string;
@@ -29,6 +29,8 @@ export interface LedgerState {
   readonly id: string;
   /** The numeric job ids that the backend has not given out and never will. */
   readonly freeIds: { readonly first: number; readonly last: number };
+  /** Redis before the first import. */
+  readonly past: RedisPast;
   /** The batches that may still be in Redis. */
   readonly batches: readonly BatchProgress[];
   /** Whether jobs were copied. Each of them has a marker, because it is also still in Redis. */
@@ -61,13 +63,19 @@ export class ImportLedger {
   }
 
   /** Reads the ledger. The first import creates it, and advances the id counter beyond Redis' ids. */
-  static async open(session: ImportSession, redis: RedisStatus): Promise<ImportLedger> {
+  static async open(
+    session: ImportSession,
+    source: RedisQueue,
+    redis: RedisStatus,
+  ): Promise<ImportLedger> {
+    let past: RedisPast | undefined;
     for (let attempt = 0; attempt < openAttempts; attempt++) {
       const [stored, counter] = (await session.read({ keys: [ledgerKey, valueKeys.id] })).values;
       if (stored) return new ImportLedger(session, JSON.parse(stored.value), stored.revision);
       const used = Number(counter?.value ?? 0);
       const last = Math.max(used, Number(redis.lastId)) + constants.importIdGap;
-      const state = { id: randomUUID(), freeIds: { first: used + 1, last }, batches: [] };
+      past ??= await source.past();
+      const state = { id: randomUUID(), freeIds: { first: used + 1, last }, past, batches: [] };
       const { starts, ttlMs } = redis.limiter;
       const window = { key: valueKeys.limiter, value: starts, ttlSeconds: ttlMs / 1000 };
       const ledger = new ImportLedger(session, state, 0);

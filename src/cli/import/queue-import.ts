@@ -17,17 +17,19 @@ import {
   queueNameOf,
   valueKeys,
 } from "../../clients/bullmq/job-codec.ts";
-import { applyGlobalLimits } from "../../clients/bullmq/settings.ts";
+import { applyGlobalLimits, readSettings } from "../../clients/bullmq/settings.ts";
 import { QuorumQError } from "../../clients/typescript/errors.ts";
 import type { HttpRequester } from "../../clients/typescript/http/request.ts";
 import { QueueSession } from "../../clients/typescript/transactions/session.ts";
 import { constants } from "../../common/base/constants/index.ts";
+import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import { CliError, cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 import { errorOfTransaction, ImportLedger } from "./ledger.ts";
 import { RateWindow } from "./rate-window.ts";
 import { type QueueReport, QueueTally } from "./report.ts";
+import { isUndecided, type Retention, retentionWarningsOf } from "./retention.ts";
 import {
   checkTransaction,
   DryRunSession,
@@ -53,12 +55,19 @@ import {
   settingsOf,
   surveyQueue,
 } from "./survey.ts";
+import {
+  applyWorkerOptions,
+  changesSettings,
+  limiterWarningsOf,
+  type OldWorkerOptions,
+} from "./worker-options.ts";
 import { BatchWriter, importedIdOf, isCopied, markerOf } from "./writer.ts";
 
 export interface ImportContext extends ImportScope {
   readonly cli: CliSession;
   readonly http: HttpRequester;
   readonly isMoving: boolean;
+  readonly workerOptions: OldWorkerOptions;
   /** Present in a dry run, which must change neither side. */
   readonly dryRun: { readonly isOfMove: boolean } | undefined;
   /** Aborted when the import is to end. */
@@ -80,6 +89,11 @@ const transientCodes: ReadonlySet<string> = new Set([
 
 const limitFields = ["concurrency", "max", "duration"];
 
+const stillFenced =
+  "the queue stays paused in Redis until the command is repeated with that option";
+const heldIds =
+  "Redis ignores an add with the id or the deduplication id of a copied job, even after that has run in QuorumQ: stop the old producers, or use --move";
+
 export class QueueImport {
   readonly source: RedisQueue;
   readonly tally = new QueueTally();
@@ -95,6 +109,8 @@ export class QueueImport {
   private readonly session: ImportSession;
   private readonly ledger: ImportLedger;
   private readonly pass: QueuePass;
+  private readonly retention: Retention;
+  private readonly warnings: readonly string[];
   /** A move keeps its cursors behind the jobs that it leaves, until `rescanAtMs`. */
   private cursors: ScanCursors = {};
   private passed = 0;
@@ -107,6 +123,7 @@ export class QueueImport {
     session: ImportSession,
     ledger: ImportLedger,
     status: RedisStatus,
+    settings: QueueSettings,
   ) {
     this.context = context;
     this.source = source;
@@ -114,7 +131,14 @@ export class QueueImport {
     this.ledger = ledger;
     this.pass = new QueuePass(source, sectionsOf(context, false), { mode: "read" });
     this.lastBusyMs = this.nowMs;
-    this.window = new RateWindow(status, this.wallMs, ledger.state.settings === undefined);
+    const { workerOptions } = context;
+    const limited = { ...status, meta: { ...status.meta, ...workerOptions.limiter } };
+    this.window = new RateWindow(limited, this.wallMs, ledger.state.settings === undefined);
+    this.retention = { given: workerOptions.kept, settings };
+    this.warnings = [
+      ...retentionWarningsOf(this.retention, ledger.state.past),
+      ...limiterWarningsOf(status, workerOptions, settings),
+    ];
   }
 
   /**
@@ -152,9 +176,16 @@ export class QueueImport {
       await source.forgetRejections();
     }
     const status = await source.status();
-    const ledger = await ImportLedger.open(session, status);
-    const opened = new QueueImport(context, source, session, ledger, status);
+    const ledger = await ImportLedger.open(session, source, status);
+    const link = { http: context.http, queue: queueNameOf(source.name, source.prefix) };
+    const isDryRun = session instanceof DryRunSession;
+    const settings = isDryRun && !session.isDeclared ? queueDeclaration : await readSettings(link);
+    const opened = new QueueImport(context, source, session, ledger, status, settings);
     while (!(await opened.importSettings(status.meta))) await ledger.reload();
+    if (changesSettings(context.workerOptions)) {
+      if (isDryRun) session.checkIsAdmin();
+      else await applyWorkerOptions(link, context.workerOptions);
+    }
     return opened;
   }
 
@@ -199,7 +230,7 @@ export class QueueImport {
       entries,
       ...(this.context.dryRun?.isOfMove && { id: randomUUID() }),
     };
-    const writer = new BatchWriter(this.session, ledger, this.tally, written);
+    const writer = new BatchWriter(this.session, ledger, this.tally, written, this.retention);
     const write = async () => {
       if (this.context.dryRun) await writer.readTakenIds();
       return (await this.importSettings(batch.meta)) && writer.write();
@@ -294,10 +325,9 @@ export class QueueImport {
   /** Looks at every job that is in Redis now, and at the counts of both sides. */
   async compare(): Promise<QueueReport> {
     const { context, source, session, tally } = this;
-    const { isMoving, hasCompleted, dryRun } = context;
+    const { isMoving, dryRun } = context;
     let pending = 0;
-    const scope = { hasCompleted, mode: "check", skipsRejected: isMoving } as const;
-    const left = await surveyQueue(source, scope, async ({ entries }: RedisBatch) => {
+    const left = await surveyQueue(source, context, async ({ entries }: RedisBatch) => {
       if (dryRun) return;
       const keys = isMoving ? [] : entries.map((entry) => markerOf(entry).key);
       const values = await readValues(session, keys);
@@ -309,7 +339,13 @@ export class QueueImport {
       pending = Math.max(0, pending - tally.rejected.count);
     }
     const quorumq = dryRun ? undefined : await this.countJobs();
-    return reportOf(source, context, await source.status(), tally, { left, pending, quorumq });
+    if (isMoving && pending === 0 && (await source.status()).counts.active === 0)
+      await source.unlistMoved();
+    const warnings = [...this.warnings];
+    if (isMoving && left.jobs.some(isUndecided)) warnings.push(stillFenced);
+    if (!isMoving && !dryRun?.isOfMove && tally.hasHeldIds) warnings.push(heldIds);
+    const comparison = { left, pending, quorumq, warnings };
+    return reportOf(source, context, await source.status(), tally, comparison);
   }
 
   private async countJobs(): Promise<JobCounts> {

@@ -22,7 +22,7 @@ export class RateWindow {
     const score = Math.ceil(this.endsAt) * scoresPerMs;
     return entries.map((entry) => {
       const { section, scheduler } = entry;
-      if (section === "failed" || section === "completed" || scheduler !== undefined) return entry;
+      if (["failed", "completed", "repeat"].includes(section) || scheduler) return entry;
       if (section === "delayed" && Number(entry.score) >= score) return entry;
       return this.starts-- > 0 ? entry : { ...entry, section: "delayed", score: `${score}` };
     });

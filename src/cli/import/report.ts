@@ -1,5 +1,6 @@
 /** What an import has done with each queue, and its text for a terminal. */
 
+import { approximationsOf } from "../../clients/bullmq/job-codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Output } from "../output.ts";
@@ -36,23 +37,34 @@ export class QueueTally {
   readonly rewritten = new NamedJobs();
   readonly duplicates = new NamedJobs();
   readonly shortened = new NamedJobs();
+  /** Jobs with options that native workers cannot follow exactly. */
+  readonly approximated = new NamedJobs();
+  /** Schedulers that an old producer has removed. */
+  readonly removed = new NamedJobs();
   readonly rejected = new NamedJobs();
+  /** Whether an unfinished job has a custom id or a deduplication id. */
+  hasHeldIds = false;
   /** All entries so far. */
   handled = 0;
 
-  record({ entry, rewrite }: ImportItem, outcome: EntryOutcome): void {
+  record({ entry, job, placement, rewrite }: ImportItem, outcome: EntryOutcome): void {
     const { id } = entry;
     const name = entry.fields["name"];
+    const unfinished = placement?.finished ? undefined : job;
     this.handled++;
+    if (unfinished && !entry.scheduler && outcome.kind !== "rejected")
+      this.hasHeldIds ||= "jobId" in unfinished.opts || unfinished.deduplicationId !== undefined;
     if (outcome.kind === "present") this.importedEarlier++;
     else if (outcome.kind !== "created") {
-      const list = outcome.kind === "rejected" ? this.rejected : this.duplicates;
+      const list = outcome.kind === "duplicate" ? this.duplicates : this[outcome.kind];
       list.add({ id, name, reason: outcome.reason });
     } else {
       countEntry(this.imported, entry);
       if (outcome.id !== id) this.renamed.add({ id, name, reason: `is now ${outcome.id}` });
       if (rewrite !== undefined) this.rewritten.add({ id, name, reason: rewrite });
       if (isShortened(entry)) this.shortened.add({ id, name, reason: "log or stack traces" });
+      const reason = unfinished && approximationsOf(unfinished).join("; ");
+      if (reason) this.approximated.add({ id, name, reason });
     }
   }
 }
@@ -61,7 +73,14 @@ export class QueueTally {
 export interface QueueReport
   extends Pick<
     QueueTally,
-    "imported" | "importedEarlier" | "renamed" | "rewritten" | "duplicates" | "shortened"
+    | "imported"
+    | "importedEarlier"
+    | "renamed"
+    | "rewritten"
+    | "duplicates"
+    | "shortened"
+    | "approximated"
+    | "removed"
   > {
   readonly prefix: string;
   readonly name: string;
@@ -75,6 +94,8 @@ export interface QueueReport
   readonly pending: number;
   /** What else stays in Redis. */
   readonly notImported: readonly string[];
+  /** What the operator may have to act on, although no job is left because of it. */
+  readonly warnings: readonly string[];
   readonly redis: JobCounts;
   /** Absent in a dry run. */
   readonly quorumq?: JobCounts | undefined;
@@ -142,6 +163,8 @@ function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
   list(report.rewritten, "with a pattern that BullMQ 6 reads differently; change your code too");
   list(report.duplicates, "skipped as duplicates");
   list(report.shortened, "shortened");
+  list(report.approximated, "with options that only BullMQ's Worker follows exactly");
+  list(report.removed, "job schedulers removed");
   list(report.left, "left in Redis");
   if (redis.active > 0) {
     const advice =
@@ -150,6 +173,7 @@ function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
   }
   if (pending > 0) add(`${pending} not imported yet`);
   add(`not imported: ${notImported.join(", ")}`);
+  for (const warning of report.warnings) add(`warning: ${warning}`);
   return notes;
 }
 

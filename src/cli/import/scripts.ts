@@ -2,10 +2,12 @@
  * The Lua scripts that read and take the jobs of BullMQ and Bull. Each gets the common start of a queue's keys in
  * ARGV[1], and one of the keys in KEYS[1], by which Redis Cluster routes it.
  *
- * A move adds two keys to a queue. They cannot be jobs, because BullMQ refuses ids with one colon.
+ * A move adds three keys to a queue. They cannot be jobs, because BullMQ refuses ids with one colon.
  *
  *   quorumq:batch     the jobs that were taken and await QuorumQ's acknowledgement
  *   quorumq:rejected  the ids of the jobs that were put back, with the reasons
+ *   quorumq:moved     the schedulers that were moved. They stay listed, without a job, until the move ends,
+ *                     because an old producer's removal would otherwise leave no trace.
  *
  * A move also *fences* the queue: it pauses it in Redis, so that every job passes through QuorumQ, which
  * alone can then tell whether an id is taken or a limit is reached. The pause flags get a value of their
@@ -16,6 +18,7 @@
 const prelude = `
 local call, base = redis.call, ARGV[1]
 local batchKey, rejectedKey, repeatKey = base .. 'quorumq:batch', base .. 'quorumq:rejected', base .. 'repeat'
+local movedKey = base .. 'quorumq:moved'
 local isList = { active = true, paused = true, wait = true }
 
 local function hashOf(key)
@@ -93,9 +96,10 @@ export const scanScript = `${prelude}
 local request = cjson.decode(ARGV[2])
 local isTaking, cursors = request.mode == 'take', request.cursors
 local entries, left, seen, keysToDelete, removals = {}, {}, {}, {}, {}
+local movedNow = {}
 local budget, bytes, passed = request.jobs, 0, 0
 local finished = 0
-local wholeOf = { due = 'delayed', custom = 'completed' }
+local wholeOf = { due = 'delayed', custom = 'completed', moved = 'quorumq:moved' }
 
 local hasEvents = call('EXISTS', base .. 'events') == 1
 
@@ -131,10 +135,10 @@ end
 
 local function schedulerOf(id, score)
   seen[repeatKey .. id] = true
-  remove(repeatKey, id)
-  keysToDelete[#keysToDelete + 1] = repeatKey .. ':' .. id
+  movedNow[id] = score
+  local wasMoved = call('ZSCORE', movedKey, id) and true or nil
   local library = call('HGET', metaKey, 'version') or nil
-  return { id = id, next = score, fields = hashOf(repeatKey .. ':' .. id), library = library }
+  return { id = id, next = score, fields = hashOf(repeatKey .. ':' .. id), library = library, wasMoved = wasMoved }
 end
 
 local function isIteration(jobId, score)
@@ -181,7 +185,7 @@ local function hasCustomId(id)
   return id:sub(1, 7) ~= 'repeat:' and not job[2] and (job[1] or ''):find('"jobId":', 1, true)
 end
 
--- The visitors return whether the member was added to the batch.
+-- The visitors return whether the member leaves its section with the batch.
 local function visitJob(section, id, score)
   local key = base .. id
   if seen[key] then return true end
@@ -230,7 +234,7 @@ end
 -- A scheduler travels with its pending job. This handles those that have none.
 local active
 local function visitScheduler(section, id, score)
-  if seen[repeatKey .. id] then return true end
+  if seen[repeatKey .. id] or call('ZSCORE', movedKey, id) == score then return end
   local job = call('HMGET', repeatKey .. ':' .. id .. ':' .. score, 'timestamp', 'finishedOn')
   if job[1] and not job[2] then return end
   active = active or call('LRANGE', base .. 'active', 0, -1)
@@ -242,8 +246,15 @@ local function visitScheduler(section, id, score)
   if call('HEXISTS', repeatKey .. ':' .. id, 'ic') == 0 then
     return leave('repeat:' .. id, nil, 'a repeatable job without a next run')
   end
-  return add({ section = section, id = 'repeat:' .. id, fields = {}, scheduler = schedulerOf(id, score) })
+  add({ section = section, id = 'repeat:' .. id, fields = {}, scheduler = schedulerOf(id, score) })
 end
+
+local function visitMoved(section, id)
+  if call('ZSCORE', repeatKey, id) then return end
+  return add({ section = 'repeat', id = 'repeat:' .. id, fields = {}, removedScheduler = id })
+end
+
+local visitors = { ['repeat'] = visitScheduler, moved = visitMoved }
 
 -- Workers take from the right end, so offsets count from there.
 local trims = {}
@@ -288,7 +299,7 @@ local function scanSet(section, key)
   if section == 'due' then count = math.min(count, call('ZCOUNT', key, '-inf', request.dueScore) - start) end
   if count <= 0 then return true end
   local flat = call('ZRANGE', key, start, start + count - 1, 'WITHSCORES')
-  local visit = section == 'repeat' and visitScheduler or visitJob
+  local visit = visitors[section] or visitJob
   for i = 1, #flat, 2 do
     if bytes >= request.bytes then return false end
     budget = budget - 1
@@ -324,6 +335,7 @@ for key, offsets in pairs(trims) do
   end
 end
 for key, members in pairs(removals) do call('ZREM', key, unpack(members)) end
+for id, score in pairs(movedNow) do call('ZADD', movedKey, score, id) end
 if #keysToDelete > 0 then call('DEL', unpack(keysToDelete)) end
 return reply(request.id, request.target, list)
 `;
@@ -370,12 +382,59 @@ for _, rejection in ipairs(rejections) do
   local entry = entries[rejection.index + 1]
   local scheduler = entry.scheduler
   if entry.section ~= 'repeat' then putBackJob(entry, rejection.reason) end
-  if scheduler and call('ZADD', repeatKey, 'NX', scheduler.next, scheduler.id) == 1 then
-    store(repeatKey .. ':' .. scheduler.id, scheduler.fields)
+  if scheduler then
+    if not scheduler.wasMoved then call('ZREM', movedKey, scheduler.id) end
     call('HSET', rejectedKey, 'repeat:' .. scheduler.id, rejection.reason)
   end
 end
 return call('DEL', batchKey)
+`;
+
+/** Removes up to ARGV[2] of the moved schedulers from Redis' list. Returns how many remain. */
+export const unlistMovedScript = `${prelude}
+beginWriting()
+local flat = call('ZPOPMIN', movedKey, ARGV[2])
+for i = 1, #flat, 2 do
+  local id, score = flat[i], flat[i + 1]
+  local key = repeatKey .. ':' .. id
+  local hasJob = call('EXISTS', key .. ':' .. score) == 1 and call('HEXISTS', key .. ':' .. score, 'finishedOn') == 0
+  if call('ZSCORE', repeatKey, id) == score and not hasJob then
+    call('ZREM', repeatKey, id)
+    call('DEL', key)
+  end
+end
+return call('ZCARD', movedKey)
+`;
+
+/** Returns a queue's `RedisPast`. ARGV[2] has the bounds `events`, `jobs` and `ids`. */
+export const pastScript = `${prelude}
+local max = cjson.decode(ARGV[2])
+local past, freed = {}, { completed = 0, failed = 0 }
+for state, option in pairs({ completed = '"removeOnComplete":', failed = '"removeOnFail":' }) do
+  past[state] = { keepsJobs = false, hasRemovedJobs = false, freedIds = {} }
+  for _, id in ipairs(call('ZRANGE', base .. state, -max.jobs, -1)) do
+    if not (call('HGET', base .. id, 'opts') or option):find(option, 1, true) then past[state].keepsJobs = true end
+  end
+end
+-- The jobs that the application has removed or retried say nothing about its workers.
+local isExplained = {}
+for _, entry in ipairs(call('XREVRANGE', base .. 'events', '+', '-', 'COUNT', max.events)) do
+  local event = {}
+  for i = 1, #entry[2], 2 do event[entry[2][i]] = entry[2][i + 1] end
+  if event.event == 'cleaned' then break end
+  local id, of = event.jobId, past[event.event]
+  if id and (event.event == 'removed' or past[event.prev or '']) then isExplained[id] = true end
+  if id and of and not isExplained[id] then
+    -- The oldest job decides, because a count or an age removes it first.
+    of.hasRemovedJobs = not call('ZSCORE', base .. event.event, id)
+    local isCustom = not id:match('^%d+$') and id:sub(1, 7) ~= 'repeat:'
+    if of.hasRemovedJobs and isCustom and not of.keepsJobs and not of.freedIds[id] and freed[event.event] < max.ids then
+      of.freedIds[id], freed[event.event] = true, freed[event.event] + 1
+    end
+  end
+end
+past.untilMs = nowMs()
+return cjson.encode(past)
 `;
 
 /**

@@ -75,10 +75,14 @@ export class DryRunSession implements ImportSession {
     this.reader = isDeclared ? new QueueSession(http, queue) : null;
   }
 
+  get isDeclared(): boolean {
+    return this.reader !== null;
+  }
+
   /** Stands for a change of the queue's settings. @throws CliError permission_denied */
   checkIsAdmin(): void {
     if (this.isAdmin) return;
-    const text = `importing the pause or the limits of the queue ${this.queue} needs the role admin`;
+    const text = `importing the pause, the limits or the retention of the queue ${this.queue} needs the role admin`;
     throw new CliError(cliExitCodes.noPermission, "permission_denied", text);
   }
 

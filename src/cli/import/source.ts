@@ -9,10 +9,12 @@ import {
   checkWritableScript,
   fenceScript,
   isQueueKeyScript,
+  pastScript,
   releaseScript,
   scanScript,
   statusScript,
   unfenceScript,
+  unlistMovedScript,
 } from "./scripts.ts";
 
 export type RedisHash = Readonly<Record<string, string>>;
@@ -20,7 +22,7 @@ export type RedisHash = Readonly<Record<string, string>>;
 /**
  * The lists and sorted sets of a queue. Of `active`, only jobs whose lock has expired are read. `due`
  * is the part of `delayed` that is due and has no priority, `custom` the part of `completed` that has
- * custom ids, and `repeat` has the schedulers.
+ * custom ids, `repeat` has the schedulers, and `moved` those that an old producer may yet remove.
  */
 export type RedisSection =
   | "active"
@@ -30,6 +32,7 @@ export type RedisSection =
   | "prioritized"
   | "delayed"
   | "repeat"
+  | "moved"
   | "waiting-children"
   | "failed"
   | "custom"
@@ -37,7 +40,7 @@ export type RedisSection =
 
 /** A job as Redis stores it, or in the section `repeat` a scheduler without a pending job. */
 export interface RedisEntry {
-  readonly section: Exclude<RedisSection, "due" | "custom" | "waiting-children">;
+  readonly section: Exclude<RedisSection, "due" | "custom" | "moved" | "waiting-children">;
   readonly id: string;
   /** Absent in a list. */
   readonly score?: string;
@@ -57,7 +60,28 @@ export interface RedisEntry {
     readonly fields: RedisHash;
     /** The last version that has opened the queue, such as `bullmq:5.81.6`. */
     readonly library?: string;
+    /** Whether an earlier form of it was moved. */
+    readonly wasMoved?: boolean;
   };
+  /** The id of a scheduler that was moved, and then removed in Redis. */
+  readonly removedScheduler?: string;
+}
+
+export type FinishedState = "completed" | "failed";
+
+/** What Redis shows of how its workers treat the jobs that finish in one state. */
+interface FinishedPast {
+  /** Whether it has such a job without a `removeOnComplete` or `removeOnFail` of its own. */
+  readonly keepsJobs: boolean;
+  /** Whether the oldest such job in its events is gone. */
+  readonly hasRemovedJobs: boolean;
+  /** If it keeps none, the last custom ids that it has freed. */
+  readonly freedIds: Readonly<Record<string, true>>;
+}
+
+export interface RedisPast extends Readonly<Record<FinishedState, FinishedPast>> {
+  /** By the clock of Redis. */
+  readonly untilMs: number;
 }
 
 /** A job that a report names. */
@@ -155,6 +179,19 @@ export class RedisQueue {
 
   async status(): Promise<RedisStatus> {
     return JSON.parse((await this.run(statusScript)) as string);
+  }
+
+  /** It is meaningful only before a move, which removes finished jobs too. */
+  async past(): Promise<RedisPast> {
+    const { importPastEvents: events, importPastJobs: jobs, importFreedIds: ids } = constants;
+    const bounds = JSON.stringify({ events, jobs, ids });
+    return JSON.parse((await this.run(pastScript, bounds)) as string);
+  }
+
+  /** Ends the old producers' access to the schedulers that were moved. */
+  async unlistMoved(): Promise<void> {
+    for (let left = 1; left > 0; )
+      left = Number(await this.run(unlistMovedScript, `${constants.importBatchJobs}`));
   }
 
   /** Returns the next batch. `take` returns the previous one again until that is released. */

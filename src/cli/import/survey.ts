@@ -32,7 +32,9 @@ export function sectionsOf({ hasCompleted }: ImportScope, isMoving: boolean): Re
     ...(["active", "paused", "wait"] as const),
     // These would otherwise wait for all prioritized jobs to be moved, although they run before them.
     ...(isMoving ? (["due"] as const) : []),
-    ...(["prioritized", "delayed", "repeat", "failed"] as const),
+    ...(["prioritized", "delayed", "repeat"] as const),
+    ...(isMoving ? (["moved"] as const) : []),
+    "failed",
     // A completed job keeps its id from being added again.
     hasCompleted ? "completed" : "custom",
   ];
@@ -74,12 +76,12 @@ export class QueuePass {
 /** Passes each batch of a queue to `visit`, and returns the jobs that cannot be imported. */
 export async function surveyQueue(
   queue: RedisQueue,
-  scope: ImportScope & Pick<ScanRequest, "mode" | "skipsRejected">,
+  scope: ImportScope & { readonly isMoving: boolean },
   visit: (batch: RedisBatch) => Promise<void> | void,
 ): Promise<NamedJobs> {
-  const { mode, skipsRejected = false } = scope;
-  const sections = [...sectionsOf(scope, false), "waiting-children"] as const;
-  const pass = new QueuePass(queue, sections, { mode, skipsRejected });
+  const sections: RedisSection[] = [...sectionsOf(scope, false), "waiting-children"];
+  if (scope.isMoving) sections.push("moved");
+  const pass = new QueuePass(queue, sections, { mode: "check", skipsRejected: scope.isMoving });
   const left = new NamedJobs();
   // The script cannot find the job of a repeatable job in the oldest form from the other side.
   const pending = new Set<string>();
@@ -127,8 +129,8 @@ export function reportOf(
   { prefix, name }: RedisQueue,
   { hasCompleted }: ImportScope,
   { counts, meta, hasMetrics, hasGroups }: RedisStatus,
-  { imported, importedEarlier, renamed, rewritten, duplicates, shortened }: QueueTally,
-  comparison: Pick<QueueReport, "left" | "pending" | "quorumq">,
+  tally: QueueTally,
+  comparison: Pick<QueueReport, "left" | "pending" | "quorumq" | "warnings">,
 ): QueueReport {
   if (hasGroups) comparison.left.add({ id: "groups", reason: "jobs in groups of BullMQ Pro" });
   const notImported = [
@@ -139,15 +141,10 @@ export function reportOf(
       : []),
   ];
   const queue = queueNameOf(name, prefix);
-  const outcomes = {
-    imported,
-    importedEarlier,
-    renamed,
-    rewritten,
-    duplicates,
-    shortened,
-    notImported,
-  };
+  const { imported, importedEarlier } = tally;
+  const { renamed, rewritten, duplicates, shortened, approximated, removed } = tally;
+  const lists = { renamed, rewritten, duplicates, shortened, approximated, removed };
+  const outcomes = { imported, importedEarlier, ...lists, notImported };
   const settings = settingsOf(meta);
   return { prefix, name, queue, settings, ...outcomes, redis: counts, ...comparison };
 }

@@ -3,6 +3,7 @@
 import {
   createOperationJson,
   deferOperation,
+  isFinishedJob,
   type JobRecord,
   jobIdOf,
   operationJson,
@@ -13,6 +14,7 @@ import {
 import { QuorumQError } from "../../clients/typescript/errors.ts";
 import type { Condition } from "../../clients/typescript/http/types/transactions.ts";
 import type {
+  QueueTaskRecord,
   QueueValueRecord,
   TransactionResultRecord,
 } from "../../common/api/generated/types.ts";
@@ -29,6 +31,8 @@ import {
 import { type Holder, planDeduplication, readHolders } from "./deduplication.ts";
 import { errorOfTransaction, type ImportLedger, type LedgerState, markerKeys } from "./ledger.ts";
 import type { QueueTally } from "./report.ts";
+import { isIdFree, type Retention, undecidedReasonOf } from "./retention.ts";
+import { readSchedulers, removalOf, replacementOf, type StoredScheduler } from "./schedulers.ts";
 import { type ImportSession, readValues } from "./session.ts";
 import type { EntryRejection, RedisBatch, RedisEntry } from "./source.ts";
 
@@ -96,13 +100,24 @@ export class BatchWriter {
   private readonly problems = new Map<number, string>();
   /** Job ids that are known to exist in the queue. */
   private readonly taken = new Set<string>();
+  /** The finished jobs among them. */
+  private readonly finished = new Map<string, QueueTaskRecord>();
+  private readonly retention: Retention;
+  private schedulers = new Map<RedisEntry, StoredScheduler>();
   private values = new Map<string, QueueValueRecord>();
   private holders = new Map<string, Holder>();
   private done: number;
   /** The most entries in a transaction. It shrinks to find one that the server does not name. */
   private entriesMax: number;
 
-  constructor(session: ImportSession, ledger: ImportLedger, tally: QueueTally, batch: RedisBatch) {
+  constructor(
+    session: ImportSession,
+    ledger: ImportLedger,
+    tally: QueueTally,
+    batch: RedisBatch,
+    retention: Retention,
+  ) {
+    this.retention = retention;
     this.session = session;
     this.ledger = ledger;
     this.tally = tally;
@@ -144,16 +159,16 @@ export class BatchWriter {
 
   private async readValues(): Promise<void> {
     const keys: string[] = [];
-    for (const { entry, job, next, scheduler, problem } of this.items.slice(this.done)) {
+    for (const { entry, job, next, problem } of this.items.slice(this.done)) {
       if (problem !== undefined) continue;
       if (this.usesMarkers) keys.push(markerOf(entry).key);
       const lastKey = lastKeyOf(job);
       if (lastKey) keys.push(lastKey);
-      if (scheduler) keys.push(valueKeys.scheduler(scheduler.id));
       if (entry.scheduler) keys.push(markerKeys.scheduler(entry.scheduler.id));
       if (next && job?.deduplicationId) keys.push(valueKeys.deduplicationNext(job.deduplicationId));
     }
     this.values = await readValues(this.session, keys);
+    this.schedulers = await readSchedulers(this.session, this.items.slice(this.done));
     this.holders = await readHolders(this.session, this.items.slice(this.done));
   }
 
@@ -163,7 +178,11 @@ export class BatchWriter {
       .slice(this.done)
       .flatMap(({ job }) => (job ? idOfJob(job, this.ledger.state, this.taken) : []));
     const { tasks } = await this.session.read({ tasks: ids.map(referenceOf) });
-    for (const task of tasks) if (task !== null) this.taken.add(jobIdOf(task));
+    for (const task of tasks) {
+      if (task === null) continue;
+      this.taken.add(jobIdOf(task));
+      if (isFinishedJob(task)) this.finished.set(jobIdOf(task), task);
+    }
   }
 
   /** Returns the entries of the next transaction. */
@@ -182,8 +201,11 @@ export class BatchWriter {
     return planned;
   }
 
-  private planEntry(item: ImportItem, index: number): PlannedEntry {
-    let outcome = this.outcomeOf(item, index);
+  private planEntry(given: ImportItem, index: number): PlannedEntry {
+    const stored = this.schedulers.get(given.entry);
+    const replacement = stored && replacementOf(given, stored, this.isUpserted(given));
+    const item = replacement ?? given;
+    let outcome = this.outcomeOf(item, index, replacement !== undefined);
     if (outcome.kind === "rejected") {
       this.problems.set(index, outcome.reason);
       return { index, item, outcome, operations: [], conditions: [] };
@@ -191,8 +213,18 @@ export class BatchWriter {
     const { entry, job, scheduler } = item;
     const operations: string[] = [];
     const conditions: Condition[] = [];
+    if (stored && (outcome.kind === "created" || outcome.kind === "removed")) {
+      const removal = removalOf(stored);
+      for (const operation of removal.operations) operations.push(JSON.stringify(operation));
+      conditions.push(...removal.conditions);
+    }
     if (outcome.kind === "created") {
       const { id } = outcome;
+      const finished = this.finished.get(id);
+      if (finished) {
+        conditions.push({ id: finished.id, states: [finished.state] });
+        operations.push(JSON.stringify({ op: "remove", id: finished.id }));
+      }
       const isFromRedis = (jobId: string) =>
         jobId.startsWith("redis:") ||
         (isGeneratedId(jobId) && importedIdOf(jobId, this.ledger.state) === jobId);
@@ -206,7 +238,8 @@ export class BatchWriter {
       } else operations.push(...this.createOperations(item, id));
       const key = lastKeyOf(job);
       if (key) conditions.push({ key, revision: this.values.get(key)?.revision ?? 0 });
-      if (scheduler) conditions.push({ key: valueKeys.scheduler(scheduler.id), revision: 0 });
+      if (scheduler && !stored)
+        conditions.push({ key: valueKeys.scheduler(scheduler.id), revision: 0 });
     }
     const markers = this.usesMarkers ? [markerOf(entry)] : [];
     if (this.usesMarkers && entry.scheduler && item.job) {
@@ -220,27 +253,49 @@ export class BatchWriter {
     return { index, item, outcome, operations, conditions };
   }
 
-  private outcomeOf({ entry, job, scheduler, problem }: ImportItem, index: number): EntryOutcome {
+  /** The clock of an old producer matters only if Redis does not list the scheduler as moved. */
+  private isUpserted({ entry, job }: ImportItem): boolean {
+    return entry.scheduler?.wasMoved ?? (job?.timestamp ?? 0) > this.ledger.state.past.untilMs;
+  }
+
+  /** @param replaces - whether the item's scheduler takes the place of that in QuorumQ */
+  private outcomeOf(item: ImportItem, index: number, replaces: boolean): EntryOutcome {
+    const { entry, job, scheduler, problem } = item;
     const reason = problem ?? this.problems.get(index);
     if (reason !== undefined) return { kind: "rejected", reason };
     const { values, taken } = this;
+    const stored = this.schedulers.get(entry);
+    if (entry.removedScheduler !== undefined)
+      return { kind: "removed", reason: "an old producer has removed it" };
     if (this.usesMarkers && isCopied(entry, values)) return { kind: "present" };
-    if (entry.scheduler && scheduler) {
+    if (entry.scheduler && scheduler && !replaces) {
       // The scheduler in QuorumQ adds its own jobs, or it was removed there.
       if (values.has(markerKeys.scheduler(entry.scheduler.id))) {
         return { kind: "duplicate", reason: "its job scheduler was copied with an earlier job" };
       }
-      if (values.has(valueKeys.scheduler(scheduler.id))) {
-        return { kind: "duplicate", reason: "QuorumQ has a job scheduler with this id" };
-      }
+      if (stored) return { kind: "duplicate", reason: "QuorumQ has a job scheduler with this id" };
     }
     // Its deduplication id may have expired on both sides, but an old value must not run last.
     if (job && Number(values.get(lastKeyOf(job) ?? "")?.value) > job.timestamp) {
       return { kind: "duplicate", reason: "a later job in QuorumQ has replaced it" };
     }
     const id = job ? idOfJob(job, this.ledger.state, taken) : entry.id;
-    if (taken.has(id)) return { kind: "duplicate", reason: "QuorumQ has a job with this id" };
-    return { kind: "created", id };
+    const isReplaced = stored?.pending !== undefined && jobIdOf(stored.pending) === id;
+    return taken.has(id) && !isReplaced ? this.outcomeOfTaken(item, id) : { kind: "created", id };
+  }
+
+  private outcomeOfTaken({ entry, placement, scheduler }: ImportItem, id: string): EntryOutcome {
+    const duplicate = { kind: "duplicate", reason: "QuorumQ has a job with this id" } as const;
+    if (scheduler)
+      return {
+        kind: "rejected",
+        reason: "QuorumQ has started this run: upsert its scheduler there",
+      };
+    const finished = this.finished.get(id);
+    if (finished === undefined || placement?.finished) return duplicate;
+    const isFree = isIdFree(entry, finished, this.retention, this.ledger.state.past);
+    if (isFree === undefined) return { kind: "rejected", reason: undecidedReasonOf(finished) };
+    return isFree ? { kind: "created", id } : duplicate;
   }
 
   private createOperations(item: ImportItem, id: string): string[] {
@@ -282,7 +337,11 @@ export class BatchWriter {
   /** Makes sure that the next plan differs from the one that failed, or throws. */
   private async handleFailure(result: TransactionResultRecord, planned: readonly PlannedEntry[]) {
     const { code = "", error = code, condition, operation = -1 } = result;
-    if (condition !== undefined) return this.readValues();
+    if (condition !== undefined) {
+      for (const id of this.finished.keys()) this.taken.delete(id);
+      this.finished.clear();
+      return this.readValues();
+    }
     const owners = planned.flatMap((entry) => entry.operations.map(() => entry));
     const failedEntry = planned.length === 1 ? planned[0] : owners[operation];
     if (code === "idempotency_conflict" && failedEntry?.outcome.kind === "created") {

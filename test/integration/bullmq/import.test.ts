@@ -15,6 +15,7 @@ import * as five from "bullmq5";
 import { Redis } from "ioredis";
 import type { ImportReport, QueueReport } from "../../../src/cli/import/report.ts";
 import { createBackendFactory } from "../../../src/clients/bullmq/index.ts";
+import { createClient } from "../../../src/clients/typescript/index.ts";
 import { constants } from "../../../src/common/base/constants/index.ts";
 import { redisServer, requires, variants } from "../../prerequisites.ts";
 import { assertHas, runInProcess } from "../cli/in-process.ts";
@@ -72,6 +73,18 @@ async function workOff(name: string): Promise<string[]> {
     if (!job) return names;
     names.push(job.name);
     await job.moveToCompleted(null, "token", false);
+  }
+}
+
+/** Like `workOff`, with a native worker. Returns the jobs' data. */
+async function workOffNatively(name: string): Promise<unknown[]> {
+  const { workers } = closing(createClient(server.url));
+  const payloads: unknown[] = [];
+  for (;;) {
+    const task = await workers.claim({ queues: [name], waitSeconds: 0 });
+    if (!task) return payloads;
+    payloads.push(task.payload);
+    await workers.complete(task.id, { leaseToken: task.leaseToken });
   }
 }
 
@@ -359,8 +372,121 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     const upsert = (pattern: string) => oldQueue("upsert").upsertJobScheduler("s", { pattern });
     await upsert("0 0 1 1 *");
     await imported("-q upsert");
-    const { id } = await upsert("0 0 2 1 *");
-    assert.deepEqual(idsOf((await imported("-q upsert")).duplicates.jobs), [id]);
+    await upsert("0 0 2 1 *");
+    assert.equal((await imported("-q upsert")).imported.schedulers, 1);
+    assert.equal((await newQueue("upsert").getJobScheduler("s"))?.pattern, "0 0 2 1 *");
+    assertHas((await imported("-q upsert")).quorumq, { delayed: 1, schedulers: 1 });
+  });
+
+  test("a move carries over an old producer's upserts and removals of schedulers", async () => {
+    const [old, queue] = [oldQueue("changes", 5), newQueue("changes")];
+    const [yearly, every] = [{ pattern: "0 0 1 1 *" }, { every: 1000 * hourMs }];
+    for (const id of ["pattern", "gone", "same"]) await old.upsertJobScheduler(id, yearly);
+    const first = await old.upsertJobScheduler("data", every, { data: { v: 1 } });
+    await old.add("legacy", {}, { repeat: yearly } as never);
+    const moving = startMove("changes");
+    await moving.until("switch the producers");
+    await old.upsertJobScheduler("same", yearly);
+    const changed = await old.upsertJobScheduler("pattern", { pattern: "0 0 2 1 *" });
+    await old.upsertJobScheduler("data", every, { data: { v: 2 } });
+    assert.equal(await old.removeJobScheduler("gone"), true);
+    assert.equal(await (old as unknown as five.Queue).removeRepeatable("legacy", yearly), true);
+    await until(async () => (await queue.getJobSchedulersCount()) === 3);
+    assert.match(await moving.stop(), /2 job schedulers removed/u);
+    assert.equal((await queue.getJobScheduler("pattern"))?.pattern, "0 0 2 1 *");
+    assert.equal(await queue.getJobState(changed.id ?? ""), "delayed");
+    assert.deepEqual((await queue.getJob(first.id ?? ""))?.data, { v: 2 });
+    assert.equal(await queue.count(), 3);
+    assert.deepEqual(await redis.keys("bull:changes:[rq]*"), []);
+    await queue.promoteJobs();
+    await workOffNatively("changes");
+    await until(async () => (await queue.getDelayedCount()) === 3);
+  });
+
+  test("a removal of a scheduler while a move is interrupted is applied by the next", async () => {
+    const old = oldQueue("interrupted", 5);
+    await old.upsertJobScheduler("s", { pattern: "0 0 1 1 *" });
+    const moving = startMove("interrupted");
+    await moving.until("switch the producers");
+    moving.child.kill("SIGKILL");
+    await moving.ended;
+    await old.removeJobScheduler("s");
+    assertHas((await imported(`-q interrupted ${move}`)).quorumq, { delayed: 0, schedulers: 0 });
+  });
+
+  /** Runs a fixed id in Redis if a Worker is given, then natively, and then adds it to Redis again. */
+  async function reuseId(name: string, workerOptions?: object, earlier = ["sync"]) {
+    const old = oldQueue(name, 5);
+    if (workerOptions) {
+      const worker = closing(new libraries[5].Worker(name, null, { connection, ...workerOptions }));
+      for (const jobId of earlier) {
+        await old.add("earlier", 0, { jobId });
+        await (await take(worker)).moveToCompleted(null, "token", false);
+      }
+    }
+    await old.add("first", 1, { jobId: "sync" });
+    await imported(`-q ${name} ${move}`);
+    assert.deepEqual(await workOffNatively(name), [1]);
+    await old.add("second", 2, { jobId: "sync" });
+    return old;
+  }
+
+  test("the id of a finished job is free or taken as Redis shows of the old Worker", async () => {
+    await reuseId("freed", { removeOnComplete: { count: 0 } });
+    assert.match(`${(await imported(`-q freed ${move}`)).warnings}`, /--keep-completed/u);
+    assert.deepEqual(await workOffNatively("freed"), [2]);
+    await reuseId("kept", {}, ["other"]);
+    assertHas(await imported(`-q kept ${move}`), { warnings: [] });
+    assert.deepEqual(await workOffNatively("kept"), []);
+  });
+
+  test("a job stays in Redis until it is known whether a finished job keeps its id", async () => {
+    for (const [name, options, kept, runs] of [
+      ["unknown", undefined, "0", [2]],
+      ["trimmed", { removeOnComplete: { count: 1 } }, "all", []],
+    ] as const) {
+      const old = await reuseId(name, options, ["a", "b"]);
+      for (const flags of ["--dry-run", "", move]) {
+        const { code, report } = await runImport(`-q ${name} ${flags}`);
+        assert.deepEqual([code, report.duplicates.count, report.redis.waiting], [1, 0, 1]);
+        assert.match(`${report.left.jobs[0]?.reason}`, /--keep-completed/u);
+      }
+      assert.equal(await old.isPaused(), true);
+      await imported(`-q ${name} ${move} --keep-completed ${kept}`);
+      assert.deepEqual([await workOffNatively(name), await old.isPaused()], [runs, false]);
+    }
+    assert.equal(await newQueue("unknown").getCompletedCount(), 0);
+  });
+
+  test("the report names the options that native workers cannot follow exactly", async () => {
+    const options = {
+      exact: { attempts: 3, backoff: { type: "exponential", delay: 1000, jitter: 0.5 } },
+      once: { backoff: { type: "custom" } },
+      custom: { attempts: 3, backoff: { type: "custom" } },
+      long: { attempts: 2, backoff: 720 * hourMs },
+      jitter: { attempts: 2, backoff: { type: "fixed", delay: 1000, jitter: 0.2 } },
+      many: { attempts: 5000 },
+    };
+    const jobs = Object.entries(options).map(([name, opts]) => ({ name, data: {}, opts }));
+    await oldQueue("options", 5).addBulk(jobs);
+    const { approximated } = await imported("-q options --dry-run");
+    const names = approximated.jobs.map(({ name }) => name);
+    assert.deepEqual(names, ["custom", "long", "jitter", "many"]);
+  });
+
+  test("a copy warns that Redis keeps the ids of the copied jobs", async () => {
+    await oldQueue("held").add("fixed", {}, { jobId: "x", removeOnComplete: true });
+    assert.match(`${(await imported("-q held")).warnings}`, /stop the old producers/u);
+    assert.deepEqual((await imported(`-q held ${move}`)).warnings, []);
+  });
+
+  test("Bull's limiter is named until it is passed", requires(bullPackage), async () => {
+    const old = closing(openBull("limiter", connection));
+    for (const n of [1, 2]) await old.add("job", n);
+    assert.match(`${(await imported("--dry-run")).warnings}`, /--limiter/u);
+    assert.equal((await runImport("--limiter 5")).code, 64);
+    assert.deepEqual((await imported(`${move} --limiter 1/${hourMs}`)).warnings, []);
+    assert.deepEqual(await workOffNatively("limiter"), [1]);
   });
 
   test("the job that keepLastIfActive has deferred follows its holder, also back to Redis", async () => {

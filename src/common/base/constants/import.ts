@@ -12,6 +12,11 @@ export const importConstants = {
   importBatchRecords: 16,
   /** Jobs of a queue that a report names. The others are only counted. */
   importNamedJobs: 1_000,
+  /** The latest events, and finished jobs of a state, from which the old workers' retention is inferred. */
+  importPastEvents: 10_000,
+  importPastJobs: 100,
+  /** Custom ids of a state that are remembered as freed by Redis. Every transaction rewrites them. */
+  importFreedIds: 32,
   /** Numeric job ids that are left to the producers which still add to Redis. */
   importIdGap: 100_000_000,
   /** An empty queue is polled after the first delay, which doubles up to the second. */
