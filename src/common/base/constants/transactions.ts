@@ -11,7 +11,7 @@ export const sharedTransactionConstants = {
   /** The size of one request of the SDK's sessions, unless it has a single transaction. */
   sessionRequestChars: 512 * KiB,
   /** The fewest writes that are worth a request of their own, so that client and server overlap. */
-  sessionOverlapWrites: 20,
+  sessionOverlapWrites: 100,
   /** The same number per ms of a session's fastest round trip, because each request costs a commit. */
   sessionOverlapWritesPerMs: 4,
   /** The objects in a request, such as transactions, operations, conditions and causes. */
