@@ -172,8 +172,12 @@ function withOldTimes(item: ImportItem): ImportItem {
   };
 }
 
-/** Returns the operation that stores an item's scheduler, if it has one. It follows that of the job. */
-export function schedulerOperationsOf({ entry, job, scheduler }: ImportItem): string[] {
+/**
+ * Returns the operation that stores an item's scheduler, if it has one. It follows that of the job.
+ * @param sinceMs - when a move stopped the workers in Redis. The times since then are made up.
+ */
+export function schedulerOperationsOf(item: ImportItem, sinceMs?: number): string[] {
+  const { entry, job, scheduler } = item;
   if (scheduler === undefined) return [];
   const { id, record } = scheduler;
   const { name, data, opts = "{}", ic, ...timing } = record.fields;
@@ -181,7 +185,8 @@ export function schedulerOperationsOf({ entry, job, scheduler }: ImportItem): st
   const repeat = { ...Object.fromEntries(numbers), count: Number(ic ?? 1) };
   const options = job?.opts ?? { ...publicOptions((parsed(opts) ?? {}) as StoredOptions), repeat };
   // A repeatable job that has no pending job has lost its data, and has ended in Redis too.
-  const operation = repeatOperation(id, record, options, ic === undefined ? "none" : "server");
+  const timer = ic === undefined ? "none" : "server";
+  const operation = repeatOperation(id, record, options, timer, sinceMs);
   return [operationJson({ ...operation, ...entry.taskFields })];
 }
 

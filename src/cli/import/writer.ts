@@ -300,7 +300,8 @@ export class BatchWriter {
 
   private createOperations(item: ImportItem, id: string): string[] {
     const { entry, job, placement, next } = item;
-    const later = schedulerOperationsOf(item);
+    const fencedAtMs = this.batchId === undefined ? undefined : this.ledger.state.past.untilMs;
+    const later = schedulerOperationsOf(item, fencedAtMs);
     if (job === undefined) return later;
     const more: object[] = [];
     const { logs } = entry;

@@ -40,12 +40,14 @@ export function parseScheduler(value: QueueValueRecord | null): SchedulerRecord 
  * @param opts - the options of that job, from which those of the later ones derive
  * @param timer - who can compute the times. With `worker`, the server reports the scheduler as blocked
  *   once BullMQ's `Worker` is passed over. With `none`, it does not watch the scheduler.
+ * @param sinceMs - earlier times get no job; default now
  */
 export function repeatOperation(
   id: string,
   { next, fields }: SchedulerRecord,
   opts: JobOptions,
   timer: "server" | "worker" | "none",
+  sinceMs?: number,
 ): DeferOperation {
   const { name = "", data = "{}" } = fields;
   const stored: StoredScheduler = { atMs: next, fields };
@@ -59,6 +61,7 @@ export function repeatOperation(
     value: JSON.stringify(stored),
     timing: {
       atMs: Math.floor(next),
+      ...(sinceMs !== undefined && { sinceMs }),
       ...(timer === "server" && timesOf(id, fields)),
       ...(timer !== "none" && boundsOf(fields, opts)),
     },

@@ -106,8 +106,8 @@ export type ValueOperation =
 export interface Repeat {
   /** The time of the pending task. */
   readonly atMs: number;
-  /** When a client stored it. Earlier times get no task. */
-  readonly storedAtMs: number;
+  /** Earlier times get no task. By default, when a client stored the repeat. */
+  readonly sinceMs: number;
   readonly everyMs: number;
   /** A result of `Calendar.normalize`, or "". */
   readonly cron: string;
@@ -276,7 +276,7 @@ const deferredFields = {
   repeat: nullable(
     recordOf<Repeat>({
       atMs: varint,
-      storedAtMs: varint,
+      sinceMs: varint,
       everyMs: varint,
       cron: utf8,
       endAtMs: nullable(varint),

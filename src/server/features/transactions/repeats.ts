@@ -81,11 +81,11 @@ export function resumeUnlessPending(state: State, queue: Queue, key: string, sto
 }
 
 /**
- * Skips the times that passed before the repeat was stored, or while its task waited for a worker.
+ * Skips the times before `sinceMs`, and those that passed while its task waited for a worker.
  * Those of an outage are not skipped.
  */
 function markDue(state: State, queue: Queue, key: string, repeat: Repeat, waitedMs: number): void {
-  const skippedToMs = Math.min(Math.max(repeat.atMs, repeat.storedAtMs) + waitedMs, state.wallMs);
+  const skippedToMs = Math.min(Math.max(repeat.atMs, repeat.sinceMs) + waitedMs, state.wallMs);
   const afterMs = Math.floor(Math.max(repeat.atMs, skippedToMs));
   markRepeatDue(state, { queueId: queue.id, key, tenant: queue.tenant.name, afterMs });
 }

@@ -317,8 +317,8 @@ export class RequestConverter {
     const pending = { ...body, op: "create", externalId: `${key}:${atMs}` } as const;
     const task = this.taskOperation(pending, path) as LoggedCreate;
     const cron = everyMs > 0 ? "" : this.cronOf(timing, `${path}.timing`);
-    const storedAtMs = Math.floor(this.call.service.context.clock.wallMs());
-    const repeat = { atMs, storedAtMs, everyMs, cron, endAtMs, added: 0, maxAdded, workerPrefix };
+    const sinceMs = timing.sinceMs ?? Math.floor(this.call.service.context.clock.wallMs());
+    const repeat = { atMs, sinceMs, everyMs, cron, endAtMs, added: 0, maxAdded, workerPrefix };
     return { kind: "defer", key, value: this.value(value, path), task, repeat };
   }
 

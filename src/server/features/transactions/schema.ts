@@ -154,6 +154,7 @@ export const operationBody = strictObject({
       ),
       cron: Optional(plain(apiField.nonEmpty(256, "A cron expression, in place of everyMs"))),
       timeZone: Optional(plain(apiField.nonEmpty(64, "Its IANA time zone; default UTC"))),
+      sinceMs: Optional(time("No task is added for an earlier time; default now")),
       endAtMs: Optional(time("No task is added for a later time")),
       maxAdded: count("The number of tasks that the server adds"),
       workerPrefix: Optional(

@@ -185,7 +185,7 @@ test("after `recover`, a repeat continues if and only if its pending task was lo
     return { kind: "create", ...address, ...unset, front: false, record: out.finish() };
   };
   const bounds = { endAtMs: null, added: 0, maxAdded: null, workerPrefix: "" };
-  const repeat = { atMs, storedAtMs: atMs, everyMs: hourMs, cron: "", ...bounds };
+  const repeat = { atMs, sinceMs: atMs, everyMs: hourMs, cron: "", ...bounds };
   const keys = ["repeat:a", "repeat:b", "repeat:lost"];
   for (const key of keys) {
     const task = taskOf(`${key}:${atMs}`);
