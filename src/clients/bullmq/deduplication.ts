@@ -17,6 +17,7 @@ import {
   delayFieldsOf,
   isDelayedOrDue,
   isFinishedJob,
+  isPastDebounce,
   type JobRecord,
   placementOf,
   putDeduplicationKey,
@@ -110,6 +111,8 @@ function planAdd(
     const next = deferOperation(job);
     return { operations: [next, putDeduplicationKey(id, jobId), event(jobId, job.id)], jobId };
   }
+  if (options.replace && holder.task && isPastDebounce(holder.task))
+    return { operations: [hold(options, job.id), ...create()], jobId: job.id };
   // Redis has no event for a job that cannot be replaced, but the conditions must still be checked.
   if (options.replace) return { operations: [], jobId };
   const operations = [event(jobId, job.id)];

@@ -432,6 +432,17 @@ export function isDelayedOrDue(task: QueueTaskRecord | null | undefined): task i
   return (attributesOf(task).delay ?? optionsOf(task).delay ?? 0) > 0;
 }
 
+/**
+ * Whether a debounced job has outlasted its delay, and with it a `ttl` that is no longer. Its key can
+ * still exist, because the `ttl` counts from the write, which an import makes late.
+ */
+export function isPastDebounce(task: QueueTaskRecord): boolean {
+  const { delay = 0, deduplication } = optionsOf(task);
+  const { ttl = 0, replace } = deduplication ?? {};
+  const dueMs = (attributesOf(task).timestamp ?? Number.NaN) + delay;
+  return Boolean(replace) && ttl > 0 && ttl <= delay && dueMs <= Date.now();
+}
+
 export type JobState = "waiting" | "prioritized" | "delayed" | "active" | "completed" | "failed";
 
 export function jobStateOf({ state, rank }: Pick<QueueTaskRecord, "state" | "rank">): JobState {

@@ -242,6 +242,7 @@ function assertDebounced(t: TestContext, { runs, versions, edits }: Application)
   assert.equal(new Set(indexed).size, indexed.length, "no version is indexed twice");
   for (const [document, n] of versions) {
     const last = runs.index.findLast((run) => run.document === document);
+    assert.ok(indexed.includes(n), `the last version of document ${document} is indexed`);
     assert.equal(last?.n, n, `the last version of document ${document} is indexed last`);
   }
   // As on Redis alone, a version also runs if the next one is added after it has become due.

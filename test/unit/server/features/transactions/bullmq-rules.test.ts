@@ -248,6 +248,29 @@ test("an overdue scheduler that is imported does not make up its missed runs", a
   }
 });
 
+test("a scheduler that is moved makes up the runs since the move began", async (t) => {
+  const { client, advance, work } = await start(t);
+  const session = client.queues.openSession("q");
+  const next = (await session.read({ keys: [] })).nowMs - 35_000;
+  const record = { next, fields: { name: "job", every: "10000", ic: "1" } };
+  const entry = { section: "delayed", id: "1", fields: {} } as const;
+  const repeat = schedulerOperationsOf({ entry, scheduler: { id: "s", record } }, next + 15_000);
+  await session.transactJson(`{"operations":[${repeat.join()}]}`, 1);
+  for (const afterMs of [20_000, 30_000]) {
+    await advance(1);
+    equal(timeOf(await work()), next + afterMs);
+  }
+});
+
+test("a debounced job that is stored after its due time does not swallow the next value", async (t) => {
+  const { queue, work } = await start(t);
+  const deduplication = { id: "d", ttl: hourMs, extend: true, replace: true };
+  const options = { delay: hourMs, deduplication };
+  await queue.add("job", 1, { ...options, jobId: "late", timestamp: Date.now() - 2 * hourMs });
+  equal(await work(), "late");
+  equal((await queue.add("job", 2, { ...options, jobId: "next" })).id, "next");
+});
+
 test("an upsert whose times the server cannot compute is rejected", async (t) => {
   const { queue } = await start(t);
   await rejects(queue.upsertJobScheduler("s", { pattern: "0 0 * * *", tz: "UTC+1:23" }), {
