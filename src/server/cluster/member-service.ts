@@ -38,7 +38,9 @@ import {
   shardsAwaiting,
   updateNode,
 } from "./placement/edits.ts";
+import type { Measurement } from "./placement/margin.ts";
 import { checkRemoval } from "./placement/margin-texts.ts";
+import { checkNoStopReserved } from "./placement/stop-reservations.ts";
 import { formerVotersOf, isListed, isSoleHolder, type PlacementTable } from "./placement/table.ts";
 
 export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
@@ -48,6 +50,7 @@ export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
   readonly leaders: Pick<ClusterView, "leaderOf">;
   readonly store: PlacementStore;
   readonly shards: readonly (Shard | null)[];
+  readonly measure: () => Promise<Measurement | null>;
 }
 
 /**
@@ -117,7 +120,7 @@ export class MemberService implements MembersAdmin {
 
   /** Commits an edit of the table. @param isObsolete - see `retry` */
   private change(
-    edit: (table: PlacementTable) => PlacementTable,
+    edit: (table: PlacementTable) => PlacementTable | Promise<PlacementTable>,
     isObsolete?: () => boolean,
   ): Promise<void> {
     const { cluster, store } = this.deps;
@@ -230,13 +233,15 @@ export class MemberService implements MembersAdmin {
       : await this.syncTable().then(() => true);
     if (!isMember || this.stores(nodeId).length === 0)
       throw new QueueError("not_found", `no member ${nodeId}`);
-    const { cluster } = this.deps;
+    const { cluster, measure, clock } = this.deps;
     const isNamed = ({ nodes }: PlacementTable) => nodes.some((node) => node.nodeId === nodeId);
     // After this node's own removal, its peers may disconnect before they reply.
     const isSelfRemoved = () => isSelf && cluster.isRemoved;
-    await this.change((table) => {
+    await this.change(async (table) => {
       const next = isNamed(table) ? removeNode(table, nodeId, cluster.map) : table;
-      if (!force) checkRemoval(table, next, cluster.map);
+      if (force) return next;
+      checkRemoval(table, next, cluster.map);
+      await checkNoStopReserved(table, nodeId, measure, clock);
       return next;
     }, isSelfRemoved);
     await this.waitFor(`the replicas of ${nodeId} to move; the removal continues`, () => {

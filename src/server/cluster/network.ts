@@ -160,6 +160,7 @@ export class Network {
       leaders,
       view: this.view,
       store: this.store,
+      measure: () => this.margins.measure(),
     });
     this.margins = new MarginMonitor({ ...deps, cluster, peers });
     this.eligibility = new EligibilityManager({ ...deps, cluster });

@@ -79,6 +79,14 @@ test("with zones of three, one and one nodes, shard 0 reports that it survives o
 test("a removed node says so, and does not take the members for lost", () =>
   NodeCluster.run({ nodes: 4, settings }, async (cluster) => {
     const removed = cluster.node("n4");
+    const reservation = "/v1/admin/members/n2/stop-reservation";
+    await cluster.live.call(`POST ${reservation}`);
+    const refusals = [
+      await cluster.live.send("DELETE /v1/admin/members/n4"),
+      await cluster.live.send("POST /v1/admin/placement", { remove: "n4" }),
+    ];
+    for (const { body } of refusals) assert.match(JSON.stringify(body), /stop of n2 is reserved/u);
+    await cluster.live.call(`DELETE ${reservation}`);
     await cluster.live.call("DELETE /v1/admin/members/n4");
     removed.kill();
     await removed.start();

@@ -6,6 +6,8 @@
  * on its replicas count once they have caught up, like any others.
  */
 import { formatAge } from "../../../common/base/age.ts";
+import type { Effects } from "../../../common/base/effects.ts";
+import { QueueError } from "../../../common/base/errors.ts";
 import { type Measurement, marginsOf, type SurveyedNode, shardsWhere } from "./margin.ts";
 import { shardsText, stopObstacles } from "./margin-texts.ts";
 import type { PlacementTable, StopReservation } from "./table.ts";
@@ -53,6 +55,26 @@ export function reasonsAgainstStop(measured: Measurement, nodeId: string, nowMs:
   const lost = shardsWhere(marginsOf(table, survey, stopped), ({ nodes }) => nodes < 0);
   if (lost.length === 0) return [];
   return [`${shardsText(lost)} would have no majority without ${names.join(", ")}`, ...texts];
+}
+
+/**
+ * Refuses to remove a node while another is about to stop.
+ * @param measure - is only called if the table has a reservation
+ * @throws QueueError invalid_argument
+ */
+export async function checkNoStopReserved(
+  table: PlacementTable,
+  nodeId: string,
+  measure: () => Promise<Measurement | null>,
+  clock: Pick<Effects["clock"], "wallMs">,
+): Promise<void> {
+  const measured = table.stopReservations?.length ? await measure() : null;
+  if (measured === null) return;
+  const nowMs = clock.wallMs();
+  const other = reservationsOf({ ...measured, table }, nowMs).find((one) => one.nodeId !== nodeId);
+  if (other === undefined) return;
+  const text = `id: no other node can be removed without force (--force), because ${reservationText(other, nowMs)}`;
+  throw new QueueError("invalid_argument", text, { field: "id" });
 }
 
 /** Returns the reservations with a new or renewed one, and without those that have ended. */

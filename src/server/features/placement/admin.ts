@@ -15,6 +15,7 @@ import {
 } from "../../cluster/placement/margin-texts.ts";
 import { initialTable } from "../../cluster/placement/planner.ts";
 import {
+  checkNoStopReserved,
   reasonsAgainstStop,
   reservationsOf,
   reservationText,
@@ -117,10 +118,11 @@ export class PlacementAdmin {
   async update(change: PlacementChange): Promise<PlacementReport> {
     const { map, store } = this.cluster();
     const { remove, force, ...others } = change;
-    await edits.editTable(store, map, (current) => {
+    await edits.editTable(store, map, async (current) => {
       const next = applyChange(current, change, map);
-      if (remove !== undefined && !force)
-        checkRemoval(applyChange(current, others, map), next, map);
+      if (remove === undefined || force) return next;
+      checkRemoval(applyChange(current, others, map), next, map);
+      await checkNoStopReserved(current, remove, () => this.measure(), this.context.clock);
       return next;
     });
     return this.report();
