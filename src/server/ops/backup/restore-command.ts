@@ -195,6 +195,7 @@ async function restore(
   const diverged = target && findDiverged(files, paths, sources, target);
   const time = { clock: createClock(), timers: createTimers() };
   const restorer = target && new QueuesRestorer(target, time, warn, diverged);
+  await restorer?.checkTenant();
   const isKept = !isCheck && !target;
   const deps = {
     ...(restorer && { visit: (shard: Shard) => restorer.restoreShard(shard) }),

@@ -137,6 +137,17 @@ export class QueuesRestorer {
     this.warn = warn;
   }
 
+  /** Keeps a token from putting the tasks into another tenant than their own. @throws ConfigError */
+  async checkTenant(): Promise<void> {
+    const { tenant, token } = this.target;
+    if (token === "") return;
+    const identity = await this.request<{ tenant: string }>("/v1/identity", {});
+    if (identity?.tenant === tenant) return;
+    throw new ConfigError([
+      `--tenant: the tasks are those of tenant "${tenant}", but QUORUMQ_TOKEN belongs to "${identity?.tenant}"`,
+    ]);
+  }
+
   /** Restores the tasks of one shard, whose leases have been released. @throws ConfigError */
   async restoreShard(shard: Shard): Promise<void> {
     const { diverged } = this;

@@ -153,3 +153,15 @@ test("an ordered key whose later tasks are ahead is reported once", async (t) =>
   assert.equal(warnings.length, 1);
   assert.match(warnings.join(), /^key a of q is out of order/u);
 });
+
+test("a token of another tenant is refused", async (t) => {
+  const { source, server } = await start(t);
+  const { tenant } = (await (await fetch(`${server.url}/v1/identity`)).json()) as { tenant: string };
+  const effects = { clock: source.loop, timers: createTimers() };
+  const check = (tenant: string) => {
+    const target = { url: server.url, token: "any", tenant, queues: new Set(["q"]) };
+    return new QueuesRestorer(target, effects, assert.fail).checkTenant();
+  };
+  await check(tenant);
+  await assert.rejects(check("other"), /tenant "other", but QUORUMQ_TOKEN belongs to/u);
+});
