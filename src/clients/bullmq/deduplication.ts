@@ -111,7 +111,9 @@ function planAdd(
     const next = deferOperation(job);
     return { operations: [next, putDeduplicationKey(id, jobId), event(jobId, job.id)], jobId };
   }
-  if (options.replace && holder.task && isPastDebounce(holder.task))
+  // A holder that is gone has run, and retention has removed it.
+  const isPast = holder.task ? isPastDebounce(holder.task) : ttl <= (job.opts.delay ?? 0);
+  if (options.replace && ttl > 0 && isPast)
     return { operations: [hold(options, job.id), ...create()], jobId: job.id };
   // Redis has no event for a job that cannot be replaced, but the conditions must still be checked.
   if (options.replace) return { operations: [], jobId };

@@ -264,11 +264,15 @@ test("a scheduler that is moved makes up the runs since the move began", async (
 
 test("a debounced job that is stored after its due time does not swallow the next value", async (t) => {
   const { queue, work } = await start(t);
-  const deduplication = { id: "d", ttl: hourMs, extend: true, replace: true };
-  const options = { delay: hourMs, deduplication };
-  await queue.add("job", 1, { ...options, jobId: "late", timestamp: Date.now() - 2 * hourMs });
-  equal(await work(), "late");
-  equal((await queue.add("job", 2, { ...options, jobId: "next" })).id, "next");
+  for (const removeOnComplete of [false, true]) {
+    const id = `${removeOnComplete}`;
+    const deduplication = { id, ttl: hourMs, extend: true, replace: true };
+    const options = { delay: hourMs, deduplication, removeOnComplete };
+    const timestamp = Date.now() - 2 * hourMs;
+    await queue.add("job", 1, { ...options, jobId: `late-${id}`, timestamp });
+    equal(await work(), `late-${id}`);
+    equal((await queue.add("job", 2, { ...options, jobId: id })).id, id);
+  }
 });
 
 test("an upsert whose times the server cannot compute is rejected", async (t) => {
