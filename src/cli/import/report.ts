@@ -6,17 +6,19 @@ import { cliExitCodes } from "../exit-codes.ts";
 import type { Output } from "../output.ts";
 import { printable } from "../terminal.ts";
 import { countEntry, type EntryOutcome, type ImportItem, isShortened } from "./convert.ts";
+import { isUndecided } from "./retention.ts";
 import { type JobCounts, jobCountNames, type NamedJob } from "./source.ts";
 
 export type ImportMode = "dry-run" | "copy" | "move";
 
-/** Counts jobs, and names the first ones. */
+/** Counts jobs, and names the first ones. It also names the first undecided one, which keeps a fence. */
 export class NamedJobs {
   count = 0;
   readonly jobs: NamedJob[] = [];
 
   add(job: NamedJob): void {
-    if (++this.count <= constants.importNamedJobs) this.jobs.push(job);
+    const isNamed = ++this.count <= constants.importNamedJobs;
+    if (isNamed || (isUndecided(job) && !this.jobs.some(isUndecided))) this.jobs.push(job);
   }
 }
 

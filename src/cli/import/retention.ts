@@ -46,10 +46,10 @@ export function isIdFree(
   if (finished.state !== state) return undefined;
   // A Worker on the backend has applied its own option.
   if (finished.workerId?.startsWith(workerIdPrefix)) return false;
-  const { keepsJobs, hasRemovedJobs, freedIds } = past[state];
+  const { keepsJobs, hasAllEvents, hasRemovedJobs, freedIds } = past[state];
   if (Object.hasOwn(freedIds, entry.id)) return true;
   const wasKeptInRedis = finished.startedAt === undefined && finishedOn !== undefined;
-  return (keepsJobs || wasKeptInRedis) && !hasRemovedJobs ? false : undefined;
+  return (keepsJobs || wasKeptInRedis) && hasAllEvents && !hasRemovedJobs ? false : undefined;
 }
 
 function stateOf({ state }: QueueTaskRecord): FinishedState {

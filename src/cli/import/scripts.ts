@@ -410,15 +410,19 @@ return call('ZCARD', movedKey)
 export const pastScript = `${prelude}
 local max = cjson.decode(ARGV[2])
 local past, freed = {}, { completed = 0, failed = 0 }
+local events = call('XREVRANGE', base .. 'events', '+', '-', 'COUNT', max.events)
+local eventsSinceMs = events[1] and tonumber(events[#events][1]:match('^%d+')) or 0
 for state, option in pairs({ completed = '"removeOnComplete":', failed = '"removeOnFail":' }) do
-  past[state] = { keepsJobs = false, hasRemovedJobs = false, freedIds = {} }
+  local oldestMs = tonumber(call('ZRANGE', base .. state, 0, 0, 'WITHSCORES')[2])
+  local hasAllEvents = not oldestMs or eventsSinceMs <= oldestMs
+  past[state] = { keepsJobs = false, hasAllEvents = hasAllEvents, hasRemovedJobs = false, freedIds = {} }
   for _, id in ipairs(call('ZRANGE', base .. state, -max.jobs, -1)) do
     if not (call('HGET', base .. id, 'opts') or option):find(option, 1, true) then past[state].keepsJobs = true end
   end
 end
 -- The jobs that the application has removed or retried say nothing about its workers.
 local isExplained = {}
-for _, entry in ipairs(call('XREVRANGE', base .. 'events', '+', '-', 'COUNT', max.events)) do
+for _, entry in ipairs(events) do
   local event = {}
   for i = 1, #entry[2], 2 do event[entry[2][i]] = entry[2][i + 1] end
   if event.event == 'cleaned' then break end

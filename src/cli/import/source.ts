@@ -73,6 +73,8 @@ export type FinishedState = "completed" | "failed";
 interface FinishedPast {
   /** Whether it has such a job without a `removeOnComplete` or `removeOnFail` of its own. */
   readonly keepsJobs: boolean;
+  /** Whether the events that were read reach back to its oldest job. Otherwise they may show no removal. */
+  readonly hasAllEvents: boolean;
   /** Whether the oldest such job in its events is gone. */
   readonly hasRemovedJobs: boolean;
   /** If it keeps none, the last custom ids that it has freed. */

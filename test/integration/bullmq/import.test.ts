@@ -425,6 +425,17 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
       }
     }
     await old.add("first", 1, { jobId: "sync" });
+    if (name === "recent") {
+      // The events begin after the oldest finished job.
+      await redis.xadd(
+        "bull:recent:events",
+        "MAXLEN",
+        1,
+        `${Date.now() + 1}-0`,
+        "event",
+        "drained",
+      );
+    }
     await imported(`-q ${name} ${move}`);
     assert.deepEqual(await workOffNatively(name), [1]);
     await old.add("second", 2, { jobId: "sync" });
@@ -444,6 +455,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     for (const [name, options, kept, runs] of [
       ["unknown", undefined, "0", [2]],
       ["trimmed", { removeOnComplete: { count: 1 } }, "all", []],
+      ["recent", {}, "all", []],
     ] as const) {
       const old = await reuseId(name, options, ["a", "b"]);
       for (const flags of ["--dry-run", "", move]) {

@@ -156,7 +156,9 @@ test("an ordered key whose later tasks are ahead is reported once", async (t) =>
 
 test("a token of another tenant is refused", async (t) => {
   const { source, server } = await start(t);
-  const { tenant } = (await (await fetch(`${server.url}/v1/identity`)).json()) as { tenant: string };
+  const { tenant } = (await (await fetch(`${server.url}/v1/identity`)).json()) as {
+    tenant: string;
+  };
   const effects = { clock: source.loop, timers: createTimers() };
   const check = (tenant: string) => {
     const target = { url: server.url, token: "any", tenant, queues: new Set(["q"]) };
