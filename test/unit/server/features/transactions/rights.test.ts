@@ -66,7 +66,8 @@ const postBinary = (who: string, queue: string, body: object) =>
 async function deniedTo(who: string): Promise<string[]> {
   const transactions = operations.map((one) => ({ operations: [one] }));
   const request = { transactions, claim: { count: 1, leaseSeconds: 1 } };
-  const { body } = await post(who, "q/transactions", request);
+  const { body, status, text } = await post(who, "q/transactions", request);
+  equal(status, 200, text);
   const denied = deniedIn(body as unknown as TransactionResponseRecord);
   const bytes = await (await postBinary(who, "q", request)).arrayBuffer();
   deepEqual(deniedIn(binaryFormat.response(new Uint8Array(bytes))), denied);

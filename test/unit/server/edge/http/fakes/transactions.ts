@@ -12,7 +12,8 @@ const results: Readonly<Record<string, unknown>> = {
 export const fakeTransactions: Pick<
   TransactionService,
   "homeOf" | "holdFollower" | "submit" | "checkResultSize" | "capacityOf" | "query"
-> = {
+> & { readonly context: object } = {
+  context: { clock: { wallMs: () => nowMs } },
   homeOf: () => 0,
   holdFollower: (_request, handling) => handling,
   submit: async ({ transactions }) => ({
