@@ -190,8 +190,8 @@ test("every admin action is logged with its caller, successful or not", async ()
     readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
   };
   const actions = Object.entries(paths)
-    // A plan changes nothing, and producers and workers use the routes of single-shard queues.
-    .filter(([path]) => adminAction.test(path) && !/\/(plan|transactions|read)$/u.test(path))
+    // A plan or a check changes nothing, and producers and workers use the routes of single-shard queues.
+    .filter(([path]) => adminAction.test(path) && !/\/(plan|check|transactions|read)$/u.test(path))
     .flatMap(([path, methods]) =>
       Object.entries(methods).flatMap(([method, operation]) =>
         ["get", "servers"].includes(method)

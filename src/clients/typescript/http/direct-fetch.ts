@@ -119,7 +119,9 @@ function withBody(
 async function open(url: URL, init: NodeFetchInit): Promise<IncomingMessage | Response> {
   const byProxy = () => {
     const { timers: _timers, tls: _tls, body = null, ...plain } = init;
-    return fetch(url, { ...plain, body, redirect: "manual" });
+    // The DOM's types exclude shared memory, which no body uses.
+    const unshared = body as string | Uint8Array<ArrayBuffer> | null;
+    return fetch(url, { ...plain, body: unshared, redirect: "manual" });
   };
   // fetch has no option for certificates.
   const mayUseProxy = init.tls === undefined || url.protocol !== "https:";
