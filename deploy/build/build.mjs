@@ -131,11 +131,12 @@ function buildProgram() {
 }
 
 /**
- * Only the CommonJS files, which Node runs, have source maps. A map is twice as large as its file,
- * and the ES modules are readable input for bundlers.
+ * Only the SDK's CommonJS file, which Node runs, has a source map. A map is twice as large as its file,
+ * and the other files are readable as they are.
  */
 function buildClient(entry, format, outfile, plugins = []) {
-  const options = { entryPoints: [entry], format, outfile, plugins, sourcemap: format === "cjs" };
+  const sourcemap = format === "cjs" && entry === entries.sdk;
+  const options = { entryPoints: [entry], format, outfile, plugins, sourcemap };
   return build({ ...shared, ...options, inject: [realTimers] });
 }
 

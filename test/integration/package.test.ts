@@ -308,7 +308,7 @@ test("the SDK is there", () => expect(typeof createClient).toBe("function"));`,
 
   test("has source maps that refer to no missing file", () => {
     const folder = join(installed, "dist/client");
-    for (const name of ["index.cjs.map", "bullmq.cjs.map"]) {
+    for (const name of readdirSync(folder).filter((one) => one.endsWith(".map"))) {
       const map = JSON.parse(readFileSync(join(folder, name), "utf8"));
       assert.equal(map.sourcesContent.length, map.sources.length);
       assert.ok(map.sourcesContent.every((text: unknown) => typeof text === "string"));

@@ -567,7 +567,9 @@ describe("each field that names something", () => {
         // A new workflow has no tasks but those of the request.
         if (route.id === "createWorkflow" && field.reference === "workflowTask") continue;
         // These need a single-shard queue; see unit/server/features/transactions/rights.test.ts.
-        const isOfTransactions = route.id === "runTransactions" || route.id === "readQueue";
+        const isOfTransactions = ["runTransactions", "checkTransactions", "readQueue"].includes(
+          route.id,
+        );
         if (isOfTransactions && location !== "path") continue;
         if (!isRead(prefix, route, location, field.path)) continue;
         const probe = probeOf(field);
