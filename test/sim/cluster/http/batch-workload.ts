@@ -13,6 +13,7 @@ interface ShownBatch {
   readonly total: number;
   readonly counts: Readonly<Record<string, number>>;
   readonly finishedAt?: string;
+  readonly missingShards?: readonly number[];
 }
 
 /** Longer than all jumps of wall clocks in a run. */
@@ -112,7 +113,9 @@ class BatchRound {
     const expectation = `${id} is ${state}`;
     sim.expectations.add(expectation);
     let batch = await this.read();
-    for (; batch.finishedAt === undefined; batch = await this.read()) await sim.sleep(100);
+    // A response that names missing shards counts only the others.
+    const isWhole = () => batch.finishedAt !== undefined && batch.missingShards === undefined;
+    for (; !isWhole(); batch = await this.read()) await sim.sleep(100);
     sim.expectations.delete(expectation);
     must(batch.state === state, "a batch's state follows from its tasks", id, batch.state, state);
     must(batch.pending === undefined, "a finished batch has no pending action", id);

@@ -21,6 +21,7 @@ const emptyStore: PlacementStore = { read: async () => null, write: async () => 
 test("a node that has not joined does not report a member as missing", async () => {
   const time = new ProcessTime(new MachineClock(new VirtualTime(), 0, 1));
   const service = new MemberService({
+    measure: async () => null,
     cluster: {
       ...joined,
       clusterId: "",
@@ -49,6 +50,7 @@ test("a voter is a voter of every shard; a member of some shards only, or not ye
   const shard = (voters: readonly number[], learners: readonly number[]) =>
     ({ group: { members, reportedMembers: () => ({ voters, learners }) } }) as never as Shard;
   const service = new MemberService({
+    measure: async () => null,
     cluster: {
       ...joined,
       members: () => members,
@@ -64,6 +66,7 @@ test("a node whose release cannot read the cluster's data is not added", async (
   const shard = { stats: () => ({ featureLevel: 2 }) };
   const peer = { ...address, storeId: 2, clusterId: "", version: "0.1.0", levels: localLevels() };
   const service = new MemberService({
+    measure: async () => null,
     cluster: {
       ...joined,
       self: { ...address, nodeId: "n1", storeId: 1 },
@@ -90,6 +93,7 @@ test("adding an unreachable node fails with advice instead of being retried for 
   const time = new ProcessTime(new MachineClock(virtual, 0, 1));
   const invited: string[] = [];
   const service = new MemberService({
+    measure: async () => null,
     cluster: {
       ...joined,
       self: { ...address, nodeId: "n1", storeId: 1 },
@@ -152,6 +156,7 @@ function leading(change: { connected?: boolean; silent?: boolean; after?: () => 
   const member = (id: number) => ({ ...address, nodeId: `n${id}`, storeId: id });
   shard.group.members = [2, 3].map(member) as never;
   const service = new MemberService({
+    measure: async () => null,
     cluster: {
       ...joined,
       self: member(1),

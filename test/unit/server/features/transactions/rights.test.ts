@@ -95,10 +95,10 @@ test("only an admin lets a queue's rate limit forget its starts", async () => {
 
 test("a webhook needs its right, before anything else is checked", async () => {
   const operation = { ...operations[0], webhook: "https://example.org/" };
-  for (const path of ["q/transactions", "q/check"]) {
-    const { text } = await post("worker", path, { transactions: [{ operations: [operation] }] });
-    match(text, /"permission_denied".*"field":"transactions\[0\].operations\[0\].webhook"/u);
-  }
+  const body = { transactions: [{ operations: [operation] }] };
+  const { text } = await post("worker", "q/transactions", body);
+  match(text, /"permission_denied".*"field":"transactions\[0\].operations\[0\].webhook"/u);
+  match((await post("admin", "q/check", body)).text, /no role producer for the queue q/u);
 });
 
 test("a role for one queue does not count for another", async () => {
