@@ -170,8 +170,9 @@ test(
         name: "limited",
         handler(_: object, { step }) {
           const call = () => step.run("call", ({ attempt }) => assert.notEqual(attempt, 1));
-          tail = tail.then(call);
-          return tail;
+          const result = tail.then(call);
+          tail = result.catch(() => undefined);
+          return result;
         },
       });
       return client.createWorker({ tasks: [job], concurrency: 1 });

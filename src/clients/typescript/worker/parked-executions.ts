@@ -10,6 +10,10 @@
  * execution that is no longer kept. They are *stranded*. If a stall lasts, they throw, which is the only way
  * left to make their callers return a permit.
  *
+ * A parked execution that asks for a lease may never get one, because a stalled handler holds it: on another
+ * worker, whose parked execution waits for a task that is stalled here, or through a limit of the queue. Such
+ * an execution is *starved*. It is ended, and its task goes on by a replay.
+ *
  * A limiter can be shared by any queues and workers of the process. In a queue without parked executions,
  * only a stall that lasts counts, because most such handlers are simply working.
  */
@@ -26,6 +30,8 @@ export interface ParkingDeps {
   readonly live: ReadonlyMap<string, LeasedTask>;
   /** The link to a test server, whose workers stand for a process of their own. */
   readonly host: object | undefined;
+  /** Resolves to whether a task has stored steps. */
+  hasSteps(taskId: string): Promise<boolean>;
   /** Called after each check, with the number of stalled handlers. */
   onStalled(count: number): void;
 }
@@ -53,6 +59,8 @@ export class ParkedExecutions {
   private readonly byQueue = new Map<string, Map<string, LeasedTask>>();
   /** When the handlers that have not called a step were first seen. */
   private readonly seenMs = new WeakMap<LeasedTask, number>();
+  /** The `activeMs` of the executions that asked for a lease at the last sweep. */
+  private readonly askedMs = new WeakMap<LeasedTask, number>();
   private readonly shared: Process;
   /** The queues that had a stalled handler at the last check. */
   private readonly stalledQueues = new Set<string>();
@@ -157,7 +165,7 @@ export class ParkedExecutions {
     const nowMs = realClock.monotonicMs();
     const { workers, stranded } = this.shared;
     const count = { beside: 0, elsewhere: 0 };
-    let isLasting = false;
+    const lasting: LeasedTask[] = [];
     this.stalledQueues.clear();
     for (const held of this.deps.live.values()) {
       const execution = held.currentExecution();
@@ -170,24 +178,45 @@ export class ParkedExecutions {
       if (!isBeside) count.elsewhere++;
       this.stalledQueues.add(held.task.queue);
       warnOfStall(held.task);
-      isLasting = true;
+      lasting.push(held);
     }
+    const isLasting = lasting.length > 0;
     // The calls of an evicted execution are stranded by its release.
     while (isLasting && stranded.length > 0) for (const release of stranded.splice(0)) release();
-    if (isLasting) for (const worker of workers) void worker.sweep();
+    if (isLasting) for (const worker of workers) void worker.sweep(() => this.mayStarve(lasting));
     if (count.beside > 0) void this.follow();
     const needsSlot = () => this.all().some((held) => held.currentExecution()?.needsLease);
     this.deps.onStalled(count.beside + (count.elsewhere > 0 && needsSlot() ? count.elsewhere : 0));
   }
 
-  /** Ends the executions whose tasks have finished elsewhere, without steps that they still wait for. */
-  private async sweep(): Promise<void> {
+  /** Resolves to whether a stalled handler may hold a lease, or a limit's permit, that an execution needs. */
+  private async mayStarve(stalled: readonly LeasedTask[]): Promise<boolean> {
+    if (stalled.some(({ task }) => this.byQueue.has(task.queue))) return true;
+    const answers = await Promise.allSettled(
+      stalled.map(({ task }) => this.deps.hasSteps(task.id)),
+    );
+    return answers.some((answer) => answer.status === "fulfilled" && answer.value);
+  }
+
+  /** Returns whether an execution has done nothing but ask for a lease since the last sweep. */
+  private keepsAsking(held: LeasedTask): boolean {
+    const execution = held.currentExecution();
+    if (!execution?.needsLease) return false;
+    const isUnchanged = this.askedMs.get(held) === execution.activeMs;
+    this.askedMs.set(held, execution.activeMs);
+    return isUnchanged;
+  }
+
+  /** Ends the starved executions, and those whose tasks have finished without steps that they still wait for. */
+  private async sweep(mayStarve: () => Promise<boolean>): Promise<void> {
     if (realClock.monotonicMs() < this.sweepMs) return;
     this.sweepMs = Number.POSITIVE_INFINITY;
     await this.follow();
+    const asking = this.all().filter((held) => this.keepsAsking(held));
+    const starved = new Set(asking.length > 0 && (await mayStarve()) ? asking : []);
     for (const held of this.all()) {
-      const hasEnded = await held.steps?.hasTaskEnded();
-      if (hasEnded && this.byQueue.get(held.task.queue)?.get(held.task.id) === held)
+      const isOver = starved.has(held) || (await held.steps?.hasTaskEnded());
+      if (isOver && this.byQueue.get(held.task.queue)?.get(held.task.id) === held)
         this.take(held)?.currentExecution()?.dispose();
     }
     this.sweepMs = realClock.monotonicMs() + constants.clientHandlerStallWarningMs;

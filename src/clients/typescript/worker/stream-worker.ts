@@ -198,7 +198,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       this.runWaiting();
       this.scheduleRequest();
     };
-    this.parked = new ParkedExecutions({ capacity, live, onStalled, host: effects.testServer });
+    const hasSteps = async (taskId: string) =>
+      (await connection.http.call("getTask", [taskId])).hasSteps === true;
+    const host = effects.testServer;
+    this.parked = new ParkedExecutions({ capacity, live, hasSteps, onStalled, host });
   }
 
   /** @throws QuorumQError invalid_argument */

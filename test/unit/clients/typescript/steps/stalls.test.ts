@@ -1,5 +1,6 @@
 /** A limiter whose permit a suspended handler holds. The workers run on a virtual clock. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { type TestContext, test } from "node:test";
 import {
   createClient,
@@ -22,22 +23,32 @@ async function holdPermit(t: TestContext, settings: WorkerSettings, queues = ["a
   t.mock.method(realClock, "monotonicMs", () => loop.monotonicMs());
   t.mock.method(realTimers, "after", loop.after.bind(loop));
   await node.start();
-  const send: TestServerLink["send"] = (request) => node.send(request);
-  const testServer = { send, trackHandler: () => ignore, trackResultWait: () => ignore };
-  const effects = { clock: loop, timers: loop, random: new Stream(1, "client").source, testServer };
-  const client = createClient("http://127.0.0.1:1", { effects });
-  const limit = createLimiter();
-  const handler = (_: object, { step }: HandlerContext) =>
-    limit(async () => {
-      await step.run("a", () => 1);
-      await step.waitFor("go");
-    });
-  const work = async (names: readonly string[]) => {
-    const tasks = names.map((name) => defineTask({ name, handler }));
-    const worker = client.createWorker({ tasks, ...settings });
-    await loop.finish(worker.start());
-    return worker;
+  const startProcess = (name: string) => {
+    /** The queues whose claims reach the server no longer. */
+    const cutOff: string[] = [];
+    const send: TestServerLink["send"] = async (request) => {
+      const isCutOff = cutOff.some((queue) => `${request.body}`.includes(`"queues":["${queue}"]`));
+      if (isCutOff) await once(request.signal, "abort");
+      return node.send(request);
+    };
+    const testServer = { send, trackHandler: () => ignore, trackResultWait: () => ignore };
+    const effects = { clock: loop, timers: loop, random: new Stream(1, name).source, testServer };
+    const client = createClient("http://127.0.0.1:1", { effects });
+    const limit = createLimiter();
+    const handler = (_: object, { step }: HandlerContext) =>
+      limit(async () => {
+        await step.run("a", () => 1);
+        await step.waitFor("go");
+      });
+    const work = async (names: readonly string[]) => {
+      const tasks = names.map((name) => defineTask({ name, handler }));
+      const worker = client.createWorker({ tasks, ...settings });
+      await loop.finish(worker.start());
+      return worker;
+    };
+    return { client, work, cutOff };
   };
+  const { client, work, cutOff } = startProcess("client");
   const enqueue = async (queue: string) => {
     const { id } = await loop.finish(client.tasks.enqueue(queue, {}));
     await node.advance(2000);
@@ -50,7 +61,19 @@ async function holdPermit(t: TestContext, settings: WorkerSettings, queues = ["a
       assert.equal((await loop.finish(client.tasks.get(id))).state, "completed");
   };
   const worker = await work(queues);
-  return { loop, client, worker, holder: await enqueue("a"), work, enqueue, assertCompletes };
+  const holder = await enqueue("a");
+  return {
+    node,
+    loop,
+    client,
+    worker,
+    holder,
+    work,
+    cutOff,
+    startProcess,
+    enqueue,
+    assertCompletes,
+  };
 }
 
 for (const queue of ["a", "b"]) {
@@ -83,4 +106,17 @@ test("an execution of a stopped worker frees its permit", async (t) => {
   await loop.finish(worker.stop());
   await work(["a"]);
   await assertCompletes(holder);
+});
+
+test("two processes each stall with the task whose execution the other has parked", async (t) => {
+  const first = await holdPermit(t, {}, ["a"]);
+  const second = first.startProcess("second");
+  await second.work(["b"]);
+  const holders = [first.holder, await first.enqueue("b")];
+  first.cutOff.push("a");
+  second.cutOff.push("b");
+  await first.node.advance(60_000);
+  await first.work(["b"]);
+  await second.work(["a"]);
+  await first.assertCompletes(...holders);
 });
