@@ -51,6 +51,6 @@ export const stepConstants = {
   stepDeliveryRetryMs: 250,
   /** How long an `invoke` waits for another shard to create the child, before it must be repeated. */
   stepCreationWaitMs: 2_000,
-  /** How often a node that lacks a replica of some shard reads a batch for which steps wait. */
+  /** How often a node reads what no event reports: a batch for which steps wait, or their ancestors. */
   stepBatchPollMs: 2_000,
 } as const;

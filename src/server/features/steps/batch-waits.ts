@@ -7,9 +7,11 @@ import { asBuffer, latin1Bytes } from "../../../common/base/bytes.ts";
 import { encodeRow } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { ownerErrorMessages } from "../../../common/base/task/owner.ts";
-import { namedKey } from "../../../engine/queue/named-objects.ts";
+import { holdsTasks, type QueueSettings } from "../../../common/base/task/queue-settings.ts";
+import { namedKey, parseNamedKey } from "../../../engine/queue/named-objects.ts";
 import type { Prefetch } from "../../../engine/queue/prefetch.ts";
 import { readU48, u48String } from "../../../engine/queue/state/keys.ts";
+import type { Queue } from "../../../engine/queue/state/queue.ts";
 import { rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { batchTopicPrefix } from "../batches/state.ts";
@@ -70,6 +72,15 @@ export function watchBatch(steps: TaskSteps, step: StepEntry): void {
   state.events.changed(batchTopicPrefix + batchKey);
 }
 
+/** Has the leader check a tenant's waits again when one of its queues becomes ordered. */
+export function recheckBatchWaits(state: State, queue: Queue, before: QueueSettings | null): void {
+  if (!holdsTasks(queue.settings) || holdsTasks(before)) return;
+  for (const batchKey of awaitedBatchesOf(state).keys()) {
+    if (parseNamedKey(batchKey).tenant === queue.tenant.name)
+      state.events.changed(batchTopicPrefix + batchKey);
+  }
+}
+
 export interface EndBatchWaitsCommand {
   readonly kind: "endBatchWaits";
   /** Empty, because only the nodes send it. */
@@ -119,7 +130,7 @@ export function endBatchWaits(state: State, command: EndBatchWaitsCommand): void
 export const noSuchBatch = encodeRow(failureCodec, plainFailure(ownerErrorMessages.not_found));
 
 const deadlockMessage =
-  "the batch has a later task of this task's ordered queue and fairnessKey, so the step could never end";
+  "the batch has a task that an ordered queue holds behind this task or one of its ancestors, so the step could never end";
 const deadlock = encodeRow(failureCodec, plainFailure(deadlockMessage));
 
 export function recordBatchOutcome(steps: TaskSteps, { kind, number, value }: BacklogItem): void {

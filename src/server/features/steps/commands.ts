@@ -44,6 +44,7 @@ import {
   type EndBatchWaitsCommand,
   endBatchWaits,
   prefetchBatchWaits,
+  recheckBatchWaits,
 } from "./batch-waits.ts";
 import { changeCodec, type StepChange } from "./change.ts";
 import { isRepeat, stepChanges } from "./changes.ts";
@@ -455,6 +456,7 @@ export const stepsModule = {
     command: () => ({ kind: "continueSteps" }),
   },
   followUp: stepsFollowUp,
+  settingsChanged: recheckBatchWaits,
   historyLost: announceLostHistory,
   guard: stepsGuard,
   createAttachments: createStepHooks,

@@ -3,8 +3,9 @@ import { stepsModule } from "./commands.ts";
 import { StepCourier } from "./jobs.ts";
 import { registerStepMetrics } from "./metrics.ts";
 import {
+  batchDependentsQuery,
+  batchWaitsQuery,
   createdChildrenQuery,
-  deadlockedWaitsQuery,
   loadStepsQuery,
   taskStepsQuery,
 } from "./queries.ts";
@@ -14,7 +15,13 @@ import { StepService } from "./service.ts";
 export const stepsFeature: Feature<StepService> = {
   name: "steps",
   modules: [stepsModule],
-  queries: [createdChildrenQuery, deadlockedWaitsQuery, loadStepsQuery, taskStepsQuery],
+  queries: [
+    batchDependentsQuery,
+    batchWaitsQuery,
+    createdChildrenQuery,
+    loadStepsQuery,
+    taskStepsQuery,
+  ],
   createService: ({ shards }) => new StepService(shards),
   routes: stepRoutes,
   startJobs: (context) => [new StepCourier(context)],

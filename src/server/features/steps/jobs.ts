@@ -12,11 +12,12 @@ import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
 import { batchResponse } from "../batches/routes.ts";
 import { BatchService } from "../batches/service.ts";
-import { batchesOf, batchTopicPrefix } from "../batches/state.ts";
+import { batchTopicPrefix } from "../batches/state.ts";
+import { shardOfTaskNamed } from "./backlog.ts";
 import { awaitedBatchesOf } from "./batch-waits.ts";
 import { noBytes } from "./failure.ts";
 import { outboxesOf, outboxTopic, readOutbox } from "./outbox.ts";
-import { deadlockedWaitsQuery } from "./queries.ts";
+import { type BatchDependent, batchDependentsQuery, batchWaitsQuery } from "./queries.ts";
 
 interface StepCourierDeps extends JobDeps {
   readonly router: Pick<ShardRouter, "onChanged" | "onLeadership" | "admission" | "watches">;
@@ -124,7 +125,7 @@ export class StepCourier implements Job {
     return null;
   }
 
-  /** Fails the waits whose tasks hold back a task of the batch in an ordered queue. */
+  /** Fails the waits whose tasks, or their ancestors, hold back a task of the batch in an ordered queue. */
   private async endDeadlocks(
     state: State,
     shard: number,
@@ -132,21 +133,48 @@ export class StepCourier implements Job {
   ): Promise<number | null> {
     const { shards } = this.deps;
     const { tenant, name: batchId } = parseNamedKey(batchKey);
-    // The name "" stands for the queues that are not listed.
-    const names = batchesOf(state).queuesOf(batchKey);
-    const queues = names.includes("")
-      ? [...state.queues.values()].filter((queue) => queue.tenant.name === tenant)
-      : names.flatMap((name) => state.findQueue(tenant, name) ?? []);
-    // A queue that is becoming ordered has yet to give its tasks their positions.
-    const isChanging = [...state.pendingSettings.values()].some((one) => one.tenant === tenant);
-    if (isChanging || queues.some((queue) => queue.awaitsPositions))
-      return constants.stepBatchPollMs;
+    const queues = [...(state.tenants.get(tenant)?.queues.values() ?? [])];
     if (!queues.some((queue) => queue.settings?.ordered)) return null;
-    const deadlocked = await shards.query(shard, deadlockedWaitsQuery, { tenant, batchId });
-    if (deadlocked.length === 0) return null;
+    const awaitsPositions = queues.some((queue) => queue.awaitsPositions);
+    const waits = await shards.query(shard, batchWaitsQuery, { tenant, batchId });
+    const waiters = new Set(waits.map(({ taskId }) => taskId));
+    const dependents = await this.readDependents(state, { tenant, batchId }, waiters);
+    const stuck = deadlockedAmong(dependents);
+    const deadlocked = waits
+      .flatMap(({ taskId, number }) => (stuck.has(taskId) ? number : []))
+      .slice(0, constants.stepDeliveryItems);
+    if (deadlocked.length === 0) {
+      // No event reports that a task has got its position, or what happens to an ancestor.
+      const hasAncestors = dependents.some((one) => one.parents.length > 0 || one.isUnique);
+      return awaitsPositions || hasAncestors ? constants.stepBatchPollMs : null;
+    }
     const command = { kind: "endBatchWaits", tenant: "", batchKey, before: 0 } as const;
     await shards.submit(shard, { ...command, summary: noBytes, deadlocked }, { isInternal: true });
     return 0;
+  }
+
+  /** Reads the waiting tasks, and then their ancestors by generation, until one holds back the batch. */
+  private async readDependents(
+    state: State,
+    batch: { readonly tenant: string; readonly batchId: string },
+    waiters: ReadonlySet<string>,
+  ): Promise<BatchDependent[]> {
+    const all: BatchDependent[] = [];
+    const seen = new Set(waiters);
+    for (let generation = [...waiters], areAncestors = false; ; areAncestors = true) {
+      const from = all.length;
+      for (const shard of this.deps.shards.ids) {
+        const ids = generation.filter((id) => shardOfTaskNamed(state, id) === shard);
+        while (ids.length > 0) {
+          const args = { ...batch, taskIds: ids.splice(0, constants.sliceTasks), areAncestors };
+          all.push(...(await this.deps.shards.query(shard, batchDependentsQuery, args)));
+        }
+      }
+      const parents = new Set(all.slice(from).flatMap((one) => one.parents));
+      generation = [...parents].filter((id) => !seen.has(id));
+      for (const id of generation) seen.add(id);
+      if (generation.length === 0 || all.some((one) => one.holdsBatch)) return all;
+    }
   }
 
   stop(): void {
@@ -154,6 +182,18 @@ export class StepCourier implements Job {
     for (const { pause } of this.errands.values()) pause?.cancel();
     for (const stop of this.stops) stop();
   }
+}
+
+/** Returns the ids of the tasks that hold back their batch, and of their descendants. */
+function deadlockedAmong(dependents: readonly BatchDependent[]): Set<string> {
+  const children = new Map<string, string[]>();
+  for (const { taskId, parents } of dependents) {
+    for (const parent of parents)
+      if (!children.get(parent)?.push(taskId)) children.set(parent, [taskId]);
+  }
+  const found = new Set(dependents.flatMap((one) => (one.holdsBatch ? one.taskId : [])));
+  for (const id of found) for (const child of children.get(id) ?? []) found.add(child);
+  return found;
 }
 
 function retryLater(error: unknown): number {

@@ -8,23 +8,26 @@ import { mapInSlices, type Slices } from "../../../common/base/fair-scheduler.ts
 import type { TaskAddress } from "../../../common/base/task/id.ts";
 import { stepStates } from "../../../common/base/task/steps.ts";
 import { namedKey } from "../../../engine/queue/named-objects.ts";
+import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import {
   col,
   isFinished,
   isUnfinishedState,
   type TaskBlock,
+  taskState,
 } from "../../../engine/queue/state/block.ts";
 import { endOfPrefix } from "../../../engine/queue/state/keys.ts";
 import { readKeys } from "../../../engine/shard/queries/listing.ts";
 import type { Query, ShardData, WaitingQuery } from "../../../engine/shard/queries/query.ts";
 import { findBlock, findTask } from "../../../engine/shard/queries/task-reads.ts";
-import { batchBlocksPrefix, blockKeyOfEntry } from "../batches/state.ts";
+import { batchBlocksPrefix, batchesOf, blockKeyOfEntry } from "../batches/state.ts";
 import { batchWaitsPrefix, numberOfBatchWait } from "./batch-waits.ts";
 import { createdChildrenTopic } from "./children.ts";
 import { checkHolder } from "./commands.ts";
 import { entryCodec, entryState, isStepAt, type StepEntry } from "./entry.ts";
 import { isInbox, signalAt, signalFinder } from "./inbox.ts";
 import { isEndingEntry, parseAddress, rowOrNull, TaskSteps, viewOfEntry } from "./state.ts";
+import { parentsOf } from "./watchers.ts";
 
 /** The property names of the arguments are wire names. */
 export interface StepLoad extends TaskAddress {
@@ -269,33 +272,89 @@ function turnOf(block: TaskBlock, offset: number) {
   return { key: `${block.queue.id} ${block.fairnessKeyOf(offset)}`, rank: position * 256 + offset };
 }
 
-/**
- * Returns the numbers of some waits (batch-waits.ts) whose batch has a task that is held behind the waiting
- * one. The tasks of an ordered key share a shard, so this shard's part of the batch is all that matters.
- */
-export const deadlockedWaitsQuery: Query<{ tenant: string; batchId: string }, number[]> = {
-  name: "deadlockedWaits",
+interface BatchArgs {
+  readonly tenant: string;
+  readonly batchId: string;
+}
+
+/** Returns the shard's waits for a batch (batch-waits.ts). */
+export const batchWaitsQuery: Query<BatchArgs, { number: number; taskId: string }[]> = {
+  name: "batchWaits",
   async run(shard, { tenant, batchId }) {
-    const batchKey = namedKey(tenant, batchId);
-    const waits: { key: string; rank: number; number: number }[] = [];
-    await visitRows(shard, tenant, batchWaitsPrefix(batchKey), (rowKey) => {
+    const waits: { number: number; taskId: string }[] = [];
+    await visitRows(shard, tenant, batchWaitsPrefix(namedKey(tenant, batchId)), (rowKey) => {
       const taskId = rowOrNull(shard.state, rowKey)?.toString("latin1");
-      const task = taskId ? findTask(shard, parseAddress(taskId)) : null;
-      const turn = task?.block && turnOf(task.block, task.offset);
-      if (turn) waits.push({ ...turn, number: numberOfBatchWait(rowKey) });
+      if (taskId) waits.push({ number: numberOfBatchWait(rowKey), taskId });
     });
-    if (waits.length === 0) return [];
-    const lastRanks = new Map(waits.map(({ key }) => [key, 0]));
-    const prefix = batchBlocksPrefix(batchKey);
-    await visitRows(shard, tenant, prefix, (rowKey) => {
-      const block = findBlock(shard, blockKeyOfEntry(rowKey.slice(prefix.length)));
-      for (let offset = 0; block && offset < block.count; offset++) {
-        const turn = turnOf(block, offset);
-        if (turn && turn.rank > (lastRanks.get(turn.key) ?? turn.rank))
-          lastRanks.set(turn.key, turn.rank);
-      }
-    });
-    const deadlocked = waits.filter(({ key, rank }) => rank < (lastRanks.get(key) ?? 0));
-    return deadlocked.slice(0, constants.stepDeliveryItems).map(({ number }) => number);
+    return waits;
   },
 };
+
+interface BatchDependentsArgs extends BatchArgs {
+  readonly taskIds: readonly string[];
+  /** An ancestor counts only while it is suspended, because it may finish without its child. */
+  readonly areAncestors: boolean;
+}
+
+/** A task that waits for a batch, itself or through a descendant. The property names are wire names. */
+export interface BatchDependent {
+  readonly taskId: string;
+  /** Whether a task of the batch is held behind it. */
+  readonly holdsBatch: boolean;
+  readonly parents: readonly string[];
+  /** Whether it is unique, so that it can gain parents. */
+  readonly isUnique: boolean;
+}
+
+/**
+ * Describes those of the tasks that are unfinished. The tasks of an ordered key share a shard, so this
+ * shard's part of the batch is all that matters.
+ */
+export const batchDependentsQuery: Query<BatchDependentsArgs, BatchDependent[]> = {
+  name: "batchDependents",
+  async run(shard, { tenant, batchId, taskIds, areAncestors }) {
+    const batchKey = namedKey(tenant, batchId);
+    // The name "" stands for the queues that are not listed.
+    const queues = batchesOf(shard.state).queuesOf(batchKey);
+    const describe = (taskId: string) => {
+      const { block, offset } = findTask(shard, parseAddress(taskId));
+      if (block?.queue.tenant.name !== tenant) return [];
+      const current = block.get(col.STATE, offset);
+      if (areAncestors ? current !== taskState.waiting : !isUnfinishedState(current)) return [];
+      const hasMembers = queues.includes(block.queue.name) || queues.includes("");
+      return {
+        taskId,
+        turn: hasMembers ? turnOf(block, offset) : null,
+        parents: parentsOf(shard.state, { block, offset }),
+        isUnique: ownerIdOf(block, "unique") !== null,
+      };
+    };
+    const tasks = (await shard.inSlices(tenant, mapInSlices(taskIds, describe))).flat();
+    const keys = tasks.flatMap(({ turn }) => turn?.key ?? []);
+    const lastRanks = await lastRanksOf(shard, { tenant, batchId }, keys);
+    return tasks.map(({ turn, ...task }) => ({
+      ...task,
+      holdsBatch: turn !== null && turn.rank < (lastRanks.get(turn.key) ?? 0),
+    }));
+  },
+};
+
+/** Returns the highest rank of a batch's tasks in each of some ordered keys. */
+async function lastRanksOf(
+  shard: ShardData,
+  { tenant, batchId }: BatchArgs,
+  keys: readonly string[],
+): Promise<ReadonlyMap<string, number>> {
+  const lastRanks = new Map(keys.map((key) => [key, 0]));
+  if (keys.length === 0) return lastRanks;
+  const prefix = batchBlocksPrefix(namedKey(tenant, batchId));
+  await visitRows(shard, tenant, prefix, (rowKey) => {
+    const block = findBlock(shard, blockKeyOfEntry(rowKey.slice(prefix.length)));
+    for (let offset = 0; block && offset < block.count; offset++) {
+      const turn = turnOf(block, offset);
+      if (turn && turn.rank > (lastRanks.get(turn.key) ?? turn.rank))
+        lastRanks.set(turn.key, turn.rank);
+    }
+  });
+  return lastRanks;
+}

@@ -112,6 +112,14 @@ export function heldByAncestors(state: State, task: TaskPlace): readonly string[
   });
 }
 
+/** Returns the ids of the tasks whose steps wait for a task. */
+export function parentsOf(state: State, task: TaskPlace): string[] {
+  if ((stepFlagsOf(task.block, task.offset) & stepFlags.isWatched) === 0) return [];
+  return directoryOf(state, task)
+    .select(isWatcher)
+    .map(({ subject }) => subject);
+}
+
 /** Returns whether a child with this fairness key would be queued behind one of its ancestors. */
 export function isKeyHeld(
   state: State,

@@ -1,6 +1,7 @@
 /** Child tasks, through the HTTP API of a node on virtual time. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { assertHas, type Body, itemOf, StepNode } from "./harness.ts";
 
 const endings: Record<string, [(node: StepNode, id: string) => Promise<unknown>, Partial<Body>]> = {
@@ -242,6 +243,57 @@ for (const shards of [1, 4]) {
       await node.finish(await node.claim());
       await node.finish(await node.claim());
       await assertStep(node, other, /^completed/);
+    });
+
+    /** Returns a grandchild of a task, through children whose keys take them to other shards. */
+    async function descend(node: StepNode, root: Body, isAwaited = true): Promise<Body> {
+      await node.invoke(root, "kid", { queue: "kids", fairnessKey: "a" });
+      if (isAwaited) await node.suspend(root, "kid");
+      const child = await node.claim("kids");
+      await node.invoke(child, "kid", { queue: "kids", fairnessKey: "b" });
+      await node.suspend(child, "kid");
+      return node.claim("kids");
+    }
+
+    test("fails if a task of the batch is held behind an ancestor, and no other wait does", async () => {
+      const node = await start();
+      await node.must("PUT /queues/:queue", "kids", { ordered: true });
+      const waiter = await descend(node, await node.lease({ fairnessKey: "k" }));
+      await beginWait(node, waiter);
+      await assertStep(node, waiter, /^waiting/);
+      await node.invoke(await node.lease({ fairnessKey: "j" }), "kid", { queue: "kids" });
+      const other = await node.claim("kids");
+      await beginWait(node, other);
+      await node.create(member);
+      await node.must("POST /batches/:id/close", "b");
+      await assertStep(node, waiter, deadlocked);
+      await assertStep(node, other, /^waiting/);
+    });
+
+    test("fails only when that ancestor waits", async () => {
+      const node = await start();
+      const root = await node.lease({ fairnessKey: "k" });
+      await node.create(member);
+      await node.must("POST /batches/:id/close", "b");
+      const waiter = await descend(node, root, false);
+      await beginWait(node, waiter);
+      await assertStep(node, waiter, /^waiting/);
+      await node.suspend(root, "kid");
+      await node.wait(constants.stepBatchPollMs);
+      await assertStep(node, waiter, deadlocked);
+    });
+
+    test("fails when the queue of that ancestor becomes ordered", async () => {
+      const node = await start();
+      await node.must("PUT /queues/:queue", "q", {});
+      const waiter = await descend(node, await node.lease({ fairnessKey: "k" }));
+      await node.create(member);
+      await node.must("POST /batches/:id/close", "b");
+      await beginWait(node, waiter);
+      await assertStep(node, waiter, /^waiting/);
+      await node.must("PUT /queues/:queue", "q", { ordered: true });
+      await node.wait(constants.stepBatchPollMs);
+      await assertStep(node, waiter, deadlocked);
     });
 
     test("fails if such a task joins the open batch later", async () => {
