@@ -15,7 +15,6 @@ import {
   type QueueSettings,
 } from "../../../common/base/task/queue-settings.ts";
 import { isNotFoundError } from "../../edge/http/fields.ts";
-import { HomeChange } from "../../router/admin/home-change.ts";
 import { isUnavailable, type MissingShards } from "../../router/shard-survey.ts";
 import type { FeatureContext } from "../feature.ts";
 import { homeOfLimit } from "../limits/limiter.ts";
@@ -152,11 +151,12 @@ export class DeclaredObjects {
     throw new QueueError("invalid_argument", `the schedule ${name} belongs to another queue`);
   }
 
-  /** @throws QueueError invalid_argument if the settings would leave a task in the wrong shard, no_leader */
-  async checkTaskHomes(declared: QueueSettings): Promise<void> {
-    const { admin, shards } = this.context;
+  /** @throws QueueError invalid_argument if the queue cannot get these settings now, no_leader */
+  async checkSettings(declared: QueueSettings): Promise<void> {
+    const { admin } = this.context;
     const next = settingsAfter(await admin.queueSettings(this.tenant, this.queue), declared, true);
-    await (await HomeChange.of(shards, this.tenant, this.queue, next))?.check();
+    // The current declaration would fill in the settings that the new one drops.
+    await admin.checkQueue(this.tenant, this.queue, { ...next, declared: "" });
   }
 
   /**

@@ -153,7 +153,7 @@ export class DefinitionService {
     if (after.content === "") {
       const content = await offer.content();
       // A version that cannot be applied must not replace the one in force.
-      await new DeclaredObjects(this.context, tenant, queue).checkTaskHomes(
+      await new DeclaredObjects(this.context, tenant, queue).checkSettings(
         parseContent(content).settings,
       );
       return { queue, version, content };

@@ -6,6 +6,7 @@ import { registerOrderingMetrics } from "./metrics.ts";
 import { blockedKeysQuery } from "./queries.ts";
 import { orderingRoutes } from "./routes.ts";
 import { OrderingService } from "./service.ts";
+import { checkBlockedKeys } from "./settings-rules.ts";
 
 export const orderingFeature: Feature<OrderingService> = {
   name: "ordering",
@@ -13,6 +14,7 @@ export const orderingFeature: Feature<OrderingService> = {
   queries: [blockedKeysQuery],
   createService: ({ shards }) => new OrderingService(shards),
   routes: orderingRoutes,
+  checkQueueSettings: checkBlockedKeys,
   registerMetrics: registerOrderingMetrics,
   checkHealth: ({ shards }) => shards.routes.replicas().flatMap(findBlockedKeys),
 };

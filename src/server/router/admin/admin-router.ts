@@ -455,6 +455,7 @@ export class AdminRouter implements Admin {
         const counts = await Promise.all(readers.map((one) => one.query(queueCountsQuery, target)));
         return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
       },
+      blockedKeys: async () => (await this.queue(tenant, queue)).suspension?.blockedKeys ?? [],
       unavailableShards: async () => {
         const missing: MissingShards = new Set();
         await ShardSurvey.open(this.routes, { missing });

@@ -263,6 +263,11 @@ export interface QueueFacts {
    * @throws QueueError no_leader if a shard that may have some is unavailable
    */
   countTasks(): Promise<number>;
+  /**
+   * Returns the first of the queue's keys that a failed task blocks.
+   * @throws QueueError no_leader
+   */
+  blockedKeys(): Promise<readonly string[]>;
   /** Returns the shards that cannot be read now, in order. */
   unavailableShards(): Promise<readonly number[]>;
 }

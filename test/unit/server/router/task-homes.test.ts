@@ -193,6 +193,21 @@ test("a task with a key that waits for a batch is an obstacle to order", async (
   await node.must(setQueue, "q", ordered);
 });
 
+test("neither a request nor a definition turns order off while a key is blocked", async () => {
+  const node = await StepNode.start(shards);
+  const publish = (settings: object) =>
+    node.send("POST /definitions", "", { mode: "deploy", definitions: [{ queue: "q", settings }] });
+  await publish(ordered);
+  const { version } = await node.must("GET /definitions/:queue", "q");
+  await node.finish(await node.lease(keyed), { state: "failed", error: "no" });
+  const blocked = /^ordered: .*blocks the key "k"/;
+  assertRefused(await node.send(setQueue, "q", { ordered: false }), blocked);
+  assertRefused(await publish({ maxAttempts: 2 }), blocked);
+  equal((await node.must("GET /definitions/:queue", "q"))["version"], version);
+  await node.must(setQueue, "q", { ...ordered, onFailure: "skip" });
+  await node.must(setQueue, "q", { ordered: false });
+});
+
 test("an ordered definition accepts an ordinary backlog, and a refused one changes nothing", async () => {
   const node = await StepNode.start(shards);
   const publish = (mode: string, settings: object) =>
