@@ -11,7 +11,7 @@ import { shardSettingsCodec } from "../queue/commands/settings.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
 import { encodeBlock } from "../queue/state/block-codec.ts";
-import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.ts";
+import { endOfPrefix, keyBytes, prefixes, u32String, u48String } from "../queue/state/keys.ts";
 import { Queue } from "../queue/state/queue.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv, KvBatch } from "../storage/kv.ts";
@@ -140,11 +140,15 @@ export function encodeQueue(queue: Queue): Buffer {
     out.u8(queueRowFields.index);
     out.sized(queue.index.encode());
   }
+  if (queue.lastAdoption > 0) {
+    out.u8(queueRowFields.lastAdoption);
+    out.sized(keyBytes(u48String(queue.lastAdoption)));
+  }
   return out.finish();
 }
 
 /** Optional fields after the counts in a queue row. */
-const queueRowFields = { settings: 1, index: 2 } as const;
+const queueRowFields = { settings: 1, index: 2, lastAdoption: 3 } as const;
 
 /**
  * Loads the counters, queues, tenant cursors and the modules' in-memory state. The backlog stays on
@@ -206,6 +210,8 @@ export function decodeQueue(state: State, id: number, row: Buffer): Queue {
     const value = input.sized();
     if (field === queueRowFields.settings) queue.settings = decodeQueueSettings(value);
     else if (field === queueRowFields.index) queue.index = state.index?.open(queue, value) ?? null;
+    else if (field === queueRowFields.lastAdoption)
+      queue.lastAdoption = new ByteReader(value).u48();
     else throw new UnsupportedFormatError(`queue with field ${field}`);
   }
   return queue;

@@ -39,7 +39,8 @@ export const ordering: Feature = (model) => {
   const joinedIn = new Map<Task, { readonly step: number; readonly isListed: boolean }>();
   /** For the tasks that took a position when they were created: whether a client listed them. */
   const createdInOrder = new Map<Task, boolean>();
-  const createdIn = new Map<Task, number>();
+  /** When each task was created, or last took a new position by a retry. */
+  const arrivedIn = new Map<Task, number>();
 
   const isOrdered = ({ queue, fields }: Task) =>
     model.settings(queue).ordered === true && fields.fairnessKey !== undefined;
@@ -89,6 +90,8 @@ export const ordering: Feature = (model) => {
   const blockersIn = (queue: string) =>
     [...positions].filter((t) => t.queue === queue && blocks(t));
 
+  const keepsBlockedKey = (queue: string) => blockersIn(queue).some((one) => headOf(one) === one);
+
   return {
     routes: {
       "GET /queues/:queue/blocked-keys"({ params }: Call) {
@@ -115,6 +118,7 @@ export const ordering: Feature = (model) => {
     forbidsSettings(changed, settings) {
       const next: SettingsOf = (queue) => (queue === changed ? settings : current(queue));
       if (model.tasks.some((task) => mayRun(task) && hasTwoOrders(task, next))) return true;
+      if (!settings.ordered && keepsBlockedKey(changed)) return true;
       if (model.shards === 1) return false;
       return (
         model.futureTasks().some((fields) => needsKeyHome(fields, next)) ||
@@ -126,10 +130,11 @@ export const ordering: Feature = (model) => {
     moved(task, _from, cause) {
       if (isUnfinished(task) && isMisplaced(task))
         throw new Difference("home shard", `${task.name} is not with its ordered key`);
-      if (cause === "create") createdIn.set(task, model.step);
+      if (cause === "create") arrivedIn.set(task, model.step);
       const isNew = cause === "create" || cause === "retry";
       if (isNew && takesPosition(task) && !positions.has(task)) {
         positions.add(task);
+        arrivedIn.set(task, model.step);
         if (cause === "create") createdInOrder.set(task, task.origin === "client");
         const isListed = createdInOrder.get(task) === true;
         joinedIn.set(task, { step: model.step, isListed });
@@ -139,10 +144,12 @@ export const ordering: Feature = (model) => {
 
     settingsChanged(queue, before) {
       if (before.ordered === true) return;
-      for (const task of model.tasks.filter((one) => one.queue === queue && isUnfinished(one))) {
+      const stepOf = (task: Task) => arrivedIn.get(task) as number;
+      const tasks = model.tasks.filter((one) => one.queue === queue && isUnfinished(one));
+      for (const task of tasks.sort((a, b) => stepOf(a) - stepOf(b))) {
         if (!takesPosition(task)) continue;
         positions.add(task);
-        joinedIn.set(task, { step: createdIn.get(task) as number, isListed: false });
+        joinedIn.set(task, { step: stepOf(task), isListed: false });
       }
     },
 

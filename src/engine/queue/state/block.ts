@@ -117,6 +117,8 @@ export const col = {
   ATTACHED_ROWS: 29,
   /** The size of the task's history rows (stored-bytes.ts). */
   HISTORY_BYTES: 30,
+  /** Replaces `TaskBlock.arrival` since a retry gave the task the last POSITION; 0 = none did. */
+  RETRY_ARRIVAL: 31,
 } as const;
 
 /** A task, by its block and its offset there. */
@@ -127,7 +129,7 @@ export interface TaskPlace {
 
 /** The number of columns that every block has. The optional ones are added on first use. */
 export const columnCount = 13;
-export const columnCountMax = 31;
+export const columnCountMax = 32;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;

@@ -93,6 +93,8 @@ export class Queue {
   paused = false;
   /** Whether its older tasks are still getting their positions (holds.ts). Its limiter then starts none. */
   awaitsPositions = false;
+  /** The shard's sequence number when that last began; 0 = never. */
+  lastAdoption = 0;
   /**
    * By priority, the number of ready tasks; `noReady` if there are none. Use `setReady` to change
    * it.

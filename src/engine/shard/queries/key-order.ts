@@ -11,12 +11,14 @@
  *
  * A task that gets its position between these passes would be missed. So while a queue awaits positions,
  * a removal has one pass of its own over the blocks, newest first. It starts over when that changes.
+ * An adoption may also begin and end between two pages, so a removal's position starts with the number
+ * of the last one, and is void after another.
  */
 
 import { asBuffer } from "../../../common/base/bytes.ts";
 import { blockKeyBytes } from "../../../common/base/task/id.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
-import { endOfPrefix, prefixes, u32String } from "../../queue/state/keys.ts";
+import { endOfPrefix, prefixes, u32String, u48String } from "../../queue/state/keys.ts";
 import { creationSections } from "../../queue/state/time-indexes.ts";
 import {
   blockFilterOf,
@@ -56,18 +58,37 @@ function awaitsPositions({ state }: ShardData, filter: ScanFilter): boolean {
   return queues.some((queue) => queue.awaitsPositions && wanted.mayHold(queue));
 }
 
+function lastAdoptionOf({ state }: ShardData, filter: ScanFilter): string {
+  const wanted = blockFilterOf(state, filter);
+  let last = 0;
+  for (const queue of wanted?.queue ? [wanted.queue] : (wanted?.tenant.queues.values() ?? []))
+    last = Math.max(last, queue.lastAdoption);
+  return u48String(last);
+}
+
 /** Returns the first tasks that match the filter, in the order that its action needs. */
 export async function scanInKeyOrder(
   shard: ShardData,
   filter: ScanFilter,
   bounds: ScanBounds,
 ): Promise<Scan> {
-  if (filter.action !== "retry" && awaitsPositions(shard, filter)) {
-    const after = bounds.after.startsWith(newestPass) ? bounds.after.slice(1) : "";
-    const newest = { ...creationIndex(prefixes.block), isDescending: true };
-    const { refs, end } = await scanIndex(shard, filter, { ...bounds, after }, newest);
-    return { refs, end: end && newestPass + end };
-  }
+  if (filter.action === "retry") return scanPasses(shard, filter, bounds);
+  const adoption = lastAdoptionOf(shard, filter);
+  const after = bounds.after.startsWith(adoption) ? bounds.after.slice(adoption.length) : "";
+  const scan = awaitsPositions(shard, filter) ? scanNewest : scanPasses;
+  const { refs, end } = await scan(shard, filter, { ...bounds, after });
+  if (lastAdoptionOf(shard, filter) !== adoption) return { refs: [], end: adoption };
+  return { refs, end: end && adoption + end };
+}
+
+async function scanNewest(shard: ShardData, filter: ScanFilter, bounds: ScanBounds): Promise<Scan> {
+  const after = bounds.after.startsWith(newestPass) ? bounds.after.slice(1) : "";
+  const newest = { ...creationIndex(prefixes.block), isDescending: true };
+  const { refs, end } = await scanIndex(shard, filter, { ...bounds, after }, newest);
+  return { refs, end: end && newestPass + end };
+}
+
+async function scanPasses(shard: ShardData, filter: ScanFilter, bounds: ScanBounds): Promise<Scan> {
   const refs: TaskRef[] = [];
   const position = bounds.after.startsWith(newestPass) ? "" : bounds.after;
   const first = position.charCodeAt(0) || 0;

@@ -417,7 +417,7 @@ class BlocksRebuild {
     for (let i = 0; i < block.count; i++) {
       const seq = block.get(col.SEQ, i);
       const shardSeq = (this.state.index?.shardSeqOf(seq) ?? seq) % firstRegularSeq;
-      report.maxSeq = Math.max(report.maxSeq, shardSeq);
+      report.maxSeq = Math.max(report.maxSeq, shardSeq, block.getOptional(col.RETRY_ARRIVAL, i));
       report.maxTimeMs = Math.max(report.maxTimeMs, block.get(col.UPDATED, i), block.createdAt);
       const claim = Math.floor(block.get(col.TOKEN, i) / constants.entryCommands);
       report.maxClaimIndex = Math.max(report.maxClaimIndex, claim);

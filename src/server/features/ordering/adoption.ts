@@ -2,7 +2,8 @@
  * Gives positions to the tasks that are unfinished when their queue becomes ordered. A leader job does
  * this in two phases, so that other queues need no index for it:
  *
- * 1. `scan` reads the shard's blocks, and lists those of the queue in rows that sort newest first.
+ * 1. `scan` reads the shard's blocks, and lists those of the queue in rows that sort newest first. A task
+ *    that a retry has put last in its key has a row of its own, which sorts by that retry.
  * 2. `adopt` consumes these rows, and puts each block before the first position of its keys.
  *
  * New tasks take the last position meanwhile. No task of the queue starts until the job is done
@@ -32,26 +33,32 @@ import {
   untilItsTurn,
 } from "../../../engine/queue/state/block.ts";
 import { decodeBlock, queueIdInRow } from "../../../engine/queue/state/block-codec.ts";
-import { prefixes, readU32, u32String, u48String } from "../../../engine/queue/state/keys.ts";
+import {
+  prefixes,
+  readU32,
+  readU48,
+  u32String,
+  u48String,
+} from "../../../engine/queue/state/keys.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import { type RowRange, rangeAfter, rowKeysIn } from "../../../engine/queue/state/row-range.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { operations, Transition } from "../../../engine/queue/transition.ts";
-import { blocksOnFailure, firstOf, keyOrderOf, type OrderedKey, takesPosition } from "./state.ts";
+import {
+  type Adoption,
+  adoptions,
+  adoptionsOf,
+  blocksSince,
+  firstOf,
+  keyOrderOf,
+  type OrderedKey,
+  takesPosition,
+} from "./state.ts";
 
 /** Followed by a queue id u32. The value is an `Adoption`. */
 const adoptionPrefix = "<";
 /** See `listedKey`. The value is empty. */
 const listPrefix = ">";
-
-interface Adoption {
-  /** The queue time of the change, and the lowest `TaskBlock.arrival` after it. */
-  readonly sinceMs: number;
-  readonly firstArrival: number;
-  readonly isScanning: boolean;
-  /** The last row key that this phase has visited, without its prefix; "" = none. */
-  readonly cursor: string;
-}
 
 const adoptionRow = recordOf<Adoption>({
   sinceMs: field.varint,
@@ -64,17 +71,14 @@ const atStart = { isScanning: true, cursor: "" };
 const noValue = Buffer.alloc(0);
 const u48Max = 2 ** 48 - 1;
 
-const adoptions = {
-  memory: { boundedBy: "one per queue, whose charge includes it" },
-  /** By queue id. */
-  create: () => new Map<number, Adoption>(),
-};
-const adoptionsOf = (state: State) => state.moduleState(adoptions);
+const arrivalOf = (block: TaskBlock, offset: number) =>
+  block.getOptional(col.RETRY_ARRIVAL, offset) || block.arrival;
 
-function listedKey({ queue, createdAt, arrival, key }: TaskBlock): string {
-  const newestFirst = u48String(u48Max - createdAt) + u48String(u48Max - arrival);
-  return listPrefix + u32String(queue.id) + newestFirst + key;
+function listedKey(queueId: number, arrival: number, blockKey: string): string {
+  return listPrefix + u32String(queueId) + u48String(u48Max - arrival) + blockKey;
 }
+
+const arrivalIn = (rowKey: string) => u48Max - readU48(rowKey, listPrefix.length + 4);
 
 /** @param adoption - null ends it */
 function setAdoption(state: State, queueId: number, adoption: Adoption | null): void {
@@ -94,21 +98,21 @@ function setAdoption(state: State, queueId: number, adoption: Adoption | null): 
 function settingsChanged(state: State, queue: Queue, before: QueueSettings | null): void {
   const isOrdered = holdsTasks(queue.settings);
   if (isOrdered === holdsTasks(before)) return;
-  const { timeMs: sinceMs, nextSeq: firstArrival } = state.counters;
   // If the setting is taken back, the job goes on to remove its rows.
   const running = adoptionsOf(state).get(queue.id) ?? null;
   const starts = isOrdered && (running !== null || queue.storedTasks > queue.failed);
-  setAdoption(state, queue.id, starts ? { sinceMs, firstArrival, ...atStart } : running);
+  if (starts) queue.lastAdoption = state.nextSeq();
+  const next = { sinceMs: state.counters.timeMs, firstArrival: queue.lastAdoption, ...atStart };
+  setAdoption(state, queue.id, starts ? next : running);
 }
 
 /** Returns whether a task would have a position if it had got one at the time of the change. */
-function needsPosition(block: TaskBlock, offset: number, { sinceMs }: Adoption): boolean {
+function needsPosition(block: TaskBlock, offset: number, adoption: Adoption): boolean {
   if (block.fairnessKeyOf(offset) === "") return false;
+  if (arrivalOf(block, offset) >= adoption.firstArrival) return false;
   // It stays among the others if `ordered` was turned off too briefly to release it.
   if (block.getOptional(col.POSITION, offset) > 0) return true;
-  const current = block.get(col.STATE, offset);
-  if (current !== taskState.failed) return isUnfinishedState(current);
-  return blocksOnFailure(block.queue) && block.get(col.UPDATED, offset) > sinceMs;
+  return isUnfinishedState(block.get(col.STATE, offset)) || blocksSince(block, offset, adoption);
 }
 
 function offsetsToAdopt(block: TaskBlock, adoption: Adoption): number[] {
@@ -161,7 +165,7 @@ function adoptBlock(state: State, block: TaskBlock, adopted: readonly number[]):
 export interface AdoptTasksCommand {
   readonly kind: "adoptTasks";
   readonly queueId: number;
-  /** The number of blocks to scan, or of tasks after which it adopts no further block. */
+  /** The number of blocks to scan or rows to list, or of tasks after which it adopts no further block. */
   readonly limit: number;
 }
 
@@ -198,27 +202,35 @@ function scan(state: State, command: AdoptTasksCommand, adoption: Adoption): Ado
   const queue = state.queues.get(queueId);
   if (!queue?.awaitsPositions) return scanned;
   const keys = blockKeysIn(state, rangeOf(state, command, adoption)).slice(0, limit);
+  let left = limit;
   for (const key of keys) {
     const block = peekBlock(state, queue, key);
-    if (!block || block.arrival === 0 || block.arrival >= adoption.firstArrival) continue;
-    // Even if all its tasks have finished. If they are retried, later ones must not be put before them.
-    state.overlay.replace(listedKey(block), noValue);
+    const offsets = block && block.arrival > 0 ? offsetsToAdopt(block, adoption) : [];
+    const arrivals = new Set(block && offsets.map((offset) => arrivalOf(block, offset)));
+    for (const arrival of arrivals)
+      state.overlay.replace(listedKey(queueId, arrival, key), noValue);
+    left -= Math.max(1, arrivals.size);
+    if (left <= 0) return { ...adoption, cursor: key };
   }
-  return keys.length < limit ? scanned : { ...adoption, cursor: keys.at(-1) as string };
+  return scanned;
 }
 
 /** Returns null if no block is left. */
 function adopt(state: State, command: AdoptTasksCommand, adoption: Adoption): Adoption | null {
   const awaitsPositions = state.queues.get(command.queueId)?.awaitsPositions;
   let left = command.limit;
+  let previous: TaskBlock | undefined;
   for (const rowKey of loadedKeys(state, rangeOf(state, command, adoption))) {
     state.overlay.remove(rowKey);
     const block = awaitsPositions ? state.loadBlock(rowKey.slice(-blockKeyBytes)) : undefined;
     // The block may have been removed since the scan, and its key used again.
-    const offsets = block && listedKey(block) === rowKey ? offsetsToAdopt(block, adoption) : [];
+    const all = block?.queue.id === command.queueId ? offsetsToAdopt(block, adoption) : [];
+    const arrival = arrivalIn(rowKey);
+    const offsets = block ? all.filter((offset) => arrivalOf(block, offset) === arrival) : [];
     if (block && offsets.length > 0) {
       adoptBlock(state, block, offsets);
-      left -= block.count;
+      left -= block === previous ? offsets.length : block.count;
+      previous = block;
     } else left--;
     if (left <= 0) return { ...adoption, cursor: rowKey.slice(listPrefix.length + 4) };
   }
@@ -264,6 +276,7 @@ function createRebuilder(put: PutRow): BlockRebuilder {
     add(block) {
       firstArrival = Math.max(firstArrival, block.arrival + 1);
       for (let i = 0; holdsTasks(block.queue.settings) && i < block.count; i++) {
+        firstArrival = Math.max(firstArrival, arrivalOf(block, i) + 1);
         sinceMs = Math.max(sinceMs, block.get(col.UPDATED, i));
         const hasNone = block.fairnessKeyOf(i) !== "" && block.getOptional(col.POSITION, i) === 0;
         if (hasNone && isUnfinishedState(block.get(col.STATE, i))) queueIds.add(block.queue.id);
@@ -293,7 +306,10 @@ export const adoptionModule = {
         put(key, encodeRow(adoptionRow, { ...adoptionRow.read(new ByteReader(row)), ...atStart }));
       },
     },
-    { prefix: listPrefix, storage: { boundedBy: "one per block, until the leader job is done" } },
+    {
+      prefix: listPrefix,
+      storage: { boundedBy: "at most one per task, until the leader job is done" },
+    },
   ],
   leaderJob,
   settingsChanged,

@@ -124,6 +124,29 @@ export function takesPosition(state: State, block: TaskBlock, offset: number): b
   return !state.attachmentsOf(block, offset)?.sharesKeyWithAncestor(block, offset);
 }
 
+/** The progress of a queue whose older tasks are getting their positions (adoption.ts). */
+export interface Adoption {
+  /** The queue time of the change, and a number above all earlier arrivals and below all later ones. */
+  readonly sinceMs: number;
+  readonly firstArrival: number;
+  readonly isScanning: boolean;
+  /** The last row key that this phase has visited, without its prefix; "" = none. */
+  readonly cursor: string;
+}
+
+export const adoptions = {
+  memory: { boundedBy: "one per queue, whose charge includes it" },
+  /** By queue id. */
+  create: () => new Map<number, Adoption>(),
+};
+export const adoptionsOf = (state: State) => state.moduleState(adoptions);
+
+/** Returns whether a task would block its key if it had got its position at the time of the change. */
+export function blocksSince(block: TaskBlock, offset: number, { sinceMs }: Adoption): boolean {
+  const isFailed = block.get(col.STATE, offset) === taskState.failed;
+  return isFailed && blocksOnFailure(block.queue) && block.get(col.UPDATED, offset) > sinceMs;
+}
+
 /** One key of one queue. It exists while it has position rows. */
 export class OrderedKey implements OrderedKeyRow {
   readonly id: string;
@@ -239,6 +262,7 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
       if (isLeaving || !isNew || block.queue.settings?.ordered !== true) return false;
       if (!takesPosition(this.state, block, offset)) return false;
       this.append(block, offset, key);
+      if (from !== taskState.removed) this.recordRetry(block, offset);
     }
     const ordered = this.find(block.queue.id, key) as OrderedKey;
     const position = block.getOptional(col.POSITION, offset);
@@ -263,6 +287,14 @@ export class ShardKeyOrder implements TaskHolds, ActiveState {
     state.setOptional(block, col.POSITION, offset, ordered.next - 1);
     ordered.tasks++;
     this.save(ordered);
+  }
+
+  /** Keeps an adoption from returning a retried task to its former place, unless it blocked its key there. */
+  private recordRetry(block: TaskBlock, offset: number): void {
+    const { state } = this;
+    const adoption = adoptionsOf(state).get(block.queue.id);
+    if (adoption && blocksSince(block, offset, adoption)) return;
+    state.setOptional(block, col.RETRY_ARRIVAL, offset, state.nextSeq());
   }
 
   /** Gives a block's tasks of one key a position before all others, in place of any that they have. */

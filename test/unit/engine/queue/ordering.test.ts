@@ -1,6 +1,6 @@
 /** Ordered queues in one shard: each operation on its own, and all of them in random sequences. */
 
-import { deepEqual, equal, match, ok } from "node:assert/strict";
+import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { errorCodes } from "../../../../src/common/base/errors.ts";
@@ -497,15 +497,63 @@ describe("the tasks from before a queue was ordered", () => {
     equal(await ledger.drain(), "a1, a2, a3");
   });
 
-  test("keep their order if they are retried together, at any point of the job", async () => {
+  test("take the last positions if they are retried, at any point of the job", async () => {
     for (let commands = 0; commands <= 8; commands++) {
       const ledger = await withBacklog();
       for (const name of ["a1", "a2"]) await ledger.cancel(name);
       await ledger.beginAdoption(commands);
       await ledger.retry("a1 a2");
       await ledger.finishAdoption();
-      match(await ledger.drain(), /a1.*a2/, `after ${commands} commands`);
+      equal(await ledger.drain(), "a3, a1, a2", `after ${commands} commands`);
     }
+  });
+
+  for (const isReleased of [true, false]) {
+    test(`keep the place of a retry through a ${isReleased ? "long" : "brief"} toggle`, async () => {
+      const ledger = await Ledger.open();
+      await ledger.create("a1 a2 a3");
+      await ledger.create("a4");
+      for (const name of ["a1", "a2"]) await ledger.cancel(name);
+      for (const name of ["a2", "a1"]) await ledger.retry(name);
+      await ledger.create("a5");
+      if (!isReleased) ledger.modules = [];
+      await ledger.set({});
+      await ledger.restart();
+      await ledger.set({ ordered: true });
+      await ledger.finishAdoption();
+      equal(await ledger.drain(), "a3, a4, a2, a1, a5");
+    });
+  }
+
+  test("stay first if they fail and are retried before the job has reached them", async () => {
+    const ledger = await Ledger.open({});
+    await ledger.create("a1 a2", { max: 1 });
+    equal(await ledger.claim(1), "a1");
+    await ledger.beginAdoption(0);
+    await ledger.wait(1);
+    await ledger.settle("a1", "nack");
+    await ledger.retry("a1");
+    await ledger.finishAdoption();
+    equal(await ledger.drain(), "a1, a2");
+  });
+
+  test("are all found by a purge if the whole job runs between two of its pages", async () => {
+    const ledger = await withBacklog();
+    const found: string[] = [];
+    for (let after: string | null = ""; after !== null; ) {
+      const scan = await ledger.scanForRemoval(after);
+      for (const { blockKey: key, offset } of scan.refs) {
+        found.push(key);
+        await ledger.apply({ kind: "purge", ...at, ids: [{ key, offset }], states: anyState });
+      }
+      after = scan.end;
+      await ledger.set({ ordered: true });
+      await ledger.restart();
+    }
+    deepEqual(
+      found,
+      ledger.ref("a1 a3 a2").ids.map(({ key }) => key),
+    );
   });
 
   test("are all found by a purge, newest first, at any point of the job", async () => {
