@@ -24,7 +24,6 @@ interface MemberFlags extends PlacementFlags {
   readonly zone?: string;
   readonly force?: boolean;
   readonly cancel?: boolean;
-  readonly reserve?: boolean;
   readonly release?: boolean;
   readonly raft?: string;
   readonly publicHttp?: string;
@@ -77,8 +76,10 @@ export function registerMembers({ program, act }: Registry): void {
     .action(act(runMemberRemove));
   reserveFlags
     .addTo(member.command("may-stop <id>"))
-    .description("check that every shard stays available if a node stops now; exit code 1 if not")
-    .option("--reserve", "count it as stopped until it has restarted; use this before a stop")
+    .description(
+      "reserve a node's stop if every shard stays available without it; else exit with 1",
+    )
+    .option("--dry-run", "only check: this reserves nothing, and is no permission to stop the node")
     .option("--release", "end its reservation instead")
     .option("--wait <duration>", "wait until it may stop, and exit with 75 after this time")
     .action(act(runMemberMayStop));
@@ -139,25 +140,27 @@ async function runMemberRemove(session: CliSession, [id = ""]: Args, flags: Memb
 }
 
 async function runMemberMayStop(session: CliSession, [id = ""]: Args, flags: MemberFlags) {
-  const { reserve, release } = flags;
+  const { dryRun, release } = flags;
   const options = reserveFlags.read(flags);
-  if (options.ttlSeconds !== undefined && !reserve) throw usageError("--ttl: only with --reserve");
-  if (release && (reserve || flags.wait))
-    throw usageError("--release: cannot be used with --reserve or --wait");
+  if (options.ttlSeconds !== undefined && (dryRun || release))
+    throw usageError("--ttl: cannot be used with --dry-run or --release");
+  if (release && (dryRun || flags.wait))
+    throw usageError("--release: cannot be used with --dry-run or --wait");
   const { cluster } = await session.client();
   if (release) {
     await cluster.releaseStop(id);
     session.output.print({ released: id }, () => [`${id} has no reservation`]);
     return cliExitCodes.ok;
   }
-  const request = () => (reserve ? cluster.reserveStop(id, options) : cluster.checkStop(id));
+  const request = () => (dryRun ? cluster.checkStop(id) : cluster.reserveStop(id, options));
   const check = await (flags.wait
     ? poll(session, waitLimitMsOf(flags), request, ({ reasons }) => reasons)
     : request());
-  const verdict = `${id} ${check.mayStop ? "may stop" : "must not stop now"}`;
+  const approval = dryRun
+    ? `a stop of ${id} could be reserved now: repeat this without --dry-run before you stop it`
+    : `${id} may stop, and counts as stopped until it has restarted`;
+  const verdict = check.mayStop ? approval : `${id} must not stop now`;
   session.output.print(check, () => [verdict, ...check.reasons.map((text) => printable(text))]);
-  if (check.mayStop && !reserve)
-    session.terminal.note(`quorumq: nothing is reserved; pass --reserve before you stop ${id}`);
   return check.mayStop ? cliExitCodes.ok : cliExitCodes.failed;
 }
 

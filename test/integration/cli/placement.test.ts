@@ -84,9 +84,10 @@ test("a node can be asked for its own removal, which returns once it holds nothi
 });
 
 test("the last three nodes may stop one at a time, but none may be removed", async () => {
-  assert.equal((await run("member may-stop n3 --wait 1m")).stdout, "n3 may stop\n");
-  assert.equal((await run("member may-stop n2 --reserve --ttl 5m --wait 1m")).code, 0);
-  const refused = await run("member may-stop n3 --reserve");
+  const dryRun = await run("member may-stop n3 --dry-run --wait 1m");
+  assert.match(dryRun.stdout, /^a stop of n3 could be reserved now/u);
+  assert.equal((await run("member may-stop n2 --ttl 5m --wait 1m")).code, 0);
+  const refused = await run("member may-stop n3");
   assert.equal(refused.code, 1);
   assert.match(refused.stdout, /may-stop n2 --release/u);
   assert.match((await run("status")).stdout, /the stop of n2 is reserved/u);

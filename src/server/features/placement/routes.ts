@@ -31,7 +31,8 @@ export const placementRoutes = [
   memberRoute({
     id: "checkStop",
     endpoint: "GET /admin/members/:id/may-stop",
-    summary: "Check whether every shard stays available if a node stops now",
+    summary:
+      "Check whether a node's stop could be reserved now; only a reservation permits the stop",
     role: "operator",
     response: [200, stopCheckSchema, "Whether the node may stop, by a new survey of all nodes"],
     handle: (call) => call.service.checkStop(pathParameter(call, "id")),
