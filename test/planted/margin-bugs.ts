@@ -70,4 +70,13 @@ export const marginBugs: readonly Planted[] = [
     find: "      if (!check.mayStop) return table;\n",
     put: "      check = { mayStop: true, reasons: [] };\n",
   },
+  {
+    id: "MG9",
+    what: "a move puts a shard's majority on nodes whose stops are reserved",
+    test: "test/sim/nodes/health.test.ts",
+    testName: "need the reserved nodes",
+    file: "src/server/cluster/placement/planner.ts",
+    find: "isUp(id) && !reserved.includes(id)",
+    put: "isUp(id)",
+  },
 ];

@@ -232,7 +232,8 @@ export class Network {
       return first?.leads ? first.group.term : null;
     };
     const { repairMs, concurrentMoves, rejoin, hash } = options;
-    const controller = { ...deps, map, store, leaderTerm, repairMs, concurrentMoves };
+    const measure = () => this.margins.measure();
+    const controller = { ...deps, map, store, leaderTerm, measure, repairMs, concurrentMoves };
     this.jobs.push(this.reconciler, new PlacementController(controller));
     const { calls } = this.view;
     if (this.isPrimary && (rejoin || hash))

@@ -67,6 +67,25 @@ test("of concurrent reservations one is granted, until its node restarts or it i
     assert.equal((await ask(third.id))["mayStop"], true);
   }));
 
+test("a move that would need the reserved nodes waits until they have restarted", () =>
+  NodeCluster.run({ nodes: 5, settings: { ...settings, replicas: 5 } }, async (cluster) => {
+    const via = cluster.node("n1");
+    const reserved = [cluster.node("n2"), cluster.node("n3")];
+    for (const { id } of reserved) {
+      const path = `/v1/admin/members/${id}/stop-reservation`;
+      assert.equal((await via.call(`POST ${path}`, { ttlSeconds: 3_600 }))["mayStop"], true);
+    }
+    await via.call("POST /v1/admin/placement", { replicas: 3, drain: "n5" });
+    await cluster.sleep(8_000);
+    const { plan } = await via.placement();
+    for (const node of reserved) await node.stop();
+    await cluster.sleep(3_000);
+    assert.equal((await via.placement()).margin.nodes, 0);
+    assert.ok(plan.length > 0);
+    for (const node of reserved) await node.start();
+    await cluster.untilSettled();
+  }));
+
 test("with zones of three, one and one nodes, shard 0 reports that it survives one node or one zone", () => {
   const settingsOf = (id: string) => ({ zone: "aaabc".charAt(Number(id.slice(1)) - 1) });
   return NodeCluster.run({ nodes: 5, settings, settingsOf }, async (cluster) => {

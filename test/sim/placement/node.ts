@@ -94,7 +94,8 @@ export class SimProcess implements ClusterMap, PlacementStore {
     };
     const deps = { map: this, store: this, shards: this.shards, clock, timers, logger };
     const leaderTerm = () => (this.shards[0]?.leads ? this.shards[0].group.term : null);
-    new PlacementController({ ...deps, leaderTerm, repairMs, concurrentMoves });
+    const measure = async () => null;
+    new PlacementController({ ...deps, leaderTerm, measure, repairMs, concurrentMoves });
     this.reconciler = new Reconciler({
       ...deps,
       isEligible: (id) => this.announcementOf(id)?.isDiskFull === false,

@@ -8,8 +8,10 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects } from "../../../common/base/effects.ts";
 import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
+import type { Measurement } from "./margin.ts";
 import { advanceTable } from "./planner.ts";
 import { recordRefusals } from "./refusals.ts";
+import { dropEndedReservations } from "./stop-reservations.ts";
 import type { PlacementNode, PlacementTable } from "./table.ts";
 import { invalidFieldOf } from "./table-codec.ts";
 
@@ -18,6 +20,8 @@ export interface PlacementControllerDeps extends Pick<Effects, "clock" | "timers
   readonly store: PlacementStore;
   /** Returns the term in which this node leads shard 0, or null. */
   readonly leaderTerm: () => number | null;
+  /** Surveys the nodes, which shows the reserved ones that have restarted. */
+  readonly measure: () => Promise<Measurement | null>;
   /** How long a node is unreachable before its replicas are rebuilt; 0 for never. */
   readonly repairMs: number;
   readonly concurrentMoves: number;
@@ -34,6 +38,8 @@ export class PlacementController {
   private isDirty = true;
   /** The summary of the last input for which there was nothing to do. */
   private plannedInput = "";
+  /** The last survey that was made for the reservations. */
+  private measured: Measurement | null = null;
   private isRunning = false;
   private isStopped = false;
 
@@ -56,6 +62,13 @@ export class PlacementController {
     this.deps.timers.after(constants.placementTickMs, () => this.tick()).unref?.();
     // A refusal may have expired.
     this.isDirty ||= this.deps.map.table?.shards.some(({ refusals }) => refusals?.length) === true;
+    this.poll();
+    if (this.term !== null && this.deps.map.table?.stopReservations?.length) void this.survey();
+  }
+
+  private async survey(): Promise<void> {
+    this.measured = await this.deps.measure();
+    this.isDirty = true;
     this.poll();
   }
 
@@ -120,7 +133,8 @@ export class PlacementController {
     // A new table makes every node announce again, which is no reason to plan again.
     const input = this.summarize(table);
     const wallMs = clock.wallMs();
-    const recorded = recordRefusals(table, map, wallMs);
+    const survey = this.measured?.table === table ? this.measured.survey : [];
+    const recorded = recordRefusals(dropEndedReservations({ table, survey }, wallMs), map, wallMs);
     if (input === this.plannedInput && table.version === storedVersion && recorded === table)
       return true;
     let next = table;

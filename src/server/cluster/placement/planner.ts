@@ -12,6 +12,7 @@ import {
   type PlacementNode,
   type PlacementTable,
   type ReplicaCount,
+  reservedStoresOf,
   type ShardAssignment,
   without,
 } from "./table.ts";
@@ -153,6 +154,8 @@ function startMoves(
 ): void {
   const { shards } = table;
   const isUp = (id: StoreId) => layout.node(id).isConnected;
+  const reserved = reservedStoresOf(table);
+  const staysUp = (id: StoreId) => isUp(id) && !reserved.includes(id);
   // A move that is stuck copies nothing, and must not block the others.
   const cannotReceive = (id: StoreId, shard: number) =>
     layout.cannotReceive(layout.shards[shard] as LayoutShard, layout.node(id));
@@ -187,8 +190,10 @@ function startMoves(
       !remove.some((id) => layout.node(id).state === "removing")
     )
       continue;
-    // New voters without a connected majority would stop the shard.
-    if (!hasMajority(voters, isUp)) continue;
+    // New voters without a majority would stop the shard. Its leader votes until it has a successor.
+    const leaders = without([...current.voters, ...current.leaving], voters).filter(isUp);
+    const quorums = [voters, ...leaders.map((id) => [...voters, id])];
+    if (!quorums.every((quorum) => hasMajority(quorum, staysUp))) continue;
     const next = reassign(current, voters, learners, table.version + 1);
     // With `all`, a node joins or leaves every shard at once.
     const isImmediate = table.replicas === "all" && reason !== "replicas";

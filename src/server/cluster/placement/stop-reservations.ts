@@ -1,9 +1,9 @@
 /**
  * Keeps concurrent operators from stopping nodes that a shard cannot lose together. A permission to
- * stop a node is recorded in the table, and later checks count that node as stopped.
+ * stop a node is recorded in the table, and later checks and the planner count that node as stopped.
  *
- * The end of a reservation needs no write. A survey shows that the node has restarted, and from then
- * on its replicas count once they have caught up, like any others.
+ * A survey shows that the node has restarted, and from then on its replicas count once they have caught
+ * up, like any others. The planner has no survey, so the controller drops the reservations that have ended.
  */
 import { formatAge } from "../../../common/base/age.ts";
 import type { Effects } from "../../../common/base/effects.ts";
@@ -12,18 +12,20 @@ import { type Measurement, marginsOf, type SurveyedNode, shardsWhere } from "./m
 import { shardsText, stopObstacles } from "./margin-texts.ts";
 import type { PlacementTable, StopReservation } from "./table.ts";
 
+type SurveyedTable = Pick<Measurement, "table" | "survey">;
+
 function storeIdsOf({ nodes }: PlacementTable, nodeId: string) {
   return nodes.filter((node) => node.nodeId === nodeId).map(({ storeId }) => storeId);
 }
 
 /** Returns the responses of a node's processes. */
-function responsesOf({ table, survey }: Measurement, nodeId: string): SurveyedNode[] {
+function responsesOf({ table, survey }: SurveyedTable, nodeId: string): SurveyedNode[] {
   const stores = storeIdsOf(table, nodeId);
   return survey.filter(({ storeId }) => stores.includes(storeId));
 }
 
 /** Returns the reservations of members that have neither expired nor restarted. */
-export function reservationsOf(measured: Measurement, nowMs: number): StopReservation[] {
+export function reservationsOf(measured: SurveyedTable, nowMs: number): StopReservation[] {
   const { table } = measured;
   return (table.stopReservations ?? []).filter(({ nodeId, startedByMs, untilMs }) => {
     const responses = responsesOf(measured, nodeId);
@@ -31,6 +33,14 @@ export function reservationsOf(measured: Measurement, nowMs: number): StopReserv
       responses.length > 0 && responses.every(({ startedAtMs }) => startedAtMs > startedByMs);
     return nowMs < untilMs && !hasRestarted && storeIdsOf(table, nodeId).length > 0;
   });
+}
+
+/** Returns the table without the reservations that have ended, or the same one if none has. */
+export function dropEndedReservations(measured: SurveyedTable, nowMs: number): PlacementTable {
+  const { table } = measured;
+  const stopReservations = reservationsOf(measured, nowMs);
+  const isSame = stopReservations.length === (table.stopReservations?.length ?? 0);
+  return isSame ? table : { ...table, stopReservations };
 }
 
 export function reservationText({ nodeId, untilMs }: StopReservation, nowMs: number): string {
@@ -47,7 +57,7 @@ export function reasonsAgainstStop(measured: Measurement, nodeId: string, nowMs:
   const others = reservationsOf(measured, nowMs).filter((one) => one.nodeId !== nodeId);
   if (obstacles.length > 0 || others.length === 0) return obstacles;
   const texts = others.map((one) => reservationText(one, nowMs));
-  // The next move may bring together two nodes that share no shard now.
+  // A move in progress may bring together two nodes that share no shard now.
   if (table.shards.some(({ isMoving }) => isMoving))
     return ["only one node may stop while shards move", ...texts];
   const names = [...others.map((one) => one.nodeId), nodeId];

@@ -110,7 +110,7 @@ export interface PlacementTable {
    * after their removal, so that they stop their replicas.
    */
   readonly fenced?: readonly GroupMember[];
-  /** At most one per node. It may include some that have ended. */
+  /** At most one per node. The controller drops those that have ended. */
   readonly stopReservations?: readonly StopReservation[];
 }
 
@@ -165,6 +165,14 @@ export function formerVotersOf({ voters, joining = [], leaving }: ShardAssignmen
 
 export function without(ids: readonly StoreId[], others: readonly StoreId[]): readonly StoreId[] {
   return ids.filter((id) => !others.includes(id));
+}
+
+/** Returns the stores of the nodes whose stop is reserved. */
+export function reservedStoresOf({ nodes, stopReservations = [] }: PlacementTable): StoreId[] {
+  const reserved = nodes.filter((node) =>
+    stopReservations.some((one) => one.nodeId === node.nodeId),
+  );
+  return reserved.map(({ storeId }) => storeId);
 }
 
 /** Returns whether a store is one of the table's nodes. */

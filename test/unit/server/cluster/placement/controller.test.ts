@@ -21,6 +21,7 @@ import { Model, member } from "./model.ts";
 
 const repairMs = 10_000;
 const ignore = () => undefined;
+const measure = async () => null;
 const logger = { debug: ignore, info: ignore, warn: ignore, error: ignore, child: () => logger };
 
 /** The map and the store of a node that runs the controller, starting at version 0. */
@@ -39,7 +40,7 @@ class ControlledCluster implements ClusterMap, PlacementStore {
     this.model = new Model(4, 4, replicas);
     this.model.table = { ...this.model.table, version: 0 };
     const clock = new ProcessTime(new MachineClock(this.time, 0, 1));
-    const deps = { map: this, store: this, clock, timers: clock, logger, repairMs };
+    const deps = { map: this, store: this, clock, timers: clock, logger, repairMs, measure };
     new PlacementController({ ...deps, leaderTerm: () => this.term, concurrentMoves: 4 });
   }
 
