@@ -35,7 +35,7 @@ export class RecoveryWarnings {
     if (this.diverged.length === 0) return [];
     const about = this.deps.cluster.self.nodeId;
     const places = this.diverged.map(({ path, shards }) => `${path} (${shardsText(shards)})`);
-    const text = `node ${about}: writes that a recovery has lost may be in ${places.join(" and ")}: quorumq restore <directory> --to <url> lists what only a directory has, and --queue <name> restores it; keep a queue paused until it is restored from the directories of all nodes, and delete a directory only when that command says so`;
+    const text = `node ${about}: writes that a recovery has lost may be in ${places.join(" and ")}: quorumq restore <directory> --to <url> lists what only a directory has, and --queue <name> restores it; delete a directory only when that command says so`;
     return [{ kind: "diverged_replica", about, text }];
   }
 

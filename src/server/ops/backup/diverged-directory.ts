@@ -1,8 +1,9 @@
 /**
  * A directory of diverged replicas, as the source of `restore --to`.
  *
- * Its file `restored` lists the tasks and schedules that have reached the server, one per line. The server
- * forgets a task some time after it has finished, and a later run would otherwise restore it again.
+ * Its file `restored` lists the tasks and schedules that have reached the server, one per line, from
+ * which follows whether the directory is still needed. A run sees the cluster's record (restore-ledger.ts)
+ * only for its own tenant and queues.
  */
 import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { explainError } from "../../../common/base/system-errors.ts";

@@ -43,6 +43,7 @@ import { uniqueRulesQuery } from "../../features/unique/queries.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import type { DivergedDirectory } from "./diverged-directory.ts";
 import { listInBlockOrder, readTaskPages } from "./release-leases.ts";
+import { RestoreLedger } from "./restore-ledger.ts";
 
 export interface QueuesTarget {
   /** Base URL of a node. */
@@ -120,6 +121,7 @@ export class QueuesRestorer {
   private readonly target: QueuesTarget;
   private readonly effects: Pick<Effects, "clock" | "timers">;
   private readonly diverged: DivergedDirectory | null;
+  private readonly ledger: RestoreLedger | null;
   private readonly surveys = new Map<string, Promise<QueueSurvey>>();
   private readonly warn: (text: string) => void;
   /** The queues that the backup has, among those to restore. */
@@ -135,6 +137,9 @@ export class QueuesRestorer {
     this.effects = effects;
     this.diverged = diverged;
     this.warn = warn;
+    const post = <Body>(path: string, body: string) =>
+      this.request<Body>(path, { body, nullOn: 403 });
+    this.ledger = diverged && new RestoreLedger(diverged, post, effects.timers);
   }
 
   /** Keeps a token from putting the tasks into another tenant than their own. @throws ConfigError */
@@ -169,10 +174,10 @@ export class QueuesRestorer {
         for (const [i, { id, task }] of page.entries()) {
           const restorable = task && restorableOf(task, id, rules[i] ?? null, context);
           if (restorable === null) this.counts.skipped++;
-          else if (diverged?.isRestored(restorable.id)) this.counts.known++;
           else found.push(restorable);
         }
-        await this.send(name, found, isOrdered, afterMs);
+        const send = () => this.send(name, found, isOrdered, afterMs);
+        await (this.ledger ? this.ledger.guard(found, send) : send());
       }
     }
     if (!diverged) return;
@@ -270,9 +275,11 @@ export class QueuesRestorer {
     isOrdered: boolean,
     afterMs: number,
   ): Promise<void> {
+    const wanted = found.filter(({ id }) => !this.diverged?.isRestored(id));
+    this.counts.known += found.length - wanted.length;
     const missing: RestorableTask[] = [];
-    for (let at = 0; at < found.length; at += concurrentLookups) {
-      const some = found.slice(at, at + concurrentLookups);
+    for (let at = 0; at < wanted.length; at += concurrentLookups) {
+      const some = wanted.slice(at, at + concurrentLookups);
       const outcomes = await Promise.all(some.map((task) => this.lookUp(queue, task)));
       for (const [i, outcome] of outcomes.entries()) {
         const task = some[i] as RestorableTask;

@@ -1,6 +1,6 @@
 /** What `restore --to` adds to a server, from a backup or from a diverged replica. */
 import assert from "node:assert/strict";
-import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
@@ -28,6 +28,7 @@ async function start(t: TestContext) {
     source,
     server,
     warnings,
+    timers: effects.timers,
     add: (payload: string, fields: object = {}) =>
       source.ok("POST /tasks", { body: { queue: "q", payload, ...fields } }),
     payloads: async () => (await server.enqueued("q")).map(({ payload }) => payload).sort(),
@@ -37,10 +38,15 @@ async function start(t: TestContext) {
       writeDivergence(files, `${path}/shard-0`, { lostAfterMs: shard.state.wallMs, isExact });
       await source.loop.finish(new Promise<void>((resolve) => source.loop.after(10, resolve)));
     },
-    async restore(queues = ["q"], more: { createdAfterMs?: number } = {}) {
+    /** Returns the directory of another node that has set aside the same replica. */
+    copy() {
+      cpSync(`${path}/shard-0`, `${path}/copy/shard-0`, { recursive: true });
+      return `${path}/copy`;
+    },
+    async restore(queues = ["q"], more: { createdAfterMs?: number } = {}, directory = path) {
       const tenant = [...shard.queues()][0]?.tenant.name ?? "";
       const target = { url: server.url, token: "", tenant, queues: new Set(queues), ...more };
-      const diverged = DivergedDirectory.open(files, path, [0]);
+      const diverged = DivergedDirectory.open(files, directory, [0]);
       const restorer = new QueuesRestorer(target, effects, (text) => warnings.push(text), diverged);
       const query: typeof shard.reads.query = (...args) =>
         source.loop.finish(shard.reads.query(...args));
@@ -72,6 +78,40 @@ test("a task is not restored again after the server has forgotten it", async (t)
   await server.client.queues.purge("q", { states: ["ready"] });
   assert.equal((await restore()).isNeeded, false);
   assert.deepEqual(await payloads(), []);
+});
+
+test("a task that the server has forgotten is not restored again from another directory", async (t) => {
+  const { add, diverge, restore, copy, payloads, server } = await start(t);
+  await diverge();
+  await add("in both");
+  const other = copy();
+  await restore();
+  await server.client.queues.purge("q", { states: ["ready"] });
+  await add("in the second");
+  const { restored, known, isNeeded } = await restore(["q"], {}, other);
+  assert.deepEqual([restored, known, isNeeded], [1, 1, false]);
+  assert.deepEqual(await payloads(), ["in the second"]);
+});
+
+test("a restore waits while that of another directory holds the lock", async (t) => {
+  const { add, diverge, restore, payloads, server, timers } = await start(t);
+  await diverge();
+  await add("lost");
+  const session = server.client.queues.openSession("quorumq.restored");
+  await session.transact({ operations: [{ op: "put", key: "lock", value: "1" }] });
+  const waiting = Promise.withResolvers<() => void>();
+  const after: typeof timers.after = (_ms, callback) => {
+    waiting.resolve(callback);
+    return { cancel: () => undefined };
+  };
+  t.mock.method(timers, "after", after);
+  const restored = restore();
+  const resume = await waiting.promise;
+  assert.deepEqual(await payloads(), []);
+  await session.transact({ operations: [{ op: "delete", key: "lock" }] });
+  await session.close();
+  resume();
+  assert.equal((await restored).restored, 1);
 });
 
 test("earlier tasks keep a directory needed if the histories may have parted before them", async (t) => {
