@@ -95,4 +95,13 @@ export const recoveryBugs: readonly Planted[] = [
     test: "test/sim/nodes/divergence.test.ts",
     testName: "former majority",
   },
+  {
+    id: "RC6",
+    what: "a shard continues below the tokens of a recovery that has lost",
+    file: "src/server/cluster/recovery/agent.ts",
+    find: "    this.deps.tokens.report(shard);\n",
+    put: "",
+    test: "test/sim/nodes/divergence.test.ts",
+    testName: "exceeds the loser",
+  },
 ];

@@ -249,6 +249,11 @@ export interface QueueModule {
    */
   historyLost?(state: State, at: LogPosition, nowMs: number): void;
   /**
+   * Called on a running shard when another history of it turns out to have granted tokens up to `token`.
+   * Replaces the long-lived ones that are not higher. It may be called again with the same token.
+   */
+  tokensOvertaken?(state: State, at: LogPosition, token: number): void;
+  /**
    * Called before `historyLost`. Yields the commands that give all shards the settings of `source`.
    * Each is applied before the next one is requested. If a shard is recovered on its own, `all` is only
    * that shard and `source`, which may be a copy with the shard number -1 (rebuild/settings-copy.ts).

@@ -176,6 +176,7 @@ export class ModuleRegistry {
     state.stored.owners = this.rowOwners;
     state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
     state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
+    state.tokenHooks = this.modules.flatMap(({ tokensOvertaken }) => tokensOvertaken ?? []);
     state.taskSources = this.modules.flatMap(({ taskSources }) => taskSources ?? []);
     state.observers = this.modules.flatMap(({ createObserver }) => createObserver?.(state) ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);

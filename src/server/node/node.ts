@@ -228,7 +228,9 @@ export class QueueNode implements ManagedNode {
     const { role, directory, network, replicas, host } = this;
     if (network) {
       const { identity } = directory;
-      this.recovery = createShardRecovery({ config, effects, host, identity, network, replicas });
+      const shards = () => new ShardClient(present(this.router, "a router"));
+      const parts = { config, effects, host, identity, network, replicas, shards };
+      this.recovery = createShardRecovery(parts);
       this.peerHandlers.set(rpcKinds.recovery, this.recovery.agent);
     }
     const cluster =
@@ -270,6 +272,7 @@ export class QueueNode implements ManagedNode {
       await (role?.startNetwork(this.network, this.replicas) ?? this.network.start());
     else await this.openAlone(this.directory, this.replicas);
     if (this.isPrimary) this.network?.margins.start();
+    if (this.isPrimary) this.recovery?.tokens.report();
     await this.listen(this.router, this.authenticator, self);
     const ms = Math.round(clock.monotonicMs() - startedMs);
     if (this.isPrimary)
@@ -630,6 +633,7 @@ export class QueueNode implements ManagedNode {
     this.leaderHealth?.stop();
     this.copies?.stop();
     await this.replicas?.close();
+    this.recovery?.tokens.stop();
     await this.network?.stop();
     await this.directory?.release();
     for (const job of this.jobs) if (job.runsDuringDrain) await job.stop();

@@ -6,11 +6,13 @@ import { StorageError } from "../../engine/storage/kv.ts";
 import type { Network } from "../cluster/network.ts";
 import type { ReplicaHost } from "../cluster/placement/replica-host.ts";
 import { RecoveryAgent } from "../cluster/recovery/agent.ts";
+import { DivergedTokens } from "../cluster/recovery/diverged-tokens.ts";
 import { RecoveryService, type RecoveryServiceDeps } from "../cluster/recovery/service.ts";
 import { StoppedStores } from "../cluster/recovery/stopped-stores.ts";
 import { RecoveryWarnings } from "../cluster/recovery/warnings.ts";
 import { type Config, ConfigError } from "../config/config.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
+import type { ShardClient } from "../router/shard-client.ts";
 import { moduleRegistry } from "./features.ts";
 import type { NodeHost } from "./node-host.ts";
 
@@ -21,6 +23,8 @@ export interface ShardRecoveryParts {
   readonly identity: StoreIdentity;
   readonly network: Network;
   readonly replicas: ReplicaHost;
+  /** It is first called once the router exists. */
+  readonly shards: () => ShardClient;
 }
 
 export function createShardRecovery(parts: ShardRecoveryParts) {
@@ -29,7 +33,10 @@ export function createShardRecovery(parts: ShardRecoveryParts) {
   const root = config.storage.path;
   const access = { files, engine, registry: moduleRegistry };
   const stores = new StoppedStores({ ...access, logger: effects.logger, root, identity });
-  const agent = new RecoveryAgent({ ...effects, ...access, network, replicas, stores });
+  const exceedToken = (shard: number, token: number) =>
+    parts.shards().submit(shard, { kind: "exceedToken", tenant: "", token });
+  const tokens = new DivergedTokens({ ...effects, files, root, exceedToken });
+  const agent = new RecoveryAgent({ ...effects, ...access, network, replicas, stores, tokens });
   const checkSpace = (bytes: number) => {
     const { freeBytes, reserveBytes } = sampleFreeSpace(files, root);
     if (freeBytes - bytes > reserveBytes) return;
@@ -47,6 +54,7 @@ export function createShardRecovery(parts: ShardRecoveryParts) {
   };
   return {
     agent,
+    tokens,
     service: new RecoveryService({ ...effects, network, agent, stores, unpack }),
     warnings: new RecoveryWarnings({ clock: effects.clock, files, root, cluster: network.cluster }),
   };

@@ -15,6 +15,7 @@ import {
   partition,
   recoverRoute,
   replicasOn,
+  shardOf,
   until,
   untilWhole,
 } from "./recovery-checks.ts";
@@ -185,7 +186,10 @@ function recordOfShard1({ disk }: ClusterNode) {
 }
 
 /** One voter of shard 1 recovers both shards. The other two then recover only shard 0, and win. */
-async function loseRecoveryOfShard1(cluster: NodeCluster) {
+async function loseRecoveryOfShard1(
+  cluster: NodeCluster,
+  whileApart?: (loser: ClusterNode, winner: ClusterNode) => Promise<void>,
+) {
   const [first = [], second = []] = (await cluster.live.placement()).shards.map(({ voters }) =>
     voters.map((id) => cluster.node(id)),
   );
@@ -206,6 +210,7 @@ async function loseRecoveryOfShard1(cluster: NodeCluster) {
   await recover(cluster, loser);
   await create(cluster, loser, "lost");
   await winner.call(recoverRoute, { acceptLoss: true, shards: [0] });
+  await whileApart?.(loser, winner);
   cluster.net.healAll();
   await cluster.sleep(6_000);
   await untilWhole(cluster, winner, 3);
@@ -223,6 +228,53 @@ test("a shard that only the loser recovered continues with its group, and the lo
     assert.ok(last.index >= promised.commit);
     assert.ok(loser.disk.find("/data/diverged-1/shard-1"));
     assert.equal(await countStored(loser, kept), 8);
+  }));
+
+/** Returns the tokens of a task of shard 1, and of elections and resources, which are in both shards. */
+async function grantTokens(cluster: NodeCluster, via: ClusterNode, tag: string) {
+  type Grant = { token: string; isHolder?: boolean; resources?: Grant[] };
+  const names = ["a", "b", "c", "d", "e", "f"];
+  const elections = names.map((election) => ({ election, candidate: "c", ttlSeconds: 10 }));
+  const members = names.map((group) => ({ group, member: "m", ttlSeconds: 10, resources: ["r"] }));
+  const held = await until(cluster, "all are held", async () => {
+    type Grants = { elections: Grant[]; members: Grant[] };
+    const terms = await attempt<Grants>(cluster, via, [
+      "POST /v1/elections/campaign",
+      { elections },
+    ]);
+    const owners = await attempt<Grants>(cluster, via, ["POST /v1/owners/renew", { members }]);
+    const grants = [
+      ...(terms?.elections.filter(({ isHolder }) => isHolder) ?? []),
+      ...(owners?.members.flatMap(({ resources = [] }) => resources) ?? []),
+    ];
+    return grants.length === 2 * names.length && grants;
+  });
+  await create(cluster, via, tag);
+  type Claimed = { tasks: { id: string; leaseToken: string }[] };
+  const lease = await until(cluster, "a task of shard 1", async () => {
+    const body = { queues: ["q"], count: 100, leaseSeconds: 3_600 };
+    const claimed = await attempt<Claimed>(cluster, via, ["POST /v1/tasks/claim/bulk", body]);
+    return claimed?.tasks.find(({ id }) => shardOf(cluster, id) === 1) ?? null;
+  });
+  return [lease.leaseToken, ...held.map(({ token }) => token)].map(Number);
+}
+
+test("a shard that only the loser recovered exceeds the loser's tokens, and does so once", () =>
+  NodeCluster.run(fourNodes, async (cluster) => {
+    let lost: number[] = [];
+    const { loser, winner } = await loseRecoveryOfShard1(cluster, async (...sides) => {
+      const apart = sides.map((side) => grantTokens(cluster, side, side.id));
+      [lost = []] = await Promise.all(apart);
+    });
+    const tokens = await grantTokens(cluster, winner, "together");
+    assert.deepEqual(
+      tokens.filter((token, i) => token <= present(lost[i], "a token")),
+      [],
+    );
+    await loser.stop();
+    await loser.start();
+    await cluster.sleep(3_000);
+    assert.deepEqual((await grantTokens(cluster, winner, "again")).slice(1), tokens.slice(1));
   }));
 
 test("a rollback is also detected in a replica that has caught up with a dropped one", () =>

@@ -223,6 +223,12 @@ export class State {
   /** The modules' `settingsChanged`. Set once, by the registry. */
   settingsHooks: readonly ((state: State, queue: Queue, before: QueueSettings | null) => void)[] =
     [];
+  /** The modules' `tokensOvertaken`. Set once, by the registry. */
+  tokenHooks: readonly ((
+    state: State,
+    at: { index: number; position: number },
+    token: number,
+  ) => void)[] = [];
   /** The modules' `taskSources`. Set once, by the registry. */
   taskSources: readonly TaskSources[] = [];
   /** The hooks for queues with `Queue.index`. Set once, by the registry. */

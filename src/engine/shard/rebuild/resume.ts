@@ -79,6 +79,16 @@ export async function resumeStores(
   return end;
 }
 
+/** Returns a token that no entry of a store's log has exceeded. @throws StorageError corrupt, io */
+export async function lastTokenOf(
+  registry: ModuleRegistry,
+  store: ResumedStore,
+  first: LogStart,
+): Promise<number> {
+  const { state, applied } = await replay(registry, store, first);
+  return state.tokenAt(applied.index + 1, 0) - 1;
+}
+
 /** Applies the entries after the checkpoint. Their claims need the token offset that they had. */
 async function replay(
   registry: ModuleRegistry,

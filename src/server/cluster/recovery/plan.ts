@@ -161,8 +161,7 @@ const roundsByClockMax = 3e8;
  * it exceeds every version that the nodes have seen or reserved, and no other node chooses it.
  *
  * It also rises with time, so that of two recoveries that know nothing of each other the later one wins:
- * its operator has given up the other side, and its fencing tokens are the higher ones. A wrong clock
- * changes only the winner.
+ * its operator has given up the other side. A wrong clock changes only the winner.
  */
 export function versionAfterLoss(
   table: PlacementTable,

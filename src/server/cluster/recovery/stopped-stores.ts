@@ -12,7 +12,7 @@ import type { Logger } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { readState } from "../../../engine/shard/checkpoint.ts";
 import { forceGroup, inspectGroup } from "../../../engine/shard/rebuild/force-group.ts";
-import { resumeStores } from "../../../engine/shard/rebuild/resume.ts";
+import { lastTokenOf, resumeStores } from "../../../engine/shard/rebuild/resume.ts";
 import { copySettings, type SettingsCopy } from "../../../engine/shard/rebuild/settings-copy.ts";
 import { bootstrapLogStart, emptyLogStart } from "../../../engine/shard/recovery.ts";
 import { generationPath, writeCurrent } from "../../../engine/storage/current-file.ts";
@@ -138,7 +138,8 @@ export class StoppedStores {
     if (isDiverged) {
       logger.warn("setting aside a replica with writes that its shard's recovery lacks", { shard });
       const divergence = divergenceOf(directory.incarnation, current);
-      writeDivergence(this.deps.files, directory.path, divergence);
+      const lastToken = await this.readLastToken(directory);
+      writeDivergence(this.deps.files, directory.path, { ...divergence, lastToken });
     } else {
       logger.warn("discarding a replica from before its shard's recovery", { shard });
     }
@@ -165,6 +166,19 @@ export class StoppedStores {
       return !isContainedIn({ incarnation: directory.incarnation, last, wallMs }, current);
     } catch (error) {
       if (error instanceof StorageError && error.code === "corrupt") return true;
+      throw error;
+    }
+  }
+
+  private async readLastToken(directory: ShardDirectory): Promise<number> {
+    const { registry, identity } = this.deps;
+    const home = { shard: directory.shard, shards: identity.shardCount };
+    try {
+      return await this.withStore(directory, (kv, vote) =>
+        lastTokenOf(registry, { home, kv, vote, isRebuilt: false }, emptyLogStart),
+      );
+    } catch (error) {
+      if (error instanceof StorageError && error.code === "corrupt") return 0;
       throw error;
     }
   }

@@ -31,8 +31,8 @@ import {
 } from "./state.ts";
 import {
   campaignType,
-  deposeAll,
   deposeType,
+  deposeUpTo,
   endTermsJob,
   endTermsType,
   resignType,
@@ -98,7 +98,8 @@ export const electionModule = {
     },
   ],
   leaderJob: endTermsJob,
-  historyLost: deposeAll,
+  historyLost: (state, at) => deposeUpTo(state, at, Number.POSITIVE_INFINITY),
+  tokensOvertaken: deposeUpTo,
   check(state, rows) {
     const prefixes: readonly string[] = Object.values(electionPrefixes);
     const stored = new Set([...rows.keys()].filter((key) => prefixes.includes(key.charAt(0))));

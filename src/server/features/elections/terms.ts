@@ -263,12 +263,14 @@ function endTerms(state: State, at: LogPosition): number {
 }
 
 /**
- * Deposes all holders, since a later term with a higher token may have been lost. Their leases
+ * Deposes the holders of tokens up to `token`, since a later term with a higher token may have been lost. Their leases
  * still run out first. The new versions wake watchers that have seen later ones.
  */
-export function deposeAll(state: State, at: LogPosition): void {
+export function deposeUpTo(state: State, at: LogPosition, token: number): void {
   for (const election of electionsOf(state).byKey.values()) {
-    election.isDeposed = election.holder !== "";
+    const isOvertaken = election.holder !== "" && election.token <= token;
+    if (!isOvertaken && election.version > token) continue;
+    election.isDeposed ||= isOvertaken;
     publishChange(state, election, at);
     putElection(state, election);
   }

@@ -34,6 +34,7 @@ import {
   type ReleaseCommand,
   type RenewOwnersCommand,
   type ResourcesResult,
+  reissueUpTo,
   release,
   renewAll,
   resourceActions,
@@ -209,6 +210,7 @@ export const ownershipModule = {
   ],
   leaderJob: endOwnersJob,
   historyLost: revokeAll,
+  tokensOvertaken: reissueUpTo,
   check(state, rows) {
     const prefixes: readonly string[] = Object.values(ownershipPrefixes);
     const stored = new Set([...rows.keys()].filter((key) => prefixes.includes(key.charAt(0))));

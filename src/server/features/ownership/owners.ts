@@ -434,6 +434,24 @@ export function revokeAll(state: State, at: LogPosition): void {
 }
 
 /**
+ * Grants the resources with tokens up to `token` to their owners again. Revoking them would not do on a
+ * running shard, where the next owner could begin before the last one has noticed.
+ */
+export function reissueUpTo(state: State, at: LogPosition, token: number): void {
+  for (const group of groupsOf(state).byKey.values()) {
+    for (const resource of group.resources.values()) {
+      if (resource.owner === "" || resource.token > token) continue;
+      resource.token = state.tokenAt(at.index, at.position);
+      putResource(state, group, resource);
+      bumpVersion(state, group, resource.owner, at);
+    }
+    for (const [id, { version }] of group.members) {
+      if (version <= token) bumpVersion(state, group, id, at);
+    }
+  }
+}
+
+/**
  * Returns the next queue time at which a lease expires, a rebalance is due, or a grant that was
  * deferred by `heldUntil` becomes possible.
  */

@@ -1,11 +1,15 @@
 /**
  * Stores the placement table (server/cluster/placement/table.ts) in shard 0. The state machine treats the
- * table as opaque bytes, and only orders the changes.
+ * table as opaque bytes, and only orders the changes. It also raises the tokens of any shard after a recovery.
  */
 import { ByteReader } from "../../../common/base/bytes.ts";
 import { encodeRow, field, recordOf, structCodec } from "../../../common/base/codec.ts";
+import { constants } from "../../../common/base/constants/index.ts";
 import {
   type CommandType,
+  type DoneResult,
+  doneCodec,
+  doneResult,
   type QueueModule,
   recoverIfValid,
 } from "../../../engine/queue/module.ts";
@@ -67,8 +71,29 @@ const setPlacement: CommandType<SetPlacementCommand, PlacementResult> = {
   },
 };
 
+/** Makes the shard's tokens higher than one of a diverged replica (server/cluster/recovery/diverged-tokens.ts). */
+export interface ExceedTokenCommand {
+  readonly kind: "exceedToken";
+  /** Always "". Only commands with a tenant are forwarded. */
+  readonly tenant: string;
+  readonly token: number;
+}
+
+const exceedToken: CommandType<ExceedTokenCommand, DoneResult> = {
+  ...structCodec<ExceedTokenCommand>("exceedToken", { tenant: field.latin1, token: field.varint }),
+  number: 98,
+  admission: "always",
+  result: doneCodec,
+  apply(state, { token }, at) {
+    const offset = Math.floor(token / constants.entryCommands) + 1 - at.index;
+    state.counters.tokenOffset = Math.max(state.counters.tokenOffset, offset);
+    for (const hook of state.tokenHooks) hook(state, at, token);
+    return doneResult;
+  },
+};
+
 export const placementModule = {
-  commands: [setPlacement],
+  commands: [setPlacement, exceedToken],
   rows: [
     {
       prefix: rowKey,

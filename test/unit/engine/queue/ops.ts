@@ -238,7 +238,7 @@ export type Op =
       { readonly kind: "setWallClock" | "repairClock" | "setSlots" | "markDisplacing" }
     >
   | Extract<Command, { readonly kind: "setPlacement" | "publishDefinitions" | "changeDefinition" }>
-  | Extract<Command, { readonly kind: "setPendingSettings" }>
+  | Extract<Command, { readonly kind: "setPendingSettings" | "exceedToken" }>
   | SettingsLogOp
   | WorkflowOp
   | ChangeStepsCommand

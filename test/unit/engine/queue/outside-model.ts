@@ -40,6 +40,7 @@ const kinds = [
   "markDisplacing",
   "setPendingSettings",
   "setPlacement",
+  "exceedToken",
   "publishDefinitions",
   "changeDefinition",
   "changeSteps",

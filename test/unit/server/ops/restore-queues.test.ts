@@ -35,7 +35,11 @@ async function start(t: TestContext) {
     /** Makes the source a replica whose later writes are lost. */
     async diverge(isExact = true) {
       mkdirSync(`${path}/shard-0`);
-      writeDivergence(files, `${path}/shard-0`, { lostAfterMs: shard.state.wallMs, isExact });
+      writeDivergence(files, `${path}/shard-0`, {
+        lostAfterMs: shard.state.wallMs,
+        isExact,
+        lastToken: 0,
+      });
       await source.loop.finish(new Promise<void>((resolve) => source.loop.after(10, resolve)));
     },
     /** Returns the directory of another node that has set aside the same replica. */
@@ -96,18 +100,17 @@ test("a task that the server has forgotten is not restored again from another di
 test("a restore waits while that of another directory holds the lock", async (t) => {
   const { add, diverge, restore, payloads, server, timers } = await start(t);
   await diverge();
-  await add("lost");
+  await add("first");
+  await restore();
+  await add("second");
   const session = server.client.queues.openSession("quorumq.restored");
   await session.transact({ operations: [{ op: "put", key: "lock", value: "1" }] });
-  const waiting = Promise.withResolvers<() => void>();
-  const after: typeof timers.after = (_ms, callback) => {
-    waiting.resolve(callback);
-    return { cancel: () => undefined };
-  };
-  t.mock.method(timers, "after", after);
+  const waiting = new Promise<() => void>((resolve) => {
+    t.mock.method(timers, "after", (_ms: number, callback: () => void) => resolve(callback));
+  });
   const restored = restore();
-  const resume = await waiting.promise;
-  assert.deepEqual(await payloads(), []);
+  const resume = await waiting;
+  assert.deepEqual(await payloads(), ["first"]);
   await session.transact({ operations: [{ op: "delete", key: "lock" }] });
   await session.close();
   resume();
