@@ -155,6 +155,7 @@ export class LiveShard implements Shard, ShardData {
         appliedIndex: () => this.applier.applied.index,
         isServing: () => this.serving && !this.closed,
         isIdle: () => this.serving && this.isIdle,
+        hasFollowUps: () => this.state.pendingFollowUps.size > 0,
         writer: this.writer,
         apply: (message) => this.apply(message),
         roleChanged: (soft) => this.roleChanged(soft),

@@ -43,6 +43,8 @@ export interface ConsensusDeps extends LoopDeps {
   readonly isServing: () => boolean;
   /** Whether this replica is serving, and no command is waiting or in flight. */
   readonly isIdle: () => boolean;
+  /** Whether the last applied command has follow-ups that have not run yet. */
+  readonly hasFollowUps: () => boolean;
   /** Starts sending a snapshot to a member. Returns false if it cannot. */
   readonly sendSnapshot: (to: StoreId) => boolean;
   readonly membersChanged: () => void;
@@ -328,6 +330,8 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
       const error = new QueueError("no_leader", "no leader is known", { retryAfterSeconds: 1 });
       return Promise.reject(error);
     }
+    // A command may be acknowledged before its follow-ups have run, but they belong to its effect.
+    if (this.deps.hasFollowUps()) return this.reads.wait();
     const { voters, votersOutgoing } = this.raft.membership;
     const isSingleVoter = voters.length === 1 && votersOutgoing.length === 0;
     return isSingleVoter && this.deps.isServing() ? Promise.resolve() : this.reads.wait();
