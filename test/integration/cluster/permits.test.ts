@@ -6,6 +6,7 @@ import { type Client, createClient, QuorumQError } from "../../../src/clients/ty
 import {
   type Claim,
   createWorkerStream,
+  type ResultInput,
 } from "../../../src/clients/typescript/worker/worker-stream.ts";
 import { httpClient } from "../../http-client.ts";
 import { until } from "../shard-processes.ts";
@@ -39,32 +40,55 @@ test("only the task that kills its worker dies, whichever shards the others are 
   await http.queues.set("videos", { maxCrashes: 2, backoffSeconds: 0.01 });
   const ids = await spread("videos", 8);
   const held = new Map<number, Claim>();
+  /** The results that are not acknowledged yet. The leader of a shard may change at any time. */
+  const unsettled = new Map<string, ResultInput>();
+  const expiries: Promise<unknown>[] = [];
   let crashes = 0;
   const ignore = () => undefined;
-  const work = () => {
-    if (held.has(0)) {
-      crashes++;
-      stream.move(new QuorumQError("internal", "the worker crashed"));
-    } else {
-      const done = { status: "COMPLETED", result: null, error: "" } as const;
-      for (const { id, leaseToken } of held.values()) {
-        stream.results([{ taskId: id, leaseToken, ...done }]);
-      }
+  const settle = () => {
+    for (const result of unsettled.values()) stream.results([result]);
+  };
+  // Only a crash lets leases expire: they outlast the test unless it shortens them.
+  const crash = () => {
+    crashes++;
+    stream.move(new QuorumQError("internal", "the worker crashed"));
+    for (const { id, leaseToken } of held.values()) {
+      expiries.push(http.workers.heartbeat(id, { leaseToken: `${leaseToken}`, extendSeconds: 1 }));
     }
     held.clear();
   };
+  const complete = () => {
+    const done = { status: "COMPLETED", result: null, error: "" } as const;
+    for (const { id, leaseToken } of held.values()) {
+      unsettled.set(id, { taskId: id, leaseToken, ...done });
+    }
+    held.clear();
+    settle();
+  };
   const stream = createWorkerStream(
-    { endpoints, queues: ["videos"], leaseSeconds: 2 },
+    { endpoints, queues: ["videos"], leaseSeconds: 600 },
     {
-      opened: () => stream.ready(8),
+      opened() {
+        settle();
+        stream.ready(8);
+      },
       tasks(frame) {
         for (let i = 0; i < frame.count; i++) {
           held.set(Number(frame.task(i).payload.toString()), frame.task(i));
         }
+        const starts = crashes > 0 || held.size === 8;
+        if (starts && held.has(0)) return crash();
         stream.ready(8);
-        if (crashes > 0 || held.size === 8) work();
+        if (starts) complete();
       },
-      resultAcks: ignore,
+      resultAcks(frame) {
+        const { taskIds, failures } = frame.decode();
+        for (const [i, id] of taskIds.entries()) {
+          const result = unsettled.get(id);
+          if (result && failures[i]) stream.results([result]);
+          else unsettled.delete(id);
+        }
+      },
       ack: ignore,
       canceled: ignore,
       lost: ignore,
@@ -75,6 +99,7 @@ test("only the task that kills its worker dies, whichever shards the others are 
   stream.connect();
   assert.deepEqual(await finalStates(ids), ["failed", ...Array(7).fill("completed")]);
   assert.equal(crashes, 2);
+  await Promise.all(expiries);
 });
 
 test("a suspect that waits for a busy worker uses no permit, and obeys a pause", async (t) => {
