@@ -91,13 +91,16 @@ const nightlyOnly = [
  */
 const alone = /\/(attacks|election-faults|partitions)\.test/;
 
-/** Code that changes or measures the whole process. A unit test file with it runs in its own. */
+/**
+ * Code that changes or measures the whole process. A unit test file with it runs in its own. A mock
+ * of `t.mock` counts only if it replaces something that the process shares.
+ */
 const processWide =
-  /process\.(env\[.*\] =|memoryUsage|on\(|once\()|setGlobal|setFlagsFromString|\bmock\./;
+  /process\.(env\[.*\] = |memoryUsage|on\(|once\()|setGlobal|setFlagsFromString|(?<!\.)\bmock\.|mock\.timers|mock\.method\((\w+\.prototype|real|dns)/;
 
 /** The start of a path whose unit tests share a process: one folder of src, or of test. */
 const folderOfProcess =
-  /^test(\/unit(\/(common|engine|server|clients))?(\/(edge|features))?)?(\/[^/]+(?=\/))?/;
+  /^test(\/unit(\/(common|engine|server|clients))?(\/edge)?)?(\/[^/]+(?=\/))?/;
 
 /** One process more than there are cores, because many unit tests wait for sockets. */
 const unitConcurrency = Math.min(availableParallelism() + 1, 8);

@@ -15,7 +15,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { afterEach, describe, test } from "node:test";
-import { requires } from "../prerequisites.ts";
+import { isNightly, requires } from "../prerequisites.ts";
 import { type Env, entry, freePorts, makeDirectory, portsEnv, runQuorumq } from "./process.ts";
 
 const made: { remove(): void }[] = [];
@@ -125,7 +125,9 @@ describe("serve exits with 78 and a one-line error, and writes nothing", () => {
     ],
     ["a missing configuration file", {}, ["--config", "/nowhere.yaml"], /no such file/],
   ];
-  for (const [name, env, flags, line] of cases) {
+  // unit/server/config tests the rules themselves. CI takes one case of each source of an error.
+  const sample = /an unknown flag|port -1|without parent|missing tokens file|missing configuration/;
+  for (const [name, env, flags, line] of cases.filter(([one]) => isNightly || sample.test(one))) {
     test(name, async () => {
       const cwd = directory();
       const { code, stdout, stderr } = await runQuorumq(["serve", ...flags], env, cwd);

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { parseAllDocuments } from "yaml";
 import { createClient } from "../../src/clients/typescript/index.ts";
-import { program, requires } from "../prerequisites.ts";
+import { isNightly, program, requires, variants } from "../prerequisites.ts";
 import { Cluster, type ClusterNode } from "./cluster/cluster.ts";
 import {
   byName,
@@ -125,15 +125,18 @@ describe("compose", () => {
     }
   });
 
-  test("bootstraps a cluster that accepts tasks through any node", async () => {
-    const environments = names.map(
-      (name) => [name, { ...imageEnv(), ...services[name]?.environment }] as const,
-    );
-    await assertAcceptsTasks({
-      directory: directory.path,
-      environments: Object.fromEntries(environments),
+  // CI starts the same file with its TLS overlay.
+  if (isNightly) {
+    test("bootstraps a cluster that accepts tasks through any node", async () => {
+      const environments = names.map(
+        (name) => [name, { ...imageEnv(), ...services[name]?.environment }] as const,
+      );
+      await assertAcceptsTasks({
+        directory: directory.path,
+        environments: Object.fromEntries(environments),
+      });
     });
-  });
+  }
 
   test("builds the image once, and leaves the health check to it", () => {
     const all = { ...services, ...composeServices("deploy/compose.single.yaml") };
@@ -183,7 +186,7 @@ describe("compose with TLS and tokens", () => {
     await assertAcceptsTasks({ ...deploymentOf("compose"), host: "[::1]" });
   });
 
-  for (const clients of ["ignored", "required"]) {
+  for (const [, clients] of variants({ strict: "required", lax: "ignored" })) {
     test(`passes the image's health check if client certificates are ${clients}`, async () => {
       const deployment = deploymentOf("compose.single", { QUORUMQ_TLS_CLIENTS: clients });
       await assertAcceptsTasks(deployment, async ([server]) => {

@@ -17,7 +17,7 @@ import {
 import { isNightly, timeLimit } from "../prerequisites.ts";
 import { freePorts, type Server, startServer } from "./process.ts";
 
-const kills = isNightly ? 20 : 7;
+const kills = isNightly ? 20 : 3;
 const producers = 4;
 const workers = 4;
 const batch = 128;

@@ -17,7 +17,7 @@ import { launchServer, makeDirectory, type Server, startServer, untilReady } fro
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const tools = [
   "ts-5.0@npm:typescript@5.0.4",
-  "ts-5.6@npm:typescript@5.6.3",
+  ...(isNightly ? ["ts-5.6@npm:typescript@5.6.3"] : []),
   "ts-7@npm:typescript@7.0.2",
   "@types/node@20.19.43",
   "esbuild@0.28.2",
@@ -259,7 +259,7 @@ client.tasks.enqueue(cut, { id: "1" });
     );
     const options = ["--noEmit", "--strict", "--target", "es2022", "--types", "node", "types.ts"];
     const kinds = {
-      "ts-5.0": ["commonjs node", "node16 node16", "esnext bundler"],
+      "ts-5.0": ["commonjs node", ...(isNightly ? ["node16 node16", "esnext bundler"] : [])],
       "ts-5.6": isNightly ? ["nodenext nodenext"] : [],
       "ts-7": ["commonjs bundler", "nodenext nodenext"],
     };

@@ -21,7 +21,7 @@ import { ciBars, missedBars, summaryOf } from "./summary.ts";
 /** Number of fixed seeds, counted from 1. A seed of `long` takes about two minutes. */
 const counts: Readonly<Record<WorldName, number>> = isNightly
   ? { node: 150, cluster: 180, placement: 20, margin: 100, long: 2 }
-  : { node: 50, cluster: 75, placement: 1, margin: 2, long: 0 };
+  : { node: 30, cluster: 32, placement: 1, margin: 1, long: 0 };
 
 /** Prints a line of progress after this many seeds; failures are printed at once. */
 const progressEvery = 100;

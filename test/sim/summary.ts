@@ -4,11 +4,11 @@ import type { Totals } from "./seeds.ts";
 
 type Bars = Partial<Record<keyof Figures, number>>;
 
-/** About three quarters of what the fixed seeds reach. */
+/** At most three quarters of what the fixed seeds reach. */
 export const ciBars: Bars = {
-  acknowledged: 100_000,
-  crashes: 850,
-  partitions: 750,
+  acknowledged: 45_000,
+  crashes: 450,
+  partitions: 360,
   snapshots: 190,
   memberChanges: 240,
 };

@@ -24,7 +24,7 @@ const episodesAtOnce = 10;
 function seedRange(): readonly [number, number] {
   const [first, last = first] = process.env["SEED"]?.split("-").map(Number) ?? [];
   if (first !== undefined && last !== undefined) return [first, last];
-  const [start, operations] = isNightly ? [randomInt(2 ** 31), 100_000] : [1, 2000];
+  const [start, operations] = isNightly ? [randomInt(2 ** 31), 100_000] : [1, 1000];
   return [start, start + operations / stepsPerEpisode - 1];
 }
 

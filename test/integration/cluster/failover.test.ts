@@ -16,7 +16,7 @@ test("R1: the leader is killed repeatedly; no acknowledged task is lost", async 
   const ledger = new Ledger(cluster);
   ledger.start();
   const gaps: number[] = [];
-  for (let i = 0; i < (isNightly ? 20 : 2); i++) {
+  for (let i = 0; i < (isNightly ? 20 : 1); i++) {
     await ledger.progress();
     const leader = await cluster.leader();
     await leader.kill();

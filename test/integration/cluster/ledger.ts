@@ -175,7 +175,7 @@ export class Ledger {
   }
 
   /** Waits until `more` further tasks are settled, which shows that the load is running. */
-  async progress(more = isNightly ? 200 : 100, withinMs = 20_000): Promise<void> {
+  async progress(more = isNightly ? 200 : 50, withinMs = 20_000): Promise<void> {
     const target = this.settled.size + more;
     const isThere = async () => (this.settled.size >= target ? true : null);
     const progress = this.cluster.until(`${more} more tasks are settled`, isThere, withinMs);

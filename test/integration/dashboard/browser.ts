@@ -27,7 +27,9 @@ export const needsBrowser = requires({ name: "Chromium", isPresent: browserPath 
 
 export function openBrowser(): Promise<Browser> {
   assert.ok(browserPath !== null);
-  return chromium.launch({ executablePath: browserPath, args: ["--no-sandbox"] });
+  // Without a graphics card, Chromium would emulate one for every frame.
+  const args = ["--no-sandbox", "--disable-gpu", "--disable-software-rasterizer"];
+  return chromium.launch({ executablePath: browserPath, args });
 }
 
 /** Time in ms after which a page that does not show an element counts as stuck. */
@@ -87,7 +89,8 @@ const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
 /** Returns the serious and critical accessibility violations that axe reports. */
 export async function findViolations(page: Page): Promise<readonly string[]> {
   // Evaluated through the debugger, which is exempt from the Content Security Policy.
-  const run = `${axe}; axe.run(document, { resultTypes: ["violations"], preload: false })`;
+  if (!(await page.evaluate('"axe" in window'))) await page.evaluate(axe);
+  const run = 'axe.run(document, { resultTypes: ["violations"], preload: false })';
   const { violations } = (await page.evaluate(run)) as {
     readonly violations: readonly Violation[];
   };
