@@ -98,8 +98,8 @@ export const recoveryBugs: readonly Planted[] = [
   {
     id: "RC6",
     what: "a shard continues below the tokens of a recovery that has lost",
-    file: "src/server/cluster/recovery/agent.ts",
-    find: "    this.deps.tokens.report(shard);\n",
+    file: "src/server/cluster/recovery/stopped-stores.ts",
+    find: "    if (isDiverged) this.deps.tokens.report(shard);\n",
     put: "",
     test: "test/sim/nodes/divergence.test.ts",
     testName: "exceeds the loser",

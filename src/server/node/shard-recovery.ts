@@ -32,11 +32,11 @@ export function createShardRecovery(parts: ShardRecoveryParts) {
   const { files, engine } = host;
   const root = config.storage.path;
   const access = { files, engine, registry: moduleRegistry };
-  const stores = new StoppedStores({ ...access, logger: effects.logger, root, identity });
   const exceedToken = (shard: number, token: number) =>
     parts.shards().submit(shard, { kind: "exceedToken", tenant: "", token });
   const tokens = new DivergedTokens({ ...effects, files, root, exceedToken });
-  const agent = new RecoveryAgent({ ...effects, ...access, network, replicas, stores, tokens });
+  const stores = new StoppedStores({ ...access, logger: effects.logger, root, identity, tokens });
+  const agent = new RecoveryAgent({ ...effects, ...access, network, replicas, stores });
   const checkSpace = (bytes: number) => {
     const { freeBytes, reserveBytes } = sampleFreeSpace(files, root);
     if (freeBytes - bytes > reserveBytes) return;

@@ -22,7 +22,6 @@ import {
   incarnationOf,
   type PlacementTable,
 } from "../placement/table.ts";
-import type { DivergedTokens } from "./diverged-tokens.ts";
 import type { ReplicaReport, ShardInspection } from "./plan.ts";
 import type { StoppedStores } from "./stopped-stores.ts";
 
@@ -32,7 +31,6 @@ export interface RecoveryAgentDeps
   readonly network: Pick<Network, "cluster" | "map" | "peers" | "view">;
   readonly replicas: Pick<ReplicaHost, "openReplicaOf" | "isClosing">;
   readonly stores: StoppedStores;
-  readonly tokens: Pick<DivergedTokens, "report">;
 }
 
 type AgentRequest =
@@ -190,8 +188,7 @@ export class RecoveryAgent implements FormerReplicas {
     return newest;
   }
 
-  async discard(shard: ShardId): Promise<void> {
-    await this.deps.stores.discard(shard, this.table.incarnations ?? []);
-    this.deps.tokens.report(shard);
+  discard(shard: ShardId): Promise<void> {
+    return this.deps.stores.discard(shard, this.table.incarnations ?? []);
   }
 }

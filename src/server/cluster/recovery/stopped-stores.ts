@@ -38,12 +38,14 @@ import {
 import { createVoteFile, type Vote } from "../../../engine/storage/vote-file.ts";
 import type { StoreAccess } from "../../ops/recover/recover.ts";
 import type { Incarnation } from "../placement/table.ts";
+import type { DivergedTokens } from "./diverged-tokens.ts";
 import { divergenceOf, isContainedIn, type ReplicaReport, recoveryEpochMs } from "./plan.ts";
 
 export interface StoppedStoresDeps extends StoreAccess {
   readonly logger: Logger;
   readonly root: string;
   readonly identity: StoreIdentity;
+  readonly tokens: Pick<DivergedTokens, "report">;
 }
 
 const reservedName = "reserved";
@@ -145,6 +147,7 @@ export class StoppedStores {
     }
     const latest = Math.max(1, ...incarnations.map(({ id }) => id));
     await this.directories.remove(shard, tombstone, { divergedBy: isDiverged ? latest : 0 });
+    if (isDiverged) this.deps.tokens.report(shard);
   }
 
   /** Returns what a replica has promised to its group, which binds this store if that group returns. */

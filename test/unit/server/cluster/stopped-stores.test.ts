@@ -64,7 +64,9 @@ async function start(disk: VirtualDisk, step: (operation: string) => void = () =
       },
   });
   const engine = { open } as StorageEngine;
-  const deps = { files: stepped, engine, registry, logger: quiet, root, identity };
+  const reported: unknown[] = [];
+  const tokens = { report: (one?: number) => void reported.push(one) };
+  const deps = { files: stepped, engine, registry, logger: quiet, root, identity, tokens };
   const stores = new StoppedStores(deps);
   const groupOf = async () => {
     const { path, kvPath } = present(stores.directories.find(shard), "a replica");
@@ -75,7 +77,7 @@ async function start(disk: VirtualDisk, step: (operation: string) => void = () =
     return { voters: membership.voters, promised: { term: vote.term, vote: vote.vote, last } };
   };
   const recordOf = () => readReplicaRecord(files, root, identity, shard);
-  return { stores, files, identity, groupOf, recordOf };
+  return { stores, files, identity, groupOf, recordOf, reported };
 }
 
 async function prepare(source: Incarnation["source"]) {
@@ -161,6 +163,13 @@ for (const source of ["replica", "backup", "empty"] as const) {
       }));
   }
 }
+
+test("a first voter reports the tokens of the replica that it sets aside", async () => {
+  const { disk, incarnation } = await prepare("empty");
+  const { stores, reported } = await start(disk);
+  await stores.continueAlone(incarnation, null, nowMs);
+  assert.deepEqual(reported, [shard]);
+});
 
 test("a shard does not continue empty if its source has vanished since the inspection", async () => {
   const { disk, incarnation } = await prepare("replica");
