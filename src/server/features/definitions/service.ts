@@ -1,7 +1,12 @@
 /** Publishes definitions, and applies the one that is in force. */
 import { QueueError } from "../../../common/base/errors.ts";
 import { declarationOf } from "../../../common/base/task/declared-settings.ts";
-import { mergePage, type PageBounds, pageArgs } from "../../router/shard-client.ts";
+import {
+  ignoreQueueError,
+  mergePage,
+  type PageBounds,
+  pageArgs,
+} from "../../router/shard-client.ts";
 import { type MissingShards, ShardSurvey } from "../../router/shard-survey.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { NewSchedule } from "../schedules/service.ts";
@@ -77,13 +82,10 @@ export class DefinitionService {
     if (found === null) return queues.map((queue) => ({ queue, inForce: true, overrides: [] }));
     const items: PublishedItem[] = [];
     for (const offer of offers) {
-      const item = await this.itemOf(
-        tenant,
-        mode,
-        offer,
-        found.byQueue.get(offer.queue),
-        found.nowMs,
-      );
+      const stored = found.byQueue.get(offer.queue);
+      const checked = this.itemOf(tenant, mode, offer, stored, found.nowMs);
+      // A running worker must keep its other definitions alive.
+      const item = await (mode === "renew" ? checked.catch(ignoreQueueError) : checked);
       if (item) items.push(item);
     }
     let { byQueue } = found;
@@ -133,7 +135,7 @@ export class DefinitionService {
     );
   }
 
-  /** Returns null if the publication would change nothing that matters. */
+  /** Returns null if the publication would change nothing that matters. @throws QueueError if it is refused */
   private async itemOf(
     tenant: string,
     mode: PublishMode,
@@ -145,8 +147,6 @@ export class DefinitionService {
     if (!stored && version === emptyVersion) return null;
     const known = stored?.versions.find((one) => one.version === version);
     const denial = !known || mode === "deploy" ? offer.denial() : null;
-    // A running worker must keep its other definitions alive.
-    if (denial && mode === "renew") return null;
     if (denial) throw denial;
     const { rollbackMs } = this;
     const after = published(stored, { mode, version, content: "", rollbackMs }, nowMs);

@@ -174,6 +174,21 @@ test("a version that could not be applied is refused before it is in force", asy
   deepEqual(await inEffect(), [3, 8, undefined]);
 });
 
+test("a rollback that is refused does not keep a worker's other definitions from being renewed", async () => {
+  const { send, publish, run, inEffect } = await start();
+  const old = { queue: "r", settings: { deadLetterQueue: "dead" } };
+  for (const one of [old, { queue: "r", settings: { maxAttempts: 3 } }, v1, v2])
+    await publish("start", one);
+  await send("PUT /queues/:queue", { queue: "dead" }, { deadLetterQueue: "r" });
+  for (let round = 0; round < 6; round++) {
+    await run(10);
+    const renewal = { mode: "renew", definitions: [old, v1] };
+    equal((await send("POST /definitions", {}, renewal))["status"], 200);
+  }
+  deepEqual(await inEffect(), [2, 4, 3600]);
+  equal((await send("GET /queues/:queue", { queue: "r" }))["maxAttempts"], 3);
+});
+
 test("a definition that joins a shared limit keeps an operator's value", async () => {
   const { send, publish } = await start();
   await send("PUT /limits/:name", { name: "crm" }, { concurrency: 0 });
