@@ -3,15 +3,17 @@
  * single-shard queue of their tenant. Several nodes may have set aside the same task, and the cluster
  * forgets the task itself some time after it has finished.
  */
-import type { Timers } from "../../../common/base/effects.ts";
+import { randomUUID } from "node:crypto";
+import type { TimerHandle, Timers } from "../../../common/base/effects.ts";
 import { ConfigError } from "../../config/config.ts";
 import type { DivergedDirectory } from "./diverged-directory.ts";
 
 const ledgerQueue = "quorumq.restored";
 /** The value that keeps the commands of two nodes from restoring a task at the same time. */
 const lockKey = "lock";
-/** How long a command that was killed blocks the others. A page takes far less. */
+/** How long a command that was killed blocks the others. */
 const lockSeconds = 120;
+const lockRenewMs = 30_000;
 const lockPollMs = 100;
 
 interface LedgerTask {
@@ -29,7 +31,11 @@ export class RestoreLedger {
   private readonly directory: DivergedDirectory;
   private readonly post: Post;
   private readonly timers: Timers;
+  private readonly owner = randomUUID();
   private isDeclared = false;
+  private renewal: TimerHandle | null = null;
+  /** The tasks that have reached the server under the current lock. */
+  private readonly arrived: LedgerTask[] = [];
 
   constructor(directory: DivergedDirectory, post: Post, timers: Timers) {
     this.directory = directory;
@@ -39,9 +45,15 @@ export class RestoreLedger {
 
   /**
    * Marks the tasks in the directory that have been restored from any other, calls `restore`, and
-   * records those that the directory has marked by then. @throws ConfigError
+   * records those that it has passed to `add`.
+   * @param afterMs - only later tasks are restored, so the cluster needs no record of the others
+   * @throws ConfigError
    */
-  async guard(tasks: readonly LedgerTask[], restore: () => Promise<void>): Promise<void> {
+  async guard(
+    tasks: readonly LedgerTask[],
+    afterMs: number,
+    restore: () => Promise<void>,
+  ): Promise<void> {
     if (tasks.length === 0) return;
     const { directory } = this;
     await this.lock();
@@ -50,21 +62,51 @@ export class RestoreLedger {
       const known = tasks.filter(({ id }, i) => values[i] && !directory.isRestored(id));
       directory.markRestored(known.map(({ id }) => id));
       await restore();
-    } finally {
-      const restored = tasks.filter(({ id }) => directory.isRestored(id));
-      const puts = restored.map((task) => ({ op: "put", key: keyOf(task), value: "1" }));
-      const unlock = { operations: [{ op: "delete", key: lockKey }] };
-      await this.transact(puts.length > 0 ? [{ operations: puts }, unlock] : [unlock]);
+    } catch (error) {
+      // The first error names the cause.
+      await Promise.allSettled([this.recordAndUnlock(afterMs)]);
+      throw error;
     }
+    await this.recordAndUnlock(afterMs);
+  }
+
+  add(task: LedgerTask): void {
+    this.arrived.push(task);
   }
 
   private async lock(): Promise<void> {
     if (!this.isDeclared) await this.call("declare", {});
     this.isDeclared = true;
-    const conditions = [{ key: lockKey, revision: 0 }];
-    const operations = [{ op: "put", key: lockKey, value: "1", ttlSeconds: lockSeconds }];
-    while (!(await this.transact([{ conditions, operations }])))
+    const put = { op: "put", key: lockKey, value: this.owner, ttlSeconds: lockSeconds };
+    const take = { conditions: [{ key: lockKey, revision: 0 }], operations: [put] };
+    // This also succeeds if an attempt whose response was lost has taken the lock.
+    const renew = () => this.transact([this.ifOwner(put)]);
+    while (!(await this.transact([take])) && !(await renew()))
       await new Promise<void>((resolve) => this.timers.after(lockPollMs, resolve));
+    const renewLater = () => {
+      this.renewal = this.timers.after(lockRenewMs, () => {
+        renewLater();
+        // The requests of the restore itself report an outage.
+        void Promise.allSettled([renew()]);
+      });
+    };
+    renewLater();
+  }
+
+  private async recordAndUnlock(afterMs: number): Promise<void> {
+    this.renewal?.cancel();
+    const arrived = this.arrived.splice(0);
+    const puts = arrived
+      .filter(({ createdAtMs }) => createdAtMs > afterMs)
+      .map((task) => ({ op: "put", key: keyOf(task), value: "1" }));
+    const unlock = this.ifOwner({ op: "delete", key: lockKey });
+    await this.transact(puts.length > 0 ? [{ operations: puts }, unlock] : [unlock]);
+    // Only now, because a later run skips what the directory has marked, and would never record it.
+    this.directory.markRestored(arrived.map(({ id }) => id));
+  }
+
+  private ifOwner(operation: object): object {
+    return { conditions: [{ key: lockKey, value: this.owner }], operations: [operation] };
   }
 
   /** Resolves with false if a condition is not met. */

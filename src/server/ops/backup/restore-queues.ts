@@ -177,7 +177,7 @@ export class QueuesRestorer {
           else found.push(restorable);
         }
         const send = () => this.send(name, found, isOrdered, afterMs);
-        await (this.ledger ? this.ledger.guard(found, send) : send());
+        await (this.ledger ? this.ledger.guard(found, afterMs, send) : send());
       }
     }
     if (!diverged) return;
@@ -295,15 +295,16 @@ export class QueuesRestorer {
 
   private record(
     queue: string,
-    { id, external }: RestorableTask,
+    task: RestorableTask,
     outcome: "restored" | "known" | "held" | "conflicting",
   ): void {
+    const { id, external } = task;
     this.counts[outcome]++;
     if (outcome === "held")
       this.warn(`task ${id} of ${queue} is skipped: another task holds its key`);
     if (outcome === "conflicting")
       this.warn(`another task of ${queue} has the external id ${external?.id}`);
-    else this.diverged?.markRestored([id]);
+    else this.ledger?.add(task);
   }
 
   /** Warns once about each key whose restored tasks go behind later ones. */

@@ -1,6 +1,6 @@
 /** What `restore --to` adds to a server, from a backup or from a diverged replica. */
 import assert from "node:assert/strict";
-import { cpSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
@@ -28,6 +28,11 @@ async function start(t: TestContext) {
     source,
     server,
     warnings,
+    listPath: `${path}/restored`,
+    ledger: async () => {
+      const response = await fetch(`${server.url}/v1/queues/quorumq.restored/values`);
+      return ((await response.json()) as { values: { key: string; revision: unknown }[] }).values;
+    },
     timers: effects.timers,
     add: (payload: string, fields: object = {}) =>
       source.ok("POST /tasks", { body: { queue: "q", payload, ...fields } }),
@@ -106,7 +111,8 @@ test("a restore waits while that of another directory holds the lock", async (t)
   const session = server.client.queues.openSession("quorumq.restored");
   await session.transact({ operations: [{ op: "put", key: "lock", value: "1" }] });
   const waiting = new Promise<() => void>((resolve) => {
-    t.mock.method(timers, "after", (_ms: number, callback: () => void) => resolve(callback));
+    const after = (_ms: number, callback: () => void) => resolve(callback);
+    t.mock.method(timers, "after", after, { times: 1 });
   });
   const restored = restore();
   const resume = await waiting;
@@ -115,6 +121,76 @@ test("a restore waits while that of another directory holds the lock", async (t)
   await session.close();
   resume();
   assert.equal((await restored).restored, 1);
+});
+
+/** Passes the command's requests to `handle`, which may send them. */
+function intercept(
+  t: TestContext,
+  handle: (request: string, send: () => Promise<Response>) => Promise<Response>,
+) {
+  const real = fetch;
+  const replaced = (url: string, init?: RequestInit) =>
+    handle(`${url} ${init?.body}`, () => real(url, init));
+  t.mock.method(globalThis, "fetch", replaced);
+}
+
+test("the marks of a run against another cluster do not reach this cluster's record", async (t) => {
+  const { add, diverge, restore, payloads, listPath } = await start(t);
+  await diverge();
+  writeFileSync(listPath, String((await add("lost"))["id"]));
+  await restore();
+  rmSync(listPath);
+  await restore();
+  assert.deepEqual(await payloads(), ["lost"]);
+});
+
+test("the cluster keeps no record of the tasks from before the divergence", async (t) => {
+  const { add, diverge, restore, ledger } = await start(t);
+  const { id } = await add("on both sides");
+  await diverge();
+  intercept(t, async (request, send) =>
+    request.includes(`/v1/tasks/${id}`) ? Response.json({}) : send(),
+  );
+  assert.equal((await restore()).known, 1);
+  assert.deepEqual(await ledger(), []);
+});
+
+test("a failure to unlock does not hide an earlier error", async (t) => {
+  const { add, diverge, restore } = await start(t);
+  await diverge();
+  await add("lost");
+  intercept(t, async (request, send) => {
+    const [error] = /bulk|delete/u.exec(request) ?? [];
+    return error ? Response.json({ error }, { status: 400 }) : send();
+  });
+  await assert.rejects(restore(), /rejected a task: bulk/u);
+});
+
+test("a command recognizes and renews its own lock, and releases no other", async (t) => {
+  const { add, diverge, restore, ledger, server, timers } = await start(t);
+  await diverge();
+  await add("lost");
+  const after = t.mock.method(timers, "after");
+  let onRenewed: (() => void) | null = null;
+  intercept(t, async (request, send) => {
+    // The first response is lost.
+    if (request.includes('"revision":0')) await send();
+    if (request.includes("/bulk")) {
+      const before = await ledger();
+      await new Promise<void>((resolve) => {
+        onRenewed = resolve;
+        after.mock.calls[0]?.result?.cancel();
+        after.mock.calls[0]?.arguments[1]();
+      });
+      assert.notEqual((await ledger())[0]?.revision, before[0]?.revision);
+      const session = server.client.queues.openSession("quorumq.restored");
+      await session.transact({ operations: [{ op: "put", key: "lock", value: "another" }] });
+      await session.close();
+    }
+    return send().finally(request.includes("ttlSeconds") ? onRenewed : null);
+  });
+  assert.equal((await restore()).restored, 1);
+  assert.ok((await ledger()).some(({ key }) => key === "lock"));
 });
 
 test("earlier tasks keep a directory needed if the histories may have parted before them", async (t) => {
