@@ -53,4 +53,6 @@ export const stepConstants = {
   stepCreationWaitMs: 2_000,
   /** How often a node reads what no event reports: a batch for which steps wait, or their ancestors. */
   stepBatchPollMs: 2_000,
+  /** The interval to which the reads of those ancestors slow down, because a wait can last for months. */
+  stepDeadlockPollMsMax: 60_000,
 } as const;

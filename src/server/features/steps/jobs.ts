@@ -17,7 +17,12 @@ import { shardOfTaskNamed } from "./backlog.ts";
 import { awaitedBatchesOf } from "./batch-waits.ts";
 import { noBytes } from "./failure.ts";
 import { outboxesOf, outboxTopic, readOutbox } from "./outbox.ts";
-import { type BatchDependent, batchDependentsQuery, batchWaitsQuery } from "./queries.ts";
+import {
+  type BatchArgs,
+  type BatchDependent,
+  batchDependentsQuery,
+  batchWaitsQuery,
+} from "./queries.ts";
 
 interface StepCourierDeps extends JobDeps {
   readonly router: Pick<ShardRouter, "onChanged" | "onLeadership" | "admission" | "watches">;
@@ -66,10 +71,11 @@ export class StepCourier implements Job {
   }
 
   private checkBatch(key: string): void {
+    const sinceMs = this.deps.clock.monotonicMs();
     for (const { id, state, leads } of this.deps.shards.routes.replicas()) {
       if (!leads || !awaitedBatchesOf(state).has(key)) continue;
       this.start(id, `for ${key}`, (current) => this.readBatch(current, id, key));
-      this.start(id, `behind ${key}`, (current) => this.endDeadlocks(current, id, key));
+      this.start(id, `behind ${key}`, (current) => this.endDeadlocks(current, id, key, sinceMs));
     }
   }
 
@@ -125,56 +131,92 @@ export class StepCourier implements Job {
     return null;
   }
 
-  /** Fails the waits whose tasks, or their ancestors, hold back a task of the batch in an ordered queue. */
+  /**
+   * Fails the waits whose tasks, or their ancestors, hold back a task of the batch in an ordered queue.
+   * @param sinceMs - the monotonic time of the event that has started the errand
+   */
   private async endDeadlocks(
     state: State,
     shard: number,
     batchKey: string,
+    sinceMs: number,
   ): Promise<number | null> {
-    const { shards } = this.deps;
+    const { shards, clock } = this.deps;
     const { tenant, name: batchId } = parseNamedKey(batchKey);
+    const batch = { tenant, batchId };
     const queues = [...(state.tenants.get(tenant)?.queues.values() ?? [])];
     if (!queues.some((queue) => queue.settings?.ordered)) return null;
     const awaitsPositions = queues.some((queue) => queue.awaitsPositions);
-    const waits = await shards.query(shard, batchWaitsQuery, { tenant, batchId });
+    const waits = await shards.query(shard, batchWaitsQuery, batch);
     const waiters = new Set(waits.map(({ taskId }) => taskId));
-    const dependents = await this.readDependents(state, { tenant, batchId }, waiters);
-    const stuck = deadlockedAmong(dependents);
+    const dependents = await this.readRelatives(state, batch, waiters, (one) => one.parents);
+    const stuck = new Set<string>();
+    for (const { taskId, holdsBatch } of dependents) {
+      if (!holdsBatch) continue;
+      const ids = waiters.has(taskId) ? [taskId] : await this.findStuck(state, batch, taskId);
+      for (const id of ids) stuck.add(id);
+    }
     const deadlocked = waits
       .flatMap(({ taskId, number }) => (stuck.has(taskId) ? number : []))
       .slice(0, constants.stepDeliveryItems);
     if (deadlocked.length === 0) {
       // No event reports that a task has got its position, or what happens to an ancestor.
-      const hasAncestors = dependents.some((one) => one.parents.length > 0 || one.isUnique);
-      return awaitsPositions || hasAncestors ? constants.stepBatchPollMs : null;
+      const ancestors = new Set(dependents.flatMap((one) => one.parents));
+      const mayHold = (one: BatchDependent) =>
+        one.isUnique || (ancestors.has(one.taskId) && isInOrderedQueue(state, tenant, one));
+      if (!awaitsPositions && !dependents.some(mayHold)) return null;
+      const quietMs = Math.min(clock.monotonicMs() - sinceMs, constants.stepDeadlockPollMsMax);
+      return Math.max(quietMs, constants.stepBatchPollMs);
     }
     const command = { kind: "endBatchWaits", tenant: "", batchKey, before: 0 } as const;
     await shards.submit(shard, { ...command, summary: noBytes, deadlocked }, { isInternal: true });
     return 0;
   }
 
-  /** Reads the waiting tasks, and then their ancestors by generation, until one holds back the batch. */
-  private async readDependents(
+  /**
+   * Returns those that await the batch among a task and its awaited descendants, if none of these tasks
+   * can be resumed: they await only each other, and batches that are held behind one of them.
+   */
+  private async findStuck(state: State, batch: BatchArgs, holder: string): Promise<string[]> {
+    const { tenant } = batch;
+    const childrenOf = (one: BatchDependent) => one.awaited?.taskIds ?? [];
+    const tasks = await this.readRelatives(state, batch, [holder], childrenOf);
+    const suspended = new Set(tasks.flatMap((one) => (one.awaited ? one.taskId : [])));
+    if (![holder, ...tasks.flatMap(childrenOf)].every((id) => suspended.has(id))) return [];
+    const ordered = tasks.flatMap((one) =>
+      isInOrderedQueue(state, tenant, one) ? one.taskId : [],
+    );
+    for (const batchId of new Set(tasks.flatMap((one) => one.awaited?.batchIds ?? []))) {
+      const holders = await this.readRelatives(state, { tenant, batchId }, ordered, () => []);
+      if (!holders.some((one) => one.holdsBatch)) return [];
+    }
+    return tasks.flatMap((one) =>
+      one.awaited?.batchIds.includes(batch.batchId) ? one.taskId : [],
+    );
+  }
+
+  /** Reads the unfinished ones of some tasks, and then their ancestors or descendants by generation. */
+  private async readRelatives(
     state: State,
-    batch: { readonly tenant: string; readonly batchId: string },
-    waiters: ReadonlySet<string>,
+    batch: BatchArgs,
+    taskIds: Iterable<string>,
+    nextOf: (task: BatchDependent) => readonly string[],
   ): Promise<BatchDependent[]> {
     const all: BatchDependent[] = [];
-    const seen = new Set(waiters);
-    for (let generation = [...waiters], areAncestors = false; ; areAncestors = true) {
+    const seen = new Set(taskIds);
+    for (let generation = [...seen]; generation.length > 0; ) {
       const from = all.length;
       for (const shard of this.deps.shards.ids) {
         const ids = generation.filter((id) => shardOfTaskNamed(state, id) === shard);
         while (ids.length > 0) {
-          const args = { ...batch, taskIds: ids.splice(0, constants.sliceTasks), areAncestors };
+          const args = { ...batch, taskIds: ids.splice(0, constants.sliceTasks) };
           all.push(...(await this.deps.shards.query(shard, batchDependentsQuery, args)));
         }
       }
-      const parents = new Set(all.slice(from).flatMap((one) => one.parents));
-      generation = [...parents].filter((id) => !seen.has(id));
+      generation = [...new Set(all.slice(from).flatMap(nextOf))].filter((id) => !seen.has(id));
       for (const id of generation) seen.add(id);
-      if (generation.length === 0 || all.some((one) => one.holdsBatch)) return all;
     }
+    return all;
   }
 
   stop(): void {
@@ -184,16 +226,8 @@ export class StepCourier implements Job {
   }
 }
 
-/** Returns the ids of the tasks that hold back their batch, and of their descendants. */
-function deadlockedAmong(dependents: readonly BatchDependent[]): Set<string> {
-  const children = new Map<string, string[]>();
-  for (const { taskId, parents } of dependents) {
-    for (const parent of parents)
-      if (!children.get(parent)?.push(taskId)) children.set(parent, [taskId]);
-  }
-  const found = new Set(dependents.flatMap((one) => (one.holdsBatch ? one.taskId : [])));
-  for (const id of found) for (const child of children.get(id) ?? []) found.add(child);
-  return found;
+function isInOrderedQueue(state: State, tenant: string, { queue }: BatchDependent): boolean {
+  return state.findQueue(tenant, queue)?.settings?.ordered === true;
 }
 
 function retryLater(error: unknown): number {

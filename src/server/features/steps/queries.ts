@@ -15,6 +15,7 @@ import {
   isUnfinishedState,
   type TaskBlock,
   taskState,
+  untilResumed,
 } from "../../../engine/queue/state/block.ts";
 import { endOfPrefix } from "../../../engine/queue/state/keys.ts";
 import { readKeys } from "../../../engine/shard/queries/listing.ts";
@@ -24,7 +25,15 @@ import { batchBlocksPrefix, batchesOf, blockKeyOfEntry } from "../batches/state.
 import { batchWaitsPrefix, numberOfBatchWait } from "./batch-waits.ts";
 import { createdChildrenTopic } from "./children.ts";
 import { checkHolder } from "./commands.ts";
-import { entryCodec, entryState, isStepAt, type StepEntry } from "./entry.ts";
+import {
+  entryCodec,
+  entryFlags,
+  entryKind,
+  entryState,
+  isStepAt,
+  type StepEntry,
+  withFlag,
+} from "./entry.ts";
 import { isInbox, signalAt, signalFinder } from "./inbox.ts";
 import { isEndingEntry, parseAddress, rowOrNull, TaskSteps, viewOfEntry } from "./state.ts";
 import { parentsOf } from "./watchers.ts";
@@ -272,7 +281,7 @@ function turnOf(block: TaskBlock, offset: number) {
   return { key: `${block.queue.id} ${block.fairnessKeyOf(offset)}`, rank: position * 256 + offset };
 }
 
-interface BatchArgs {
+export interface BatchArgs {
   readonly tenant: string;
   readonly batchId: string;
 }
@@ -292,18 +301,30 @@ export const batchWaitsQuery: Query<BatchArgs, { number: number; taskId: string 
 
 interface BatchDependentsArgs extends BatchArgs {
   readonly taskIds: readonly string[];
-  /** An ancestor counts only while it is suspended, because it may finish without its child. */
-  readonly areAncestors: boolean;
 }
 
 /** A task that waits for a batch, itself or through a descendant. The property names are wire names. */
 export interface BatchDependent {
   readonly taskId: string;
+  readonly queue: string;
   /** Whether a task of the batch is held behind it. */
   readonly holdsBatch: boolean;
   readonly parents: readonly string[];
   /** Whether it is unique, so that it can gain parents. */
   readonly isUnique: boolean;
+  /** Null unless it is suspended, and only the end of one of these children or batches can resume it. */
+  readonly awaited: { readonly taskIds: string[]; readonly batchIds: string[] } | null;
+}
+
+function awaitedBy(steps: TaskSteps): BatchDependent["awaited"] {
+  const { block, offset } = steps;
+  if (block.get(col.STATE, offset) !== taskState.waiting) return null;
+  if (block.get(col.DUE, offset) !== untilResumed) return null;
+  const awaited = steps.select(withFlag(entryFlags.isAwaited));
+  const subjectsOf = (kind: number) =>
+    awaited.flatMap((step) => (step.kind === kind ? step.subject : []));
+  const [taskIds, batchIds] = [subjectsOf(entryKind.child), subjectsOf(entryKind.batch)];
+  return taskIds.length + batchIds.length === awaited.length ? { taskIds, batchIds } : null;
 }
 
 /**
@@ -312,21 +333,22 @@ export interface BatchDependent {
  */
 export const batchDependentsQuery: Query<BatchDependentsArgs, BatchDependent[]> = {
   name: "batchDependents",
-  async run(shard, { tenant, batchId, taskIds, areAncestors }) {
+  async run(shard, { tenant, batchId, taskIds }) {
     const batchKey = namedKey(tenant, batchId);
     // The name "" stands for the queues that are not listed.
     const queues = batchesOf(shard.state).queuesOf(batchKey);
     const describe = (taskId: string) => {
       const { block, offset } = findTask(shard, parseAddress(taskId));
       if (block?.queue.tenant.name !== tenant) return [];
-      const current = block.get(col.STATE, offset);
-      if (areAncestors ? current !== taskState.waiting : !isUnfinishedState(current)) return [];
+      if (!isUnfinishedState(block.get(col.STATE, offset))) return [];
       const hasMembers = queues.includes(block.queue.name) || queues.includes("");
       return {
         taskId,
+        queue: block.queue.name,
         turn: hasMembers ? turnOf(block, offset) : null,
         parents: parentsOf(shard.state, { block, offset }),
         isUnique: ownerIdOf(block, "unique") !== null,
+        awaited: awaitedBy(new TaskSteps(shard.state, block, offset)),
       };
     };
     const tasks = (await shard.inSlices(tenant, mapInSlices(taskIds, describe))).flat();

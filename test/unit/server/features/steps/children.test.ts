@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../../src/common/base/constants/index.ts";
+import { batchWaitsQuery } from "../../../../../src/server/features/steps/queries.ts";
 import { assertHas, type Body, itemOf, StepNode } from "./harness.ts";
 
 const endings: Record<string, [(node: StepNode, id: string) => Promise<unknown>, Partial<Body>]> = {
@@ -282,6 +283,62 @@ for (const shards of [1, 4]) {
       await node.wait(constants.stepBatchPollMs);
       await assertStep(node, waiter, deadlocked);
     });
+
+    /** Returns a task that holds back the closed batch `b`, and its running child. */
+    async function holdBatch(node: StepNode): Promise<[Body, Body]> {
+      const root = await node.lease({ fairnessKey: "k" });
+      await node.create(member);
+      await node.must("POST /batches/:id/close", "b");
+      await node.invoke(root);
+      return [root, await node.claim("kids")];
+    }
+
+    const rivals: Record<string, (node: StepNode, root: Body) => Promise<unknown>> = {
+      sleep: (node, root) => node.op(root, "sleep", "rival", { durationSeconds: 600 }),
+      signal: (node, root) => node.op(root, "wait", "rival"),
+      child: (node, root) => node.invoke(root, "rival"),
+    };
+    for (const [kind, begin] of Object.entries(rivals)) {
+      test(`continues while a ${kind} can resume that ancestor`, async () => {
+        const node = await start();
+        const [root, waiter] = await holdBatch(node);
+        await begin(node, root);
+        await node.suspend(root, "kid", "rival");
+        await beginWait(node, waiter);
+        await node.wait(constants.stepBatchPollMs);
+        await assertStep(node, waiter, /^waiting/);
+      });
+    }
+
+    test("fails if the ancestor's other child awaits another batch behind it", async () => {
+      const node = await start();
+      const [root, waiter] = await holdBatch(node);
+      await node.must("POST /batches", "", { id: "c" });
+      await node.create({ ...member, batchId: "c" });
+      await node.invoke(root, "rival");
+      const rival = await node.claim("kids");
+      await node.op(rival, "wait_batch", "all", { batchId: "c" });
+      await node.suspend(rival, "all");
+      await node.suspend(root, "kid", "rival");
+      await beginWait(node, waiter);
+      await node.wait(constants.stepBatchPollMs);
+      const states = await Promise.all([waiter, rival].map(({ id }) => node.states(id)));
+      assert.match(states.join(), /all:failed/);
+    });
+
+    for (const [queue, max] of [
+      ["plain", 0],
+      ["q", 6],
+    ] as const) {
+      test(`is checked at most ${max} times a minute with an ancestor in the queue ${queue}`, async (t) => {
+        const node = await start();
+        await beginWait(node, await descend(node, await node.lease({ queue, fairnessKey: "k" })));
+        await node.wait(100);
+        const { mock } = t.mock.method(batchWaitsQuery, "run");
+        await node.wait(60_000);
+        assert.ok(mock.callCount() <= max, `${mock.callCount()} checks`);
+      });
+    }
 
     test("fails when the queue of that ancestor becomes ordered", async () => {
       const node = await start();
