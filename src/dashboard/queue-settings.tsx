@@ -35,6 +35,7 @@ const editable: readonly FormField[] = [
 export const shownSettings: readonly FormField[] = [
   ...editable,
   { name: "singleShard", label: "All tasks in one shard", kind: "boolean" },
+  { name: "keysAreExternalIds", label: "Idempotency keys are external ids", kind: "boolean" },
   { name: "priorities", label: "Allowed priorities", kind: "list" },
   {
     name: "keyBreakerFailures",

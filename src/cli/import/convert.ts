@@ -1,5 +1,6 @@
 /** Converts what BullMQ 5 and 6 store in Redis to the records of the `quorumq/bullmq` backend. */
 
+import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import {
   type JobOptions,
   type JobPlacement,
@@ -7,7 +8,6 @@ import {
   operationJson,
   schedulerJobId,
   storedTracesOf,
-  toVisibleAscii,
 } from "../../clients/bullmq/job-codec.ts";
 import { repeatOperation, type SchedulerRecord } from "../../clients/bullmq/scheduler-codec.ts";
 import { constants } from "../../common/base/constants/index.ts";

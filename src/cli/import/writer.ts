@@ -1,5 +1,6 @@
 /** Writes one batch from Redis to a queue, in as few transactions as its size allows. */
 
+import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import {
   createOperationJson,
   deferOperation,
@@ -8,7 +9,6 @@ import {
   jobIdOf,
   operationJson,
   referenceOf,
-  toVisibleAscii,
   valueKeys,
 } from "../../clients/bullmq/job-codec.ts";
 import { QuorumQError } from "../../clients/typescript/errors.ts";
@@ -178,10 +178,12 @@ export class BatchWriter {
       .slice(this.done)
       .flatMap(({ job }) => (job ? idOfJob(job, this.ledger.state, this.taken) : []));
     const { tasks } = await this.session.read({ tasks: ids.map(referenceOf) });
-    for (const task of tasks) {
-      if (task === null) continue;
-      this.taken.add(jobIdOf(task));
-      if (isFinishedJob(task)) this.finished.set(jobIdOf(task), task);
+    // A task that has the id as its idempotency key does not show it.
+    for (const [i, id] of ids.entries()) {
+      const task = tasks[i];
+      if (!task) continue;
+      this.taken.add(id);
+      if (isFinishedJob(task)) this.finished.set(id, task);
     }
   }
 

@@ -3,6 +3,7 @@
  * and `quorumq import bullmq` share it. It is a stored format: changes must stay compatible.
  */
 
+import { fromVisibleAscii, toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import { createHash } from "node:crypto";
 import type { DeclareQueueRequest, QueueTaskRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
@@ -25,6 +26,7 @@ export const defaultPrefix = "bull";
  */
 export const queueDeclaration = {
   eventLogSize: 10_000,
+  keysAreExternalIds: true,
   requeueExpiredLeases: true,
   maxCrashes: 2,
   doneRetentionSeconds: constants.delaySecondsMax,
@@ -192,24 +194,6 @@ export function queueNameOf(name: string, prefix: string = defaultPrefix): strin
   if (queue.length <= queueNameChars) return queue;
   const hash = `::-${createHash("sha256").update(queue).digest("hex").slice(0, 32)}`;
   return queue.slice(0, queueNameChars - hash.length) + hash;
-}
-
-const needsEscape = /[^\x21-\x24\x26-\x7e]/u;
-const escapedRuns = /[^\x21-\x24\x26-\x7e]+/gu;
-
-/** Percent-encodes `%` and everything that is not visible ASCII. */
-export function toVisibleAscii(text: string): string {
-  if (!needsEscape.test(text)) return text;
-  return text.replace(escapedRuns, (run) =>
-    Buffer.from(run).toString("hex").replace(/../gu, "%$&"),
-  );
-}
-
-export function fromVisibleAscii(text: string): string {
-  if (!text.includes("%")) return text;
-  return text.replace(/(?:%[0-9a-f]{2})+/gu, (run) =>
-    Buffer.from(run.replaceAll("%", ""), "hex").toString(),
-  );
 }
 
 /** Marks the job id of a task without an external id. BullMQ refuses custom ids with one colon. */

@@ -42,7 +42,7 @@ import { type CreateCallback, CreateSubmission, RefusedKeys } from "./create-sub
 import type { DeferredSends } from "./deferred-sends.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemResults, RejectedItems } from "./item-errors.ts";
-import { baseIdOf, idPrefixOfRun } from "./keyed-ids.ts";
+import { baseIdInQueue, baseIdOf, idPrefixOfRun, isCounterValue } from "./keyed-ids.ts";
 import { OwnerAccess } from "./owner-access.ts";
 import type { ShardTarget } from "./remote/remote-shard.ts";
 import { findConflicts, type RepeatDeps, type RepeatedCreate } from "./repeats.ts";
@@ -344,14 +344,17 @@ export class CreateBatchBuilder implements CreateBatch {
     idempotencyKey: string,
     rules: Buffer | null,
     bytes: number,
-  ): Group {
+  ): Group | QueueError {
+    const isExternal = this.deps.queueSettings(this.tenant, task.queue)?.keysAreExternalIds === true;
+    if (isExternal && isCounterValue(idempotencyKey)) return numericKeyError;
     this.hasIds = true;
     this.idempotent ??= new Map();
-    const first = this.idempotent.get(idempotencyKey);
-    const create = first ?? this.idempotentCreate(task.queue, idempotencyKey);
+    const name = isExternal ? `\0${task.queue}\0${idempotencyKey}` : idempotencyKey;
+    const first = this.idempotent.get(name);
+    const create = first ?? this.idempotentCreate(task.queue, idempotencyKey, isExternal);
     // The first request with an idempotency key creates the task, so a later one must not overtake it.
     if (first) this.open = null;
-    else this.idempotent.set(idempotencyKey, create);
+    else this.idempotent.set(name, create);
     const shard = shardOfTaskId(create.id, 0, this.deps.shardCount);
     const group = this.openGroup(task, rules, bytes, shard);
     // With another fairness key, a repeat may be outside its home shard, which refuses its whole group.
@@ -393,9 +396,10 @@ export class CreateBatchBuilder implements CreateBatch {
     return next;
   }
 
-  private idempotentCreate(queue: string, idempotencyKey: string): IdempotentCreate {
+  private idempotentCreate(queue: string, idempotencyKey: string, isExternal: boolean): IdempotentCreate {
     const { deps, tenant } = this;
-    const baseId = baseIdOf(tenant, idempotencyKey, deps.shardCount);
+    const ownId = isExternal ? baseIdInQueue(tenant, queue, idempotencyKey) : null;
+    const baseId = ownId ?? baseIdOf(tenant, idempotencyKey, deps.shardCount);
     const home = queueHomeOf(deps, tenant, queue);
     const key = home === null ? this.lastKey : "";
     const id =
@@ -903,6 +907,12 @@ class SentGroups implements CreateCallback {
 const uncomparedError = new QueueError(
   "unknown_outcome",
   "a task with this id exists, but could not be read to compare it: send the request again",
+);
+
+const numericKeyError = new QueueError(
+  "invalid_argument",
+  "idempotencyKey: must not be a number in this queue, where it could match a generated job id (keysAreExternalIds): add a prefix, or to match a job with that id, give it to a transaction as externalId",
+  { field: "idempotencyKey" },
 );
 
 const missingKeyError = new QueueError(

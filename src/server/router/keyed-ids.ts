@@ -1,5 +1,6 @@
 /** The ids of keyed tasks: those with an idempotency key, an external id or a unique key. */
 
+import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import { hash } from "node:crypto";
 import { ByteWriter } from "../../common/base/bytes.ts";
 import { shardNamedBy } from "../../common/base/task/home-shard.ts";
@@ -57,6 +58,19 @@ export function externalTaskId(tenant: string, queue: string, externalId: string
   putPart(queue);
   putPart(externalId);
   return idOfScratch();
+}
+
+/**
+ * Returns the base id of an idempotency key in a queue with `keysAreExternalIds`; null if the key names
+ * a task's id, or is a number that may have been generated as an external id.
+ */
+export function baseIdInQueue(tenant: string, queue: string, key: string): Buffer | null {
+  if (key.startsWith(restoredKeyPrefix) || isCounterValue(key)) return null;
+  return externalTaskId(tenant, queue, toVisibleAscii(key));
+}
+
+export function isCounterValue(key: string): boolean {
+  return /^[1-9]\d{0,15}$/u.test(key);
 }
 
 /** Returns the first 14 bytes of the ids that a frame with this run id gives its unique tasks. */

@@ -4,6 +4,9 @@
  * shard that this node leads.
  */
 
+import { baseIdInQueue } from "./keyed-ids.ts";
+import { keyedIdIn } from "../../common/base/task/id.ts";
+import { homeShardOfQueue } from "../../common/base/task/home-shard.ts";
 import { defaultBudget, type NodeBudget } from "../../common/base/constants/budget.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../../common/base/constants/tenancy.ts";
@@ -268,6 +271,16 @@ export class ShardRouter implements Router, ShardListener {
     const queues = this.routes.settings()?.tenant(tenant);
     if (!queues?.hasSettings) return null;
     return queues.queues.get(queue)?.settings ?? null;
+  }
+
+  idsOfKeyInQueues(tenant: string, key: string): Buffer[] {
+    const { shardCount } = this.routes;
+    const ids: Buffer[] = [];
+    for (const [queue, { settings }] of this.routes.settings()?.tenant(tenant)?.queues ?? []) {
+      const id = settings?.keysAreExternalIds && baseIdInQueue(tenant, queue, key);
+      if (id) ids.push(keyedIdIn(id, homeShardOfQueue(tenant, queue, shardCount), shardCount));
+    }
+    return ids;
   }
 
   nowMs(): number {

@@ -486,6 +486,18 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     assert.deepEqual(names, ["custom", "long", "jitter", "many"]);
   });
 
+  test("an id runs once, whether a native producer uses it before or after the move", async () => {
+    const { tasks } = closing(createClient(server.url));
+    const old = oldQueue("keyed", 5);
+    await old.add("job", 1, { jobId: "old" });
+    await imported(`-q keyed ${move}`);
+    await tasks.enqueue("keyed", 1, { idempotencyKey: "old" });
+    await tasks.enqueue("keyed", 2, { idempotencyKey: "new" });
+    await old.add("job", 2, { jobId: "new" });
+    assert.deepEqual(idsOf((await imported(`-q keyed ${move}`)).duplicates.jobs), ["new"]);
+    assert.deepEqual(await workOffNatively("keyed"), [1, 2]);
+  });
+
   test("a copy warns that Redis keeps the ids of the copied jobs", async () => {
     await oldQueue("held").add("fixed", {}, { jobId: "x", removeOnComplete: true });
     assert.match(`${(await imported("-q held")).warnings}`, /stop the old producers/u);

@@ -33,6 +33,7 @@ const queueNames = new Set(
         "limits",
         "warnings",
         "singleShard",
+        "keysAreExternalIds",
         "eventLogSize",
         "maxLeased",
         "maxStarts",

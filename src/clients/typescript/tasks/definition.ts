@@ -46,6 +46,7 @@ export interface DeclaredQueue
     | "limits"
     | "warnings"
     | "singleShard"
+    | "keysAreExternalIds"
     | "eventLogSize"
     | "maxLeased"
     | "maxStarts"

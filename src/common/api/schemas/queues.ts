@@ -86,6 +86,9 @@ const settings = {
   singleShard: apiField.boolean(
     "Store all tasks in one shard, for a total order, transactions and an event log",
   ),
+  keysAreExternalIds: apiField.boolean(
+    "Experimental. Let an idempotency key name the same task as an external id; requires singleShard",
+  ),
   eventLogSize: apiField.integer(
     "Experimental. Approximate number of events that the queue's log keeps; requires singleShard",
     { minimum: 1, maximum: constants.eventLogSizeMax },

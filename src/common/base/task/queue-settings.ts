@@ -64,6 +64,11 @@ export interface QueueSettings
    * supports transactions, ranks, values and ordered lists.
    */
   readonly singleShard?: boolean;
+  /**
+   * Whether an idempotency key names the same task as the external id with that text, and so applies
+   * to this queue alone. Requires `singleShard`.
+   */
+  readonly keysAreExternalIds?: boolean;
   /** The approximate number of events that the queue's log keeps. Requires `singleShard`. */
   readonly eventLogSize?: number;
   /**
@@ -168,6 +173,7 @@ const jsonSettingNames = [
   "requiresFairnessKey",
   "onFailure",
   "singleShard",
+  "keysAreExternalIds",
   "eventLogSize",
   "maxCompleted",
   "maxFailed",

@@ -23,6 +23,7 @@ const {
   limits,
   warnings,
   singleShard,
+  keysAreExternalIds,
   eventLogSize,
   maxLeased,
   maxStarts,

@@ -11,7 +11,7 @@ import { formatTaskId } from "../../../common/base/task/id.ts";
 import { fieldTooLarge, pathParameter, pathTaskId, requestedId } from "../../edge/http/fields.ts";
 import { audited, heldJson, inSlices } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
-import { findByKeyedId, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
+import { findByKey, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { baseIdOf } from "../../router/keyed-ids.ts";
 import { checkStepName, parseStepItems, rawBytesOf } from "./items.ts";
@@ -165,10 +165,10 @@ async function findKeyedTask(call: StepCall, key: string): Promise<Buffer> {
     const { message } = fieldTooLarge("idempotencyKey", constants.idempotencyKeyBytes);
     throw new QueueError("invalid_argument", message, { field: "idempotencyKey" });
   }
-  const { shardCount } = call.deps.router;
-  const baseId = baseIdOf(call.tenant, key, shardCount);
-  if (shardCount === 1) return baseId;
-  return findByKeyedId(call, baseId, (id) => readVisibleTask(call, id).then(() => id));
+  const { tenant, deps } = call;
+  const hasOneId = deps.router.shardCount === 1 && deps.router.idsOfKeyInQueues(tenant, key).length === 0;
+  if (hasOneId) return baseIdOf(tenant, key, 1);
+  return findByKey(call, key, (id) => readVisibleTask(call, id).then(() => id));
 }
 
 /** Errors with which a node rejects items before it has done anything. */

@@ -319,6 +319,7 @@ export const queueReadSchema = namedObject("QueueRead", {
 });
 
 const {
+  keysAreExternalIds,
   eventLogSize,
   requeueExpiredLeases,
   maxCrashes,
@@ -327,6 +328,7 @@ const {
 } = queueSettingsBody.properties;
 
 export const declareQueueBody = strictObject({
+  keysAreExternalIds,
   eventLogSize,
   requeueExpiredLeases,
   maxCrashes,

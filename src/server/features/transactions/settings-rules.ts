@@ -19,9 +19,9 @@ export async function checkSingleShard(
   next: QueueSettings,
   facts: QueueFacts,
 ): Promise<void> {
-  for (const setting of ["eventLogSize", "maxCompleted", "maxFailed"] as const) {
+  for (const setting of ["keysAreExternalIds", "eventLogSize", "maxCompleted", "maxFailed"] as const) {
     if (!next[setting] || next.singleShard) continue;
-    throw invalid(setting, `${setting === "eventLogSize" ? "" : "above 0 "}requires singleShard`);
+    throw invalid(setting, `${setting.startsWith("max") ? "above 0 " : ""}requires singleShard`);
   }
   for (const setting of ["maxLeased", "maxStarts"] as const) {
     if (next[setting] === undefined || next.singleShard) continue;

@@ -155,7 +155,7 @@ export const readRoutes = [
       if (key === "" || Buffer.byteLength(key) > constants.idempotencyKeyBytes) {
         throw fieldError("idempotencyKey", `must have 1 to ${constants.idempotencyKeyBytes} bytes`);
       }
-      return taskByKey(call, consistency, baseIdOf(call.tenant, key, call.deps.router.shardCount));
+      return taskByKey(call, consistency, key);
     },
   }),
   route({
@@ -257,18 +257,45 @@ export async function readVisibleTask(
   }
 }
 
-function taskByKey(call: HttpCall, consistency: ReadConsistency, baseId: Buffer) {
+function taskByKey(call: HttpCall, consistency: ReadConsistency, key: string) {
   const { shardCount } = call.deps.router;
   // A redirect to each shard's leader in turn would never end.
   const level = consistency === "leader" && shardCount > 1 ? "linearizable" : consistency;
-  return findByKeyedId(call, baseId, (id) => taskWithHistory(call, level, id));
+  return findByKey(call, key, (id) => taskWithHistory(call, level, id));
+}
+
+/** Reads the task with an idempotency key. If the tenant has none, a queue with keys of its own may. */
+export async function findByKey<T>(
+  call: HttpCall,
+  key: string,
+  read: (id: Buffer) => Promise<T>,
+): Promise<T> {
+  const { router } = call.deps;
+  try {
+    return await findByKeyedId(call, baseIdOf(call.tenant, key, router.shardCount), read);
+  } catch (error) {
+    if (!isNotFoundError(error)) throw error;
+    const found: Buffer[] = [];
+    for (const id of router.idsOfKeyInQueues(call.tenant, key)) {
+      try {
+        await readVisibleTask(call, id, "linearizable");
+        found.push(id);
+      } catch (failure) {
+        if (!isNotFoundError(failure)) throw failure;
+      }
+    }
+    const [id, other] = found;
+    if (other) throw fieldError("idempotencyKey", "is in use in several queues: give the task's id");
+    if (!id) throw error;
+    return read(id);
+  }
 }
 
 /**
  * Reads the id that an idempotency key has in each shard until one is found, because the task's
  * `fairnessKey` decides which of them has it.
  */
-export async function findByKeyedId<T>(
+async function findByKeyedId<T>(
   call: HttpCall,
   baseId: Buffer,
   read: (id: Buffer) => Promise<T>,

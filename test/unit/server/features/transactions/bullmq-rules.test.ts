@@ -55,6 +55,27 @@ test("removeOnComplete and removeOnFail free a job's id, whoever ends it", async
   equal(await work(), "a");
 });
 
+test("a job's id and an idempotency key name one task, in each queue separately", async (t) => {
+  const { queue, client, work } = await start(t);
+  const enqueue = (idempotencyKey: string, name = "q") =>
+    client.tasks.enqueue(name, { n: 1 }, { idempotencyKey });
+  for (const jobId of ["order-1", "é 100%"]) {
+    await queue.add("job", { n: 1 }, { jobId });
+    const { id } = await enqueue(jobId);
+    equal((await client.tasks.getByIdempotencyKey(jobId)).id, id);
+    ok(await work());
+    await enqueue(jobId);
+  }
+  equal(await queue.count(), 0);
+  await enqueue("native-first");
+  await queue.add("job", { n: 1 }, { jobId: "native-first" });
+  equal(await queue.count(), 1);
+  await rejects(enqueue("1"), { code: "invalid_argument", field: "idempotencyKey" });
+  await client.queues.declare("other", { keysAreExternalIds: true });
+  await enqueue("order-1", "other");
+  await rejects(client.tasks.getByIdempotencyKey("order-1"), /several queues/u);
+});
+
 test("a cancel frees the id of a job that has only removeOnComplete", async (t) => {
   const { queue, work, cancel } = await start(t);
   const add = () => queue.add("job", {}, { jobId: "a", removeOnComplete: true });
