@@ -80,6 +80,7 @@ export class JobClaims {
   async next(token: string): Promise<NextJob> {
     const workerId = workerIdOf(token, this.options.name);
     this.waitingWorkerId ??= workerId;
+    if (this.spare[0] && this.isStale(this.spare[0])) this.releaseSpare();
     if (this.spare.at(-1)?.workerId === workerId) {
       return this.handOver(this.spare.pop() as HeldJob, token);
     }
@@ -126,9 +127,23 @@ export class JobClaims {
   take(batch: ClaimBatch, token: string | null): NextJob {
     this.callers--;
     const held = batch.jobs[batch.taken++];
-    if (held && token !== null) return this.handOver(held, token);
-    if (held) this.keepSpare([held]);
+    if (held && this.isStale(held)) this.release(held);
+    else if (held && token !== null) return this.handOver(held, token);
+    else if (held) this.keepSpare([held]);
     return this.noJob(batch.retryAfterMs);
+  }
+
+  /**
+   * Whether a job has waited here too long to start, as when its caller's own request had to be repeated.
+   * BullMQ renews a lock only after up to half of its duration, which it counts from the start.
+   */
+  private isStale({ claimedMs }: HeldJob): boolean {
+    const waitMsMax = Math.max(this.lockDurationMs / 4, constants.bullmqSpareMs);
+    return this.connection.http.clock.monotonicMs() - claimedMs > waitMsMax;
+  }
+
+  private get lockDurationMs(): number {
+    return this.options.lockDuration ?? 30_000;
   }
 
   /** A worker that learns of a rate limit while it closes would sleep through it first. */
@@ -147,7 +162,7 @@ export class JobClaims {
       count = Math.min(batch.callers + free, constants.batchItems);
       return {
         count,
-        leaseSeconds: leaseSecondsOf(this.options.lockDuration ?? 30_000),
+        leaseSeconds: leaseSecondsOf(this.lockDurationMs),
         workerId: batch.workerId,
         conditions: [unchanged(valueKeys.meta, this.meta)],
         ...this.currentLimits(),
@@ -161,7 +176,8 @@ export class JobClaims {
     if (result.code !== undefined) throw errorOfResult(result);
     const { tasks, leaseToken = "" } = result;
     let { retryAfterMs = 0 } = result;
-    const jobs = tasks.map((task) => this.locks.add(task, batch.workerId, leaseToken));
+    const claimedMs = connection.http.clock.monotonicMs();
+    const jobs = tasks.map((task) => this.locks.add(task, batch.workerId, leaseToken, claimedMs));
     try {
       for (const held of jobs) {
         if (held.task.expiredLeases) await this.failIfStalledTooOften(held);
@@ -256,14 +272,16 @@ export class JobClaims {
 
   /** Returns the jobs that the worker has not taken to the front of the queue, in their order. */
   releaseSpare(): void {
-    for (const { task, leaseToken } of this.spare.splice(0)) {
-      const jobId = jobIdOf(task);
-      this.locks.delete(jobId);
-      const release = { op: "release", ...referenceOf(jobId), leaseToken, front: true } as const;
-      // If this fails, the lease expires.
-      this.connection.session.transact({ operations: [release] }).catch(() => undefined);
-    }
+    for (const held of this.spare.splice(0)) this.release(held);
     this.watchSpare();
+  }
+
+  private release({ task, leaseToken }: HeldJob): void {
+    const jobId = jobIdOf(task);
+    this.locks.delete(jobId);
+    const release = { op: "release", ...referenceOf(jobId), leaseToken, front: true } as const;
+    // If this fails, the lease expires.
+    this.connection.session.transact({ operations: [release] }).catch(() => undefined);
   }
 
   /**

@@ -18,6 +18,8 @@ export interface Lock {
 /** A job that this backend has claimed. */
 export interface HeldJob extends Lock {
   readonly leaseToken: string;
+  /** When the claim's response arrived, in monotonic ms. */
+  readonly claimedMs: number;
   /** BullMQ's token; undefined until the worker takes the job. */
   token: string | undefined;
 }
@@ -53,12 +55,12 @@ export class Locks {
     return this.held.size;
   }
 
-  add(task: QueueTaskRecord, workerId: string, leaseToken: string): HeldJob {
+  add(task: QueueTaskRecord, workerId: string, leaseToken: string, claimedMs: number): HeldJob {
     // Jobs that another process settles stay here. Any job can also be found by reading it.
     if (this.held.size === constants.bullmqHeldJobs) {
       this.held.delete(this.held.keys().next().value as string);
     }
-    const held = { task, workerId, leaseToken, token: undefined };
+    const held = { task, workerId, leaseToken, claimedMs, token: undefined };
     this.held.set(jobIdOf(task), held);
     return held;
   }

@@ -5,7 +5,8 @@
  *
  * Many writes are sent in halves, so that the application and the server work at the same time. The
  * second request names the first in `follows`, and runs only if that one is complete. Otherwise it is sent
- * again once the first has succeeded or failed. Results are delivered in order.
+ * again once the first has succeeded or failed. Results are delivered in order, except that claimed tasks
+ * do not wait for the first request, because their leases run.
  */
 
 import type {
@@ -254,6 +255,8 @@ export class QueueSession {
         claim: typeof claim?.part === "function" ? claim.part() : undefined,
       };
       sent = await this.postWrites(request);
+      const { claim: leased } = sent.response;
+      if (earlier === this.flights[0] && leased?.tasks.length) claim?.resolve(leased as never);
     } finally {
       await earlier?.done;
     }

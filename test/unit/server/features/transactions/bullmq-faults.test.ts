@@ -22,13 +22,22 @@ async function start(t: TestContext) {
   const server = await createTestServer();
   t.after(server.close);
   const link = testServerEffects().get(server.url)?.testServer as TestServerLink;
+  const real = createClientEffects();
+  let skippedMs = 0;
+  const skip = (ms: number) => {
+    skippedMs += ms;
+  };
+  const clock = {
+    wallMs: () => real.clock.wallMs(),
+    monotonicMs: () => real.clock.monotonicMs() + skippedMs,
+  };
   const open = (send = link.send, options: BullOptions = {}) => {
-    const effects = { ...createClientEffects(), testServer: { ...link, send } };
+    const effects = { ...real, clock, testServer: { ...link, send } };
     const backend = new QueueBackend({ endpoints: server.url, effects }, "q", options, false);
     t.after(() => backend.close(true));
     return backend;
   };
-  return { client: server.client, link, open };
+  return { client: server.client, link, open, skip, advance: server.advance };
 }
 
 const has = (request: Request, text: string) => jsonOfBody(request.body).includes(text);
@@ -48,6 +57,25 @@ test("a job is not failed because its completion was interrupted", async (t) => 
   await rejects(backend.moveToCompleted(job, null, false, "token", false), closed);
   await rejects(backend.moveToFailed(job, closed.message, false, "token", false), closed);
   equal(await backend.getState("1"), "active");
+});
+
+test("a job that has waited for a large part of its lock does not start under it", async (t) => {
+  const { link, open, skip, advance } = await start(t);
+  let isSlow = false;
+  // The worker reads the scheduler of a job that has stalled too often, before it starts the job.
+  const backend = open(async (request) => {
+    if (isSlow && has(request, '"repeat:s"')) skip(20_000);
+    return link.send(request);
+  });
+  const job = { id: "a", name: "job", data: "{}", opts: {}, timestamp: 1 };
+  await backend.addJob({ ...job, repeatJobKey: "s" } as never, "");
+  for (let stalls = 0; stalls < 2; stalls++) {
+    await backend.moveToActive("token");
+    await advance(40);
+  }
+  isSlow = true;
+  equal((await backend.moveToActive("token"))[0], null);
+  equal(await backend.getState("a"), "waiting");
 });
 
 test("a failure for which the server has no space is stored in short", async (t) => {

@@ -24,6 +24,8 @@ async function start(t: TestContext, declaration: DeclareQueueRequest | null = {
   const sent: string[] = [];
   /** What happens to the next requests with transactions. */
   const faults: ("lostRequest" | "lostResponse" | "lateResponse" | "forbidden")[] = [];
+  /** What the responses to the next requests with transactions wait for. */
+  const holds: Promise<unknown>[] = [];
   let lateMs = 0;
   const send: TestServerLink["send"] = async (request) => {
     const route = request.path.split("/").at(-1) ?? "";
@@ -31,7 +33,9 @@ async function start(t: TestContext, declaration: DeclareQueueRequest | null = {
     sent.push(route);
     if (fault === "forbidden") return { status: 403, headers: {}, text: "{}" };
     if (fault === "lostRequest") throw new Error("reset");
+    const hold = route === "transactions" ? holds.shift() : undefined;
     const response = await link.send(request);
+    if (hold) await hold;
     if (fault === "lostResponse") throw new Error("reset");
     if (fault === "lateResponse") lateMs += 10_000;
     return response;
@@ -47,6 +51,7 @@ async function start(t: TestContext, declaration: DeclareQueueRequest | null = {
     ...server,
     sent,
     faults,
+    holds,
     session: new QueueSession(http, "q", declaration ?? undefined),
   };
 }
@@ -62,6 +67,17 @@ test("the calls of one tick share a request, in order, and reads see them", asyn
   deepEqual([first?.values[0]?.value, first?.tasks, second?.tasks[0]?.state], ["2", [], "leased"]);
   deepEqual(sent, ["declare", "transactions", "read"]);
   equal(new Date(session.nowMs).getUTCFullYear(), 2030);
+});
+
+test("claimed tasks do not wait for the response to an earlier request", async (t) => {
+  const { session, holds } = await start(t);
+  await session.transact(create("a"));
+  const late = Promise.withResolvers<void>();
+  holds.push(late.promise);
+  const writes = Array.from({ length: 1000 }, () => session.transact(count));
+  equal((await session.claim(worker)).tasks[0]?.externalId, "a");
+  late.resolve();
+  deepEqual((await Promise.all(writes)).at(-1), counted(1000));
 });
 
 test("a request has at most one claim and 1,000 operations", async (t) => {
