@@ -10,7 +10,7 @@ import { convertOptions } from "./arguments.ts";
 import { type BullOptions, QueueBackend } from "./backend.ts";
 import { failFastOf } from "./fail-fast.ts";
 import type { GroupRules } from "./groups.ts";
-import { checkCopies, prepareSandboxes, refuseSandboxes, registerFactory } from "./sandboxes.ts";
+import { checkCopies, prepareSandboxes, refuseBundledSandboxes, registerFactory } from "./sandboxes.ts";
 
 export type { GroupRules };
 
@@ -42,13 +42,12 @@ export function createBackendFactory(
   const factory: BackendFactory<IQueueBackend, unknown> = (name, owner, use = {}) => {
     const { blocking = false, withBlockingConnection: isWorker = false } = use;
     checkCopies();
-    if (isWorker && !prepareSandboxes(createBackendFactory)) refuseSandboxes(owner);
     // A worker that gave up would run jobs twice, and a QueueEvents has no caller to fail.
     const failFast = isWorker || blocking ? undefined : failFastOf(owner);
     return new QueueBackend(server, name, convertOptions(owner as BullOptions), isWorker, failFast);
   };
   registerFactory(factory, [urls, client], sandboxesSetBackend);
-  prepareSandboxes(createBackendFactory);
+  if (!prepareSandboxes(createBackendFactory)) refuseBundledSandboxes(createBackendFactory);
   return factory;
 }
 

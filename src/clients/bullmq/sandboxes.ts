@@ -2,9 +2,11 @@
  * Takes the default backend to the parts of an application that have a BullMQ of their own, in which
  * it would be Redis: sandboxed processors, and second copies of the package.
  */
-import { readFileSync, statSync } from "node:fs";
+import { EventEmitter } from "node:events";
+import { readdirSync, readFileSync, statSync } from "node:fs";
+import { fileURLToPath } from "node:url";
 import { createRequire } from "node:module";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import { setEnvironmentData } from "node:worker_threads";
 import type { SandboxedOptions } from "bullmq";
 import type { HttpClientOptions } from "../typescript/http/types/client.ts";
@@ -139,22 +141,65 @@ export function prepareSandboxes(createBackendFactory: object): boolean {
   return copies.length > 0;
 }
 
-/** Fails the constructor of a bundled `Worker`, which reads this option only if it has sandboxes. */
-export function refuseSandboxes(workerOptions: object): void {
-  if (acceptsBundles) return;
-  Object.defineProperty(workerOptions, "workerForkOptions", {
-    enumerable: false,
-    get() {
-      throw new Error(bundledRefusal);
+/**
+ * Fails the constructor of a bundled `Worker` that has sandboxes, whichever backend it uses. Its class
+ * cannot be found, but it inherits from `EventEmitter`, and assigns `childPool` only if it has sandboxes.
+ */
+export function refuseBundledSandboxes(createBackendFactory: object): void {
+  Object.defineProperty(EventEmitter.prototype, "childPool", {
+    configurable: true,
+    set(this: object, value: unknown) {
+      const isWorker = "backendFactory" in this && Boolean(value);
+      if (isWorker && !acceptsBundles && !prepareSandboxes(createBackendFactory))
+        throw new Error(bundledRefusal);
+      const open = { writable: true, enumerable: true, configurable: true };
+      Object.defineProperty(this, "childPool", { ...open, value });
     },
   });
 }
 
-/** @param file - a URL, or a path that may lack its extension */
+/** A relative import. The second group shows that the rest of its path is computed, as for webpack's chunks. */
+const relativeImport = /\b(?:from|import|require)\s*\(?\s*["'`](\.\.?\/[^"'`$\n]*)(["'`]\s*\+|\$)?/gu;
+const scriptName = /\.[cm]?js$/u;
+const isBundleByFile = new Map<string, boolean>();
+
+/**
+ * Returns whether a processor's file or one of its chunks contains BullMQ.
+ * @param file - a URL, or a path that may lack its extension
+ */
 function containsBullMq(file: string): boolean {
-  const paths = file.startsWith("file:") ? [new URL(file)] : [file, `${file}.js`];
-  const path = paths.find((one) => statSync(one, { throwIfNoEntry: false })?.isFile());
-  return path !== undefined && bundledText.test(readFileSync(path, "latin1"));
+  const known = isBundleByFile.get(file);
+  if (known !== undefined) return known;
+  const paths = new Set([file.startsWith("file:") ? fileURLToPath(file) : file]);
+  let isBundle = false;
+  for (const given of paths) {
+    const path = [given, `${given}.js`].find((one) => statOf(one)?.isFile());
+    const text = path === undefined ? "" : readFileSync(path, "utf8");
+    isBundle = bundledText.test(text);
+    if (isBundle) break;
+    for (const [, start = "", isComputed] of text.matchAll(relativeImport)) {
+      const target = join(dirname(given), start);
+      for (const one of isComputed ? scriptsStartingWith(target) : [target]) paths.add(one);
+    }
+  }
+  isBundleByFile.set(file, isBundle);
+  return isBundle;
+}
+
+function scriptsStartingWith(start: string): string[] {
+  const directory = dirname(`${start}_`);
+  const names = statOf(directory)?.isDirectory() ? readdirSync(directory) : [];
+  const paths = names.map((name) => join(directory, name));
+  return paths.filter((path) => path.startsWith(start) && scriptName.test(path));
+}
+
+/** Text that only looks like an import can be any path. */
+function statOf(path: string) {
+  try {
+    return statSync(path);
+  } catch {
+    return undefined;
+  }
 }
 
 function withSetup(options: SandboxedOptions, setup: SandboxSetup): SandboxedOptions {

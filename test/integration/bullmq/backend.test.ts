@@ -548,9 +548,11 @@ describe("beyond BullMQ", concurrently, () => {
     assert.equal((await client.tasks.get(id))?.state, "completed");
   });
 
-  test("sandboxes inherit the default backend, or refuse to use another", async () => {
+  test("sandboxes inherit the default backend, or refuse to use another", async (t) => {
+    const chunks = makeDirectory();
+    t.after(() => chunks.remove());
     const program = fileURLToPath(new URL("sandboxes-child.mjs", import.meta.url));
-    const { stdout } = await promisify(execFile)(process.execPath, [program, server.url]);
+    const { stdout } = await promisify(execFile)(process.execPath, [program, server.url, chunks.path]);
     const { process: forked, thread, tokenFunction, notDefault, ...bundles } = JSON.parse(stdout);
     assert.deepEqual(
       [forked, thread],
@@ -561,8 +563,8 @@ describe("beyond BullMQ", concurrently, () => {
     );
     assert.match(tokenFunction, /Call setDefaultBackendFactory in the processor's file/);
     assert.equal(notDefault, "Redis");
-    assert.match(bundles.bundled, /^BullMQ is bundled/);
-    assert.match(bundles.bundledProcessor, /^BullMQ is bundled/);
+    for (const name of ["bundled", "bundledOnRedis", "bundledProcessor", "staticChunk", "computedChunk"])
+      assert.match(bundles[name], /^BullMQ is bundled/, name);
   });
 
   test("the package loads with import and require, and lets the process end", async () => {

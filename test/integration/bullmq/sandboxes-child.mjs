@@ -2,6 +2,8 @@
  * An application on the built package, whose sandboxes add a job. It is also their processor, and prints
  * what became of each job.
  */
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { createRequire } from "node:module";
 import { isMainThread } from "node:worker_threads";
 import * as bullmq from "bullmq";
@@ -33,7 +35,7 @@ async function runSandbox(name, options, factory, file = new URL(import.meta.url
 
 if (isMainThread && !process.send) {
   const { createBackendFactory } = await import("quorumq/bullmq");
-  const url = process.argv[2];
+  const [url, directory] = process.argv.slice(2);
   const own = { env: { SETTING: "own" }, execArgv: [] };
   const threads = { useWorkerThreads: true };
   const outcomes = [await runSandbox("notDefault", threads, createBackendFactory(url))];
@@ -44,7 +46,16 @@ if (isMainThread && !process.send) {
   const otherFactory = (name, options, use) => createBackendFactory(url)(name, { ...options }, use);
   const require = createRequire(import.meta.url);
   const bundle = require.resolve("bullmq/dist/cjs/classes/queue-base.js");
+  const files = {
+    "static.mjs": 'import "./middle.mjs";',
+    "middle.mjs": 'export*from"./chunk-1.js";',
+    "computed.cjs": 'const load = (id) => require("./chunk-" + id);',
+    "chunk-1.js": readFileSync(bundle),
+  };
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text);
   const runs = [
+    runSandbox("staticChunk", {}, undefined, join(directory, "static.mjs")),
+    runSandbox("computedChunk", {}, undefined, join(directory, "computed.cjs")),
     runSandbox("process", { workerForkOptions: own }, otherFactory),
     runSandbox("thread", { ...threads, workerThreadsOptions: own }),
     runSandbox("bundledProcessor", {}, undefined, bundle),
@@ -52,8 +63,9 @@ if (isMainThread && !process.send) {
   outcomes.push(...(await Promise.all(runs)));
   // A bundled BullMQ is not among the loaded modules.
   for (const file of Object.keys(require.cache)) delete require.cache[file];
-  const bundled = await runSandbox("bundled", {}).catch((error) => ["bundled", error.message]);
-  outcomes.push(bundled);
+  bullmq.setDefaultBackendFactory(createBackendFactory(url));
+  for (const [name, factory] of [["bundled"], ["bundledOnRedis", createRedisBackend]])
+    outcomes.push(await runSandbox(name, {}, factory).catch((error) => [name, error.message]));
   console.log(JSON.stringify(Object.fromEntries(outcomes)));
   // BullMQ does not close the backend of a `Worker` whose constructor has failed.
   process.exit();
