@@ -91,6 +91,8 @@ const limitFields = ["concurrency", "max", "duration"];
 
 const stillFenced =
   "the queue stays paused in Redis until the command is repeated with that option";
+const fenceOpened =
+  "the application has resumed the queue in Redis during the move, so an id that was added again may have run on both sides, and limits may have been exceeded: stop the old workers";
 const heldIds =
   "Redis ignores an add with the id or the deduplication id of a copied job, even after that has run in QuorumQ: stop the old producers, or use --move";
 
@@ -116,6 +118,7 @@ export class QueueImport {
   private passed = 0;
   private rescanAtMs = Number.POSITIVE_INFINITY;
   private wantsStalled = true;
+  private wasOpened = false;
 
   private constructor(
     context: ImportContext,
@@ -260,6 +263,9 @@ export class QueueImport {
     const request = { sections, cursors, target, dueAt, skipsRejected: true };
     const batch = await this.source.scan({ mode: "take", ...request });
     if (batch.target && batch.target !== target) throw foreignBatch(this.source);
+    if (batch.wasOpened && !this.wasOpened)
+      this.context.note(`${printable(this.source.name)}: warning: ${fenceOpened}`);
+    this.wasOpened ||= batch.wasOpened;
     this.cursors = batch.cursors;
     this.passed += batch.passed;
     if (batch.finished > 0) this.wantsStalled = false;
@@ -341,11 +347,13 @@ export class QueueImport {
     const quorumq = dryRun ? undefined : await this.countJobs();
     if (isMoving && pending === 0 && (await source.status()).counts.active === 0)
       await source.unlistMoved();
+    const status = await source.status();
     const warnings = [...this.warnings];
+    if (this.wasOpened || status.wasOpened) warnings.push(fenceOpened);
     if (isMoving && left.jobs.some(isUndecided)) warnings.push(stillFenced);
     if (!isMoving && !dryRun?.isOfMove && tally.hasHeldIds) warnings.push(heldIds);
     const comparison = { left, pending, quorumq, warnings };
-    return reportOf(source, context, await source.status(), tally, comparison);
+    return reportOf(source, context, status, tally, comparison);
   }
 
   private async countJobs(): Promise<JobCounts> {

@@ -2,9 +2,10 @@
  * The Lua scripts that read and take the jobs of BullMQ and Bull. Each gets the common start of a queue's keys in
  * ARGV[1], and one of the keys in KEYS[1], by which Redis Cluster routes it.
  *
- * A move adds three keys to a queue. They cannot be jobs, because BullMQ refuses ids with one colon.
+ * A move adds four keys to a queue. They cannot be jobs, because BullMQ refuses ids with one colon.
  *
  *   quorumq:batch     the jobs that were taken and await QuorumQ's acknowledgement
+ *   quorumq:fence     since when the queue is fenced, and whether the fence was found open
  *   quorumq:rejected  the ids of the jobs that were put back, with the reasons
  *   quorumq:moved     the schedulers that were moved. They stay listed, without a job, until the move ends,
  *                     because an old producer's removal would otherwise leave no trace.
@@ -12,13 +13,14 @@
  * A move also *fences* the queue: it pauses it in Redis, so that every job passes through QuorumQ, which
  * alone can then tell whether an id is taken or a limit is reached. The pause flags get a value of their
  * own, which the application's `pause` overwrites. Its `resume` removes them until the next `take`, so the
- * fence also negates BullMQ's global concurrency, which then lets no worker start a job.
+ * fence also negates BullMQ's global concurrency, which then lets no worker start a job. The workers of
+ * Bull and of early versions of BullMQ check nothing that a `resume` leaves, so there it can only be reported.
  */
 
 const prelude = `
 local call, base = redis.call, ARGV[1]
 local batchKey, rejectedKey, repeatKey = base .. 'quorumq:batch', base .. 'quorumq:rejected', base .. 'repeat'
-local movedKey = base .. 'quorumq:moved'
+local movedKey, fenceKey = base .. 'quorumq:moved', base .. 'quorumq:fence'
 local isList = { active = true, paused = true, wait = true }
 
 local function hashOf(key)
@@ -51,21 +53,32 @@ local function beginWriting()
   call('HDEL', rejectedKey, '')
 end
 
+local function nowMs()
+  local time = call('TIME')
+  return time[1] * 1000 + math.floor(time[2] / 1000)
+end
+
+-- Whether workers could start jobs at some time since the queue was fenced.
+local function wasOpened()
+  if call('EXISTS', fenceKey) == 0 then return false end
+  if call('HEXISTS', fenceKey, 'wasOpened') == 1 then return true end
+  local meta = call('HMGET', metaKey, 'paused', 'concurrency', 'version')
+  if meta[3] then return not meta[1] and not isNegated(meta[2]) end
+  return not meta[1] or call('EXISTS', bullPauseKey) == 0
+end
+
 local function fence()
   local concurrency = call('HGET', metaKey, 'concurrency')
   local isPaused = call('HEXISTS', metaKey, 'paused') + call('EXISTS', bullPauseKey) == 2
   if isPaused and isNegated(concurrency) then return end
   beginWriting()
+  if wasOpened() then call('HSET', fenceKey, 'wasOpened', 1) end
+  call('HSETNX', fenceKey, 'sinceMs', nowMs())
   if not isNegated(concurrency) then call('HSET', metaKey, 'concurrency', '-' .. (concurrency or noConcurrency)) end
   -- Bull's workers ignore the flag, and a pause or resume of version 5 overwrites one list with the other.
   if not readMeta().paused and call('EXISTS', waitKey) == 1 then call('RENAMENX', waitKey, pausedKey) end
   call('HSETNX', metaKey, 'paused', fenced)
   call('SETNX', bullPauseKey, fenced)
-end
-
-local function nowMs()
-  local time = call('TIME')
-  return time[1] * 1000 + math.floor(time[2] / 1000)
 end
 `;
 
@@ -76,6 +89,7 @@ export const checkWritableScript = `${prelude} beginWriting()`;
 
 /** Lets the workers in Redis continue, unless the application has paused the queue. */
 export const unfenceScript = `${prelude}
+call('DEL', fenceKey)
 beginWriting()
 if call('HGET', metaKey, 'paused') == fenced then call('HDEL', metaKey, 'paused') end
 if call('GET', bullPauseKey) == fenced then call('DEL', bullPauseKey) end
@@ -105,6 +119,7 @@ local hasEvents = call('EXISTS', base .. 'events') == 1
 
 local function reply(id, target, list, ageMs)
   local head = cjson.encode({ id = id, target = target, finished = finished, cursors = cursors, passed = passed,
+    fencedAtMs = tonumber(call('HGET', fenceKey, 'sinceMs')), wasOpened = wasOpened(),
     ageMs = ageMs, meta = readMeta(), active = call('LLEN', base .. 'active') })
   return { head, list, '[' .. table.concat(left, ',') .. ']' }
 end
@@ -470,6 +485,7 @@ return cjson.encode({
   lastId = call('GET', base .. 'id') or '0',
   limiter = { starts = call('GET', base .. 'limiter') or '0', ttlMs = call('PTTL', base .. 'limiter') },
   batchTarget = call('HGET', batchKey, 'target') or nil,
+  wasOpened = wasOpened(),
   isBull = call('EXISTS', base .. 'events') == 0,
   hasGroups = call('EXISTS', base .. 'groups', base .. 'groups:limit', base .. 'groups:max', base .. 'groups:paused') > 0,
   hasMetrics = call('EXISTS', base .. 'metrics:completed', base .. 'metrics:failed') > 0,

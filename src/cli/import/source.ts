@@ -112,6 +112,10 @@ export interface RedisBatch {
   readonly finished: number;
   readonly meta: RedisHash;
   readonly active: number;
+  /** When a move stopped the workers, by the clock of Redis. An interrupted move keeps its time. */
+  readonly fencedAtMs?: number;
+  /** As in `RedisStatus`. */
+  readonly wasOpened: boolean;
 }
 
 export interface ScanRequest {
@@ -156,6 +160,8 @@ export interface RedisStatus {
   readonly parents: number;
   /** If a move has left a batch, the import for which it was taken. */
   readonly batchTarget?: string;
+  /** Whether the application has lifted the fence of the current move, so that workers could start jobs. */
+  readonly wasOpened: boolean;
   readonly isBull: boolean;
   /** Whether jobs wait in the groups of BullMQ Pro. */
   readonly hasGroups: boolean;

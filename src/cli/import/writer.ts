@@ -95,6 +95,7 @@ export class BatchWriter {
   private readonly tally: QueueTally;
   /** Undefined when copying. */
   private readonly batchId: string | undefined;
+  private readonly fencedAtMs: number | undefined;
   private readonly items: readonly ImportItem[];
   /** The entries that cannot be stored, with the reasons. */
   private readonly problems = new Map<number, string>();
@@ -122,6 +123,7 @@ export class BatchWriter {
     this.ledger = ledger;
     this.tally = tally;
     this.batchId = batch.id;
+    this.fencedAtMs = batch.fencedAtMs;
     this.items = batch.entries.map(convertEntry);
     this.entriesMax = this.items.length;
     const progress = ledger.state.batches.find(({ id }) => id === batch.id);
@@ -302,8 +304,7 @@ export class BatchWriter {
 
   private createOperations(item: ImportItem, id: string): string[] {
     const { entry, job, placement, next } = item;
-    const fencedAtMs = this.batchId === undefined ? undefined : this.ledger.state.past.untilMs;
-    const later = schedulerOperationsOf(item, fencedAtMs);
+    const later = schedulerOperationsOf(item, this.fencedAtMs);
     if (job === undefined) return later;
     const more: object[] = [];
     const { logs } = entry;

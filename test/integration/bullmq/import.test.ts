@@ -1,5 +1,6 @@
 /** `quorumq import bullmq` with a real Redis that BullMQ 5 and 6 and Bull 4 have filled. */
 
+import { fenceScript } from "../../../src/cli/import/scripts.ts";
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
@@ -926,6 +927,40 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     await old.add("after", {});
     await until(async () => ran.length > 1);
     assert.deepEqual([ran, await workOff("fenced")], [["before", "after"], ["during"]]);
+  });
+
+  test("a move warns if the application has lifted its fence", async () => {
+    await oldQueue("lifted", 5).add("job", {});
+    const source = { base: "bull:lifted:", meta: "bull:lifted:meta" };
+    const fence = () => redis.eval(fenceScript, 1, source.meta, source.base);
+    const isWarned = async () =>
+      /has resumed/u.test(`${(await imported(`-q lifted ${move}`)).warnings}`);
+    await fence();
+    await oldQueue("lifted", 5).resume();
+    assert.equal(await isWarned(), false);
+    await fence();
+    // This is what Bull's resume does, on a queue without BullMQ's version.
+    await redis.hdel(source.meta, "version", "paused");
+    await redis.del(`${source.base}meta-paused`);
+    assert.deepEqual([await isWarned(), await isWarned()], [true, false]);
+  });
+
+  test("a scheduler makes up its runs since the fence, also if the move begins later", async () => {
+    const old = oldQueue("since", 5);
+    const every = 10_000;
+    await old.upsertJobScheduler("s", { every });
+    const next = Number(await redis.zscore("bull:since:repeat", "s"));
+    // The move was killed after it had fenced the queue, and the scheduler's job has waited since.
+    const earlier = next - 3 * every;
+    await redis.eval(fenceScript, 1, "bull:since:meta", "bull:since:");
+    await redis.hset("bull:since:quorumq:fence", "sinceMs", earlier);
+    await redis.del("bull:since:wait", "bull:since:paused", "bull:since:delayed");
+    await redis.del(`bull:since:repeat:s:${next}`);
+    await redis.zadd("bull:since:repeat", earlier, "s");
+    await imported(`-q since ${move}`);
+    const { workers } = closing(createClient(server.url));
+    const task = await workers.claim({ queues: ["since"], waitSeconds: 20 });
+    assert.equal(task?.externalId, `repeat:s:${earlier + every}`);
   });
 
   test("two importers at once create each job once, in order", async () => {
