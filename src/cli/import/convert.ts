@@ -2,6 +2,7 @@
 
 import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import {
+  approximationsOf,
   type JobOptions,
   type JobPlacement,
   type JobRecord,
@@ -235,6 +236,19 @@ function convertRepeatable(job: JobRecord, stored: StoredOptions, key: string, s
  */
 function isOldRepeatKey(key: string): boolean {
   return key.split(":").length >= 5;
+}
+
+/** Says how native workers retry an item's jobs differently, including later ones; "" if they do not. */
+export function approximationOf({ job, placement, next, scheduler }: ImportItem): string {
+  const template = parsed(scheduler?.record.fields["opts"] ?? "") as JobOptions | undefined;
+  const jobs = [placement?.finished ? undefined : job, next, template && { opts: template }];
+  return [...new Set(jobs.flatMap((one) => (one ? approximationsOf(one) : [])))].join("; ");
+}
+
+/** Rejects an item that native workers would retry differently. */
+export function requireExactRetries(item: ImportItem): ImportItem {
+  const reason = item.problem === undefined ? approximationOf(item) : "";
+  return reason === "" ? item : { ...item, problem: `--exact-retries: under native workers, ${reason}` };
 }
 
 /** Whether a task cannot keep all of a job's log or stack traces. */

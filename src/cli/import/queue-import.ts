@@ -233,7 +233,8 @@ export class QueueImport {
       entries,
       ...(this.context.dryRun?.isOfMove && { id: randomUUID() }),
     };
-    const writer = new BatchWriter(this.session, ledger, this.tally, written, this.retention);
+    const { needsExactRetries } = this.context.workerOptions;
+    const writer = new BatchWriter(this.session, ledger, this.tally, written, this.retention, needsExactRetries);
     const write = async () => {
       if (this.context.dryRun) await writer.readTakenIds();
       return (await this.importSettings(batch.meta)) && writer.write();

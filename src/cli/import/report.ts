@@ -1,11 +1,10 @@
 /** What an import has done with each queue, and its text for a terminal. */
 
-import { approximationsOf } from "../../clients/bullmq/job-codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Output } from "../output.ts";
 import { printable } from "../terminal.ts";
-import { countEntry, type EntryOutcome, type ImportItem, isShortened } from "./convert.ts";
+import { approximationOf, countEntry, type EntryOutcome, type ImportItem, isShortened } from "./convert.ts";
 import { isUndecided } from "./retention.ts";
 import { type JobCounts, jobCountNames, type NamedJob } from "./source.ts";
 
@@ -49,7 +48,8 @@ export class QueueTally {
   /** All entries so far. */
   handled = 0;
 
-  record({ entry, job, placement, rewrite }: ImportItem, outcome: EntryOutcome): void {
+  record(item: ImportItem, outcome: EntryOutcome): void {
+    const { entry, job, placement, rewrite } = item;
     const { id } = entry;
     const name = entry.fields["name"];
     const unfinished = placement?.finished ? undefined : job;
@@ -65,7 +65,7 @@ export class QueueTally {
       if (outcome.id !== id) this.renamed.add({ id, name, reason: `is now ${outcome.id}` });
       if (rewrite !== undefined) this.rewritten.add({ id, name, reason: rewrite });
       if (isShortened(entry)) this.shortened.add({ id, name, reason: "log or stack traces" });
-      const reason = unfinished && approximationsOf(unfinished).join("; ");
+      const reason = approximationOf(item);
       if (reason) this.approximated.add({ id, name, reason });
     }
   }
@@ -187,7 +187,10 @@ function summaryOf(whole: ImportReport): string {
     (n, { jobs }) => n + jobs,
     sum((report) => report.left.count),
   );
-  const rest = left > 0 ? `; left in Redis: ${left}` : "";
+  const approximated = sum((report) => report.approximated.count);
+  const rest =
+    (approximated > 0 ? `; retried differently by native workers: ${approximated}` : "") +
+    (left > 0 ? `; left in Redis: ${left}` : "");
   if (mode === "dry-run") return `Dry run. Jobs to import: ${imported}${rest}.`;
   const advice = {
     [cliExitCodes.ok]: "Once no producer uses Redis, no queue needs it.",

@@ -11,12 +11,15 @@ export interface WorkerFlags {
   readonly keepCompleted?: string;
   readonly keepFailed?: string;
   readonly limiter?: string;
+  readonly exactRetries?: boolean;
 }
 
 export interface OldWorkerOptions {
   readonly kept: KeptCounts;
   /** As in BullMQ's `meta` hash. */
   readonly limiter: { readonly max: string; readonly duration: string } | undefined;
+  /** Whether jobs that only their `Worker` retries exactly, as with a `backoffStrategy`, stay in Redis. */
+  readonly needsExactRetries: boolean;
 }
 
 /** @throws CliError usage */
@@ -30,6 +33,7 @@ export function parseWorkerFlags(flags: WorkerFlags): OldWorkerOptions {
       failed: parseKept("--keep-failed", flags.keepFailed),
     },
     limiter: max && duration ? { max, duration } : undefined,
+    needsExactRetries: flags.exactRetries === true,
   };
 }
 

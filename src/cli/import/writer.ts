@@ -26,6 +26,7 @@ import {
   type ImportItem,
   keptLogLines,
   reasonOfRejection,
+  requireExactRetries,
   schedulerOperationsOf,
 } from "./convert.ts";
 import { type Holder, planDeduplication, readHolders } from "./deduplication.ts";
@@ -117,6 +118,7 @@ export class BatchWriter {
     tally: QueueTally,
     batch: RedisBatch,
     retention: Retention,
+    needsExactRetries: boolean,
   ) {
     this.retention = retention;
     this.session = session;
@@ -124,7 +126,8 @@ export class BatchWriter {
     this.tally = tally;
     this.batchId = batch.id;
     this.fencedAtMs = batch.fencedAtMs;
-    this.items = batch.entries.map(convertEntry);
+    const items = batch.entries.map(convertEntry);
+    this.items = needsExactRetries ? items.map(requireExactRetries) : items;
     this.entriesMax = this.items.length;
     const progress = ledger.state.batches.find(({ id }) => id === batch.id);
     this.done = progress?.done ?? 0;

@@ -37,6 +37,7 @@ export function registerImport({ program, act }: Registry): void {
     .option("--keep-completed <count>", "the count of the old Worker's removeOnComplete, or all")
     .option("--keep-failed <count>", "the count of the old Worker's removeOnFail, or all")
     .option("--limiter <max/duration>", "the old workers' limiter, with the duration in ms")
+    .option("--exact-retries", "leave the jobs that native workers would retry differently")
     .option("--redis-password-file <path>", "file with Redis' password, - for standard input")
     .option("--redis-tls-ca <path>", "PEM file with the CAs of Redis")
     .option("--redis-tls-cert <path>", "PEM file with a client certificate for Redis")

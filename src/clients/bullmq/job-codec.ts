@@ -377,7 +377,7 @@ function readBackoff(backoff: JobOptions["backoff"]) {
 }
 
 /** Says how the retries of a job under native workers differ from those under BullMQ's. */
-export function approximationsOf({ opts, attemptsMade = 0 }: JobRecord): string[] {
+export function approximationsOf({ opts, attemptsMade = 0 }: Pick<JobRecord, "opts" | "attemptsMade">): string[] {
   const attempts = Math.ceil(opts.attempts ?? 1);
   if (!(attempts - attemptsMade > 1)) return [];
   const { type, delay, jitter, isCustom } = readBackoff(opts.backoff);

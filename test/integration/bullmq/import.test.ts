@@ -485,6 +485,10 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     const { approximated } = await imported("-q options --dry-run");
     const names = approximated.jobs.map(({ name }) => name);
     assert.deepEqual(names, ["custom", "long", "jitter", "many"]);
+    for (const flags of ["--dry-run", move]) {
+      const { code, report } = await runImport(`-q options --exact-retries ${flags}`);
+      assert.deepEqual([code, report.left.jobs.map(({ name }) => name)], [1, names]);
+    }
   });
 
   test("an id runs once, whether a native producer uses it before or after the move", async () => {
