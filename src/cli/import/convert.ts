@@ -1,6 +1,5 @@
 /** Converts what BullMQ 5 and 6 store in Redis to the records of the `quorumq/bullmq` backend. */
 
-import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import {
   approximationsOf,
   type JobOptions,
@@ -13,6 +12,7 @@ import {
 import { repeatOperation, type SchedulerRecord } from "../../clients/bullmq/scheduler-codec.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { taskFields } from "../../common/base/task/fields.ts";
+import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import { hashOf } from "./bull.ts";
 import { upgradePattern } from "./patterns.ts";
 import { type JobCounts, type RedisEntry, type RedisHash, scoresPerMs } from "./source.ts";
@@ -248,7 +248,9 @@ export function approximationOf({ job, placement, next, scheduler }: ImportItem)
 /** Rejects an item that native workers would retry differently. */
 export function requireExactRetries(item: ImportItem): ImportItem {
   const reason = item.problem === undefined ? approximationOf(item) : "";
-  return reason === "" ? item : { ...item, problem: `--exact-retries: under native workers, ${reason}` };
+  return reason === ""
+    ? item
+    : { ...item, problem: `--exact-retries: under native workers, ${reason}` };
 }
 
 /** Whether a task cannot keep all of a job's log or stack traces. */

@@ -234,7 +234,14 @@ export class QueueImport {
       ...(this.context.dryRun?.isOfMove && { id: randomUUID() }),
     };
     const { needsExactRetries } = this.context.workerOptions;
-    const writer = new BatchWriter(this.session, ledger, this.tally, written, this.retention, needsExactRetries);
+    const writer = new BatchWriter(
+      this.session,
+      ledger,
+      this.tally,
+      written,
+      this.retention,
+      needsExactRetries,
+    );
     const write = async () => {
       if (this.context.dryRun) await writer.readTakenIds();
       return (await this.importSettings(batch.meta)) && writer.write();

@@ -4,7 +4,13 @@ import { constants } from "../../common/base/constants/index.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Output } from "../output.ts";
 import { printable } from "../terminal.ts";
-import { approximationOf, countEntry, type EntryOutcome, type ImportItem, isShortened } from "./convert.ts";
+import {
+  approximationOf,
+  countEntry,
+  type EntryOutcome,
+  type ImportItem,
+  isShortened,
+} from "./convert.ts";
 import { isUndecided } from "./retention.ts";
 import { type JobCounts, jobCountNames, type NamedJob } from "./source.ts";
 

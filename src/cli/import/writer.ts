@@ -1,6 +1,5 @@
 /** Writes one batch from Redis to a queue, in as few transactions as its size allows. */
 
-import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import {
   createOperationJson,
   deferOperation,
@@ -20,6 +19,7 @@ import type {
 } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { ErrorCode } from "../../common/base/errors.ts";
+import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import {
   convertEntry,
   type EntryOutcome,

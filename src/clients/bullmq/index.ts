@@ -10,7 +10,12 @@ import { convertOptions } from "./arguments.ts";
 import { type BullOptions, QueueBackend } from "./backend.ts";
 import { failFastOf } from "./fail-fast.ts";
 import type { GroupRules } from "./groups.ts";
-import { checkCopies, prepareSandboxes, refuseBundledSandboxes, registerFactory } from "./sandboxes.ts";
+import {
+  checkCopies,
+  prepareSandboxes,
+  refuseBundledSandboxes,
+  registerFactory,
+} from "./sandboxes.ts";
 
 export type { GroupRules };
 
@@ -42,6 +47,7 @@ export function createBackendFactory(
   const factory: BackendFactory<IQueueBackend, unknown> = (name, owner, use = {}) => {
     const { blocking = false, withBlockingConnection: isWorker = false } = use;
     checkCopies();
+    if (isWorker) prepareSandboxes(createBackendFactory);
     // A worker that gave up would run jobs twice, and a QueueEvents has no caller to fail.
     const failFast = isWorker || blocking ? undefined : failFastOf(owner);
     return new QueueBackend(server, name, convertOptions(owner as BullOptions), isWorker, failFast);

@@ -3,11 +3,11 @@
  * and `quorumq import bullmq` share it. It is a stored format: changes must stay compatible.
  */
 
-import { fromVisibleAscii, toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import { createHash } from "node:crypto";
 import type { DeclareQueueRequest, QueueTaskRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { unfinishedStates } from "../../common/base/task/state.ts";
+import { fromVisibleAscii, toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import { wellFormed } from "../typescript/error-text.ts";
 import type {
   CreateOperation,
@@ -377,7 +377,10 @@ function readBackoff(backoff: JobOptions["backoff"]) {
 }
 
 /** Says how the retries of a job under native workers differ from those under BullMQ's. */
-export function approximationsOf({ opts, attemptsMade = 0 }: Pick<JobRecord, "opts" | "attemptsMade">): string[] {
+export function approximationsOf({
+  opts,
+  attemptsMade = 0,
+}: Pick<JobRecord, "opts" | "attemptsMade">): string[] {
   const attempts = Math.ceil(opts.attempts ?? 1);
   if (!(attempts - attemptsMade > 1)) return [];
   const { type, delay, jitter, isCustom } = readBackoff(opts.backoff);

@@ -4,9 +4,9 @@
  */
 import { EventEmitter } from "node:events";
 import { readdirSync, readFileSync, statSync } from "node:fs";
-import { fileURLToPath } from "node:url";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
 import { setEnvironmentData } from "node:worker_threads";
 import type { SandboxedOptions } from "bullmq";
 import type { HttpClientOptions } from "../typescript/http/types/client.ts";
@@ -159,7 +159,8 @@ export function refuseBundledSandboxes(createBackendFactory: object): void {
 }
 
 /** A relative import. The second group shows that the rest of its path is computed, as for webpack's chunks. */
-const relativeImport = /\b(?:from|import|require)\s*\(?\s*["'`](\.\.?\/[^"'`$\n]*)(["'`]\s*\+|\$)?/gu;
+const relativeImport =
+  /\b(?:from|import|require)\s*\(?\s*["'`](\.\.?\/[^"'`$\n]*)(["'`]\s*\+|\$)?/gu;
 const scriptName = /\.[cm]?js$/u;
 const isBundleByFile = new Map<string, boolean>();
 

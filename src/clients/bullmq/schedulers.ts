@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { JobsOptions, RepeatableOptions } from "bullmq";
 import type { QueueTaskRecord } from "../../common/api/generated/types.ts";
 import { constants } from "../../common/base/constants/index.ts";
+import { fromVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import { QuorumQError } from "../typescript/errors.ts";
 import type { Condition, TransactionOperation } from "../typescript/http/types/transactions.ts";
 import { type Connection, inSameState, isClockFaked, rangeOf, unchanged } from "./connection.ts";
@@ -15,7 +16,6 @@ import { publish, silent } from "./events.ts";
 import {
   attributesOf,
   createOperation,
-  fromVisibleAscii,
   isDelayedOrDue,
   type JobOptions,
   type JobRecord,

@@ -345,7 +345,8 @@ export class CreateBatchBuilder implements CreateBatch {
     rules: Buffer | null,
     bytes: number,
   ): Group | QueueError {
-    const isExternal = this.deps.queueSettings(this.tenant, task.queue)?.keysAreExternalIds === true;
+    const isExternal =
+      this.deps.queueSettings(this.tenant, task.queue)?.keysAreExternalIds === true;
     if (isExternal && isCounterValue(idempotencyKey)) return numericKeyError;
     this.hasIds = true;
     this.idempotent ??= new Map();
@@ -396,7 +397,11 @@ export class CreateBatchBuilder implements CreateBatch {
     return next;
   }
 
-  private idempotentCreate(queue: string, idempotencyKey: string, isExternal: boolean): IdempotentCreate {
+  private idempotentCreate(
+    queue: string,
+    idempotencyKey: string,
+    isExternal: boolean,
+  ): IdempotentCreate {
     const { deps, tenant } = this;
     const ownId = isExternal ? baseIdInQueue(tenant, queue, idempotencyKey) : null;
     const baseId = ownId ?? baseIdOf(tenant, idempotencyKey, deps.shardCount);

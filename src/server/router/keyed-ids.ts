@@ -1,6 +1,5 @@
 /** The ids of keyed tasks: those with an idempotency key, an external id or a unique key. */
 
-import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 import { hash } from "node:crypto";
 import { ByteWriter } from "../../common/base/bytes.ts";
 import { shardNamedBy } from "../../common/base/task/home-shard.ts";
@@ -12,6 +11,7 @@ import {
   taskIdBytes,
   taskIdVersion,
 } from "../../common/base/task/id.ts";
+import { toVisibleAscii } from "../../common/base/task/visible-ascii.ts";
 
 /** Collects the input of one digest. */
 const scratch = new ByteWriter(2048);

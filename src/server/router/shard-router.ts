@@ -4,9 +4,6 @@
  * shard that this node leads.
  */
 
-import { baseIdInQueue } from "./keyed-ids.ts";
-import { keyedIdIn } from "../../common/base/task/id.ts";
-import { homeShardOfQueue } from "../../common/base/task/home-shard.ts";
 import { defaultBudget, type NodeBudget } from "../../common/base/constants/budget.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../../common/base/constants/tenancy.ts";
@@ -15,7 +12,8 @@ import type { QueueError } from "../../common/base/errors.ts";
 import { FairScheduler, type Slices, type TimeShares } from "../../common/base/fair-scheduler.ts";
 import { RequestBudget } from "../../common/base/request-budget.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
-import { formatTaskId } from "../../common/base/task/id.ts";
+import { homeShardOfQueue } from "../../common/base/task/home-shard.ts";
+import { formatTaskId, keyedIdIn } from "../../common/base/task/id.ts";
 import { mayRemoveCanceled, type QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { KeptLease } from "../../engine/queue/command.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
@@ -37,6 +35,7 @@ import { anyQueue, ReportedShard, WorkIndex, type WorkSource } from "./claims/wo
 import { CreateBatchBuilder, type CreateHandler } from "./create-batch.ts";
 import { DeferredSends } from "./deferred-sends.ts";
 import { IdempotentIds } from "./idempotent-ids.ts";
+import { baseIdInQueue } from "./keyed-ids.ts";
 import { activityTopics, ClusterActivity } from "./remote/activity.ts";
 import {
   QueryServer,

@@ -552,7 +552,11 @@ describe("beyond BullMQ", concurrently, () => {
     const chunks = makeDirectory();
     t.after(() => chunks.remove());
     const program = fileURLToPath(new URL("sandboxes-child.mjs", import.meta.url));
-    const { stdout } = await promisify(execFile)(process.execPath, [program, server.url, chunks.path]);
+    const { stdout } = await promisify(execFile)(process.execPath, [
+      program,
+      server.url,
+      chunks.path,
+    ]);
     const { process: forked, thread, tokenFunction, notDefault, ...bundles } = JSON.parse(stdout);
     assert.deepEqual(
       [forked, thread],
@@ -563,7 +567,13 @@ describe("beyond BullMQ", concurrently, () => {
     );
     assert.match(tokenFunction, /Call setDefaultBackendFactory in the processor's file/);
     assert.equal(notDefault, "Redis");
-    for (const name of ["bundled", "bundledOnRedis", "bundledProcessor", "staticChunk", "computedChunk"])
+    for (const name of [
+      "bundled",
+      "bundledOnRedis",
+      "bundledProcessor",
+      "staticChunk",
+      "computedChunk",
+    ])
       assert.match(bundles[name], /^BullMQ is bundled/, name);
   });
 

@@ -1,6 +1,5 @@
 /** `quorumq import bullmq` with a real Redis that BullMQ 5 and 6 and Bull 4 have filled. */
 
-import { fenceScript } from "../../../src/cli/import/scripts.ts";
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
@@ -15,6 +14,7 @@ import * as six from "bullmq";
 import * as five from "bullmq5";
 import { Redis } from "ioredis";
 import type { ImportReport, QueueReport } from "../../../src/cli/import/report.ts";
+import { fenceScript } from "../../../src/cli/import/scripts.ts";
 import { createBackendFactory } from "../../../src/clients/bullmq/index.ts";
 import { createClient } from "../../../src/clients/typescript/index.ts";
 import { constants } from "../../../src/common/base/constants/index.ts";

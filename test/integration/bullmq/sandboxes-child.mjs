@@ -3,8 +3,8 @@
  * what became of each job.
  */
 import { readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { createRequire } from "node:module";
+import { join } from "node:path";
 import { isMainThread } from "node:worker_threads";
 import * as bullmq from "bullmq";
 

@@ -50,6 +50,7 @@ class QueueSettings(QueueDefaults, DeclaredQueue, total=False):
 
     limits: Sequence[str] | None
     single_shard: bool | None
+    keys_are_external_ids: bool | None
     event_log_size: int | None
     max_leased: int | None
     max_starts: int | None

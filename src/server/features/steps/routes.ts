@@ -166,7 +166,8 @@ async function findKeyedTask(call: StepCall, key: string): Promise<Buffer> {
     throw new QueueError("invalid_argument", message, { field: "idempotencyKey" });
   }
   const { tenant, deps } = call;
-  const hasOneId = deps.router.shardCount === 1 && deps.router.idsOfKeyInQueues(tenant, key).length === 0;
+  const hasOneId =
+    deps.router.shardCount === 1 && deps.router.idsOfKeyInQueues(tenant, key).length === 0;
   if (hasOneId) return baseIdOf(tenant, key, 1);
   return findByKey(call, key, (id) => readVisibleTask(call, id).then(() => id));
 }

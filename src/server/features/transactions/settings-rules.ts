@@ -19,7 +19,12 @@ export async function checkSingleShard(
   next: QueueSettings,
   facts: QueueFacts,
 ): Promise<void> {
-  for (const setting of ["keysAreExternalIds", "eventLogSize", "maxCompleted", "maxFailed"] as const) {
+  for (const setting of [
+    "keysAreExternalIds",
+    "eventLogSize",
+    "maxCompleted",
+    "maxFailed",
+  ] as const) {
     if (!next[setting] || next.singleShard) continue;
     throw invalid(setting, `${setting.startsWith("max") ? "above 0 " : ""}requires singleShard`);
   }

@@ -285,7 +285,8 @@ export async function findByKey<T>(
       }
     }
     const [id, other] = found;
-    if (other) throw fieldError("idempotencyKey", "is in use in several queues: give the task's id");
+    if (other)
+      throw fieldError("idempotencyKey", "is in use in several queues: give the task's id");
     if (!id) throw error;
     return read(id);
   }

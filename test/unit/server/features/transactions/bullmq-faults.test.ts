@@ -67,7 +67,7 @@ test("a job that has waited for a large part of its lock does not start under it
     if (isSlow && has(request, '"repeat:s"')) skip(20_000);
     return link.send(request);
   });
-  const job = { id: "a", name: "job", data: "{}", opts: {}, timestamp: 1 };
+  const job = { id: "1", name: "job", data: "{}", opts: {}, timestamp: 1 };
   await backend.addJob({ ...job, repeatJobKey: "s" } as never, "");
   for (let stalls = 0; stalls < 2; stalls++) {
     await backend.moveToActive("token");
@@ -75,7 +75,7 @@ test("a job that has waited for a large part of its lock does not start under it
   }
   isSlow = true;
   equal((await backend.moveToActive("token"))[0], null);
-  equal(await backend.getState("a"), "waiting");
+  equal(await backend.getState("1"), "waiting");
 });
 
 test("a failure for which the server has no space is stored in short", async (t) => {

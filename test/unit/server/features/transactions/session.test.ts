@@ -1,5 +1,6 @@
 /** The SDK's session, against a real node over a link that loses requests and responses. */
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
+import { once } from "node:events";
 import { type TestContext, test } from "node:test";
 import { HttpRequester } from "../../../../../src/clients/typescript/http/request.ts";
 import {
@@ -52,6 +53,7 @@ async function start(t: TestContext, declaration: DeclareQueueRequest | null = {
     sent,
     faults,
     holds,
+    clock,
     session: new QueueSession(http, "q", declaration ?? undefined),
   };
 }
@@ -70,13 +72,15 @@ test("the calls of one tick share a request, in order, and reads see them", asyn
 });
 
 test("claimed tasks do not wait for the response to an earlier request", async (t) => {
-  const { session, holds } = await start(t);
+  const { session, holds, clock } = await start(t);
+  // After round trips that take no time, few writes are enough for two requests.
+  t.mock.method(clock, "monotonicMs", () => 0);
   await session.transact(create("a"));
-  const late = Promise.withResolvers<void>();
-  holds.push(late.promise);
+  const late = new AbortController();
+  holds.push(once(late.signal, "abort"));
   const writes = Array.from({ length: 1000 }, () => session.transact(count));
   equal((await session.claim(worker)).tasks[0]?.externalId, "a");
-  late.resolve();
+  late.abort();
   deepEqual((await Promise.all(writes)).at(-1), counted(1000));
 });
 

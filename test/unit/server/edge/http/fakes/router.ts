@@ -58,6 +58,7 @@ export class FakeRouter implements Router {
   nodeBudget = defaultBudget;
   isUnderPressure = false;
   readonly isLowOnMemory = () => this.isUnderPressure;
+  idsOfKeyInQueues = () => [];
   queueSettings = () => null;
   mayPrefetch = () => true;
   onSettings = () => () => undefined;
