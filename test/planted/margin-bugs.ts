@@ -79,4 +79,13 @@ export const marginBugs: readonly Planted[] = [
     find: "isUp(id) && !reserved.includes(id)",
     put: "isUp(id)",
   },
+  {
+    id: "MG10",
+    what: "a second operator's request for a reserved node counts as a renewal",
+    test: "test/sim/nodes/health.test.ts",
+    testName: "only its holder",
+    file: "src/server/cluster/placement/stop-reservations.ts",
+    find: "  if (foreign) {",
+    put: "  if (foreign && nowMs < 0) {",
+  },
 ];

@@ -80,7 +80,8 @@ export function registerMembers({ program, act }: Registry): void {
       "reserve a node's stop if every shard stays available without it; else exit with 1",
     )
     .option("--dry-run", "only check: this reserves nothing, and is no permission to stop the node")
-    .option("--release", "end its reservation instead")
+    .option("--release", "end its reservation instead; requires --holder or --force")
+    .option("--force", "with --release: end the reservation whoever holds it")
     .option("--wait <duration>", "wait until it may stop, and exit with 75 after this time")
     .action(act(runMemberMayStop));
   const leader = program.command("leader").description("manage shard leaders (admin)");
@@ -140,28 +141,47 @@ async function runMemberRemove(session: CliSession, [id = ""]: Args, flags: Memb
 }
 
 async function runMemberMayStop(session: CliSession, [id = ""]: Args, flags: MemberFlags) {
-  const { dryRun, release } = flags;
+  const { dryRun, release, force } = flags;
   const options = reserveFlags.read(flags);
   if (options.ttlSeconds !== undefined && (dryRun || release))
     throw usageError("--ttl: cannot be used with --dry-run or --release");
   if (release && (dryRun || flags.wait))
     throw usageError("--release: cannot be used with --dry-run or --wait");
+  if (options.holder !== undefined && dryRun)
+    throw usageError("--holder: cannot be used with --dry-run");
+  if (force && !release) throw usageError("--force: only with --release");
   const { cluster } = await session.client();
   if (release) {
-    await cluster.releaseStop(id);
+    await cluster.releaseStop(id, { holder: options.holder, force });
     session.output.print({ released: id }, () => [`${id} has no reservation`]);
     return cliExitCodes.ok;
   }
-  const request = () => (dryRun ? cluster.checkStop(id) : cluster.reserveStop(id, options));
+  // With a holder, a request whose response was lost can be repeated.
+  const { holder = randomHolder(session) } = options;
+  const request = () =>
+    dryRun ? cluster.checkStop(id) : cluster.reserveStop(id, { ...options, holder });
   const check = await (flags.wait
     ? poll(session, waitLimitMsOf(flags), request, ({ reasons }) => reasons)
     : request());
   const approval = dryRun
     ? `a stop of ${id} could be reserved now: repeat this without --dry-run before you stop it`
     : `${id} may stop, and counts as stopped until it has restarted`;
+  const isHeld = check.mayStop && !dryRun;
+  const details = isHeld
+    ? [`any restart ends this permission; to renew or release it, pass --holder ${holder}`]
+    : check.reasons;
   const verdict = check.mayStop ? approval : `${id} must not stop now`;
-  session.output.print(check, () => [verdict, ...check.reasons.map((text) => printable(text))]);
+  session.output.print({ ...check, ...(isHeld && { holder }) }, () => [
+    verdict,
+    ...details.map((text) => printable(text)),
+  ]);
   return check.mayStop ? cliExitCodes.ok : cliExitCodes.failed;
+}
+
+function randomHolder(session: CliSession): string {
+  const bytes = Buffer.alloc(8);
+  session.effects.random.fill(bytes);
+  return bytes.toString("hex");
 }
 
 async function runMemberDrain(session: CliSession, [id = ""]: Args, flags: MemberFlags) {

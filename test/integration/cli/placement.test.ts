@@ -86,12 +86,17 @@ test("a node can be asked for its own removal, which returns once it holds nothi
 test("the last three nodes may stop one at a time, but none may be removed", async () => {
   const dryRun = await run("member may-stop n3 --dry-run --wait 1m");
   assert.match(dryRun.stdout, /^a stop of n3 could be reserved now/u);
-  assert.equal((await run("member may-stop n2 --ttl 5m --wait 1m")).code, 0);
+  const granted = await run("member may-stop n2 --ttl 5m --wait 1m");
+  const holder = /--holder \w+/u.exec(granted.stdout)?.[0];
+  assert.equal(granted.code, 0);
+  assert.match((await run("member may-stop n2")).stdout, /n2 is already reserved/u);
+  assert.equal((await run(`member may-stop n2 ${holder} --wait 1m`)).code, 0);
   const refused = await run("member may-stop n3");
   assert.equal(refused.code, 1);
   assert.match(refused.stdout, /may-stop n2 --release/u);
   assert.match((await run("status")).stdout, /the stop of n2 is reserved/u);
-  assert.equal((await run("member may-stop n2 --release")).code, 0);
+  assert.match((await run("member may-stop n2 --release")).stderr, /requires its holder/u);
+  assert.equal((await run("member may-stop n2 --release --force")).code, 0);
   assert.match((await run("member remove n3 --yes")).stderr, /2 of 3 voters .*--force/u);
 });
 

@@ -63,8 +63,32 @@ test("of concurrent reservations one is granted, until its node restarts or it i
     assert.deepEqual((await cluster.untilSettled()).problems, []);
     assert.equal((await live.call(`POST ${path(second.id)}`))["mayStop"], true);
     assert.equal((await ask(third.id))["mayStop"], false);
-    await live.call(`DELETE ${path(second.id)}`);
+    await live.call(`DELETE ${path(second.id)}?force=true`);
     assert.equal((await ask(third.id))["mayStop"], true);
+  }));
+
+test("only its holder renews or releases a reservation, which any restart ends", () =>
+  NodeCluster.run({ nodes: 3, settings }, async (cluster) => {
+    const [via, node] = [cluster.node("n1"), cluster.node("n2")];
+    const path = "/v1/admin/members/n2/stop-reservation";
+    const reserve = async (holder?: string) =>
+      (await via.call(`POST ${path}`, { holder }))["mayStop"];
+    const release = async (query: string) => (await via.send(`DELETE ${path}${query}`)).status;
+    assert.deepEqual([await reserve(), await reserve(), await release("")], [true, false, 400]);
+    assert.equal(await release("?force=true"), 204);
+
+    const [a, b] = await Promise.all([reserve("a"), reserve("b")]);
+    assert.notEqual(a, b);
+    const [holder, other] = a ? ["a", "b"] : ["b", "a"];
+    assert.deepEqual([await reserve(holder), await reserve(other)], [true, false]);
+    assert.equal(await release(`?holder=${other}`), 400);
+
+    node.kill();
+    await node.start();
+    await cluster.untilSettled();
+    assert.deepEqual([await reserve(other), await reserve(holder)], [true, false]);
+    for (let i = 0; i < 2; i++) assert.equal(await release(`?holder=${other}`), 204);
+    assert.equal(await reserve(holder), true);
   }));
 
 test("a move that would need the reserved nodes waits until they have restarted", () =>

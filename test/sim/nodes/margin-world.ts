@@ -2,7 +2,8 @@
  * The environment `margin`: an operator who believes whatever whole nodes say about their health.
  *
  * - If a node may stop, it is stopped, and every shard must accept writes.
- * - If several operators reserve stops at once, all that are permitted are carried out.
+ * - If several operators reserve stops at once, all that are permitted are carried out, and no
+ *   node is granted to two of them.
  * - If the placement has settled, as many nodes are stopped as the replicas should survive.
  * - A rolling update goes on as soon as every node is ready, and no other node may become unready.
  * - When the faults end, health must return to green unaided.
@@ -171,13 +172,16 @@ export class MarginWorld {
   private async trustReservations(): Promise<void> {
     const { random, running, cluster } = this;
     const permitted = new Set<ClusterNode>();
-    const reserve = async () => {
+    const reserve = async (_: unknown, operator: number) => {
+      const holder = `${operator}@${this.nowMs}`;
       const [asked, node] = [random.pick(running), random.pick(running)];
       await cluster.sleep(random.pick([0, 0, 2, 20]));
       const endpoint = `POST /v1/admin/members/${node.id}/stop-reservation`;
-      const { body } = await asked.send(endpoint, { ttlSeconds: reservedSeconds });
+      const { body } = await asked.send(endpoint, { holder, ttlSeconds: reservedSeconds });
       this.trace(`${asked.id} about reserving ${node.id}: ${JSON.stringify(body)}`);
-      if (body["mayStop"] === true) permitted.add(node);
+      if (body["mayStop"] !== true) return;
+      must(!permitted.has(node), "a node's stop is granted to one operator", node.id);
+      permitted.add(node);
     };
     await Promise.all(Array.from({ length: random.between(2, 4) }, reserve));
     if (permitted.size === 0) return;

@@ -85,7 +85,8 @@ export interface ClusterCalls {
   checkStop(id: string, options?: CallOptions): Promise<types.StopCheckRecord>;
   /**
    * Like `checkStop`. If the node may stop, later checks count it as stopped until it has restarted,
-   * or for `ttlSeconds` (10 minutes). Another call for the same node renews the reservation.
+   * or for `ttlSeconds` (10 minutes). Meanwhile, a call for the same node is refused, unless it has the
+   * same `holder` and thus renews the reservation. Any restart ends the permission, even after a crash.
    * @throws QuorumQError not_found if it is not a member
    */
   reserveStop(
@@ -94,9 +95,9 @@ export interface ClusterCalls {
   ): Promise<types.StopCheckRecord>;
   /**
    * Ends the reservation of a node that will not stop. Idempotent.
-   * @throws QuorumQError not_found if it is not a member
+   * @throws QuorumQError not_found if it is not a member; invalid_argument without its `holder` or `force`
    */
-  releaseStop(id: string, options?: CallOptions): Promise<void>;
+  releaseStop(id: string, options?: types.ReleaseStopRequest & CallOptions): Promise<void>;
   /** Returns the nodes and the margin of each shard, the moves and the plan. Any token may call it. */
   getPlacement(options?: CallOptions): Promise<types.PlacementRecord>;
   /**

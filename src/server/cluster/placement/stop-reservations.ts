@@ -1,6 +1,7 @@
 /**
  * Keeps concurrent operators from stopping nodes that a shard cannot lose together. A permission to
  * stop a node is recorded in the table, and later checks and the planner count that node as stopped.
+ * A node has one holder at a time, because its first restart ends the permission.
  *
  * A survey shows that the node has restarted, and from then on its replicas count once they have caught
  * up, like any others. The planner has no survey, so the controller drops the reservations that have ended.
@@ -44,16 +45,49 @@ export function dropEndedReservations(measured: SurveyedTable, nowMs: number): P
 }
 
 export function reservationText({ nodeId, untilMs }: StopReservation, nowMs: number): string {
-  return `the stop of ${nodeId} is reserved until it has restarted, or for ${formatAge(untilMs - nowMs)}: if it will not stop, run quorumq member may-stop ${nodeId} --release`;
+  return `the stop of ${nodeId} is reserved until it has restarted, or for ${formatAge(untilMs - nowMs)}: if it will not stop, run quorumq member may-stop ${nodeId} --release --force`;
+}
+
+/** Returns the node's reservation, unless it is this holder's. */
+function foreignReservation(
+  measured: SurveyedTable,
+  nodeId: string,
+  nowMs: number,
+  holder?: string,
+) {
+  const reservation = reservationsOf(measured, nowMs).find((one) => one.nodeId === nodeId);
+  return holder !== undefined && reservation?.holder === holder ? undefined : reservation;
+}
+
+/** Refuses to release the reservation of another holder. @throws QueueError invalid_argument */
+export function checkHolder(
+  measured: SurveyedTable,
+  nodeId: string,
+  nowMs: number,
+  holder?: string,
+): void {
+  if (foreignReservation(measured, nodeId, nowMs, holder) === undefined) return;
+  const text = `holder: releasing the reservation of ${nodeId} requires its holder (--holder), or force (--force) if nobody will stop the node`;
+  throw new QueueError("invalid_argument", text, { field: "holder" });
 }
 
 /**
  * Returns why a node must not stop if the reserved ones do; nothing if it may.
  * @throws QueueError not_found
  */
-export function reasonsAgainstStop(measured: Measurement, nodeId: string, nowMs: number): string[] {
+export function reasonsAgainstStop(
+  measured: Measurement,
+  nodeId: string,
+  nowMs: number,
+  holder?: string,
+): string[] {
   const { table, survey, margins } = measured;
   const obstacles = stopObstacles(table, margins, nodeId);
+  const foreign = foreignReservation(measured, nodeId, nowMs, holder);
+  if (foreign) {
+    const text = `${nodeId} is already reserved, and only its holder (--holder) may stop it`;
+    return [...obstacles, text, reservationText(foreign, nowMs)];
+  }
   const others = reservationsOf(measured, nowMs).filter((one) => one.nodeId !== nodeId);
   if (obstacles.length > 0 || others.length === 0) return obstacles;
   const texts = others.map((one) => reservationText(one, nowMs));
@@ -93,6 +127,7 @@ export function reserveStop(
   nodeId: string,
   nowMs: number,
   ttlMs: number,
+  holder?: string,
 ): StopReservation[] {
   const current = reservationsOf(measured, nowMs);
   const starts = responsesOf(measured, nodeId).map(({ startedAtMs }) => startedAtMs);
@@ -100,5 +135,5 @@ export function reserveStop(
   const startedByMs = starts.length > 0 ? Math.max(...starts) : nowMs;
   const former = current.find((one) => one.nodeId === nodeId);
   const untilMs = Math.max(nowMs + ttlMs, former?.untilMs ?? 0);
-  return [...current.filter((one) => one !== former), { nodeId, startedByMs, untilMs }];
+  return [...current.filter((one) => one !== former), { nodeId, holder, startedByMs, untilMs }];
 }

@@ -78,6 +78,8 @@ export interface Incarnation {
 /** A permission to stop a node, which counts as stopped while it lasts (stop-reservations.ts). */
 export interface StopReservation {
   readonly nodeId: string;
+  /** Who may renew or release it. Without one, it can only be released by force. */
+  readonly holder?: string | undefined;
   /** The node has restarted once all its processes have started after this time, Unix ms. */
   readonly startedByMs: number;
   readonly untilMs: number;

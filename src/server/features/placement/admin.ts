@@ -15,6 +15,7 @@ import {
 } from "../../cluster/placement/margin-texts.ts";
 import { initialTable } from "../../cluster/placement/planner.ts";
 import {
+  checkHolder,
   checkNoStopReserved,
   reasonsAgainstStop,
   reservationsOf,
@@ -55,8 +56,8 @@ export class PlacementAdmin {
   }
 
   /** @throws QueueError not_found, no_leader */
-  async checkStop(nodeId: string) {
-    return this.decideStop(await this.measure(), nodeId);
+  async checkStop(nodeId: string, holder?: string) {
+    return this.decideStop(await this.measure(), nodeId, holder);
   }
 
   /**
@@ -65,34 +66,37 @@ export class PlacementAdmin {
    * earlier is either still reserved, or surveyed as it is after its stop.
    * @throws QueueError as `update` does
    */
-  async reserveStop(nodeId: string, ttlSeconds: number) {
+  async reserveStop(nodeId: string, ttlSeconds: number, holder?: string) {
     // A refusal needs no leader of shard 0, and a standalone node always refuses.
-    let check = await this.checkStop(nodeId);
+    let check = await this.checkStop(nodeId, holder);
     if (!check.mayStop) return check;
     const { map, store } = this.cluster();
     await edits.editTable(store, map, async (table) => {
       const measured = await this.measure();
-      check = this.decideStop(measured, nodeId);
+      check = this.decideStop(measured, nodeId, holder);
       if (!check.mayStop) return table;
       const nowMs = this.context.clock.wallMs();
       return {
         ...table,
-        stopReservations: reserveStop(measured, nodeId, nowMs, 1000 * ttlSeconds),
+        stopReservations: reserveStop(measured, nodeId, nowMs, 1000 * ttlSeconds, holder),
       };
     });
     return check;
   }
 
-  /** @throws QueueError not_found, no_leader, unknown_outcome */
-  async releaseStop(nodeId: string): Promise<void> {
-    const { placement } = this.context;
-    const release = (table: PlacementTable) => edits.releaseStop(table, nodeId);
+  /** @throws QueueError as `update` does */
+  async releaseStop(nodeId: string, holder: string | undefined, force: boolean): Promise<void> {
+    const { placement, clock } = this.context;
+    const release = async (table: PlacementTable) => {
+      if (!force) checkHolder({ ...(await this.measure()), table }, nodeId, clock.wallMs(), holder);
+      return edits.releaseStop(table, nodeId);
+    };
     if (placement) await edits.editTable(placement.store, placement.map, release);
-    else release((await this.measure()).table);
+    else await release((await this.measure()).table);
   }
 
-  private decideStop(measured: Measurement, nodeId: string) {
-    const reasons = reasonsAgainstStop(measured, nodeId, this.context.clock.wallMs());
+  private decideStop(measured: Measurement, nodeId: string, holder?: string) {
+    const reasons = reasonsAgainstStop(measured, nodeId, this.context.clock.wallMs(), holder);
     return { mayStop: reasons.length === 0, reasons };
   }
 

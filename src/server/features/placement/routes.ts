@@ -1,8 +1,9 @@
 /** The HTTP routes that show, change and preview the placement of shards. */
-import { apiField, naming } from "../../../common/api/schemas/common.ts";
+import { apiField, naming, plain } from "../../../common/api/schemas/common.ts";
 import { pathParameter } from "../../edge/http/fields.ts";
 import { audited } from "../../edge/http/handler-tools.ts";
 import { routeFactory, routeTags } from "../../edge/http/route.ts";
+import { fieldError } from "../../edge/http/validation.ts";
 import type { PlacementAdmin } from "./admin.ts";
 import { recoverShardsBody, recoverySchema } from "./recovery-schema.ts";
 import {
@@ -47,12 +48,12 @@ export const placementRoutes = [
     response: [200, stopCheckSchema, "Whether the node may stop, in which case that is reserved"],
     handle(call) {
       const member = pathParameter(call, "id");
-      const { ttlSeconds = stopTtlSecondsDefault } = call.body;
+      const { holder, ttlSeconds = stopTtlSecondsDefault } = call.body;
       return audited(
         call,
         "stop reserve",
         { member, ttlSeconds },
-        () => call.service.reserveStop(member, ttlSeconds),
+        () => call.service.reserveStop(member, ttlSeconds, holder),
         ({ mayStop }) => ({ mayStop }),
       );
     },
@@ -62,10 +63,18 @@ export const placementRoutes = [
     endpoint: "DELETE /admin/members/:id/stop-reservation",
     summary: "End the reservation of a node that will not stop",
     role: "operator",
+    query: {
+      holder: plain(apiField.string("The holder that the reservation was made with")),
+      force: apiField.boolean("Ends it whoever holds it"),
+    },
     response: [204, null, "The node has no reservation"],
     async handle(call) {
       const member = pathParameter(call, "id");
-      await audited(call, "stop release", { member }, () => call.service.releaseStop(member));
+      const { holder, force = "false" } = call.query;
+      if (force !== "true" && force !== "false") throw fieldError("force", "must be true or false");
+      await audited(call, "stop release", { member, ...(force === "true" && { force }) }, () =>
+        call.service.releaseStop(member, holder, force === "true"),
+      );
     },
   }),
   route({

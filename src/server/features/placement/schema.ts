@@ -67,6 +67,14 @@ const margin = namedObject("Margin", {
 export const stopTtlSecondsDefault = 600;
 
 export const reserveStopBody = strictObject({
+  holder: Optional(
+    plain(
+      apiField.nonEmpty(
+        128,
+        "A name that no other operator uses, needed to renew or release the reservation",
+      ),
+    ),
+  ),
   ttlSeconds: Optional(
     apiField.integer(
       `Time after which the reservation ends if the node has not restarted (default: ${stopTtlSecondsDefault} s)`,
@@ -78,7 +86,9 @@ export const reserveStopBody = strictObject({
 export const stopCheckSchema = namedObject(
   "StopCheck",
   {
-    mayStop: boolean("True if every shard stays available without the node and the reserved ones"),
+    mayStop: boolean(
+      "True if every shard stays available without the node and the reserved ones, and nobody else has reserved it",
+    ),
     reasons: list(Type.String(), "Why it must not stop now, each with the recommended action"),
   },
   { mayStop: true, reasons: [] },

@@ -117,13 +117,13 @@ const measure = (table: PlacementTable, survey: readonly SurveyedNode[]) => {
 };
 
 function reserve(table: PlacementTable, survey: SurveyedNode[], node: string, ttlMs = 50) {
-  return { ...table, stopReservations: reserveStop(measure(table, survey), node, 100, ttlMs) };
+  return { ...table, stopReservations: reserveStop(measure(table, survey), node, 100, ttlMs, "a") };
 }
 
 test("reserved nodes count as stopped, and only one is reserved while shards move", () => {
   const free = (table: PlacementTable, survey: SurveyedNode[]) =>
     table.nodes
-      .filter(({ nodeId }) => !reasonsAgainstStop(measure(table, survey), nodeId, 100).length)
+      .filter(({ nodeId }) => !reasonsAgainstStop(measure(table, survey), nodeId, 100, "a").length)
       .map(({ storeId }) => storeId)
       .join("");
   const survey = surveyOf("123456", ["12345"]);
