@@ -1,14 +1,22 @@
 /** The file `divergence` of a replica that is set aside. It says what its shard has lost. */
+import { formatTime } from "../../common/base/rfc3339.ts";
 import { formatVersion } from "./directory-format.ts";
 import type { Files } from "./files.ts";
 import { StorageError } from "./kv.ts";
 import { readSealedFile, writeSealedFile } from "./sealed-file.ts";
+
+export interface LastWrite {
+  readonly term: number;
+  readonly index: number;
+}
 
 export interface Divergence {
   /** The shard has never had the replica's tasks that were created after this time, Unix ms. */
   readonly lostAfterMs: number;
   /** Whether it has had all earlier ones. */
   readonly isExact: boolean;
+  /** Orders the replicas of one shard that have the same `lostAfterMs`. Absent unless `isExact`. */
+  readonly lastWrite?: LastWrite | undefined;
 }
 
 interface DivergenceFile extends Divergence {
@@ -22,6 +30,23 @@ export const unknownDivergence: Divergence = {
   isExact: false,
 };
 
+/** Names the lost writes of a shard, of which each of its diverged replicas has a prefix. */
+export function lostHistoryOf(shard: number, { lostAfterMs }: Divergence): string {
+  return `shard ${shard} from ${formatTime(lostAfterMs)}`;
+}
+
+/** Says how far a replica got. The health warning carries this text to `restore` on other nodes. */
+export function formatExtent(history: string, { term, index }: LastWrite): string {
+  return `${history} to entry ${index} of term ${term}`;
+}
+
+/** Returns the last writes of the extents of a history that occur in a text. */
+export function parseExtents(history: string, text: string): LastWrite[] {
+  return [...text.matchAll(/(shard \d+ from \S+) to entry (\d+) of term (\d+)/gu)]
+    .filter((match) => match[1] === history)
+    .map((match) => ({ index: Number(match[2]), term: Number(match[3]) }));
+}
+
 const name = "divergence";
 
 export function writeDivergence(files: Files, directory: string, divergence: DivergenceFile): void {
@@ -32,12 +57,12 @@ export function writeDivergence(files: Files, directory: string, divergence: Div
 export function readDivergence(files: Files, directory: string): DivergenceFile | null {
   if (!files.existsSync(`${directory}/${name}`)) return null;
   const content = readSealedFile(files, directory, name, formatVersion);
-  const { lostAfterMs, isExact, lastToken } = (content ?? {}) as Partial<DivergenceFile>;
+  const { lostAfterMs, isExact, lastToken, lastWrite } = (content ?? {}) as Partial<DivergenceFile>;
   if (
     typeof lostAfterMs === "number" &&
     typeof isExact === "boolean" &&
     typeof lastToken === "number"
   )
-    return { lostAfterMs, isExact, lastToken };
+    return { lostAfterMs, isExact, lastToken, lastWrite };
   throw new StorageError("corrupt", `${directory}/${name}: a field is missing or malformed`);
 }

@@ -68,6 +68,7 @@ test("the writes of a former majority are set aside, and reported until they are
     await n1.start();
     await cluster.sleep(6_000);
     assert.match(await problemsOf(n3), /node n1: .* \/data\/diverged-1 \(shards 0, 1\)/u);
+    assert.match(await problemsOf(n3), /^node n1: .* shard 1 from \S+ to entry \d+ of term \d+/mu);
     for (const { disk } of [n1, n2]) createMemoryFiles(disk).removeSync("/data/diverged-1");
     await cluster.sleep(6_000);
     assert.doesNotMatch(await problemsOf(n3), /diverged/u);

@@ -141,7 +141,8 @@ export class StoppedStores {
       logger.warn("setting aside a replica with writes that its shard's recovery lacks", { shard });
       const divergence = divergenceOf(directory.incarnation, current);
       const lastToken = await this.readLastToken(directory);
-      writeDivergence(this.deps.files, directory.path, { ...divergence, lastToken });
+      const lastWrite = divergence.isExact ? await this.readLastWrite(directory) : undefined;
+      writeDivergence(this.deps.files, directory.path, { ...divergence, lastToken, lastWrite });
     } else {
       logger.warn("discarding a replica from before its shard's recovery", { shard });
     }
@@ -169,6 +170,15 @@ export class StoppedStores {
       return !isContainedIn({ incarnation: directory.incarnation, last, wallMs }, current);
     } catch (error) {
       if (error instanceof StorageError && error.code === "corrupt") return true;
+      throw error;
+    }
+  }
+
+  private async readLastWrite(directory: ShardDirectory) {
+    try {
+      return (await this.inspect(directory)).lastWrite;
+    } catch (error) {
+      if (error instanceof StorageError && error.code === "corrupt") return undefined;
       throw error;
     }
   }

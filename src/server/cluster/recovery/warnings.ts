@@ -1,6 +1,11 @@
 /** The health warnings about what a recovery has left behind on this node. */
 import type { Clock } from "../../../common/base/effects.ts";
 import type { HealthWarning } from "../../../common/base/health-warning.ts";
+import {
+  formatExtent,
+  lostHistoryOf,
+  readDivergence,
+} from "../../../engine/storage/divergence-file.ts";
 import type { Files } from "../../../engine/storage/files.ts";
 import { StorageError } from "../../../engine/storage/kv.ts";
 import { listDiverged } from "../../../engine/storage/store-directory.ts";
@@ -20,6 +25,7 @@ const listingMs = 5_000;
 export class RecoveryWarnings {
   private readonly deps: RecoveryWarningsDeps;
   private diverged: ReturnType<typeof listDiverged> = [];
+  private extents: string[] = [];
   private nextListingMs = 0;
 
   constructor(deps: RecoveryWarningsDeps) {
@@ -36,7 +42,7 @@ export class RecoveryWarnings {
     const about = this.deps.cluster.self.nodeId;
     const places = this.diverged.map(({ path, shards }) => `${path} (${shardsText(shards)})`);
     const text = `node ${about}: writes that a recovery has lost may be in ${places.join(" and ")}: quorumq restore <directory> --to <url> lists what only a directory has, and --queue <name> restores it; delete a directory only when that command says so`;
-    return [{ kind: "diverged_replica", about, text }];
+    return [{ kind: "diverged_replica", about, text: [text, ...this.extents].join("; it has ") }];
   }
 
   private refresh(): void {
@@ -45,6 +51,14 @@ export class RecoveryWarnings {
     this.nextListingMs = clock.monotonicMs() + listingMs;
     try {
       this.diverged = listDiverged(files, root);
+      this.extents = this.diverged.flatMap(({ path, shards }) =>
+        shards.flatMap((shard) => {
+          const found = readDivergence(files, `${path}/shard-${shard}`);
+          return found?.lastWrite
+            ? [formatExtent(lostHistoryOf(shard, found), found.lastWrite)]
+            : [];
+        }),
+      );
     } catch (error) {
       // The operator may be deleting a directory just now.
       if (!(error instanceof StorageError)) throw error;

@@ -78,7 +78,8 @@ export class DivergedDirectory {
     });
     const notes = [
       `what ${this.listPath} lists counts as being on the server: delete that file to restore to another cluster`,
-      "not compared: settings, limits, batches and other objects, and changes to the tasks and schedules that the server has had",
+      "a restored task runs again if it has finished in writes that no running node has set aside, or was sent again and the server has removed that copy",
+      "not compared: settings, limits, batches and other objects, changes to schedules, and updates of tasks that have finished here or that the server has removed",
     ];
     if (!this.isNeeded)
       return [...notes, `no task or schedule is only in ${this.path}: it can be deleted`];

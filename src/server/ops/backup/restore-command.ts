@@ -328,6 +328,7 @@ function describeCounts({
   known,
   skipped,
   held,
+  resent,
   earlier,
 }: RestoreCounts): readonly string[] {
   const lines = [`${restored} tasks restored, ${known} already on the server and left unchanged`];
@@ -336,6 +337,7 @@ function describeCounts({
       `${skipped} skipped: tasks with a workflow, a parent or steps, or payloads that are not JSON`,
     );
   if (held > 0) lines.push(`${held} skipped: other tasks hold their keys`);
+  if (resent > 0) lines.push(`${resent} skipped: unique tasks that seem to have been sent again`);
   if (earlier > 0)
     lines.push(
       `${earlier} skipped: earlier tasks, which the server may have finished or purged; --created-after <time> restores them, and they may then run twice`,

@@ -2,9 +2,17 @@
  * The cluster's own record of the tasks that have been restored from diverged replicas: one value each, in a
  * single-shard queue of their tenant. Several nodes may have set aside the same task, and the cluster
  * forgets the task itself some time after it has finished.
+ *
+ * It also records how far the replica got from which a shard's part of a queue has been restored. A replica
+ * that lags behind it has nothing to add, and does not know which of its tasks have finished since.
  */
 import { randomUUID } from "node:crypto";
 import type { TimerHandle, Timers } from "../../../common/base/effects.ts";
+import {
+  formatExtent,
+  type LastWrite,
+  parseExtents,
+} from "../../../engine/storage/divergence-file.ts";
 import { ConfigError } from "../../config/config.ts";
 import type { DivergedDirectory } from "./diverged-directory.ts";
 
@@ -26,6 +34,13 @@ type Post = <Body>(path: string, body: string) => Promise<Body | null>;
 
 /** A key may give a later task the same id. */
 const keyOf = ({ id, createdAtMs }: LedgerTask) => `${id} ${createdAtMs}`;
+
+/** Returns whether a text names a replica that has more of a lost history than the one with `own`. */
+export function namesLaterReplica(text: string, history: string, own: LastWrite): boolean {
+  return parseExtents(history, text).some(
+    ({ term, index }) => (term - own.term || index - own.index) > 0,
+  );
+}
 
 export class RestoreLedger {
   private readonly directory: DivergedDirectory;
@@ -74,9 +89,26 @@ export class RestoreLedger {
     this.arrived.push(task);
   }
 
-  private async lock(): Promise<void> {
+  /** Returns whether the queue has been restored from a replica that got further. */
+  async isSuperseded(queue: string, history: string, own: LastWrite): Promise<boolean> {
+    await this.declare();
+    type Values = { values: readonly ({ value: string } | null)[] };
+    const { values } = await this.call<Values>("read", { keys: [`${history} ${queue}`] });
+    return namesLaterReplica(values[0]?.value ?? "", history, own);
+  }
+
+  async recordQueue(queue: string, history: string, own: LastWrite): Promise<void> {
+    const put = { op: "put", key: `${history} ${queue}`, value: formatExtent(history, own) };
+    await this.transact([{ operations: [put] }]);
+  }
+
+  private async declare(): Promise<void> {
     if (!this.isDeclared) await this.call("declare", {});
     this.isDeclared = true;
+  }
+
+  private async lock(): Promise<void> {
+    await this.declare();
     const put = { op: "put", key: lockKey, value: this.owner, ttlSeconds: lockSeconds };
     const take = { conditions: [{ key: lockKey, revision: 0 }], operations: [put] };
     // This also succeeds if an attempt whose response was lost has taken the lock.

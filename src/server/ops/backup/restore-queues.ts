@@ -5,6 +5,8 @@
  * from its old id, so the command can be repeated without creating duplicates.
  */
 
+import { createHash } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 import type { Effects } from "../../../common/base/effects.ts";
 import { formatTime, parseTime } from "../../../common/base/rfc3339.ts";
 import { mergeAttributes, type TaskAttributes } from "../../../common/base/task/attributes.ts";
@@ -18,13 +20,14 @@ import {
   taskIdVersion,
 } from "../../../common/base/task/id.ts";
 import { decodeMetadata, internalItems, numberIn } from "../../../common/base/task/metadata.ts";
-import { taskStates, unfinishedStates } from "../../../common/base/task/state.ts";
+import { type TaskState, taskStates, unfinishedStates } from "../../../common/base/task/state.ts";
 import type { UniqueRule } from "../../../common/base/task/unique.ts";
 import { systemTenant } from "../../../common/base/webhooks.ts";
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { Scan } from "../../../engine/shard/queries/listing.ts";
 import { maskOf, type TaskRead } from "../../../engine/shard/queries/task-reads.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
+import { lostHistoryOf } from "../../../engine/storage/divergence-file.ts";
 import { ConfigError } from "../../config/config.ts";
 import {
   type BlockedKeyView,
@@ -43,7 +46,7 @@ import { uniqueRulesQuery } from "../../features/unique/queries.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import type { DivergedDirectory } from "./diverged-directory.ts";
 import { listInBlockOrder, readTaskPages } from "./release-leases.ts";
-import { RestoreLedger } from "./restore-ledger.ts";
+import { namesLaterReplica, RestoreLedger } from "./restore-ledger.ts";
 
 export interface QueuesTarget {
   /** Base URL of a node. */
@@ -66,6 +69,8 @@ export interface RestoreCounts {
   skipped: number;
   /** Tasks whose unique or idempotency key another task holds. */
   held: number;
+  /** Lost unique tasks that seem to have been sent again, and to have run. */
+  resent: number;
   /** Tasks that the server lacks, but that were not created after `createdAfterMs`. */
   earlier: number;
 }
@@ -76,6 +81,8 @@ interface QueueSurvey {
   readonly origins: Set<unknown>;
   /** By fairness key, the creation time of its newest task, Unix ms. */
   readonly newestMs: Map<string, number>;
+  /** By `twinKey`, the creation time of its newest task that may be unique. Only for a diverged replica. */
+  readonly twinsMs: Map<string, number>;
 }
 
 interface RestorableTask {
@@ -84,6 +91,7 @@ interface RestorableTask {
   readonly fairnessKey: string | undefined;
   /** The `restoredFrom` of a unique task, which cannot have an idempotency key. */
   readonly uniqueOrigin: string | null;
+  readonly payload: unknown;
   /** The external id and the `originOf` of a task that has one. */
   readonly external: { readonly id: string; readonly origin: string } | null;
   /** The JSON body for `POST /v1/tasks`, or with an external id, of the operation `create`. */
@@ -94,6 +102,50 @@ interface Created {
   readonly createdAt: string;
   readonly attributes?: TaskAttributes;
 }
+
+interface ServerTask extends Created {
+  readonly id: string;
+  readonly state: TaskState;
+  readonly updatedAt: string;
+  readonly runAt?: string;
+  readonly payload?: unknown;
+  readonly fairnessKey?: string;
+}
+
+/** The server does not show unique keys, so only its payload tells that a task was sent again. */
+function twinKey(stage: "started" | "queued", payload: unknown): string {
+  return createHash("sha256")
+    .update(`${stage} ${JSON.stringify(payload)}`)
+    .digest("base64");
+}
+
+/** Returns whether the server lacks a change to an unfinished task that both sides have had. */
+function lacksChange(task: TaskRead, copy: ServerTask | null, lostAfterMs: number): boolean {
+  const hasMoved = task.updatedAtMs > lostAfterMs;
+  if (copy === null) return hasMoved;
+  // An update leaves no time, so either side may have made it.
+  const { attributes = "{}" } = task.metadata === null ? {} : decodeMetadata(task.metadata);
+  const payload = jsonPayloadOf(task);
+  if (payload !== undefined && !isDeepStrictEqual(payload, copy.payload)) return true;
+  if (!isDeepStrictEqual(JSON.parse(attributes), copy.attributes ?? {})) return true;
+  const hasCopyMoved = copy.state === "leased" || (parseTime(copy.updatedAt) ?? 0) > lostAfterMs;
+  if (!hasMoved || hasCopyMoved) return false;
+  const isRescheduled = task.state === "delayed" && parseTime(copy.runAt ?? "") !== task.runAtMs;
+  return copy.state !== task.state || isRescheduled;
+}
+
+/** Returns undefined if the payload is not JSON. */
+function jsonPayloadOf({ payload }: TaskRead): unknown {
+  try {
+    return JSON.parse(payload.toString("utf8"));
+  } catch {
+    return undefined;
+  }
+}
+
+/** The entry of the directory's list for a shard's part of a queue, of which a later replica has been restored. */
+const supersededEntry = (shard: number, tenant: string, queue: string) =>
+  `queue ${shard} ${tenant} ${queue}`;
 
 /** Returns when a task was first created, which distinguishes tasks that reuse an external id. */
 function originOf({ attributes, createdAt }: Created): string {
@@ -116,6 +168,7 @@ export class QueuesRestorer {
     conflicting: 0,
     skipped: 0,
     held: 0,
+    resent: 0,
     earlier: 0,
   };
   private readonly target: QueuesTarget;
@@ -123,6 +176,7 @@ export class QueuesRestorer {
   private readonly diverged: DivergedDirectory | null;
   private readonly ledger: RestoreLedger | null;
   private readonly surveys = new Map<string, Promise<QueueSurvey>>();
+  private problems: Promise<readonly string[]> | null = null;
   private readonly warn: (text: string) => void;
   /** The queues that the backup has, among those to restore. */
   private readonly seen = new Set<string>();
@@ -156,29 +210,13 @@ export class QueuesRestorer {
   /** Restores the tasks of one shard, whose leases have been released. @throws ConfigError */
   async restoreShard(shard: Shard): Promise<void> {
     const { diverged } = this;
-    const { tenant, queues, createdAfterMs } = this.target;
-    const afterMs = createdAfterMs ?? diverged?.divergenceOf(shard.id).lostAfterMs ?? 0;
     // Fail before the first task if the directory is read-only.
     diverged?.markRestored([]);
-    for (const name of queues) {
-      const queue = shard.state.findQueue(tenant, name);
-      if (!queue) continue;
-      const isOrdered = queue.settings?.ordered === true;
-      if (isOrdered) await this.checkOrder(shard, name);
-      this.seen.add(name);
-      for await (const page of readTaskPages(shard, tenant, listQueued(shard, queue))) {
-        const tasks = page.map(({ id }) => addressOfId(id));
-        const rules = await shard.reads.query(uniqueRulesQuery, { tasks });
-        const context = { isOrdered, nowMs: this.effects.clock.wallMs() };
-        const found: RestorableTask[] = [];
-        for (const [i, { id, task }] of page.entries()) {
-          const restorable = task && restorableOf(task, id, rules[i] ?? null, context);
-          if (restorable === null) this.counts.skipped++;
-          else found.push(restorable);
-        }
-        const send = () => this.send(name, found, isOrdered, afterMs);
-        await (this.ledger ? this.ledger.guard(found, afterMs, send) : send());
-      }
+    for (const name of this.target.queues) {
+      const queue = shard.state.findQueue(this.target.tenant, name);
+      if (queue?.settings?.ordered === true) await this.checkOrder(shard, name);
+      if (queue) this.seen.add(name);
+      await this.restoreUnlessLagging(shard, name);
     }
     if (!diverged) return;
     for (const queue of shard.state.queues.values())
@@ -186,9 +224,69 @@ export class QueuesRestorer {
     await this.findRemainingSchedules(diverged, shard);
   }
 
+  /** Leaves the queue to another diverged replica if that has later writes, which may have finished tasks. */
+  private async restoreUnlessLagging(shard: Shard, name: string): Promise<void> {
+    const { diverged, ledger } = this;
+    const divergence = diverged?.divergenceOf(shard.id);
+    if (!diverged || !ledger || !divergence?.lastWrite) return this.restoreQueue(shard, name);
+    const { lastWrite } = divergence;
+    const history = lostHistoryOf(shard.id, divergence);
+    const skipped = `${name} is skipped in shard ${shard.id}`;
+    if (await ledger.isSuperseded(name, history, lastWrite)) {
+      this.warn(`${skipped}: it has been restored from a directory with later writes`);
+      return diverged.markRestored([supersededEntry(shard.id, this.target.tenant, name)]);
+    }
+    this.problems ??= this.readProblems();
+    const later = (await this.problems).filter((text) =>
+      namesLaterReplica(text, history, lastWrite),
+    );
+    if (later.length > 0) {
+      const nodes = later.map((text) => text.split(":")[0]).join(" and ");
+      return this.warn(
+        `${skipped}, because its tasks may have finished: first restore the directory of ${nodes}, which has later writes, and then repeat this command`,
+      );
+    }
+    await this.restoreQueue(shard, name);
+    await ledger.recordQueue(name, history, lastWrite);
+  }
+
+  /** Returns the cluster's problems, in which each running node names its diverged replicas. */
+  private async readProblems(): Promise<readonly string[]> {
+    const overview = await this.request<{ problems: string[] }>("/v1/admin/overview", {
+      nullOn: 403,
+    });
+    if (overview !== null) return overview.problems;
+    throw new ConfigError([
+      "--to: QUORUMQ_TOKEN must also allow GET /v1/admin/overview, which tells whether another directory has later writes",
+    ]);
+  }
+
+  private async restoreQueue(shard: Shard, name: string): Promise<void> {
+    const { tenant, createdAfterMs } = this.target;
+    const queue = shard.state.findQueue(tenant, name);
+    if (!queue) return;
+    const lostAfterMs = this.diverged?.divergenceOf(shard.id).lostAfterMs ?? 0;
+    const afterMs = createdAfterMs ?? lostAfterMs;
+    const isOrdered = queue.settings?.ordered === true;
+    for await (const page of readTaskPages(shard, tenant, listQueued(shard, queue))) {
+      const tasks = page.map(({ id }) => addressOfId(id));
+      const rules = await shard.reads.query(uniqueRulesQuery, { tasks });
+      const context = { isOrdered, nowMs: this.effects.clock.wallMs() };
+      const found: RestorableTask[] = [];
+      for (const [i, { id, task }] of page.entries()) {
+        const restorable = task && restorableOf(task, id, rules[i] ?? null, context);
+        if (restorable === null) this.counts.skipped++;
+        else found.push(restorable);
+      }
+      const send = () => this.send(name, found, isOrdered, afterMs, lostAfterMs);
+      await (this.ledger ? this.ledger.guard(found, afterMs, send) : send());
+    }
+  }
+
   /** Finds the tasks in any state that the recovery may have lost, and that the server still lacks. */
   private async findRemainingTasks(diverged: DivergedDirectory, shard: Shard, queue: Queue) {
     const [tenant, name] = [queue.tenant.name, queue.name];
+    if (diverged.isRestored(supersededEntry(shard.id, tenant, name))) return;
     const { lostAfterMs, isExact } = diverged.divergenceOf(shard.id);
     const isNamed = tenant === this.target.tenant && this.target.queues.has(name);
     const where =
@@ -201,16 +299,37 @@ export class QueuesRestorer {
       const checks = page.map(async ({ id: bytes, task }) => {
         const id = formatTaskId(bytes);
         if (!task || diverged.isRestored(id)) return [];
-        if (isExact && task.createdAtMs <= lostAfterMs) return [];
+        const isUnfinished = unfinishedStates.includes(task.state);
+        if (task.createdAtMs <= lostAfterMs) {
+          if (isUnfinished && !diverged.isRestored(`compared ${id}`)) {
+            const fault = await this.compare(id, task, lostAfterMs);
+            if (fault) diverged.addRemaining(`${where}, ${fault} tasks`, id);
+            if (fault) return [];
+            if (isExact) return [`compared ${id}`];
+          }
+          if (isExact) return [];
+        }
         const wanted = { id, external: externalOf(task), uniqueOrigin: null };
         if (isNamed && (await this.lookUp(name, wanted)) === "known") return [id];
-        const state = unfinishedStates.includes(task.state) ? "unfinished" : task.state;
+        const state = isUnfinished ? "unfinished" : task.state;
         diverged.addRemaining(`${where}, ${state} tasks`, id);
         return [];
       });
       const known = (await Promise.all(checks)).flat();
       if (known.length > 0) diverged.markRestored(known);
     }
+  }
+
+  /** Compares an unfinished task from before the divergence with the server's copy. */
+  private async compare(id: string, task: TaskRead, lostAfterMs: number) {
+    if (task.tenant === systemTenant) return task.updatedAtMs > lostAfterMs ? "changed" : null;
+    if (task.tenant !== this.target.tenant) return "uncompared";
+    const copy = await this.request<ServerTask>(`/v1/tasks/${id}`, { nullOn: 404 });
+    if (!lacksChange(task, copy, lostAfterMs)) return null;
+    this.warn(
+      `task ${id} of ${task.queue} may have been retried, updated or rescheduled: it is ${task.state} here, and ${copy ? `differs from the ${copy.state} task` : "not"} on the server`,
+    );
+    return "changed";
   }
 
   private async findRemainingSchedules(diverged: DivergedDirectory, shard: Shard) {
@@ -274,6 +393,7 @@ export class QueuesRestorer {
     found: readonly RestorableTask[],
     isOrdered: boolean,
     afterMs: number,
+    lostAfterMs: number,
   ): Promise<void> {
     const wanted = found.filter(({ id }) => !this.diverged?.isRestored(id));
     this.counts.known += found.length - wanted.length;
@@ -283,9 +403,12 @@ export class QueuesRestorer {
       const outcomes = await Promise.all(some.map((task) => this.lookUp(queue, task)));
       for (const [i, outcome] of outcomes.entries()) {
         const task = some[i] as RestorableTask;
-        if (outcome !== "missing") this.record(queue, task, outcome);
-        else if (task.createdAtMs > afterMs) missing.push(task);
-        else this.counts.earlier++;
+        // It is not recorded, because `findRemainingTasks` must still compare it.
+        if (outcome === "known" && task.createdAtMs <= lostAfterMs) this.counts.known++;
+        else if (outcome !== "missing") this.record(queue, task, outcome);
+        else if (task.createdAtMs <= afterMs) this.counts.earlier++;
+        else if (await this.hasTwin(queue, task, "started")) this.record(queue, task, "resent");
+        else missing.push(task);
       }
     }
     if (isOrdered) await this.reportOvertaken(queue, missing);
@@ -296,15 +419,28 @@ export class QueuesRestorer {
   private record(
     queue: string,
     task: RestorableTask,
-    outcome: "restored" | "known" | "held" | "conflicting",
+    outcome: "restored" | "known" | "held" | "resent" | "conflicting",
   ): void {
     const { id, external } = task;
     this.counts[outcome]++;
     if (outcome === "held")
       this.warn(`task ${id} of ${queue} is skipped: another task holds its key`);
-    if (outcome === "conflicting")
+    else if (outcome === "resent")
+      this.warn(`unique task ${id} of ${queue} is skipped: a later task with its payload has run`);
+    else if (outcome === "conflicting")
       this.warn(`another task of ${queue} has the external id ${external?.id}`);
     else this.ledger?.add(task);
+  }
+
+  /** Returns whether the server has a later task with the payload of a lost unique task. */
+  private async hasTwin(
+    queue: string,
+    task: RestorableTask,
+    stage: "started" | "queued",
+  ): Promise<boolean> {
+    if (!this.diverged || task.uniqueOrigin === null) return false;
+    const { twinsMs } = await this.surveyOf(queue);
+    return (twinsMs.get(twinKey(stage, task.payload)) ?? 0) > task.createdAtMs;
   }
 
   /** Warns once about each key whose restored tasks go behind later ones. */
@@ -327,17 +463,25 @@ export class QueuesRestorer {
   }
 
   private async survey(queue: string): Promise<QueueSurvey> {
-    const survey: QueueSurvey = { origins: new Set(), newestMs: new Map() };
-    const query = new URLSearchParams({ queue, limit: "1000", payloadBytes: "0" });
-    type Page = { tasks: readonly (Created & { fairnessKey?: string })[]; cursor?: string };
+    const survey: QueueSurvey = { origins: new Set(), newestMs: new Map(), twinsMs: new Map() };
+    const query = new URLSearchParams({ queue, limit: "1000" });
+    if (!this.diverged) query.set("payloadBytes", "0");
+    type Page = { tasks: readonly ServerTask[]; cursor?: string };
+    const bytes = Buffer.alloc(taskIdBytes);
     for (;;) {
       const page = await this.request<Page>(`/v1/tasks?${query}`, {});
-      for (const { attributes, fairnessKey: key = "", createdAt } of page?.tasks ?? []) {
-        survey.origins.add(attributes?.["restoredFrom"]);
-        survey.newestMs.set(
-          key,
-          Math.max(survey.newestMs.get(key) ?? 0, parseTime(createdAt) ?? 0),
-        );
+      for (const { id, state, payload, attributes, fairnessKey, createdAt } of page?.tasks ?? []) {
+        const raise = (times: Map<string, number>, key: string) =>
+          times.set(key, Math.max(times.get(key) ?? 0, parseTime(createdAt) ?? 0));
+        const origin = attributes?.["restoredFrom"];
+        survey.origins.add(origin);
+        raise(survey.newestMs, fairnessKey ?? "");
+        const mayBeUnique = parseTaskId(id, bytes) && taskIdVersion(bytes) === 8;
+        if (!this.diverged || !mayBeUnique || origin !== undefined) continue;
+        if (state === "leased" || state === "completed")
+          raise(survey.twinsMs, twinKey("started", payload));
+        else if (unfinishedStates.includes(state))
+          raise(survey.twinsMs, twinKey("queued", payload));
       }
       if (!page?.cursor) return survey;
       query.set("cursor", page.cursor);
@@ -399,7 +543,8 @@ export class QueuesRestorer {
     for (const [i, { task, code }] of results.entries()) {
       const sent = missing[i] as RestorableTask;
       if (task) this.record(queue, sent, task.duplicate === true ? "known" : "restored");
-      else if (code === "idempotency_conflict") this.record(queue, sent, "held");
+      else if (code === "idempotency_conflict")
+        this.record(queue, sent, (await this.hasTwin(queue, sent, "queued")) ? "known" : "held");
     }
     const rejected = results.find(({ code }) => code && code !== "idempotency_conflict");
     if (rejected) throw this.rejection(rejected.error);
@@ -555,12 +700,8 @@ function restorableOf(
     ...fields
   } = task.metadata === null ? {} : decodeMetadata(task.metadata);
   if (workflow !== undefined || fields.parentId !== undefined || task.hasSteps) return null;
-  const payload = task.payload.toString("utf8");
-  try {
-    JSON.parse(payload);
-  } catch {
-    return null;
-  }
+  const payload = jsonPayloadOf(task);
+  if (payload === undefined) return null;
   const id = formatTaskId(idBytes);
   const { fairnessKey } = fields;
   // A unique task with a fairness key is older than its queue's order, which allows no new ones.
@@ -595,6 +736,14 @@ function restorableOf(
     : attributes;
   // Insert the texts verbatim: parsing them would round long numbers.
   const more = kept === undefined ? "" : `,"attributes":${kept}`;
-  const body = `${members.slice(0, -1)}${more},"payload":${payload}}`;
-  return { id, createdAtMs: task.createdAtMs, fairnessKey, uniqueOrigin, external, task: body };
+  const body = `${members.slice(0, -1)}${more},"payload":${task.payload.toString("utf8")}}`;
+  return {
+    id,
+    createdAtMs: task.createdAtMs,
+    fairnessKey,
+    uniqueOrigin,
+    payload,
+    external,
+    task: body,
+  };
 }

@@ -5,7 +5,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { createTimers } from "../../../../src/common/platform/system.ts";
-import { writeDivergence } from "../../../../src/engine/storage/divergence-file.ts";
+import {
+  formatExtent,
+  lostHistoryOf,
+  readDivergence,
+  writeDivergence,
+} from "../../../../src/engine/storage/divergence-file.ts";
 import { createNodeFiles } from "../../../../src/engine/storage/node-files.ts";
 import { rights } from "../../../../src/server/auth/rights.ts";
 import { DivergedDirectory } from "../../../../src/server/ops/backup/diverged-directory.ts";
@@ -46,6 +51,14 @@ async function start(t: TestContext) {
         lastToken: 0,
       });
       await source.loop.finish(new Promise<void>((resolve) => source.loop.after(10, resolve)));
+    },
+    /** Sets how far a directory's replica got, and returns what its node reports. */
+    setLastWrite(index: number, directory = path) {
+      const divergence = readDivergence(files, `${directory}/shard-0`);
+      assert.ok(divergence);
+      const lastWrite = { term: 2, index };
+      writeDivergence(files, `${directory}/shard-0`, { ...divergence, lastWrite });
+      return formatExtent(lostHistoryOf(0, divergence), lastWrite);
     },
     /** Returns the directory of another node that has set aside the same replica. */
     copy() {
@@ -133,6 +146,82 @@ function intercept(
     handle(`${url} ${init?.body}`, () => real(url, init));
   t.mock.method(globalThis, "fetch", replaced);
 }
+
+test("a lagging directory waits for one with later writes, and then adds nothing", async (t) => {
+  const { add, diverge, restore, copy, setLastWrite, payloads, warnings } = await start(t);
+  await diverge();
+  const lagging = copy();
+  const problems = [`node n4: ${setLastWrite(9, lagging)}`, `node n1: ${setLastWrite(10)}`];
+  intercept(t, async (request, send) =>
+    request.includes("/overview") ? Response.json({ problems }) : send(),
+  );
+  // The later replica has finished and removed the task that is added next.
+  await restore();
+  await add("finished", { queue: "other" });
+  await add("finished");
+  assert.equal((await restore(["q", "other"], {}, lagging)).restored, 0);
+  assert.match(warnings.join(), /other is skipped .* the directory of node n1, which/u);
+  const { report } = await restore([], {}, lagging);
+  assert.match(report, /queue other .*unfinished tasks: 1/u);
+  assert.doesNotMatch(report, /queue q /u);
+  problems.pop();
+  assert.equal((await restore(["q", "other"], {}, lagging)).restored, 1);
+  assert.deepEqual(await payloads(), []);
+});
+
+test("a lost retry or update keeps a directory needed until the server has it", async (t) => {
+  const { add, diverge, restore, source, warnings } = await start(t);
+  await add("retried");
+  const { id, leaseToken } = await source.ok("POST /tasks/claim", { body: { queues: ["q"] } });
+  const params = { id: String(id) };
+  const body = { state: "failed", error: "broken", leaseToken };
+  await source.ok("POST /tasks/:id/result", { params, body });
+  const ids = [id, (await add("old"))["id"], (await add("same"))["id"]].map(String);
+  const copies = new Map<string, object>();
+  const copy = async () => {
+    for (const id of ids) copies.set(id, await source.ok("GET /tasks/:id", { params: { id } }));
+  };
+  await copy();
+  await diverge();
+  await source.ok("POST /tasks/:id/retry", { params, body: {} });
+  await source.ok("POST /tasks/:id/update", {
+    params: { id: String(ids[1]) },
+    body: { payload: "new" },
+  });
+  intercept(t, async (request, send) => {
+    const found = ids.find((id) => request.includes(`/v1/tasks/${id}`));
+    return found ? Response.json(copies.get(found)) : send();
+  });
+  for (const queues of [["q"], []])
+    assert.match((await restore(queues)).report, /changed tasks: 2 /u);
+  assert.deepEqual(
+    ids.map((id) => warnings.join().includes(id)),
+    [true, true, false],
+  );
+  await copy();
+  assert.equal((await restore()).isNeeded, false);
+});
+
+test("a lost unique task is listed if another payload holds its key, or if it has run again", async (t) => {
+  const { add, diverge, restore, payloads, server } = await start(t);
+  await diverge();
+  for (const key of ["ran", "queued", "taken"]) await add(key, { uniqueKey: key });
+  const post = async (path: string, body: object) => {
+    const headers = { "content-type": "application/json" };
+    const init = { method: "POST", headers, body: JSON.stringify(body) };
+    return (await fetch(`${server.url}/v1/tasks/${path}`, init)).text();
+  };
+  await server.client.tasks.enqueue("q", "ran", { uniqueKey: "ran" });
+  const { id, leaseToken } = JSON.parse(await post("claim", { queues: ["q"] }));
+  await post(`${id}/result`, { state: "completed", leaseToken });
+  await server.client.tasks.enqueue("q", "queued", { uniqueKey: "queued" });
+  await server.client.tasks.enqueue("q", "other", { uniqueKey: "taken" });
+  const before = await payloads();
+  const { resent, known, held, report } = await restore();
+  assert.deepEqual([resent, known, held], [1, 1, 1]);
+  assert.match(report, /STILL NEEDED.*unfinished tasks: 2 /su);
+  assert.deepEqual(await payloads(), before);
+});
 
 test("the marks of a run against another cluster do not reach this cluster's record", async (t) => {
   const { add, diverge, restore, payloads, listPath } = await start(t);
