@@ -150,7 +150,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
       await session.idle();
       await new Promise<void>((resolve) => http.effects.timers.soon(resolve));
     } while (this.claims.hasSpare);
-    await session.idle();
+    await session.release();
     http.outages.close();
     this.emit("close");
   }

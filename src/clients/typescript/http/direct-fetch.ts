@@ -12,6 +12,7 @@
  */
 
 import {
+  type ClientRequest,
   Agent as HttpAgent,
   type IncomingHttpHeaders,
   IncomingMessage,
@@ -138,13 +139,19 @@ async function open(url: URL, init: NodeFetchInit): Promise<IncomingMessage | Re
   }
 }
 
-function openDirectly(url: URL, init: NodeFetchInit): Promise<IncomingMessage> {
-  const { method = "GET", headers = {}, body, signal, timers, tls } = init;
+/** Starts a request, whose body and events are left to the caller. */
+export function requestDirectly(url: URL, init: NodeFetchInit): ClientRequest {
+  const { method = "GET", headers = {}, tls } = init;
   const isSecure = url.protocol === "https:";
   const agent = !isSecure ? agents.http : tls === undefined ? agents.https : agentOf(tls);
+  return (isSecure ? requestHttps : requestHttp)(url, { method, headers, agent });
+}
+
+function openDirectly(url: URL, init: NodeFetchInit): Promise<IncomingMessage> {
+  const { body, signal, timers } = init;
   return new Promise((resolve, reject) => {
     signal.throwIfAborted();
-    const request = (isSecure ? requestHttps : requestHttp)(url, { method, headers, agent });
+    const request = requestDirectly(url, init);
     // Node omits the length for some methods, such as DELETE.
     if (body !== undefined) request.setHeader("content-length", Buffer.byteLength(body));
     // This is cheaper than the option `signal`, which watches the whole life of the stream.

@@ -55,6 +55,7 @@ export interface RequestSpec {
    */
   readonly workMs?: number | undefined;
   readonly isStream?: boolean | undefined;
+  readonly carrier?: AttemptRequest["carrier"];
   readonly observer?: RequestObserver | undefined;
 }
 
@@ -388,7 +389,7 @@ export class HttpRequester {
     const endMs = request.isRepeatable
       ? Math.min(bounds.deadlineMs, this.clock.monotonicMs() + attemptMs)
       : bounds.deadlineMs;
-    const { method, path, body, headers, isStream } = request;
+    const { method, path, body, headers, isStream, carrier } = request;
     return sender.attempt(base, {
       method,
       path,
@@ -397,6 +398,7 @@ export class HttpRequester {
       endMs,
       probeAfterMs,
       isStream,
+      carrier,
       signal: bounds.signal,
     });
   }

@@ -40,6 +40,13 @@ export type HttpAttempt =
   /** The request may have reached a node: the connection broke or the attempt timed out. */
   | { readonly kind: "lost"; readonly cause: unknown };
 
+/** Sends requests in place of `fetchText`, and with its results. */
+export interface RequestCarrier {
+  readonly send: typeof fetchText;
+  /** Releases its connection. A later request may open another. */
+  close(): void;
+}
+
 export interface AttemptRequest {
   readonly method: RequestMethod;
   /** The absolute path, including the query. */
@@ -57,6 +64,7 @@ export interface AttemptRequest {
   readonly probeAfterMs?: number | undefined;
   /** Whether the body of a 200 response is returned as a stream, to which no deadline applies. */
   readonly isStream?: boolean | undefined;
+  readonly carrier?: RequestCarrier | undefined;
   /** Aborts the attempt. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -308,6 +316,7 @@ export class HttpSender {
     const init = { method, headers, body, timers, tls, signal: abort.signal };
     try {
       const response = await (direct?.send({ ...init, path: url.pathname + url.search }) ??
+        request.carrier?.send(url, init) ??
         (request.isStream ? fetchStream(url, init) : fetchText(url, init)));
       const { text } = response;
       const header = (name: string) => response.headers[name]?.toString() ?? null;

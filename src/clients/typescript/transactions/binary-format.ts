@@ -1,5 +1,5 @@
 /**
- * Sends a session's writes as binary bodies (common/api/binary/format.ts), and receives claims as grants.
+ * Sends a session's writes in binary (common/api/binary/format.ts) on a stream, and receives claims as grants.
  * A claimed task then has `payloadText`, but neither `payload` nor `error`. It needs Node.js.
  */
 
@@ -22,6 +22,7 @@ import { decodeMetadata } from "../../../common/base/task/metadata.ts";
 import { QuorumQError } from "../errors.ts";
 import { isUint8Array } from "../host.ts";
 import { dataFields, jsonOfBytes } from "../http/encode.ts";
+import { StreamCarrier } from "../http/request-stream.ts";
 import type { SessionFormat } from "./format.ts";
 
 /** The application's data as JSON, which is sent as it is. */
@@ -159,6 +160,7 @@ function recordOf({ tenant, queue, workerId }: GrantHead, task: GrantedTask): Qu
 
 export const binaryFormat: SessionFormat<Uint8Array> = {
   part,
+  carrier: ({ clock }) => new StreamCarrier(clock),
   partOfJson: (json) => part(JSON.parse(json)),
   request({ session, sequence, follows, transactions, claim }) {
     let bytes = 256 + (claim?.length ?? 0);

@@ -2,6 +2,8 @@
 
 import type { TransactionResponseRecord } from "../../../common/api/generated/types.ts";
 import { jsonOfFields } from "../http/encode.ts";
+import type { RequestCarrier } from "../http/send.ts";
+import type { ClientEffects } from "../system.ts";
 
 /** A serialized transaction, claim or request. Bytes are sent as a binary body. */
 export type Serialized = string | Uint8Array;
@@ -23,6 +25,8 @@ export interface SessionFormat<Part extends Serialized = Serialized> {
   request(request: SessionRequest<Part>): Part;
   /** @param body - parsed if it was JSON, and otherwise its bytes */
   response(body: unknown): TransactionResponseRecord;
+  /** Creates what carries one session's requests, unless they are ordinary ones. */
+  carrier?(effects: ClientEffects): RequestCarrier;
 }
 
 export const jsonFormat: SessionFormat<string> = {

@@ -21,6 +21,7 @@ import { describeThrown } from "../error-text.ts";
 import { clientClosed, QuorumQError } from "../errors.ts";
 import { jsonOfFields, operationPath, randomHex } from "../http/encode.ts";
 import type { HttpRequester } from "../http/request.ts";
+import type { RequestCarrier } from "../http/send.ts";
 import type { QueueClaim, Transaction } from "../http/types/transactions.ts";
 import { jsonFormat, type Serialized, type SessionFormat, type SessionRequest } from "./format.ts";
 
@@ -89,6 +90,7 @@ export class QueueSession {
   private readonly queue: string;
   private readonly declaration: DeclareQueueRequest | undefined;
   private readonly format: SessionFormat;
+  private readonly carrier: RequestCarrier | undefined;
   private readonly id: string;
   private readonly writes = new CallQueue<Write>();
   private readonly reads = new CallQueue<Read>();
@@ -115,6 +117,7 @@ export class QueueSession {
     format: SessionFormat = jsonFormat,
   ) {
     this.format = format;
+    this.carrier = format.carrier?.(http.effects);
     this.http = http;
     this.queue = queue;
     this.declaration = declaration;
@@ -170,7 +173,13 @@ export class QueueSession {
   /** Rejects further calls, and resolves when the others have finished. */
   close(): Promise<void> {
     this.isClosed = true;
-    return this.idle();
+    return this.release();
+  }
+
+  /** Releases the session's connection once no call is in progress. Further calls still work. */
+  async release(): Promise<void> {
+    await this.idle();
+    this.carrier?.close();
   }
 
   /** @param describe - what it throws rejects the call */
@@ -325,7 +334,8 @@ export class QueueSession {
     const { http } = this;
     const path = operationPath(route === "read" ? "readQueue" : "runTransactions", [this.queue]);
     const changes = route === "transactions";
-    const request = { method: "POST", path, body, isRepeatable: true, changes } as const;
+    const carrier = changes ? this.carrier : undefined;
+    const request = { method: "POST", path, body, isRepeatable: true, changes, carrier } as const;
     // A repetition must arrive while the server still knows the session.
     const ownMs = http.deadlineOf({}) - http.clock.monotonicMs();
     const options = { timeoutMs: Math.min(ownMs, constants.sessionMs / 2) };

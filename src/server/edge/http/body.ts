@@ -5,6 +5,7 @@
 
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { binaryMediaType } from "../../../common/api/binary/format.ts";
+import { streamMediaType } from "../../../common/api/binary/frames.ts";
 import { ByteBudget } from "../../../common/base/byte-budget.ts";
 import { BufferPool, ByteCollector } from "../../../common/base/byte-collector.ts";
 import { constants, KiB } from "../../../common/base/constants/index.ts";
@@ -42,14 +43,21 @@ export function readBodies(
     else new BodyReader(request, shared, done).read();
   };
   app.addContentTypeParser("application/json", read);
-  app.addContentTypeParser(binaryMediaType, (request, stream, done: Done) => {
-    if (Reflect.get(request.routeOptions.config, "acceptsBinary")) read(request, stream, done);
-    else done(new QueueError("unsupported_media_type", "Content-Type must be application/json"));
+  app.addContentTypeParser([binaryMediaType, streamMediaType], (request, stream, done: Done) => {
+    if (!Reflect.get(request.routeOptions.config, "acceptsBinary"))
+      done(new QueueError("unsupported_media_type", "Content-Type must be application/json"));
+    else if (isRequestStream(request)) done(null);
+    else read(request, stream, done);
   });
 }
 
 export function hasBinaryBody(request: FastifyRequest): boolean {
-  return request.headers["content-type"] === binaryMediaType;
+  return request.headers["content-type"] === binaryMediaType || isRequestStream(request);
+}
+
+/** Returns whether the body is left to request-stream.ts. */
+export function isRequestStream(request: FastifyRequest): boolean {
+  return request.headers["content-type"] === streamMediaType;
 }
 
 /** The resources that all bodies share. */

@@ -206,6 +206,8 @@ declare module "fastify" {
     linkUntilMs: number;
     /** What the request counts toward `HttpContext.heldBodies`. */
     heldBytes: number;
+    /** Lets it count nothing until it holds a body again. Null until it first does. */
+    releaseBody: (() => void) | null;
     /** Lets the tenant's next large batch start. Null unless the request is one. */
     endBatch: (() => void) | null;
   }
@@ -217,6 +219,7 @@ export const requestFields = {
   waitMs: 0,
   linkUntilMs: 0,
   heldBytes: 0,
+  releaseBody: null,
   endBatch: null,
 } satisfies Partial<FastifyRequest>;
 
@@ -251,8 +254,12 @@ export function tryHoldBody(
   // A rejected request releases its part at once, or requests that grow together would all fail.
   request.heldBytes = fits ? bytes : 0;
   heldBodies.add(tenant, request.heldBytes - heldBytes);
-  if (fits && heldBytes === 0) {
-    reply.raw.once("close", () => heldBodies.add(tenant, -request.heldBytes));
+  if (fits && !request.releaseBody) {
+    request.releaseBody = () => {
+      heldBodies.add(tenant, -request.heldBytes);
+      request.heldBytes = 0;
+    };
+    reply.raw.once("close", request.releaseBody);
   }
   return fits;
 }
@@ -264,12 +271,22 @@ export function setCommonHeaders(request: FastifyRequest, reply: FastifyReply): 
   reply.header("x-request-id", request.id);
 }
 
+/** Sends the response of `reportError`. */
+export function sendError(context: HttpContext, call: ErrorCall, failure: QueueError): void {
+  const { request, reply } = call;
+  const { status, headers, body } = reportError(context, call, failure);
+  if (context.isDraining) reply.header("connection", "close");
+  setCommonHeaders(request, reply);
+  reply.headers(headers);
+  sendJson(reply, status, body);
+}
+
 /**
- * Sends an error response and logs it, without the request's content. If the request may have
+ * Logs an error, without the request's content, and returns its response. If the request may have
  * written something, the error is `unknown_outcome`.
  */
-export function sendError(context: HttpContext, call: ErrorCall, failure: QueueError): void {
-  const { request, reply, allow, writes } = call;
+export function reportError(context: HttpContext, call: ErrorCall, failure: QueueError) {
+  const { request, allow, writes } = call;
   const error = writes?.errorFor(failure) ?? failure;
   const response = toHttpError(error, {
     requestId: request.id,
@@ -291,16 +308,13 @@ export function sendError(context: HttpContext, call: ErrorCall, failure: QueueE
   } else {
     context.logs.rejections.write("request rejected", fields);
   }
-  if (context.isDraining) reply.header("connection", "close");
-  setCommonHeaders(request, reply);
-  reply.headers(response.headers);
-  sendJson(reply, error instanceof UnprocessableError ? 422 : response.status, response.body);
+  return error instanceof UnprocessableError ? { ...response, status: 422 } : response;
 }
 
 /** An error that is sent with status 422 instead of its usual one, as codeQ does. */
 export class UnprocessableError extends QueueError {}
 
-interface ErrorCall {
+export interface ErrorCall {
   readonly request: FastifyRequest;
   readonly reply: FastifyReply;
   readonly allow?: string;

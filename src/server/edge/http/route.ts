@@ -213,7 +213,7 @@ export interface RouteSpec<
   /** For a body whose lists and objects nest deeply: the fields that stay bytes, at any depth. */
   readonly nestedRawFields?: readonly string[];
 
-  /** Whether the body may be binary (common/api/binary/format.ts). It needs `nestedRawFields`. */
+  /** Whether the body may be binary, or a stream of such (common/api/binary). It needs `nestedRawFields`. */
   readonly acceptsBinary?: true;
 
   /** Whether an empty body is rejected. Default: true if the body has a required field. */

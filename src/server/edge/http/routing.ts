@@ -18,12 +18,12 @@ import { toQueueError } from "../../../common/api/wire-errors.ts";
 import { present } from "../../../common/base/assert.ts";
 import { constants, KiB } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
-import type { WorkSlice } from "../../../common/base/fair-scheduler.ts";
-import type { RequiredRole, Scope } from "../../auth/authenticator.ts";
+import type { Slices, WorkSlice } from "../../../common/base/fair-scheduler.ts";
+import type { Identity, RequiredRole, Scope } from "../../auth/authenticator.ts";
 import { missingShardsOf } from "../../router/shard-survey.ts";
 import { WriteTracker } from "../../router/write-tracker.ts";
 import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
-import { hasBinaryBody } from "./body.ts";
+import { hasBinaryBody, isRequestStream } from "./body.ts";
 import { withCodeqNames } from "./codeq/hooks.ts";
 import { codeqOperations, rootOperations } from "./codeq/operations.ts";
 import {
@@ -38,6 +38,7 @@ import {
 } from "./context.ts";
 import { inSlices, serializeBody } from "./handler-tools.ts";
 import { authenticateLink, identityWithoutRoles } from "./links.ts";
+import { type FrameHandler, serveRequestStream } from "./request-stream.ts";
 import {
   BinaryResponse,
   type HttpCall,
@@ -49,7 +50,14 @@ import {
   type RouteSpec,
 } from "./route.ts";
 import { TaskSerializer } from "./task-json.ts";
-import { dropEmpty, fieldError, parseQuery, rejectQuery } from "./validation.ts";
+import {
+  dropEmpty,
+  fieldError,
+  parseQuery,
+  rejectQuery,
+  type SchemaViolation,
+  toValidationError,
+} from "./validation.ts";
 
 /** Bodies up to this size are parsed at once, larger ones in slices of this size (200 µs at most). */
 const parseSliceBytes = 16 * KiB;
@@ -91,20 +99,44 @@ interface Mount {
 
 function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void {
   const { dialect, json, context: local, forwarding } = mount;
-  const { role, scope = null, link, body, item } = declared;
+  const { role, scope, link, body, item } = declared;
   const [method = ""] = declared.endpoint.split(" ");
   const route = item ? { ...declared, item: forDialect(item, dialect) } : declared;
   const respond =
     declared.respond ?? ((call: HttpCall) => void handleCall(call, declared, mount.name));
   const localService = local.deps.services[mount.name];
   const forwardingService = forwarding.deps.services[mount.name];
+  const callOf = (request: FastifyRequest, reply: FastifyReply, sent: unknown): HttpCall => {
+    const isPublic = role === "none";
+    const identity = isPublic
+      ? anonymous
+      : present(request.identity, "the request is authenticated");
+    const isForwarded = !isPublic && wantsForwarding(request);
+    const context = isForwarded ? forwarding : local;
+    return {
+      context,
+      deps: context.deps,
+      route,
+      identity,
+      tenant: identity.tenant,
+      dialect,
+      json,
+      request,
+      reply,
+      service: isForwarded ? forwardingService : localService,
+      body: sent,
+      query: body || isPublic ? noQuery : parseQuery(request.query, route, dialect),
+    };
+  };
   const options: RouteHooks = {
     method,
     ...(body && {
       schema: { body: forDialect(body, dialect) },
       config: { acceptsBinary: declared.acceptsBinary },
       bodyLimit: bodyLimitOf(route, local.options),
-      preValidation: bodyParser(local, declared, body, dialect),
+      preValidation: bodyParser(local, declared, body, dialect, (request, reply, shape) =>
+        frameHandler(callOf(request, reply, null), declared, mount.name, shape),
+      ),
     }),
     onRequest: (request, _reply, done) => {
       if (role === "none" || (link && authenticateLink(local, request, link))) return done();
@@ -114,27 +146,8 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
       });
     },
     handler: (request, reply) => {
-      const isPublic = role === "none";
-      const identity = isPublic
-        ? anonymous
-        : present(request.identity, "the request is authenticated");
-      const isForwarded = !isPublic && wantsForwarding(request);
-      const context = isForwarded ? forwarding : local;
-      const sent: HttpCall = {
-        context,
-        deps: context.deps,
-        route,
-        identity,
-        tenant: identity.tenant,
-        dialect,
-        json,
-        request,
-        reply,
-        service: isForwarded ? forwardingService : localService,
-        body: request.body,
-        query: body || isPublic ? noQuery : parseQuery(request.query, route, dialect),
-      };
-      if (isPublic) respond(sent);
+      const sent = callOf(request, reply, request.body);
+      if (role === "none") respond(sent);
       else respondIfAuthorized(sent, respond);
     },
   };
@@ -187,6 +200,50 @@ export async function handleCall(
   } catch (thrown) {
     const error = toQueueError(thrown);
     if (error.code === "internal" || !isDisconnected(reply)) sendError(call.context, call, error);
+  }
+}
+
+/** Returns what takes each frame of a request stream through the steps of a request. */
+function frameHandler(
+  opened: HttpCall,
+  route: HttpRoute,
+  feature: string,
+  shape: BodyShape,
+): FrameHandler {
+  const { context, request, deps, tenant } = opened;
+  const [token, { socket }] = [tokenOf(request), request.raw];
+  const validate = present(request.getValidationFunction("body"), "the route has a body");
+  const handle: FrameHandler = async (frame, onCall) => {
+    const verification = deps.authenticator.prepare(token, socket);
+    if (verification !== null) await verification;
+    const role = route.role as RequiredRole;
+    const identity = authenticateRequest(context, request, token, role, route.scope, frame.length);
+    // The stream's memory and time are accounted to one tenant.
+    if (identity.tenant !== tenant)
+      throw new QueueError("unauthenticated", "the token now belongs to another tenant");
+    const body = await inSlices(opened, readBinary(frame, shape));
+    checkBatchSize(body, frame.length, context.options);
+    if (!validate(body)) throw toValidationError(validate.errors?.[0] as SchemaViolation, "");
+    const call = withTracking(authorize({ ...opened, identity, body }), feature);
+    const lookup = lookUpObjects(call);
+    if (lookup !== null) await lookup;
+    onCall(call);
+    deps.router.scheduler.recordActivity(tenant);
+    const response = (await route.handle?.(call)) as BinaryResponse;
+    return response.bytes;
+  };
+  return (frame, onCall) =>
+    frame.length <= parseSliceBytes
+      ? handle(frame, onCall)
+      : context.batches.run(tenant, () => handle(frame, onCall));
+}
+
+function* readBinary(bytes: Buffer, shape: BodyShape): Slices<Record<string, unknown>> {
+  const reader = new BinaryReader(bytes, shape);
+  for (;;) {
+    const body = reader.step(parseSliceBytes);
+    if (body !== null) return body;
+    yield;
   }
 }
 
@@ -260,12 +317,13 @@ export function bodyShapeOf(route: RouteSpec, schema: SchemaNode, dialect: Diale
   return { fields, rawField, objectFields, nestedRawFields, keepUnknown: dialect === "v1" };
 }
 
-/** Returns the hook that replaces the bytes of a body by the parsed object. */
+/** Returns the hook that replaces the bytes of a body by the parsed object, or serves a stream. */
 function bodyParser(
   context: HttpContext,
   route: RouteSpec,
   schema: SchemaNode,
   dialect: Dialect,
+  handlerOf: (request: FastifyRequest, reply: FastifyReply, shape: BodyShape) => FrameHandler,
 ): preValidationHookHandler {
   const { reader } = context;
   const { required = [], properties } = schema;
@@ -279,6 +337,8 @@ function bodyParser(
     request.body = body;
   };
   return (request, reply, done) => {
+    if (route.acceptsBinary && isRequestStream(request))
+      return serveRequestStream(context, request, reply, handlerOf(request, reply, shape));
     const bytes = request.body;
     if (!Buffer.isBuffer(bytes) || bytes.length === 0 || isNull(bytes)) {
       if (requiresBody) throw new QueueError("invalid_argument", "a JSON body is required");
@@ -385,7 +445,7 @@ export async function isStillAuthorized({ deps, request, route }: HttpCall): Pro
 /** Returns whether the request's token has `role`, and if so sets `request.identity`. */
 export function tryAuthenticate({ context, request }: HttpCall, role: RequiredRole): boolean {
   try {
-    authenticateRequest(context, request, tokenOf(request), role, null);
+    authenticateRequest(context, request, tokenOf(request), role, undefined);
     return true;
   } catch (thrown) {
     if (thrown instanceof QueueError) return false;
@@ -394,7 +454,7 @@ export function tryAuthenticate({ context, request }: HttpCall, role: RequiredRo
 }
 
 /**
- * Sets `request.identity`.
+ * Sets and returns `request.identity`.
  * @throws QueueError unauthenticated, permission_denied, rate_limited
  */
 function authenticateRequest(
@@ -402,17 +462,18 @@ function authenticateRequest(
   request: FastifyRequest,
   token: string | null,
   role: RequiredRole,
-  scope: Scope | null,
-): void {
+  scope: Scope | undefined,
+  bytes = Number(request.headers["content-length"]) || 0,
+): Identity {
   const { authenticator, rates } = context.deps;
   const { socket } = request.raw;
-  const bytes = rates ? Number(request.headers["content-length"]) || 0 : 0;
   rates?.admitAddress(request.ip, bytes);
   const identity = authenticator.authenticate(token, role, socket);
   context.deps.connectionTable.of(socket).identify(identity);
   rates?.admitClient(identity, bytes);
-  if (scope !== null && !identity.can(scope)) {
+  if (scope !== undefined && !identity.can(scope)) {
     throw new QueueError("permission_denied", `the token has no scope ${scope}`);
   }
   request.identity = identity;
+  return identity;
 }

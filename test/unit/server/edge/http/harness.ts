@@ -79,6 +79,7 @@ export class Harness {
   readonly limits = new FakeLimits();
   readonly logLines: string[] = [];
   readonly metrics: MetricsRegistry = createMetrics();
+  readonly authenticator: Authenticator;
   readonly server: HttpServer;
   healthWarnings: readonly HealthWarning[] = [];
   readonly live = new FakeLive();
@@ -96,6 +97,9 @@ export class Harness {
       const buffers = { ...defaultBudget.buffers, httpHeldBodiesBytes: setup.heldBodiesBytes };
       this.router.nodeBudget = { ...defaultBudget, buffers };
     }
+    const { tokens = [] } = setup;
+    const open = setup.tokens === undefined;
+    this.authenticator = new Authenticator({ tokens, open, producerAsWorker: false });
     const write = (line: string) => this.logLines.push(line);
     const noDefinition = () => Promise.reject(new QueueError("not_found", "no definition"));
     const resetDefinition = {
@@ -163,11 +167,7 @@ export class Harness {
         clusterId: () => "c1",
         openBackup: async () =>
           Object.assign(Readable.from(["an archive"]), { recycle: () => undefined }),
-        authenticator: new Authenticator({
-          tokens: setup.tokens ?? [],
-          open: setup.tokens === undefined,
-          producerAsWorker: false,
-        }),
+        authenticator: this.authenticator,
         clock: { ...clock, wallMs: () => clock.wallMs() + this.aheadMs },
         timers: createTimers(),
         random: createRandom(),
