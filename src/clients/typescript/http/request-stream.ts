@@ -57,8 +57,11 @@ class RequestStream {
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
       const { request } = this;
-      if (this.pending.push({ resolve, reject }) === 1) request.socket?.ref();
-      signal.addEventListener("abort", () => this.close(signal.reason));
+      const own = { resolve, reject };
+      if (this.pending.push(own) === 1) request.socket?.ref();
+      signal.addEventListener("abort", () => {
+        if (this.pending.includes(own)) this.close(signal.reason);
+      });
       const length = Buffer.allocUnsafe(frameLengthBytes);
       length.writeUInt32BE(body.length);
       request.write(length);

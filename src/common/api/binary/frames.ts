@@ -5,7 +5,7 @@
  *
  *   request    the binary body (format.ts)
  *   response   the status u16; then the binary body for 200, and otherwise an `ErrorFrame` as JSON
- *   probe      an empty request, whose response has the status 204
+ *   probe      the first empty request, whose response has the status 204
  *   end        an empty frame from the server. No request without a response has started.
  */
 

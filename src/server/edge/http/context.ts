@@ -152,6 +152,8 @@ export interface HttpContext {
   /** Counts the long polls, and in `heldBodies` the bytes of large requests and responses. */
   readonly longPolls: TenantShares;
   readonly heldBodies: TenantShares;
+  /** Records a response in the metrics. `waitMs` is the part of `ms` that the request asked to wait. */
+  recordResponse(request: FastifyRequest, status: number, ms: number, waitMs: number): void;
   /** True once `drain` was called; new requests are then rejected. */
   isDraining: boolean;
   /**
@@ -180,6 +182,7 @@ export function createHttpContext(
     waits: new Set(),
     longPolls: new TenantShares(buffers.waitingReads),
     heldBodies: new TenantShares(buffers.httpHeldBodiesBytes, deps.router.isLowOnMemory),
+    recordResponse: () => undefined,
     isDraining: false,
     deferredRejections: null,
   };
@@ -271,10 +274,10 @@ export function setCommonHeaders(request: FastifyRequest, reply: FastifyReply): 
   reply.header("x-request-id", request.id);
 }
 
-/** Sends the response of `reportError`. */
+/** Sends the response of `errorResponseOf`. */
 export function sendError(context: HttpContext, call: ErrorCall, failure: QueueError): void {
   const { request, reply } = call;
-  const { status, headers, body } = reportError(context, call, failure);
+  const { status, headers, body } = errorResponseOf(context, call, failure);
   if (context.isDraining) reply.header("connection", "close");
   setCommonHeaders(request, reply);
   reply.headers(headers);
@@ -285,7 +288,7 @@ export function sendError(context: HttpContext, call: ErrorCall, failure: QueueE
  * Logs an error, without the request's content, and returns its response. If the request may have
  * written something, the error is `unknown_outcome`.
  */
-export function reportError(context: HttpContext, call: ErrorCall, failure: QueueError) {
+export function errorResponseOf(context: HttpContext, call: ErrorCall, failure: QueueError) {
   const { request, allow, writes } = call;
   const error = writes?.errorFor(failure) ?? failure;
   const response = toHttpError(error, {

@@ -155,10 +155,10 @@ export function measureRequests(app: FastifyInstance, context: HttpContext): voi
     "Time from receiving a request's headers to sending its response, excluding long polls",
     buckets,
   );
-  const record = (request: FastifyRequest, status: number, ms: number): void => {
+  context.recordResponse = (request, status, ms, waitMs) => {
     classes[Math.floor(status / 100)]?.add(1);
-    if (request.waitMs === 0) seconds.observe(ms / 1000);
-    if (ms - request.waitMs <= context.options.slowMs) return;
+    if (waitMs === 0) seconds.observe(ms / 1000);
+    if (ms - waitMs <= context.options.slowMs) return;
     const fields = { requestId: request.id, route: request.routeOptions.url ?? "none", status };
     context.logs.slow.write("slow request", { ...fields, ms: Math.round(ms) });
   };
@@ -166,7 +166,9 @@ export function measureRequests(app: FastifyInstance, context: HttpContext): voi
   // reads.
   app.addHook("onRequest", (request, { raw }, done) => {
     const fromMs = clock.monotonicMs();
-    raw.on("finish", () => record(request, raw.statusCode, clock.monotonicMs() - fromMs));
+    raw.on("finish", () =>
+      context.recordResponse(request, raw.statusCode, clock.monotonicMs() - fromMs, request.waitMs),
+    );
     done();
   });
 }

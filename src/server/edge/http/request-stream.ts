@@ -2,7 +2,8 @@
  * Serves a request stream (common/api/binary/frames.ts), one frame at a time. Its headers, its route and
  * its connection are handled once, and everything else for each frame, including the token.
  *
- * States: waiting ⇄ serving → ended. It ends with the client's body, or when the node drains.
+ * States: waiting ⇄ serving → ended. It ends with the client's body, when the node drains, or before
+ * the time limit of a request would break it.
  */
 
 import type { FastifyReply, FastifyRequest } from "fastify";
@@ -18,9 +19,9 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import {
   type ErrorCall,
+  errorResponseOf,
   type HttpContext,
   isDisconnected,
-  reportError,
   tooManyBodies,
   tryHoldBody,
 } from "./context.ts";
@@ -34,91 +35,114 @@ export type FrameHandler = (frame: Buffer, onCall: (call: ErrorCall) => void) =>
 
 const endFrame = Buffer.alloc(frameLengthBytes);
 
-export function serveRequestStream(
-  context: HttpContext,
-  request: FastifyRequest,
-  reply: FastifyReply,
-  handle: FrameHandler,
-): void {
-  const [input, output] = [request.raw, reply.raw];
-  const frames = new FrameReader(constants.streamFrameBytes);
-  const draining = new AbortController();
-  let state: "waiting" | "serving" | "ended" = "waiting";
+export class ServedStream {
+  private readonly context: HttpContext;
+  private readonly request: FastifyRequest;
+  private readonly reply: FastifyReply;
+  private readonly handle: FrameHandler;
+  private readonly frames = new FrameReader(constants.streamFrameBytes);
+  private readonly ending = new AbortController();
+  private state: "waiting" | "serving" | "ended" = "waiting";
+  private isProbed = false;
+  /** When the current frame was read, in monotonic ms. */
+  private startedMs = 0;
 
-  const send = (status: number, body: Buffer, onSent: () => void): void => {
-    const head = Buffer.allocUnsafe(frameLengthBytes + frameStatusBytes);
-    head.writeUInt16BE(status, head.writeUInt32BE(frameStatusBytes + body.length));
-    output.write(head);
-    output.write(body, onSent);
-  };
+  constructor(context: HttpContext, reply: FastifyReply, handle: FrameHandler) {
+    this.context = context;
+    this.request = reply.request;
+    this.reply = reply;
+    this.handle = handle;
+  }
 
-  const sendError = (call: ErrorCall, thrown: unknown, onSent: () => void): void => {
-    const { status, headers, body } = reportError(context, call, toQueueError(thrown));
-    send(status, Buffer.from(JSON.stringify({ headers, body } satisfies ErrorFrame)), onSent);
-  };
+  start(): void {
+    const { context, request, reply, ending } = this;
+    request.waitMs = Number.MAX_SAFE_INTEGER;
+    reply.headers({ "content-type": streamMediaType, connection: "close" }).hijack();
+    reply.raw.writeHead(200, reply.getHeaders() as Record<string, string>).flushHeaders();
+    const timer = context.deps.timers.after(2 * constants.clientStreamMs, () => ending.abort());
+    context.waits.add(ending);
+    ending.signal.addEventListener("abort", () => this.advance());
+    reply.raw.once("close", () => {
+      timer.cancel();
+      context.waits.delete(ending);
+    });
+    request.raw.on("end", () => this.advance());
+    request.raw.on("data", (chunk: Buffer) => {
+      if (this.state === "ended") return;
+      this.frames.push(chunk);
+      if (this.state === "serving") request.raw.pause();
+      else this.advance();
+    });
+  }
 
-  const end = (): void => {
-    state = "ended";
-    input.resume();
-    output.end(endFrame);
-  };
+  private advance(): void {
+    if (this.state !== "waiting" || isDisconnected(this.reply)) return;
+    try {
+      if (this.context.isDraining || this.ending.signal.aborted) this.end();
+      else this.read();
+    } catch (thrown) {
+      this.state = "ended";
+      this.sendError({ request: this.request, reply: this.reply }, thrown, () => this.end());
+    }
+  }
 
-  const onServed = (): void => {
-    request.releaseBody?.();
-    state = "waiting";
-    advance();
-  };
+  /** @throws QueueError if the stream cannot continue */
+  private read(): void {
+    const { context, request, frames } = this;
+    this.startedMs = context.deps.clock.monotonicMs();
+    const frame = frames.next();
+    if (!tryHoldBody(context, request, this.reply, frame?.length ?? frames.heldBytes))
+      throw tooManyBodies;
+    if (frame !== null) {
+      this.state = "serving";
+      context.requestBudget.run(() => this.serve(frame));
+    } else if (!request.raw.readableEnded) request.raw.resume();
+    else if (frames.heldBytes === 0) this.end();
+    else throw new QueueError("invalid_argument", "the body ends within a frame");
+  }
 
-  const serve = (frame: Buffer): void => {
-    if (isDisconnected(reply)) return;
-    if (frame.length === 0) {
-      send(204, frame, onServed);
+  private serve(frame: Buffer): void {
+    if (frame.length === 0 && !this.isProbed) {
+      this.isProbed = true;
+      this.send(204, frame, this.onServed);
       return;
     }
-    let call: ErrorCall = { request, reply };
+    let call: ErrorCall = { request: this.request, reply: this.reply };
     const onCall = (writing: ErrorCall): void => {
       call = writing;
     };
-    handle(frame, onCall).then(
-      (body) => send(200, body, onServed),
-      (thrown) => sendError(call, thrown, onServed),
+    this.handle(frame, onCall).then(
+      (body) => this.send(200, body, this.onServed),
+      (thrown) => this.sendError(call, thrown, this.onServed),
     );
+  }
+
+  private readonly onServed = (): void => {
+    this.request.releaseBody?.();
+    this.state = "waiting";
+    this.advance();
   };
 
-  const advance = (): void => {
-    if (state !== "waiting" || isDisconnected(reply)) return;
-    if (context.isDraining) end();
-    else readFrame();
-  };
+  /** @param onSent - called when the socket has taken the frame, so that a slow reader holds up the next */
+  private send(status: number, body: Buffer, onSent: () => void): void {
+    const { context, reply } = this;
+    if (isDisconnected(reply)) return;
+    const ms = context.deps.clock.monotonicMs() - this.startedMs;
+    if (status !== 204) context.recordResponse(this.request, status, ms, 0);
+    const head = Buffer.allocUnsafe(frameLengthBytes + frameStatusBytes);
+    head.writeUInt16BE(status, head.writeUInt32BE(frameStatusBytes + body.length));
+    reply.raw.write(head);
+    reply.raw.write(body, onSent);
+  }
 
-  const readFrame = (): void => {
-    try {
-      const frame = frames.next();
-      if (!tryHoldBody(context, request, reply, frame?.length ?? frames.heldBytes))
-        throw tooManyBodies;
-      if (frame !== null) {
-        state = "serving";
-        context.requestBudget.run(() => serve(frame));
-      } else if (!input.readableEnded) input.resume();
-      else if (frames.heldBytes === 0) end();
-      else throw new QueueError("invalid_argument", "the body ends within a frame");
-    } catch (thrown) {
-      state = "ended";
-      sendError({ request, reply }, thrown, end);
-    }
-  };
+  private sendError(call: ErrorCall, thrown: unknown, onSent: () => void): void {
+    const { status, headers, body } = errorResponseOf(this.context, call, toQueueError(thrown));
+    this.send(status, Buffer.from(JSON.stringify({ headers, body } satisfies ErrorFrame)), onSent);
+  }
 
-  request.waitMs = Number.MAX_SAFE_INTEGER;
-  reply.headers({ "content-type": streamMediaType, connection: "close" }).hijack();
-  output.writeHead(200, reply.getHeaders() as Record<string, string>).flushHeaders();
-  context.waits.add(draining);
-  draining.signal.addEventListener("abort", advance);
-  output.once("close", () => context.waits.delete(draining));
-  input.on("end", advance);
-  input.on("data", (chunk: Buffer) => {
-    if (state === "ended") return;
-    frames.push(chunk);
-    if (state === "serving") input.pause();
-    else advance();
-  });
+  private end(): void {
+    this.state = "ended";
+    this.request.raw.resume();
+    this.reply.raw.end(endFrame);
+  }
 }

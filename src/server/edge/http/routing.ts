@@ -38,7 +38,7 @@ import {
 } from "./context.ts";
 import { inSlices, serializeBody } from "./handler-tools.ts";
 import { authenticateLink, identityWithoutRoles } from "./links.ts";
-import { type FrameHandler, serveRequestStream } from "./request-stream.ts";
+import { type FrameHandler, ServedStream } from "./request-stream.ts";
 import {
   BinaryResponse,
   type HttpCall,
@@ -210,10 +210,12 @@ function frameHandler(
   feature: string,
   shape: BodyShape,
 ): FrameHandler {
-  const { context, request, deps, tenant } = opened;
+  const { context, request, reply, deps, tenant } = opened;
   const [token, { socket }] = [tokenOf(request), request.raw];
   const validate = present(request.getValidationFunction("body"), "the route has a body");
   const handle: FrameHandler = async (frame, onCall) => {
+    // A frame that has waited for its turn no longer counts toward `heldBodies` then.
+    if (isDisconnected(reply)) return Buffer.alloc(0);
     const verification = deps.authenticator.prepare(token, socket);
     if (verification !== null) await verification;
     const role = route.role as RequiredRole;
@@ -338,7 +340,7 @@ function bodyParser(
   };
   return (request, reply, done) => {
     if (route.acceptsBinary && isRequestStream(request))
-      return serveRequestStream(context, request, reply, handlerOf(request, reply, shape));
+      return new ServedStream(context, reply, handlerOf(request, reply, shape)).start();
     const bytes = request.body;
     if (!Buffer.isBuffer(bytes) || bytes.length === 0 || isNull(bytes)) {
       if (requiresBody) throw new QueueError("invalid_argument", "a JSON body is required");

@@ -1,5 +1,5 @@
 /** The server's side of a request stream. transactions/stream.test.ts has that of a session. */
-import { deepEqual, equal } from "node:assert/strict";
+import { deepEqual, equal, match } from "node:assert/strict";
 import { once } from "node:events";
 import { type IncomingMessage, request } from "node:http";
 import { after, test } from "node:test";
@@ -47,7 +47,7 @@ async function open({ port }: Harness, path = "queues/q/transactions") {
       return next();
     }
     if (frame.length === 0) return "end";
-    if (frame.readUInt16BE() === 200) return "ok";
+    if (frame.readUInt16BE() < 300) return "ok";
     return JSON.parse(JSON.parse(frame.toString("utf8", 2)).body).code;
   };
   const send = (bytes: Buffer) => {
@@ -71,12 +71,15 @@ test("frames are found wherever the chunks end", () => {
 });
 
 test("each frame gets its response in order, and an invalid one fails alone", async () => {
-  const { input, next } = await open(await startHttp());
-  const invalid = [Buffer.from("{}"), binaryFormat.part({ transactions: 1 })];
+  const http = await startHttp();
+  const { input, next, send } = await open(http);
+  equal(await send(frameOf(Buffer.alloc(0))), "ok");
+  const invalid = [Buffer.alloc(0), Buffer.from("{}"), binaryFormat.part({ transactions: 1 })];
   const large = create("x".repeat(200 * KiB));
   input.end(Buffer.concat([large, ...invalid.map((body) => frameOf(body)), large, create()]));
   const expected = ["ok", ...invalid.map(() => "invalid_argument"), "ok", "ok", "end"];
   for (const code of expected) equal(await next(), code);
+  match(await http.metrics.render(), /quorumq_http_requests_total\{class="4xx"\} 3/u);
 });
 
 test("a frame that is too large or incomplete ends the stream with an error", async () => {
