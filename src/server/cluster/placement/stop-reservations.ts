@@ -60,7 +60,7 @@ function foreignReservation(
 }
 
 /** Refuses to release the reservation of another holder. @throws QueueError invalid_argument */
-export function checkHolder(
+export function checkReservationHolder(
   measured: SurveyedTable,
   nodeId: string,
   nowMs: number,

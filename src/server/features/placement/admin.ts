@@ -15,8 +15,8 @@ import {
 } from "../../cluster/placement/margin-texts.ts";
 import { initialTable } from "../../cluster/placement/planner.ts";
 import {
-  checkHolder,
   checkNoStopReserved,
+  checkReservationHolder,
   reasonsAgainstStop,
   reservationsOf,
   reservationText,
@@ -88,7 +88,13 @@ export class PlacementAdmin {
   async releaseStop(nodeId: string, holder: string | undefined, force: boolean): Promise<void> {
     const { placement, clock } = this.context;
     const release = async (table: PlacementTable) => {
-      if (!force) checkHolder({ ...(await this.measure()), table }, nodeId, clock.wallMs(), holder);
+      if (!force)
+        checkReservationHolder(
+          { ...(await this.measure()), table },
+          nodeId,
+          clock.wallMs(),
+          holder,
+        );
       return edits.releaseStop(table, nodeId);
     };
     if (placement) await edits.editTable(placement.store, placement.map, release);
